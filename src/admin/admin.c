@@ -11,7 +11,7 @@
 #include "peer/clocks.h"
 #include "route/outage.h"
 
-struct server_id admin_leader(const struct server *s, struct group_id group)
+struct server_id admin_known_leader(const struct server *s, struct group_id group)
 {
     const struct group_state *gs = server_group_state_find(s, group);
 
@@ -19,11 +19,11 @@ struct server_id admin_leader(const struct server *s, struct group_id group)
     return gs->shard != NULL ? shard_leader(gs->shard) : gs->route->leader_hint;
 }
 
-void admin_address(struct bytes text, struct address *out)
+void admin_parse_address(struct bytes text, struct host_port *out)
 {
     size_t colon = text.len;
 
-    *out = (struct address){.port = 0};
+    *out = (struct host_port){.port = 0};
     while (colon > 0 && text.at[colon - 1] != ':')
         colon--;
     if (colon == 0) return;
@@ -35,7 +35,7 @@ void admin_address(struct bytes text, struct address *out)
     snprintf(out->host, sizeof out->host, "%.*s", (int)host.len, (const char *)host.at);
 }
 
-void admin_node_id(const struct server *s, struct server_id id, char out[ADMIN_NODE_ID_MAX])
+void admin_format_node_id(const struct server *s, struct server_id id, char out[ADMIN_NODE_ID_MAX])
 {
     uint8_t seed[12];
 
@@ -46,20 +46,20 @@ void admin_node_id(const struct server *s, struct server_id id, char out[ADMIN_N
              (unsigned long long)hash64((struct bytes){seed, sizeof seed}));
 }
 
-bool admin_is_up(const struct server *s, struct server_id id)
+bool admin_is_server_up(const struct server *s, struct server_id id)
 {
     return id.v == s->identity.server.v ||
            (peer_is_reachable(s, id) && outage_is_server_responsive(s, id));
 }
 
-void admin_address_of(const struct server *s, struct server_id id, struct address *out)
+void admin_client_address(const struct server *s, struct server_id id, struct host_port *out)
 {
     const struct meta_server *server = meta_server(&s->meta, id);
     const struct meta_text *text = server == NULL ? NULL : &server->client_address;
 
-    admin_address((struct bytes){text == NULL ? NULL : (const uint8_t *)text->at,
-                                 text == NULL ? 0 : text->len},
-                  out);
+    admin_parse_address((struct bytes){text == NULL ? NULL : (const uint8_t *)text->at,
+                                       text == NULL ? 0 : text->len},
+                        out);
 }
 
 const struct meta_shard *admin_default_shard(const struct server *s, uint32_t i)
@@ -68,23 +68,24 @@ const struct meta_shard *admin_default_shard(const struct server *s, uint32_t i)
     return k == NULL ? NULL : meta_keyspace_shard_at(&s->meta, k->id, i);
 }
 
-struct server_id admin_master(const struct server *s, const struct meta_shard *shard)
+struct server_id admin_reported_master(const struct server *s, const struct meta_shard *shard)
 {
-    const struct server_id leader = admin_leader(s, shard->group);
+    const struct server_id leader = admin_known_leader(s, shard->group);
     struct server_id up[2 * META_REPLICAS_MAX];
 
-    if (steer_away_from(s, shard)) {
+    if (steer_should_redirect_shard(s, shard)) {
         const struct server_id guess = steer_guess_master(s, shard);
         if (guess.v != 0) return guess;
     }
-    if (leader.v != 0 && admin_is_up(s, leader)) return leader;
-    if (shard->preferred_leader.v != 0 && admin_is_up(s, shard->preferred_leader))
+    if (leader.v != 0 && admin_is_server_up(s, leader)) return leader;
+    if (shard->preferred_leader.v != 0 && admin_is_server_up(s, shard->preferred_leader))
         return shard->preferred_leader;
-    if (admin_members_up(s, shard, up) > 0) return up[0];
+    if (admin_list_reachable_members(s, shard, up) > 0) return up[0];
     return leader.v != 0 || shard->n_voters == 0 ? leader : shard->voters[0];
 }
 
-uint32_t admin_members(const struct meta_shard *shard, struct server_id out[2 * META_REPLICAS_MAX])
+uint32_t admin_list_members(const struct meta_shard *shard,
+                            struct server_id out[2 * META_REPLICAS_MAX])
 {
     uint32_t n = 0;
 
@@ -95,20 +96,20 @@ uint32_t admin_members(const struct meta_shard *shard, struct server_id out[2 * 
     return n;
 }
 
-uint32_t admin_members_up(const struct server *s, const struct meta_shard *shard,
-                          struct server_id out[2 * META_REPLICAS_MAX])
+uint32_t admin_list_reachable_members(const struct server *s, const struct meta_shard *shard,
+                                      struct server_id out[2 * META_REPLICAS_MAX])
 {
-    const uint32_t n = admin_members(shard, out);
+    const uint32_t n = admin_list_members(shard, out);
     uint32_t up = 0;
 
     for (uint32_t i = 0; i < n; i++)
-        if (admin_is_up(s, out[i])) out[up++] = out[i];
+        if (admin_is_server_up(s, out[i])) out[up++] = out[i];
     return up;
 }
 
 /* ---- ROLE ---- */
 
-uint32_t admin_replicas(const struct server *s, struct admin_replica **out, uint64_t *position)
+uint32_t admin_list_replicas(const struct server *s, struct admin_replica **out, uint64_t *position)
 {
     const struct meta *m = &s->meta;
     /* Allocate one element per server, plus a scratch element. The scratch element
@@ -126,14 +127,14 @@ uint32_t admin_replicas(const struct server *s, struct admin_replica **out, uint
         *position += applied;
         for (uint32_t p = 0; raft_get_peer_status(shard_raft(shard), p, &peer); p++)
             if (peer.match.v < applied)
-                all[meta_server_index(m, peer.id)].behind += applied - peer.match.v;
+                all[meta_server_index(m, peer.id)].lag_entries += applied - peer.match.v;
     }
     for (uint32_t i = 0; i < m->n_servers; i++) {
         const struct server_id id = m->servers[i]->id;
-        if (id.v == s->identity.server.v || !admin_is_up(s, id)) continue;
+        if (id.v == s->identity.server.v || !admin_is_server_up(s, id)) continue;
         all[n] = all[i];
-        all[n].silent_s = (s->now.ns - peer_last_contact(s, id).ns) / NS_PER_SEC;
-        admin_address_of(s, id, &all[n++].at);
+        all[n].last_contact_s = (s->now.ns - peer_last_contact(s, id).ns) / NS_PER_SEC;
+        admin_client_address(s, id, &all[n++].address);
     }
     *out = all;
     return n;
@@ -144,29 +145,29 @@ void admin_replicas_free(const struct server *s, struct admin_replica *all)
     mem_free(s->mem, all, (s->meta.n_servers + 1) * sizeof *all);
 }
 
-static void reply_replica(const struct server *s, struct server_id master, uint64_t position,
-                          struct reply *r)
+static void reply_role_replica(const struct server *s, struct server_id master, uint64_t position,
+                               struct reply *r)
 {
-    struct address at;
+    struct host_port at;
 
-    admin_address_of(s, master, &at);
+    admin_client_address(s, master, &at);
     reply_array(r, 5);
     reply_bulk_str(r, "slave");
     reply_bulk_str(r, at.host);
     reply_int(r, at.port);
-    reply_bulk_str(r, admin_is_up(s, master) ? "connected" : "connect");
+    reply_bulk_str(r, admin_is_server_up(s, master) ? "connected" : "connect");
     reply_int(r, (int64_t)position);
 }
 
 static void reply_role(const struct server *s, const struct client_ctx *c, struct reply *r)
 {
-    const struct present as = present_to(s, c);
+    const struct presented_role role = presentation_role_for_client(s, c);
     struct admin_replica *all;
     uint64_t position;
-    const uint32_t n = admin_replicas(s, &all, &position);
+    const uint32_t n = admin_list_replicas(s, &all, &position);
 
-    if (as.replica) {
-        reply_replica(s, as.master, position, r);
+    if (role.is_replica) {
+        reply_role_replica(s, role.master, position, r);
         admin_replicas_free(s, all);
         return;
     }
@@ -175,29 +176,29 @@ static void reply_role(const struct server *s, const struct client_ctx *c, struc
     reply_int(r, (int64_t)position);
     /* Under --present cluster every server appears as a master, so ROLE lists no
      * replicas. */
-    const uint32_t told = as.deals ? 0 : n;
-    reply_array(r, told);
-    for (uint32_t i = 0; i < told; i++) {
+    const uint32_t n_listed = role.divides_slots ? 0 : n;
+    reply_array(r, n_listed);
+    for (uint32_t i = 0; i < n_listed; i++) {
         reply_array(r, 3);
-        reply_bulk_str(r, all[i].at.host);
-        reply_bulk_int(r, all[i].at.port);
-        reply_bulk_int(r, (int64_t)(position - all[i].behind));
+        reply_bulk_str(r, all[i].address.host);
+        reply_bulk_int(r, all[i].address.port);
+        reply_bulk_int(r, (int64_t)(position - all[i].lag_entries));
     }
     admin_replicas_free(s, all);
 }
 
 /* ---- dispatch ---- */
 
-void admin_command(struct server *s, struct client_ctx *c, const struct command *command,
-                   const struct bytes *args, uint32_t n_args, struct reply *r)
+void admin_execute_command(struct server *s, struct client_ctx *c, const struct command *command,
+                           const struct bytes *args, uint32_t n_args, struct reply *r)
 {
-    const char *refusal = present_refusal(s, c, command);
+    const char *refusal = presentation_check_command(s, c, command);
 
     if (refusal != NULL) {
         reply_error(r, refusal);
         return;
     }
-    s->admin->asking = c;
+    s->admin->current_client = c;
     if (command->id >= COMMAND_COMMAND && command->id <= COMMAND_COMMAND_GETKEYS) {
         command_table_reply(r, command, args, n_args);
         return;
@@ -206,33 +207,33 @@ void admin_command(struct server *s, struct client_ctx *c, const struct command 
     case COMMAND_MODULE_LIST: reply_array(r, 0); return;
     case COMMAND_CONFIG_GET:
     case COMMAND_CONFIG_SET:
-    case COMMAND_CONFIG_RESETSTAT: admin_config(s, command, args, n_args, r); return;
-    case COMMAND_INFO: admin_info(s, args, n_args, r); return;
+    case COMMAND_CONFIG_RESETSTAT: admin_config_command(s, command, args, n_args, r); return;
+    case COMMAND_INFO: admin_info_command(s, args, n_args, r); return;
     case COMMAND_ROLE: reply_role(s, c, r); return;
     case COMMAND_SERVER_INIT: bootstrap_init_command(s, r); return;
     case COMMAND_SERVER_LIST:
         c->expects_server_names = true;
-        admin_servers(s, r);
+        admin_server_list_command(s, r);
         return;
     }
     if (command->id > COMMAND_SLOWLOG && command->id < COMMAND_LATENCY)
         slowlog_command(s, c, command, args, n_args, r);
     else if (command->id > COMMAND_LATENCY && command->id <= COMMAND_LATENCY_DOCTOR)
-        admin_latency(s, command, args, n_args, r);
+        admin_latency_command(s, command, args, n_args, r);
     else if (command->id >= COMMAND_CLUSTER_INFO && command->id <= COMMAND_CLUSTER_KEYSLOT)
-        admin_cluster(s, command, args, r);
+        admin_cluster_command(s, command, args, r);
     else if (command->id > COMMAND_SENTINEL && command->id <= COMMAND_SENTINEL_MYID)
-        admin_sentinel(s, command, args, r);
+        admin_sentinel_command(s, command, args, r);
     else
         reply_errorf(r, "ERR '%s' is not supported by this server", command->name);
 }
 
 /* ---- lifecycle ---- */
 
-void admin_begin(struct server *s, clients_figures_fn *clients)
+void admin_init(struct server *s, client_connection_stats_fn *get_client_stats)
 {
     s->admin = mem_alloc_zeroed(s->mem, sizeof *s->admin);
-    s->admin->clients = clients;
+    s->admin->get_client_stats = get_client_stats;
 }
 
 void admin_free(struct server *s)

@@ -9,7 +9,7 @@
  * Most of the commands reply immediately:
  *
  *      struct reply r = immediate_reply_begin(c);
- *      admin_command(s, c, command, args, n_args, &r);
+ *      admin_execute_command(s, c, command, args, n_args, &r);
  *      immediate_reply_end(s, c);
  *
  *  D1  Except for CONFIG SET, no command here changes what data commands return. */
@@ -19,67 +19,69 @@
 #include "controller/controller.h"
 
 /* Statistics of the client connections, which the client module supplies for INFO. */
-struct clients_figures {
-    uint32_t n, blocked, awaiting_space;
+struct client_connection_stats {
+    uint32_t n_connected, n_blocked, n_awaiting_space;
     /* Largest unprocessed input and largest unsent output of any one client, in bytes. */
-    uint64_t in_most, out_most;
+    uint64_t input_bytes_max, output_bytes_max;
     /* Commands that CLIENT PAUSE postpones: "none", "write" or "all". */
-    const char *paused;
+    const char *paused_commands;
     uint64_t pause_left_ms;
 };
-typedef void clients_figures_fn(const struct server *s, struct clients_figures *out);
+typedef void client_connection_stats_fn(const struct server *s,
+                                        struct client_connection_stats *out);
 
 struct admin {
-    struct client_ctx *asking; /* The client whose command is being executed. */
+    struct client_ctx *current_client; /* The client whose command is being executed. */
     /* Hash of the last assignment of hash slots to servers (struct deal) that CLUSTER
      * reported, and the Redis Cluster config epoch that was reported with it. */
-    uint64_t deal_seen, deal_epoch;
+    uint64_t slot_map_hash, slot_map_epoch;
     struct backup *backups;
     struct backup_time backup_time;
-    clients_figures_fn *clients;
+    client_connection_stats_fn *get_client_stats;
     /* The counters at the last CONFIG RESETSTAT, which the INFO command subtracts. */
     struct server_stats reset_stats;
     struct shard_counts reset_counts;
-    struct status *status; /* See status.h. */
-    uint32_t n_scrapes;    /* The scrapes between metrics_open() and metrics_close(). */
+    struct status_state *status; /* See status.h. */
+    uint32_t n_scrapes; /* The scrapes between metrics_scrape_start() and metrics_scrape_free(). */
 };
 
 /* ---- admin.c ---- */
 /* Executes an administrative command that can reply immediately, and writes its reply to
  * `r`. */
-void admin_command(struct server *s, struct client_ctx *c, const struct command *command,
-                   const struct bytes *args, uint32_t n_args, struct reply *r);
+void admin_execute_command(struct server *s, struct client_ctx *c, const struct command *command,
+                           const struct bytes *args, uint32_t n_args, struct reply *r);
 /* Returns the leader of a group as far as this server knows, or id 0 if unknown. */
-struct server_id admin_leader(const struct server *s, struct group_id group);
-struct address {
+struct server_id admin_known_leader(const struct server *s, struct group_id group);
+struct host_port {
     char host[META_ADDRESS_MAX + 1];
     int64_t port;
 };
 /* Splits "host:port" or "[::1]:port" into host and port. The port is 0 if the text has no
  * valid port. */
-void admin_address(struct bytes text, struct address *out);
+void admin_parse_address(struct bytes text, struct host_port *out);
 /* Buffer size for a Redis Cluster node id. */
 enum { ADMIN_NODE_ID_MAX = 41 };
 /* Writes a server's Redis Cluster node id: 40 hexadecimal digits made of the server id,
  * the cluster id and a hash of both. */
-void admin_node_id(const struct server *s, struct server_id id, char out[ADMIN_NODE_ID_MAX]);
+void admin_format_node_id(const struct server *s, struct server_id id, char out[ADMIN_NODE_ID_MAX]);
 /* Returns whether server `id` is this server, or is reachable from here and
  * responding. */
-bool admin_is_up(const struct server *s, struct server_id id);
+bool admin_is_server_up(const struct server *s, struct server_id id);
 /* Sets *out to the client address of server `id`. The port is 0 if the address is
  * unknown. */
-void admin_address_of(const struct server *s, struct server_id id, struct address *out);
+void admin_client_address(const struct server *s, struct server_id id, struct host_port *out);
 /* Returns the server that all commands report as the master of a shard. This is the
  * leader, or another replica while the leader is unknown or unreachable. If this server
  * has no quorum (steer.c), the result is a voter that this server cannot reach, because
  * the majority must be among those voters. */
-struct server_id admin_master(const struct server *s, const struct meta_shard *shard);
+struct server_id admin_reported_master(const struct server *s, const struct meta_shard *shard);
 /* Writes the shard's voters and then its learners to `out`, as the cluster metadata
  * assigns them. Returns their number. */
-uint32_t admin_members(const struct meta_shard *shard, struct server_id out[2 * META_REPLICAS_MAX]);
+uint32_t admin_list_members(const struct meta_shard *shard,
+                            struct server_id out[2 * META_REPLICAS_MAX]);
 /* Writes the shard's reachable voters and learners to `out`, and returns their number. */
-uint32_t admin_members_up(const struct server *s, const struct meta_shard *shard,
-                          struct server_id out[2 * META_REPLICAS_MAX]);
+uint32_t admin_list_reachable_members(const struct server *s, const struct meta_shard *shard,
+                                      struct server_id out[2 * META_REPLICAS_MAX]);
 /* Returns shard `i` of the keyspace `default`, or NULL if there is no such shard. The
  * CLUSTER commands describe the hash slots of that keyspace. */
 const struct meta_shard *admin_default_shard(const struct server *s, uint32_t i);
@@ -87,17 +89,17 @@ const struct meta_shard *admin_default_shard(const struct server *s, uint32_t i)
 /* ---- steer.c ---- */
 /* Returns whether clients of keyspace `k` should use another server, because this server
  * cannot reach a quorum for the keyspace. Returns false if `k` is NULL. */
-bool steer_away(const struct server *s, const struct meta_keyspace *k);
+bool steer_should_redirect_keyspace(const struct server *s, const struct meta_keyspace *k);
 /* Returns whether clients of the shard's keyspace should use another server (see
- * steer_away()). Returns false if `shard` is NULL. */
-bool steer_away_from(const struct server *s, const struct meta_shard *shard);
+ * steer_should_redirect_keyspace()). Returns false if `shard` is NULL. */
+bool steer_should_redirect_shard(const struct server *s, const struct meta_shard *shard);
 /* Returns whether the clients of every keyspace should use another server. */
-bool steer_serves_nothing(const struct server *s);
+bool steer_should_redirect_all(const struct server *s);
 /* Returns whether SENTINEL and CLUSTER should recommend server `id` to clients. Normally
- * they recommend the servers that this server can reach. `away` means that this server
+ * they recommend the servers that this server can reach. `has_no_quorum` means that this server
  * cannot reach a quorum. Any working majority then includes servers that this server
  * cannot reach, so those are recommended instead. */
-bool steer_offers(const struct server *s, bool away, struct server_id id);
+bool steer_should_recommend_server(const struct server *s, bool has_no_quorum, struct server_id id);
 /* Guesses the master of a shard for which this server has no quorum. Returns a voter that
  * this server cannot reach, and that is therefore probably in the majority. Returns 0 if
  * all voters are reachable. */
@@ -105,80 +107,83 @@ struct server_id steer_guess_master(const struct server *s, const struct meta_sh
 
 /* ---- presentation.c ---- */
 /* The role of this server that ROLE, INFO and HELLO report to one connection. */
-struct present {
-    const char *mode; /* Value of the INFO field redis_mode. */
-    bool cluster;     /* Value of the INFO field cluster_enabled. */
+struct presented_role {
+    const char *redis_mode; /* Value of the INFO field redis_mode. */
+    bool cluster_enabled;   /* Value of the INFO field cluster_enabled. */
     /* The hash slots are divided among all servers, and each server appears as a master
      * (--present cluster, see struct deal). */
-    bool deals;
+    bool divides_slots;
     /* True if the client is shown this server as a Redis replica of the server `master`,
      * and not as a master. */
-    bool replica;
+    bool is_replica;
     struct server_id master;
 };
 /* Returns the Redis version that HELLO and INFO report. */
-const char *present_version(const struct server *s);
+const char *presentation_redis_version(const struct server *s);
 /* Returns the role in which this server appears to client `c`. */
-struct present present_to(const struct server *s, const struct client_ctx *c);
+struct presented_role presentation_role_for_client(const struct server *s,
+                                                   const struct client_ctx *c);
 /* Records what a command reveals about the kind of client (standalone, cluster or
  * Sentinel). Returns an error text if the command is a CLUSTER or SENTINEL command and
  * this server does not appear to the client as a cluster node or Sentinel. Otherwise
  * returns NULL. */
-const char *present_refusal(const struct server *s, struct client_ctx *c,
-                            const struct command *command);
+const char *presentation_check_command(const struct server *s, struct client_ctx *c,
+                                       const struct command *command);
 
 /* A reachable server, which ROLE and INFO list among the replicas of this server. */
 struct admin_replica {
-    struct address at; /* The server's client address. */
+    struct host_port address; /* The server's client address. */
     /* Number of log entries that the server lacks, summed over the shards that this
      * server leads. */
-    uint64_t behind;
-    uint64_t silent_s; /* Seconds since the last message from the server. */
+    uint64_t lag_entries;
+    uint64_t last_contact_s; /* Seconds since the last message from the server. */
 };
 /* Allocates in *out a list of the other reachable servers, and returns their number. Sets
  * *position to the sum of the applied log indexes of all local shards. The caller must
  * call admin_replicas_free() before the cluster membership changes, because that function
  * computes the list's size from the number of servers. */
-uint32_t admin_replicas(const struct server *s, struct admin_replica **out, uint64_t *position);
-/* Frees the list that admin_replicas() allocated. */
+uint32_t admin_list_replicas(const struct server *s, struct admin_replica **out,
+                             uint64_t *position);
+/* Frees the list that admin_list_replicas() allocated. */
 void admin_replicas_free(const struct server *s, struct admin_replica *all);
 /* Executes CONFIG GET, CONFIG SET or CONFIG RESETSTAT (config.c). */
-void admin_config(struct server *s, const struct command *command, const struct bytes *args,
-                  uint32_t n_args, struct reply *r);
+void admin_config_command(struct server *s, const struct command *command, const struct bytes *args,
+                          uint32_t n_args, struct reply *r);
 /* Starts a valid CONFIG SET and returns true if the command has to wait, because the host
  * must load files or the cluster must change maxmemory-policy. Otherwise does nothing, and
- * admin_config() executes the command. */
-bool admin_config_set_starts(struct server *s, struct client_ctx *c, const struct bytes *args,
-                             uint32_t n_args);
+ * admin_config_command() executes the command. */
+bool admin_config_set_start_async(struct server *s, struct client_ctx *c, const struct bytes *args,
+                                  uint32_t n_args);
 /* Executes CONFIG REWRITE, which replies when the host has saved the file (config.c). */
 void admin_config_rewrite(struct server *s, struct client_ctx *c);
 /* Executes INFO (info.c and stat.def). */
-void admin_info(struct server *s, const struct bytes *args, uint32_t n_args, struct reply *r);
+void admin_info_command(struct server *s, const struct bytes *args, uint32_t n_args,
+                        struct reply *r);
 /* Executes a CLUSTER subcommand (cluster.c). */
-void admin_cluster(struct server *s, const struct command *command, const struct bytes *args,
-                   struct reply *r);
+void admin_cluster_command(struct server *s, const struct command *command,
+                           const struct bytes *args, struct reply *r);
 /* Executes a SENTINEL subcommand (sentinel.c). */
-void admin_sentinel(struct server *s, const struct command *command, const struct bytes *args,
-                    struct reply *r);
+void admin_sentinel_command(struct server *s, const struct command *command,
+                            const struct bytes *args, struct reply *r);
 /* Executes a LATENCY subcommand (latency.c). */
-void admin_latency(struct server *s, const struct command *command, const struct bytes *args,
-                   uint32_t n_args, struct reply *r);
-/* Returns a server's state as SERVER LIST shows it. `held` comes from
+void admin_latency_command(struct server *s, const struct command *command,
+                           const struct bytes *args, uint32_t n_args, struct reply *r);
+/* Returns a server's state as SERVER LIST shows it. `n_replicas` comes from
  * meta_count_server_replicas(). */
-const char *admin_server_state(const struct meta_server *server, uint32_t held);
+const char *admin_server_state_name(const struct meta_server *server, uint32_t n_replicas);
 /* Executes SERVER LIST (servers.c). */
-void admin_servers(struct server *s, struct reply *r);
+void admin_server_list_command(struct server *s, struct reply *r);
 
 /* ---- commands that query all servers, and reply once each has replied or timed out
  * ---- */
 /* Executes KEYSPACE DIGEST for the keyspace `name` (report.c). */
-void admin_digest(struct server *s, struct client_ctx *c, struct bytes name);
+void admin_keyspace_digest_command(struct server *s, struct client_ctx *c, struct bytes name);
 /* Executes SHARD LIST (report.c). */
-void admin_shard_list(struct server *s, struct client_ctx *c, const struct bytes *args,
-                      uint32_t n_args);
+void admin_shard_list_command(struct server *s, struct client_ctx *c, const struct bytes *args,
+                              uint32_t n_args);
 /* Executes KEYSPACE HEALTH (health.c). */
-void admin_health(struct server *s, struct client_ctx *c, const struct bytes *args,
-                  uint32_t n_args);
+void admin_keyspace_health_command(struct server *s, struct client_ctx *c, const struct bytes *args,
+                                   uint32_t n_args);
 
 /* ---- backup.c ---- */
 /* Executes a BACKUP subcommand. */
@@ -193,8 +198,8 @@ void backups_on_iteration(struct server *s);
 void backups_free(struct server *s);
 
 /* ---- lifecycle ---- */
-/* Allocates the state of this module. INFO calls `clients` to get the statistics of the
+/* Allocates the state of this module. INFO calls `get_client_stats` to get the statistics of the
  * client connections. */
-void admin_begin(struct server *s, clients_figures_fn *clients);
+void admin_init(struct server *s, client_connection_stats_fn *get_client_stats);
 /* Frees the state of this module. */
 void admin_free(struct server *s);

@@ -37,7 +37,7 @@ struct availability {
  * is proportional to the number of shards. If the result depends on a leader that this
  * server does not know, the function asks for that leader, and a later call uses the
  * reply. */
-struct availability availability_of(struct server *s, const struct meta_keyspace *k);
+struct availability availability_assess_keyspace(struct server *s, const struct meta_keyspace *k);
 /* Returns NULL if clients should use this server. Otherwise returns the reason:
  * "starting", "stopping", "no quorum", or what a server without a cluster waits for. */
-const char *availability_not_ready(struct server *s);
+const char *availability_not_ready_reason(struct server *s);

@@ -26,28 +26,28 @@
 #include "shard/reshard/reshard.h"
 
 enum {
-    GIVEN_BYTES = 1 << 20,
-    WAIT_MS = 60000, /* Maximum time that BEGIN waits for a checkpoint. */
-    ASK_AGAIN_MS = 100,
+    CHUNK_BYTES = 1 << 20,
+    CHECKPOINT_WAIT_MS = 60000, /* Maximum time that BEGIN waits for a checkpoint. */
+    CHECKPOINT_RETRY_MS = 100,
 };
 
 /* The state of a BACKUP BEGIN command that is waiting for a checkpoint to read from. */
-struct begin {
+struct backup_begin_task {
     struct task task;
     struct group_id group;
     struct term term;
-    struct log_index wanted;
-    struct instant ask_at;
+    struct log_index required_index;
+    struct instant next_checkpoint_request_at;
     /* In MODE paxos, the local replica must first get the writes that were acknowledged before this time. 0 once the replica has them. */
-    struct instant catches_up_to;
+    struct instant catch_up_to;
 };
 
 /* ---- lifecycle ---- */
 
-static void source_close(struct backup *b)
+static void close_backup_export(struct backup *b)
 {
-    if (b->source != NULL) store_export_close(b->source);
-    b->source = NULL;
+    if (b->reader != NULL) store_export_close(b->reader);
+    b->reader = NULL;
 }
 
 static void backup_free(struct server *s, struct backup *b)
@@ -58,10 +58,10 @@ static void backup_free(struct server *s, struct backup *b)
         at = &(*at)->next;
     *at = b->next;
     s->n_backups--;
-    source_close(b);
-    backup_let_go(s, b);
+    close_backup_export(b);
+    backup_release_hold(s, b);
     b->client_ctx->backup = NULL;
-    mem_free(s->mem, b->parts, b->parts_cap * sizeof *b->parts);
+    mem_free(s->mem, b->held_shards, b->held_shards_cap * sizeof *b->held_shards);
     mem_free(s->mem, b, sizeof *b);
 }
 
@@ -98,9 +98,10 @@ struct backup *backup_new(struct server *s, struct client_ctx *c)
 
 /* Writes the reply to BACKUP BEGIN, which identifies the shard and the log position of
  * the backup. */
-static void reply_head(const struct server *s, const struct backup_part *p, struct reply *r)
+static void reply_backup_header(const struct server *s, const struct backup_shard_export *p,
+                                struct reply *r)
 {
-    const struct store_base base = store_export_base(p->copy);
+    const struct store_base base = store_export_base(p->reader);
     char cluster[20], slots[24];
 
     snprintf(cluster, sizeof cluster, "%016llx", (unsigned long long)s->identity.cluster.v);
@@ -113,11 +114,11 @@ static void reply_head(const struct server *s, const struct backup_part *p, stru
     reply_map_field_str(r, "slots", slots);
     reply_map_field_uint(r, "term", base.term.v);
     reply_map_field_uint(r, "index", base.index.v);
-    reply_map_field_uint(r, "keys", store_export_key_count(p->copy));
+    reply_map_field_uint(r, "keys", store_export_key_count(p->reader));
     reply_map_field_uint(r, "time", s->wall.ms > 0 ? (uint64_t)s->wall.ms : 0);
 }
 
-static bool is_known(const struct server *s, struct group_id group)
+static bool is_serving_shard(const struct server *s, struct group_id group)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, group);
 
@@ -125,35 +126,37 @@ static bool is_known(const struct server *s, struct group_id group)
            !meta_reshard_is_staged(&s->meta, shard);
 }
 
-bool backup_part_of(const struct server *s, struct group_id group, struct backup_part *out)
+bool backup_describe_shard(const struct server *s, struct group_id group,
+                           struct backup_shard_export *out)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, group);
 
-    if (!is_known(s, group)) return false;
-    *out = (struct backup_part){.group = group,
-                                .keyspace = meta_keyspace(&s->meta, shard->keyspace)->name,
-                                .slot_first = shard->slot_first,
-                                .slot_last = shard->slot_last};
+    if (!is_serving_shard(s, group)) return false;
+    *out = (struct backup_shard_export){.group = group,
+                                        .keyspace = meta_keyspace(&s->meta, shard->keyspace)->name,
+                                        .slot_first = shard->slot_first,
+                                        .slot_last = shard->slot_last};
     return true;
 }
 
-static void give(struct server *s, struct backup *b, const struct backup_part *p, struct reply *r)
+static void start_streaming_export(struct server *s, struct backup *b,
+                                   const struct backup_shard_export *p, struct reply *r)
 {
     const struct client_ctx *c = b->client_ctx;
 
-    source_close(b);
-    b->source = p->copy;
+    close_backup_export(b);
+    b->reader = p->reader;
     b->group = p->group;
-    b->opened = b->used = s->now;
-    b->given = 0;
+    b->opened_at = b->last_used_at = s->now;
+    b->sent_bytes = 0;
     notice_log_event(s, NOTICE_BACKUP, c->id, LOG_INFO,
                      "backup started by client %llu at %s: shard %u at log index %llu",
                      (unsigned long long)c->id, c->address, p->group.v,
-                     (unsigned long long)store_export_base(p->copy).index.v);
-    reply_head(s, p, r);
+                     (unsigned long long)store_export_base(p->reader).index.v);
+    reply_backup_header(s, p, r);
 }
 
-void backup_reply_no_export(struct shard *shard, struct reply *r)
+void backup_reply_export_failed(struct shard *shard, struct reply *r)
 {
     if (shard_reshard_final_index(shard).v != 0)
         reply_error(r, "TRYAGAIN a resharding has replaced the shard; back up the shards "
@@ -163,39 +166,42 @@ void backup_reply_no_export(struct shard *shard, struct reply *r)
                        "checkpoint; try again later");
 }
 
-static void open_part(struct server *s, struct begin *w, struct backup_part *p)
+static void open_shard_export(struct server *s, struct backup_begin_task *begin,
+                              struct backup_shard_export *p)
 {
-    struct shard *shard = server_group_state_find(s, w->group)->shard;
-    struct reply r = {&w->task.reply->bytes, w->task.resp};
+    struct shard *shard = server_group_state_find(s, begin->group)->shard;
+    struct reply r = {&begin->task.reply->bytes, begin->task.resp};
 
-    p->copy = shard_open_export(shard);
-    if (p->copy == NULL) {
-        backup_reply_no_export(shard, &r);
+    p->reader = shard_open_export(shard);
+    if (p->reader == NULL) {
+        backup_reply_export_failed(shard, &r);
         return;
     }
-    check(store_export_base(p->copy).index.v >= w->wanted.v);
-    give(s, w->task.reply->client_ctx->backup, p, &r);
+    check(store_export_base(p->reader).index.v >= begin->required_index.v);
+    start_streaming_export(s, begin->task.reply->client_ctx->backup, p, &r);
 }
 
-/* Requests a checkpoint that includes the log up to w->wanted, and opens a reader
+/* Requests a checkpoint that includes the log up to w->required_index, and opens a reader
  * (export) of that checkpoint once it exists. Returns true when BACKUP BEGIN has a reply,
  * which may be an error. */
-static bool is_written(struct server *s, struct begin *w)
+static bool open_export_if_checkpointed(struct server *s, struct backup_begin_task *begin)
 {
-    struct group_state *gs = server_group_state_find(s, w->group);
-    struct backup_part part;
+    struct group_state *gs = server_group_state_find(s, begin->group);
+    struct backup_shard_export part;
     struct term term;
 
-    if (group_state_replica(gs) == NULL || !backup_part_of(s, w->group, &part))
-        return task_fail(&w->task, ERROR_NOLEADER);
+    if (group_state_replica(gs) == NULL || !backup_describe_shard(s, begin->group, &part))
+        return task_fail(&begin->task, ERROR_NOLEADER);
     struct store *store = shard_store(gs->shard);
-    if (store_checkpoint_base(store).index.v >= w->wanted.v &&
+    if (store_checkpoint_base(store).index.v >= begin->required_index.v &&
         store_partial_checkpoint_index(store, &term).v == 0) {
-        open_part(s, w, &part);
+        open_shard_export(s, begin, &part);
         return true;
     }
-    if (shard_applied_index(gs->shard).v < w->wanted.v || s->now.ns < w->ask_at.ns) return false;
-    w->ask_at.ns = s->now.ns + ASK_AGAIN_MS * NS_PER_MS;
+    if (shard_applied_index(gs->shard).v < begin->required_index.v ||
+        s->now.ns < begin->next_checkpoint_request_at.ns)
+        return false;
+    begin->next_checkpoint_request_at.ns = s->now.ns + CHECKPOINT_RETRY_MS * NS_PER_MS;
     if (shard_has_storage_job(gs->shard)) return false;
     shard_request_checkpoint(gs->shard);
     group_state_mark_dirty(s, gs);
@@ -205,39 +211,39 @@ static bool is_written(struct server *s, struct begin *w)
 /* Returns whether the local replica is complete enough for a backup. A MODE paxos replica
  * may lack writes that a majority of the other replicas has accepted, and must fetch them
  * first. */
-static bool is_complete(struct server *s, struct begin *w)
+static bool is_replica_complete(struct server *s, struct backup_begin_task *begin)
 {
-    struct group_state *gs = server_group_state_find(s, w->group);
+    struct group_state *gs = server_group_state_find(s, begin->group);
 
-    if (w->catches_up_to.ns == 0 || group_state_replica(gs) == NULL ||
+    if (begin->catch_up_to.ns == 0 || group_state_replica(gs) == NULL ||
         !shard_is_acceptor(gs->shard))
         return true;
-    if (!shard_has_caught_up(gs->shard, w->catches_up_to)) return false;
-    w->catches_up_to.ns = 0;
-    w->wanted = shard_raft_status(gs->shard).last;
+    if (!shard_has_caught_up(gs->shard, begin->catch_up_to)) return false;
+    begin->catch_up_to.ns = 0;
+    begin->required_index = shard_raft_status(gs->shard).last;
     return true;
 }
 
-static bool begin_step(struct server *s, struct task *t)
+static bool backup_begin_step(struct server *s, struct task *t)
 {
-    struct begin *w = (struct begin *)(void *)t;
-    struct group_state *gs = server_group_state_find(s, w->group);
+    struct backup_begin_task *begin = (struct backup_begin_task *)(void *)t;
+    struct group_state *gs = server_group_state_find(s, begin->group);
 
     if (t->deadline.ns == 0) {
         /* The deadline is unset, so this is the task's first step. t->last_result holds the
          * result of the read that checks whether a majority still accepts this leader. */
         if (t->last_result.outcome != ERROR_NONE) return task_fail(t, t->last_result.outcome);
-        if (!group_state_is_leader(gs) || shard_term(gs->shard).v != w->term.v)
+        if (!group_state_is_leader(gs) || shard_term(gs->shard).v != begin->term.v)
             return task_fail(t, ERROR_NOLEADER);
-        t->deadline.ns = s->now.ns + WAIT_MS * NS_PER_MS;
-        w->catches_up_to = s->now;
+        t->deadline.ns = s->now.ns + CHECKPOINT_WAIT_MS * NS_PER_MS;
+        begin->catch_up_to = s->now;
         /* Let the replica start to catch up in this event loop iteration. */
         if (shard_is_acceptor(gs->shard)) group_state_mark_dirty(s, gs);
     }
-    return is_complete(s, w) && is_written(s, w);
+    return is_replica_complete(s, begin) && open_export_if_checkpointed(s, begin);
 }
 
-static void begin_too_late(struct server *s, struct task *t)
+static void on_backup_begin_timeout(struct server *s, struct task *t)
 {
     struct reply r = {&t->reply->bytes, t->resp};
 
@@ -246,18 +252,19 @@ static void begin_too_late(struct server *s, struct task *t)
                     "checkpointed within 60 seconds; check this server's log and try again");
 }
 
-static void begin_end(struct server *s, struct task *t)
+static void finish_backup_begin(struct server *s, struct task *t)
 {
     struct client_ctx *c = t->reply->client_ctx;
 
-    if (c != NULL && c->backup != NULL && c->backup->source == NULL) backup_end(s, c);
+    if (c != NULL && c->backup != NULL && c->backup->reader == NULL) backup_end(s, c);
 }
 
 /* Redirects the client to the shard's leader with MOVED, or replies NOLEADER if the
  * leader is unknown. */
-static void moved(struct server *s, struct client_ctx *c, const struct meta_shard *shard)
+static void reply_moved_to_leader(struct server *s, struct client_ctx *c,
+                                  const struct meta_shard *shard)
 {
-    const struct server_id leader = admin_leader(s, shard->group);
+    const struct server_id leader = admin_known_leader(s, shard->group);
     const struct meta_server *server = meta_server(&s->meta, leader);
     char text[META_ADDRESS_MAX + 32];
 
@@ -271,7 +278,7 @@ static void moved(struct server *s, struct client_ctx *c, const struct meta_shar
     client_reply_error(s, c, text);
 }
 
-struct group_id backup_shard(struct bytes number)
+struct group_id backup_parse_shard_id(struct bytes number)
 {
     int64_t v = 0;
     const bool is_number = parse_i64(number, &v) && v > META_GROUP && v <= UINT32_MAX;
@@ -279,18 +286,18 @@ struct group_id backup_shard(struct bytes number)
     return (struct group_id){is_number ? (uint32_t)v : META_GROUP};
 }
 
-bool backup_is_here(struct server *s, struct client_ctx *c, struct group_id group)
+bool backup_check_leads_shard(struct server *s, struct client_ctx *c, struct group_id group)
 {
-    if (group.v == META_GROUP || !is_known(s, group)) {
+    if (group.v == META_GROUP || !is_serving_shard(s, group)) {
         client_reply_error(s, c, "ERR no such shard; SHARD LIST shows the shard numbers");
         return false;
     }
     if (group_state_is_leader(server_group_state_find(s, group))) return true;
-    moved(s, c, meta_shard(&s->meta, group));
+    reply_moved_to_leader(s, c, meta_shard(&s->meta, group));
     return false;
 }
 
-struct request *backup_round(struct server *s, struct group_id group)
+struct request *backup_new_leader_check_request(struct server *s, struct group_id group)
 {
     /* The read is a WATCH request without keys, which reads no data. */
     const struct forward f = {.kind = FORWARD_WATCH, .resp_version = 2};
@@ -309,25 +316,25 @@ static void reply_timed_out(struct server *s, struct client_ctx *c)
                        "less than 1 MB per second; start the backup again");
 }
 
-static void begin(struct server *s, struct client_ctx *c, struct bytes number)
+static void execute_backup_begin(struct server *s, struct client_ctx *c, struct bytes number)
 {
-    const struct group_id group = backup_shard(number);
-    struct backup_part fixed = backup_fixed(c->backup, group);
+    const struct group_id group = backup_parse_shard_id(number);
+    struct backup_shard_export fixed = backup_take_fixed_export(c->backup, group);
 
     /* BACKUP FIX opened a reader for this shard, but the shard's keyspace has been
      * dropped since. The reader of a shard that a resharding has replaced stays valid. */
-    if (fixed.copy != NULL && !is_known(s, group) &&
+    if (fixed.reader != NULL && !is_serving_shard(s, group) &&
         meta_reshard_successor_keyspace(&s->meta, group) == 0) {
-        store_export_close(fixed.copy);
-        fixed.copy = NULL;
+        store_export_close(fixed.reader);
+        fixed.reader = NULL;
     }
-    if (fixed.copy != NULL) {
+    if (fixed.reader != NULL) {
         struct reply r = immediate_reply_begin(c);
-        give(s, c->backup, &fixed, &r);
+        start_streaming_export(s, c->backup, &fixed, &r);
         immediate_reply_end(s, c);
         return;
     }
-    if (c->backup != NULL && c->backup->ended && c->backup->n_parts > 0) {
+    if (c->backup != NULL && c->backup->is_aborted && c->backup->n_held_shards > 0) {
         /* This client's backup of several shards was aborted. Do not fall back to a new
          * checkpoint of this shard, which would not be consistent with the shards that
          * the client has already read. */
@@ -335,31 +342,31 @@ static void begin(struct server *s, struct client_ctx *c, struct bytes number)
         return;
     }
     backup_end(s, c);
-    if (!backup_is_here(s, c, group) || backup_new(s, c) == NULL) return;
-    static const struct task_kind kind = {.size = sizeof(struct begin),
-                                          .step = begin_step,
-                                          .on_timeout = begin_too_late,
-                                          .cleanup = begin_end};
-    struct begin *w = task_new(s, c, &kind);
+    if (!backup_check_leads_shard(s, c, group) || backup_new(s, c) == NULL) return;
+    static const struct task_kind kind = {.size = sizeof(struct backup_begin_task),
+                                          .step = backup_begin_step,
+                                          .on_timeout = on_backup_begin_timeout,
+                                          .cleanup = finish_backup_begin};
+    struct backup_begin_task *begin = task_new(s, c, &kind);
     const struct raft_info info = shard_raft_status(server_group_state_find(s, group)->shard);
 
-    w->group = group;
-    w->term = info.term;
-    if (s->config.mutant != MUTANT_backup_of_checkpoint) w->wanted = info.last;
-    task_submit_request(s, &w->task, backup_round(s, group));
-    task_start(s, &w->task);
+    begin->group = group;
+    begin->term = info.term;
+    if (s->config.mutant != MUTANT_backup_of_checkpoint) begin->required_index = info.last;
+    task_submit_request(s, &begin->task, backup_new_leader_check_request(s, group));
+    task_start(s, &begin->task);
 }
 
 /* ---- NEXT ---- */
 
-/* Reports the corrupt record with the storage engine key `ekey`, which starts the repair.
+/* Reports the corrupt record with the storage engine key `engine_key`, which starts the repair.
  * The error is permanent only if no healthy replica can take over. */
-static void reply_corrupt(struct server *s, struct client_ctx *c, struct bytes ekey)
+static void reply_corrupt(struct server *s, struct client_ctx *c, struct bytes engine_key)
 {
     struct group_state *gs = server_group_state_find(s, c->backup->group);
     const bool has_replica = gs != NULL && gs->shard != NULL;
 
-    scrub_report(s, ekey);
+    scrub_report_corrupt_record(s, engine_key);
     if (has_replica) integrity_advance_checks(s, gs);
     if (has_replica && shard_service(gs->shard) == SERVICE_LAST_RESORT)
         client_reply_error(s, c,
@@ -372,28 +379,28 @@ static void reply_corrupt(struct server *s, struct client_ctx *c, struct bytes e
                            "healthy replica is taking over; send BACKUP BEGIN again");
 }
 
-static void next(struct server *s, struct client_ctx *c)
+static void execute_backup_next(struct server *s, struct client_ctx *c)
 {
     struct backup *b = c->backup;
 
-    if (b == NULL || (b->source == NULL && !b->ended)) {
+    if (b == NULL || (b->reader == NULL && !b->is_aborted)) {
         client_reply_error(s, c,
                            "ERR no backup in progress on this connection; send BACKUP "
                            "BEGIN shard first");
         return;
     }
-    if (b->ended) {
+    if (b->is_aborted) {
         reply_timed_out(s, c);
         return;
     }
-    if (!mem_has_space(s->mem, 2 * GIVEN_BYTES)) {
+    if (!mem_has_space(s->mem, 2 * CHUNK_BYTES)) {
         client_reply_error_code(s, c, ERROR_FULL_MEMORY);
         return;
     }
     struct buf piece = buf_new(s->mem);
-    const bool any = store_export_read(b->source, GIVEN_BYTES, &piece);
+    const bool any = store_export_read(b->reader, CHUNK_BYTES, &piece);
     struct bytes corrupt;
-    if (store_export_failed(b->source, &corrupt)) {
+    if (store_export_failed(b->reader, &corrupt)) {
         buf_free(&piece);
         reply_corrupt(s, c, corrupt);
         return;
@@ -404,34 +411,34 @@ static void next(struct server *s, struct client_ctx *c)
     else
         reply_null(&r);
     immediate_reply_end(s, c);
-    b->given += piece.len;
-    b->used = s->now;
+    b->sent_bytes += piece.len;
+    b->last_used_at = s->now;
     buf_free(&piece);
     if (any) return;
-    source_close(b);
-    if (b->n_parts == 0) backup_free(s, b);
+    close_backup_export(b);
+    if (b->n_held_shards == 0) backup_free(s, b);
 }
 
-static bool is_too_old(const struct server *s, const struct backup *b)
+static bool is_backup_idle_or_slow(const struct server *s, const struct backup *b)
 {
-    const uint64_t due_ns = b->given / BACKUP_RATE_BYTES_S * NS_PER_SEC +
-                            BACKUP_GRACE_MS * NS_PER_MS;
+    const uint64_t allowed_ns = b->sent_bytes / BACKUP_RATE_BYTES_S * NS_PER_SEC +
+                                BACKUP_GRACE_MS * NS_PER_MS;
 
-    if (b->used.ns == 0 || b->ended) return false;
-    return (b->source != NULL && s->now.ns - b->opened.ns > due_ns) ||
-           s->now.ns - b->used.ns > BACKUP_IDLE_MS * NS_PER_MS;
+    if (b->last_used_at.ns == 0 || b->is_aborted) return false;
+    return (b->reader != NULL && s->now.ns - b->opened_at.ns > allowed_ns) ||
+           s->now.ns - b->last_used_at.ns > BACKUP_IDLE_MS * NS_PER_MS;
 }
 
 void backups_on_iteration(struct server *s)
 {
     for (struct backup *b = s->admin->backups; b != NULL; b = b->next) {
         backup_hold_on_iteration(s, b);
-        if (!is_too_old(s, b)) continue;
+        if (!is_backup_idle_or_slow(s, b)) continue;
         server_log(s, LOG_WARNING, "backup aborted: client %llu was idle or read too slowly",
                    (unsigned long long)b->client_ctx->id);
-        source_close(b);
-        backup_let_go(s, b);
-        b->ended = true;
+        close_backup_export(b);
+        backup_release_hold(s, b);
+        b->is_aborted = true;
     }
 }
 
@@ -439,12 +446,12 @@ void backup_command(struct server *s, struct client_ctx *c, const struct command
                     const struct bytes *args, uint32_t n_args)
 {
     switch ((int)command->id) {
-    case COMMAND_BACKUP_HOLD: backup_hold(s, c, args + 2, n_args - 2); return;
-    case COMMAND_BACKUP_FIX: backup_fix(s, c); return;
-    case COMMAND_BACKUP_BEGIN: begin(s, c, args[2]); return;
-    case COMMAND_BACKUP_NEXT: next(s, c); return;
+    case COMMAND_BACKUP_HOLD: backup_hold_command(s, c, args + 2, n_args - 2); return;
+    case COMMAND_BACKUP_FIX: backup_fix_command(s, c); return;
+    case COMMAND_BACKUP_BEGIN: execute_backup_begin(s, c, args[2]); return;
+    case COMMAND_BACKUP_NEXT: execute_backup_next(s, c); return;
     case COMMAND_BACKUP_DONE:
-        backup_time_set(s);
+        backup_time_record_success(s);
         client_reply_simple(s, c, "OK");
         return;
     default:

@@ -19,37 +19,37 @@
 #include "admin/admin.h"
 #include "store/disk/export.h"
 
-struct backup_part {
+struct backup_shard_export {
     struct group_id group;
     /* A resharding may replace the shard before BACKUP BEGIN, so these are copies. */
     struct meta_text keyspace;
     uint32_t slot_first, slot_last;
     /* The reader of the shard's checkpoint (export) that BACKUP FIX opened. NULL before
      * FIX, and after BACKUP BEGIN has taken over the reader. */
-    struct store_export *copy;
+    struct store_export *reader;
 };
 
 struct backup {
     struct client_ctx *client_ctx;
     /* The shards whose cross-shard transactions BACKUP HOLD has paused. */
-    struct backup_part *parts;
-    uint32_t n_parts, parts_cap;
+    struct backup_shard_export *held_shards;
+    uint32_t n_held_shards, held_shards_cap;
     /* Time at which the pause of cross-shard transactions (BACKUP HOLD) times out. 0 if
      * nothing is paused, or if BACKUP FIX has frozen the state of all the shards. */
-    struct instant held_until;
+    struct instant hold_deadline;
     /* The checkpoint reader (export) that BACKUP NEXT reads from, or NULL. */
-    struct store_export *source;
-    struct group_id group; /* The shard that `source` reads. */
+    struct store_export *reader;
+    struct group_id group; /* The shard that `reader` reads. */
     /* True if the backup was aborted because the client was too slow. BACKUP NEXT then
      * returns an error. */
-    bool ended;
-    uint64_t given;
-    /* Time at which the server began to stream the checkpoint in `source` to the
+    bool is_aborted;
+    uint64_t sent_bytes;
+    /* Time at which the server began to stream the checkpoint in `reader` to the
      * client. */
-    struct instant opened;
+    struct instant opened_at;
     /* Time of the client's last activity. 0 until the backup's data is ready to be
      * read. */
-    struct instant used;
+    struct instant last_used_at;
     struct backup *next;
 };
 
@@ -58,31 +58,33 @@ struct backup {
 struct backup *backup_new(struct server *s, struct client_ctx *c);
 /* Parses a shard number. Returns META_GROUP if the text is not a valid number for a data
  * shard. */
-struct group_id backup_shard(struct bytes number);
+struct group_id backup_parse_shard_id(struct bytes number);
 /* Fills `out` and returns true if the shard exists and serves clients. */
-bool backup_part_of(const struct server *s, struct group_id group, struct backup_part *out);
+bool backup_describe_shard(const struct server *s, struct group_id group,
+                           struct backup_shard_export *out);
 /* Returns whether the shard exists and this server leads it. If not, also replies to the
  * client with an error or a redirect. */
-bool backup_is_here(struct server *s, struct client_ctx *c, struct group_id group);
+bool backup_check_leads_shard(struct server *s, struct client_ctx *c, struct group_id group);
 /* Returns a new request for a linearizable read of no keys. A successful read proves that
  * a majority still accepts the shard's leader. */
-struct request *backup_round(struct server *s, struct group_id group);
+struct request *backup_new_leader_check_request(struct server *s, struct group_id group);
 
 /* ---- hold.c ---- */
 /* Executes BACKUP HOLD. `args` are the shard numbers. */
-void backup_hold(struct server *s, struct client_ctx *c, const struct bytes *args, uint32_t n_args);
+void backup_hold_command(struct server *s, struct client_ctx *c, const struct bytes *args,
+                         uint32_t n_args);
 /* Executes BACKUP FIX, which freezes the state of the shards that BACKUP HOLD has paused,
  * and opens a reader of that state for each shard. */
-void backup_fix(struct server *s, struct client_ctx *c);
+void backup_fix_command(struct server *s, struct client_ctx *c);
 /* Replies with the reason why shard_open_export() has failed for the shard. */
-void backup_reply_no_export(struct shard *shard, struct reply *r);
+void backup_reply_export_failed(struct shard *shard, struct reply *r);
 /* Resumes the cross-shard transactions that the backup has paused, and closes the
  * checkpoint readers (exports) that BACKUP BEGIN has not taken over. */
-void backup_let_go(struct server *s, struct backup *b);
+void backup_release_hold(struct server *s, struct backup *b);
 /* Returns the part that BACKUP FIX opened for a shard. The caller must close the part's
  * reader. That reader is NULL if there is no such part or it was already returned. `b` may
  * be NULL. */
-struct backup_part backup_fixed(struct backup *b, struct group_id group);
+struct backup_shard_export backup_take_fixed_export(struct backup *b, struct group_id group);
 /* Checks the pause of cross-shard transactions that BACKUP HOLD started. Cancels its
  * timeout once BACKUP FIX has frozen the state of all the shards, or ends the pause if
  * the timeout has passed. */

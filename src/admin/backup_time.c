@@ -15,7 +15,7 @@ void backup_time_load(struct server *s)
         t->ms = t->job_ms = load_u64le(value.at);
 }
 
-static int write_time(struct kv_job *job, struct kv_txn *txn)
+static int run_backup_time_job(struct kv_job *job, struct kv_txn *txn)
 {
     uint8_t value[sizeof(uint64_t)];
 
@@ -23,32 +23,32 @@ static int write_time(struct kv_job *job, struct kv_txn *txn)
     return job->ops->put(txn, BACKUP_TIME_KEY, (struct bytes){value, sizeof value});
 }
 
-static void save(struct server *s)
+static void save_backup_time(struct server *s)
 {
     struct backup_time *t = &s->admin->backup_time;
 
     if (t->job.id != 0 || t->job_ms == t->ms) return;
     t->job_ms = t->ms;
     t->job = (struct kv_job){
-        .run = write_time, .writes = true, .ops = s->config.kv.ops, .id = ++s->next_job};
+        .run = run_backup_time_job, .writes = true, .ops = s->config.kv.ops, .id = ++s->next_job};
     server_add_action(s, SERVER_JOB)->job = &t->job;
     s->n_jobs++;
 }
 
-void backup_time_set(struct server *s)
+void backup_time_record_success(struct server *s)
 {
     s->admin->backup_time.ms = (uint64_t)s->wall.ms;
-    save(s);
+    save_backup_time(s);
 }
 
 /* A save that failed for lack of disk space is not retried. The next backup saves again,
  * and until then a restart reports an older time. */
-bool backup_time_job_done(struct server *s, const struct kv_job *job)
+bool backup_time_on_job_done(struct server *s, const struct kv_job *job)
 {
     struct backup_time *t = &s->admin->backup_time;
 
     if (job != &t->job) return false;
     t->job.id = 0;
-    save(s);
+    save_backup_time(s);
     return true;
 }

@@ -20,6 +20,6 @@ struct backup_time {
 /* Loads the saved time at startup. */
 void backup_time_load(struct server *s);
 /* Records that a backup has just succeeded, and starts to save the time. */
-void backup_time_set(struct server *s);
+void backup_time_record_success(struct server *s);
 /* Handles the end of the job that saves the time. Returns false for any other job. */
-bool backup_time_job_done(struct server *s, const struct kv_job *job);
+bool backup_time_on_job_done(struct server *s, const struct kv_job *job);

@@ -5,7 +5,7 @@
 #include "admin/check.h"
 
 /* Removes INTEGRITY_STRANDED from the end of `problem`. Returns whether it was there. */
-static bool take_stranded(struct bytes *problem)
+static bool strip_stranded_suffix(struct bytes *problem)
 {
     const struct bytes end = BYTES_OF(INTEGRITY_STRANDED);
 
@@ -16,16 +16,16 @@ static bool take_stranded(struct bytes *problem)
     return true;
 }
 
-enum integrity_state integrity_of_problem(struct bytes problem)
+enum integrity_state integrity_state_from_problem(struct bytes problem)
 {
-    (void)take_stranded(&problem);
+    (void)strip_stranded_suffix(&problem);
     for (enum integrity_state state = INTEGRITY_DISPUTED;
          problem.len > 0 && state <= INTEGRITY_DIVERGED; state++)
         if (bytes_equal(problem, bytes_of_str(integrity_problem(state)))) return state;
     return INTEGRITY_HEALTHY;
 }
 
-struct tally {
+struct integrity_tally {
     enum integrity_state worst;
     struct server_id server, unreachable; /* One server of each kind, or 0. */
     uint32_t healthy, corrupt;
@@ -35,8 +35,8 @@ struct tally {
 
 /* Returns whether the replica on server `id` has data to repair with. A new learner has none. In
  * MODE paxos only the voters have, and during a change only the old voters are sure to. */
-static bool has_data(const struct meta_shard *shard, struct server_id id,
-                     const struct report_row *row)
+static bool has_data_for_repair(const struct meta_shard *shard, struct server_id id,
+                                const struct report_row *row)
 {
     const bool is_changing = !shard->settled && shard->n_old > 0;
     const struct server_id *ids = is_changing ? shard->old : shard->voters;
@@ -48,9 +48,10 @@ static bool has_data(const struct meta_shard *shard, struct server_id id,
     return false;
 }
 
-static struct tally count_replicas(const struct gather *g, const struct meta_shard *shard)
+static struct integrity_tally tally_replica_integrity(const struct gather *g,
+                                                      const struct meta_shard *shard)
 {
-    struct tally t = {.worst = INTEGRITY_HEALTHY};
+    struct integrity_tally t = {.worst = INTEGRITY_HEALTHY};
 
     for (uint32_t i = 0; i < g->n_parts; i++) {
         const struct gather_part *part = &g->parts[i];
@@ -58,12 +59,12 @@ static struct tally count_replicas(const struct gather *g, const struct meta_sha
         if (part->state != PART_RECEIVED && meta_shard_has_member(shard, part->server))
             t.unreachable = part->server;
         if (row == NULL) continue;
-        const enum integrity_state state = integrity_of_problem(row->problem);
-        t.healthy += state == INTEGRITY_HEALTHY && has_data(shard, part->server, row);
+        const enum integrity_state state = integrity_state_from_problem(row->problem);
+        t.healthy += state == INTEGRITY_HEALTHY && has_data_for_repair(shard, part->server, row);
         t.corrupt += integrity_needs_repair(state);
         t.halted += state > INTEGRITY_CORRUPT;
         struct bytes problem = row->problem;
-        const bool is_stranded = take_stranded(&problem);
+        const bool is_stranded = strip_stranded_suffix(&problem);
         /* A stranded replica is named first, because its repair needs the operator. */
         if (is_stranded == t.is_stranded ? state <= t.worst : t.is_stranded) continue;
         t.is_stranded = is_stranded;
@@ -76,11 +77,11 @@ static struct tally count_replicas(const struct gather *g, const struct meta_sha
 void health_explain_integrity(const struct server *s, const struct gather *g,
                               const struct meta_shard *shard, struct health *h)
 {
-    const struct tally t = count_replicas(g, shard);
+    const struct integrity_tally t = tally_replica_integrity(g, shard);
     const bool is_rebuilt = t.worst == INTEGRITY_HEALTHY;
     const char *name = meta_server_name(&s->meta, is_rebuilt ? shard->withdrawn[0] : t.server);
 
-    snprintf(h->why, sizeof h->why, "shard %u on %s: %s%s%s", shard->group.v, name,
+    snprintf(h->reason, sizeof h->reason, "shard %u on %s: %s%s%s", shard->group.v, name,
              is_rebuilt ? "the replica was corrupt and is being rebuilt"
                         : integrity_problem(t.worst),
              t.is_stranded ? INTEGRITY_STRANDED : "",
@@ -91,33 +92,33 @@ void health_explain_integrity(const struct server *s, const struct gather *g,
     h->remedy = (struct remedy){.kind = REMEDY_NONE};
     if (t.unreachable.v != 0) {
         h->remedy = (struct remedy){REMEDY_START, {{t.unreachable}, 1}};
-        snprintf(h->help, sizeof h->help,
+        snprintf(h->advice, sizeof h->advice,
                  "restart %s, whose replica the repair may need; nothing is overwritten "
                  "meanwhile",
                  meta_server_name(&s->meta, t.unreachable));
     } else if (t.worst == INTEGRITY_DISPUTED) {
-        snprintf(h->help, sizeof h->help,
+        snprintf(h->advice, sizeof h->advice,
                  "nothing was changed; find out which replica is right, as described in "
                  "docs/operations/integrity.md");
     } else if (t.healthy > 0 && t.is_stranded) {
-        snprintf(h->help, sizeof h->help,
+        snprintf(h->advice, sizeof h->advice,
                  "no automatic repair is possible; copy the recent writes that you need "
                  "from %s, because the others will be lost; then restart it with an empty "
                  "data directory and run: sennit cluster replace %s; see "
                  "docs/operations/integrity.md",
                  name, name);
     } else if (t.healthy > 0) {
-        snprintf(h->help, sizeof h->help,
+        snprintf(h->advice, sizeof h->advice,
                  "the repair is automatic; check the disk and the memory of %s", name);
     } else if (t.halted == t.corrupt) {
-        snprintf(h->help, sizeof h->help, "restore a backup; see docs/operations/integrity.md");
+        snprintf(h->advice, sizeof h->advice, "restore a backup; see docs/operations/integrity.md");
     } else if (t.corrupt > 1 && meta_shard_is_leaderless(&s->meta, shard) &&
                !meta_shard_is_paxos(&s->meta, shard)) {
-        snprintf(h->help, sizeof h->help,
+        snprintf(h->advice, sizeof h->advice,
                  "reduce the keyspace to one replica and write the corrupt keys again, or "
                  "restore a backup; see docs/operations/integrity.md");
     } else {
-        snprintf(h->help, sizeof h->help,
+        snprintf(h->advice, sizeof h->advice,
                  "the log of %s names the corrupt keys; write or delete them, or restore "
                  "a backup; see docs/operations/integrity.md",
                  name);

@@ -21,25 +21,25 @@ enum { VALUE_TEXT_MAX = 4096, HOST_POLL_MS = 2 };
 
 /* Sets *v to the current value of a numeric setting. Returns false if the host owns the
  * value. */
-static bool number_of(const struct server *s, const struct setting *at, uint64_t *v)
+static bool get_numeric_setting(const struct server *s, const struct setting *setting, uint64_t *v)
 {
-    if (at == &settings[SETTING_MEMORY])
+    if (setting == &settings[SETTING_MEMORY])
         *v = s->mem->limit;
-    else if (at == &settings[SETTING_MAXMEMORY_POLICY])
+    else if (setting == &settings[SETTING_MAXMEMORY_POLICY])
         *v = admin_maxmemory_policy(s);
-    else if (at->limit_bytes > 0)
-        *v = setting_get_limit(at, &s->config.limits);
+    else if (setting->limit_bytes > 0)
+        *v = setting_get_limit(setting, &s->config.limits);
     else
         return false;
     return true;
 }
 
-static void number_set(struct server *s, const struct setting *at, uint64_t v)
+static void set_numeric_setting(struct server *s, const struct setting *setting, uint64_t v)
 {
-    if (at == &settings[SETTING_MEMORY])
+    if (setting == &settings[SETTING_MEMORY])
         s->mem->limit = (size_t)v;
     else
-        setting_set_limit(at, &s->config.limits, v);
+        setting_set_limit(setting, &s->config.limits, v);
     s->transfer_rate.bytes_per_s = s->config.limits.transfer_bytes_per_s;
     if (s->wal != NULL) wal_set_keep_bytes(s->wal, s->config.limits.wal_keep_bytes);
     for (uint32_t i = 0; i < s->n_groups; i++)
@@ -49,49 +49,53 @@ static void number_set(struct server *s, const struct setting *at, uint64_t v)
 
 /* ---- GET ---- */
 
-static bool value_text(const struct server *s, const struct setting *at, char out[VALUE_TEXT_MAX])
+static bool format_setting_value(const struct server *s, const struct setting *setting,
+                                 char out[VALUE_TEXT_MAX])
 {
     uint64_t v;
 
-    if (at == &settings[SETTING_CLUSTER_ENABLED]) {
-        snprintf(out, VALUE_TEXT_MAX, "%s", present_to(s, s->admin->asking).cluster ? "yes" : "no");
-    } else if (at->kind == SETTING_IS_FIXED) {
-        snprintf(out, VALUE_TEXT_MAX, "%s", at->text);
-    } else if (at == &settings[SETTING_NAME]) {
+    if (setting == &settings[SETTING_CLUSTER_ENABLED]) {
+        snprintf(out, VALUE_TEXT_MAX, "%s",
+                 presentation_role_for_client(s, s->admin->current_client).cluster_enabled ? "yes"
+                                                                                           : "no");
+    } else if (setting->kind == SETTING_IS_FIXED) {
+        snprintf(out, VALUE_TEXT_MAX, "%s", setting->text);
+    } else if (setting == &settings[SETTING_NAME]) {
         snprintf(out, VALUE_TEXT_MAX, "%s", s->identity.name);
-    } else if (at->kind == SETTING_IS_OUTPUT_LIMITS) {
+    } else if (setting->kind == SETTING_IS_OUTPUT_LIMITS) {
         output_limits_format(&s->config.limits.client_output_limits, out);
-    } else if (number_of(s, at, &v)) {
-        setting_format(at, v, out);
+    } else if (get_numeric_setting(s, setting, &v)) {
+        setting_format(setting, v, out);
     } else {
         return s->config.config_get != NULL &&
-               s->config.config_get(s->config.host_ctx, at->name, out, VALUE_TEXT_MAX);
+               s->config.config_get(s->config.host_ctx, setting->name, out, VALUE_TEXT_MAX);
     }
     return true;
 }
 
-static struct bytes lowered(struct bytes text, uint8_t *out, size_t room)
+static struct bytes copy_lowercase(struct bytes text, uint8_t *out, size_t capacity)
 {
-    const size_t len = text.len < room ? text.len : room;
+    const size_t len = text.len < capacity ? text.len : capacity;
 
     for (size_t i = 0; i < len; i++)
         out[i] = text.at[i] >= 'A' && text.at[i] <= 'Z' ? (uint8_t)(text.at[i] + 32) : text.at[i];
     return (struct bytes){out, len};
 }
 
-static bool is_asked(const char *name, const struct bytes *patterns, uint32_t n)
+static bool matches_any_pattern(const char *name, const struct bytes *patterns, uint32_t n)
 {
     for (uint32_t i = 0; name != NULL && i < n; i++) {
         uint8_t lower[128];
-        if (glob_match(lowered(patterns[i], lower, sizeof lower), bytes_of_str(name))) return true;
+        if (glob_match(copy_lowercase(patterns[i], lower, sizeof lower), bytes_of_str(name)))
+            return true;
     }
     return false;
 }
 
 /* Executes CONFIG GET. A setting is returned under each of its names that matches a
  * pattern, because a program looks for the name that it asked for. */
-static void get(struct server *s, const struct bytes *patterns, uint32_t n_patterns,
-                struct reply *r)
+static void execute_config_get(struct server *s, const struct bytes *patterns, uint32_t n_patterns,
+                               struct reply *r)
 {
     struct buf text = buf_new(s->mem);
     struct reply found = {&text, r->version};
@@ -102,15 +106,15 @@ static void get(struct server *s, const struct bytes *patterns, uint32_t n_patte
                                      settings[i].old_name};
         for (uint32_t k = 0; k < sizeof names / sizeof *names; k++) {
             char value[VALUE_TEXT_MAX];
-            if (!is_asked(names[k], patterns, n_patterns)) continue;
-            if (!value_text(s, &settings[i], value)) continue;
+            if (!matches_any_pattern(names[k], patterns, n_patterns)) continue;
+            if (!format_setting_value(s, &settings[i], value)) continue;
             reply_bulk_str(&found, names[k]);
             reply_bulk_str(&found, value);
             n++;
         }
     }
     /* The password of the user `default` is not a setting of this server. */
-    if (is_asked("requirepass", patterns, n_patterns)) {
+    if (matches_any_pattern("requirepass", patterns, n_patterns)) {
         reply_map_field_str(&found, "requirepass",
                             users_default(s)->nopass ? "" : USERS_HIDDEN_PASSWORD);
         n++;
@@ -122,7 +126,7 @@ static void get(struct server *s, const struct bytes *patterns, uint32_t n_patte
 
 /* ---- SET ---- */
 
-static void refuse(struct reply *r, struct bytes name, const char *why)
+static void reply_config_set_error(struct reply *r, struct bytes name, const char *why)
 {
     reply_errorf(r, "ERR CONFIG SET failed (possibly related to argument '%.*s') - %s",
                  (int)(name.len < 128 ? name.len : 128), (const char *)name.at, why);
@@ -130,139 +134,147 @@ static void refuse(struct reply *r, struct bytes name, const char *why)
 
 /* Returns whether CONFIG SET accepts `value` for the setting. If not, writes the error to
  * `r`. */
-static bool is_fit(const struct server *s, const struct setting *at, struct bytes name,
-                   struct bytes value, struct reply *r)
+static bool validate_setting(const struct server *s, const struct setting *setting,
+                             struct bytes name, struct bytes value, struct reply *r)
 {
-    char now[VALUE_TEXT_MAX], wanted[SETTING_DESCRIPTION_MAX], why[SETTING_DESCRIPTION_MAX + 32];
+    char current[VALUE_TEXT_MAX], wanted[SETTING_DESCRIPTION_MAX],
+        why[SETTING_DESCRIPTION_MAX + 32];
     uint64_t v;
 
     /* Setting the current value always succeeds, even for a read-only setting, because
      * tools set the values that they expect. */
-    if (value_text(s, at, now) && bytes_equal(value, bytes_of_str(now))) return true;
-    if (!at->may_set || (at->reloads != RELOAD_NONE && s->config.config_reload == NULL)) {
-        refuse(r, name,
-               at->is_flag ? "can't set immutable config: change the flag or the config "
-                             "file, and restart the server"
-                           : "can't set immutable config");
+    if (format_setting_value(s, setting, current) && bytes_equal(value, bytes_of_str(current)))
+        return true;
+    if (!setting->may_set || (setting->reloads != RELOAD_NONE && s->config.config_reload == NULL)) {
+        reply_config_set_error(r, name,
+                               setting->is_flag
+                                   ? "can't set immutable config: change the flag or the config "
+                                     "file, and restart the server"
+                                   : "can't set immutable config");
         return false;
     }
     /* The host checks these values when it loads the files. */
-    if (at->reloads != RELOAD_NONE && !setting_is_number(at)) return true;
-    if (at->kind == SETTING_IS_OUTPUT_LIMITS) {
+    if (setting->reloads != RELOAD_NONE && !setting_is_number(setting)) return true;
+    if (setting->kind == SETTING_IS_OUTPUT_LIMITS) {
         struct output_limits unused = {0};
         const char *error = output_limits_parse(value, &unused);
-        if (error != NULL) refuse(r, name, error);
+        if (error != NULL) reply_config_set_error(r, name, error);
         return error == NULL;
     }
-    if (setting_parse(at, value, &v)) return true;
-    setting_describe_valid_values(at, wanted);
+    if (setting_parse(setting, value, &v)) return true;
+    setting_describe_valid_values(setting, wanted);
     snprintf(why, sizeof why, "argument must be %s", wanted);
-    refuse(r, name, why);
+    reply_config_set_error(r, name, why);
     return false;
 }
 
 /* Returns whether a path or passphrase is a value for the config file, rather than the text
  * with which CONFIG GET stands in for one. */
-static bool may_be_saved(const struct setting *at, struct bytes value)
+static bool is_savable_value(const struct setting *setting, struct bytes value)
 {
-    if (at->kind == SETTING_IS_PASSPHRASE) return !bytes_equal(value, BYTES_OF(SETTING_HIDDEN));
-    return value.len > 0 || at->may_be_empty;
+    if (setting->kind == SETTING_IS_PASSPHRASE)
+        return !bytes_equal(value, BYTES_OF(SETTING_HIDDEN));
+    return value.len > 0 || setting->may_be_empty;
 }
 
-/* Applies a value that is_fit() has accepted, and reports the change to the host. */
-static void apply(struct server *s, const struct setting *at, struct bytes value)
+/* Applies a value that validate_setting() has accepted, and reports the change to the host. */
+static void apply_setting(struct server *s, const struct setting *setting, struct bytes value)
 {
     struct output_limits *limits = &s->config.limits.client_output_limits;
     char text[VALUE_TEXT_MAX];
     uint64_t v;
 
-    if (at->kind == SETTING_IS_OUTPUT_LIMITS) {
+    if (setting->kind == SETTING_IS_OUTPUT_LIMITS) {
         check(output_limits_parse(value, limits) == NULL);
         output_limits_format(limits, text);
-    } else if (at->may_set && setting_parse(at, value, &v)) {
-        if (at == &settings[SETTING_MEMORY] || at->limit_bytes > 0) number_set(s, at, v);
-        setting_format_with_unit(at, v, text);
-    } else if (at->reloads != RELOAD_NONE && may_be_saved(at, value)) {
+    } else if (setting->may_set && setting_parse(setting, value, &v)) {
+        if (setting == &settings[SETTING_MEMORY] || setting->limit_bytes > 0)
+            set_numeric_setting(s, setting, v);
+        setting_format_with_unit(setting, v, text);
+    } else if (setting->reloads != RELOAD_NONE && is_savable_value(setting, value)) {
         snprintf(text, sizeof text, "%.*s", (int)value.len, (const char *)value.at);
     } else {
         return;
     }
-    if (s->config.config_set != NULL) s->config.config_set(s->config.host_ctx, at->name, text);
+    if (s->config.config_set != NULL) s->config.config_set(s->config.host_ctx, setting->name, text);
 }
 
 /* Returns whether CONFIG SET accepts all its arguments. If not, writes the error to `r`. */
-static bool are_fit(const struct server *s, const struct bytes *args, uint32_t n_args,
-                    struct reply *r)
+static bool validate_all_settings(const struct server *s, const struct bytes *args, uint32_t n_args,
+                                  struct reply *r)
 {
     if (n_args % 2 != 0) {
         reply_errorf(r, error_by_code(ERROR_ARITY)->text, "config|set");
         return false;
     }
     for (uint32_t i = 2; i < n_args; i += 2) {
-        const struct setting *at = setting_find(args[i]);
-        if (at == NULL) {
+        const struct setting *setting = setting_find(args[i]);
+        if (setting == NULL) {
             const struct bytes name = redact_argument(args, n_args, i);
             reply_errorf(r, "ERR Unknown option or number of arguments for CONFIG SET - '%.*s'",
                          (int)(name.len < 128 ? name.len : 128), (const char *)name.at);
             return false;
         }
-        if (!is_fit(s, at, args[i], args[i + 1], r)) return false;
+        if (!validate_setting(s, setting, args[i], args[i + 1], r)) return false;
     }
     return true;
 }
 
-/* Executes CONFIG SET. The command is atomic, because are_fit() has accepted all values. */
-static void set(struct server *s, const struct bytes *args, uint32_t n_args, struct reply *r)
+/* Executes CONFIG SET. The command is atomic, because validate_all_settings() has accepted all
+ * values. */
+static void execute_config_set(struct server *s, const struct bytes *args, uint32_t n_args,
+                               struct reply *r)
 {
     for (uint32_t i = 2; i < n_args; i += 2)
-        apply(s, setting_find(args[i]), args[i + 1]);
+        apply_setting(s, setting_find(args[i]), args[i + 1]);
     reply_ok(r);
 }
 
 /* ---- SET that has to wait ---- */
 
 /* Returns whether the host has replied. If not, schedules the task's next step. */
-static bool has_replied(struct server *s, const char *text)
+static bool has_host_replied(struct server *s, const char *text)
 {
     if (text == NULL)
         task_schedule_wakeup(s, (struct instant){s->now.ns + HOST_POLL_MS * NS_PER_MS});
     return text != NULL;
 }
 
-struct set_task {
+struct config_set_task {
     struct task task;
     struct buf texts, args;         /* A copy of the command; `args` points into `texts`. */
     uint64_t request;               /* The host's request to reload files. */
     struct propagation propagation; /* The progress of a new maxmemory-policy. */
 };
 
-static uint32_t count_args(const struct set_task *st)
+static uint32_t count_args(const struct config_set_task *st)
 {
     return (uint32_t)(st->args.len / sizeof(struct bytes));
 }
 
 /* Applies the task's settings and replies. */
-static void set_task_finish(struct server *s, struct task *t)
+static void finish_config_set(struct server *s, struct task *t)
 {
-    const struct set_task *st = (struct set_task *)(void *)t;
+    const struct config_set_task *st = (struct config_set_task *)(void *)t;
 
-    set(s, (const void *)st->args.at, count_args(st), &(struct reply){&t->reply->bytes, t->resp});
+    execute_config_set(s, (const void *)st->args.at, count_args(st),
+                       &(struct reply){&t->reply->bytes, t->resp});
 }
 
-static void set_task_end(struct server *s, struct task *t)
+static void free_config_set_task(struct server *s, struct task *t)
 {
-    struct set_task *st = (struct set_task *)(void *)t;
+    struct config_set_task *st = (struct config_set_task *)(void *)t;
 
     propagation_cancel(s, &st->propagation);
     buf_free(&st->texts);
     buf_free(&st->args);
 }
 
-static struct task *set_task_new(struct server *s, struct client_ctx *c,
-                                 const struct task_kind *kind, const struct bytes *args,
-                                 uint32_t n_args)
+static struct task *new_config_set_task(struct server *s, struct client_ctx *c,
+                                        const struct task_kind *kind, const struct bytes *args,
+                                        uint32_t n_args)
 {
-    struct set_task *st = task_new(s, c, kind);
+    struct config_set_task *st = task_new(s, c, kind);
     size_t total_bytes = 0;
 
     for (uint32_t i = 0; i < n_args; i++)
@@ -278,16 +290,16 @@ static struct task *set_task_new(struct server *s, struct client_ctx *c,
     return &st->task;
 }
 
-static bool reload_step(struct server *s, struct task *t)
+static bool reload_files_step(struct server *s, struct task *t)
 {
-    struct set_task *st = (struct set_task *)(void *)t;
+    struct config_set_task *st = (struct config_set_task *)(void *)t;
     const struct bytes *args = (const void *)st->args.at;
     const char *text = s->config.config_reload(s->config.host_ctx, args + 2, count_args(st) - 2,
                                                &st->request);
 
-    if (!has_replied(s, text)) return false;
+    if (!has_host_replied(s, text)) return false;
     if (strcmp(text, "OK") == 0)
-        set_task_finish(s, t);
+        finish_config_set(s, t);
     else
         reply_error(&(struct reply){&t->reply->bytes, t->resp}, text);
     return true;
@@ -295,9 +307,9 @@ static bool reload_step(struct server *s, struct task *t)
 
 /* Runs after the meta leader has replied. Waits a limited time until the reachable servers
  * use the new policy, and then applies the other settings. */
-static bool policy_step(struct server *s, struct task *t)
+static bool eviction_policy_step(struct server *s, struct task *t)
 {
-    struct set_task *st = (struct set_task *)(void *)t;
+    struct config_set_task *st = (struct config_set_task *)(void *)t;
 
     if (t->last_result.outcome != ERROR_NONE ||
         !bytes_equal(t->last_result.bytes, BYTES_OF("+OK\r\n")))
@@ -305,26 +317,28 @@ static bool policy_step(struct server *s, struct task *t)
     t->deadline = t->last_result.deadline;
     if (reconcile_meta_applied_index(s).v < t->last_result.meta_index.v) return false;
     if (!propagation_is_done(s, &st->propagation)) return false;
-    set_task_finish(s, t);
+    finish_config_set(s, t);
     return true;
 }
 
 /* What a CONFIG SET needs besides changes to this server's memory. */
-struct set_needs {
+struct config_set_needs {
     bool reload, new_policy;
     enum evict_policy policy;
 };
 
-static struct set_needs needs_of(const struct server *s, const struct bytes *args, uint32_t n_args)
+static struct config_set_needs find_config_set_needs(const struct server *s,
+                                                     const struct bytes *args, uint32_t n_args)
 {
-    struct set_needs needs = {0};
+    struct config_set_needs needs = {0};
     uint64_t v;
 
     for (uint32_t i = 2; i + 1 < n_args; i += 2) {
-        const struct setting *at = setting_find(args[i]);
-        if (at == NULL) continue;
-        needs.reload |= at->reloads != RELOAD_NONE && s->config.config_reload != NULL;
-        if (at != &settings[SETTING_MAXMEMORY_POLICY] || !setting_parse(at, args[i + 1], &v))
+        const struct setting *setting = setting_find(args[i]);
+        if (setting == NULL) continue;
+        needs.reload |= setting->reloads != RELOAD_NONE && s->config.config_reload != NULL;
+        if (setting != &settings[SETTING_MAXMEMORY_POLICY] ||
+            !setting_parse(setting, args[i + 1], &v))
             continue;
         needs.policy = (enum evict_policy)v;
         needs.new_policy = needs.policy != admin_maxmemory_policy(s) ||
@@ -334,48 +348,50 @@ static struct set_needs needs_of(const struct server *s, const struct bytes *arg
 }
 
 /* Returns whether maxmemory-policy can be changed now. If not, writes the error to `r`. */
-static bool may_change_policy(const struct server *s, struct set_needs needs, struct reply *r)
+static bool check_can_change_eviction(const struct server *s, struct config_set_needs needs,
+                                      struct reply *r)
 {
     const struct bytes name = BYTES_OF("maxmemory-policy");
 
     if (needs.reload)
-        refuse(r, name,
-               "the policy cannot be set together with a setting that reloads "
-               "files; use two commands");
+        reply_config_set_error(r, name,
+                               "the policy cannot be set together with a setting that reloads "
+                               "files; use two commands");
     else if (!s->meta.has_cluster)
-        refuse(r, name, "this server does not belong to a cluster yet; try again later");
+        reply_config_set_error(r, name,
+                               "this server does not belong to a cluster yet; try again later");
     else if (s->meta.cluster.feature_level < META_FEATURE_EVICT)
-        refuse(r, name,
-               "eviction is not available until all servers run a version that "
-               "supports it");
+        reply_config_set_error(r, name,
+                               "eviction is not available until all servers run a version that "
+                               "supports it");
     else
         return true;
     return false;
 }
 
-bool admin_config_set_starts(struct server *s, struct client_ctx *c, const struct bytes *args,
-                             uint32_t n_args)
+bool admin_config_set_start_async(struct server *s, struct client_ctx *c, const struct bytes *args,
+                                  uint32_t n_args)
 {
-    static const struct task_kind reload = {.size = sizeof(struct set_task),
+    static const struct task_kind reload = {.size = sizeof(struct config_set_task),
                                             .outlives_client = true,
-                                            .step = reload_step,
-                                            .cleanup = set_task_end};
-    static const struct task_kind policy = {.size = sizeof(struct set_task),
+                                            .step = reload_files_step,
+                                            .cleanup = free_config_set_task};
+    static const struct task_kind policy = {.size = sizeof(struct config_set_task),
                                             .outlives_client = true,
-                                            .step = policy_step,
-                                            .on_timeout = set_task_finish,
-                                            .cleanup = set_task_end};
-    const struct set_needs needs = needs_of(s, args, n_args);
+                                            .step = eviction_policy_step,
+                                            .on_timeout = finish_config_set,
+                                            .cleanup = free_config_set_task};
+    const struct config_set_needs needs = find_config_set_needs(s, args, n_args);
     struct buf error = buf_new(s->mem);
     struct reply unused = {&error, 2};
 
     if (!needs.reload && !needs.new_policy) return false;
-    s->admin->asking = c;
-    const bool is_valid = are_fit(s, args, n_args, &unused) &&
-                          (!needs.new_policy || may_change_policy(s, needs, &unused));
+    s->admin->current_client = c;
+    const bool is_valid = validate_all_settings(s, args, n_args, &unused) &&
+                          (!needs.new_policy || check_can_change_eviction(s, needs, &unused));
     buf_free(&error);
     if (!is_valid) return false;
-    struct task *t = set_task_new(s, c, needs.reload ? &reload : &policy, args, n_args);
+    struct task *t = new_config_set_task(s, c, needs.reload ? &reload : &policy, args, n_args);
     if (needs.new_policy) {
         const struct meta_command command = {.kind = META_COMMAND_EVICT, .evict = needs.policy};
         task_submit_request(s, t, request_new_meta_command(s, c->resp, &command));
@@ -386,20 +402,20 @@ bool admin_config_set_starts(struct server *s, struct client_ctx *c, const struc
 
 /* ---- REWRITE ---- */
 
-struct rewrite {
+struct config_rewrite_task {
     struct task task;
     uint64_t request;
 };
 
-static bool rewrite_step(struct server *s, struct task *t)
+static bool config_rewrite_step(struct server *s, struct task *t)
 {
-    struct rewrite *rewrite = (struct rewrite *)(void *)t;
+    struct config_rewrite_task *rewrite = (struct config_rewrite_task *)(void *)t;
     struct reply r = {&t->reply->bytes, t->resp};
     const char *text = s->config.config_rewrite == NULL
                            ? "ERR The server is running without a config file"
                            : s->config.config_rewrite(s->config.host_ctx, &rewrite->request);
 
-    if (!has_replied(s, text)) return false;
+    if (!has_host_replied(s, text)) return false;
     if (bytes_equal((struct bytes){(const uint8_t *)text, 2}, BYTES_OF("OK")))
         reply_simple(&r, text);
     else
@@ -409,23 +425,25 @@ static bool rewrite_step(struct server *s, struct task *t)
 
 void admin_config_rewrite(struct server *s, struct client_ctx *c)
 {
-    static const struct task_kind kind = {
-        .size = sizeof(struct rewrite), .outlives_client = true, .step = rewrite_step};
+    static const struct task_kind kind = {.size = sizeof(struct config_rewrite_task),
+                                          .outlives_client = true,
+                                          .step = config_rewrite_step};
 
     task_start(s, task_new(s, c, &kind));
 }
 
-void admin_config(struct server *s, const struct command *command, const struct bytes *args,
-                  uint32_t n_args, struct reply *r)
+void admin_config_command(struct server *s, const struct command *command, const struct bytes *args,
+                          uint32_t n_args, struct reply *r)
 {
     if (command->id == COMMAND_CONFIG_GET) {
-        get(s, args + 2, n_args - 2, r);
+        execute_config_get(s, args + 2, n_args - 2, r);
     } else if (command->id == COMMAND_CONFIG_SET) {
-        const struct set_needs needs = needs_of(s, args, n_args);
-        if (are_fit(s, args, n_args, r) && (!needs.new_policy || may_change_policy(s, needs, r)))
-            set(s, args, n_args, r);
+        const struct config_set_needs needs = find_config_set_needs(s, args, n_args);
+        if (validate_all_settings(s, args, n_args, r) &&
+            (!needs.new_policy || check_can_change_eviction(s, needs, r)))
+            execute_config_set(s, args, n_args, r);
     } else {
-        info_reset(s);
+        info_reset_counters(s);
         reply_ok(r);
     }
 }

@@ -26,12 +26,13 @@ enum {
     HISTORY_RETRY_MS = 3000,
 };
 
-static bool send(struct server *s, struct server_id to, enum report_kind kind, struct bytes records)
+static bool send_records(struct server *s, struct server_id to, enum report_kind kind,
+                         struct bytes records)
 {
     return report_send(s, to, &(struct report){.kind = kind, .records = records}, NULL);
 }
 
-static void put_event(const struct server *s, const struct cluster_event *e, struct buf *out)
+static void encode_event(const struct server *s, const struct cluster_event *e, struct buf *out)
 {
     if (e->kind == CLUSTER_EVENT_SIDE_EFFECT &&
         s->meta.cluster.feature_level < META_FEATURE_WARNINGS)
@@ -53,20 +54,21 @@ static void put_event(const struct server *s, const struct cluster_event *e, str
 /* ---- sending ---- */
 
 /* Updates this server's profile. Returns true if the profile has changed. */
-static bool update_own_profile(struct server *s, struct member *self)
+static bool update_own_profile(struct server *s, struct status_member *self)
 {
     char directory[HOST_TEXT_MAX], launch[HOST_TEXT_MAX], memory[I64_TEXT_MAX + 1];
     struct status_record r = {.kind = STATUS_RECORD_PROFILE};
     struct status_profile *p = &r.as.profile;
     struct buf encoded = buf_new(s->mem);
 
-    *p = status_profile_of(s, s->identity.server);
+    *p = status_server_profile(s, s->identity.server);
     if (self->profile.len > 0 && p->memory_limit == s->mem->limit) return false;
     if (self->profile.len == 0) {
-        if (status_host_text(s, "data_directory", directory, sizeof directory))
+        if (status_read_host_text(s, "data_directory", directory, sizeof directory))
             p->data_directory = bytes_of_str(directory);
-        if (status_host_text(s, "launch", launch, sizeof launch)) p->launch = bytes_of_str(launch);
-        if (!status_host_text(s, "usable_memory", memory, sizeof memory) ||
+        if (status_read_host_text(s, "launch", launch, sizeof launch))
+            p->launch = bytes_of_str(launch);
+        if (!status_read_host_text(s, "usable_memory", memory, sizeof memory) ||
             !parse_size(bytes_of_str(memory), &p->memory_available))
             p->memory_available = 0;
     }
@@ -80,7 +82,7 @@ static bool update_own_profile(struct server *s, struct member *self)
 }
 
 /* Returns the index of the first event whose id is above `id`. The ids ascend. */
-static uint32_t first_after(const struct event_log *log, uint64_t id)
+static uint32_t first_event_after(const struct event_log *log, uint64_t id)
 {
     uint32_t i = log->n;
 
@@ -89,61 +91,64 @@ static uint32_t first_after(const struct event_log *log, uint64_t id)
     return i;
 }
 
-static void send_events(struct server *s, struct server_id to, struct member *m,
+static void send_events(struct server *s, struct server_id to, struct status_member *m,
                         struct bytes profile)
 {
     const struct event_log *log = event_log_ensure(s);
     const struct conn_id connection = peer_send_conn_id(s, to);
-    const bool is_new = connection.v != m->sent_on.v;
-    uint64_t sent_id = is_new ? 0 : m->sent_id;
+    const bool is_new = connection.v != m->sent_on_conn.v;
+    uint64_t sent_id = is_new ? 0 : m->sent_event_id;
     struct buf records = buf_new(s->mem);
 
     if (!is_new && sent_id == log->last_id) return;
     if (is_new) buf_put(&records, profile.at, profile.len);
-    for (uint32_t i = first_after(log, sent_id); i < log->n && records.len < EVENTS_BYTES_MAX;
+    for (uint32_t i = first_event_after(log, sent_id); i < log->n && records.len < EVENTS_BYTES_MAX;
          i++) {
         const struct cluster_event *e = log->at[i];
         sent_id = e->id;
         if (e->origin.v == s->incarnation.v && cluster_event_type(e->kind)->shared)
-            put_event(s, e, &records);
+            encode_event(s, e, &records);
     }
-    if (records.len == 0 || send(s, to, REPORT_EVENTS, buf_bytes(&records))) {
-        m->sent_on = connection;
-        m->sent_id = sent_id;
+    if (records.len == 0 || send_records(s, to, REPORT_EVENTS, buf_bytes(&records))) {
+        m->sent_on_conn = connection;
+        m->sent_event_id = sent_id;
     }
     buf_free(&records);
 }
 
-static bool can_exchange(const struct server *s, struct server_id id)
+static bool can_exchange_events(const struct server *s, struct server_id id)
 {
     return id.v != s->identity.server.v && peer_feature_level(s, id) >= REPORT_STATUS_FEATURE;
 }
 
 /* Asks for the history. Each attempt goes to the next server, in case one hangs. */
-static void ask_history(struct server *s, struct event_exchange *x)
+static void request_event_history(struct server *s, struct event_exchange *exchange)
 {
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
-        const struct server_id id = s->meta.servers[x->history_asks++ % s->meta.n_servers]->id;
-        if (!can_exchange(s, id) || !send(s, id, REPORT_GET_HISTORY, BYTES_OF(""))) continue;
-        x->history_due.ns = s->now.ns + HISTORY_RETRY_MS * NS_PER_MS;
+        const struct server_id id =
+            s->meta.servers[exchange->n_history_requests++ % s->meta.n_servers]->id;
+        if (!can_exchange_events(s, id) || !send_records(s, id, REPORT_GET_HISTORY, BYTES_OF("")))
+            continue;
+        exchange->next_history_request_at.ns = s->now.ns + HISTORY_RETRY_MS * NS_PER_MS;
         return;
     }
 }
 
 void event_exchange_tick(struct server *s)
 {
-    struct status *status = s->admin->status;
-    struct event_exchange *x = &status->exchange;
-    struct member *self = status_member(s, s->identity.server);
+    struct status_state *status = s->admin->status;
+    struct event_exchange *exchange = &status->exchange;
+    struct status_member *self = status_get_member(s, s->identity.server);
     const bool has_changed = update_own_profile(s, self);
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;
-        struct member *m = status_member(s, id);
-        if (has_changed) m->sent_on.v = 0;
-        if (can_exchange(s, id)) send_events(s, id, m, buf_bytes(&self->profile));
+        struct status_member *m = status_get_member(s, id);
+        if (has_changed) m->sent_on_conn.v = 0;
+        if (can_exchange_events(s, id)) send_events(s, id, m, buf_bytes(&self->profile));
     }
-    if (!x->has_history && status->timeline.began.ms != 0 && s->now.ns >= x->history_due.ns)
-        ask_history(s, x);
+    if (!exchange->has_history && status->timeline.started_at.ms != 0 &&
+        s->now.ns >= exchange->next_history_request_at.ns)
+        request_event_history(s, exchange);
 }
 
 static void send_history(struct server *s, struct server_id to)
@@ -152,23 +157,25 @@ static void send_history(struct server *s, struct server_id to)
     struct buf records = buf_new(s->mem);
 
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
-        const struct member *m = status_member(s, s->meta.servers[i]->id);
+        const struct status_member *m = status_get_member(s, s->meta.servers[i]->id);
         buf_put(&records, m->profile.at, m->profile.len);
     }
     for (uint32_t i = 0; i < log->n; i++)
-        put_event(s, log->at[i], &records);
-    (void)send(s, to, REPORT_HISTORY, buf_bytes(&records));
+        encode_event(s, log->at[i], &records);
+    (void)send_records(s, to, REPORT_HISTORY, buf_bytes(&records));
     buf_free(&records);
 }
 
 /* ---- receiving ---- */
 
-static void take_profile(struct server *s, struct server_id from, const struct status_record *r)
+static void store_server_profile(struct server *s, struct server_id from,
+                                 const struct status_record *r)
 {
     const struct status_profile *p = &r->as.profile;
     /* A server that has just joined may not be in the local metadata yet. */
-    struct member *m = p->server == from.v ? status_member(s, from)
-                                           : hmap_find(&s->admin->status->members, p->server);
+    struct status_member *m = p->server == from.v
+                                  ? status_get_member(s, from)
+                                  : hmap_find(&s->admin->status->members, p->server);
 
     if (m == NULL || p->server == s->identity.server.v || p->http.len > META_ADDRESS_MAX) return;
     /* A server's own profile is newer than the copy that a third server has. */
@@ -177,7 +184,7 @@ static void take_profile(struct server *s, struct server_id from, const struct s
     status_record_put(&m->profile, r);
 }
 
-static bool is_duplicate(const struct event_log *log, const struct status_event *e)
+static bool is_duplicate_event(const struct event_log *log, const struct status_event *e)
 {
     for (uint32_t i = 0; i < log->n; i++)
         if (log->at[i]->origin.v == e->origin && log->at[i]->origin_id >= e->origin_id &&
@@ -186,7 +193,7 @@ static bool is_duplicate(const struct event_log *log, const struct status_event 
     return false;
 }
 
-static bool is_wanted(struct server *s, const struct status_event *e, bool is_history)
+static bool should_accept_event(struct server *s, const struct status_event *e, bool is_history)
 {
     const struct event_log *log = event_log_ensure(s);
 
@@ -198,11 +205,11 @@ static bool is_wanted(struct server *s, const struct status_event *e, bool is_hi
     /* A full log may have dropped this very event. */
     if (log->n == EVENT_LOG_MAX && (int64_t)e->until_ms <= log->at[0]->time.ms) return false;
     if (cluster_event_type((enum cluster_event_kind)e->kind)->shared)
-        return s->config.mutant == MUTANT_events_repeated || !is_duplicate(log, e);
-    return is_history && (int64_t)e->time_ms < s->admin->status->timeline.began.ms;
+        return s->config.mutant == MUTANT_events_repeated || !is_duplicate_event(log, e);
+    return is_history && (int64_t)e->time_ms < s->admin->status->timeline.started_at.ms;
 }
 
-static void take_event(struct server *s, const struct status_event *e)
+static void store_received_event(struct server *s, const struct status_event *e)
 {
     event_log_add_copy(s, &(struct cluster_event){
                               .kind = (enum cluster_event_kind)e->kind,
@@ -215,22 +222,23 @@ static void take_event(struct server *s, const struct status_event *e)
                               .keyspace = e->keyspace,
                               .text = e->text,
                           });
-    status_check_soon(s);
+    status_schedule_health_check(s);
 }
 
-void event_exchange_message(struct server *s, struct server_id from, const struct report *r)
+void event_exchange_handle_message(struct server *s, struct server_id from, const struct report *r)
 {
-    struct event_exchange *x = &s->admin->status->exchange;
+    struct event_exchange *exchange = &s->admin->status->exchange;
     const bool is_history = r->kind == REPORT_HISTORY;
     struct cursor in = cursor_of(r->records);
     struct status_record record;
 
     if (r->kind == REPORT_GET_HISTORY) send_history(s, from);
-    if (is_history && x->has_history) return;
-    x->has_history = x->has_history || is_history;
+    if (is_history && exchange->has_history) return;
+    exchange->has_history = exchange->has_history || is_history;
     while (status_record_next(&in, &record)) {
-        if (record.kind == STATUS_RECORD_PROFILE) take_profile(s, from, &record);
-        if (record.kind == STATUS_RECORD_EVENT && is_wanted(s, &record.as.event, is_history))
-            take_event(s, &record.as.event);
+        if (record.kind == STATUS_RECORD_PROFILE) store_server_profile(s, from, &record);
+        if (record.kind == STATUS_RECORD_EVENT &&
+            should_accept_event(s, &record.as.event, is_history))
+            store_received_event(s, &record.as.event);
     }
 }

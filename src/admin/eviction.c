@@ -8,7 +8,7 @@
 #include "route/task.h"
 
 /* Returns the row of the shard's newest leader, or else of any replica that has a usage. */
-static const struct report_row *best_row(const struct gather *g, struct group_id group)
+static const struct report_row *best_usage_row(const struct gather *g, struct group_id group)
 {
     const struct report_row *best = NULL;
 
@@ -21,8 +21,8 @@ static const struct report_row *best_row(const struct gather *g, struct group_id
 }
 
 /* Returns the keys that one server has evicted. Each row of the keyspace has that number. */
-static uint64_t evicted_by(const struct server *s, const struct gather_part *part,
-                           uint32_t keyspace)
+static uint64_t keys_evicted_by_server(const struct server *s, const struct gather_part *part,
+                                       uint32_t keyspace)
 {
     const struct meta_shard *shard;
 
@@ -33,15 +33,15 @@ static uint64_t evicted_by(const struct server *s, const struct gather_part *par
     return 0;
 }
 
-struct keyspace_usage keyspace_usage_of(const struct server *s, const struct gather *g,
-                                        uint32_t keyspace)
+struct keyspace_usage keyspace_usage_from_reports(const struct server *s, const struct gather *g,
+                                                  uint32_t keyspace)
 {
     const uint64_t maxmemory = meta_keyspace(&s->meta, keyspace)->policy.maxmemory_bytes;
     struct keyspace_usage u = {.is_known = true};
     const struct meta_shard *shard;
 
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, keyspace, i)) != NULL; i++) {
-        const struct report_row *row = best_row(g, shard->group);
+        const struct report_row *row = best_usage_row(g, shard->group);
         u.is_known = u.is_known && row != NULL;
         if (row == NULL) continue;
         u.data_bytes += row->usage.data_bytes;
@@ -49,11 +49,11 @@ struct keyspace_usage keyspace_usage_of(const struct server *s, const struct gat
     }
     if (maxmemory > 0) u.limit_bytes = maxmemory;
     for (uint32_t i = 0; i < g->n_parts; i++)
-        u.evicted += evicted_by(s, &g->parts[i], keyspace);
+        u.evicted_keys += keys_evicted_by_server(s, &g->parts[i], keyspace);
     return u;
 }
 
-static void reply_info(struct server *s, const struct gather *g, struct reply *r)
+static void reply_keyspace_info(struct server *s, const struct gather *g, struct reply *r)
 {
     enum { USAGE_PAIRS = 3 };
     const struct meta_keyspace *k = meta_keyspace(&s->meta, g->keyspace);
@@ -62,8 +62,8 @@ static void reply_info(struct server *s, const struct gather *g, struct reply *r
         reply_error(r, "NOKEYSPACE the keyspace has been dropped; see KEYSPACE LIST");
         return;
     }
-    const struct keyspace_usage u = keyspace_usage_of(s, g, k->id);
-    const struct mirror_summary mirror = mirror_summary_of(s, g, k->id);
+    const struct keyspace_usage u = keyspace_usage_from_reports(s, g, k->id);
+    const struct mirror_summary mirror = mirror_summary_from_reports(s, g, k->id);
     const bool has_usage = policy_has_memory_options(&k->policy);
     const bool has_mirror = mirror.worst.state != MIRROR_NONE;
     keyspace_info_reply(s, meta_text_bytes(&k->name),
@@ -73,15 +73,15 @@ static void reply_info(struct server *s, const struct gather *g, struct reply *r
     reply_map_field_int(r, "data_size", u.is_known ? (int64_t)u.data_bytes : -1);
     reply_map_field_int(r, "data_limit",
                         u.is_known || k->policy.maxmemory_bytes > 0 ? (int64_t)u.limit_bytes : -1);
-    reply_map_field_uint(r, "evicted_keys", u.evicted);
+    reply_map_field_uint(r, "evicted_keys", u.evicted_keys);
 }
 
-bool keyspace_info_with_usage(struct server *s, struct client_ctx *c, struct bytes name)
+bool keyspace_info_start_with_usage(struct server *s, struct client_ctx *c, struct bytes name)
 {
     const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, name);
 
     if (k == NULL || (!policy_has_memory_options(&k->policy) && !k->policy.mirror)) return false;
-    gather_start_for_client(s, c, REPORT_GET_REPLICAS, k->id, reply_info);
+    gather_start_for_client(s, c, REPORT_GET_REPLICAS, k->id, reply_keyspace_info);
     return true;
 }
 

@@ -2,7 +2,7 @@
 /* Assesses the health of each keyspace: whether it can be read and written, how many more
  * server failures it tolerates, and what the operator should do.
  *
- *    reports from all servers ─► health_all() ─► KEYSPACE HEALTH ─► sennit status
+ *    reports from all servers ─► health_of_all_keyspaces() ─► KEYSPACE HEALTH ─► sennit status
  *    (route/stats/report.h)   └► health_of_keyspace() ─► /api/status (health_check.c)
  *
  * The assessment uses what each server reports about its own replicas. A keyspace is
@@ -28,11 +28,11 @@ struct health {
     struct remedy remedy;
     /* The cause, such as "2 of 3 replicas are unreachable (s2, s3)", and advice for the
      * operator. Both are empty if nothing is wrong. */
-    char why[HEALTH_TEXT_MAX], help[HEALTH_TEXT_MAX];
+    char reason[HEALTH_TEXT_MAX], advice[HEALTH_TEXT_MAX];
 };
 
 struct health_list { /* Health results, sorted with the worst first. */
-    struct health *all;
+    struct health *items;
     uint32_t n, cap;
 };
 
@@ -45,13 +45,13 @@ struct health health_of_shard(struct server *s, const struct gather *g,
                               const struct meta_shard *shard);
 /* Restores the texts of a row that health_of_keyspace() returned for the same reports.
  * Returns false if the keyspace has been dropped since. */
-bool health_explain(struct server *s, const struct gather *g, const struct health_row *row,
-                    struct health *out);
+bool health_explain_row(struct server *s, const struct gather *g, const struct health_row *row,
+                        struct health *out);
 /* Returns the health of the keyspace that the cluster-wide query `g` asked about, or of
- * all keyspaces and the meta shard. Free the result with health_free(). */
-struct health_list health_all(struct server *s, const struct gather *g);
-/* Frees the result of health_all(). */
-void health_free(struct server *s, struct health_list *l);
+ * all keyspaces and the meta shard. Free the result with health_list_free(). */
+struct health_list health_of_all_keyspaces(struct server *s, const struct gather *g);
+/* Frees the result of health_of_all_keyspaces(). */
+void health_list_free(struct server *s, struct health_list *l);
 /* Appends a one-sentence summary that names the keyspace, such as "Reads and writes to
  * orders have failed since 03:02 UTC: 2 of 3 replicas are unreachable (s2, s3)". */
-void health_sentence(const struct health *h, struct wall_time now, struct buf *out);
+void health_append_sentence(const struct health *h, struct wall_time now, struct buf *out);

@@ -16,26 +16,28 @@ int health_row_compare(const void *a, const void *b)
     const struct health_row *x = a, *y = b;
 
     if (x->level != y->level) return x->level > y->level ? -1 : 1;
-    if (x->left != y->left) return (uint32_t)x->left < (uint32_t)y->left ? -1 : 1;
-    if (health_is_by_choice(x) != health_is_by_choice(y)) return health_is_by_choice(x) ? 1 : -1;
+    if (x->failures_left != y->failures_left)
+        return (uint32_t)x->failures_left < (uint32_t)y->failures_left ? -1 : 1;
+    if (health_is_limited_by_config(x) != health_is_limited_by_config(y))
+        return health_is_limited_by_config(x) ? 1 : -1;
     if ((x->keyspace == 0) != (y->keyspace == 0)) return x->keyspace != 0 ? -1 : 1;
     if (x->readable != y->readable) return x->readable ? 1 : -1;
     return (x->keyspace > y->keyspace) - (x->keyspace < y->keyspace);
 }
 
-bool health_is_by_choice(const struct health_row *row)
+bool health_is_limited_by_config(const struct health_row *row)
 {
-    return row->writable && row->most == 0;
+    return row->writable && row->failures_max == 0;
 }
 
 bool health_is_same(const struct health_row *a, const struct health_row *b)
 {
-    return a->cause == b->cause && a->readable == b->readable && a->left == b->left &&
-           a->writable == b->writable;
+    return a->cause_hash == b->cause_hash && a->readable == b->readable &&
+           a->failures_left == b->failures_left && a->writable == b->writable;
 }
 
-void health_describe(const struct health_row *rows, uint32_t n, struct bytes sentence,
-                     char out[HEALTH_SUMMARY_MAX])
+void health_describe_problem(const struct health_row *rows, uint32_t n, struct bytes sentence,
+                             char out[HEALTH_SUMMARY_MAX])
 {
     size_t len = (size_t)snprintf(out, HEALTH_SUMMARY_MAX, "%.*s", (int)sentence.len,
                                   (const char *)sentence.at);
@@ -54,21 +56,21 @@ void health_describe(const struct health_row *rows, uint32_t n, struct bytes sen
         snprintf(out + len, HEALTH_SUMMARY_MAX - len, " and %u more", others - NAMES_SHOWN);
 }
 
-void health_summarize(const struct health_row *rows, uint32_t n, struct bytes sentence,
-                      char out[HEALTH_SUMMARY_MAX])
+void health_summarize_cluster(const struct health_row *rows, uint32_t n, struct bytes sentence,
+                              char out[HEALTH_SUMMARY_MAX])
 {
-    if (rows[0].level != HEALTH_WELL)
-        health_describe(rows, n, sentence, out);
+    if (rows[0].level != HEALTH_OK)
+        health_describe_problem(rows, n, sentence, out);
     else
         snprintf(out, HEALTH_SUMMARY_MAX,
                  "every keyspace is writable, and the cluster tolerates %d more server "
                  "failure%s",
-                 rows[0].left, rows[0].left == 1 ? "" : "s");
+                 rows[0].failures_left, rows[0].failures_left == 1 ? "" : "s");
 }
 
 /* A healthy cluster may still have an unreachable server, about which only some rows have
  * advice. */
-uint32_t health_advice_row(const struct health_row *rows, uint32_t n)
+uint32_t health_find_advice_row(const struct health_row *rows, uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++)
         if (rows[i].has_advice) return i;
@@ -83,7 +85,7 @@ static int days_in_month(int year, int month)
     return days[month] + (month == 1 && leap);
 }
 
-const char *utc_text(struct wall_time time, struct wall_time now, char out[UTC_TEXT_MAX])
+const char *format_utc_time(struct wall_time time, struct wall_time now, char out[UTC_TEXT_MAX])
 {
     enum { DAYS_IN_400_YEARS = 146097 };
     const int64_t minutes = time.ms > 0 ? time.ms / MINUTE_MS : 0;

@@ -13,11 +13,11 @@ enum { HEALTH_SUMMARY_MAX = 1200, UTC_TEXT_MAX = 48 };
 
 /* The values are also the exit codes of `sennit status`. */
 enum health_level {
-    HEALTH_WELL = 0, /* The keyspace is writable and tolerates a server failure. */
+    HEALTH_OK = 0, /* The keyspace is writable and tolerates a server failure. */
     /* The keyspace is writable but tolerates no failure, or is being created or
      * dropped. */
-    HEALTH_WEAK = 1,
-    HEALTH_REFUSES = 3, /* The keyspace is not writable. */
+    HEALTH_AT_RISK = 1,
+    HEALTH_UNWRITABLE = 3, /* The keyspace is not writable. */
 };
 
 /* The health of one keyspace, without the texts. */
@@ -28,11 +28,11 @@ struct health_row {
     bool readable, writable, has_advice;
     /* Number of further servers, whichever they are, that can fail while writes continue.
      * -1 if unknown. */
-    int32_t left;
+    int32_t failures_left;
     /* Number of server failures that writes would tolerate if all servers were up. -1 if
      * unknown. */
-    int32_t most;
-    uint64_t cause;         /* A hash of the explanation, or 0 if nothing is wrong. */
+    int32_t failures_max;
+    uint64_t cause_hash;    /* A hash of the explanation, or 0 if nothing is wrong. */
     struct group_id shard;  /* The least healthy shard, which the row describes. */
     struct wall_time since; /* When the keyspace entered this state, or 0 if unknown. */
 };
@@ -41,22 +41,22 @@ struct health_row {
 int health_row_compare(const void *a, const void *b);
 /* Returns whether a keyspace would tolerate no failure even with all its servers running.
  * That follows from the configuration, so it is not a problem. */
-bool health_is_by_choice(const struct health_row *row);
+bool health_is_limited_by_config(const struct health_row *row);
 /* Returns whether two keyspaces have the same health for the same reason. */
 bool health_is_same(const struct health_row *a, const struct health_row *b);
 
 /* Writes `sentence`, which describes rows[0], and adds the names of the other keyspaces
  * among the `n` rows that have the same problem. */
-void health_describe(const struct health_row *rows, uint32_t n, struct bytes sentence,
-                     char out[HEALTH_SUMMARY_MAX]);
+void health_describe_problem(const struct health_row *rows, uint32_t n, struct bytes sentence,
+                             char out[HEALTH_SUMMARY_MAX]);
 /* Writes the summary of a cluster. `rows` is sorted and not empty, and `sentence`
  * describes rows[0]. */
-void health_summarize(const struct health_row *rows, uint32_t n, struct bytes sentence,
-                      char out[HEALTH_SUMMARY_MAX]);
+void health_summarize_cluster(const struct health_row *rows, uint32_t n, struct bytes sentence,
+                              char out[HEALTH_SUMMARY_MAX]);
 /* Returns the index of the row whose advice belongs under the summary. */
-uint32_t health_advice_row(const struct health_row *rows, uint32_t n);
+uint32_t health_find_advice_row(const struct health_row *rows, uint32_t n);
 
 /* Formats `time` as "03:02 UTC", with the date if `time` is more than 12 hours before
  * `now`. The reader may be in any time zone, and the server log also uses UTC. Returns
  * `out`. */
-const char *utc_text(struct wall_time time, struct wall_time now, char out[UTC_TEXT_MAX]);
+const char *format_utc_time(struct wall_time time, struct wall_time now, char out[UTC_TEXT_MAX]);

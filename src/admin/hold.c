@@ -12,144 +12,149 @@
 #include "admin/backup.h"
 
 /* Maximum time that BACKUP FIX waits for the shards to write their checkpoints. */
-enum { WAIT_MS = 60000 };
+enum { CHECKPOINT_WAIT_MS = 60000 };
 
-struct fix {
+struct backup_fix_task {
     struct task task;
     /* Number of shards for which BACKUP FIX has sent the read that confirms that this
      * server is still the leader. */
-    uint32_t n_asked;
+    uint32_t n_leader_checks;
 };
 
-static struct shard *shard_of(const struct server *s, const struct backup_part *p)
+static struct shard *held_shard_replica(const struct server *s, const struct backup_shard_export *p)
 {
     return group_state_replica(server_group_state_find(s, p->group));
 }
 
-static enum backup_hold_state held(const struct server *s, const struct backup *b, uint32_t i)
+static enum backup_hold_state get_shard_hold_state(const struct server *s, const struct backup *b,
+                                                   uint32_t i)
 {
-    const struct shard *shard = shard_of(s, &b->parts[i]);
+    const struct shard *shard = held_shard_replica(s, &b->held_shards[i]);
 
     return shard == NULL ? HOLD_NONE : shard_backup_hold_state(shard, b->client_ctx->id);
 }
 
-void backup_let_go(struct server *s, struct backup *b)
+void backup_release_hold(struct server *s, struct backup *b)
 {
-    for (uint32_t i = 0; i < b->n_parts; i++) {
-        struct backup_part *p = &b->parts[i];
-        if (held(s, b, i) != HOLD_NONE) shard_backup_release(shard_of(s, p), b->client_ctx->id);
-        if (p->copy != NULL) store_export_close(p->copy);
-        p->copy = NULL;
+    for (uint32_t i = 0; i < b->n_held_shards; i++) {
+        struct backup_shard_export *p = &b->held_shards[i];
+        if (get_shard_hold_state(s, b, i) != HOLD_NONE)
+            shard_backup_release(held_shard_replica(s, p), b->client_ctx->id);
+        if (p->reader != NULL) store_export_close(p->reader);
+        p->reader = NULL;
     }
-    b->held_until.ns = 0;
+    b->hold_deadline.ns = 0;
 }
 
 void backup_hold_on_iteration(struct server *s, struct backup *b)
 {
     uint32_t n_free = 0;
 
-    if (b->held_until.ns == 0) return;
-    for (uint32_t i = 0; i < b->n_parts; i++)
-        n_free += held(s, b, i) >= HOLD_FROZEN;
-    if (n_free == b->n_parts)
-        b->held_until.ns = 0;
-    else if (s->now.ns >= b->held_until.ns)
-        backup_let_go(s, b);
+    if (b->hold_deadline.ns == 0) return;
+    for (uint32_t i = 0; i < b->n_held_shards; i++)
+        n_free += get_shard_hold_state(s, b, i) >= HOLD_FROZEN;
+    if (n_free == b->n_held_shards)
+        b->hold_deadline.ns = 0;
+    else if (s->now.ns >= b->hold_deadline.ns)
+        backup_release_hold(s, b);
 }
 
 /* ---- HOLD ---- */
 
-static bool hold_step(struct server *s, struct task *t)
+static bool backup_hold_step(struct server *s, struct task *t)
 {
     const struct backup *b = t->reply->client_ctx->backup;
     struct reply r = {&t->reply->bytes, t->resp};
 
-    if (b->held_until.ns == 0) {
+    if (b->hold_deadline.ns == 0) {
         reply_error(&r, "TXNABORT cannot hold the shards: cross-shard transactions did "
                         "not finish within 5 seconds; try again later");
         return true;
     }
-    for (uint32_t i = 0; i < b->n_parts; i++) {
-        const enum backup_hold_state state = held(s, b, i);
+    for (uint32_t i = 0; i < b->n_held_shards; i++) {
+        const enum backup_hold_state state = get_shard_hold_state(s, b, i);
         if (state == HOLD_NONE) return task_fail(t, ERROR_NOLEADER);
         if (state != HOLD_DRAINED) return false;
     }
-    reply_array(&r, b->n_parts);
-    for (uint32_t i = 0; i < b->n_parts; i++)
-        reply_int(&r, b->parts[i].group.v);
+    reply_array(&r, b->n_held_shards);
+    for (uint32_t i = 0; i < b->n_held_shards; i++)
+        reply_int(&r, b->held_shards[i].group.v);
     return true;
 }
 
 /* Pauses the cross-shard transactions of the shards named in `args`. Skips shards that
  * this server does not lead, shards of the leaderless modes, and shards that another
  * backup has already paused. */
-static void hold_all(struct server *s, struct backup *b, const struct bytes *args, uint32_t n_args)
+static void hold_named_shards(struct server *s, struct backup *b, const struct bytes *args,
+                              uint32_t n_args)
 {
     for (uint32_t i = 0; i < n_args; i++) {
-        struct group_state *gs = server_group_state_find(s, backup_shard(args[i]));
+        struct group_state *gs = server_group_state_find(s, backup_parse_shard_id(args[i]));
         if (!group_state_is_leader(gs) || gs->group.v == META_GROUP ||
             shard_is_leaderless(gs->shard) ||
-            !backup_part_of(s, gs->group, &b->parts[b->n_parts]) ||
+            !backup_describe_shard(s, gs->group, &b->held_shards[b->n_held_shards]) ||
             !shard_backup_hold(gs->shard, b->client_ctx->id))
             continue;
-        b->n_parts++;
+        b->n_held_shards++;
         group_state_mark_dirty(s, gs);
     }
 }
 
-void backup_hold(struct server *s, struct client_ctx *c, const struct bytes *args, uint32_t n_args)
+void backup_hold_command(struct server *s, struct client_ctx *c, const struct bytes *args,
+                         uint32_t n_args)
 {
-    static const struct task_kind kind = {.size = sizeof(struct task), .step = hold_step};
+    static const struct task_kind kind = {.size = sizeof(struct task), .step = backup_hold_step};
 
     backup_end(s, c);
     struct backup *b = backup_new(s, c);
     if (b == NULL) return;
-    b->parts_cap = n_args;
-    b->parts = mem_alloc_zeroed(s->mem, n_args * sizeof *b->parts);
-    b->held_until.ns = s->now.ns + server_timeout_ns(s, HOLD_MS, HOLD_ROUND_TRIPS);
-    hold_all(s, b, args, n_args);
+    b->held_shards_cap = n_args;
+    b->held_shards = mem_alloc_zeroed(s->mem, n_args * sizeof *b->held_shards);
+    b->hold_deadline.ns = s->now.ns + server_timeout_ns(s, HOLD_MS, HOLD_ROUND_TRIPS);
+    hold_named_shards(s, b, args, n_args);
     task_start(s, task_new(s, c, &kind));
 }
 
 /* ---- FIX ---- */
 
-static void take_copies(struct server *s, struct backup *b, struct reply *r)
+static void open_held_exports(struct server *s, struct backup *b, struct reply *r)
 {
-    for (uint32_t i = 0; i < b->n_parts; i++) {
-        struct backup_part *p = &b->parts[i];
-        p->copy = shard_backup_take_export(shard_of(s, p), b->client_ctx->id);
-        if (p->copy != NULL) continue;
-        backup_reply_no_export(shard_of(s, p), r);
-        backup_let_go(s, b);
+    for (uint32_t i = 0; i < b->n_held_shards; i++) {
+        struct backup_shard_export *p = &b->held_shards[i];
+        p->reader = shard_backup_take_export(held_shard_replica(s, p), b->client_ctx->id);
+        if (p->reader != NULL) continue;
+        backup_reply_export_failed(held_shard_replica(s, p), r);
+        backup_release_hold(s, b);
         return;
     }
-    b->used = s->now;
+    b->last_used_at = s->now;
     reply_ok(r);
 }
 
-static bool fix_step(struct server *s, struct task *t)
+static bool backup_fix_step(struct server *s, struct task *t)
 {
-    struct fix *f = (struct fix *)(void *)t;
+    struct backup_fix_task *f = (struct backup_fix_task *)(void *)t;
     struct backup *b = t->reply->client_ctx->backup;
     uint32_t n_written = 0;
 
     if (t->last_result.outcome != ERROR_NONE) return task_fail(t, t->last_result.outcome);
-    if (f->n_asked < b->n_parts) {
-        task_submit_request(s, t, backup_round(s, b->parts[f->n_asked++].group));
+    if (f->n_leader_checks < b->n_held_shards) {
+        task_submit_request(
+            s, t, backup_new_leader_check_request(s, b->held_shards[f->n_leader_checks++].group));
         return false;
     }
-    if (t->deadline.ns == 0) t->deadline.ns = s->now.ns + WAIT_MS * NS_PER_MS;
-    for (uint32_t i = 0; i < b->n_parts; i++) {
-        const enum backup_hold_state state = held(s, b, i);
+    if (t->deadline.ns == 0) t->deadline.ns = s->now.ns + CHECKPOINT_WAIT_MS * NS_PER_MS;
+    for (uint32_t i = 0; i < b->n_held_shards; i++) {
+        const enum backup_hold_state state = get_shard_hold_state(s, b, i);
         if (state == HOLD_NONE) return task_fail(t, ERROR_NOLEADER);
         n_written += state == HOLD_WRITTEN;
     }
-    if (n_written < b->n_parts) return false;
-    take_copies(s, b, &(struct reply){&t->reply->bytes, t->resp});
+    if (n_written < b->n_held_shards) return false;
+    open_held_exports(s, b, &(struct reply){&t->reply->bytes, t->resp});
     return true;
 }
 
-static void fix_too_late(struct server *s, struct task *t)
+static void on_backup_fix_timeout(struct server *s, struct task *t)
 {
     struct reply r = {&t->reply->bytes, t->resp};
 
@@ -158,56 +163,57 @@ static void fix_too_late(struct server *s, struct task *t)
                     "60 seconds; check this server's log and try again");
 }
 
-static void fix_end(struct server *s, struct task *t)
+static void finish_backup_fix(struct server *s, struct task *t)
 {
     const struct client_ctx *c = t->reply->client_ctx;
 
-    if (c != NULL && c->backup != NULL && c->backup->used.ns == 0) backup_let_go(s, c->backup);
+    if (c != NULL && c->backup != NULL && c->backup->last_used_at.ns == 0)
+        backup_release_hold(s, c->backup);
 }
 
-void backup_fix(struct server *s, struct client_ctx *c)
+void backup_fix_command(struct server *s, struct client_ctx *c)
 {
-    static const struct task_kind kind = {.size = sizeof(struct fix),
-                                          .step = fix_step,
-                                          .on_timeout = fix_too_late,
-                                          .cleanup = fix_end};
+    static const struct task_kind kind = {.size = sizeof(struct backup_fix_task),
+                                          .step = backup_fix_step,
+                                          .on_timeout = on_backup_fix_timeout,
+                                          .cleanup = finish_backup_fix};
     struct backup *b = c->backup;
-    bool good = b != NULL && b->held_until.ns != 0 && b->n_parts > 0;
+    bool is_held = b != NULL && b->hold_deadline.ns != 0 && b->n_held_shards > 0;
 
-    if (b != NULL && b->n_parts > 0 && b->used.ns != 0 && !b->ended) {
+    if (b != NULL && b->n_held_shards > 0 && b->last_used_at.ns != 0 && !b->is_aborted) {
         /* BACKUP FIX has already completed. A client repeats the command as a keepalive,
          * so that this server keeps the backup open while the client reads another
          * server's shards. */
-        b->used = s->now;
+        b->last_used_at = s->now;
         client_reply_simple(s, c, "OK");
         return;
     }
-    for (uint32_t i = 0; good && i < b->n_parts; i++) {
-        good = held(s, b, i) == HOLD_DRAINED;
-        if (!good) break;
-        shard_backup_set_index(shard_of(s, &b->parts[i]), c->id);
-        group_state_mark_dirty(s, server_group_state_find(s, b->parts[i].group));
+    for (uint32_t i = 0; is_held && i < b->n_held_shards; i++) {
+        is_held = get_shard_hold_state(s, b, i) == HOLD_DRAINED;
+        if (!is_held) break;
+        shard_backup_set_index(held_shard_replica(s, &b->held_shards[i]), c->id);
+        group_state_mark_dirty(s, server_group_state_find(s, b->held_shards[i].group));
     }
-    if (!good) {
-        if (b != NULL) backup_let_go(s, b);
+    if (!is_held) {
+        if (b != NULL) backup_release_hold(s, b);
         client_reply_error(s, c,
                            "ERR nothing is held, or the hold has expired; send BACKUP HOLD shard "
                            "[shard ...], naming each shard once, then BACKUP FIX within 5 seconds");
         return;
     }
-    struct fix *f = task_new(s, c, &kind);
-    f->n_asked = 1;
-    task_submit_request(s, &f->task, backup_round(s, b->parts[0].group));
+    struct backup_fix_task *f = task_new(s, c, &kind);
+    f->n_leader_checks = 1;
+    task_submit_request(s, &f->task, backup_new_leader_check_request(s, b->held_shards[0].group));
     task_start(s, &f->task);
 }
 
-struct backup_part backup_fixed(struct backup *b, struct group_id group)
+struct backup_shard_export backup_take_fixed_export(struct backup *b, struct group_id group)
 {
-    for (uint32_t i = 0; b != NULL && i < b->n_parts; i++) {
-        const struct backup_part part = b->parts[i];
-        if (part.group.v != group.v || part.copy == NULL) continue;
-        b->parts[i].copy = NULL;
+    for (uint32_t i = 0; b != NULL && i < b->n_held_shards; i++) {
+        const struct backup_shard_export part = b->held_shards[i];
+        if (part.group.v != group.v || part.reader == NULL) continue;
+        b->held_shards[i].reader = NULL;
         return part;
     }
-    return (struct backup_part){0};
+    return (struct backup_shard_export){0};
 }

@@ -25,45 +25,45 @@
 #include "txn/transact.h"
 #include "wal/wal_time.h"
 
-enum { TO_FORGET_COUNTED = 100000 };
+enum { TOMBSTONES_COUNTED_MAX = 100000 };
 
 /* The state of MODE multi replication between this server and one other server, summed
  * over the shards that have a replica on both. */
 struct info_site {
-    bool is_one, is_up;
+    bool shares_shard, is_up;
     /* Number of writes that the other server lacks, or -1 if it has not reported its
      * state since a restart. */
     int64_t to_send;
-    uint64_t to_come, behind_ms, bytes_sent;
+    uint64_t to_receive, behind_ms, bytes_sent;
 };
 
 enum info_format { FORMAT_INFO, FORMAT_JSON, FORMAT_METRICS };
 
 /* The values from which INFO fields are computed. Values that need a scan of all shards
  * or connections are collected only if a requested section uses them. */
-struct info {
+struct info_values {
     struct server *s;
     enum info_format format;
     /* The counters since the server started or, with FORMAT_INFO, since CONFIG RESETSTAT. */
     struct server_stats stats;
     struct shard_counts counts;
-    struct present as;
-    size_t used, peak;
+    struct presented_role role;
+    size_t used_bytes, peak_bytes;
     struct call_rates rates;
-    bool rated;
-    struct clients_figures clients;
+    bool has_rates;
+    struct client_connection_stats clients;
 
-    /* True once count_shards() has filled in the fields below, which are sums over the
+    /* True once collect_shard_totals() has filled in the fields below, which are sums over the
      * local shards. */
-    bool counted;
+    bool has_shard_totals;
     struct shard_totals totals;
     uint64_t keys[N_DATABASES], changes, power_losses;
     struct store_ttl_totals ttls[N_DATABASES];
-    uint32_t silent;
+    uint32_t n_idle_shards;
 
     /* Address of the master, if this server appears as a replica. */
-    struct address master;
-    struct admin_replica *others;
+    struct host_port master;
+    struct admin_replica *replicas;
     uint32_t n_reachable, n_slaves;
     uint64_t position;
 
@@ -73,20 +73,21 @@ struct info {
     uint32_t n_sites; /* Number of local MODE multi shards. */
     /* Tombstone statistics of the shard with the oldest tombstone, except that the number
      * of tombstones (`n_tombstones`) is the total over all shards. */
-    struct shard_site_stats forgets;
+    struct shard_site_stats tombstones;
 
     /* Number of local MODE paxos shards. The three counters on the next line are sums
      * over those shards. */
     uint32_t n_acceptors;
-    uint64_t buckets, ballot_conflicts_recent, agree_waits;
+    uint64_t n_owned_slots, ballot_conflicts_recent, paxos_waits;
 };
 
 /* Adds the keys of a replica to the totals of its database. Under --present cluster,
  * clients add up the key counts of all masters, so only the keys of shards that this server
  * leads are counted. */
-static void count_keys(struct info *i, const struct group_state *gs)
+static void add_replica_keys(struct info_values *i, const struct group_state *gs)
 {
-    if (gs->group.v == META_GROUP || (i->as.deals && !shard_is_ready_leader(gs->shard))) return;
+    if (gs->group.v == META_GROUP || (i->role.divides_slots && !shard_is_ready_leader(gs->shard)))
+        return;
     const uint8_t database = meta_group_database(&i->s->meta, gs->group);
     const struct store *store = shard_store(gs->shard);
     const struct store_ttl_totals ttls = store_ttl_totals(store);
@@ -102,10 +103,10 @@ void info_add_shard(const struct server *s, const struct group_state *gs,
     if (gs->shard == NULL) return;
     const bool leads = shard_is_ready_leader(gs->shard);
 
-    totals->table_bytes += store_memtable_bytes(shard_store(gs->shard));
+    totals->memtable_bytes += store_memtable_bytes(shard_store(gs->shard));
     totals->locks += shard_count_locks(gs->shard);
-    totals->led += leads && !shard_is_leaderless(gs->shard);
-    totals->followed += !leads;
+    totals->n_led += leads && !shard_is_leaderless(gs->shard);
+    totals->n_followed += !leads;
     txn_add_in_doubt_stats(s, gs, &totals->doubts);
 }
 
@@ -122,10 +123,10 @@ static uint64_t history_total_bytes(const struct server *s)
 }
 
 /* Computes the sums over the local shards. */
-static void count_shards(struct info *i)
+static void collect_shard_totals(struct info_values *i)
 {
-    if (i->counted) return;
-    i->counted = true;
+    if (i->has_shard_totals) return;
+    i->has_shard_totals = true;
     for (uint32_t at = 0; at < i->s->n_groups; at++) {
         const struct group_state *gs = i->s->all_groups[at];
         if (gs->shard == NULL) continue;
@@ -134,37 +135,37 @@ static void count_shards(struct info *i)
         const struct raft_info raft = shard_raft_status(gs->shard);
         i->changes += shard_applied_index(gs->shard).v - store_checkpoint_base(store).index.v;
         i->power_losses += raft.power_losses;
-        i->silent += raft.is_idle;
-        if (i->format == FORMAT_INFO) count_keys(i, gs);
+        i->n_idle_shards += raft.is_idle;
+        if (i->format == FORMAT_INFO) add_replica_keys(i, gs);
     }
 }
 
 /* Writes the ids of the shards that in-doubt transactions wait for, separated by spaces.
  * Returns false if there are none. */
-static bool put_awaited(const struct info *i, struct buf *out)
+static bool put_awaited_shard_ids(const struct info_values *i, struct buf *out)
 {
     for (uint32_t at = 0; at < i->totals.doubts.n_groups; at++)
         buf_putf(out, "%s%u", at > 0 ? " " : "", i->totals.doubts.groups[at].v);
     return i->totals.doubts.n_groups > 0;
 }
 
-static void look_at_clients(struct info *i)
+static void collect_client_stats(struct info_values *i)
 {
-    i->s->admin->clients(i->s, &i->clients);
+    i->s->admin->get_client_stats(i->s, &i->clients);
 }
 
 /* Collects the values of INFO's Replication section, which lists the other reachable
  * servers as Redis replicas. The list is empty if this server appears to the client as a
  * replica itself, or as one of several masters (--present cluster). */
-static void look_at_others(struct info *i)
+static void collect_replication_stats(struct info_values *i)
 {
-    count_shards(i);
-    i->n_reachable = admin_replicas(i->s, &i->others, &i->position);
-    i->n_slaves = i->as.replica || i->as.deals ? 0 : i->n_reachable;
-    admin_address_of(i->s, i->as.master, &i->master);
+    collect_shard_totals(i);
+    i->n_reachable = admin_list_replicas(i->s, &i->replicas, &i->position);
+    i->n_slaves = i->role.is_replica || i->role.divides_slots ? 0 : i->n_reachable;
+    admin_client_address(i->s, i->role.master, &i->master);
 }
 
-static void add_site(struct info *i, const struct causal_peer_status *other)
+static void add_site_stats(struct info_values *i, const struct causal_peer_status *other)
 {
     const uint32_t at = meta_server_index(&i->s->meta, other->id);
     /* Skip a replica whose server has just been removed from the cluster. */
@@ -172,9 +173,9 @@ static void add_site(struct info *i, const struct causal_peer_status *other)
     struct info_site *site = &i->sites[at];
     const uint64_t behind_ms = other->lag_ns / NS_PER_MS;
 
-    site->is_one = true;
+    site->shares_shard = true;
     site->is_up = other->is_connected;
-    site->to_come += other->n_to_receive;
+    site->to_receive += other->n_to_receive;
     site->bytes_sent += other->bytes_sent;
     if (other->last_contact.ns == 0 || site->to_send < 0)
         site->to_send = -1;
@@ -183,7 +184,7 @@ static void add_site(struct info *i, const struct causal_peer_status *other)
     if (behind_ms > site->behind_ms) site->behind_ms = behind_ms;
 }
 
-static void look_at_sites(struct info *i)
+static void collect_multi_stats(struct info_values *i)
 {
     struct server *s = i->s;
 
@@ -194,62 +195,62 @@ static void look_at_sites(struct info *i)
         if (shard == NULL || !shard_is_leaderless(shard) || shard_is_acceptor(shard)) continue;
         i->n_sites++;
         for (uint32_t n = 0; shard_get_site_status(shard, n, s->now, s->wall, &other); n++)
-            add_site(i, &other);
-        const uint64_t before = i->forgets.n_tombstones;
+            add_site_stats(i, &other);
+        const uint64_t before = i->tombstones.n_tombstones;
         const struct shard_site_stats info = shard_get_site_stats(
-            shard, s->wall, before < TO_FORGET_COUNTED ? TO_FORGET_COUNTED - before : 0);
-        if (info.oldest_tombstone_ms > i->forgets.oldest_tombstone_ms) i->forgets = info;
-        i->forgets.n_tombstones = before + info.n_tombstones;
+            shard, s->wall, before < TOMBSTONES_COUNTED_MAX ? TOMBSTONES_COUNTED_MAX - before : 0);
+        if (info.oldest_tombstone_ms > i->tombstones.oldest_tombstone_ms) i->tombstones = info;
+        i->tombstones.n_tombstones = before + info.n_tombstones;
     }
 }
 
-static void look_at_acceptors(struct info *i)
+static void collect_paxos_stats(struct info_values *i)
 {
     for (uint32_t at = 0; at < i->s->n_groups; at++) {
         const struct group_state *gs = i->s->all_groups[at];
         if (gs->shard == NULL || !shard_is_acceptor(gs->shard)) continue;
-        const struct report_acceptor one = report_paxos_stats(i->s, gs);
+        const struct report_acceptor acceptor = report_paxos_stats(i->s, gs);
         i->n_acceptors++;
-        i->buckets += one.slots_owned;
-        i->ballot_conflicts_recent += one.ballot_conflicts_recent;
-        i->agree_waits += one.n_waiting;
+        i->n_owned_slots += acceptor.slots_owned;
+        i->ballot_conflicts_recent += acceptor.ballot_conflicts_recent;
+        i->paxos_waits += acceptor.n_waiting;
     }
 }
 
 /* ---- formatters: each writes a value and returns true, or returns false if there is
  * none ---- */
 
-static bool number(struct buf *out, uint64_t v)
+static bool put_number(struct buf *out, uint64_t v)
 {
     buf_putf(out, "%llu", (unsigned long long)v);
     return true;
 }
 
-static bool signed_number(struct buf *out, int64_t v)
+static bool put_signed(struct buf *out, int64_t v)
 {
     buf_putf(out, "%lld", (long long)v);
     return true;
 }
 
-static bool decimals(struct buf *out, int places, double v)
+static bool put_decimal(struct buf *out, int places, double v)
 {
     buf_putf(out, "%.*f", places, v);
     return true;
 }
 
-static bool hex(struct buf *out, int digits, uint64_t v)
+static bool put_hex(struct buf *out, int digits, uint64_t v)
 {
     buf_putf(out, "%0*llx", digits, (unsigned long long)v);
     return true;
 }
 
-static bool text(struct buf *out, const char *v)
+static bool put_text(struct buf *out, const char *v)
 {
     buf_putf(out, "%s", v);
     return true;
 }
 
-static bool human(struct buf *out, uint64_t bytes)
+static bool put_human_bytes(struct buf *out, uint64_t bytes)
 {
     const double v = (double)bytes;
 
@@ -264,51 +265,52 @@ static bool human(struct buf *out, uint64_t bytes)
     return true;
 }
 
-bool info_host_value(const struct server *s, struct buf *out, const char *name)
+bool info_append_host_value(const struct server *s, struct buf *out, const char *name)
 {
     char v[4096];
 
     return s->config.config_get != NULL &&
-           s->config.config_get(s->config.host_ctx, name, v, sizeof v) && text(out, v);
+           s->config.config_get(s->config.host_ctx, name, v, sizeof v) && put_text(out, v);
 }
 
-static bool fingerprint(const struct server *s, struct bytes secret, struct buf *out)
+static bool put_fingerprint(const struct server *s, struct bytes secret, struct buf *out)
 {
     char digits[FINGERPRINT_TEXT_MAX];
 
-    return secret_fingerprint(s, secret, digits) && text(out, digits);
+    return secret_fingerprint(s, secret, digits) && put_text(out, digits);
 }
 
-static bool fragmentation(const struct info *i, struct buf *out)
+static bool put_fragmentation_ratio(const struct info_values *i, struct buf *out)
 {
     const size_t start = out->len;
     int64_t rss;
 
-    if (!info_host_value(i->s, out, "used_memory_rss")) return false;
+    if (!info_append_host_value(i->s, out, "used_memory_rss")) return false;
     const bool known = parse_i64((struct bytes){out->at + start, out->len - start}, &rss);
     out->len = start;
-    return known && decimals(out, 2, (double)rss / (double)i->used);
+    return known && put_decimal(out, 2, (double)rss / (double)i->used_bytes);
 }
 
 /* Returns whether the offsets of the clock are reported. They are unknown until the clocks
  * have been compared. The INFO command prints 0 then, because programs expect the fields. */
-static bool has_clock_offset(const struct info *i)
+static bool has_clock_offset(const struct info_values *i)
 {
     return i->format == FORMAT_INFO || clock_sync_local_clock(i->s)->state != CLOCK_UNKNOWN;
 }
 
-static uint64_t since_s(const struct server *s, struct instant then)
+static uint64_t seconds_since(const struct server *s, struct instant then)
 {
     return (s->now.ns - then.ns) / NS_PER_SEC;
 }
 
-static void put_slaves(const struct info *i, struct buf *out)
+static void put_slaves(const struct info_values *i, struct buf *out)
 {
     for (uint32_t n = 0; n < i->n_slaves; n++) {
-        const struct admin_replica *r = &i->others[n];
+        const struct admin_replica *r = &i->replicas[n];
         buf_putf(out, "slave%u:ip=%s,port=%lld,state=online,offset=%llu,lag=%llu\r\n", n,
-                 r->at.host, (long long)r->at.port, (unsigned long long)(i->position - r->behind),
-                 (unsigned long long)r->silent_s);
+                 r->address.host, (long long)r->address.port,
+                 (unsigned long long)(i->position - r->lag_entries),
+                 (unsigned long long)r->last_contact_s);
     }
 }
 
@@ -320,7 +322,7 @@ static void put_io_threads(const struct server *s, struct buf *out)
 
         snprintf(name, sizeof name, "io_thread_%u", i);
         buf_putf(out, "%s:", name);
-        if (!info_host_value(s, out, name)) {
+        if (!info_append_host_value(s, out, name)) {
             out->len = start;
             return;
         }
@@ -345,25 +347,25 @@ static void put_peer_traffic(const struct server *s, struct buf *out)
     }
 }
 
-static void put_multi_replicas(const struct info *i, struct buf *out, const char *prefix)
+static void put_multi_replicas(const struct info_values *i, struct buf *out, const char *prefix)
 {
     uint32_t n = 0;
 
     for (uint32_t at = 0; at < i->s->meta.n_servers; at++) {
         const struct info_site *site = &i->sites[at];
-        if (!site->is_one) continue;
+        if (!site->shares_shard) continue;
         buf_putf(out,
                  "%s%u:name=%s,state=%s,to_send=%lld,behind_ms=%llu,to_come=%llu,"
                  "bytes_sent=%llu\r\n",
                  prefix, n++, i->s->meta.servers[at]->name.at, site->is_up ? "up" : "down",
                  (long long)site->to_send, (unsigned long long)site->behind_ms,
-                 (unsigned long long)site->to_come, (unsigned long long)site->bytes_sent);
+                 (unsigned long long)site->to_receive, (unsigned long long)site->bytes_sent);
     }
 }
 
-static const char *waits_for(const struct info *i)
+static const char *tombstone_blocker_name(const struct info_values *i)
 {
-    const struct meta_server *server = meta_server(&i->s->meta, i->forgets.waits_for);
+    const struct meta_server *server = meta_server(&i->s->meta, i->tombstones.waits_for);
 
     return server == NULL ? "" : server->name.at;
 }
@@ -387,7 +389,7 @@ static uint64_t wal_retention_s(const struct server *s)
 
 /* Writes the lines of the Keyspace section. `keys` includes uncommitted changes and the
  * totals of the TTLs do not, so `expires` could briefly exceed `keys`. */
-static void put_keys(const struct info *i, struct buf *out)
+static void put_keyspace_lines(const struct info_values *i, struct buf *out)
 {
     for (uint32_t n = 0; n < N_DATABASES; n++) {
         const uint64_t keys = i->keys[n], expires = i->ttls[n].keys;
@@ -406,7 +408,7 @@ static const char *const clock_states[] = {[CLOCK_UNKNOWN] = "unknown",
 /* ---- the rows of stat.def ---- */
 
 #define STAT(name_, type_, unit_, help_, value_)                                                   \
-    static bool put_##name_(const struct info *i, struct buf *out)                                 \
+    static bool put_##name_(const struct info_values *i, struct buf *out)                          \
     {                                                                                              \
         struct server *s = i->s;                                                                   \
         (void)s;                                                                                   \
@@ -419,65 +421,67 @@ static const char *const clock_states[] = {[CLOCK_UNKNOWN] = "unknown",
 
 enum stat_type { STAT_TEXT, STAT_GAUGE, STAT_COUNTER };
 
-static const struct row {
+static const struct info_row {
     /* Title of an INFO section, or NULL if this table row describes a field. */
     const char *title;
     /* The section is omitted by default, as in Redis. Such a section is printed if
      * requested by name, or with "all" or "everything". */
-    bool by_name;
-    void (*look)(struct info *i);
+    bool only_on_request;
+    void (*collect)(struct info_values *i);
     /* Name of the INFO field, or NULL if the `put` callback writes whole "name:value"
      * lines. */
     const char *name;
     const char *old_name; /* Earlier name of the section or field, or NULL. */
-    bool (*put)(const struct info *i, struct buf *out);
+    bool (*put)(const struct info_values *i, struct buf *out);
     enum stat_type type;
     const char *unit, *help;
     /* If not NULL, this row only exports the previous row's field under this name. */
     const char *metric;
-} rows[] = {
-#define SECTION(title_, by_name_, look_) {.title = title_, .by_name = by_name_, .look = look_},
+} info_rows[] = {
+#define SECTION(title_, by_name_, look_)                                                           \
+    {.title = title_, .only_on_request = by_name_, .collect = look_},
 #define FIELD(name_, type_, unit_, help_, ...)                                                     \
     .name = #name_, .put = put_##name_, .type = STAT_##type_, .unit = unit_, .help = help_
 #define STAT(...) {FIELD(__VA_ARGS__)},
 #define EXPORT(name_) {.metric = #name_},
 #define LINES(name_, ...) {.put = put_##name_},
 #define SECTION_ALIASED(title_, old_name_, by_name_, look_)                                        \
-    {.title = title_, .old_name = old_name_, .by_name = by_name_, .look = look_},
+    {.title = title_, .old_name = old_name_, .only_on_request = by_name_, .collect = look_},
 #define STAT_ALIASED(name_, old_name_, ...) {FIELD(name_, __VA_ARGS__), .old_name = #old_name_},
 #include "admin/stat.def"
 };
-enum { ROWS = sizeof rows / sizeof *rows };
+enum { INFO_ROW_COUNT = sizeof info_rows / sizeof *info_rows };
 
-static void info_begin(struct info *i, struct server *s, enum info_format format)
+static void init_info_values(struct info_values *i, struct server *s, enum info_format format)
 {
     static const struct client_ctx new_client;
     const size_t used = s->mem->used, peak = s->route->calls.memory_peak;
 
-    *i = (struct info){
+    *i = (struct info_values){
         .s = s,
         .format = format,
         .stats = s->stats,
         .counts = keyspace_stats_shard_total(s),
-        .as = present_to(s, format == FORMAT_INFO ? s->admin->asking : &new_client),
-        .used = used,
-        .peak = peak > used ? peak : used,
+        .role = presentation_role_for_client(s, format == FORMAT_INFO ? s->admin->current_client
+                                                                      : &new_client),
+        .used_bytes = used,
+        .peak_bytes = peak > used ? peak : used,
     };
-    i->rated = calls_compute_rates(s, &i->rates);
+    i->has_rates = calls_compute_rates(s, &i->rates);
     if (format != FORMAT_INFO) return;
     counters_add(&i->stats, &s->admin->reset_stats, sizeof i->stats, -1);
     counters_add(&i->counts, &s->admin->reset_counts, sizeof i->counts, -1);
 }
 
-static void info_end(struct info *i)
+static void free_info_values(struct info_values *i)
 {
     struct server *s = i->s;
 
-    if (i->others != NULL) admin_replicas_free(s, i->others);
+    if (i->replicas != NULL) admin_replicas_free(s, i->replicas);
     if (i->sites != NULL) mem_free(s->mem, i->sites, s->meta.n_servers * sizeof *i->sites);
 }
 
-void info_reset(struct server *s)
+void info_reset_counters(struct server *s)
 {
     s->admin->reset_stats = s->stats;
     s->admin->reset_counts = keyspace_stats_shard_total(s);
@@ -486,32 +490,36 @@ void info_reset(struct server *s)
 
 /* ---- the INFO command ---- */
 
-static bool is_asked(const struct row *section, const struct bytes *asked, uint32_t n)
+static bool is_section_requested(const struct info_row *section, const struct bytes *requested,
+                                 uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++) {
-        if (bytes_equal_nocase(asked[i], section->title) || bytes_equal_nocase(asked[i], "all") ||
-            bytes_equal_nocase(asked[i], "everything"))
+        if (bytes_equal_nocase(requested[i], section->title) ||
+            bytes_equal_nocase(requested[i], "all") ||
+            bytes_equal_nocase(requested[i], "everything"))
             return true;
-        if (!section->by_name && bytes_equal_nocase(asked[i], "default")) return true;
+        if (!section->only_on_request && bytes_equal_nocase(requested[i], "default")) return true;
     }
-    return n == 0 && !section->by_name;
+    return n == 0 && !section->only_on_request;
 }
 
 /* Returns the heading under which a section is printed, or NULL if the section was not
  * requested. A renamed section keeps its old heading unless the client requests the new
  * name, because some programs look fields up by section. */
-static const char *heading_of(const struct row *section, const struct bytes *asked, uint32_t n)
+static const char *section_heading(const struct info_row *section, const struct bytes *requested,
+                                   uint32_t n)
 {
-    if (section->old_name == NULL) return is_asked(section, asked, n) ? section->title : NULL;
+    if (section->old_name == NULL)
+        return is_section_requested(section, requested, n) ? section->title : NULL;
     for (uint32_t i = 0; i < n; i++) {
-        if (bytes_equal_nocase(asked[i], section->title)) return section->title;
-        if (bytes_equal_nocase(asked[i], section->old_name)) return section->old_name;
+        if (bytes_equal_nocase(requested[i], section->title)) return section->title;
+        if (bytes_equal_nocase(requested[i], section->old_name)) return section->old_name;
     }
-    return is_asked(section, asked, n) ? section->old_name : NULL;
+    return is_section_requested(section, requested, n) ? section->old_name : NULL;
 }
 
-static void put_line(const struct row *line, const char *name, const struct info *i,
-                     struct buf *out)
+static void put_info_line(const struct info_row *line, const char *name,
+                          const struct info_values *i, struct buf *out)
 {
     const size_t start = out->len;
 
@@ -522,41 +530,42 @@ static void put_line(const struct row *line, const char *name, const struct info
         buf_put(out, "\r\n", 2);
 }
 
-void admin_info(struct server *s, const struct bytes *args, uint32_t n_args, struct reply *r)
+void admin_info_command(struct server *s, const struct bytes *args, uint32_t n_args,
+                        struct reply *r)
 {
     struct buf text = buf_new(s->mem);
     const char *heading = NULL;
-    struct info i;
+    struct info_values i;
 
-    info_begin(&i, s, FORMAT_INFO);
-    for (const struct row *row = rows; row < rows + ROWS; row++) {
+    init_info_values(&i, s, FORMAT_INFO);
+    for (const struct info_row *row = info_rows; row < info_rows + INFO_ROW_COUNT; row++) {
         if (row->title == NULL) {
             if (heading == NULL || row->metric != NULL) continue;
-            put_line(row, row->name, &i, &text);
-            if (row->old_name != NULL) put_line(row, row->old_name, &i, &text);
+            put_info_line(row, row->name, &i, &text);
+            if (row->old_name != NULL) put_info_line(row, row->old_name, &i, &text);
             continue;
         }
-        heading = heading_of(row, args + 1, n_args - 1);
+        heading = section_heading(row, args + 1, n_args - 1);
         if (heading == NULL) continue;
         buf_putf(&text, "%s# %s\r\n", text.len > 0 ? "\r\n" : "", heading);
-        if (row->look != NULL) row->look(&i);
+        if (row->collect != NULL) row->collect(&i);
     }
-    info_end(&i);
+    free_info_values(&i);
     reply_verbatim(r, "txt", buf_bytes(&text));
     buf_free(&text);
 }
 
 /* ---- JSON and metrics ---- */
 
-void info_json(struct server *s, struct buf *out)
+void info_write_json(struct server *s, struct buf *out)
 {
     struct buf value = buf_new(s->mem);
-    struct info i;
+    struct info_values i;
 
-    info_begin(&i, s, FORMAT_JSON);
+    init_info_values(&i, s, FORMAT_JSON);
     buf_put_u8(out, '{');
-    for (const struct row *row = rows; row < rows + ROWS; row++) {
-        if (row->look != NULL) row->look(&i);
+    for (const struct info_row *row = info_rows; row < info_rows + INFO_ROW_COUNT; row++) {
+        if (row->collect != NULL) row->collect(&i);
         value.len = 0;
         if (row->name == NULL || !row->put(&i, &value)) continue;
         json_put_name(out, row->name);
@@ -566,7 +575,7 @@ void info_json(struct server *s, struct buf *out)
             buf_put(out, value.at, value.len);
     }
     buf_put_u8(out, '}');
-    info_end(&i);
+    free_info_values(&i);
     buf_free(&value);
 }
 
@@ -577,27 +586,27 @@ static void ms_to_seconds(struct buf *value)
 
     check(parse_i64(buf_bytes(value), &ms));
     value->len = 0;
-    decimals(value, 3, (double)ms / 1000);
+    put_decimal(value, 3, (double)ms / 1000);
 }
 
-void info_export(struct server *s, const struct shard_totals *totals, struct prometheus *p)
+void info_export_metrics(struct server *s, const struct shard_totals *totals, struct prometheus *p)
 {
     struct buf value = buf_new(s->mem);
-    struct info i;
+    struct info_values i;
 
-    info_begin(&i, s, FORMAT_METRICS);
+    init_info_values(&i, s, FORMAT_METRICS);
     i.totals = *totals;
-    look_at_clients(&i);
-    for (const struct row *row = rows; row < rows + ROWS; row++) {
+    collect_client_stats(&i);
+    for (const struct info_row *row = info_rows; row < info_rows + INFO_ROW_COUNT; row++) {
         if (row->metric == NULL) continue;
-        const struct row *field = row - 1;
+        const struct info_row *field = row - 1;
         value.len = 0;
         if (!field->put(&i, &value)) continue;
         if (strcmp(field->unit, "ms") == 0) ms_to_seconds(&value);
-        prometheus_family(p, row->metric, field->type == STAT_COUNTER ? "counter" : "gauge",
-                          field->help);
-        prometheus_sample(p, buf_bytes(&value));
+        prometheus_start_family(p, row->metric, field->type == STAT_COUNTER ? "counter" : "gauge",
+                                field->help);
+        prometheus_write_sample(p, buf_bytes(&value));
     }
-    info_end(&i);
+    free_info_values(&i);
     buf_free(&value);
 }

@@ -3,7 +3,7 @@
  * histograms. info.c writes the metrics that are also INFO fields.
  *
  * The text format requires the samples of one metric to be adjacent, so a scrape has three
- * phases: it sums the local replicas, collects one struct series for each value of the
+ * phases: it sums the local replicas, collects one struct keyspace_series for each value of the
  * label `keyspace`, and writes the metrics. Keyspaces and servers may come and go between
  * two steps, so a scrape holds copies and ids, and no pointers into the cluster metadata. */
 #include "admin/metrics.h"
@@ -35,11 +35,11 @@ struct multi_lag {
 struct region_sample {
     char name[META_ADDRESS_MAX + 1];
     uint32_t missing;
-    bool is_survived;
+    bool survives_loss;
 };
 
 /* The values for one keyspace label: a keyspace, "(other)", "(meta)" or "(none)". */
-struct series {
+struct keyspace_series {
     char label[META_NAME_MAX + 1];
     struct keyspace_stats stats;
     uint64_t keys, data_bytes, data_limit_bytes;
@@ -54,20 +54,20 @@ struct series {
 };
 
 /* A keyspace whose shards must be visited, and the index of its series. */
-struct visit {
+struct keyspace_visit {
     uint32_t keyspace, series;
 };
 
 /* The labels that a metric has samples for. */
-enum scope { KEYSPACES, WITH_META, WITH_NONE };
+enum metric_scope { KEYSPACES, WITH_META, WITH_NONE };
 
 struct scrape {
     struct server *s;
     struct prometheus *p, writer; /* `p` points to `writer`. */
     /* The series of "(meta)", then of the keyspaces and "(other)", then of "(none)". */
-    struct series *series;
+    struct keyspace_series *series;
     uint32_t n_series, series_cap;
-    struct visit *visits;
+    struct keyspace_visit *visits;
     uint32_t n_visits;
     struct shard_totals totals;
     /* The progress: the next index in server.all_groups, `visits`, `metrics` and `series`. */
@@ -87,8 +87,8 @@ static bool is_up(const struct scrape *m, struct server_id id)
 /* Returns the one server that reports the keys of a shard, so that a sum over the servers
  * counts each key once. That is the leader. If the shard has no reachable leader, or its
  * mode has none, it is the first reachable replica in the cluster metadata. */
-static struct server_id key_counter(const struct scrape *m, const struct meta_shard *shard,
-                                    const struct shard *replica, bool has_leader)
+static struct server_id key_reporting_server(const struct scrape *m, const struct meta_shard *shard,
+                                             const struct shard *replica, bool has_leader)
 {
     const struct server_id leader = has_leader ? shard_leader(replica) : (struct server_id){0};
 
@@ -100,7 +100,7 @@ static struct server_id key_counter(const struct scrape *m, const struct meta_sh
     return m->s->identity.server;
 }
 
-static void raise_lag(struct buf *lags, struct multi_lag lag)
+static void record_max_lag(struct buf *lags, struct multi_lag lag)
 {
     struct multi_lag *all = (struct multi_lag *)(void *)lags->at;
 
@@ -114,7 +114,7 @@ static void raise_lag(struct buf *lags, struct multi_lag lag)
 
 /* Records how far a MODE multi replica lags behind each other replica. Nothing is known
  * about the writes of an unreachable server, so they may be as old as the last contact. */
-static void collect_multi_lag(const struct scrape *m, struct series *series,
+static void collect_multi_lag(const struct scrape *m, struct keyspace_series *series,
                               const struct shard *replica)
 {
     const struct server *s = m->s;
@@ -122,16 +122,17 @@ static void collect_multi_lag(const struct scrape *m, struct series *series,
 
     for (uint32_t i = 0; shard_missing_writes(replica, i, s->now, &lag.from, &lag.ns); i++) {
         if (!is_up(m, lag.from)) {
-            const uint64_t heard_ns = peer_last_contact(s, lag.from).ns;
-            const uint64_t away_ns = s->now.ns - (heard_ns != 0 ? heard_ns : s->started.ns);
-            if (away_ns > lag.ns) lag.ns = away_ns;
+            const uint64_t last_contact_ns = peer_last_contact(s, lag.from).ns;
+            const uint64_t unreachable_ns = s->now.ns - (last_contact_ns != 0 ? last_contact_ns
+                                                                              : s->started.ns);
+            if (unreachable_ns > lag.ns) lag.ns = unreachable_ns;
         }
-        raise_lag(&series->multi_lags, lag);
+        record_max_lag(&series->multi_lags, lag);
     }
 }
 
-static void collect_data(struct series *series, const struct meta_keyspace *k,
-                         struct shard *replica)
+static void collect_data_size(struct keyspace_series *series, const struct meta_keyspace *k,
+                              struct shard *replica)
 {
     series->keys += store_key_count(shard_store(replica));
     if (!policy_has_memory_options(&k->policy)) return;
@@ -139,7 +140,7 @@ static void collect_data(struct series *series, const struct meta_keyspace *k,
     series->data_limit_bytes += shard_reported_limit(replica);
 }
 
-static void collect_shards(const struct scrape *m, struct series *series,
+static void collect_shards(const struct scrape *m, struct keyspace_series *series,
                            const struct meta_keyspace *k)
 {
     const struct server *s = m->s;
@@ -150,8 +151,9 @@ static void collect_shards(const struct scrape *m, struct series *series,
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, k->id, i)) != NULL; i++) {
         struct shard *replica = group_state_replica(server_group_state_find(s, shard->group));
         if (replica == NULL) continue;
-        const bool reports = key_counter(m, shard, replica, has_leader).v == s->identity.server.v;
-        if (reports) collect_data(series, k, replica);
+        const bool reports = key_reporting_server(m, shard, replica, has_leader).v ==
+                             s->identity.server.v;
+        if (reports) collect_data_size(series, k, replica);
         if (reports && k->policy.mirror)
             mirror_summary_add(&series->mirror, shard->group,
                                shard_mirror_progress(replica, s->wall));
@@ -159,35 +161,36 @@ static void collect_shards(const struct scrape *m, struct series *series,
     }
 }
 
-static struct region_sample *region_sample_of(struct buf *samples, struct bytes name)
+static struct region_sample *get_region_sample(struct buf *samples, struct bytes name)
 {
     struct region_sample *all = (struct region_sample *)(void *)samples->at;
 
     for (size_t i = 0; i < samples->len / sizeof *all; i++)
         if (bytes_equal(bytes_of_str(all[i].name), name)) return &all[i];
     struct region_sample *added = (void *)buf_extend(samples, sizeof *added);
-    *added = (struct region_sample){.is_survived = true};
+    *added = (struct region_sample){.survives_loss = true};
     snprintf(added->name, sizeof added->name, "%.*s", (int)name.len, (const char *)name.at);
     return added;
 }
 
-static void collect_regions(const struct meta *meta, struct series *series,
+static void collect_regions(const struct meta *meta, struct keyspace_series *series,
                             const struct meta_keyspace *k)
 {
     struct region_row rows[REGION_ROWS_MAX];
-    const uint32_t n = region_rows(meta, k, rows);
+    const uint32_t n = regions_build_rows(meta, k, rows);
 
     for (uint32_t i = 0; i < n; i++) {
-        struct region_sample *sample = region_sample_of(&series->regions, rows[i].name);
+        struct region_sample *sample = get_region_sample(&series->regions, rows[i].name);
         if (rows[i].missing > sample->missing) sample->missing = rows[i].missing;
-        if (!region_loss_is_survived(rows[i].loss)) sample->is_survived = false;
+        if (!region_loss_is_survived(rows[i].loss)) sample->survives_loss = false;
     }
 }
 
 /* Adds the health of keyspace `k`, or of the meta shard if `k` is NULL, to a series. */
-static void collect_health(struct server *s, struct series *series, const struct meta_keyspace *k)
+static void collect_health(struct server *s, struct keyspace_series *series,
+                           const struct meta_keyspace *k)
 {
-    const struct availability a = availability_of(s, k);
+    const struct availability a = availability_assess_keyspace(s, k);
 
     if (a.failures_tolerated >= 0 &&
         (series->failures_tolerated < 0 || a.failures_tolerated < series->failures_tolerated))
@@ -198,48 +201,48 @@ static void collect_health(struct server *s, struct series *series, const struct
     collect_regions(&s->meta, series, k);
 }
 
-static void series_add(struct scrape *m, const char *label, const struct keyspace_stats *stats)
+static void add_series(struct scrape *m, const char *label, const struct keyspace_stats *stats)
 {
     check(m->n_series < m->series_cap);
-    struct series *series = &m->series[m->n_series++];
+    struct keyspace_series *series = &m->series[m->n_series++];
 
-    *series = (struct series){.stats = *stats,
-                              .failures_tolerated = -1,
-                              .multi_lags = buf_new(m->s->mem),
-                              .regions = buf_new(m->s->mem)};
+    *series = (struct keyspace_series){.stats = *stats,
+                                       .failures_tolerated = -1,
+                                       .multi_lags = buf_new(m->s->mem),
+                                       .regions = buf_new(m->s->mem)};
     snprintf(series->label, sizeof series->label, "%.*s", META_NAME_MAX, label);
 }
 
-static struct bytes name_of(const struct meta_text *name)
+static struct bytes meta_name_bytes(const struct meta_text *name)
 {
     return (struct bytes){(const uint8_t *)name->at, name->len};
 }
 
 /* Creates the series with their counters, and lists the keyspaces to visit. */
-static void copy_counters(struct scrape *m)
+static void create_series(struct scrape *m)
 {
     const struct server *s = m->s;
     const struct keyspace_stats_table *table = &s->keyspace_stats;
     bool has_other = false;
 
-    series_add(m, "(meta)", &table->meta);
+    add_series(m, "(meta)", &table->meta);
     for (uint32_t i = 0; i < m->n_visits; i++) {
         const struct meta_keyspace *k = s->meta.keyspaces[i];
         const struct keyspace_stats *stats = keyspace_stats_of(s, k->id);
         if (!keyspace_has_other_label(table, k->id)) {
-            series_add(m, k->name.at, stats);
+            add_series(m, k->name.at, stats);
         } else {
-            if (!has_other) series_add(m, "(other)", &table->former_other);
+            if (!has_other) add_series(m, "(other)", &table->former_other);
             has_other = true;
             counters_add(&m->series[m->n_series - 1].stats, stats, sizeof *stats, 1);
         }
-        m->visits[i] = (struct visit){k->id, m->n_series - 1};
+        m->visits[i] = (struct keyspace_visit){k->id, m->n_series - 1};
     }
-    series_add(m, "(none)", &table->unattributed);
+    add_series(m, "(none)", &table->unattributed);
 }
 
 /* Visits some more shards. Returns true when all have been visited. */
-static bool collect(struct scrape *m)
+static bool collect_next_shards(struct scrape *m)
 {
     struct server *s = m->s;
     uint32_t shards = 0;
@@ -249,7 +252,7 @@ static bool collect(struct scrape *m)
         info_add_shard(s, s->all_groups[m->next_group], &m->totals);
     }
     for (; m->next_visit < m->n_visits; m->next_visit++) {
-        const struct visit *visit = &m->visits[m->next_visit];
+        const struct keyspace_visit *visit = &m->visits[m->next_visit];
         const struct meta_keyspace *k = meta_keyspace(&s->meta, visit->keyspace);
         if (k == NULL) continue;
         if (shards > 0 && shards + k->policy.shards > STEP_SHARDS) return false;
@@ -262,83 +265,85 @@ static bool collect(struct scrape *m)
 
 /* ---- samples ---- */
 
-static void labelled_integer(struct prometheus *p, const char *label, const char *text,
-                             uint64_t value)
+static void put_labelled_integer(struct prometheus *p, const char *label, const char *text,
+                                 uint64_t value)
 {
-    const size_t mark = prometheus_label(p, label, bytes_of_str(text));
+    const size_t mark = prometheus_push_label(p, label, bytes_of_str(text));
 
-    prometheus_integer(p, value);
-    prometheus_labels_cut(p, mark);
+    prometheus_write_integer(p, value);
+    prometheus_pop_labels(p, mark);
 }
 
 static void put_durations(struct prometheus *p, const struct keyspace_stats *stats)
 {
-    const size_t mark = prometheus_label(p, "kind", BYTES_OF("read"));
+    const size_t mark = prometheus_push_label(p, "kind", BYTES_OF("read"));
 
-    prometheus_histogram(p, &stats->reads);
-    prometheus_labels_cut(p, mark);
-    prometheus_label(p, "kind", BYTES_OF("write"));
-    prometheus_histogram(p, &stats->writes);
+    prometheus_write_histogram(p, &stats->reads);
+    prometheus_pop_labels(p, mark);
+    prometheus_push_label(p, "kind", BYTES_OF("write"));
+    prometheus_write_histogram(p, &stats->writes);
 }
 
 static void put_errors(struct prometheus *p, const struct keyspace_stats *stats)
 {
     for (uint32_t i = 0; i < ERROR_LABELS; i++)
-        labelled_integer(p, "code", error_labels[i], stats->errors[i]);
+        put_labelled_integer(p, "code", error_labels[i], stats->errors[i]);
 }
 
 /* Writes one of a mirror's durations, unless the duration is unknown. */
-static void put_mirror_ms(struct prometheus *p, const struct series *k, int64_t ms)
+static void put_mirror_ms(struct prometheus *p, const struct keyspace_series *k, int64_t ms)
 {
     if (k->mirror.worst.state != MIRROR_NONE && ms >= 0)
-        prometheus_seconds(p, (uint64_t)ms * NS_PER_MS);
+        prometheus_write_seconds(p, (uint64_t)ms * NS_PER_MS);
 }
 
-static void put_multi_lag(const struct scrape *m, const struct series *k)
+static void put_multi_lag(const struct scrape *m, const struct keyspace_series *k)
 {
     const struct multi_lag *lags = (const struct multi_lag *)(const void *)k->multi_lags.at;
 
     for (size_t i = 0; i < k->multi_lags.len / sizeof *lags; i++) {
         const struct meta_server *from = meta_server(&m->s->meta, lags[i].from);
         if (from == NULL) continue;
-        const size_t mark = prometheus_label(m->p, "from", name_of(&from->name));
-        prometheus_seconds(m->p, lags[i].ns);
-        prometheus_labels_cut(m->p, mark);
+        const size_t mark = prometheus_push_label(m->p, "from", meta_name_bytes(&from->name));
+        prometheus_write_seconds(m->p, lags[i].ns);
+        prometheus_pop_labels(m->p, mark);
     }
 }
 
 /* Writes, for each region, the number of missing replicas or whether its loss is survived. */
-static void put_regions(struct prometheus *p, const struct series *k, bool missing)
+static void put_regions(struct prometheus *p, const struct keyspace_series *k, bool missing)
 {
     const struct region_sample *all = (const void *)k->regions.at;
 
     for (size_t i = 0; i < k->regions.len / sizeof *all; i++)
-        labelled_integer(p, "region", all[i].name, missing ? all[i].missing : all[i].is_survived);
+        put_labelled_integer(p, "region", all[i].name,
+                             missing ? all[i].missing : all[i].survives_loss);
 }
 
 static void put_location(const struct scrape *m)
 {
-    prometheus_label(m->p, "region", m->s->config.region);
-    prometheus_label(m->p, "zone", m->s->config.zone);
-    prometheus_integer(m->p, 1);
-    prometheus_labels_cut(m->p, 0);
+    prometheus_push_label(m->p, "region", m->s->config.region);
+    prometheus_push_label(m->p, "zone", m->s->config.zone);
+    prometheus_write_integer(m->p, 1);
+    prometheus_pop_labels(m->p, 0);
 }
 
 static void put_commands(const struct scrape *m)
 {
     for (uint32_t id = 1; id < COMMAND_END; id++) {
         const uint64_t n = calls_count_since_start(m->s, (enum command_id)id);
-        if (n > 0) labelled_integer(m->p, "command", command_by_id((enum command_id)id)->name, n);
+        if (n > 0)
+            put_labelled_integer(m->p, "command", command_by_id((enum command_id)id)->name, n);
     }
 }
 
-static void put_build(const struct scrape *m)
+static void put_build_info(const struct scrape *m)
 {
     char level[16];
 
     snprintf(level, sizeof level, "%u", m->s->config.feature_level);
-    prometheus_label(m->p, "version", bytes_of_str(m->s->config.version));
-    labelled_integer(m->p, "level", level, 1);
+    prometheus_push_label(m->p, "version", bytes_of_str(m->s->config.version));
+    put_labelled_integer(m->p, "level", level, 1);
 }
 
 /* Writes, for each other server, whether it is reachable or its round-trip time. */
@@ -350,12 +355,12 @@ static void put_peers(const struct scrape *m, bool round_trips)
         const struct meta_server *server = s->meta.servers[i];
         const struct peer *peer = peer_find(s, server->id);
         if (server->id.v == s->identity.server.v) continue;
-        prometheus_label(m->p, "peer", name_of(&server->name));
+        prometheus_push_label(m->p, "peer", meta_name_bytes(&server->name));
         if (!round_trips)
-            prometheus_integer(m->p, m->is_up[i]);
+            prometheus_write_integer(m->p, m->is_up[i]);
         else if (m->is_up[i] && peer != NULL && peer->round_trip_ns > 0)
-            prometheus_seconds(m->p, peer->round_trip_ns);
-        prometheus_labels_cut(m->p, 0);
+            prometheus_write_seconds(m->p, peer->round_trip_ns);
+        prometheus_pop_labels(m->p, 0);
     }
 }
 
@@ -365,9 +370,9 @@ static void put_traffic(const struct scrape *m, enum peer_traffic counter)
         const struct meta_server *server = m->s->meta.servers[i];
         const struct peer *peer = peer_find(m->s, server->id);
         if (peer == NULL) continue;
-        prometheus_label(m->p, "peer", name_of(&server->name));
-        prometheus_integer(m->p, peer->traffic[counter]);
-        prometheus_labels_cut(m->p, 0);
+        prometheus_push_label(m->p, "peer", meta_name_bytes(&server->name));
+        prometheus_write_integer(m->p, peer->traffic[counter]);
+        prometheus_pop_labels(m->p, 0);
     }
 }
 
@@ -375,17 +380,18 @@ static void put_host_value(const struct scrape *m, const char *name)
 {
     struct buf value = buf_new(m->s->mem);
 
-    if (info_host_value(m->s, &value, name)) prometheus_sample(m->p, buf_bytes(&value));
+    if (info_append_host_value(m->s, &value, name))
+        prometheus_write_sample(m->p, buf_bytes(&value));
     buf_free(&value);
 }
 
 static void put_labelled_host_value(const struct scrape *m, const char *label, const char *text,
                                     const char *name)
 {
-    const size_t mark = prometheus_label(m->p, label, bytes_of_str(text));
+    const size_t mark = prometheus_push_label(m->p, label, bytes_of_str(text));
 
     put_host_value(m, name);
-    prometheus_labels_cut(m->p, mark);
+    prometheus_pop_labels(m->p, mark);
 }
 
 /* Writes the host's value PREFIX + TEXT for each of the space-separated `texts`. */
@@ -413,10 +419,10 @@ static void put_thread_times(const struct scrape *m)
         snprintf(number, sizeof number, "%u", i);
         snprintf(name, sizeof name, "io_thread_cpu_%u", i);
         value.len = 0;
-        if (!info_host_value(m->s, &value, name)) break;
-        const size_t mark = prometheus_label(m->p, "thread", bytes_of_str(number));
-        prometheus_sample(m->p, buf_bytes(&value));
-        prometheus_labels_cut(m->p, mark);
+        if (!info_append_host_value(m->s, &value, name)) break;
+        const size_t mark = prometheus_push_label(m->p, "thread", bytes_of_str(number));
+        prometheus_write_sample(m->p, buf_bytes(&value));
+        prometheus_pop_labels(m->p, mark);
     }
     buf_free(&value);
 }
@@ -436,7 +442,7 @@ static void put_reloads(const struct scrape *m, const char *suffix)
 /* ---- the rows of stat.def ---- */
 
 #define METRIC(name_, type_, labels_, help_, samples_)                                             \
-    static void put_##name_(const struct scrape *m, const struct series *k)                        \
+    static void put_##name_(const struct scrape *m, const struct keyspace_series *k)               \
     {                                                                                              \
         const struct server *s = m->s;                                                             \
         struct prometheus *p = m->p;                                                               \
@@ -449,8 +455,8 @@ static void put_reloads(const struct scrape *m, const char *suffix)
 static const struct metric {
     const char *name, *type, *help;
     bool by_keyspace;
-    enum scope scope;
-    void (*put)(const struct scrape *m, const struct series *k);
+    enum metric_scope scope;
+    void (*put)(const struct scrape *m, const struct keyspace_series *k);
 } metrics[] = {
 #define METRIC(name_, type_, labels_, help_, ...)                                                  \
     {#name_, #type_, help_, false, KEYSPACES, put_##name_},
@@ -460,28 +466,28 @@ static const struct metric {
 };
 
 /* Writes the next metric, or only its samples for the next keyspace label. */
-static void put_next(struct scrape *m)
+static void put_next_metric(struct scrape *m)
 {
     const struct metric *metric = &metrics[m->next_metric];
 
     if (m->next_series == 0) {
-        prometheus_family(m->p, metric->name, metric->type, metric->help);
+        prometheus_start_family(m->p, metric->name, metric->type, metric->help);
         m->next_series = metric->scope != WITH_META;
     }
     const uint32_t end = metric->by_keyspace ? m->n_series - (metric->scope != WITH_NONE) : 0;
     if (!metric->by_keyspace) metric->put(m, NULL);
     if (m->next_series < end) {
-        const struct series *series = &m->series[m->next_series++];
-        prometheus_label(m->p, "keyspace", bytes_of_str(series->label));
+        const struct keyspace_series *series = &m->series[m->next_series++];
+        prometheus_push_label(m->p, "keyspace", bytes_of_str(series->label));
         metric->put(m, series);
-        prometheus_labels_cut(m->p, 0);
+        prometheus_pop_labels(m->p, 0);
     }
     if (m->next_series < end) return;
     m->next_series = 0;
     m->next_metric++;
 }
 
-struct scrape *metrics_open(struct server *s, struct buf *out)
+struct scrape *metrics_scrape_start(struct server *s, struct buf *out)
 {
     enum { SPECIAL_LABELS = 3 };
     struct scrape *m = mem_alloc_zeroed(s->mem, sizeof *m);
@@ -494,30 +500,30 @@ struct scrape *metrics_open(struct server *s, struct buf *out)
     m->visits = mem_alloc(s->mem, (m->n_visits + 1) * sizeof *m->visits);
     m->series_cap = m->n_visits + SPECIAL_LABELS;
     m->series = mem_alloc(s->mem, m->series_cap * sizeof *m->series);
-    copy_counters(m);
+    create_series(m);
     collect_health(s, &m->series[0], NULL);
     return m;
 }
 
-bool metrics_write(struct scrape *m)
+bool metrics_scrape_continue(struct scrape *m)
 {
     const struct meta *meta = &m->s->meta;
     const size_t end = m->p->out->len + STEP_BYTES;
 
     for (uint32_t i = 0; i < meta->n_servers; i++)
-        m->is_up[i] = admin_is_up(m->s, meta->servers[i]->id);
+        m->is_up[i] = admin_is_server_up(m->s, meta->servers[i]->id);
     m->is_up[meta->n_servers] = false;
     if (m->next_metric == 0 && m->next_series == 0) {
-        if (!collect(m)) return false;
-        info_export(m->s, &m->totals, m->p);
+        if (!collect_next_shards(m)) return false;
+        info_export_metrics(m->s, &m->totals, m->p);
     }
     do
-        put_next(m);
+        put_next_metric(m);
     while (m->next_metric < sizeof metrics / sizeof *metrics && m->p->out->len < end);
     return m->next_metric == sizeof metrics / sizeof *metrics;
 }
 
-void metrics_close(struct scrape *m)
+void metrics_scrape_free(struct scrape *m)
 {
     struct mem *mem = m->s->mem;
 

@@ -14,10 +14,10 @@ struct server;
 struct scrape;
 
 /* Starts a scrape, which will append the metrics to `out` in the Prometheus text format,
- * version 0.0.4. `out` must stay valid until metrics_close(). */
-struct scrape *metrics_open(struct server *s, struct buf *out);
+ * version 0.0.4. `out` must stay valid until metrics_scrape_free(). */
+struct scrape *metrics_scrape_start(struct server *s, struct buf *out);
 /* Does a limited part of the work. Returns true when the output is complete. Otherwise call
  * the function again in the next event loop iteration. */
-bool metrics_write(struct scrape *m);
+bool metrics_scrape_continue(struct scrape *m);
 /* Frees a scrape, whether or not it is complete. */
-void metrics_close(struct scrape *m);
+void metrics_scrape_free(struct scrape *m);

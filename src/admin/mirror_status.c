@@ -22,7 +22,7 @@ void mirror_summary_add(struct mirror_summary *sum, struct group_id group,
 }
 
 /* Returns the row of the replica that has applied the most, or NULL. */
-static const struct report_row *newest_row(const struct gather *g, struct group_id group)
+static const struct report_row *highest_applied_row(const struct gather *g, struct group_id group)
 {
     const struct report_row *newest = NULL;
 
@@ -33,14 +33,14 @@ static const struct report_row *newest_row(const struct gather *g, struct group_
     return newest;
 }
 
-struct mirror_summary mirror_summary_of(const struct server *s, const struct gather *g,
-                                        uint32_t keyspace)
+struct mirror_summary mirror_summary_from_reports(const struct server *s, const struct gather *g,
+                                                  uint32_t keyspace)
 {
     struct mirror_summary sum = {0};
     const struct meta_shard *shard;
 
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, keyspace, i)) != NULL; i++) {
-        const struct report_row *row = newest_row(g, shard->group);
+        const struct report_row *row = highest_applied_row(g, shard->group);
         if (row != NULL) mirror_summary_add(&sum, shard->group, row->mirror);
     }
     return sum;
@@ -55,11 +55,12 @@ void mirror_summary_reply(const struct mirror_summary *sum, struct reply *r)
     reply_map_field_uint(r, "mirror_stalest_shard", sum->stalest.v);
 }
 
-void mirror_status_put(const struct server *s, const struct gather *g,
-                       const struct meta_keyspace *k, struct buf *out)
+void mirror_status_write_json(const struct server *s, const struct gather *g,
+                              const struct meta_keyspace *k, struct buf *out)
 {
-    const struct mirror_summary sum = k != NULL && k->policy.mirror ? mirror_summary_of(s, g, k->id)
-                                                                    : (struct mirror_summary){0};
+    const struct mirror_summary sum = k != NULL && k->policy.mirror
+                                          ? mirror_summary_from_reports(s, g, k->id)
+                                          : (struct mirror_summary){0};
     const struct mirror_progress *worst = &sum.worst;
 
     if (worst->state == MIRROR_NONE) {

@@ -19,10 +19,10 @@ enum { MIRROR_INFO_PAIRS = 5 };
 void mirror_summary_add(struct mirror_summary *sum, struct group_id group,
                         struct mirror_progress progress);
 /* Returns the summary of a keyspace from the reports in `g`. */
-struct mirror_summary mirror_summary_of(const struct server *s, const struct gather *g,
-                                        uint32_t keyspace);
+struct mirror_summary mirror_summary_from_reports(const struct server *s, const struct gather *g,
+                                                  uint32_t keyspace);
 /* Writes the MIRROR_INFO_PAIRS fields of KEYSPACE INFO. */
 void mirror_summary_reply(const struct mirror_summary *sum, struct reply *r);
 /* Appends the field "mirror" of a keyspace in /api/status. `k` may be NULL. */
-void mirror_status_put(const struct server *s, const struct gather *g,
-                       const struct meta_keyspace *k, struct buf *out);
+void mirror_status_write_json(const struct server *s, const struct gather *g,
+                              const struct meta_keyspace *k, struct buf *out);

@@ -13,7 +13,7 @@
 #include "admin/admin.h"
 #include "base/hash.h"
 
-static bool is_ours(const struct client_ctx *c)
+static bool is_sennit_tool(const struct client_ctx *c)
 {
     return strcmp(c->lib_name, "sennit") == 0;
 }
@@ -22,88 +22,92 @@ static bool is_ours(const struct client_ctx *c)
  * `auto` the kind that the client's commands suggest. sennit's own tools identify
  * themselves by their library name and always see a cluster, because they read CLUSTER
  * NODES. */
-static enum server_present presented(const struct server *s, const struct client_ctx *c)
+static enum server_present presentation_for_client(const struct server *s,
+                                                   const struct client_ctx *c)
 {
-    if (is_ours(c)) return PRESENT_CLUSTER;
+    if (is_sennit_tool(c)) return PRESENT_CLUSTER;
     if (s->config.present != PRESENT_AUTO) return s->config.present;
     if (c->expectation == EXPECTS_PROBED_SENTINEL) return PRESENT_SINGLE;
     return c->expectation == EXPECTS_CLUSTER ? PRESENT_CLUSTER : PRESENT_AUTO;
 }
 
 /* Returns whether SENTINEL reports this server as the master of any keyspace. */
-static bool is_a_master(const struct server *s)
+static bool is_master_of_any_keyspace(const struct server *s)
 {
     for (uint32_t i = 0; i < s->meta.n_keyspaces; i++) {
         const struct meta_shard *first = meta_keyspace_shard_at(&s->meta, s->meta.keyspaces[i]->id,
                                                                 0);
-        if (first != NULL && admin_master(s, first).v == s->identity.server.v) return true;
+        if (first != NULL && admin_reported_master(s, first).v == s->identity.server.v) return true;
     }
     return false;
 }
 
-struct present present_to(const struct server *s, const struct client_ctx *c)
+struct presented_role presentation_role_for_client(const struct server *s,
+                                                   const struct client_ctx *c)
 {
     const struct meta_shard *shard = admin_default_shard(s, 0);
-    const enum server_present as = presented(s, c);
-    struct present p = {.mode = "standalone", .master = s->identity.server};
+    const enum server_present presentation = presentation_for_client(s, c);
+    struct presented_role p = {.redis_mode = "standalone", .master = s->identity.server};
 
-    if (shard != NULL) p.master = admin_master(s, shard);
-    switch (as) {
+    if (shard != NULL) p.master = admin_reported_master(s, shard);
+    switch (presentation) {
     /* The kind of client is not known yet. Report cluster_enabled:1, because the client
      * may be checking for Redis Cluster support. */
-    case PRESENT_AUTO: p.cluster = true; break;
+    case PRESENT_AUTO: p.cluster_enabled = true; break;
     case PRESENT_SINGLE: break;
     case PRESENT_CLUSTER:
-        p.mode = "cluster";
-        p.cluster = true;
-        p.deals = s->config.present == PRESENT_CLUSTER && !is_ours(c);
-        p.replica = p.deals ? steer_away_from(s, shard) : p.master.v != s->identity.server.v;
+        p.redis_mode = "cluster";
+        p.cluster_enabled = true;
+        p.divides_slots = s->config.present == PRESENT_CLUSTER && !is_sennit_tool(c);
+        p.is_replica = p.divides_slots ? steer_should_redirect_shard(s, shard)
+                                       : p.master.v != s->identity.server.v;
         break;
     case PRESENT_SENTINEL:
-        if (c->expectation == EXPECTS_SENTINEL) p.mode = "sentinel";
-        p.replica = p.master.v != s->identity.server.v && !is_a_master(s);
+        if (c->expectation == EXPECTS_SENTINEL) p.redis_mode = "sentinel";
+        p.is_replica = p.master.v != s->identity.server.v && !is_master_of_any_keyspace(s);
         break;
     }
-    if (steer_serves_nothing(s)) p.replica = true;
+    if (steer_should_redirect_all(s)) p.is_replica = true;
     return p;
 }
 
-const char *present_version(const struct server *s)
+const char *presentation_redis_version(const struct server *s)
 {
     return s->config.limits.redis_compatibility ? "7.4.0" : REDIS_VERSION;
 }
 
-static bool is_of(const struct command *command, const char *container)
+static bool is_subcommand_of(const struct command *command, const char *container)
 {
     const size_t len = strlen(container);
     return strncmp(command->name, container, len) == 0 && command->name[len] == '|';
 }
 
-static enum client_expectation shows(enum client_expectation before, const struct command *command)
+static enum client_expectation infer_client_kind(enum client_expectation before,
+                                                 const struct command *command)
 {
     if (before == EXPECTS_PROBED_SENTINEL) return before;
-    if (is_of(command, "cluster")) return EXPECTS_CLUSTER;
+    if (is_subcommand_of(command, "cluster")) return EXPECTS_CLUSTER;
     if (before == EXPECTS_CLUSTER) return before;
     if (before == EXPECTS_INSPECTED && command->id == COMMAND_SENTINEL_MASTERS)
         return EXPECTS_PROBED_SENTINEL;
-    if (is_of(command, "sentinel")) return EXPECTS_SENTINEL;
-    const bool looks = command->id == COMMAND_INFO || command->id == COMMAND_CONFIG_GET;
-    return before == EXPECTS_UNKNOWN && looks ? EXPECTS_INSPECTED : before;
+    if (is_subcommand_of(command, "sentinel")) return EXPECTS_SENTINEL;
+    const bool is_probe = command->id == COMMAND_INFO || command->id == COMMAND_CONFIG_GET;
+    return before == EXPECTS_UNKNOWN && is_probe ? EXPECTS_INSPECTED : before;
 }
 
-const char *present_refusal(const struct server *s, struct client_ctx *c,
-                            const struct command *command)
+const char *presentation_check_command(const struct server *s, struct client_ctx *c,
+                                       const struct command *command)
 {
     const enum server_present set = s->config.present;
 
-    c->expectation = shows(c->expectation, command);
-    if (is_of(command, "cluster")) {
-        const enum server_present as = presented(s, c);
-        return as == PRESENT_SINGLE || as == PRESENT_SENTINEL
+    c->expectation = infer_client_kind(c->expectation, command);
+    if (is_subcommand_of(command, "cluster")) {
+        const enum server_present presentation = presentation_for_client(s, c);
+        return presentation == PRESENT_SINGLE || presentation == PRESENT_SENTINEL
                    ? "ERR This instance has cluster support disabled"
                    : NULL;
     }
-    if (!is_of(command, "sentinel")) return NULL;
+    if (!is_subcommand_of(command, "sentinel")) return NULL;
     if (set == PRESENT_SINGLE || set == PRESENT_CLUSTER)
         return "ERR unknown command 'SENTINEL': this server does not present itself as a "
                "Sentinel; see --present";

@@ -18,7 +18,8 @@ void prometheus_free(struct prometheus *p)
     buf_free(&p->labels);
 }
 
-void prometheus_family(struct prometheus *p, const char *name, const char *type, const char *help)
+void prometheus_start_family(struct prometheus *p, const char *name, const char *type,
+                             const char *help)
 {
     p->name = bytes_of_str(name);
     p->type = type;
@@ -26,7 +27,7 @@ void prometheus_family(struct prometheus *p, const char *name, const char *type,
     p->labels.len = 0;
 }
 
-size_t prometheus_label(struct prometheus *p, const char *name, struct bytes value)
+size_t prometheus_push_label(struct prometheus *p, const char *name, struct bytes value)
 {
     struct buf *out = &p->labels;
     const size_t mark = out->len;
@@ -52,14 +53,14 @@ size_t prometheus_label(struct prometheus *p, const char *name, struct bytes val
     return mark;
 }
 
-static uint8_t *copy(uint8_t *to, struct bytes from)
+static uint8_t *copy_and_advance(uint8_t *to, struct bytes from)
 {
     memcpy(to, from.at, from.len);
     return to + from.len;
 }
 
 /* Writes one line. `suffix` is appended to the family's name. */
-static void put_line(struct prometheus *p, struct bytes suffix, struct bytes value)
+static void put_sample_line(struct prometheus *p, struct bytes suffix, struct bytes value)
 {
     const size_t labels_len = p->labels.len > 0 ? p->labels.len + 1 : 0;
 
@@ -68,14 +69,14 @@ static void put_line(struct prometheus *p, struct bytes suffix, struct bytes val
                  (const char *)p->name.at, p->type);
     p->help = p->type = NULL;
     uint8_t *at = buf_extend(p->out, p->name.len + suffix.len + labels_len + value.len + 2);
-    at = copy(copy(at, p->name), suffix);
+    at = copy_and_advance(copy_and_advance(at, p->name), suffix);
     if (labels_len > 0) {
         *at++ = '{';
-        at = copy(at, buf_bytes(&p->labels));
+        at = copy_and_advance(at, buf_bytes(&p->labels));
         at[-1] = '}';
     }
     *at++ = ' ';
-    *copy(at, value) = '\n';
+    *copy_and_advance(at, value) = '\n';
 }
 
 static struct bytes integer_text(char text[I64_TEXT_MAX], uint64_t value)
@@ -99,26 +100,26 @@ static struct bytes seconds_text(char text[SECONDS_TEXT_MAX], uint64_t ns)
     return (struct bytes){(const uint8_t *)text, len};
 }
 
-void prometheus_sample(struct prometheus *p, struct bytes value)
+void prometheus_write_sample(struct prometheus *p, struct bytes value)
 {
-    put_line(p, BYTES_OF(""), value);
+    put_sample_line(p, BYTES_OF(""), value);
 }
 
-void prometheus_integer(struct prometheus *p, uint64_t value)
+void prometheus_write_integer(struct prometheus *p, uint64_t value)
 {
     char text[I64_TEXT_MAX];
 
-    prometheus_sample(p, integer_text(text, value));
+    prometheus_write_sample(p, integer_text(text, value));
 }
 
-void prometheus_seconds(struct prometheus *p, uint64_t ns)
+void prometheus_write_seconds(struct prometheus *p, uint64_t ns)
 {
     char text[SECONDS_TEXT_MAX];
 
-    prometheus_sample(p, seconds_text(text, ns));
+    prometheus_write_sample(p, seconds_text(text, ns));
 }
 
-void prometheus_histogram(struct prometheus *p, const struct duration_histogram *h)
+void prometheus_write_histogram(struct prometheus *p, const struct duration_histogram *h)
 {
     char text[SECONDS_TEXT_MAX];
     uint64_t count = 0;
@@ -127,11 +128,11 @@ void prometheus_histogram(struct prometheus *p, const struct duration_histogram 
         const struct bytes limit = i + 1 < HISTOGRAM_BUCKETS
                                        ? seconds_text(text, histogram_limit_ns(i))
                                        : BYTES_OF("+Inf");
-        const size_t mark = prometheus_label(p, "le", limit);
+        const size_t mark = prometheus_push_label(p, "le", limit);
         count += h->buckets[i];
-        put_line(p, BYTES_OF("_bucket"), integer_text(text, count));
-        prometheus_labels_cut(p, mark);
+        put_sample_line(p, BYTES_OF("_bucket"), integer_text(text, count));
+        prometheus_pop_labels(p, mark);
     }
-    put_line(p, BYTES_OF("_sum"), seconds_text(text, h->sum_ns));
-    put_line(p, BYTES_OF("_count"), integer_text(text, count));
+    put_sample_line(p, BYTES_OF("_sum"), seconds_text(text, h->sum_ns));
+    put_sample_line(p, BYTES_OF("_count"), integer_text(text, count));
 }

@@ -20,8 +20,8 @@ static bool has_row(const struct region_row *rows, uint32_t n, struct bytes name
     return false;
 }
 
-uint32_t region_rows(const struct meta *m, const struct meta_keyspace *k,
-                     struct region_row rows[REGION_ROWS_MAX])
+uint32_t regions_build_rows(const struct meta *m, const struct meta_keyspace *k,
+                            struct region_row rows[REGION_ROWS_MAX])
 {
     struct bytes all[META_SERVERS_MAX];
     const uint32_t n_all = meta_list_regions(m, all);
@@ -44,15 +44,16 @@ bool region_loss_is_survived(enum region_loss loss)
     return loss <= REGION_LOSS_RECENT_WRITES;
 }
 
-static uint32_t misplaced_shards(const struct meta *m, const struct meta_keyspace *k)
+static uint32_t count_misplaced_shards(const struct meta *m, const struct meta_keyspace *k)
 {
     return k == NULL ? 0 : meta_count_misplaced_shards(m, k);
 }
 
-void regions_reply(const struct meta *m, const struct meta_keyspace *k, struct reply *r)
+void regions_write_health_fields(const struct meta *m, const struct meta_keyspace *k,
+                                 struct reply *r)
 {
     struct region_row rows[REGION_ROWS_MAX];
-    const uint32_t n = region_rows(m, k, rows);
+    const uint32_t n = regions_build_rows(m, k, rows);
 
     reply_bulk_str(r, "regions");
     reply_array(r, n);
@@ -64,13 +65,13 @@ void regions_reply(const struct meta *m, const struct meta_keyspace *k, struct r
         reply_map_field_int(r, "replicas_missing", rows[i].missing);
         reply_map_field_str(r, "if_lost", loss_names[rows[i].loss]);
     }
-    reply_map_field_int(r, "misplaced_shards", misplaced_shards(m, k));
+    reply_map_field_int(r, "misplaced_shards", count_misplaced_shards(m, k));
 }
 
 void regions_put_json(const struct meta *m, const struct meta_keyspace *k, struct buf *out)
 {
     struct region_row rows[REGION_ROWS_MAX];
-    const uint32_t n = region_rows(m, k, rows);
+    const uint32_t n = regions_build_rows(m, k, rows);
 
     json_open(out, "regions", '[');
     for (uint32_t i = 0; i < n; i++) {
@@ -82,5 +83,5 @@ void regions_put_json(const struct meta *m, const struct meta_keyspace *k, struc
         json_close(out, '}');
     }
     json_close(out, ']');
-    json_add_uint(out, "misplaced_shards", misplaced_shards(m, k));
+    json_add_uint(out, "misplaced_shards", count_misplaced_shards(m, k));
 }

@@ -17,11 +17,12 @@ struct region_row {
 /* Fills `rows` and returns their number. The regions in the keyspace's REGIONS option come
  * first, followed by the cluster's other regions. Returns 0 if the cluster does not use
  * regions. A NULL `k` means the meta shard. */
-uint32_t region_rows(const struct meta *m, const struct meta_keyspace *k,
-                     struct region_row rows[REGION_ROWS_MAX]);
+uint32_t regions_build_rows(const struct meta *m, const struct meta_keyspace *k,
+                            struct region_row rows[REGION_ROWS_MAX]);
 /* Returns whether writes continue after such a loss without an operator's action. */
 bool region_loss_is_survived(enum region_loss loss);
 /* Writes the fields "regions" and "misplaced_shards" of a KEYSPACE HEALTH row. */
-void regions_reply(const struct meta *m, const struct meta_keyspace *k, struct reply *r);
+void regions_write_health_fields(const struct meta *m, const struct meta_keyspace *k,
+                                 struct reply *r);
 /* Appends the same two fields to a JSON object. */
 void regions_put_json(const struct meta *m, const struct meta_keyspace *k, struct buf *out);

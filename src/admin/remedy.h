@@ -24,7 +24,7 @@ enum remedy_kind {
 };
 
 struct server_set {
-    struct server_id all[META_REPLICAS_MAX];
+    struct server_id ids[META_REPLICAS_MAX];
     uint32_t n;
 };
 
@@ -36,5 +36,6 @@ struct remedy {
 /* Appends the command for `remedy`, or nothing if no command is known. `k` is the
  * keyspace that the remedy is for, and `g` has the reports from which it was derived.
  * Both may be NULL for REMEDY_INIT. */
-void remedy_command(struct server *s, const struct gather *g, const struct meta_keyspace *k,
-                    const struct remedy *remedy, struct buf *out);
+void remedy_append_shell_command(struct server *s, const struct gather *g,
+                                 const struct meta_keyspace *k, const struct remedy *remedy,
+                                 struct buf *out);

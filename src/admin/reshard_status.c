@@ -6,7 +6,7 @@
 #include "controller/reshard/report.h"
 #include "meta/reshard.h"
 
-void reshard_status_put(const struct server *s, struct buf *out)
+void reshard_status_write_json(const struct server *s, struct buf *out)
 {
     const struct meta_reshard *r = &s->meta.reshard;
     const struct meta_keyspace *source = meta_keyspace(&s->meta, r->source);
@@ -30,7 +30,8 @@ void reshard_status_put(const struct server *s, struct buf *out)
     json_close(out, '}');
 }
 
-void reshard_metric_put(const struct server *s, struct prometheus *p, enum reshard_metric metric)
+void reshard_status_write_metric(const struct server *s, struct prometheus *p,
+                                 enum reshard_metric metric)
 {
     if (s->meta.reshard.phase == RESHARD_IDLE) return;
 
@@ -38,8 +39,8 @@ void reshard_metric_put(const struct server *s, struct prometheus *p, enum resha
     const uint64_t values[] = {[RESHARD_METRIC_PERCENT] = progress.percent,
                                [RESHARD_METRIC_LAG_BYTES] = progress.lag_bytes,
                                [RESHARD_METRIC_ATTEMPT] = s->meta.reshard.attempt};
-    const size_t mark = prometheus_label(p, "keyspace", bytes_of_str(s->meta.planned.name.at));
+    const size_t mark = prometheus_push_label(p, "keyspace", bytes_of_str(s->meta.planned.name.at));
 
-    prometheus_integer(p, values[metric]);
-    prometheus_labels_cut(p, mark);
+    prometheus_write_integer(p, values[metric]);
+    prometheus_pop_labels(p, mark);
 }

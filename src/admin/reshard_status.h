@@ -12,6 +12,7 @@ enum reshard_metric {
 };
 
 /* Appends the field "resharding", which is null while no resharding runs. */
-void reshard_status_put(const struct server *s, struct buf *out);
+void reshard_status_write_json(const struct server *s, struct buf *out);
 /* Writes the sample of one metric, or nothing while no resharding runs. */
-void reshard_metric_put(const struct server *s, struct prometheus *p, enum reshard_metric metric);
+void reshard_status_write_metric(const struct server *s, struct prometheus *p,
+                                 enum reshard_metric metric);

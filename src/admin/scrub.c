@@ -29,59 +29,60 @@ enum {
     LOGGED_KEY_BYTES = 200,
 };
 
-struct progress {
+struct scrub_progress {
     uint8_t flags;
-    uint64_t started_ms, completed_ms, last_unchecked;
-    uint64_t steps, records, unchecked;
+    uint64_t started_ms, completed_ms, last_without_checksum;
+    uint64_t steps, records, without_checksum;
 };
 
 struct scrub {
     struct kv_job job; /* Must be the first field. Its id is 0 unless the job is running. */
     struct scrub_step step;
-    struct progress progress;
-    struct buf saved; /* The encoded progress that the running job writes, or empty. */
+    struct scrub_progress progress;
+    struct buf encoded_progress; /* The encoded progress that the running job writes, or empty. */
     bool is_loaded, has_checksums;
     uint64_t passes, records, recovered;
 };
 
-void scrub_begin(struct server *s)
+void scrub_init(struct server *s)
 {
     s->scrub = mem_alloc_zeroed(s->mem, sizeof *s->scrub);
-    s->scrub->saved = buf_new(s->mem);
+    s->scrub->encoded_progress = buf_new(s->mem);
     scrub_step_init(&s->scrub->step, s->mem);
 }
 
 void scrub_free(struct server *s)
 {
     scrub_step_free(&s->scrub->step, s->config.kv);
-    buf_free(&s->scrub->saved);
+    buf_free(&s->scrub->encoded_progress);
     mem_free(s->mem, s->scrub, sizeof *s->scrub);
 }
 
-void scrub_add_checksums(struct server *s)
+void scrub_enable_checksums(struct server *s)
 {
     s->scrub->has_checksums = true;
 }
 
 /* ---- reporting ---- */
 
-void scrub_report(struct server *s, struct bytes ekey)
+void scrub_report_corrupt_record(struct server *s, struct bytes engine_key)
 {
     for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
-        if (gs->shard == NULL || !store_report_corrupt(shard_store(gs->shard), ekey)) continue;
+        if (gs->shard == NULL || !store_report_corrupt(shard_store(gs->shard), engine_key))
+            continue;
         group_state_mark_dirty(s, gs);
         return;
     }
     /* Items and pieces without an owner are obsolete, and wait for the sweep. */
-    if (ekey.at[0] != 'D' && ekey.at[0] != 'P' && ekey.at[0] != 'Q')
+    if (engine_key.at[0] != 'D' && engine_key.at[0] != 'P' && engine_key.at[0] != 'Q')
         server_log(s, LOG_ERROR,
                    "corrupt record in the store: an internal record of kind 0x%02x "
                    "cannot be recovered; check the disk and replace this server",
-                   ekey.at[0]);
+                   engine_key.at[0]);
 }
 
-static void log_finding(struct server *s, unsigned shard, struct corruption_event f)
+static void log_corruption_finding(struct server *s, unsigned shard, struct corruption_event f)
 {
     char key[LOGGED_KEY_BYTES];
 
@@ -136,10 +137,10 @@ void scrub_log_findings(struct server *s, const struct group_state *gs)
     struct corruption_event f;
 
     while (store_next_corruption_event(shard_store(gs->shard), &f))
-        log_finding(s, gs->group.v, f);
+        log_corruption_finding(s, gs->group.v, f);
 }
 
-uint64_t scrub_corrupt_records(const struct server *s)
+uint64_t scrub_count_corrupt_records(const struct server *s)
 {
     uint64_t n = 0;
 
@@ -152,10 +153,10 @@ uint64_t scrub_corrupt_records(const struct server *s)
     return n;
 }
 
-struct scrub_status scrub_status(const struct server *s)
+struct scrub_status scrub_get_status(const struct server *s)
 {
     const struct scrub *scrub = s->scrub;
-    const struct progress *p = &scrub->progress;
+    const struct scrub_progress *p = &scrub->progress;
     const bool is_running = (p->flags & FLAG_RUNNING) != 0;
     const uint64_t all = s->engine.records > p->records ? s->engine.records : p->records + 1;
 
@@ -163,7 +164,7 @@ struct scrub_status scrub_status(const struct server *s)
         .is_running = is_running && s->config.limits.scrub_interval_ns != 0,
         .percent = is_running ? 100 * p->records / all : 0,
         .completed_ms = p->completed_ms,
-        .unchecked = p->last_unchecked,
+        .without_checksum = p->last_without_checksum,
         .passes = scrub->passes,
         .records = scrub->records,
         .recovered = scrub->recovered,
@@ -172,39 +173,40 @@ struct scrub_status scrub_status(const struct server *s)
 
 /* ---- the saved progress ---- */
 
-static void load(struct server *s)
+static void load_scrub_progress(struct server *s)
 {
     struct scrub *scrub = s->scrub;
-    struct progress p;
+    struct scrub_progress p;
     struct bytes value;
 
     scrub->is_loaded = true;
     if (!s->config.kv.ops->get(s->kv_reader, PROGRESS_KEY, &value) || kv_is_corrupt(value)) return;
     struct cursor in = cursor_of(value);
     if (!get_u8(&in, &p.flags) || !get_u64(&in, &p.started_ms) || !get_u64(&in, &p.completed_ms) ||
-        !get_u64(&in, &p.last_unchecked) || !get_u64(&in, &p.steps) || !get_u64(&in, &p.records) ||
-        !get_u64(&in, &p.unchecked) || cursor_remaining(&in) == 0)
+        !get_u64(&in, &p.last_without_checksum) || !get_u64(&in, &p.steps) ||
+        !get_u64(&in, &p.records) || !get_u64(&in, &p.without_checksum) ||
+        cursor_remaining(&in) == 0)
         return;
     scrub->progress = p;
     scrub->step.adds_checksums = (p.flags & FLAG_ADDS_CHECKSUMS) != 0;
     engine_key_set(&scrub->step.next, (struct bytes){in.at, cursor_remaining(&in)});
 }
 
-static void encode(struct scrub *scrub)
+static void encode_scrub_progress(struct scrub *scrub)
 {
-    const struct progress *p = &scrub->progress;
-    const uint64_t fields[] = {p->started_ms, p->completed_ms, p->last_unchecked,
-                               p->steps,      p->records,      p->unchecked};
+    const struct scrub_progress *p = &scrub->progress;
+    const uint64_t fields[] = {p->started_ms, p->completed_ms, p->last_without_checksum,
+                               p->steps,      p->records,      p->without_checksum};
 
-    buf_put_u8(&scrub->saved, p->flags);
+    buf_put_u8(&scrub->encoded_progress, p->flags);
     for (size_t i = 0; i < sizeof fields / sizeof fields[0]; i++)
-        buf_put_u64(&scrub->saved, fields[i]);
-    buf_put(&scrub->saved, scrub->step.next.at, scrub->step.next.len);
+        buf_put_u64(&scrub->encoded_progress, fields[i]);
+    buf_put(&scrub->encoded_progress, scrub->step.next.at, scrub->step.next.len);
 }
 
 /* ---- steps ---- */
 
-static int run_job(struct kv_job *job, struct kv_txn *txn)
+static int run_scrub_job(struct kv_job *job, struct kv_txn *txn)
 {
     struct scrub *scrub = (struct scrub *)(void *)job;
 
@@ -213,20 +215,20 @@ static int run_job(struct kv_job *job, struct kv_txn *txn)
         return 0;
     }
     const int rc = scrub_step_rewrite(&scrub->step, job->ops, txn);
-    return rc != 0 ? rc : job->ops->put(txn, PROGRESS_KEY, buf_bytes(&scrub->saved));
+    return rc != 0 ? rc : job->ops->put(txn, PROGRESS_KEY, buf_bytes(&scrub->encoded_progress));
 }
 
-static void start_job(struct server *s, bool writes)
+static void start_scrub_job(struct server *s, bool writes)
 {
     s->scrub->job = (struct kv_job){
-        .run = run_job, .writes = writes, .ops = s->config.kv.ops, .id = ++s->next_job};
+        .run = run_scrub_job, .writes = writes, .ops = s->config.kv.ops, .id = ++s->next_job};
     server_add_action(s, SERVER_JOB)->job = &s->scrub->job;
     s->n_jobs++;
 }
 
-static bool is_due(const struct server *s, uint64_t interval_ms)
+static bool is_scrub_pass_due(const struct server *s, uint64_t interval_ms)
 {
-    const struct progress *p = &s->scrub->progress;
+    const struct scrub_progress *p = &s->scrub->progress;
     const uint64_t now_ms = (uint64_t)s->wall.ms;
     const uint64_t delay_ms = interval_ms < START_DELAY_MS ? interval_ms : START_DELAY_MS;
 
@@ -236,49 +238,49 @@ static bool is_due(const struct server *s, uint64_t interval_ms)
     return now_ms >= p->started_ms + interval_ms || p->started_ms > now_ms + interval_ms;
 }
 
-static void begin_pass(struct server *s)
+static void start_scrub_pass(struct server *s)
 {
     struct scrub *scrub = s->scrub;
-    struct progress *p = &scrub->progress;
+    struct scrub_progress *p = &scrub->progress;
 
     p->flags = FLAG_RUNNING | (scrub->has_checksums ? FLAG_ADDS_CHECKSUMS : 0);
     p->started_ms = (uint64_t)s->wall.ms;
-    p->steps = p->records = p->unchecked = 0;
+    p->steps = p->records = p->without_checksum = 0;
     scrub->step.next = (struct engine_key){.len = 1};
     scrub->step.adds_checksums = scrub->has_checksums;
 }
 
-void scrub_on_sweep(struct server *s)
+void scrub_on_tick(struct server *s)
 {
     struct scrub *scrub = s->scrub;
     const uint64_t interval_ns = s->config.limits.scrub_interval_ns;
 
     if (scrub->job.id != 0 || s->phase != PHASE_RUNNING) return;
-    if (!scrub->is_loaded) load(s);
+    if (!scrub->is_loaded) load_scrub_progress(s);
     if (interval_ns == 0) return;
     if ((scrub->progress.flags & FLAG_RUNNING) == 0) {
-        if (!is_due(s, interval_ns / NS_PER_MS)) return;
-        begin_pass(s);
+        if (!is_scrub_pass_due(s, interval_ns / NS_PER_MS)) return;
+        start_scrub_pass(s);
     }
     scrub->step.records_max = STEP_RECORDS;
     scrub->step.bug_skips = s->config.mutant == MUTANT_scrub_skips_records;
     scrub_step_open(&scrub->step, s->config.kv);
-    start_job(s, false);
+    start_scrub_job(s, false);
 }
 
 /* Takes over the results of a step. Returns true if a job must write afterwards. */
-static bool end_step(struct server *s)
+static bool finish_scrub_step(struct server *s)
 {
     struct scrub *scrub = s->scrub;
     struct scrub_step *step = &scrub->step;
-    struct progress *p = &scrub->progress;
+    struct scrub_progress *p = &scrub->progress;
     struct bytes key;
 
     scrub_step_close(step, s->config.kv);
     /* The repair of a corrupt file determines which records are affected. */
     if (s->config.kv.ops->status(s->config.kv.engine).has_corrupt_file) step->corrupt.len = 0;
     for (struct cursor in = cursor_of(buf_bytes(&step->corrupt)); get_blob(&in, &key);)
-        scrub_report(s, key);
+        scrub_report_corrupt_record(s, key);
     if (step->n_recovered > 0)
         server_log(s, LOG_WARNING,
                    "recovered %u records in the store whose bytes had changed; no data "
@@ -288,37 +290,37 @@ static bool end_step(struct server *s)
     scrub->recovered += step->n_recovered;
     p->steps++;
     p->records += step->n_records;
-    if (!step->adds_checksums) p->unchecked += step->n_unchecked;
+    if (!step->adds_checksums) p->without_checksum += step->n_unchecked;
     if (step->is_last) {
         p->flags &= (uint8_t)~FLAG_RUNNING;
         p->completed_ms = (uint64_t)s->wall.ms;
-        p->last_unchecked = p->unchecked;
+        p->last_without_checksum = p->without_checksum;
     }
     return step->is_last || step->rewrites.len > 0 || p->steps % SAVE_STEPS == 1;
 }
 
 /* A write that has failed for lack of space makes the server refuse writes for a moment. The
  * rest of the pass therefore only counts the records without checksums. */
-static void write_failed(struct scrub *scrub)
+static void on_scrub_write_failed(struct scrub *scrub)
 {
-    struct progress *p = &scrub->progress;
+    struct scrub_progress *p = &scrub->progress;
 
-    if (scrub->step.adds_checksums) p->unchecked += scrub->step.n_unchecked;
-    if (scrub->step.is_last) p->last_unchecked = p->unchecked;
+    if (scrub->step.adds_checksums) p->without_checksum += scrub->step.n_unchecked;
+    if (scrub->step.is_last) p->last_without_checksum = p->without_checksum;
     scrub->step.adds_checksums = false;
 }
 
-bool scrub_job_done(struct server *s, const struct kv_job *job, int error)
+bool scrub_on_job_done(struct server *s, const struct kv_job *job, int error)
 {
     struct scrub *scrub = s->scrub;
 
     if (job != &scrub->job) return false;
     scrub->job.id = 0;
-    if (error != 0) write_failed(scrub);
-    if (!job->writes && end_step(s)) {
-        scrub->saved.len = 0;
-        encode(scrub);
-        start_job(s, true);
+    if (error != 0) on_scrub_write_failed(scrub);
+    if (!job->writes && finish_scrub_step(s)) {
+        scrub->encoded_progress.len = 0;
+        encode_scrub_progress(scrub);
+        start_scrub_job(s, true);
         return true;
     }
     if (scrub->step.is_last) {
@@ -326,7 +328,7 @@ bool scrub_job_done(struct server *s, const struct kv_job *job, int error)
         integrity_compare_all_shards(s);
     } else if (scrub->progress.steps * STEP_MS * NS_PER_MS >
                s->config.limits.scrub_interval_ns / 2) {
-        scrub_on_sweep(s);
+        scrub_on_tick(s);
     }
     return true;
 }

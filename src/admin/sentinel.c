@@ -13,10 +13,10 @@
 #include "admin/admin.h"
 
 enum {
-    FIELDS = 12,
+    COMMON_FIELDS = 12,
     MASTER_FIELDS = 4,
     /* Maximum number of keyspaces whose leader one SENTINEL MASTERS looks up. */
-    ASKED_MAX = 16
+    LEADER_LOOKUPS_MAX = 16
 };
 
 static const struct meta_shard *first_shard(const struct server *s, const struct meta_keyspace *k)
@@ -24,13 +24,13 @@ static const struct meta_shard *first_shard(const struct server *s, const struct
     return k == NULL ? NULL : meta_keyspace_shard_at(&s->meta, k->id, 0);
 }
 
-static const struct meta_keyspace *keyspace_of(const struct server *s, struct bytes name)
+static const struct meta_keyspace *find_named_keyspace(const struct server *s, struct bytes name)
 {
     const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, name);
     return first_shard(s, k) == NULL ? NULL : k;
 }
 
-static void field_int(struct reply *r, const char *name, int64_t value)
+static void reply_int_field(struct reply *r, const char *name, int64_t value)
 {
     reply_bulk_str(r, name);
     reply_bulk_int(r, value);
@@ -38,23 +38,23 @@ static void field_int(struct reply *r, const char *name, int64_t value)
 
 /* Writes the fields that masters, replicas and Sentinels have in common. The caller must
  * append `pairs` more fields. */
-static void instance(const struct server *s, struct server_id id, struct bytes name,
-                     const char *role, bool up, uint32_t pairs, struct reply *r)
+static void reply_instance_fields(const struct server *s, struct server_id id, struct bytes name,
+                                  const char *role, bool up, uint32_t pairs, struct reply *r)
 {
     const struct meta_server *server = meta_server(&s->meta, id);
-    struct address at;
+    struct host_port at;
     char run_id[ADMIN_NODE_ID_MAX], flags[32];
 
-    admin_address_of(s, id, &at);
-    admin_node_id(s, id, run_id);
+    admin_client_address(s, id, &at);
+    admin_format_node_id(s, id, run_id);
     snprintf(flags, sizeof flags, "%s%s", role, up ? "" : ",s_down");
-    reply_map(r, FIELDS + pairs);
+    reply_map(r, COMMON_FIELDS + pairs);
     reply_bulk_str(r, "name");
     reply_bulk(r, name.len > 0 || server == NULL
                       ? name
                       : (struct bytes){(const uint8_t *)server->name.at, server->name.len});
     reply_map_field_str(r, "ip", at.host);
-    field_int(r, "port", at.port);
+    reply_int_field(r, "port", at.port);
     reply_map_field_str(r, "runid", run_id);
     reply_map_field_str(r, "flags", flags);
     reply_map_field_str(r, "link-pending-commands", "0");
@@ -62,36 +62,39 @@ static void instance(const struct server *s, struct server_id id, struct bytes n
     reply_map_field_str(r, "last-ping-sent", "0");
     reply_map_field_str(r, "last-ok-ping-reply", "0");
     reply_map_field_str(r, "last-ping-reply", "0");
-    field_int(r, "down-after-milliseconds", (int64_t)(s->config.limits.election_ns / NS_PER_MS));
+    reply_int_field(r, "down-after-milliseconds",
+                    (int64_t)(s->config.limits.election_ns / NS_PER_MS));
     reply_map_field_str(r, "role-reported", role);
 }
 
-static uint32_t replicas_of(const struct meta_shard *shard, struct server_id master,
-                            struct server_id out[2 * META_REPLICAS_MAX])
+static uint32_t list_replicas_except_master(const struct meta_shard *shard, struct server_id master,
+                                            struct server_id out[2 * META_REPLICAS_MAX])
 {
-    const uint32_t n = admin_members(shard, out);
-    uint32_t kept = 0;
+    const uint32_t n = admin_list_members(shard, out);
+    uint32_t n_replicas = 0;
 
     for (uint32_t i = 0; i < n; i++)
-        if (out[i].v != master.v) out[kept++] = out[i];
-    return kept;
+        if (out[i].v != master.v) out[n_replicas++] = out[i];
+    return n_replicas;
 }
 
-static void master(const struct server *s, const struct meta_keyspace *k, struct reply *r)
+static void reply_sentinel_master(const struct server *s, const struct meta_keyspace *k,
+                                  struct reply *r)
 {
     const struct meta_shard *shard = first_shard(s, k);
-    const struct server_id leader = admin_master(s, shard);
+    const struct server_id leader = admin_reported_master(s, shard);
     struct server_id others[2 * META_REPLICAS_MAX];
 
-    instance(s, leader, (struct bytes){(const uint8_t *)k->name.at, k->name.len}, "master",
-             admin_is_up(s, leader) && !steer_away(s, k), MASTER_FIELDS, r);
-    field_int(r, "config-epoch", shard->epoch);
-    field_int(r, "num-slaves", replicas_of(shard, leader, others));
-    field_int(r, "num-other-sentinels", (int64_t)s->meta.n_servers - 1);
-    field_int(r, "quorum", shard->n_voters / 2 + 1);
+    reply_instance_fields(
+        s, leader, (struct bytes){(const uint8_t *)k->name.at, k->name.len}, "master",
+        admin_is_server_up(s, leader) && !steer_should_redirect_keyspace(s, k), MASTER_FIELDS, r);
+    reply_int_field(r, "config-epoch", shard->epoch);
+    reply_int_field(r, "num-slaves", list_replicas_except_master(shard, leader, others));
+    reply_int_field(r, "num-other-sentinels", (int64_t)s->meta.n_servers - 1);
+    reply_int_field(r, "quorum", shard->n_voters / 2 + 1);
 }
 
-static void masters(struct server *s, struct reply *r)
+static void reply_sentinel_masters(struct server *s, struct reply *r)
 {
     uint32_t n = 0;
 
@@ -101,72 +104,75 @@ static void masters(struct server *s, struct reply *r)
     for (uint32_t i = 0; i < s->meta.n_keyspaces; i++) {
         const struct meta_shard *first = first_shard(s, s->meta.keyspaces[i]);
         if (first == NULL) continue;
-        if (i < ASKED_MAX) request_discover_leader(s, first->group);
-        master(s, s->meta.keyspaces[i], r);
+        if (i < LEADER_LOOKUPS_MAX) request_discover_leader(s, first->group);
+        reply_sentinel_master(s, s->meta.keyspaces[i], r);
     }
 }
 
-static void replicas(const struct server *s, const struct meta_keyspace *k, struct reply *r)
+static void reply_sentinel_replicas(const struct server *s, const struct meta_keyspace *k,
+                                    struct reply *r)
 {
     const struct meta_shard *shard = first_shard(s, k);
-    const struct server_id leader = admin_master(s, shard);
+    const struct server_id leader = admin_reported_master(s, shard);
     struct server_id all[2 * META_REPLICAS_MAX];
-    const uint32_t n = replicas_of(shard, leader, all);
-    const bool away = steer_away(s, k);
-    /* If this server cannot reach a quorum (`away`), report the replicas as down, unless
+    const uint32_t n = list_replicas_except_master(shard, leader, all);
+    const bool has_no_quorum = steer_should_redirect_keyspace(s, k);
+    /* If this server cannot reach a quorum (`has_no_quorum`), report the replicas as down, unless
      * they can serve reads without a quorum. Replicas can do that only in a keyspace with
      * `READ any` and no MAXLAG. */
     const bool reads_stale = k->policy.read == READ_ANY && k->policy.maxlag_ms == 0;
-    struct address at;
+    struct host_port at;
 
-    admin_address_of(s, leader, &at);
+    admin_client_address(s, leader, &at);
     reply_array(r, n);
     for (uint32_t i = 0; i < n; i++) {
-        const bool up = admin_is_up(s, all[i]);
-        instance(s, all[i], (struct bytes){NULL, 0}, "slave", up && (!away || reads_stale), 4, r);
-        reply_map_field_str(r, "master-link-status", up && !away ? "ok" : "err");
+        const bool up = admin_is_server_up(s, all[i]);
+        reply_instance_fields(s, all[i], (struct bytes){NULL, 0}, "slave",
+                              up && (!has_no_quorum || reads_stale), 4, r);
+        reply_map_field_str(r, "master-link-status", up && !has_no_quorum ? "ok" : "err");
         reply_map_field_str(r, "master-host", at.host);
-        field_int(r, "master-port", at.port);
+        reply_int_field(r, "master-port", at.port);
         reply_map_field_str(r, "slave-priority", "100");
     }
 }
 
-static void sentinels(const struct server *s, struct reply *r)
+static void reply_sentinel_sentinels(const struct server *s, struct reply *r)
 {
     reply_array(r, s->meta.n_servers - 1);
     for (uint32_t i = 0; i < s->meta.n_servers; i++)
         if (s->meta.servers[i]->id.v != s->identity.server.v)
-            instance(s, s->meta.servers[i]->id, (struct bytes){NULL, 0}, "sentinel",
-                     admin_is_up(s, s->meta.servers[i]->id), 0, r);
+            reply_instance_fields(s, s->meta.servers[i]->id, (struct bytes){NULL, 0}, "sentinel",
+                                  admin_is_server_up(s, s->meta.servers[i]->id), 0, r);
 }
 
-static void master_address(const struct server *s, const struct meta_keyspace *k, struct reply *r)
+static void reply_master_address(const struct server *s, const struct meta_keyspace *k,
+                                 struct reply *r)
 {
-    struct address at;
+    struct host_port at;
 
-    if (steer_away(s, k)) {
+    if (steer_should_redirect_keyspace(s, k)) {
         reply_null_array(r);
         return;
     }
-    admin_address_of(s, admin_master(s, first_shard(s, k)), &at);
+    admin_client_address(s, admin_reported_master(s, first_shard(s, k)), &at);
     reply_array(r, 2);
     reply_bulk_str(r, at.host);
     reply_bulk_int(r, at.port);
 }
 
-void admin_sentinel(struct server *s, const struct command *command, const struct bytes *args,
-                    struct reply *r)
+void admin_sentinel_command(struct server *s, const struct command *command,
+                            const struct bytes *args, struct reply *r)
 {
     char id[ADMIN_NODE_ID_MAX];
 
     switch ((int)command->id) {
-    case COMMAND_SENTINEL_MASTERS: masters(s, r); return;
+    case COMMAND_SENTINEL_MASTERS: reply_sentinel_masters(s, r); return;
     case COMMAND_SENTINEL_MYID:
-        admin_node_id(s, s->identity.server, id);
+        admin_format_node_id(s, s->identity.server, id);
         reply_bulk_str(r, id);
         return;
     }
-    const struct meta_keyspace *k = keyspace_of(s, args[2]);
+    const struct meta_keyspace *k = find_named_keyspace(s, args[2]);
     if (k == NULL && command->id == COMMAND_SENTINEL_GET_MASTER_ADDR_BY_NAME) {
         reply_null_array(r);
         return;
@@ -178,9 +184,9 @@ void admin_sentinel(struct server *s, const struct command *command, const struc
     }
     request_discover_leader(s, first_shard(s, k)->group);
     switch ((int)command->id) {
-    case COMMAND_SENTINEL_GET_MASTER_ADDR_BY_NAME: master_address(s, k, r); return;
-    case COMMAND_SENTINEL_MASTER: master(s, k, r); return;
-    case COMMAND_SENTINEL_SENTINELS: sentinels(s, r); return;
+    case COMMAND_SENTINEL_GET_MASTER_ADDR_BY_NAME: reply_master_address(s, k, r); return;
+    case COMMAND_SENTINEL_MASTER: reply_sentinel_master(s, k, r); return;
+    case COMMAND_SENTINEL_SENTINELS: reply_sentinel_sentinels(s, r); return;
     }
-    replicas(s, k, r);
+    reply_sentinel_replicas(s, k, r);
 }

@@ -7,35 +7,35 @@
 #include "peer/clocks.h"
 #include "peer/links.h"
 
-struct holds {
-    uint32_t replicas, leads;
+struct assigned_shards {
+    uint32_t n_replicas, n_preferred_leader;
 };
 
-static struct holds holds_of(const struct server *s, struct server_id id)
+static struct assigned_shards count_assigned_shards(const struct server *s, struct server_id id)
 {
-    struct holds h = {0};
+    struct assigned_shards h = {0};
 
     for (uint32_t i = 0; i < s->meta.n_shards; i++) {
         const struct meta_shard *shard = s->meta.shards[i];
         if (shard->group.v == META_GROUP) continue;
-        h.replicas += meta_shard_has_member(shard, id);
-        h.leads += shard->preferred_leader.v == id.v;
+        h.n_replicas += meta_shard_has_member(shard, id);
+        h.n_preferred_leader += shard->preferred_leader.v == id.v;
     }
     return h;
 }
 
-const char *admin_server_state(const struct meta_server *server, uint32_t held)
+const char *admin_server_state_name(const struct meta_server *server, uint32_t n_replicas)
 {
     switch (server->state) {
     case SERVER_ACTIVE: return "active";
     case SERVER_LEAVING: return "leaving";
-    case SERVER_DRAINING: return held > 0 ? "draining" : "drained";
+    case SERVER_DRAINING: return n_replicas > 0 ? "draining" : "drained";
     case SERVER_STATE_END: break;
     }
     return "unknown";
 }
 
-static void pair_text(struct reply *r, const char *name, const struct meta_text *text)
+static void reply_text_field(struct reply *r, const char *name, const struct meta_text *text)
 {
     reply_bulk_str(r, name);
     reply_bulk(r, (struct bytes){(const uint8_t *)text->at, text->len});
@@ -43,7 +43,7 @@ static void pair_text(struct reply *r, const char *name, const struct meta_text 
 
 /* Writes the SERVER LIST field that lists the broken links of server `id`: the servers
  * that `id` reaches only through a third server, which relays the messages. */
-static void pair_broken_links(const struct server *s, struct server_id id, struct reply *r)
+static void reply_broken_links(const struct server *s, struct server_id id, struct reply *r)
 {
     const struct meta *m = &s->meta;
     uint32_t n = 0;
@@ -56,32 +56,32 @@ static void pair_broken_links(const struct server *s, struct server_id id, struc
         const struct server_id relay = links_relay_between(s, id, m->servers[i]->id);
         if (relay.v == 0) continue;
         reply_map(r, 2);
-        pair_text(r, "to", &m->servers[i]->name);
+        reply_text_field(r, "to", &m->servers[i]->name);
         reply_map_field_str(r, "relay", meta_server_name(m, relay));
     }
 }
 
-void admin_servers(struct server *s, struct reply *r)
+void admin_server_list_command(struct server *s, struct reply *r)
 {
     reply_array(r, s->meta.n_servers);
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct meta_server *server = s->meta.servers[i];
         const uint32_t held = meta_count_server_replicas(&s->meta, server->id);
-        const struct holds h = holds_of(s, server->id);
+        const struct assigned_shards h = count_assigned_shards(s, server->id);
         const uint32_t remaining = server->state == SERVER_ACTIVE ? 0 : held;
         char problem[CLOCK_PROBLEM_TEXT_MAX];
 
         reply_map(r, 18);
         reply_map_field_int(r, "id", server->id.v);
-        pair_text(r, "name", &server->name);
+        reply_text_field(r, "name", &server->name);
         reply_bulk_str(r, "state");
-        reply_bulk_str(r, admin_server_state(server, held));
-        reply_map_field_int(r, "reachable", admin_is_up(s, server->id));
-        pair_text(r, "zone", &server->zone);
-        pair_text(r, "client", &server->client_address);
-        pair_text(r, "peer", &server->peer_address);
-        reply_map_field_int(r, "replicas", h.replicas);
-        reply_map_field_int(r, "leads", h.leads);
+        reply_bulk_str(r, admin_server_state_name(server, held));
+        reply_map_field_int(r, "reachable", admin_is_server_up(s, server->id));
+        reply_text_field(r, "zone", &server->zone);
+        reply_text_field(r, "client", &server->client_address);
+        reply_text_field(r, "peer", &server->peer_address);
+        reply_map_field_int(r, "replicas", h.n_replicas);
+        reply_map_field_int(r, "leads", h.n_preferred_leader);
         /* Number of shards that must still move off the server. 0 for an active
          * server. */
         reply_map_field_int(r, "to-go", remaining);
@@ -94,13 +94,13 @@ void admin_servers(struct server *s, struct reply *r)
         clock_sync_describe_problem(s, server->id, problem);
         reply_bulk_str(r, "trouble");
         reply_bulk_str(r, problem);
-        pair_broken_links(s, server->id, r);
+        reply_broken_links(s, server->id, r);
         reply_bulk_str(r, "http");
         reply_bulk(r, status_http_address(s, server->id));
         /* These fields repeat "trouble" and "to-go" under their documented names. The old
          * names remain for existing programs. */
         reply_map_field_str(r, "problem", problem);
         reply_map_field_int(r, "shards-remaining", remaining);
-        pair_text(r, "region", &server->region);
+        reply_text_field(r, "region", &server->region);
     }
 }

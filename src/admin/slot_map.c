@@ -4,33 +4,35 @@
 
 /* Returns the master of shard number `i`: its planned leader, or else another replica. If
  * clients should use none of the replicas, some other server forwards the requests. */
-static struct server_id shard_master(const struct slot_map *map, const struct meta_shard *shard,
-                                     uint32_t i)
+static struct server_id choose_shard_master(const struct slot_map *map,
+                                            const struct meta_shard *shard, uint32_t i)
 {
     struct server_id members[2 * META_REPLICAS_MAX];
-    const uint32_t n = admin_members(shard, members);
+    const uint32_t n = admin_list_members(shard, members);
 
-    if (shard->preferred_leader.v != 0 && steer_offers(map->s, map->away, shard->preferred_leader))
+    if (shard->preferred_leader.v != 0 &&
+        steer_should_recommend_server(map->s, map->has_no_quorum, shard->preferred_leader))
         return shard->preferred_leader;
     for (uint32_t j = 0; j < n; j++)
-        if (steer_offers(map->s, map->away, members[(i + j) % n])) return members[(i + j) % n];
-    return map->offered[i % map->n_offered];
+        if (steer_should_recommend_server(map->s, map->has_no_quorum, members[(i + j) % n]))
+            return members[(i + j) % n];
+    return map->recommended[i % map->n_recommended];
 }
 
-bool slot_map_range(const struct slot_map *map, uint32_t i, struct slot_map_range *out)
+bool slot_map_get_range(const struct slot_map *map, uint32_t i, struct slot_map_range *out)
 {
     if (i >= map->n_ranges) return false;
     if (map->follows_shards) {
         const struct meta_shard *shard = admin_default_shard(map->s, i);
         *out = (struct slot_map_range){.slots = {shard->slot_first, shard->slot_last + 1u},
-                                       .master = shard_master(map, shard, i)};
+                                       .master = choose_shard_master(map, shard, i)};
     } else if (map->is_divided) {
         *out = (struct slot_map_range){
             .slots = {i * SLOTS / map->n_ranges, (i + 1) * SLOTS / map->n_ranges},
-            .master = map->offered[i]};
+            .master = map->recommended[i]};
     } else {
         const struct meta_shard *shard = admin_default_shard(map->s, 0);
-        *out = (struct slot_map_range){{0, SLOTS}, admin_master(map->s, shard), shard};
+        *out = (struct slot_map_range){{0, SLOTS}, admin_reported_master(map->s, shard), shard};
     }
     return true;
 }
@@ -38,33 +40,34 @@ bool slot_map_range(const struct slot_map *map, uint32_t i, struct slot_map_rang
 void slot_map_init(struct slot_map *map, struct server *s, const struct client_ctx *c)
 {
     const struct meta_shard *first = admin_default_shard(s, 0);
-    const bool divides = present_to(s, c).deals;
+    const bool divides = presentation_role_for_client(s, c).divides_slots;
     struct slot_map_range range;
 
-    *map = (struct slot_map){.s = s, .away = steer_away_from(s, first), .n_ranges = first != NULL};
+    *map = (struct slot_map){
+        .s = s, .has_no_quorum = steer_should_redirect_shard(s, first), .n_ranges = first != NULL};
     for (uint32_t i = 0; divides && i < s->meta.n_servers; i++)
-        if (steer_offers(s, map->away, s->meta.servers[i]->id))
-            map->offered[map->n_offered++] = s->meta.servers[i]->id;
-    if (map->n_offered == 0) return;
+        if (steer_should_recommend_server(s, map->has_no_quorum, s->meta.servers[i]->id))
+            map->recommended[map->n_recommended++] = s->meta.servers[i]->id;
+    if (map->n_recommended == 0) return;
 
     map->is_divided = true;
     map->follows_shards = admin_default_shard(s, 1) != NULL;
-    if (!map->follows_shards) map->n_ranges = map->n_offered;
+    if (!map->follows_shards) map->n_ranges = map->n_recommended;
     while (map->follows_shards && admin_default_shard(s, map->n_ranges) != NULL)
         map->n_ranges++;
-    for (uint32_t i = 0; slot_map_range(map, i, &range); i++) {
+    for (uint32_t i = 0; slot_map_get_range(map, i, &range); i++) {
         const uint64_t words[2] = {map->hash, range.master.v};
         map->hash = hash64((struct bytes){(const uint8_t *)words, sizeof words});
     }
 }
 
-uint32_t slot_map_masters(const struct slot_map *map)
+uint32_t slot_map_count_masters(const struct slot_map *map)
 {
     bool counted[META_SERVERS_MAX + 1] = {false};
     struct slot_map_range range;
     uint32_t n = 0;
 
-    for (uint32_t i = 0; slot_map_range(map, i, &range); i++) {
+    for (uint32_t i = 0; slot_map_get_range(map, i, &range); i++) {
         const uint32_t at = meta_server_index(&map->s->meta, range.master);
         n += !counted[at];
         counted[at] = true;
@@ -80,9 +83,10 @@ bool slot_map_own_slots(struct server *s, const struct client_ctx *c, struct slo
 
     if (s->config.present != PRESENT_CLUSTER) return false;
     slot_map_init(&map, s, c);
-    if (!map.is_divided || !steer_offers(s, map.away, s->identity.server)) return false;
+    if (!map.is_divided || !steer_should_recommend_server(s, map.has_no_quorum, s->identity.server))
+        return false;
     *out = (struct slot_set){0};
-    for (uint32_t i = 0; slot_map_range(&map, i, &range); i++) {
+    for (uint32_t i = 0; slot_map_get_range(&map, i, &range); i++) {
         if (range.master.v == s->identity.server.v)
             slot_set_add_range(out, range.slots);
         else

@@ -18,14 +18,14 @@
 
 struct slot_map {
     struct server *s;
-    bool away; /* This server has no quorum and sends clients to other servers. */
+    bool has_no_quorum; /* This server has no quorum and sends clients to other servers. */
     bool is_divided;
     bool follows_shards; /* Range i consists of the slots of shard i of `default`. */
     uint32_t n_ranges;
     uint64_t hash; /* If `is_divided`: changes whenever a range changes its master. */
     /* If `is_divided`: the servers that clients should use, ordered by id. */
-    uint32_t n_offered;
-    struct server_id offered[META_SERVERS_MAX];
+    uint32_t n_recommended;
+    struct server_id recommended[META_SERVERS_MAX];
 };
 
 struct slot_map_range {
@@ -38,9 +38,9 @@ struct slot_map_range {
 /* Computes the assignment that client `c` sees. */
 void slot_map_init(struct slot_map *map, struct server *s, const struct client_ctx *c);
 /* Sets *out to range `i`. Returns false if there is no such range. */
-bool slot_map_range(const struct slot_map *map, uint32_t i, struct slot_map_range *out);
+bool slot_map_get_range(const struct slot_map *map, uint32_t i, struct slot_map_range *out);
 /* Returns the number of servers that have slots in a divided assignment. */
-uint32_t slot_map_masters(const struct slot_map *map);
+uint32_t slot_map_count_masters(const struct slot_map *map);
 /* Returns whether commands such as KEYS must report only some hash slots to client `c`,
  * because the client combines the replies of all masters. If so, `out` has this server's
  * slots. */

@@ -3,9 +3,9 @@
  * the documents also cover the time when nobody asked. docs/reference/status-api.md
  * describes the fields, and status_state.h describes how the parts work together.
  *
- *      struct status_request *r = status_open(s);
+ *      struct status_request *r = status_request_start(s);
  *      ... once per event loop iteration:
- *      if (status_write(s, r, &body)) status_close(s, r);
+ *      if (status_request_poll(s, r, &body)) status_request_free(s, r);
  *
  * All open requests share one query of the cluster, and a document is reused for a short
  * time. So the cost does not grow with the number of clients. */
@@ -16,24 +16,24 @@
 struct status_request;
 
 /* Starts a request for the /api/status document. */
-struct status_request *status_open(struct server *s);
+struct status_request *status_request_start(struct server *s);
 /* Appends the document and returns true, once every server has replied or timed out. That
  * takes at most about a second. */
-bool status_write(struct server *s, struct status_request *r, struct buf *out);
+bool status_request_poll(struct server *s, struct status_request *r, struct buf *out);
 /* Frees a request, whether or not it has finished. */
-void status_close(struct server *s, struct status_request *r);
+void status_request_free(struct server *s, struct status_request *r);
 /* Appends the /api/events document, with the events whose id is above `after_id`. */
-void events_write(struct server *s, uint64_t after_id, struct buf *out);
+void status_write_events_document(struct server *s, uint64_t after_id, struct buf *out);
 
 /* Returns the HTTP address that server `id` last announced, or an empty text. */
 struct bytes status_http_address(const struct server *s, struct server_id id);
 /* Records for the event log that a new leader of `group` is known. */
-void status_leader_elected(struct server *s, struct group_id group, struct server_id leader);
+void status_on_leader_elected(struct server *s, struct group_id group, struct server_id leader);
 /* Schedules a health check, because the health may have changed. */
-void status_check_soon(struct server *s);
+void status_schedule_health_check(struct server *s);
 
 /* Allocates the state, and registers the handler for REPORT messages. */
-void status_begin(struct server *s);
+void status_init(struct server *s);
 /* Does the work that is due. Returns true if the next iteration should start
  * immediately. */
 bool status_on_iteration(struct server *s);

@@ -20,7 +20,7 @@ enum {
 };
 _Static_assert((int)STATUS_BUCKETS == (int)HISTOGRAM_BUCKETS, "the wire format is fixed");
 
-static bool is_zero(const struct status_keyspace *k)
+static bool has_only_zero_stats(const struct status_keyspace *k)
 {
     const struct status_keyspace zero = {.id = k->id};
 
@@ -29,7 +29,7 @@ static bool is_zero(const struct status_keyspace *k)
 
 /* Appends the keyspaces with nonzero statistics. Returns the id of the first keyspace that
  * did not fit, or UINT32_MAX. */
-static uint32_t put_keyspaces(struct server *s, struct buf *out)
+static uint32_t put_keyspace_stats(struct server *s, struct buf *out)
 {
     uint32_t n = 0;
 
@@ -41,12 +41,12 @@ static uint32_t put_keyspaces(struct server *s, struct buf *out)
         struct status_record r = {
             .kind = STATUS_RECORD_KEYSPACE,
             .as.keyspace = {.id = id,
-                            .lag_ms = availability_of(s, k).replica_lag_ms,
+                            .lag_ms = availability_assess_keyspace(s, k).replica_lag_ms,
                             .errors = keyspace_stats_total_errors(stats),
                             .conflicts = keyspace_stats_total_conflicts(stats)}};
         memcpy(r.as.keyspace.reads, stats->reads.buckets, sizeof r.as.keyspace.reads);
         memcpy(r.as.keyspace.writes, stats->writes.buckets, sizeof r.as.keyspace.writes);
-        if (is_zero(&r.as.keyspace)) continue;
+        if (has_only_zero_stats(&r.as.keyspace)) continue;
         status_record_put(out, &r);
         n++;
     }
@@ -56,7 +56,7 @@ static uint32_t put_keyspaces(struct server *s, struct buf *out)
 /* ---- slow commands ---- */
 
 /* Appends the first arguments of a slow log entry. */
-static void put_words(struct bytes words, struct buf *out)
+static void put_leading_arguments(struct bytes words, struct buf *out)
 {
     struct cursor in = cursor_of(words);
     struct bytes word;
@@ -74,7 +74,7 @@ static void put_slow_commands(struct server *s, struct buf *out)
 
     for (uint32_t i = 0; i < STATUS_RECENT_MAX && slowlog_get_entry(s, i, &entry); i++) {
         words.len = 0;
-        put_words(entry.encoded_args, &words);
+        put_leading_arguments(entry.encoded_args, &words);
         status_record_put(out,
                           &(struct status_record){.kind = STATUS_RECORD_SLOW_COMMAND,
                                                   .as.slow = {.time_ms = (uint64_t)entry.time.ms,
@@ -105,17 +105,18 @@ static bool insert_conflict(struct recent_conflict *all, uint32_t *n,
     return true;
 }
 
-static void put_shortened(struct buf *out, struct bytes text)
+static void put_truncated_text(struct buf *out, struct bytes text)
 {
     buf_put(out, text.at, text.len < SHOWN_BYTES_MAX ? text.len : SHOWN_BYTES_MAX);
     if (text.len > SHOWN_BYTES_MAX) buf_putf(out, "...");
 }
 
-static void put_resolution(const struct server *s, const struct shard_conflict *c, struct buf *out)
+static void put_conflict_resolution(const struct server *s, const struct shard_conflict *c,
+                                    struct buf *out)
 {
     if (c->error.len > 0) {
         buf_putf(out, "the merge script failed: ");
-        put_shortened(out, c->error);
+        put_truncated_text(out, c->error);
     } else if (c->policy == CONFLICT_SIBLINGS) {
         buf_putf(out, "the values are kept as siblings");
     } else if (c->policy == CONFLICT_MERGE) {
@@ -143,8 +144,8 @@ static void put_conflicts(struct server *s, struct buf *out)
         const struct meta_shard *shard = meta_shard(&s->meta, all[i].group);
         if (shard == NULL) continue;
         key.len = resolution.len = 0;
-        put_shortened(&key, all[i].conflict.key);
-        put_resolution(s, &all[i].conflict, &resolution);
+        put_truncated_text(&key, all[i].conflict.key);
+        put_conflict_resolution(s, &all[i].conflict, &resolution);
         status_record_put(out, &(struct status_record){
                                    .kind = STATUS_RECORD_CONFLICT,
                                    .as.conflict = {.time_ms = (uint64_t)all[i].conflict.time.ms,
@@ -156,13 +157,13 @@ static void put_conflicts(struct server *s, struct buf *out)
     buf_free(&resolution);
 }
 
-void status_figures_put(struct server *s, struct buf *out)
+void status_encode_server_stats(struct server *s, struct buf *out)
 {
     struct buf info = buf_new(s->mem), keyspaces = buf_new(s->mem);
     struct status_record r = {.kind = STATUS_RECORD_SERVER};
 
-    info_json(s, &info);
-    r.as.server.keyspaces_end = status_is_member(s) ? put_keyspaces(s, &keyspaces) : 0;
+    info_write_json(s, &info);
+    r.as.server.keyspaces_end = status_is_cluster_member(s) ? put_keyspace_stats(s, &keyspaces) : 0;
     r.as.server.version = bytes_of_str(s->config.version);
     r.as.server.info = buf_bytes(&info);
     memcpy(r.as.server.wal_sync, s->stats.wal_sync.buckets, sizeof r.as.server.wal_sync);

@@ -49,7 +49,7 @@ static void put_policy(struct server *s, const struct meta_keyspace *k, struct b
 }
 
 /* Returns how many replicas of `shard` have a write when the client gets OK. */
-static uint32_t acks_of(const struct policy *p, const struct meta_shard *shard)
+static uint32_t count_acked_replicas(const struct policy *p, const struct meta_shard *shard)
 {
     if (p->mode == MODE_MULTI) return 1;
     if (p->mode != MODE_PRIMARY) return shard->n_voters / 2u + 1;
@@ -58,8 +58,8 @@ static uint32_t acks_of(const struct policy *p, const struct meta_shard *shard)
     return p->ack == ACK_ALL || p->ack >= counted ? counted : p->ack + 1u;
 }
 
-static const char *crash_loses(const struct policy *p, uint32_t replicas, uint32_t acks,
-                               bool synced)
+static const char *describe_crash_loss(const struct policy *p, uint32_t replicas, uint32_t acks,
+                                       bool synced)
 {
     if (replicas == 1)
         return synced ? "Nothing, but the data has only one copy."
@@ -93,7 +93,7 @@ static void put_guarantee(struct server *s, const struct meta_keyspace *k, struc
     if (shard == NULL) shard = &planned;
     const bool counts_learners = p.mode == MODE_PRIMARY && p.failover == FAILOVER_MANUAL;
     const uint32_t replicas = shard->n_voters + (counts_learners ? shard->n_learners : 0u);
-    const uint32_t acks = acks_of(&p, shard);
+    const uint32_t acks = count_acked_replicas(&p, shard);
     snprintf(text, sizeof text,
              synced ? "on %u disk%s before OK" : "in the memory of %u server%s before OK", acks,
              acks == 1 ? "" : "s");
@@ -105,7 +105,7 @@ static void put_guarantee(struct server *s, const struct meta_keyspace *k, struc
         json_close(out, '}');
     }
     json_add_str(out, "guarantee", text);
-    json_add_str(out, "crash_loses", crash_loses(&p, replicas, acks, synced));
+    json_add_str(out, "crash_loses", describe_crash_loss(&p, replicas, acks, synced));
     json_add_uint(out, "replicas", replicas);
     json_add_uint(out, "acks", acks);
     json_add_bool(out, "synced", synced);
@@ -114,7 +114,7 @@ static void put_guarantee(struct server *s, const struct meta_keyspace *k, struc
 
 /* ---- the replicas ---- */
 
-enum role {
+enum replica_role {
     ROLE_NONE = -1,
     ROLE_LEADER,
     ROLE_FOLLOWER,
@@ -122,32 +122,33 @@ enum role {
     ROLE_CANDIDATE,
     ROLE_REPLICA,
     ROLE_LOST,
-    ROLES
+    ROLE_COUNT
 };
-static const char *const role_names[ROLES] = {"leader",    "follower", "learner",
-                                              "candidate", "replica",  "lost"};
+static const char *const role_names[ROLE_COUNT] = {"leader",    "follower", "learner",
+                                                   "candidate", "replica",  "lost"};
 
 /* One server's part in the current shard, and its totals for the keyspace. */
-struct holder {
+struct server_replica_state {
     const struct report_row *row;
-    enum role role;
+    enum replica_role role;
     uint64_t lag;
-    uint32_t roles[ROLES];
+    uint32_t role_counts[ROLE_COUNT];
 };
 
 struct keyspace_view {
     struct server *s;
     const struct gather *g;
-    struct holder *holders; /* In the order of g->parts. */
+    struct server_replica_state *servers; /* In the order of g->parts. */
     /* The sums over the shards, and the largest lag of any replica. */
     uint64_t keys, conflicts, lag;
-    bool lacks_keys; /* A shard has no reachable replica. */
+    bool is_key_count_partial; /* A shard has no reachable replica. */
 };
 
-static enum role role_of(const struct meta_shard *shard, const struct gather_part *part,
-                         const struct report_row *row, struct term newest)
+static enum replica_role determine_replica_role(const struct meta_shard *shard,
+                                                const struct gather_part *part,
+                                                const struct report_row *row, struct term newest)
 {
-    static const enum role roles[REPORT_ROLE_END] = {
+    static const enum replica_role roles[REPORT_ROLE_END] = {
         [REPORT_LEADER] = ROLE_LEADER,   [REPORT_FOLLOWER] = ROLE_FOLLOWER,
         [REPORT_LEARNER] = ROLE_LEARNER, [REPORT_CANDIDATE] = ROLE_CANDIDATE,
         [REPORT_SITE] = ROLE_REPLICA,    [REPORT_ACCEPTOR] = ROLE_REPLICA};
@@ -163,7 +164,7 @@ static enum role role_of(const struct meta_shard *shard, const struct gather_par
 
 /* Adds what a MODE multi replica reports about the writes that the others lack. Returns
  * the replica's number of conflicts. */
-static uint64_t add_backlog(struct keyspace_view *v, const struct report_row *row)
+static uint64_t add_multi_backlog(struct keyspace_view *v, const struct report_row *row)
 {
     struct report_site site;
     struct report_peer_progress send;
@@ -172,7 +173,7 @@ static uint64_t add_backlog(struct keyspace_view *v, const struct report_row *ro
     while (report_next_peer_progress(&site, &send)) {
         const struct gather_part *to = gather_find_part(v->g, send.to);
         if (to == NULL || send.missing_writes == REPORT_UNKNOWN) continue;
-        struct holder *h = &v->holders[to - v->g->parts];
+        struct server_replica_state *h = &v->servers[to - v->g->parts];
         if (send.missing_writes > h->lag) h->lag = send.missing_writes;
     }
     return site.conflicts;
@@ -183,9 +184,9 @@ static uint64_t max_of(uint64_t a, uint64_t b)
     return a > b ? a : b;
 }
 
-/* Fills in v->holders for one shard, and adds the shard to the totals. Returns whether
+/* Fills in v->servers for one shard, and adds the shard to the totals. Returns whether
  * the shard is healthy. */
-static bool add_shard(struct keyspace_view *v, const struct meta_shard *shard)
+static bool add_shard_to_view(struct keyspace_view *v, const struct meta_shard *shard)
 {
     uint64_t commit = 0, keys = 0, conflicts = 0;
     struct term newest = {0};
@@ -193,53 +194,53 @@ static bool add_shard(struct keyspace_view *v, const struct meta_shard *shard)
 
     for (uint32_t i = 0; i < v->g->n_parts; i++) {
         const struct report_row *row = gather_find_row(&v->g->parts[i], shard->group);
-        v->holders[i].row = row;
-        v->holders[i].lag = 0;
+        v->servers[i].row = row;
+        v->servers[i].lag = 0;
         if (row == NULL) continue;
         commit = max_of(commit, row->commit.v);
         if (row->role == REPORT_LEADER) newest.v = max_of(newest.v, row->term.v);
     }
     for (uint32_t i = 0; i < v->g->n_parts; i++) {
-        struct holder *h = &v->holders[i];
-        h->role = role_of(shard, &v->g->parts[i], h->row, newest);
-        if (h->role != ROLE_NONE) h->roles[h->role]++;
+        struct server_replica_state *h = &v->servers[i];
+        h->role = determine_replica_role(shard, &v->g->parts[i], h->row, newest);
+        if (h->role != ROLE_NONE) h->role_counts[h->role]++;
         if (h->row == NULL) continue;
         reported = true;
         serves = serves || h->role == ROLE_LEADER || h->role == ROLE_REPLICA;
         if (h->role == ROLE_LEADER || newest.v == 0) keys = max_of(keys, h->row->keys);
         if (h->role != ROLE_REPLICA && commit > h->row->applied.v)
             h->lag = commit - h->row->applied.v;
-        conflicts = max_of(conflicts, add_backlog(v, h->row));
+        conflicts = max_of(conflicts, add_multi_backlog(v, h->row));
     }
     for (uint32_t i = 0; i < v->g->n_parts; i++) {
-        const struct holder *h = &v->holders[i];
+        const struct server_replica_state *h = &v->servers[i];
         if (h->role == ROLE_NONE) continue;
         v->lag = max_of(v->lag, h->lag);
         healthy = healthy && h->row != NULL && h->row->problem.len == 0 && h->lag < LAG_UNHEALTHY;
     }
     v->keys += keys;
     v->conflicts += conflicts;
-    v->lacks_keys = v->lacks_keys || !reported;
+    v->is_key_count_partial = v->is_key_count_partial || !reported;
     return healthy && serves;
 }
 
-static const char *name_at(const struct server *s, const struct gather *g, uint32_t i)
+static const char *server_name_at(const struct server *s, const struct gather *g, uint32_t i)
 {
     const struct meta_server *server = meta_server(&s->meta, g->parts[i].server);
 
     return server == NULL ? NULL : server->name.at;
 }
 
-/* Appends why the shard in v->holders is unhealthy. */
-static void put_problem(const struct keyspace_view *v, const struct meta_shard *shard,
-                        struct buf *out)
+/* Appends why the shard in v->servers is unhealthy. */
+static void put_shard_problem(const struct keyspace_view *v, const struct meta_shard *shard,
+                              struct buf *out)
 {
     const struct health health = health_of_shard(v->s, v->g, shard);
 
-    if (!health_is_by_choice(&health.row)) buf_putf(out, "%s", health.why);
+    if (!health_is_limited_by_config(&health.row)) buf_putf(out, "%s", health.reason);
     for (uint32_t i = 0; i < v->g->n_parts && out->len == 0; i++) {
-        const struct holder *h = &v->holders[i];
-        const char *name = name_at(v->s, v->g, i);
+        const struct server_replica_state *h = &v->servers[i];
+        const char *name = server_name_at(v->s, v->g, i);
         if (h->role == ROLE_NONE || name == NULL) continue;
         if (h->role == ROLE_LOST)
             buf_putf(out, "%s is unreachable", name);
@@ -258,7 +259,7 @@ static void put_shard(const struct keyspace_view *v, const char *keyspace,
 {
     struct buf problem = buf_new(v->s->mem);
 
-    if (!healthy) put_problem(v, shard, &problem);
+    if (!healthy) put_shard_problem(v, shard, &problem);
     json_open(out, NULL, '{');
     json_add_str(out, "keyspace", keyspace);
     json_add_uint(out, "shard", shard->group.v);
@@ -266,9 +267,9 @@ static void put_shard(const struct keyspace_view *v, const char *keyspace,
     json_add_text(out, "problem", buf_bytes(&problem));
     json_open(out, "replicas", '{');
     for (uint32_t i = 0; i < v->g->n_parts; i++) {
-        const struct holder *h = &v->holders[i];
-        if (h->role == ROLE_NONE || name_at(v->s, v->g, i) == NULL) continue;
-        json_open(out, name_at(v->s, v->g, i), '{');
+        const struct server_replica_state *h = &v->servers[i];
+        if (h->role == ROLE_NONE || server_name_at(v->s, v->g, i) == NULL) continue;
+        json_open(out, server_name_at(v->s, v->g, i), '{');
         json_add_str(out, "role", role_names[h->role]);
         json_add_int_or_null(out, "lag_entries", h->row != NULL || h->lag > 0, (int64_t)h->lag);
         json_close(out, '}');
@@ -279,15 +280,15 @@ static void put_shard(const struct keyspace_view *v, const char *keyspace,
 
 static void put_placement(const struct keyspace_view *v, struct buf *out)
 {
-    static const uint32_t no_roles[ROLES];
+    static const uint32_t no_roles[ROLE_COUNT];
 
     json_open(out, "placement", '{');
     for (uint32_t i = 0; i < v->g->n_parts; i++) {
-        const uint32_t *roles = v->holders[i].roles;
-        if (name_at(v->s, v->g, i) == NULL || memcmp(roles, no_roles, sizeof no_roles) == 0)
+        const uint32_t *roles = v->servers[i].role_counts;
+        if (server_name_at(v->s, v->g, i) == NULL || memcmp(roles, no_roles, sizeof no_roles) == 0)
             continue;
-        json_open(out, name_at(v->s, v->g, i), '{');
-        for (uint32_t role = 0; role < ROLES; role++)
+        json_open(out, server_name_at(v->s, v->g, i), '{');
+        for (uint32_t role = 0; role < ROLE_COUNT; role++)
             json_add_uint(out, role_names[role], roles[role]);
         json_close(out, '}');
     }
@@ -297,8 +298,8 @@ static void put_placement(const struct keyspace_view *v, struct buf *out)
 /* ---- the traffic ---- */
 
 /* Reads one server's statistics for a keyspace. Returns false if they are unknown. */
-static bool figures_of(const struct gather_part *part, uint32_t keyspace,
-                       struct status_keyspace *out)
+static bool read_keyspace_stats(const struct gather_part *part, uint32_t keyspace,
+                                struct status_keyspace *out)
 {
     struct cursor in = cursor_of(buf_bytes(&part->records));
     struct status_record r;
@@ -313,19 +314,19 @@ static bool figures_of(const struct gather_part *part, uint32_t keyspace,
 
 static void put_traffic(const struct keyspace_view *v, uint32_t keyspace, struct buf *out)
 {
-    struct status_keyspace figures;
+    struct status_keyspace stats;
     uint64_t lag_ms = 0;
 
     json_open(out, "traffic", '{');
     for (uint32_t i = 0; i < v->g->n_parts; i++) {
-        const char *name = name_at(v->s, v->g, i);
-        if (name == NULL || !figures_of(&v->g->parts[i], keyspace, &figures)) continue;
-        lag_ms = max_of(lag_ms, figures.lag_ms);
+        const char *name = server_name_at(v->s, v->g, i);
+        if (name == NULL || !read_keyspace_stats(&v->g->parts[i], keyspace, &stats)) continue;
+        lag_ms = max_of(lag_ms, stats.lag_ms);
         json_open(out, name, '{');
-        status_buckets_put(out, "reads", figures.reads);
-        status_buckets_put(out, "writes", figures.writes);
-        json_add_uint(out, "errors", figures.errors);
-        json_add_uint(out, "conflicts", figures.conflicts);
+        status_write_histogram_json(out, "reads", stats.reads);
+        status_write_histogram_json(out, "writes", stats.writes);
+        json_add_uint(out, "errors", stats.errors);
+        json_add_uint(out, "conflicts", stats.conflicts);
         json_close(out, '}');
     }
     json_close(out, '}');
@@ -338,44 +339,46 @@ static void put_usage(const struct server *s, const struct gather *g, const stru
                       struct buf *out)
 {
     const bool has_usage = k != NULL && policy_has_memory_options(&k->policy);
-    const struct keyspace_usage u = has_usage ? keyspace_usage_of(s, g, k->id)
+    const struct keyspace_usage u = has_usage ? keyspace_usage_from_reports(s, g, k->id)
                                               : (struct keyspace_usage){0};
 
     json_add_int_or_null(out, "data_bytes", u.is_known, (int64_t)u.data_bytes);
     json_add_int_or_null(out, "data_limit_bytes", u.is_known && u.limit_bytes > 0,
                          (int64_t)u.limit_bytes);
-    json_add_uint(out, "evicted_keys", u.evicted);
+    json_add_uint(out, "evicted_keys", u.evicted_keys);
 }
 
 static void put_health(struct server *s, const struct gather *g, const struct health *h,
                        struct buf *out)
 {
-    struct cluster_health health = {.level = h->row.level, .since = h->row.since, .advice = *h};
+    struct cluster_health health = {
+        .level = h->row.level, .since = h->row.since, .advice_keyspace = *h};
     struct buf sentence = buf_new(s->mem);
 
-    health_sentence(h, s->wall, &sentence);
-    health_describe(&h->row, 1, buf_bytes(&sentence), health.summary);
+    health_append_sentence(h, s->wall, &sentence);
+    health_describe_problem(&h->row, 1, buf_bytes(&sentence), health.summary);
     json_open(out, "health", '{');
-    status_health_put(s, g, &health, out);
+    status_write_health_json(s, g, &health, out);
     json_add_bool(out, "readable", h->row.readable);
     json_add_bool(out, "writable", h->row.writable);
-    json_add_int_or_null(out, "failures_tolerated", h->row.left >= 0, h->row.left);
+    json_add_int_or_null(out, "failures_tolerated", h->row.failures_left >= 0,
+                         h->row.failures_left);
     json_close(out, '}');
     buf_free(&sentence);
 }
 
-void status_keyspace_put(struct server *s, const struct gather *g, const struct health *health,
-                         struct status_lists *lists)
+void status_write_keyspace_json(struct server *s, const struct gather *g,
+                                const struct health *health, struct status_lists *lists)
 {
     const struct health_row *row = &health->row;
     struct keyspace_view v = {.s = s, .g = g};
     struct buf *out = &lists->keyspaces;
     const struct meta_shard *shard;
 
-    v.holders = mem_alloc_zeroed(s->mem, g->n_parts * sizeof *v.holders);
+    v.servers = mem_alloc_zeroed(s->mem, g->n_parts * sizeof *v.servers);
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, row->keyspace, i)) != NULL;
          i++) {
-        const bool healthy = add_shard(&v, shard);
+        const bool healthy = add_shard_to_view(&v, shard);
         if ((healthy && s->meta.n_shards > ALL_SHARDS_MAX) || lists->n_shards == SHARDS_LISTED_MAX)
             continue;
         put_shard(&v, row->name, shard, healthy, &lists->shards);
@@ -384,9 +387,9 @@ void status_keyspace_put(struct server *s, const struct gather *g, const struct 
     json_open(out, NULL, '{');
     json_add_str(out, "name", row->name);
     put_guarantee(s, health->keyspace, out);
-    json_add_int_or_null(out, "keys", !v.lacks_keys, (int64_t)v.keys);
+    json_add_int_or_null(out, "keys", !v.is_key_count_partial, (int64_t)v.keys);
     put_usage(s, g, health->keyspace, out);
-    mirror_status_put(s, g, health->keyspace, out);
+    mirror_status_write_json(s, g, health->keyspace, out);
     put_health(s, g, health, out);
     json_add_uint(out, "lag_entries", v.lag);
     json_add_uint(out, "conflicts", v.conflicts);
@@ -395,5 +398,5 @@ void status_keyspace_put(struct server *s, const struct gather *g, const struct 
     put_traffic(&v, row->keyspace, out);
     json_close(out, '}');
     lists->n_keyspaces++;
-    mem_free(s->mem, v.holders, g->n_parts * sizeof *v.holders);
+    mem_free(s->mem, v.servers, g->n_parts * sizeof *v.servers);
 }

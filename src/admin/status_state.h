@@ -30,39 +30,39 @@ enum {
 };
 
 /* What this server knows about one member of the cluster, which may be itself. */
-struct member {
+struct status_member {
     char name[META_NAME_MAX + 1];
     enum meta_server_state state; /* 0 until the local metadata lists the member. */
     struct buf profile;           /* The encoded STATUS_RECORD_PROFILE, or empty. */
 
     /* The reachability that the event log shows. */
-    enum { MEMBER_UNKNOWN = 0, MEMBER_UP, MEMBER_DOWN } logged;
+    enum { MEMBER_UNKNOWN = 0, MEMBER_UP, MEMBER_DOWN } logged_reachability;
     struct incarnation incarnation; /* The member's process when it was last up. */
     struct instant missing_since;   /* 0 while the member is up. */
 
     /* The connection on which the member has received this server's profile, and its
-     * events up to `sent_id`. */
-    struct conn_id sent_on;
-    uint64_t sent_id;
+     * events up to `sent_event_id`. */
+    struct conn_id sent_on_conn;
+    uint64_t sent_event_id;
 };
 
 struct timeline {
     /* When this server's copy of the cluster metadata first was up to date, or 0. Earlier
      * changes of the copy are old news, and are not logged. */
-    struct wall_time began;
+    struct wall_time started_at;
     uint64_t meta_version;       /* meta.version_non_shard at the last comparison. */
     struct hmap keyspaces;       /* Maps a keyspace id to its last known name and policy. */
     struct buf elections;        /* The recent elections, which are logged together. */
     struct wall_time elected_at; /* The time of the first of those elections. */
-    struct instant elections_due;
+    struct instant elections_log_at;
     bool memory_full;
-    uint64_t conditions; /* A hash of the conditions that affect the health. */
+    uint64_t conditions_hash; /* A hash of the conditions that affect the health. */
 };
 
 struct event_exchange {
     bool has_history;
-    struct instant history_due; /* When to ask for the history again. */
-    uint64_t history_asks;
+    struct instant next_history_request_at; /* When to ask for the history again. */
+    uint64_t n_history_requests;
 };
 
 /* Counts what a document lists, and holds the lists that are written in several steps. */
@@ -72,23 +72,23 @@ struct status_lists {
 };
 
 struct health_check {
-    enum { CHECK_IDLE = 0, CHECK_GATHER, CHECK_FIGURES, CHECK_ASSESS, CHECK_WRITE } step;
+    enum { CHECK_IDLE = 0, CHECK_GATHER, CHECK_ADD_STATS, CHECK_ASSESS, CHECK_WRITE } step;
     struct gather *gather;
-    struct instant began;
-    struct wall_time began_wall;
+    struct instant started_at;
+    struct wall_time started_at_wall;
     /* The keyspaces assessed so far. From CHECK_WRITE on, the worst comes first. */
     struct buf rows;
     uint32_t next; /* The next keyspace id to assess, or the next row to write. */
     struct status_lists lists;
     /* Something has happened since the last check began, or the last check found a
      * problem. */
-    bool changed, problem;
+    bool has_changed, has_problem;
 };
 
 /* The health of the cluster, reduced to the values whose change is worth an event. */
 struct health_state {
     enum health_level level;
-    uint64_t cause;
+    uint64_t cause_hash;
 };
 
 struct health_history {
@@ -97,14 +97,14 @@ struct health_history {
      * so right after this process has started or was suspended. */
     bool is_watching;
     struct health_state seen, logged;
-    struct wall_time seen_since, well_since;
+    struct wall_time seen_since, healthy_since;
     bool has_logged;
 };
 
-struct status {
-    struct hmap members; /* Maps a server id to its struct member. */
+struct status_state {
+    struct hmap members; /* Maps a server id to its struct status_member. */
     /* When the periodic work last ran, and since when it has run without a pause. */
-    struct instant ticked, awake;
+    struct instant last_tick_at, awake_since;
     struct timeline timeline;
     struct event_exchange exchange;
     struct health_check check;
@@ -119,18 +119,18 @@ struct status {
 
 /* ---- status.c ---- */
 /* Returns the member with this id, which is added if necessary. */
-struct member *status_member(struct server *s, struct server_id id);
+struct status_member *status_get_member(struct server *s, struct server_id id);
 /* Returns the last profile of server `id`. All fields are empty if there is none. */
-struct status_profile status_profile_of(const struct server *s, struct server_id id);
+struct status_profile status_server_profile(const struct server *s, struct server_id id);
 /* Reads a setting or another text that only the host knows. Returns false if there is no
  * such text. */
-bool status_host_text(const struct server *s, const char *name, char *out, size_t out_bytes);
+bool status_read_host_text(const struct server *s, const char *name, char *out, size_t out_bytes);
 /* Returns whether this server has recovered its data and belongs to a cluster. */
-bool status_is_member(const struct server *s);
+bool status_is_cluster_member(const struct server *s);
 
 /* ---- timeline.c ---- */
 /* Updates `members` and logs the changes of the cluster metadata, if there are any. */
-void timeline_follow_metadata(struct server *s);
+void timeline_log_meta_changes(struct server *s);
 /* Logs the changes of reachability and memory, and the recent elections. */
 void timeline_tick(struct server *s);
 /* Frees the timeline's state and the members. */
@@ -140,7 +140,7 @@ void timeline_free(struct server *s);
 /* Sends this server's profile and shared events to the members that lack them. */
 void event_exchange_tick(struct server *s);
 /* Handles REPORT_EVENTS, REPORT_GET_HISTORY and REPORT_HISTORY. */
-void event_exchange_message(struct server *s, struct server_id from, const struct report *r);
+void event_exchange_handle_message(struct server *s, struct server_id from, const struct report *r);
 
 /* ---- health_check.c ---- */
 /* Starts a check if one is due, and does one step of a running check. Returns true if the
@@ -149,16 +149,16 @@ bool health_check_step(struct server *s);
 /* Stops a running check. */
 void health_check_stop(struct server *s);
 /* Sets row->since from the earlier checks. `at` is the time that the row describes. */
-void health_history_date(struct server *s, struct health_row *row, struct wall_time at);
+void health_history_set_since(struct server *s, struct health_row *row, struct wall_time at);
 
 /* ---- status_figures.c ---- */
 /* Appends the status records with this server's statistics. */
-void status_figures_put(struct server *s, struct buf *out);
+void status_encode_server_stats(struct server *s, struct buf *out);
 
 /* ---- status_keyspace.c ---- */
 /* Adds a keyspace and its shards to `lists`. `health` describes the keyspace. */
-void status_keyspace_put(struct server *s, const struct gather *g, const struct health *health,
-                         struct status_lists *lists);
+void status_write_keyspace_json(struct server *s, const struct gather *g,
+                                const struct health *health, struct status_lists *lists);
 
 /* ---- status_document.c ---- */
 /* The health of the whole cluster. */
@@ -166,15 +166,16 @@ struct cluster_health {
     enum health_level level;
     struct wall_time since;
     char summary[HEALTH_SUMMARY_MAX];
-    struct health advice; /* The keyspace whose advice and command are shown. */
+    struct health advice_keyspace; /* The keyspace whose advice and command are shown. */
 };
 /* Appends the fields of a "health" object that the cluster and a keyspace both have. */
-void status_health_put(struct server *s, const struct gather *g,
-                       const struct cluster_health *health, struct buf *out);
+void status_write_health_json(struct server *s, const struct gather *g,
+                              const struct cluster_health *health, struct buf *out);
 /* Appends a histogram as an array. */
-void status_buckets_put(struct buf *out, const char *name, const uint64_t buckets[STATUS_BUCKETS]);
+void status_write_histogram_json(struct buf *out, const char *name,
+                                 const uint64_t buckets[STATUS_BUCKETS]);
 /* Appends the /api/status document for the finished check `c`. */
-void status_document_put(struct server *s, const struct health_check *c,
-                         const struct cluster_health *health, struct buf *out);
+void status_write_document(struct server *s, const struct health_check *c,
+                           const struct cluster_health *health, struct buf *out);
 /* Appends the document of a server that is still starting or has no cluster yet. */
-void status_document_put_alone(struct server *s, struct buf *out);
+void status_write_startup_document(struct server *s, struct buf *out);

@@ -97,7 +97,7 @@ bool wants_help(int n, const char *const *args)
 
 int unknown_flag(const char *command, const char *flag, const char *const *flags, size_t n)
 {
-    const char *near = config_nearest(flag, flags, n);
+    const char *near = config_find_similar_name(flag, flags, n);
 
     if (near != NULL)
         return usage_error("%s: unknown argument '%s' (did you mean %s?)", command, flag, near);
@@ -157,7 +157,7 @@ int read_server_address(struct bytes text, struct endpoint *out)
                            "path with a slash, such as ./admin.sock");
     }
     snprintf(path, sizeof path, "%.*s", (int)text.len, (const char *)text.at);
-    if (!unix_socket_address(path, &at, &dir_fd))
+    if (!unix_socket_make_address(path, &at, &dir_fd))
         return usage_error("--server %s: %s", path, strerror(errno));
     *out = (struct endpoint){.port = 0};
     memcpy(out->host, at.sun_path, sizeof at.sun_path);
@@ -391,7 +391,7 @@ int cli_main(int argc, const char *const *argv)
         print_help(stdout);
         return 0;
     }
-    const char *near = config_nearest(argv[1], names, COMMANDS);
+    const char *near = config_find_similar_name(argv[1], names, COMMANDS);
     if (near != NULL)
         return usage_error("unknown command '%s' (did you mean `sennit %s`?)", argv[1], near);
     return usage_error("unknown command '%s'; `sennit --help` lists the commands", argv[1]);

@@ -29,9 +29,9 @@ static bool fail(struct client *c, const char *what, const char *why)
 /* Records a failure that is caused by the credentials. */
 static bool deny(struct client *c, const char *why)
 {
-    char address[CONFIG_ENDPOINT_TEXT];
+    char address[CONFIG_ENDPOINT_TEXT_MAX];
 
-    endpoint_text(&c->to, address);
+    endpoint_format(&c->to, address);
     snprintf(c->error, sizeof c->error, "cannot connect to %.270s: %.400s", address, why);
     c->is_denied = true;
     return false;
@@ -184,13 +184,13 @@ static bool connect_transport(struct client *c, const struct endpoint *to, unsig
                               const struct credentials *credentials)
 {
     static const struct credentials none;
-    char text[CONFIG_ENDPOINT_TEXT], what[CONFIG_ENDPOINT_TEXT + 32];
+    char text[CONFIG_ENDPOINT_TEXT_MAX], what[CONFIG_ENDPOINT_TEXT_MAX + 32];
 
     *c = (struct client){.transport.fd = -1,
                          .to = *to,
                          .credentials = credentials != NULL ? credentials : &none,
                          .timeout_ms = timeout_ms};
-    endpoint_text(to, text);
+    endpoint_format(to, text);
     snprintf(what, sizeof what, "cannot reach %.180s: ", text);
     const char *why = to->port == 0 ? connect_unix(c) : connect_tcp(c);
     if (why != NULL) return fail(c, what, why);

@@ -58,7 +58,7 @@ static const struct family family = {
 
 void print_config_problems(const struct config_problems *p)
 {
-    const unsigned omitted = p->errors + p->warnings - p->n_listed;
+    const unsigned omitted = p->n_errors + p->n_warnings - p->n_listed;
 
     for (unsigned i = 0; i < p->n_listed; i++)
         problem("%s%s", p->listed[i].is_error ? "" : "warning: ", p->listed[i].text);
@@ -68,9 +68,9 @@ void print_config_problems(const struct config_problems *p)
 static void print_source(const struct config *c, enum setting_id id)
 {
     const char *limit_file = c->available_memory.limit_file;
-    char where[CONFIG_WHERE_MAX];
+    char where[CONFIG_LOCATION_MAX];
 
-    config_where(c, id, where);
+    config_format_location(c, id, where);
     if (c->sources[id].origin == CONFIG_FROM_FILE)
         printf("%s:%u\n", c->config_file, c->sources[id].line);
     else if (c->sources[id].origin != CONFIG_FROM_DEFAULT)
@@ -91,9 +91,9 @@ static void print_values(const struct config *c)
     printf("%-28s  %-21s  %s\n", "SETTING", "VALUE", "SOURCE");
     for (enum setting_id id = 0; id < SETTINGS; id++) {
         if (!settings[id].is_flag) continue;
-        config_value_with_unit(c, id, value, sizeof value);
+        config_format_value_with_unit(c, id, value, sizeof value);
         if (id == SETTING_HTTP && value[0] == 0 && endpoint_default_http(&c->client, &http))
-            endpoint_text(&http, value);
+            endpoint_format(&http, value);
         printf("%-28s  %-21s  ", settings[id].name, value[0] != 0 ? value : "-");
         print_source(c, id);
     }
@@ -127,9 +127,9 @@ static int check_config(int n, const char *const *args)
     if (print) print_values(&config);
     fflush(stdout);
     print_config_problems(&problems);
-    if (problems.errors > 0)
-        return usage_error("the configuration has %u error%s", problems.errors,
-                           problems.errors == 1 ? "" : "s");
+    if (problems.n_errors > 0)
+        return usage_error("the configuration has %u error%s", problems.n_errors,
+                           problems.n_errors == 1 ? "" : "s");
     printf("%sthe configuration is valid%s\n", print ? "\n" : "",
            config.config_file[0] != 0 ? "" : " (no file was checked; use --config FILE)");
     return 0;
@@ -137,10 +137,10 @@ static int check_config(int n, const char *const *args)
 
 static int print_sample(void)
 {
-    struct mem mem = memory_new(0);
+    struct mem mem = memory_new_allocator(0);
     struct buf text = buf_new(&mem);
 
-    config_sample(&text);
+    config_format_sample(&text);
     const bool written = fwrite(text.at, 1, text.len, stdout) == text.len && fflush(stdout) == 0;
     const int error = errno;
     buf_free(&text);

@@ -76,7 +76,7 @@ static int load_tls(struct credential_options *o, struct credentials *out)
     if (o->sni != NULL && !credentials_is_valid_sni(o->sni))
         return usage_error("--sni must be a host name of at most %d bytes", CONFIG_HOST_MAX);
     out->sni = o->sni;
-    out->tls = tls_client_context(o->cacert, o->cert, o->key, why, sizeof why);
+    out->tls = tls_client_context_new(o->cacert, o->cert, o->key, why, sizeof why);
     return out->tls != NULL ? 0 : usage_error("%s", why);
 }
 

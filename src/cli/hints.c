@@ -97,7 +97,7 @@ struct bytes hints_adapt_command(struct bytes command)
 
     if (!needs_options() || (!is_redis_cli && !is(program, "sennit"))) return command;
     if (out.mem == NULL) {
-        mem = memory_new(0);
+        mem = memory_new_allocator(0);
         out = buf_new(&mem);
     }
     out.len = 0;
@@ -150,7 +150,7 @@ static bool mentions_command(const char *text)
 void hints_print(FILE *out, const char *text)
 {
     const char *denial = strstr(text, "NOPERM ");
-    struct mem mem = memory_new(0);
+    struct mem mem = memory_new_allocator(0);
     struct buf lines = buf_new(&mem);
 
     if (denial != NULL) put_missing_rule(&lines, denial);

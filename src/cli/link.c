@@ -105,7 +105,7 @@ static uint32_t server_add(struct link *l, const struct endpoint *e)
  * Redis writes them. */
 static bool read_bare(struct bytes address, struct endpoint *out)
 {
-    char text[CONFIG_ENDPOINT_TEXT];
+    char text[CONFIG_ENDPOINT_TEXT_MAX];
     size_t colon = address.len;
 
     while (colon > 0 && address.at[colon - 1] != ':')

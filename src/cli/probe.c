@@ -95,10 +95,10 @@ static bool request(struct client *c, const char *path, char response[RESPONSE_M
 static bool fetch(const struct endpoint *at, const struct credentials *credentials,
                   const char *path, char response[RESPONSE_MAX + 1])
 {
-    char address[CONFIG_ENDPOINT_TEXT];
+    char address[CONFIG_ENDPOINT_TEXT_MAX];
     struct client c;
 
-    endpoint_text(at, address);
+    endpoint_format(at, address);
     const bool is_open = client_open(&c, at, PROBE_TIMEOUT_MS, credentials);
     const bool replied = is_open && request(&c, path, response);
     if (!is_open || c.is_denied)
@@ -116,7 +116,7 @@ static bool asks_for_tls(const char *response)
 
 static int probe(const struct endpoint *at, const struct credentials *credentials, const char *path)
 {
-    char response[RESPONSE_MAX + 1], address[CONFIG_ENDPOINT_TEXT];
+    char response[RESPONSE_MAX + 1], address[CONFIG_ENDPOINT_TEXT_MAX];
     bool replied = fetch(at, credentials, path, response);
 
     if (replied && credentials->tls == NULL && asks_for_tls(response)) {
@@ -125,7 +125,7 @@ static int probe(const struct endpoint *at, const struct credentials *credential
         replied = fetch(at, &unverified, path, response);
         SSL_CTX_free(unverified.tls);
     }
-    endpoint_text(at, address);
+    endpoint_format(at, address);
     return replied ? report(response, address) : 1;
 }
 

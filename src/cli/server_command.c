@@ -10,10 +10,10 @@
 
 static void print_help(void)
 {
-    struct mem mem = memory_new(0);
+    struct mem mem = memory_new_allocator(0);
     struct buf flags = buf_new(&mem);
 
-    config_help(&flags);
+    config_format_help(&flags);
     printf("usage: sennit server [options]\n\n%.*s\n", (int)flags.len, (const char *)flags.at);
     fputs("Every option is also a line of the config file (`log-level = debug`) and an\n"
           "environment variable (SENNIT_LOG_LEVEL=debug). An option overrides the\n"
@@ -44,7 +44,7 @@ int command_server(int n, const char *const *args)
     config_files_load(&config, &secrets, &problems);
     struct tls_credentials *tls = tls_credentials_load(&config, &problems);
     int code = 2;
-    if (problems.errors == 0)
+    if (problems.n_errors == 0)
         code = host_run(&config, &secrets, tls, &problems, SENNIT_VERSION);
     else
         print_config_problems(&problems);

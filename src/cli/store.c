@@ -50,14 +50,14 @@ static int downgrade(const struct store_dir_config *config)
 
 static int accept_loss(const struct store_dir_config *config, uint32_t shard)
 {
-    struct mem mem = memory_of_malloc();
+    struct mem mem = memory_malloc_allocator();
     struct data_dir_error why;
     struct kv_rocksdb *engine = store_dir_open(config, &why);
 
     if (engine == NULL) return fail(&why);
-    struct accept_loss_job j = accept_loss_job_new(kv_rocksdb_kv(engine), &mem,
+    struct accept_loss_job j = accept_loss_job_new(kv_rocksdb_as_kv(engine), &mem,
                                                    (struct group_id){shard});
-    const int error = kv_rocksdb_run(engine, &j.job);
+    const int error = kv_rocksdb_run_job(engine, &j.job);
     kv_rocksdb_close(engine);
     if (error == ENOENT)
         fprintf(stderr, "sennit: the store has no data of shard %u\n", shard);

@@ -157,7 +157,7 @@ static void explain_verification(const struct transport *c, char text[TRANSPORT_
         snprintf(text, TRANSPORT_ERROR_MAX,
                  "the server's certificate is not valid for %.100s, but for %.160s; "
                  "connect to a listed name, or give that name with --sni NAME",
-                 c->name, leaf != NULL ? certificate_names(leaf).at : "other names");
+                 c->name, leaf != NULL ? certificate_alternative_names(leaf).at : "other names");
         return;
     case X509_V_ERR_CERT_HAS_EXPIRED:
     case X509_V_ERR_CERT_NOT_YET_VALID:

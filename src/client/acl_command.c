@@ -15,16 +15,17 @@
 enum {
     GENPASS_BITS_DEFAULT = 256,
     GENPASS_BITS_MAX = 4096,
-    QUOTED_MAX = 128, /* An error quotes at most this many bytes of an argument. */
+    QUOTED_BYTES_MAX = 128, /* An error quotes at most this many bytes of an argument. */
 };
 
 /* Replies with an error that quotes args[at] between two texts. */
-static void reply_error_about(struct reply *r, const char *before, const struct bytes *args,
-                              uint32_t n_args, uint32_t at, const char *after)
+static void reply_error_quoting_arg(struct reply *r, const char *before, const struct bytes *args,
+                                    uint32_t n_args, uint32_t at, const char *after)
 {
     const struct bytes arg = redact_argument(args, n_args, at);
 
-    reply_errorf(r, "ERR %s '%.*s'%s", before, (int)(arg.len < QUOTED_MAX ? arg.len : QUOTED_MAX),
+    reply_errorf(r, "ERR %s '%.*s'%s", before,
+                 (int)(arg.len < QUOTED_BYTES_MAX ? arg.len : QUOTED_BYTES_MAX),
                  arg.len > 0 ? (const char *)arg.at : "", after);
 }
 
@@ -36,7 +37,7 @@ static void reply_too_many_arguments(struct reply *r, struct bytes subcommand)
                  (int)subcommand.len, (const char *)subcommand.at);
 }
 
-static void getuser(const struct server *s, struct reply *r, struct bytes name)
+static void acl_getuser_command(const struct server *s, struct reply *r, struct bytes name)
 {
     const struct acl_user *user = users_find(s, name);
 
@@ -46,7 +47,7 @@ static void getuser(const struct server *s, struct reply *r, struct bytes name)
         reply_null(r);
 }
 
-static void list(const struct server *s, struct reply *r, bool with_rules)
+static void acl_list_command(const struct server *s, struct reply *r, bool with_rules)
 {
     struct buf line = buf_new(s->mem);
 
@@ -63,7 +64,7 @@ static void list(const struct server *s, struct reply *r, bool with_rules)
     buf_free(&line);
 }
 
-static void cat(struct reply *r, const struct bytes *args, uint32_t n_args)
+static void acl_cat_command(struct reply *r, const struct bytes *args, uint32_t n_args)
 {
     const char *names[COMMAND_END];
     uint32_t n = 0;
@@ -78,7 +79,7 @@ static void cat(struct reply *r, const struct bytes *args, uint32_t n_args)
     } else {
         const enum acl_category category = category_find(args[2]);
         if (category == CATEGORY_END) {
-            reply_error_about(r, "Unknown category", args, n_args, 2, "");
+            reply_error_quoting_arg(r, "Unknown category", args, n_args, 2, "");
             return;
         }
         for (uint32_t id = 1; id < COMMAND_END; id++) {
@@ -91,8 +92,8 @@ static void cat(struct reply *r, const struct bytes *args, uint32_t n_args)
         reply_bulk_str(r, names[i]);
 }
 
-static void genpass(const struct server *s, struct reply *r, const struct bytes *args,
-                    uint32_t n_args)
+static void acl_genpass_command(const struct server *s, struct reply *r, const struct bytes *args,
+                                uint32_t n_args)
 {
     int64_t bits = GENPASS_BITS_DEFAULT;
 
@@ -121,16 +122,16 @@ static void genpass(const struct server *s, struct reply *r, const struct bytes 
 }
 
 /* Returns whether the command reads a stream of the change feed. */
-static bool reads_feed(const struct server *s, const struct command *c, const struct bytes *args,
-                       uint32_t n_args)
+static bool reads_change_feed(const struct server *s, const struct command *c,
+                              const struct bytes *args, uint32_t n_args)
 {
     if (c->id != COMMAND_XREAD && c->id != COMMAND_XINFO_STREAM) return false;
     const uint32_t at = command_next_key(c, 0, args, n_args);
     return at != 0 && feed_name_is_live(&s->meta, args[at]);
 }
 
-static void dryrun(const struct server *s, struct reply *r, const struct bytes *args,
-                   uint32_t n_args)
+static void acl_dryrun_command(const struct server *s, struct reply *r, const struct bytes *args,
+                               uint32_t n_args)
 {
     const struct acl_user *user = users_find(s, args[2]);
     const struct bytes *call = args + 3;
@@ -140,12 +141,12 @@ static void dryrun(const struct server *s, struct reply *r, const struct bytes *
 
     if (c == NULL && n_call == 1) c = container;
     if (user == NULL) {
-        reply_error_about(r, "User", args, n_args, 2, " not found");
+        reply_error_quoting_arg(r, "User", args, n_args, 2, " not found");
     } else if (c == NULL) {
-        reply_error_about(r, "Command", args, n_args, 3, " not found");
+        reply_error_quoting_arg(r, "Command", args, n_args, 3, " not found");
     } else if (!command_arity_ok(c, n_call)) {
         reply_errorf(r, error_by_code(ERROR_ARITY)->text, c->name);
-    } else if (reads_feed(s, c, call, n_call)
+    } else if (reads_change_feed(s, c, call, n_call)
                    ? acl_check_feed(user, c, call, n_call, &denial)
                    : users_check_permission(s, user, c, call, n_call, &denial)) {
         reply_ok(r);
@@ -164,19 +165,19 @@ void acl_command(struct server *s, struct client *c, const struct command *comma
     case COMMAND_ACL_SETUSER:
     case COMMAND_ACL_DELUSER:
     case COMMAND_ACL_DUMP:
-    case COMMAND_ACL_RESTORE: users_change(s, c, command, args, n_args); return;
+    case COMMAND_ACL_RESTORE: users_change_command(s, c, command, args, n_args); return;
     case COMMAND_ACL_LOG: acl_log_command(s, c, args, n_args); return;
     }
 
     struct reply r = immediate_reply_begin(&c->client_ctx);
     switch ((int)command->id) {
-    case COMMAND_ACL_GETUSER: getuser(s, &r, args[2]); break;
-    case COMMAND_ACL_LIST: list(s, &r, true); break;
-    case COMMAND_ACL_USERS: list(s, &r, false); break;
+    case COMMAND_ACL_GETUSER: acl_getuser_command(s, &r, args[2]); break;
+    case COMMAND_ACL_LIST: acl_list_command(s, &r, true); break;
+    case COMMAND_ACL_USERS: acl_list_command(s, &r, false); break;
     case COMMAND_ACL_WHOAMI: reply_bulk(&r, c->client_ctx.user->name); break;
-    case COMMAND_ACL_CAT: cat(&r, args, n_args); break;
-    case COMMAND_ACL_GENPASS: genpass(s, &r, args, n_args); break;
-    case COMMAND_ACL_DRYRUN: dryrun(s, &r, args, n_args); break;
+    case COMMAND_ACL_CAT: acl_cat_command(&r, args, n_args); break;
+    case COMMAND_ACL_GENPASS: acl_genpass_command(s, &r, args, n_args); break;
+    case COMMAND_ACL_DRYRUN: acl_dryrun_command(s, &r, args, n_args); break;
     case COMMAND_ACL_SAVE: reply_ok(&r); break;
     case COMMAND_ACL_LOAD:
         reply_error(&r, "ERR This Redis instance is not configured to use an ACL file. You "

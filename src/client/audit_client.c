@@ -11,7 +11,7 @@
 /* A list of keys or arguments ends once its line has LIST_BYTES_MAX bytes. */
 enum { LIST_BYTES_MAX = 64 << 10 };
 
-static struct bytes user_of(const struct client *c)
+static struct bytes client_user_name(const struct client *c)
 {
     return c->client_ctx.authenticated ? c->client_ctx.user->name : BYTES_OF("");
 }
@@ -21,9 +21,9 @@ void audit_client_connection(struct server *s, const struct client *c)
     struct buf fields = buf_new(s->mem);
 
     if (!audit_class_is_on(s, AUDIT_CONNECTION)) return;
-    audit_put_actor(&fields, c->client_ctx.is_disconnected ? "disconnect" : "connect", user_of(c),
-                    c->client_ctx.address);
-    if (c->dropped) json_add_str(&fields, "reason", c->why);
+    audit_put_actor(&fields, c->client_ctx.is_disconnected ? "disconnect" : "connect",
+                    client_user_name(c), c->client_ctx.address);
+    if (c->close_asap) json_add_str(&fields, "reason", c->close_reason);
     audit_write(s, buf_bytes(&fields), "ok", BYTES_OF(""));
     buf_free(&fields);
 }
@@ -37,13 +37,13 @@ static bool is_administrative(const struct command *command)
     return (command->flags & CF_ADMIN) != 0 || command->id == COMMAND_KEYSPACE_CHECK;
 }
 
-static bool is_subscription(const struct command *command)
+static bool is_subscription_command(const struct command *command)
 {
     return command->id >= COMMAND_SUBSCRIBE && command->id <= COMMAND_SUNSUBSCRIBE;
 }
 
 /* Returns the bits of enum audit_class that select the command. */
-static uint32_t classes_of(const struct command *command)
+static uint32_t audit_classes_of(const struct command *command)
 {
     const enum command_id id = command->id;
     /* Client libraries send these commands routinely, to find the servers. */
@@ -55,17 +55,17 @@ static uint32_t classes_of(const struct command *command)
     /* Writes without keys, such as FLUSHALL and FUNCTION LOAD, affect all applications. */
     if ((command->flags & (CF_WRITE | CF_SHARD)) == CF_WRITE) return AUDIT_ADMIN | AUDIT_WRITE;
     if (command_has_effect(command) || command_is_script(command)) return AUDIT_WRITE;
-    if ((command->flags & (CF_READ | CF_SHARD | CF_FANOUT)) || is_subscription(command))
+    if ((command->flags & (CF_READ | CF_SHARD | CF_FANOUT)) || is_subscription_command(command))
         return AUDIT_READ;
     return 0;
 }
 
 /* Returns the index of the next argument that the line lists, or 0 if there is none. */
-static uint32_t next_listed(const struct command *command, uint32_t after, const struct bytes *args,
-                            uint32_t n_args)
+static uint32_t next_listed_arg(const struct command *command, uint32_t after,
+                                const struct bytes *args, uint32_t n_args)
 {
     if (command->id == COMMAND_PUBLISH || command->id == COMMAND_SPUBLISH) return after == 0;
-    if (!is_administrative(command) && !is_subscription(command))
+    if (!is_administrative(command) && !is_subscription_command(command))
         return command_next_key(command, after, args, n_args);
     if (after == 0 && strchr(command->name, '|') != NULL) after = 1;
     return after + 1 < n_args ? after + 1 : 0;
@@ -73,11 +73,11 @@ static uint32_t next_listed(const struct command *command, uint32_t after, const
 
 /* Appends the arguments of an administrative command, and otherwise the command's keys or
  * channels. */
-static void put_list(struct buf *fields, const struct command *command, const struct bytes *args,
-                     uint32_t n_args)
+static void append_arg_list(struct buf *fields, const struct command *command,
+                            const struct bytes *args, uint32_t n_args)
 {
     const bool is_admin = is_administrative(command);
-    uint32_t at = next_listed(command, 0, args, n_args);
+    uint32_t at = next_listed_arg(command, 0, args, n_args);
     uint64_t n_omitted = 0;
 
     if (at == 0) return;
@@ -86,7 +86,7 @@ static void put_list(struct buf *fields, const struct command *command, const st
               : command->flags & CF_SHARD ? "keys"
                                           : "channels",
               '[');
-    for (; at != 0; at = next_listed(command, at, args, n_args)) {
+    for (; at != 0; at = next_listed_arg(command, at, args, n_args)) {
         if (fields->len >= LIST_BYTES_MAX)
             n_omitted++;
         else
@@ -98,16 +98,17 @@ static void put_list(struct buf *fields, const struct command *command, const st
 }
 
 /* The lines of one command, or of the commands of one transaction. */
-struct description {
+struct audit_description {
     struct buf lines;
     uint8_t database;
     int64_t element; /* See audit_results_add_line(). */
 };
 
-static void describe(struct server *s, const struct client *c, struct description *d,
-                     const struct command *command, const struct bytes *args, uint32_t n_args)
+static void describe_command(struct server *s, const struct client *c, struct audit_description *d,
+                             const struct command *command, const struct bytes *args,
+                             uint32_t n_args)
 {
-    const uint32_t classes = classes_of(command);
+    const uint32_t classes = audit_classes_of(command);
     struct buf fields = buf_new(s->mem);
 
     if ((classes & s->config.limits.audit_events) == 0) return;
@@ -115,18 +116,19 @@ static void describe(struct server *s, const struct client *c, struct descriptio
                     classes & AUDIT_ADMIN   ? "admin"
                     : classes & AUDIT_WRITE ? "write"
                                             : "read",
-                    user_of(c), c->client_ctx.address);
+                    client_user_name(c), c->client_ctx.address);
     json_add_str(&fields, "command", command->name);
-    if (session_wants_keys(command)) json_add_uint(&fields, "db", d->database);
-    if (command_arity_ok(command, n_args)) put_list(&fields, command, args, n_args);
+    if (command_accesses_keys(command)) json_add_uint(&fields, "db", d->database);
+    if (command_arity_ok(command, n_args)) append_arg_list(&fields, command, args, n_args);
     if (d->element != AUDIT_ENTIRE_REPLY) json_add_bool(&fields, "transaction", true);
     audit_results_add_line(&d->lines, d->element, buf_bytes(&fields));
     buf_free(&fields);
 }
 
-static void describe_queue(struct server *s, const struct client *c, struct description *d)
+static void describe_multi_queue(struct server *s, const struct client *c,
+                                 struct audit_description *d)
 {
-    struct forward f = {.commands = cursor_of(buf_bytes(&c->queue))};
+    struct forward f = {.commands = cursor_of(buf_bytes(&c->multi_queue))};
     struct buf array = buf_new(s->mem);
     const struct command *container;
     uint8_t database;
@@ -138,12 +140,12 @@ static void describe_queue(struct server *s, const struct client *c, struct desc
         struct bytes *args = (void *)buf_extend(&array, n * sizeof *args);
         forward_next_command(&f, args);
         const struct command *command = command_find(args, n, &container);
-        describe(s, c, d, command, args, n);
+        describe_command(s, c, d, command, args, n);
         if (command->id == COMMAND_SELECT &&
             database_parse_number(args[1], &database) == ERROR_NONE)
             d->database = database;
         /* A subscription command has one reply for each channel, or one error. */
-        if (is_subscription(command) && n != 2) d->element = AUDIT_UNKNOWN_ELEMENT;
+        if (is_subscription_command(command) && n != 2) d->element = AUDIT_UNKNOWN_ELEMENT;
         if (d->element >= 0) d->element++;
     }
     buf_free(&array);
@@ -151,26 +153,27 @@ static void describe_queue(struct server *s, const struct client *c, struct desc
 
 /* ---- executing a command ---- */
 
-void audit_client_command(struct server *s, struct client *c, const struct command *command,
-                          const struct bytes *args, uint32_t n_args)
+void audit_client_dispatch_command(struct server *s, struct client *c,
+                                   const struct command *command, const struct bytes *args,
+                                   uint32_t n_args)
 {
     struct client_ctx *ctx = &c->client_ctx;
-    struct description d = {buf_new(s->mem), ctx->database, AUDIT_ENTIRE_REPLY};
+    struct audit_description d = {buf_new(s->mem), ctx->database, AUDIT_ENTIRE_REPLY};
     struct buf discarded = buf_new(s->mem);
     const uint32_t n_queued = c->n_queued;
 
     if (command != NULL && !ctx->authenticated && !(command->flags & CF_NOAUTH))
         audit_denial(s, BYTES_OF(""), ctx->address, command, "auth", BYTES_OF(""));
-    else if (command != NULL && command->id == COMMAND_EXEC && c->multi && n_args == 1)
-        describe_queue(s, c, &d);
+    else if (command != NULL && command->id == COMMAND_EXEC && c->in_multi && n_args == 1)
+        describe_multi_queue(s, c, &d);
     else if (command != NULL)
-        describe(s, c, &d, command, args, n_args);
+        describe_command(s, c, &d, command, args, n_args);
 
     if (d.lines.len > 0) ctx->discarded_reply = &discarded;
-    session_command(s, c, command, args, n_args);
+    session_dispatch_command(s, c, command, args, n_args);
     ctx->discarded_reply = NULL;
     /* After a metadata lookup, the command is parsed again. */
-    if (d.lines.len > 0 && c->lookup != LOOKUP_RUNS && c->n_queued <= n_queued)
+    if (d.lines.len > 0 && c->lookup_state != LOOKUP_RUNNING && c->n_queued <= n_queued)
         audit_results_write_or_defer(s, ctx, buf_bytes(&d.lines), buf_bytes(&discarded));
     buf_free(&discarded);
     buf_free(&d.lines);

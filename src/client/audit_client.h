@@ -9,7 +9,8 @@
 
 /* Records that the client has connected or, if the client is `gone`, disconnected. */
 void audit_client_connection(struct server *s, const struct client *c);
-/* Calls session_command(), and records the command if audit-events selects it. A command
+/* Calls session_dispatch_command(), and records the command if audit-events selects it. A command
  * in a transaction is recorded at EXEC. */
-void audit_client_command(struct server *s, struct client *c, const struct command *command,
-                          const struct bytes *args, uint32_t n_args);
+void audit_client_dispatch_command(struct server *s, struct client *c,
+                                   const struct command *command, const struct bytes *args,
+                                   uint32_t n_args);

@@ -17,29 +17,30 @@ enum { HASH_PREFIX_BYTES = 4 };
 
 /* ---- the user of a connection ---- */
 
-static void set_user(struct server *s, struct client *c, const struct acl_user *user)
+static void set_client_user(struct server *s, struct client *c, const struct acl_user *user)
 {
     c->client_ctx.user = user;
     c->client_ctx.is_restricted = !user->unrestricted;
-    permission_user_changed(s, c);
+    permission_on_user_change(s, c);
 }
 
 static void log_in(struct server *s, struct client *c, const struct user_entry *entry,
                    enum login_method method)
 {
-    c->login.method = c->local ? LOGIN_ADMIN_SOCKET : method;
+    c->login.method = c->is_admin_socket ? LOGIN_ADMIN_SOCKET : method;
     c->login.user_created = entry->created;
     c->client_ctx.authenticated = c->login.method != LOGIN_NONE;
-    set_user(s, c, c->local ? s->users->admin : entry->user);
+    set_client_user(s, c, c->is_admin_socket ? s->users->admin : entry->user);
 }
 
 /* Returns whether the client may log in as a user without a password. */
-static bool is_trusted(const struct server *s, const struct client *c)
+static bool may_skip_password(const struct server *s, const struct client *c)
 {
-    return !s->config.is_exposed || c->local || address_is_loopback(c->client_ctx.address);
+    return !s->config.is_exposed || c->is_admin_socket ||
+           address_is_loopback(c->client_ctx.address);
 }
 
-void auth_begin(struct server *s, struct client *c)
+void auth_set_initial_user(struct server *s, struct client *c)
 {
     const struct bytes name = buf_bytes(&c->login.certificate_user);
     const struct user_entry *certified = name.len > 0 ? users_find_entry(s, name) : NULL;
@@ -48,49 +49,49 @@ void auth_begin(struct server *s, struct client *c)
         log_in(s, c, certified, LOGIN_CERTIFICATE);
     else
         log_in(s, c, users_find_entry(s, META_USER_DEFAULT),
-               !users_require_login(s) && is_trusted(s, c) ? LOGIN_NOPASS : LOGIN_NONE);
+               !users_require_login(s) && may_skip_password(s, c) ? LOGIN_NOPASS : LOGIN_NONE);
 }
 
 /* Checks a login again that was accepted before this server had received the users. */
-static void repeat_login(struct server *s, struct client *c, const struct user_entry *entry)
+static void recheck_login(struct server *s, struct client *c, const struct user_entry *entry)
 {
     if (c->login.method == LOGIN_PASSWORD && entry != NULL && entry->user->enabled &&
         acl_user_has_password(entry->user, c->login.password_hash))
         log_in(s, c, entry, LOGIN_PASSWORD);
     else
-        auth_begin(s, c);
+        auth_set_initial_user(s, c);
 }
 
 /* Closes the connection of a deleted user. A client that has deleted its own user first
  * receives the reply. */
-static void close_deleted(struct server *s, struct client *c)
+static void close_deleted_user_client(struct server *s, struct client *c)
 {
     if (c->login.changes_users) {
-        c->closing = true;
+        c->close_after_reply = true;
         client_schedule_flush(s, &c->client_ctx);
     } else {
-        client_drop(s, c, "its user was deleted");
+        client_close_async(s, c, "its user was deleted");
     }
-    set_user(s, c, s->users->nobody);
+    set_client_user(s, c, s->users->nobody);
 }
 
 void auth_update_clients(struct server *s)
 {
     for (struct client *c = s->client->first; c != NULL; c = c->next) {
-        if (c->local || c->client_ctx.user == s->users->nobody) continue;
+        if (c->is_admin_socket || c->client_ctx.user == s->users->nobody) continue;
         const struct user_entry *entry = users_find_entry(s, c->client_ctx.user->name);
         if (!s->users->are_known)
-            repeat_login(s, c, entry);
+            recheck_login(s, c, entry);
         else if (c->login.method == LOGIN_NONE)
-            auth_begin(s, c);
+            auth_set_initial_user(s, c);
         else if (entry == NULL || entry->created != c->login.user_created)
-            close_deleted(s, c);
+            close_deleted_user_client(s, c);
         else if (entry->user != c->client_ctx.user)
-            set_user(s, c, entry->user);
+            set_client_user(s, c, entry->user);
     }
 }
 
-void auth_describe(const struct client *c, const struct client *viewer, struct buf *out)
+void auth_append_client_fields(const struct client *c, const struct client *viewer, struct buf *out)
 {
     static const char *const methods[] = {
         [LOGIN_NONE] = "none",           [LOGIN_NOPASS] = "nopass",
@@ -112,8 +113,8 @@ void auth_describe(const struct client *c, const struct client *viewer, struct b
 
 /* ---- logins ---- */
 
-static void report_failure(struct server *s, struct client *c, struct bytes name,
-                           const char *command, const char *why)
+static void report_auth_failure(struct server *s, struct client *c, struct bytes name,
+                                const char *command, const char *why)
 {
     s->stats.auth_failures++;
     notice_log_event(s, NOTICE_WRONG_PASSWORD, notice_subject_of_address(c->client_ctx.address, ""),
@@ -122,7 +123,7 @@ static void report_failure(struct server *s, struct client *c, struct bytes name
     acl_log_add(s, &c->client_ctx, ACL_LOG_AUTH, ACL_LOG_TOPLEVEL, bytes_of_str(command), name);
 }
 
-void server_client_tls(struct server *s, struct conn_id conn, struct bytes certificate_user)
+void server_on_client_tls(struct server *s, struct conn_id conn, struct bytes certificate_user)
 {
     struct client *c = client_find(s, conn);
 
@@ -130,12 +131,12 @@ void server_client_tls(struct server *s, struct conn_id conn, struct bytes certi
     c->login.is_tls = true;
     if (certificate_user.len == 0) return;
     buf_put(&c->login.certificate_user, certificate_user.at, certificate_user.len);
-    auth_begin(s, c);
+    auth_set_initial_user(s, c);
     const bool ok = c->login.method == LOGIN_CERTIFICATE;
     audit_login(s, certificate_user, c->client_ctx.address, "certificate", ok);
     if (!ok)
-        report_failure(s, c, certificate_user, "TLS",
-                       "the user in the client certificate is unknown or disabled");
+        report_auth_failure(s, c, certificate_user, "TLS",
+                            "the user in the client certificate is unknown or disabled");
 }
 
 /* Logs the client in and returns true. Otherwise replies with an error, and the client
@@ -144,7 +145,8 @@ static bool authenticate(struct server *s, struct client *c, struct bytes name,
                          struct bytes password, const char *command)
 {
     uint8_t hash[sizeof c->login.password_hash];
-    const struct user_entry *entry = password_check(s, name, password, is_trusted(s, c), hash);
+    const struct user_entry *entry = password_check(s, name, password, may_skip_password(s, c),
+                                                    hash);
 
     if (!s->users->are_known && !bytes_equal(name, META_USER_DEFAULT)) {
         client_reply_error(s, &c->client_ctx,
@@ -154,7 +156,7 @@ static bool authenticate(struct server *s, struct client *c, struct bytes name,
     }
     audit_login(s, name, c->client_ctx.address, "password", entry != NULL);
     if (entry == NULL) {
-        report_failure(s, c, name, command, password_failure_text(s, name));
+        report_auth_failure(s, c, name, command, password_failure_text(s, name));
         client_reply_error(s, &c->client_ctx,
                            "WRONGPASS invalid username-password pair or user is disabled.");
         return false;
@@ -183,12 +185,13 @@ void auth_command(struct server *s, struct client *c, const struct bytes *args, 
 
 struct hello_options {
     int64_t version;
-    bool auth, named;
+    bool has_auth, has_name;
     struct bytes user, password, name;
 };
 
 /* Parses the arguments of HELLO. Returns an error text, or NULL on success. */
-static const char *hello_read(const struct bytes *args, uint32_t n_args, struct hello_options *o)
+static const char *parse_hello_options(const struct bytes *args, uint32_t n_args,
+                                       struct hello_options *o)
 {
     if (n_args < 2) return NULL;
     if (!parse_i64(args[1], &o->version))
@@ -197,12 +200,12 @@ static const char *hello_read(const struct bytes *args, uint32_t n_args, struct 
     for (uint32_t i = 2; i < n_args; i++) {
         const uint32_t left = n_args - 1 - i;
         if (bytes_equal_nocase(args[i], "auth") && left >= 2) {
-            o->auth = true;
+            o->has_auth = true;
             o->user = args[i + 1];
             o->password = args[i + 2];
             i += 2;
         } else if (bytes_equal_nocase(args[i], "setname") && left >= 1) {
-            o->named = true;
+            o->has_name = true;
             o->name = args[i + 1];
             i += 1;
         } else {
@@ -216,13 +219,13 @@ void auth_hello_command(struct server *s, struct client *c, const struct bytes *
                         uint32_t n_args)
 {
     struct hello_options o = {.version = c->client_ctx.resp};
-    const char *wrong = hello_read(args, n_args, &o);
+    const char *error = parse_hello_options(args, n_args, &o);
 
-    if (wrong != NULL) {
-        client_reply_error(s, &c->client_ctx, wrong);
+    if (error != NULL) {
+        client_reply_error(s, &c->client_ctx, error);
         return;
     }
-    if (o.auth && !authenticate(s, c, o.user, o.password, "HELLO")) return;
+    if (o.has_auth && !authenticate(s, c, o.user, o.password, "HELLO")) return;
     if (!c->client_ctx.authenticated) {
         client_reply_error(s, &c->client_ctx,
                            "NOAUTH HELLO must be called with the client already "
@@ -231,20 +234,20 @@ void auth_hello_command(struct server *s, struct client *c, const struct bytes *
                            "RESP protocol version at the same time");
         return;
     }
-    if (o.named && !session_name_set(s, c, o.name)) return;
+    if (o.has_name && !session_set_client_name(s, c, o.name)) return;
     c->client_ctx.resp = (uint8_t)o.version;
 
-    const struct present as = present_to(s, &c->client_ctx);
+    const struct presented_role as = presentation_role_for_client(s, &c->client_ctx);
     struct reply r = immediate_reply_begin(&c->client_ctx);
     reply_map(&r, 7);
     reply_map_field_str(&r, "server", s->config.limits.redis_compatibility ? "redis" : "sennit");
-    reply_map_field_str(&r, "version", present_version(s));
+    reply_map_field_str(&r, "version", presentation_redis_version(s));
     reply_bulk_str(&r, "proto");
     reply_int(&r, c->client_ctx.resp);
     reply_bulk_str(&r, "id");
     reply_int(&r, (int64_t)c->client_ctx.id);
-    reply_map_field_str(&r, "mode", as.mode);
-    reply_map_field_str(&r, "role", as.replica ? "replica" : "master");
+    reply_map_field_str(&r, "mode", as.redis_mode);
+    reply_map_field_str(&r, "role", as.is_replica ? "replica" : "master");
     reply_bulk_str(&r, "modules");
     reply_array(&r, 0);
     immediate_reply_end(s, &c->client_ctx);

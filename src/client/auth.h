@@ -9,7 +9,7 @@
 #include "client/client.h"
 
 /* Gives the client the login of a new connection. */
-void auth_begin(struct server *s, struct client *c);
+void auth_set_initial_user(struct server *s, struct client *c);
 /* These two functions execute AUTH and HELLO. */
 void auth_command(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args);
 void auth_hello_command(struct server *s, struct client *c, const struct bytes *args,
@@ -19,12 +19,13 @@ void auth_hello_command(struct server *s, struct client *c, const struct bytes *
 void auth_update_clients(struct server *s);
 /* Appends the fields of CLIENT LIST that describe how `c` has logged in, as the client
  * `viewer` may see them. `viewer` may be NULL. */
-void auth_describe(const struct client *c, const struct client *viewer, struct buf *out);
+void auth_append_client_fields(const struct client *c, const struct client *viewer,
+                               struct buf *out);
 
 /* ---- user_commands.c ---- */
 /* Executes ACL SETUSER, DELUSER, DUMP or RESTORE. */
-void users_change(struct server *s, struct client *c, const struct command *command,
-                  const struct bytes *args, uint32_t n_args);
+void users_change_command(struct server *s, struct client *c, const struct command *command,
+                          const struct bytes *args, uint32_t n_args);
 /* Executes CONFIG SET and returns true if the command sets requirepass. */
 bool users_set_requirepass(struct server *s, struct client *c, const struct bytes *args,
                            uint32_t n_args);

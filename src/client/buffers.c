@@ -6,63 +6,65 @@ enum {
     /* A client is evicted after it was stalled in this many periodic checks, which are
      * 100 ms apart. The number depends on the harm that the client does: the usage is
      * twice the limit, other clients wait for memory, or the total is above the limit. */
-    CHECKS_OVERFULL = 2,
-    CHECKS_NEEDED = 10,
-    CHECKS_UNNEEDED = 50,
-    UNNEEDED_IDLE_MS = 5000,
+    EVICT_CHECKS_OVERFULL = 2,
+    EVICT_CHECKS_MEMORY_NEEDED = 10,
+    EVICT_CHECKS_OVER_LIMIT = 50,
+    EVICT_IDLE_MS = 5000,
 };
 
-static const char evicted[] = "client buffers are at their limit (maxmemory-clients), "
-                              "and this client does not read "
-                              "its replies or finish its command";
-static const char evicted_subscriber[] =
+static const char reason_evicted[] = "client buffers are at their limit (maxmemory-clients), "
+                                     "and this client does not read "
+                                     "its replies or finish its command";
+static const char reason_evicted_subscriber[] =
     "client buffers are at their limit (maxmemory-clients); the client must read its "
     "messages faster";
-static const char above_hard_limit[] =
+static const char reason_hard_limit[] =
     "its unsent output reached the hard limit of client-output-buffer-limit; the client "
     "must read faster";
-static const char above_soft_limit[] =
+static const char reason_soft_limit[] =
     "its unsent output stayed above the soft limit of client-output-buffer-limit; the "
     "client must read faster";
-static const char above_bytes_max[] =
+static const char reason_output_bytes_max[] =
     "its unsent replies exceed client-output-bytes-max; the client must read them faster";
 
 /* ---- counting ---- */
 
 /* Returns the memory of the client's unfinished requests, apart from their commands. */
-static uint64_t request_bytes(const struct client *c)
+static uint64_t request_overhead_bytes(const struct client *c)
 {
     return c->client_ctx.n_empty_replies * (sizeof(struct request) + sizeof(struct pending_reply));
 }
 
-static void input_set(struct client_memory *m, struct client *c, uint64_t bytes)
+static void set_input_bytes(struct client_memory *m, struct client *c, uint64_t bytes)
 {
     m->input_bytes += bytes - c->buffers.input_bytes;
     m->total_bytes += bytes - c->buffers.input_bytes;
     c->buffers.input_bytes = bytes;
 }
 
-static void input_count(struct server *s, struct client *c)
+static void recount_input_bytes(struct server *s, struct client *c)
 {
-    input_set(&s->route->memory, c,
-              c->in.cap + c->queue.cap + c->watches.cap + c->client_ctx.deferred_publishes.cap +
-                  c->client_ctx.pending_command_bytes + request_bytes(c));
-    c->client_ctx.has_input = c->in.len > c->in_at;
+    set_input_bytes(&s->route->memory, c,
+                    c->input.cap + c->multi_queue.cap + c->watches.cap +
+                        c->client_ctx.deferred_publishes.cap + c->client_ctx.pending_command_bytes +
+                        request_overhead_bytes(c));
+    c->client_ctx.has_input = c->input.len > c->input_offset;
 }
 
-void buffers_leave(struct server *s, struct client *c)
+void buffers_on_disconnect(struct server *s, struct client *c)
 {
     struct client_memory *m = &s->route->memory;
 
-    input_set(m, c, 0);
+    set_input_bytes(m, c, 0);
     if (m->largest_client == &c->client_ctx) m->largest_client = NULL;
-    if (s->client->buffers.multi_turn == c) s->client->buffers.multi_turn = NULL;
+    if (s->client->buffers.continuing_multi_client == c)
+        s->client->buffers.continuing_multi_client = NULL;
 }
 
 /* ---- the limits of one client ---- */
 
 /* Returns the reason why the client's unsent output is too large, or NULL. */
-static const char *output_excess(const struct server *s, struct client *c)
+static const char *check_output_limits(const struct server *s, struct client *c)
 {
     const struct server_limits *limits = &s->config.limits;
     const struct output_limit *limit =
@@ -71,39 +73,40 @@ static const char *output_excess(const struct server *s, struct client *c)
                                                            : CLIENT_CLASS_NORMAL];
     struct instant *since = &c->buffers.above_soft_since;
 
-    if (c->client_ctx.overrun == OVERRUN_OWN_LIMIT) return above_hard_limit;
-    if (c->client_ctx.pending_reply_bytes > limits->client_output_bytes_max) return above_bytes_max;
+    if (c->client_ctx.overrun == OVERRUN_OWN_LIMIT) return reason_hard_limit;
+    if (c->client_ctx.pending_reply_bytes > limits->client_output_bytes_max)
+        return reason_output_bytes_max;
     if (limit->hard_bytes != 0 && client_unsent_bytes(&c->client_ctx) >= limit->hard_bytes)
-        return above_hard_limit;
+        return reason_hard_limit;
     if (limit->soft_bytes == 0 || client_unsent_bytes(&c->client_ctx) < limit->soft_bytes) {
         since->ns = 0;
         return NULL;
     }
     if (since->ns == 0) *since = s->now;
     /* As in Redis, the whole seconds that have passed must exceed the setting. */
-    return (s->now.ns - since->ns) / NS_PER_SEC > limit->soft_seconds ? above_soft_limit : NULL;
+    return (s->now.ns - since->ns) / NS_PER_SEC > limit->soft_seconds ? reason_soft_limit : NULL;
 }
 
-void buffers_check(struct server *s, struct client *c)
+void buffers_check_client_limits(struct server *s, struct client *c)
 {
-    input_count(s, c);
-    if (c->dropped) return;
+    recount_input_bytes(s, c);
+    if (c->close_asap) return;
     if (UNLIKELY(c->client_ctx.overrun == OVERRUN_TOTAL)) {
         s->stats.evicted_clients++;
-        client_drop(s, c, evicted_subscriber);
+        client_close_async(s, c, reason_evicted_subscriber);
         return;
     }
-    const char *why = output_excess(s, c);
+    const char *why = check_output_limits(s, c);
     if (LIKELY(why == NULL)) return;
     s->stats.output_limit_disconnections++;
-    client_drop(s, c, why);
+    client_close_async(s, c, why);
 }
 
 /* ---- pausing ---- */
 
 static bool has_large_multi(const struct client_memory *m, const struct client *c)
 {
-    return c->multi && c->queue.len > m->share_bytes;
+    return c->in_multi && c->multi_queue.len > m->share_bytes;
 }
 
 /* Returns whether a client must stop queueing commands. A paused MULTI releases no
@@ -111,26 +114,27 @@ static bool has_large_multi(const struct client_memory *m, const struct client *
 static bool multi_must_wait(struct server *s, struct client *c)
 {
     const struct client_memory *m = &s->route->memory;
-    struct buffers *all = &s->client->buffers;
+    struct all_client_buffers *all = &s->client->buffers;
 
     if (m->input_bytes <= m->limit_bytes / 2 || !has_large_multi(m, c)) return false;
-    if (all->multi_turn == NULL || !has_large_multi(m, all->multi_turn)) all->multi_turn = c;
-    all->multi_waits |= all->multi_turn != c;
-    return all->multi_turn != c;
+    if (all->continuing_multi_client == NULL || !has_large_multi(m, all->continuing_multi_client))
+        all->continuing_multi_client = c;
+    all->has_paused_multi |= all->continuing_multi_client != c;
+    return all->continuing_multi_client != c;
 }
 
-bool buffers_pause_parsing(struct server *s, struct client *c)
+bool buffers_should_pause_parsing(struct server *s, struct client *c)
 {
     const struct client_memory *m = &s->route->memory;
     struct client_ctx *ctx = &c->client_ctx;
 
     if (ctx->n_empty_replies == 0) ctx->awaits_space = false;
     if (ctx->awaits_space || multi_must_wait(s, c)) return true;
-    return client_output_bytes(ctx) + request_bytes(c) > m->share_bytes &&
+    return client_output_bytes(ctx) + request_overhead_bytes(c) > m->share_bytes &&
            client_memory_usage(m) > m->limit_bytes / 2;
 }
 
-bool buffers_admit_input(const struct server *s, const struct client *c)
+bool buffers_may_read_input(const struct server *s, const struct client *c)
 {
     const struct client_memory *m = &s->route->memory;
 
@@ -141,99 +145,103 @@ bool buffers_admit_input(const struct server *s, const struct client *c)
 /* ---- eviction ---- */
 
 /* Returns whether only the client can end the wait: it is its turn to read or to send. */
-static bool is_stalled(const struct server *s, const struct client *c)
+static bool is_client_stalled(const struct server *s, const struct client *c)
 {
     return c->client_ctx.send_blocked ||
            (c->client_ctx.first_reply == NULL && client_awaits_input(c) &&
-            c->active.ns < s->client->buffers.checked_at.ns);
+            c->last_active_at.ns < s->client->buffers.checked_at.ns);
 }
 
 /* Checks one client's limits and progress, and frees its empty buffers. */
-static void inspect(struct server *s, struct client *c)
+static void check_client_buffers(struct server *s, struct client *c)
 {
     const struct client_memory *m = &s->route->memory;
 
     if (m->total_bytes > m->limit_bytes / 4) {
-        if (c->in.len == 0) buf_free(&c->in);
-        if (c->queue.len == 0) buf_free(&c->queue);
+        if (c->input.len == 0) buf_free(&c->input);
+        if (c->multi_queue.len == 0) buf_free(&c->multi_queue);
         if (c->watches.len == 0) buf_free(&c->watches);
     }
-    if (c->steps == NULL) buffers_check(s, c);
-    c->buffers.stalled_checks = is_stalled(s, c) ? c->buffers.stalled_checks + 1 : 0;
+    if (c->exec_steps == NULL) buffers_check_client_limits(s, c);
+    c->buffers.stalled_checks = is_client_stalled(s, c) ? c->buffers.stalled_checks + 1 : 0;
     client_memory_update_largest(&s->route->memory, &c->client_ctx);
     if (c->client_ctx.is_backpressured) client_schedule_flush(s, &c->client_ctx);
 }
 
 /* The kinds of memory that clients are waiting for. */
-struct need {
+struct memory_need {
     bool output, input;
 };
 
 /* Returns whether evicting the client is justified now. */
-static bool is_evictable(const struct server *s, const struct client *c, struct need need)
+static bool is_evictable(const struct server *s, const struct client *c, struct memory_need need)
 {
     const struct client_memory *m = &s->route->memory;
     const uint32_t checks = c->buffers.stalled_checks;
 
-    if (checks < CHECKS_OVERFULL || c->client_ctx.no_evict || c->dropped || c->steps != NULL)
+    if (checks < EVICT_CHECKS_OVERFULL || c->client_ctx.no_evict || c->close_asap ||
+        c->exec_steps != NULL)
         return false;
     const uint64_t usage = client_memory_usage(m);
     if (c->client_ctx.send_blocked) {
         if (usage > 2 * m->limit_bytes) return true;
-        if (checks >= CHECKS_NEEDED &&
+        if (checks >= EVICT_CHECKS_MEMORY_NEEDED &&
             (usage > m->limit_bytes || (need.output && m->total_bytes > m->limit_bytes / 4)))
             return true;
     }
-    if (checks >= CHECKS_NEEDED && need.input && m->input_bytes > m->limit_bytes / 2 &&
+    if (checks >= EVICT_CHECKS_MEMORY_NEEDED && need.input && m->input_bytes > m->limit_bytes / 2 &&
         c->buffers.input_bytes > m->share_bytes)
         return true;
     /* A client that is still sending may read its replies afterwards. */
-    return checks >= CHECKS_UNNEEDED && m->total_bytes > m->limit_bytes &&
-           s->now.ns >= c->active.ns + UNNEEDED_IDLE_MS * NS_PER_MS;
+    return checks >= EVICT_CHECKS_OVER_LIMIT && m->total_bytes > m->limit_bytes &&
+           s->now.ns >= c->last_active_at.ns + EVICT_IDLE_MS * NS_PER_MS;
 }
 
 /* Evicts clients in order of size, where sizes within a factor of two count as equal.
  * Each client is closed immediately, because only that shows how much of its memory other
- * clients share. `most` is the size of the largest stalled client. */
-static void evict(struct server *s, struct need need, uint64_t most)
+ * clients share. `largest_bytes` is the size of the largest stalled client. */
+static void evict_stalled_clients(struct server *s, struct memory_need need, uint64_t largest_bytes)
 {
     const uint64_t share = s->route->memory.share_bytes;
 
-    while (most > share) {
-        most = most / 2 > share ? most / 2 : share;
+    while (largest_bytes > share) {
+        largest_bytes = largest_bytes / 2 > share ? largest_bytes / 2 : share;
         for (struct client *c = s->client->first, *next; c != NULL; c = next) {
             next = c->next;
-            if (client_buffer_bytes(c) <= most || !is_evictable(s, c, need)) continue;
+            if (client_buffer_bytes(c) <= largest_bytes || !is_evictable(s, c, need)) continue;
             s->stats.evicted_clients++;
-            client_drop(s, c, evicted);
-            client_disconnect(s, c, evicted);
+            client_close_async(s, c, reason_evicted);
+            client_close_now(s, c, reason_evicted);
         }
     }
 }
 
 static bool has_soft_limit(const struct server *s)
 {
-    const struct output_limit *of = s->config.limits.client_output_limits.by_class;
+    const struct output_limit *limits = s->config.limits.client_output_limits.by_class;
 
-    return of[CLIENT_CLASS_NORMAL].soft_bytes != 0 || of[CLIENT_CLASS_PUBSUB].soft_bytes != 0;
+    return limits[CLIENT_CLASS_NORMAL].soft_bytes != 0 ||
+           limits[CLIENT_CLASS_PUBSUB].soft_bytes != 0;
 }
 
-void buffers_sweep(struct server *s)
+void buffers_run_periodic_check(struct server *s)
 {
     struct client_memory *m = &s->route->memory;
-    struct buffers *all = &s->client->buffers;
-    const struct need need = {.output = m->has_refused_reply,
-                              .input = all->multi_waits || m->has_refused_reply ||
-                                       !mem_has_space(s->mem, m->limit_bytes / 4)};
-    uint64_t most = 0;
+    struct all_client_buffers *all = &s->client->buffers;
+    const struct memory_need need = {.output = m->has_refused_reply,
+                                     .input = all->has_paused_multi || m->has_refused_reply ||
+                                              !mem_has_space(s->mem, m->limit_bytes / 4)};
+    uint64_t largest_bytes = 0;
 
-    if (m->total_bytes <= m->limit_bytes / 4 && !all->multi_waits && !has_soft_limit(s)) return;
-    m->has_refused_reply = all->multi_waits = false;
+    if (m->total_bytes <= m->limit_bytes / 4 && !all->has_paused_multi && !has_soft_limit(s))
+        return;
+    m->has_refused_reply = all->has_paused_multi = false;
     for (struct client *c = s->client->first; c != NULL; c = c->next) {
-        inspect(s, c);
-        if (c->buffers.stalled_checks >= CHECKS_OVERFULL && client_buffer_bytes(c) > most)
-            most = client_buffer_bytes(c);
+        check_client_buffers(s, c);
+        if (c->buffers.stalled_checks >= EVICT_CHECKS_OVERFULL &&
+            client_buffer_bytes(c) > largest_bytes)
+            largest_bytes = client_buffer_bytes(c);
     }
     all->checked_at = s->now;
-    evict(s, need, most);
+    evict_stalled_clients(s, need, largest_bytes);
 }

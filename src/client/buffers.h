@@ -26,24 +26,24 @@ struct client_buffers {
 };
 
 /* The state of the server. */
-struct buffers {
+struct all_client_buffers {
     struct instant checked_at; /* The time of the last check of all clients. */
     /* While input is at its limit, the one client that may continue a large MULTI. */
-    struct client *multi_turn;
-    bool multi_waits; /* A large MULTI was paused since the last periodic check. */
+    struct client *continuing_multi_client;
+    bool has_paused_multi; /* A large MULTI was paused since the last periodic check. */
 };
 
 /* Counts the client's input in the total, and drops the client if it exceeds one of its
  * own limits. Called at the end of an event loop iteration in which the client was
  * active. */
-void buffers_check(struct server *s, struct client *c);
+void buffers_check_client_limits(struct server *s, struct client *c);
 /* Removes a disconnected client from the total. */
-void buffers_leave(struct server *s, struct client *c);
+void buffers_on_disconnect(struct server *s, struct client *c);
 /* Returns whether the client's next command must wait for memory. */
-bool buffers_pause_parsing(struct server *s, struct client *c);
+bool buffers_should_pause_parsing(struct server *s, struct client *c);
 /* Returns whether the server may read more input from a client that has not read its
  * replies. */
-bool buffers_admit_input(const struct server *s, const struct client *c);
+bool buffers_may_read_input(const struct server *s, const struct client *c);
 /* Runs the periodic check: applies the soft limits, evicts stalled clients and resumes
  * paused ones. */
-void buffers_sweep(struct server *s);
+void buffers_run_periodic_check(struct server *s);

@@ -3,8 +3,8 @@
  *
  * Backpressure: parsing stops when a client has sent too many commands for one event loop
  * iteration, when a command must wait, or when the client has too many unsent replies.
- * The unparsed bytes stay in `in`. When `in` grows, the server stops reading from the
- * socket, and TCP flow control slows the client down. `in` may grow much larger while the
+ * The unparsed bytes stay in `input`. When `input` grows, the server stops reading from the
+ * socket, and TCP flow control slows the client down. `input` may grow much larger while the
  * client has replies to read, because many clients send a whole pipeline before they read
  * anything.
  *
@@ -35,21 +35,21 @@
 
 enum {
     RECEIVE_BYTES = 64 * 1024,
-    SPACE_MIN_BYTES = 16 * 1024,
+    READ_MIN_BYTES = 16 * 1024,
     /* The host reads several times before it learns of a pause. It gets this much space
      * for each of those reads. */
-    SPACE_PAUSED_BYTES = 256,
+    READ_PAUSED_BYTES = 256,
     /* If at most this many bytes of a large argument are still to arrive, the input
      * buffer reserves space for all of them immediately. */
-    SPACE_WHOLE_BYTES = 16 << 20,
-    IN_KEPT_BYTES = 64 * 1024,
+    RESERVE_ALL_BYTES_MAX = 16 << 20,
+    INPUT_RETAINED_BYTES_MAX = 64 * 1024,
     ITERATION_COMMANDS_MAX = 2000,
     ITERATION_BYTES_MAX = 4 << 20,
     /* Maximum total size of one client's unfinished requests. The last request may take
      * the total above this limit. */
-    ASKED_BYTES_MAX = 64 << 20,
+    PENDING_COMMAND_BYTES_MAX = 64 << 20,
     /* A connection beyond maxclients must send its first command within this time. */
-    EXTRA_SILENT_MS = 500,
+    OVER_MAXCLIENTS_IDLE_MS = 500,
 };
 
 /* ---- creating and removing clients ---- */
@@ -60,7 +60,7 @@ struct client *client_find(const struct server *s, struct conn_id conn)
     return c == NULL || c->client_ctx.is_disconnected ? NULL : c;
 }
 
-static void answers_of_client_free(struct server *s, struct client *c)
+static void free_client_replies(struct server *s, struct client *c)
 {
     while (c->client_ctx.first_reply != NULL) {
         struct pending_reply *a = c->client_ctx.first_reply;
@@ -73,21 +73,21 @@ static void answers_of_client_free(struct server *s, struct client *c)
 
 static void client_free(struct server *s, struct client *c)
 {
-    answers_of_client_free(s, c);
+    free_client_replies(s, c);
     hmap_remove(&s->client->by_conn, c->client_ctx.conn.v);
     mem_free(s->mem, c, sizeof *c);
 }
 
-void client_release(struct server *s, struct client *c)
+void client_free_if_unused(struct server *s, struct client *c)
 {
-    if (c->client_ctx.is_disconnected && !c->send_busy && !c->client_ctx.needs_flush &&
+    if (c->client_ctx.is_disconnected && !c->is_sending && !c->client_ctx.needs_flush &&
         !c->client_ctx.needs_parse)
         client_free(s, c);
 }
 
 /* Detaches the pending replies from a client that is being removed. Running requests keep
  * their pending replies, which are marked as orphans. */
-static void answers_leave(struct server *s, struct client *c)
+static void detach_client_replies(struct server *s, struct client *c)
 {
     struct pending_reply *a = c->client_ctx.first_reply;
 
@@ -98,7 +98,7 @@ static void answers_leave(struct server *s, struct client *c)
     while (a != NULL) {
         struct pending_reply *next = a->next;
         a->next = NULL;
-        if (a->is_being_sent && c->send_busy) {
+        if (a->is_being_sent && c->is_sending) {
             c->client_ctx.first_reply = a;
         } else {
             a->client_ctx = NULL;
@@ -109,15 +109,15 @@ static void answers_leave(struct server *s, struct client *c)
     }
 }
 
-static void extra_end(struct server *s, struct client *c)
+static void unmark_over_maxclients(struct server *s, struct client *c)
 {
     uint32_t i = 0;
 
-    if (!c->extra) return;
-    c->extra = false;
-    while (s->client->extra[i] != c)
+    if (!c->is_over_maxclients) return;
+    c->is_over_maxclients = false;
+    while (s->client->over_maxclients[i] != c)
         i++;
-    s->client->extra[i] = s->client->extra[--s->client->n_extra];
+    s->client->over_maxclients[i] = s->client->over_maxclients[--s->client->n_over_maxclients];
 }
 
 static void client_remove(struct server *s, struct client *c)
@@ -135,34 +135,34 @@ static void client_remove(struct server *s, struct client *c)
     else
         s->client->last = c->prev;
     s->client->n--;
-    extra_end(s, c);
-    if (s->client->receiving == c) s->client->receiving = NULL;
+    unmark_over_maxclients(s, c);
+    if (s->client->shared_input_client == c) s->client->shared_input_client = NULL;
 
-    if (c->steps != NULL) exec_steps_free(s, c);
+    if (c->exec_steps != NULL) exec_steps_free(s, c);
     blocked_unblock_client(s, &c->client_ctx, UNBLOCK_DISCONNECTED);
     feed_unblock(s, &c->client_ctx, UNBLOCK_DISCONNECTED);
-    answers_leave(s, c);
+    detach_client_replies(s, c);
     pubsub_remove_client(s, &c->client_ctx);
     backup_end(s, &c->client_ctx);
     request_queues_on_disconnect(&c->client_ctx);
-    buffers_leave(s, c);
-    pacing_leave(s, c);
-    input_turn_end(s, c);
-    wide_reads_leave(s, c);
+    buffers_on_disconnect(s, c);
+    pacing_on_disconnect(s, c);
+    input_grant_release(s, c);
+    wide_reads_on_disconnect(s, c);
     resp_parser_free(&c->parser);
-    buf_free(&c->in);
-    buf_free(&c->queue);
+    buf_free(&c->input);
+    buf_free(&c->multi_queue);
     buf_free(&c->watches);
-    buf_free(&c->watched_in);
+    buf_free(&c->watch_databases);
     buf_free(&c->login.certificate_user);
     if (c->client_ctx.deferred_publishes.cap > 0) buf_free(&c->client_ctx.deferred_publishes);
     mem_free(s->mem, c->client_ctx.positions,
              c->client_ctx.positions_cap * sizeof *c->client_ctx.positions);
-    client_release(s, c);
+    client_free_if_unused(s, c);
 }
 
 /* Frees the pending replies of running requests whose clients are already removed. */
-static void orphans_free(struct server *s)
+static void free_orphaned_replies(struct server *s)
 {
     for (uint32_t i = 0; i < s->route->timers.count; i++) {
         struct request *r = (struct request *)(void *)((char *)s->route->timers.nodes[i] -
@@ -175,7 +175,7 @@ static void orphans_free(struct server *s)
 /* At shutdown, empties a group's list of replies that wait for a condition such as a
  * commit. The requests of those replies have no timer at this point. Each gets a timer
  * here, because requests_free() finds the requests to free through their timers. */
-static void awaiting_free(struct server *s, struct group_state *gs)
+static void free_awaiting_replies(struct server *s, struct group_state *gs)
 {
     while (gs->route->awaiting != NULL) {
         struct pending_reply *a = gs->route->awaiting;
@@ -188,31 +188,32 @@ static void awaiting_free(struct server *s, struct group_state *gs)
     gs->route->awaiting_end = &gs->route->awaiting;
 }
 
-void clients_prepare(struct server *s)
+void clients_init(struct server *s)
 {
     s->client = mem_alloc_zeroed(s->mem, sizeof *s->client);
     s->client->by_conn = hmap_new(s->mem);
-    s->acl_log.describe_client = session_client_describe;
+    s->acl_log.describe_client = session_describe_client;
     client_memory_configure(s, 0);
 }
 
-void clients_add_up(const struct server *s, struct clients_figures *out)
+void clients_compute_stats(const struct server *s, struct client_connection_stats *out)
 {
     static const char *const paused[] = {"none", "write", "all"};
     const uint64_t until_ns = s->client->pause_until.ns;
 
-    *out = (struct clients_figures){
-        .n = s->client->n,
-        .paused = paused[s->client->pause],
+    *out = (struct client_connection_stats){
+        .n_connected = s->client->n,
+        .paused_commands = paused[s->client->pause],
         .pause_left_ms = until_ns > s->now.ns ? (until_ns - s->now.ns) / NS_PER_MS : 0,
     };
     for (const struct client *c = s->client->first; c != NULL; c = c->next) {
-        out->blocked += c->client_ctx.awaits_command || c->client_ctx.awaits_all_replies ||
-                        c->postponed;
-        out->awaiting_space += c->client_ctx.awaits_space || c->wide.waits;
-        if (c->in.len - c->in_at > out->in_most) out->in_most = c->in.len - c->in_at;
-        if (c->client_ctx.pending_reply_bytes > out->out_most)
-            out->out_most = c->client_ctx.pending_reply_bytes;
+        out->n_blocked += c->client_ctx.awaits_command || c->client_ctx.awaits_all_replies ||
+                          c->awaits_unpause;
+        out->n_awaiting_space += c->client_ctx.awaits_space || c->wide_reads.is_waiting;
+        if (c->input.len - c->input_offset > out->input_bytes_max)
+            out->input_bytes_max = c->input.len - c->input_offset;
+        if (c->client_ctx.pending_reply_bytes > out->output_bytes_max)
+            out->output_bytes_max = c->client_ctx.pending_reply_bytes;
     }
 }
 
@@ -229,35 +230,36 @@ void clients_free(struct server *s)
     reports_free(s);
     backups_free(s);
     for (uint32_t i = 0; i < s->n_groups; i++)
-        awaiting_free(s, s->all_groups[i]);
-    orphans_free(s);
+        free_awaiting_replies(s, s->all_groups[i]);
+    free_orphaned_replies(s);
     s->route->clients_to_flush = NULL;
     s->route->clients_to_parse = NULL;
     while (hmap_next(&s->client->by_conn, &at, &key, &value)) {
         struct client *c = value;
-        c->send_busy = c->client_ctx.needs_flush = c->client_ctx.needs_parse = false;
+        c->is_sending = c->client_ctx.needs_flush = c->client_ctx.needs_parse = false;
         /* The waiting requests must not be finished, because their replies are freed. */
         c->client_ctx.has_rerouted_transaction = false;
-        answers_of_client_free(s, c);
+        free_client_replies(s, c);
         if (c->client_ctx.is_disconnected)
-            client_release(s, c);
+            client_free_if_unused(s, c);
         else
             client_remove(s, c);
         /* Removing a client has modified the hash table, so restart the iteration. */
         at = 0;
     }
-    if (s->client->receive != NULL) mem_free(s->mem, s->client->receive, RECEIVE_BYTES);
+    if (s->client->shared_input != NULL) mem_free(s->mem, s->client->shared_input, RECEIVE_BYTES);
     pending_reply_pool_free(s);
     calls_free(s);
     hmap_free(&s->client->by_conn);
     mem_free(s->mem, s->client, sizeof *s->client);
 }
 
-static void drop(struct server *s, struct client *c, enum server_log_level level, const char *why)
+static void schedule_close(struct server *s, struct client *c, enum server_log_level level,
+                           const char *why)
 {
-    if (c->dropped || c->client_ctx.is_disconnected) return;
-    c->dropped = true;
-    c->why = why;
+    if (c->close_asap || c->client_ctx.is_disconnected) return;
+    c->close_asap = true;
+    c->close_reason = why;
     blocked_unblock_client(s, &c->client_ctx, UNBLOCK_DISCONNECTED);
     feed_unblock(s, &c->client_ctx, UNBLOCK_DISCONNECTED);
     notice_log_event(s, NOTICE_CLIENT_CLOSED, notice_subject_of_address(c->client_ctx.address, why),
@@ -267,9 +269,9 @@ static void drop(struct server *s, struct client *c, enum server_log_level level
     client_schedule_flush(s, &c->client_ctx);
 }
 
-void client_drop(struct server *s, struct client *c, const char *why)
+void client_close_async(struct server *s, struct client *c, const char *why)
 {
-    drop(s, c, LOG_WARNING, why);
+    schedule_close(s, c, LOG_WARNING, why);
 }
 
 /* Queues a final error after the replies to earlier commands, and marks the connection
@@ -281,68 +283,71 @@ static void fail_and_close(struct server *s, struct client *c, const char *error
     reply_error(&r, error);
     immediate_reply_end(s, &c->client_ctx);
     calls_count_errors(s, error, 1);
-    c->closing = true;
+    c->close_after_reply = true;
 }
 
 /* ---- connections beyond maxclients ---- */
 
-static void extra_refuse(struct server *s, struct client *c)
+static void refuse_over_maxclients(struct server *s, struct client *c)
 {
-    extra_end(s, c);
-    if (c->closing || c->dropped) return;
+    unmark_over_maxclients(s, c);
+    if (c->close_after_reply || c->close_asap) return;
     s->stats.rejected++;
     fail_and_close(s, c, "ERR max number of clients reached");
 }
 
-static void extra_begin(struct server *s, struct client *c)
+static void mark_over_maxclients(struct server *s, struct client *c)
 {
-    if (s->client->n_extra == CLIENTS_OVER_LIMIT_MAX) {
-        struct client *silent = s->client->extra[0];
-        for (uint32_t i = 1; i < s->client->n_extra; i++)
-            if (s->client->extra[i]->active.ns < silent->active.ns) silent = s->client->extra[i];
-        extra_refuse(s, silent);
+    if (s->client->n_over_maxclients == CLIENTS_OVER_LIMIT_MAX) {
+        struct client *longest_idle = s->client->over_maxclients[0];
+        for (uint32_t i = 1; i < s->client->n_over_maxclients; i++)
+            if (s->client->over_maxclients[i]->last_active_at.ns < longest_idle->last_active_at.ns)
+                longest_idle = s->client->over_maxclients[i];
+        refuse_over_maxclients(s, longest_idle);
     }
-    c->extra = true;
-    s->client->extra[s->client->n_extra++] = c;
+    c->is_over_maxclients = true;
+    s->client->over_maxclients[s->client->n_over_maxclients++] = c;
 }
 
 /* Decides whether a connection beyond maxclients may run a command. Only administrative
  * commands are allowed, unless another client has left. If the command is not allowed,
  * queues a final error and returns true. */
-static bool extra_is_refused(struct server *s, struct client *c, const struct command *command)
+static bool refuse_if_over_maxclients(struct server *s, struct client *c,
+                                      const struct command *command)
 {
-    const uint32_t serves = CF_SHARD | CF_FANOUT | CF_KEYLESS;
+    const uint32_t data_command_flags = CF_SHARD | CF_FANOUT | CF_KEYLESS;
 
-    if (s->client->n - s->client->n_extra < s->config.limits.clients_max) {
-        extra_end(s, c);
+    if (s->client->n - s->client->n_over_maxclients < s->config.limits.clients_max) {
+        unmark_over_maxclients(s, c);
         return false;
     }
-    if (command == NULL || !(command->flags & serves) || (command->flags & CF_HELP)) return false;
-    extra_refuse(s, c);
+    if (command == NULL || !(command->flags & data_command_flags) || (command->flags & CF_HELP))
+        return false;
+    refuse_over_maxclients(s, c);
     return true;
 }
 
-static void extra_sweep(struct server *s)
+static void refuse_idle_over_maxclients(struct server *s)
 {
-    for (uint32_t i = s->client->n_extra; i > 0; i--) {
-        struct client *c = s->client->extra[i - 1];
+    for (uint32_t i = s->client->n_over_maxclients; i > 0; i--) {
+        struct client *c = s->client->over_maxclients[i - 1];
         if (c->client_ctx.commands_total == 0 &&
-            s->now.ns > c->born.ns + EXTRA_SILENT_MS * NS_PER_MS)
-            extra_refuse(s, c);
+            s->now.ns > c->created_at.ns + OVER_MAXCLIENTS_IDLE_MS * NS_PER_MS)
+            refuse_over_maxclients(s, c);
     }
 }
 
-void server_clients_most(struct server *s, uint32_t most)
+void server_lower_maxclients(struct server *s, uint32_t clients_max)
 {
-    if (most >= s->config.limits.clients_max) return;
-    s->config.limits.clients_max = most;
+    if (clients_max >= s->config.limits.clients_max) return;
+    s->config.limits.clients_max = clients_max;
     server_log(s, LOG_WARNING,
                "lowered maxclients to %u: this process cannot open more files (raise `ulimit "
                "-n`, or LimitNOFILE of the systemd unit)",
-               most);
+               clients_max);
 }
 
-void server_client_refused(struct server *s)
+void server_on_client_refused(struct server *s)
 {
     s->stats.connections++;
     s->stats.rejected++;
@@ -360,8 +365,8 @@ static void client_link(struct server *s, struct client *c)
     hmap_put(&s->client->by_conn, c->client_ctx.conn.v, c);
 }
 
-void server_client_open(struct server *s, struct conn_id conn, struct bytes address,
-                        bool is_local_socket)
+void server_on_client_open(struct server *s, struct conn_id conn, struct bytes address,
+                           bool is_local_socket)
 {
     struct client *c = mem_alloc_zeroed(s->mem, sizeof *c);
     const size_t len = address.len < sizeof c->client_ctx.address
@@ -369,117 +374,122 @@ void server_client_open(struct server *s, struct conn_id conn, struct bytes addr
                            : sizeof c->client_ctx.address - 1;
 
     c->client_ctx.conn = conn;
-    c->client_ctx.id = ++s->client->next_number;
+    c->client_ctx.id = ++s->client->next_client_id;
     c->client_ctx.server = s;
-    c->in = buf_new(s->mem);
-    c->queue = buf_new(s->mem);
+    c->input = buf_new(s->mem);
+    c->multi_queue = buf_new(s->mem);
     c->watches = buf_new(s->mem);
-    c->watched_in = buf_new(s->mem);
+    c->watch_databases = buf_new(s->mem);
     resp_parser_init(&c->parser, s->mem);
-    c->local = is_local_socket;
+    c->is_admin_socket = is_local_socket;
     if (len > 0) memcpy(c->client_ctx.address, address.at, len);
     c->client_ctx.resp = 2;
     c->login.certificate_user = buf_new(s->mem);
-    auth_begin(s, c);
-    c->born = c->active = s->now;
+    auth_set_initial_user(s, c);
+    c->created_at = c->last_active_at = s->now;
     client_link(s, c);
     s->stats.connections++;
     if (audit_is_on(s)) audit_client_connection(s, c);
 
-    if (!c->local && s->client->n - s->client->n_extra > s->config.limits.clients_max &&
-        !unauthenticated_evict(s))
-        extra_begin(s, c);
+    if (!c->is_admin_socket &&
+        s->client->n - s->client->n_over_maxclients > s->config.limits.clients_max &&
+        !unauthenticated_evict_one(s))
+        mark_over_maxclients(s, c);
 }
 
-void server_client_closed(struct server *s, struct conn_id conn)
+void server_on_client_closed(struct server *s, struct conn_id conn)
 {
     struct client *c = hmap_find(&s->client->by_conn, conn.v);
 
     if (c == NULL) return;
-    c->send_busy = false;
+    c->is_sending = false;
     if (c->client_ctx.is_disconnected)
-        client_release(s, c);
-    else if (c->steps != NULL)
-        c->disconnected = true;
+        client_free_if_unused(s, c);
+    else if (c->exec_steps != NULL)
+        c->disconnected_during_exec = true;
     else
         client_remove(s, c);
 }
 
 /* ---- receiving ---- */
 
-static size_t unread(const struct client *c)
+static size_t unparsed_bytes(const struct client *c)
 {
-    return c->in.len - c->in_at;
+    return c->input.len - c->input_offset;
 }
 
 static bool may_parse(const struct client *c)
 {
-    return !(c->client_ctx.awaits_command || c->client_ctx.awaits_all_replies || c->early ||
-             c->postponed || c->client_ctx.is_backpressured || c->closing || c->dropped ||
-             c->client_ctx.is_disconnected || c->throttled || c->wide.waits || c->steps != NULL);
+    return !(c->client_ctx.awaits_command || c->client_ctx.awaits_all_replies ||
+             c->awaits_key_service || c->awaits_unpause || c->client_ctx.is_backpressured ||
+             c->close_after_reply || c->close_asap || c->client_ctx.is_disconnected ||
+             c->is_throttled || c->wide_reads.is_waiting || c->exec_steps != NULL);
 }
 
-static bool has_many_unsent(const struct server *s, const struct client *c, uint32_t halves)
+static bool has_too_many_unsent_replies(const struct server *s, const struct client *c,
+                                        uint32_t halves)
 {
-    const uint64_t most = LIKELY(c->client_ctx.authenticated)
-                              ? s->config.limits.client_output_pause_bytes
-                              : UNAUTHENTICATED_BUFFER_BYTES;
+    const uint64_t max_bytes = LIKELY(c->client_ctx.authenticated)
+                                   ? s->config.limits.client_output_pause_bytes
+                                   : UNAUTHENTICATED_BUFFER_BYTES;
 
-    return c->client_ctx.pending_reply_bytes > most / 2 * halves;
+    return c->client_ctx.pending_reply_bytes > max_bytes / 2 * halves;
 }
 
 /* Returns whether the client waits for memory, so that more input would only pile up. */
 static bool awaits_memory(const struct server *s, const struct client *c)
 {
-    return c->turn.waits || c->throttled ||
-           (!c->client_ctx.authenticated && unread(c) >= UNAUTHENTICATED_BUFFER_BYTES &&
+    return c->input_grant.is_waiting || c->is_throttled ||
+           (!c->client_ctx.authenticated && unparsed_bytes(c) >= UNAUTHENTICATED_BUFFER_BYTES &&
             (!may_parse(c) || c->client_ctx.needs_parse)) ||
-           (c->client_ctx.is_backpressured && unread(c) > 0 && !c->client_ctx.send_blocked &&
-            !has_many_unsent(s, c, 1) && throttle_is_backed_up(s, 1));
+           (c->client_ctx.is_backpressured && unparsed_bytes(c) > 0 &&
+            !c->client_ctx.send_blocked && !has_too_many_unsent_replies(s, c, 1) &&
+            throttle_is_backed_up(s, 1));
 }
 
 bool client_awaits_input(const struct client *c)
 {
-    return may_parse(c) && !c->paused && !c->client_ctx.needs_parse;
+    return may_parse(c) && !c->is_read_paused && !c->client_ctx.needs_parse;
 }
 
 /* Returns how many bytes to reserve for the next read. For a large value, the reservation
  * grows only as fast as data arrives, because a client can announce any length without
  * sending the data. */
-static size_t space_wanted(const struct client *c)
+static size_t next_read_bytes(const struct client *c)
 {
-    const size_t have = unread(c);
-    const size_t missing = c->want > have ? c->want - have : 0;
+    const size_t have = unparsed_bytes(c);
+    const size_t missing = c->next_command_bytes > have ? c->next_command_bytes - have : 0;
 
-    if (missing <= SPACE_MIN_BYTES) return SPACE_MIN_BYTES;
-    if (missing <= SPACE_WHOLE_BYTES) return missing;
-    return have > SPACE_WHOLE_BYTES && have < missing ? have : SPACE_WHOLE_BYTES;
+    if (missing <= READ_MIN_BYTES) return READ_MIN_BYTES;
+    if (missing <= RESERVE_ALL_BYTES_MAX) return missing;
+    return have > RESERVE_ALL_BYTES_MAX && have < missing ? have : RESERVE_ALL_BYTES_MAX;
 }
 
-uint8_t *server_client_space(struct server *s, struct conn_id conn, size_t *room)
+uint8_t *server_get_client_read_buffer(struct server *s, struct conn_id conn, size_t *capacity)
 {
     struct client *c = client_find(s, conn);
 
-    if (s->client->receive == NULL) s->client->receive = mem_alloc(s->mem, RECEIVE_BYTES);
-    s->client->receiving = c;
-    *room = c != NULL && c->turn.waits ? SPACE_PAUSED_BYTES : RECEIVE_BYTES;
-    if (c == NULL || c->closing || c->dropped || unread(c) == 0) return s->client->receive;
+    if (s->client->shared_input == NULL) s->client->shared_input = mem_alloc(s->mem, RECEIVE_BYTES);
+    s->client->shared_input_client = c;
+    *capacity = c != NULL && c->input_grant.is_waiting ? READ_PAUSED_BYTES : RECEIVE_BYTES;
+    if (c == NULL || c->close_after_reply || c->close_asap || unparsed_bytes(c) == 0)
+        return s->client->shared_input;
 
     const bool waits = awaits_memory(s, c);
-    const size_t more = waits ? SPACE_PAUSED_BYTES : space_wanted(c);
-    s->client->receiving = NULL;
+    const size_t more = waits ? READ_PAUSED_BYTES : next_read_bytes(c);
+    s->client->shared_input_client = NULL;
     /* Compact the buffer only when the copy is cheap compared with the bytes consumed or
      * expected. Otherwise a long backlog would be moved again and again. */
-    if (c->in_at >= unread(c) || more >= unread(c)) {
-        buf_remove_prefix(&c->in, c->in_at);
-        c->in_at = 0;
+    if (c->input_offset >= unparsed_bytes(c) || more >= unparsed_bytes(c)) {
+        buf_remove_prefix(&c->input, c->input_offset);
+        c->input_offset = 0;
     }
-    buf_reserve(&c->in, more);
-    *room = waits || !c->client_ctx.authenticated ? more : c->in.cap - c->in.len;
-    return c->in.at + c->in.len;
+    buf_reserve(&c->input, more);
+    *capacity = waits || !c->client_ctx.authenticated ? more : c->input.cap - c->input.len;
+    return c->input.at + c->input.len;
 }
 
-static void protocol_error(struct server *s, struct client *c, const char *error)
+static void fail_with_protocol_error(struct server *s, struct client *c, const char *error)
 {
     char text[128];
 
@@ -489,19 +499,19 @@ static void protocol_error(struct server *s, struct client *c, const char *error
     fail_and_close(s, c, text);
 }
 
-static struct resp_limits limits_of(const struct server *s, const struct client *c)
+static struct resp_limits parser_limits_for_client(const struct server *s, const struct client *c)
 {
-    const uint64_t most = s->config.limits.value_bytes_max;
+    const uint64_t value_bytes_max = s->config.limits.value_bytes_max;
 
     if (UNLIKELY(!c->client_ctx.authenticated))
         return (struct resp_limits){RESP_UNAUTH_BULK_MAX, RESP_UNAUTH_ARGS_MAX, 64 * 1024};
     if (UNLIKELY(s->meta.cluster.feature_level < META_FEATURE_BATCHES))
-        return (struct resp_limits){most, FORWARD_ARGS_LEVEL_3_MAX, 64 * 1024};
-    return (struct resp_limits){most, FORWARD_ARGS_MAX, 64 * 1024};
+        return (struct resp_limits){value_bytes_max, FORWARD_ARGS_LEVEL_3_MAX, 64 * 1024};
+    return (struct resp_limits){value_bytes_max, FORWARD_ARGS_MAX, 64 * 1024};
 }
 
 /* Returns whether the client's last command may have added data. */
-static bool is_writer(const struct client *c)
+static bool last_command_may_grow(const struct client *c)
 {
     const struct command *last = c->client_ctx.last_command;
 
@@ -512,17 +522,18 @@ static bool is_writer(const struct client *c)
 /* Returns whether the client's running requests or unsent replies exceed their limits
  * (`halves` = 2) or half of their limits (`halves` = 1). Parsing stops at the full limits
  * and resumes below half of them. */
-static bool exceeds_limits(const struct server *s, const struct client *c, uint32_t halves)
+static bool exceeds_backpressure_limits(const struct server *s, const struct client *c,
+                                        uint32_t halves)
 {
-    return has_many_unsent(s, c, halves) ||
+    return has_too_many_unsent_replies(s, c, halves) ||
            (c->client_ctx.n_empty_replies >= PIPELINE_WINDOW_MIN / 2 &&
             pipeline_is_full(s, &c->client_ctx, halves)) ||
-           c->client_ctx.pending_command_bytes > (uint64_t)ASKED_BYTES_MAX / 2 * halves ||
+           c->client_ctx.pending_command_bytes > (uint64_t)PENDING_COMMAND_BYTES_MAX / 2 * halves ||
            (c->client_ctx.pending_command_bytes > 0 && throttle_is_backed_up(s, halves) &&
-            is_writer(c));
+            last_command_may_grow(c));
 }
 
-static void note_asked(struct client *c, size_t len)
+static void charge_command_bytes(struct client *c, size_t len)
 {
     struct pending_reply *a = c->client_ctx.last_reply;
 
@@ -531,29 +542,29 @@ static void note_asked(struct client *c, size_t len)
     c->client_ctx.pending_command_bytes += len;
 }
 
-/* Prefetches the keys of the next commands in `run`. Returns the number of bytes
+/* Prefetches the keys of the next commands in `input`. Returns the number of bytes
  * examined. */
-static size_t look_ahead(const struct server *s, struct bytes run)
+static size_t prefetch_pipeline_keys(const struct server *s, struct bytes input)
 {
     struct resp_peeked keys[STORE_PREFETCH_BATCH];
     uint32_t n = 0;
     size_t at = 0;
 
     for (size_t used; n < STORE_PREFETCH_BATCH; n++, at += used) {
-        used = resp_peek_command((struct bytes){run.at + at, run.len - at}, &keys[n]);
+        used = resp_peek_command((struct bytes){input.at + at, input.len - at}, &keys[n]);
         if (used == 0) break;
     }
     if (n > 1) request_prefetch_keys(s, keys, n);
     return at;
 }
 
-void server_clients_prefetch(const struct server *s, const struct bytes *runs, uint32_t n)
+void server_prefetch_client_keys(const struct server *s, const struct bytes *inputs, uint32_t n)
 {
     struct resp_peeked keys[STORE_PREFETCH_BATCH];
     uint32_t found = 0;
 
     for (uint32_t i = 0; i < n; i++) {
-        found += resp_peek_command(runs[i], &keys[found]) > 0;
+        found += resp_peek_command(inputs[i], &keys[found]) > 0;
         if (found < STORE_PREFETCH_BATCH && i + 1 < n) continue;
         request_prefetch_keys(s, keys, found);
         found = 0;
@@ -561,9 +572,9 @@ void server_clients_prefetch(const struct server *s, const struct bytes *runs, u
 }
 
 /* Returns whether the command must wait while this server does not serve keys. */
-static bool waits_for_service(const struct server *s, const struct command *command)
+static bool must_await_key_service(const struct server *s, const struct command *command)
 {
-    if (command == NULL || session_wants_keys(command)) return command != NULL;
+    if (command == NULL || command_accesses_keys(command)) return command != NULL;
     if (s->bootstrap_wait_reason != NULL) return false;
     /* A subscription is confirmed without the servers that are not connected yet. */
     if (s->route->awaits_subscriptions &&
@@ -577,86 +588,92 @@ static bool waits_for_service(const struct server *s, const struct command *comm
 
 /* Returns whether the command cannot start yet. If so, sets the client's flag for the
  * reason, and the command is parsed again later. */
-static inline bool must_wait(struct server *s, struct client *c, const struct command *command,
-                             const struct bytes *args, uint32_t n_args)
+static inline bool delay_command_if_needed(struct server *s, struct client *c,
+                                           const struct command *command, const struct bytes *args,
+                                           uint32_t n_args)
 {
     if ((UNLIKELY(c->client_ctx.deferred_publishes.len > 0) &&
          publish_delays_command(s, &c->client_ctx, command)) ||
         reroute_blocks_parsing(s, &c->client_ctx) ||
         (c->client_ctx.n_unready_replies > 0 &&
-         (session_waits_for_all(c, command) || (command != NULL && (command->flags & CF_KEYLESS) &&
-                                                match_queue_is_needed(s, command, args, n_args)))))
+         (command_awaits_earlier_replies(c, command) ||
+          (command != NULL && (command->flags & CF_KEYLESS) &&
+           match_queue_is_needed(s, command, args, n_args)))))
         c->client_ctx.awaits_all_replies = true;
-    else if (UNLIKELY(s->serve_keys_at.ns != 0) && waits_for_service(s, command))
-        c->early = true;
-    else if (UNLIKELY(s->client->pause != PAUSE_NONE) && pause_postpones(s, c, command, n_args))
-        c->postponed = true;
+    else if (UNLIKELY(s->serve_keys_at.ns != 0) && must_await_key_service(s, command))
+        c->awaits_key_service = true;
+    else if (UNLIKELY(s->client->pause != PAUSE_NONE) &&
+             client_pause_delays_command(s, c, command, n_args))
+        c->awaits_unpause = true;
     else if (UNLIKELY(s->route->throttle.any_server_holds_writes || c->throttled_at.ns != 0) &&
-             cross_shard_waits(s, c, command, args, n_args))
-        c->throttled = true;
+             cross_shard_write_must_wait(s, c, command, args, n_args))
+        c->is_throttled = true;
     else
         return false;
     return true;
 }
 
-/* Parses and starts the commands in `run`, up to the limits for one event loop iteration.
+/* Parses and starts the commands in `input`, up to the limits for one event loop iteration.
  * Returns the number of bytes consumed. */
-static size_t commands_run(struct server *s, struct client *c, struct bytes run)
+static size_t parse_and_run_commands(struct server *s, struct client *c, struct bytes input)
 {
     struct client_memory *memory = &s->route->memory;
-    size_t at = 0, ahead = 0;
+    size_t at = 0, prefetched_end = 0;
 
     memory->pushed_bytes = 0;
-    c->want = 0;
-    for (uint32_t n = 0; at < run.len && may_parse(c); n++) {
+    c->next_command_bytes = 0;
+    for (uint32_t n = 0; at < input.len && may_parse(c); n++) {
         if (n == ITERATION_COMMANDS_MAX || at >= ITERATION_BYTES_MAX ||
             (n > 0 && scripts_must_yield(s->scripts))) {
             client_schedule_parse(s, &c->client_ctx);
             break;
         }
-        const struct resp_limits limits = limits_of(s, c);
-        const struct bytes rest = {run.at + at, run.len - at};
+        const struct resp_limits limits = parser_limits_for_client(s, c);
+        const struct bytes rest = {input.at + at, input.len - at};
         struct resp_parsed parsed;
         switch (resp_parse(&c->parser, &limits, rest, &parsed)) {
-        case RESP_INCOMPLETE: c->want = parsed.min_input_len; return at;
+        case RESP_INCOMPLETE: c->next_command_bytes = parsed.min_input_len; return at;
         case RESP_EMPTY: at += parsed.used; continue;
-        case RESP_PROTOCOL_ERROR: protocol_error(s, c, parsed.error); return run.len;
+        case RESP_PROTOCOL_ERROR: fail_with_protocol_error(s, c, parsed.error); return input.len;
         case RESP_COMMAND: break;
         }
-        if (at >= ahead && parsed.used < rest.len) ahead = at + look_ahead(s, rest);
+        if (at >= prefetched_end && parsed.used < rest.len)
+            prefetched_end = at + prefetch_pipeline_keys(s, rest);
         const struct command *container;
         const struct command *command = command_find(parsed.args, parsed.n_args, &container);
-        if (UNLIKELY(s->bootstrap_wait_reason != NULL) && waiting_refuses(s, c, command)) {
+        if (UNLIKELY(s->bootstrap_wait_reason != NULL) &&
+            refuse_if_awaiting_cluster(s, c, command)) {
             at += parsed.used;
-            c->client_ctx.is_backpressured = exceeds_limits(s, c, 2);
+            c->client_ctx.is_backpressured = exceeds_backpressure_limits(s, c, 2);
             continue;
         }
-        if (must_wait(s, c, command, parsed.args, parsed.n_args) ||
-            (UNLIKELY(s->client->wide.is_limited) &&
-             wide_read_waits(s, c, command, parsed.args, parsed.n_args))) {
-            c->want = parsed.used; /* The command keeps its grant (input_turn.h, I5). */
+        if (delay_command_if_needed(s, c, command, parsed.args, parsed.n_args) ||
+            (UNLIKELY(s->client->wide_reads.is_limited) &&
+             wide_read_must_wait(s, c, command, parsed.args, parsed.n_args))) {
+            /* The command keeps its grant (input_turn.h, I5). */
+            c->next_command_bytes = parsed.used;
             return at;
         }
         at += parsed.used;
-        if (UNLIKELY(c->extra) && extra_is_refused(s, c, command)) return at;
+        if (UNLIKELY(c->is_over_maxclients) && refuse_if_over_maxclients(s, c, command)) return at;
         if (s->route->borrowed_block != NULL)
             s->route->borrowed_offset = (size_t)(rest.at - s->route->borrowed_block->bytes.at);
-        /* Stays NULL if the command is unknown. Otherwise session_command() stores the
+        /* Stays NULL if the command is unknown. Otherwise session_dispatch_command() stores the
          * command here. */
         c->client_ctx.last_command = NULL;
         if (audit_is_on(s))
-            audit_client_command(s, c, command, parsed.args, parsed.n_args);
+            audit_client_dispatch_command(s, c, command, parsed.args, parsed.n_args);
         else
-            session_command(s, c, command, parsed.args, parsed.n_args);
-        if (UNLIKELY(c->lookup == LOOKUP_RUNS)) return at - parsed.used;
-        c->lookup = LOOKUP_NONE;
+            session_dispatch_command(s, c, command, parsed.args, parsed.n_args);
+        if (UNLIKELY(c->lookup_state == LOOKUP_RUNNING)) return at - parsed.used;
+        c->lookup_state = LOOKUP_NONE;
         calls_record_command(s, &c->client_ctx, parsed.args, parsed.n_args);
-        note_asked(c, parsed.used);
-        if (UNLIKELY(c->client_ctx.awaits_command)) wide_read_started(s, c);
-        if (UNLIKELY(memory->pushed_bytes > 0)) pacing_published(s, c);
-        if (UNLIKELY(exceeds_limits(s, c, 2)) ||
+        charge_command_bytes(c, parsed.used);
+        if (UNLIKELY(c->client_ctx.awaits_command)) wide_read_on_start(s, c);
+        if (UNLIKELY(memory->pushed_bytes > 0)) pacing_charge_publisher(s, c);
+        if (UNLIKELY(exceeds_backpressure_limits(s, c, 2)) ||
             (UNLIKELY(memory->total_bytes > memory->limit_bytes / 2) &&
-             buffers_pause_parsing(s, c)))
+             buffers_should_pause_parsing(s, c)))
             c->client_ctx.is_backpressured = true;
     }
     return at;
@@ -666,53 +683,57 @@ static size_t commands_run(struct server *s, struct client *c, struct bytes run)
  * store can keep a large value in place instead of copying it. The stored value then
  * keeps the whole block alive, and the input after the value must be copied to a new
  * buffer. For a long pipeline that is too expensive, so its values are copied instead. */
-static bool may_lend(const struct client *c)
+static bool should_share_input_block(const struct client *c)
 {
-    return unread(c) >= BLOCK_BYTES_MIN &&
-           (c->want >= BLOCK_BYTES_MIN || unread(c) <= ITERATION_BYTES_MAX);
+    return unparsed_bytes(c) >= BLOCK_BYTES_MIN &&
+           (c->next_command_bytes >= BLOCK_BYTES_MIN || unparsed_bytes(c) <= ITERATION_BYTES_MAX);
 }
 
-static void in_run_lent(struct server *s, struct client *c)
+static void process_input_as_block(struct server *s, struct client *c)
 {
-    struct block *lent = block_from_buf(&c->in);
-    const struct buf *in = &lent->bytes;
+    struct block *block = block_from_buf(&c->input);
+    const struct buf *in = &block->bytes;
 
-    s->route->borrowed_block = lent;
-    c->in_at += commands_run(s, c, (struct bytes){in->at + c->in_at, in->len - c->in_at});
+    s->route->borrowed_block = block;
+    c->input_offset += parse_and_run_commands(
+        s, c, (struct bytes){in->at + c->input_offset, in->len - c->input_offset});
     s->route->borrowed_block = NULL;
-    if (block_try_into_buf(lent, &c->in)) return;
-    buf_put(&c->in, in->at + c->in_at, in->len - c->in_at);
-    c->in_at = 0;
-    block_unref(lent);
+    if (block_try_into_buf(block, &c->input)) return;
+    buf_put(&c->input, in->at + c->input_offset, in->len - c->input_offset);
+    c->input_offset = 0;
+    block_unref(block);
 }
 
-static void in_run(struct server *s, struct client *c)
+static void process_buffered_input(struct server *s, struct client *c)
 {
-    if (unread(c) == 0 || !may_parse(c)) return;
+    if (unparsed_bytes(c) == 0 || !may_parse(c)) return;
 
-    if (may_lend(c))
-        in_run_lent(s, c);
+    if (should_share_input_block(c))
+        process_input_as_block(s, c);
     else
-        c->in_at += commands_run(s, c, (struct bytes){c->in.at + c->in_at, unread(c)});
-    if (unread(c) > 0) return;
-    c->in.len = c->in_at = 0;
-    if (c->in.cap > IN_KEPT_BYTES) buf_free(&c->in);
+        c->input_offset += parse_and_run_commands(
+            s, c, (struct bytes){c->input.at + c->input_offset, unparsed_bytes(c)});
+    if (unparsed_bytes(c) > 0) return;
+    c->input.len = c->input_offset = 0;
+    if (c->input.cap > INPUT_RETAINED_BYTES_MAX) buf_free(&c->input);
 }
 
 /* Requests memory for large input, and skips a command that can never fit. */
-static void admit_input(struct server *s, struct client *c)
+static void admit_large_input(struct server *s, struct client *c)
 {
-    if (LIKELY(c->turn.bytes == 0 && c->queue.len + c->want <= INPUT_LARGE_BYTES)) return;
-    while (!input_turn_update(s, c)) {
-        c->in_at += resp_skip_command(&c->parser);
-        c->want = 0;
-        in_run(s, c);
+    if (LIKELY(c->input_grant.input_bytes == 0 &&
+               c->multi_queue.len + c->next_command_bytes <= INPUT_LARGE_BYTES))
+        return;
+    while (!input_grant_update(s, c)) {
+        c->input_offset += resp_skip_command(&c->parser);
+        c->next_command_bytes = 0;
+        process_buffered_input(s, c);
     }
 }
 
 /* Replies to a TLS handshake in plain text. From the reply, the client's TLS library can
  * report the cause, which it cannot if the connection is only closed. */
-static void refuse_tls(struct server *s, struct client *c)
+static void refuse_tls_handshake(struct server *s, struct client *c)
 {
     notice_log_event(s, NOTICE_CLIENT_CLOSED,
                      notice_subject_of_address(c->client_ctx.address, "tls"), LOG_WARNING,
@@ -722,94 +743,98 @@ static void refuse_tls(struct server *s, struct client *c)
     fail_and_close(s, c, "ERR this server does not use TLS");
 }
 
-static void received(struct server *s, struct client *c, struct bytes run)
+static void process_shared_input(struct server *s, struct client *c, struct bytes input)
 {
-    if (UNLIKELY(c->client_ctx.commands_total == 0 && tls_is_hello(run))) {
-        if (!c->closing && !c->dropped && !c->client_ctx.is_disconnected) refuse_tls(s, c);
+    if (UNLIKELY(c->client_ctx.commands_total == 0 && tls_is_hello(input))) {
+        if (!c->close_after_reply && !c->close_asap && !c->client_ctx.is_disconnected)
+            refuse_tls_handshake(s, c);
         return;
     }
-    const size_t used = may_parse(c) ? commands_run(s, c, run) : 0;
-    if (used < run.len) buf_put(&c->in, run.at + used, run.len - used);
+    const size_t used = may_parse(c) ? parse_and_run_commands(s, c, input) : 0;
+    if (used < input.len) buf_put(&c->input, input.at + used, input.len - used);
 }
 
-void server_client_data(struct server *s, struct conn_id conn, size_t len)
+void server_on_client_data(struct server *s, struct conn_id conn, size_t len)
 {
     struct client *c = client_find(s, conn);
-    const bool shared = s->client->receiving != NULL && s->client->receiving == c;
+    const bool shared = s->client->shared_input_client != NULL &&
+                        s->client->shared_input_client == c;
 
-    s->client->receiving = NULL;
-    if (c == NULL || c->closing || c->dropped) return;
+    s->client->shared_input_client = NULL;
+    if (c == NULL || c->close_after_reply || c->close_asap) return;
     s->stats.bytes_in += len;
-    c->active = s->now;
+    c->last_active_at = s->now;
     if (shared) {
         check(len <= RECEIVE_BYTES);
-        check(unread(c) == 0);
-        received(s, c, (struct bytes){s->client->receive, len});
+        check(unparsed_bytes(c) == 0);
+        process_shared_input(s, c, (struct bytes){s->client->shared_input, len});
     } else {
-        check(len <= c->in.cap - c->in.len);
-        c->in.len += len;
-        in_run(s, c);
+        check(len <= c->input.cap - c->input.len);
+        c->input.len += len;
+        process_buffered_input(s, c);
     }
-    admit_input(s, c);
-    if (unread(c) > s->config.limits.client_input_bytes_max)
-        client_drop(s, c, "a command is longer than client-query-buffer-limit");
+    admit_large_input(s, c);
+    if (unparsed_bytes(c) > s->config.limits.client_input_bytes_max)
+        client_close_async(s, c, "a command is longer than client-query-buffer-limit");
     if (!may_parse(c)) client_schedule_flush(s, &c->client_ctx);
 }
 
 /* ---- the end of an event loop iteration ---- */
 
-void client_disconnect(struct server *s, struct client *c, const char *why)
+void client_close_now(struct server *s, struct client *c, const char *why)
 {
     struct server_action *close = server_add_action(s, SERVER_CLOSE);
 
     close->conn = c->client_ctx.conn;
     close->text = why;
     /* The host has finished with a blocked send, and will not report on it again. */
-    if (c->client_ctx.send_blocked) c->send_busy = false;
+    if (c->client_ctx.send_blocked) c->is_sending = false;
     client_remove(s, c);
 }
 
 /* Returns whether the server may buffer more input from a client that has unread replies.
  * The input may use at most a third of the memory that is otherwise free. */
-static bool may_keep(struct server *s, const struct client *c)
+static bool may_buffer_more_input(struct server *s, const struct client *c)
 {
-    if (unread(c) >= s->config.limits.client_input_bytes_max / 2) return false;
-    if (unread(c) < RECEIVE_BYTES) return true;
-    if (mem_has_space(s->mem, 2 * unread(c)) && buffers_admit_input(s, c)) return true;
-    s->client->want_memory = true;
+    if (unparsed_bytes(c) >= s->config.limits.client_input_bytes_max / 2) return false;
+    if (unparsed_bytes(c) < RECEIVE_BYTES) return true;
+    if (mem_has_space(s->mem, 2 * unparsed_bytes(c)) && buffers_may_read_input(s, c)) return true;
+    s->client->any_paused_for_memory = true;
     return false;
 }
 
 /* Pauses reading when new input could only be buffered, and resumes reading when the
  * input can be parsed. A client with many unread replies is an exception. Such a client
  * may be sending a whole pipeline before it reads, so a pause would deadlock. */
-static void reading_adjust(struct server *s, struct client *c)
+static void pause_or_resume_reading(struct server *s, struct client *c)
 {
     const bool waits = !may_parse(c) || c->client_ctx.needs_parse;
-    const bool reads = c->client_ctx.is_backpressured &&
-                       (c->client_ctx.send_blocked || has_many_unsent(s, c, 1));
-    const bool full = reads ? !may_keep(s, c) : waits && unread(c) >= RECEIVE_BYTES;
-    const bool pause = c->closing || full || awaits_memory(s, c);
+    const bool has_unread_replies = c->client_ctx.is_backpressured &&
+                                    (c->client_ctx.send_blocked ||
+                                     has_too_many_unsent_replies(s, c, 1));
+    const bool full = has_unread_replies ? !may_buffer_more_input(s, c)
+                                         : waits && unparsed_bytes(c) >= RECEIVE_BYTES;
+    const bool pause = c->close_after_reply || full || awaits_memory(s, c);
 
-    if (pause == c->paused) return;
-    c->paused = pause;
+    if (pause == c->is_read_paused) return;
+    c->is_read_paused = pause;
     server_add_action(s, pause ? SERVER_PAUSE : SERVER_RESUME)->conn = c->client_ctx.conn;
 }
 
 /* A client whose reading was paused for lack of memory causes no event when memory
  * becomes free, so this periodic sweep checks such clients again. */
-void clients_sweep(struct server *s)
+void clients_run_periodic_checks(struct server *s)
 {
-    extra_sweep(s);
-    unauthenticated_sweep(s);
-    cut_off_sweep(s);
+    refuse_idle_over_maxclients(s);
+    unauthenticated_close_expired(s);
+    subscribers_check_partition(s);
     calls_sample_rates(s);
-    buffers_sweep(s);
-    wide_reads_sweep(s);
-    if (!s->client->want_memory) return;
-    s->client->want_memory = false;
+    buffers_run_periodic_check(s);
+    wide_reads_run_periodic_check(s);
+    if (!s->client->any_paused_for_memory) return;
+    s->client->any_paused_for_memory = false;
     for (struct client *c = s->client->first; c != NULL; c = c->next)
-        if (c->paused) client_schedule_flush(s, &c->client_ctx);
+        if (c->is_read_paused) client_schedule_flush(s, &c->client_ctx);
 }
 
 static void client_end_iteration(struct server *s, struct client *c)
@@ -818,53 +843,53 @@ static void client_end_iteration(struct server *s, struct client *c)
         publish_flush_deferred(s, &c->client_ctx);
     /* An EXEC that runs in several steps (exec_steps.c) must run to its end, so the
      * connection is not closed here. */
-    if (UNLIKELY(c->steps != NULL)) {
+    if (UNLIKELY(c->exec_steps != NULL)) {
         if (exec_steps_may_continue(c)) client_schedule_parse(s, &c->client_ctx);
-        if (c->disconnected) return;
-        client_flush(s, c);
-        reading_adjust(s, c);
+        if (c->disconnected_during_exec) return;
+        client_send_replies(s, c);
+        pause_or_resume_reading(s, c);
         return;
     }
-    buffers_check(s, c);
-    if (c->dropped) {
-        client_disconnect(s, c, c->why);
+    buffers_check_client_limits(s, c);
+    if (c->close_asap) {
+        client_close_now(s, c, c->close_reason);
         return;
     }
-    client_flush(s, c);
-    if (client_must_hang_up(c) ||
-        (c->closing && c->client_ctx.first_reply == NULL && !c->send_busy)) {
-        client_disconnect(s, c, "closed on request or after an error");
+    client_send_replies(s, c);
+    if (client_must_close_on_outage(c) ||
+        (c->close_after_reply && c->client_ctx.first_reply == NULL && !c->is_sending)) {
+        client_close_now(s, c, "closed on request or after an error");
         return;
     }
     if (UNLIKELY(c->client_ctx.awaits_space)) reply_flow_retry_client(s, &c->client_ctx);
-    if (c->client_ctx.is_backpressured && !exceeds_limits(s, c, 1) && !pacing_pauses(c) &&
-        !buffers_pause_parsing(s, c)) {
+    if (c->client_ctx.is_backpressured && !exceeds_backpressure_limits(s, c, 1) &&
+        !pacing_is_publisher_paused(c) && !buffers_should_pause_parsing(s, c)) {
         c->client_ctx.is_backpressured = false;
         client_schedule_parse(s, &c->client_ctx);
     }
-    reading_adjust(s, c);
+    pause_or_resume_reading(s, c);
 }
 
 /* Continues parsing for the clients that were resumed. A client that is resumed during
  * this call is handled by the next call. */
-void clients_go_on(struct server *s)
+void clients_resume_parsing(struct server *s)
 {
-    struct client *c = client_of(s->route->clients_to_parse);
+    struct client *c = client_of_ctx(s->route->clients_to_parse);
 
     s->route->clients_to_parse = NULL;
     while (c != NULL) {
-        struct client *next = client_of(c->client_ctx.parse_next);
+        struct client *next = client_of_ctx(c->client_ctx.parse_next);
         c->client_ctx.needs_parse = false;
-        if (UNLIKELY(c->wide.charge_bytes > 0) && !c->client_ctx.awaits_command)
-            wide_read_ended(s, c);
-        if (UNLIKELY(c->steps != NULL)) exec_steps_continue(s, c);
+        if (UNLIKELY(c->wide_reads.charge_bytes > 0) && !c->client_ctx.awaits_command)
+            wide_read_on_end(s, c);
+        if (UNLIKELY(c->exec_steps != NULL)) exec_steps_continue(s, c);
         if (c->client_ctx.is_disconnected) {
-            client_release(s, c);
-        } else if (UNLIKELY(c->disconnected) && c->steps == NULL) {
+            client_free_if_unused(s, c);
+        } else if (UNLIKELY(c->disconnected_during_exec) && c->exec_steps == NULL) {
             client_remove(s, c);
         } else {
-            in_run(s, c);
-            admit_input(s, c);
+            process_buffered_input(s, c);
+            admit_large_input(s, c);
             client_schedule_flush(s, &c->client_ctx);
         }
         c = next;
@@ -874,7 +899,7 @@ void clients_go_on(struct server *s)
 /* Returns whether a newly started server may begin to serve keys. A server that has just
  * founded a cluster waits until `serve_keys_at`, in case it is really a member of another
  * cluster that lost its disk. The wait ends early when a second server joins. */
-static bool serves_keys(struct server *s)
+static bool try_start_serving_keys(struct server *s)
 {
     if (s->identity.state == IDENTITY_CLAIMED || s->bootstrap_wait_reason != NULL) return false;
     if (s->now.ns < s->serve_keys_at.ns && s->meta.n_servers <= 1) return false;
@@ -884,12 +909,12 @@ static bool serves_keys(struct server *s)
     return true;
 }
 
-static void clients_early(struct server *s)
+static void resume_clients_awaiting_service(struct server *s)
 {
-    if (s->serve_keys_at.ns == 0 || !serves_keys(s)) return;
+    if (s->serve_keys_at.ns == 0 || !try_start_serving_keys(s)) return;
     for (struct client *c = s->client->first; c != NULL; c = c->next) {
-        if (!c->early) continue;
-        c->early = false;
+        if (!c->awaits_key_service) continue;
+        c->awaits_key_service = false;
         client_schedule_parse(s, &c->client_ctx);
     }
 }
@@ -899,24 +924,24 @@ bool clients_end_iteration(struct server *s)
     const uint32_t n_dirty = s->n_dirty;
 
     client_memory_configure(s, s->client->n);
-    clients_early(s);
-    if (UNLIKELY(s->client->any_throttled)) cross_shard_resume(s);
-    clients_go_on(s);
-    input_turns_on_iteration(s);
+    resume_clients_awaiting_service(s);
+    if (UNLIKELY(s->client->any_throttled)) cross_shard_resume_throttled(s);
+    clients_resume_parsing(s);
+    input_grants_on_iteration(s);
     reports_on_iteration(s);
     tasks_on_iteration(s);
     wide_reads_end_iteration(s);
-    if (UNLIKELY(s->client->pause != PAUSE_NONE)) pause_on_iteration(s);
+    if (UNLIKELY(s->client->pause != PAUSE_NONE)) client_pause_on_iteration(s);
     backups_on_iteration(s);
     calls_end_iteration(s);
     tracking_end_iteration(s);
     pacing_begin_sends(s);
     while (s->route->clients_to_flush != NULL) {
-        struct client *c = client_of(s->route->clients_to_flush);
+        struct client *c = client_of_ctx(s->route->clients_to_flush);
         s->route->clients_to_flush = c->client_ctx.flush_next;
         c->client_ctx.needs_flush = false;
         if (c->client_ctx.is_disconnected)
-            client_release(s, c);
+            client_free_if_unused(s, c);
         else
             client_end_iteration(s, c);
     }

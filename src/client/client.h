@@ -3,7 +3,7 @@
  * passes each command to the module that executes it, and sends the replies in the order
  * of the commands. README.md lists the files.
  *
- *     server_client_data(s, conn, len);   parses and starts the received commands
+ *     server_on_client_data(s, conn, len);   parses and starts the received commands
  *     clients_end_iteration(s);           sends the replies that are ready
  *
  * A client is "held" while a command runs that must finish before the next one is parsed.
@@ -48,32 +48,32 @@ struct client_login {
 };
 
 struct client {
-    /* This must be the first member, because client_of() casts a pointer to it. */
+    /* This must be the first member, because client_of_ctx() casts a pointer to it. */
     struct client_ctx client_ctx;
     struct resp_parser parser;
-    struct buf in; /* Received bytes that await parsing. */
-    size_t in_at;  /* Number of bytes of `in` that are already parsed. */
-    bool local;
+    struct buf input;    /* Received bytes that await parsing. */
+    size_t input_offset; /* Number of bytes of `input` that are already parsed. */
+    bool is_admin_socket;
     char lib_ver[CLIENT_NAME_MAX + 1];
     /* The server sends the pending replies and then closes the connection. */
-    bool closing;
-    bool paused;    /* Reading from the socket is paused for backpressure. */
-    bool early;     /* The next command waits until this server starts to serve keys. */
-    bool postponed; /* The next command waits for the end of CLIENT PAUSE. */
-    bool dropped;   /* The connection closes at the end of this event loop iteration. */
+    bool close_after_reply;
+    bool is_read_paused;     /* Reading from the socket is paused for backpressure. */
+    bool awaits_key_service; /* The next command waits until this server starts to serve keys. */
+    bool awaits_unpause;     /* The next command waits for the end of CLIENT PAUSE. */
+    bool close_asap;         /* The connection closes at the end of this event loop iteration. */
     /* The connection exceeds maxclients, and is accepted only for administrative commands
-     * (see clients.extra). */
-    bool extra;
-    /* Why the connection is being dropped, for the log. Valid if `dropped` is set. */
-    const char *why;
+     * (see clients.is_over_maxclients). */
+    bool is_over_maxclients;
+    /* Why the connection is being dropped, for the log. Valid if `close_asap` is set. */
+    const char *close_reason;
     /* The size of the next command as far as it is known, if the command has not started. */
-    size_t want;
-    struct input_turn turn;
+    size_t next_command_bytes;
+    struct input_grant input_grant;
     /* The next command spans shards, and has waited for memory since `throttled_at`. */
-    bool throttled;
+    bool is_throttled;
     struct instant throttled_at;
     bool reply_skip_next;
-    struct instant born, active;
+    struct instant created_at, last_active_at;
     /* Since when the client is known to be unauthenticated, or 0 (unauthenticated.h). */
     struct instant unauthenticated_since;
     /* Number of commands that this client had sent when the last CLIENT PAUSE began. The
@@ -82,15 +82,15 @@ struct client {
 
     /* The state of the metadata lookup that runs when the next command uses a database
      * for which this server knows no keyspace. See database.c. */
-    enum { LOOKUP_NONE = 0, LOOKUP_RUNS, LOOKUP_DONE } lookup;
-    /* The error with which the metadata lookup ended, or ERROR_NONE. Valid if `lookup` is
+    enum { LOOKUP_NONE = 0, LOOKUP_RUNNING, LOOKUP_DONE } lookup_state;
+    /* The error with which the metadata lookup ended, or ERROR_NONE. Valid if `lookup_state` is
      * LOOKUP_DONE. */
     enum error_code lookup_failure;
 
     /* The client is between MULTI and EXEC. The fields up to `watch_group` hold the
      * queued commands and the watched keys. */
-    bool multi;
-    struct buf queue;       /* The queued commands, encoded by forward_put_command(). */
+    bool in_multi;
+    struct buf multi_queue; /* The queued commands, encoded by forward_put_command(). */
     uint8_t queue_database; /* The current database after all queued SELECT commands. */
     uint32_t n_queued;
     uint32_t n_unrouted; /* Number of queued commands that need no shard, such as INFO. */
@@ -98,45 +98,45 @@ struct client {
     bool queue_grows;      /* A queued command may add data. */
     bool queue_has_effect; /* A queued command writes or publishes. */
     /* A queued command needs the user's permissions during its evaluation. */
-    bool queue_asks_caller;
+    bool queue_needs_permissions;
     /* The MULTI queue has commands that are not on keys, such as INFO, so EXEC runs it in
      * several steps (exec_steps.c). */
     bool queue_has_steps;
     /* A command queued after MULTI has keys. client_ctx.multi_group is the shard of those
      * keys. */
-    bool queue_keys;
-    bool queue_apart; /* The commands queued after MULTI use more than one shard. */
+    bool queue_has_keys;
+    bool queue_is_cross_shard; /* The commands queued after MULTI use more than one shard. */
     /* The version of the cluster metadata that was used to choose the shard of the queued
      * and watched keys. */
-    uint64_t queue_routed;
-    struct buf watches;    /* The watched keys, encoded by forward_put_watch(). */
-    struct buf watched_in; /* One byte for each watched key: its database number. */
+    uint64_t queue_meta_version;
+    struct buf watches;         /* The watched keys, encoded by forward_put_watch(). */
+    struct buf watch_databases; /* One byte for each watched key: its database number. */
     /* The shard of the watched keys (client_ctx.multi_group) at the time when MULTI was
      * received. */
     struct group_id watch_group;
     /* The state of an EXEC that is running in several steps (exec_steps.c), or NULL. */
-    struct exec_steps *steps;
+    struct exec_steps *exec_steps;
     /* The client has closed the connection during an EXEC that runs in several steps. The
      * struct is removed when that EXEC ends. */
-    bool disconnected;
+    bool disconnected_during_exec;
     /* The last command was CLIENT REQUEST, so the deduplication id that it set is kept
      * for the next command. */
-    bool dedup_fresh;
+    bool request_id_is_new;
 
     /* A send is in progress: the I/O layer has not yet written all of its bytes to the
      * socket. */
-    bool send_busy;
+    bool is_sending;
     struct client_buffers buffers;
     struct client_pacing pacing;
-    struct client_wide_reads wide;
+    struct client_wide_reads wide_reads;
     struct client_login login;
     struct client *next, *prev; /* The list of all clients, oldest first. */
 };
 
 /* Returns the client that contains a client context, or NULL for NULL. */
-static inline struct client *client_of(struct client_ctx *a)
+static inline struct client *client_of_ctx(struct client_ctx *ctx)
 {
-    return (struct client *)(void *)a;
+    return (struct client *)(void *)ctx;
 }
 
 /* Returns the size of the client's input and output buffers. */
@@ -169,114 +169,115 @@ struct clients {
     struct client *first, *last;
     uint32_t n;
     /* The connections that exceed maxclients. See client.c. */
-    struct client *extra[CLIENTS_OVER_LIMIT_MAX];
-    uint32_t n_extra;
+    struct client *over_maxclients[CLIENTS_OVER_LIMIT_MAX];
+    uint32_t n_over_maxclients;
     uint32_t n_unauthenticated; /* As of the last sweep (unauthenticated.h). */
-    uint64_t next_number;
+    uint64_t next_client_id;
     /* When this server last considered disconnecting its subscribers because it cannot
      * reach a majority (cut_off.c). 0 while it can. */
-    struct instant cut_off_at;
-    /* Reading from some client was paused for lack of memory. clients_sweep() checks
+    struct instant partition_checked_at;
+    /* Reading from some client was paused for lack of memory. clients_run_periodic_checks() checks
      * again periodically. */
-    bool want_memory;
-    struct input_turns turns;
-    /* Some client is `throttled`, and was last checked at this throttle.changes. */
+    bool any_paused_for_memory;
+    struct input_grants input_grants;
+    /* Some client is `is_throttled`, and was last checked at this throttle.changes. */
     bool any_throttled;
     uint64_t throttle_changes;
     /* The receive buffer that all clients without unparsed input share. */
-    uint8_t *receive;
-    /* The client whose input is being read into the shared buffer `receive`, or was read
+    uint8_t *shared_input;
+    /* The client whose input is being read into the shared buffer `shared_input`, or was read
      * into it last. */
-    struct client *receiving;
-    struct buffers buffers;
-    struct pacing pacing;
-    struct wide_reads wide;
+    struct client *shared_input_client;
+    struct all_client_buffers buffers;
+    struct pubsub_pacing pacing;
+    struct wide_reads wide_reads;
     enum pause_mode pause;
     struct instant pause_until;
-    enum stop_cause stop; /* Why the server is stopping. See shutdown.c. */
+    enum stop_cause stop_cause; /* Why the server is stopping. See shutdown.c. */
 };
 
 /* ---- client.c ---- */
 /* Logs the reason and closes the connection at the end of this event loop iteration,
  * without sending the pending replies. `why` must be a string literal. */
-void client_drop(struct server *s, struct client *c, const char *why);
+void client_close_async(struct server *s, struct client *c, const char *why);
 /* Closes the connection and removes the client. `why` must be a string literal. */
-void client_disconnect(struct server *s, struct client *c, const char *why);
+void client_close_now(struct server *s, struct client *c, const char *why);
 /* Returns whether the server is ready to receive and execute the client's next
  * command. */
 bool client_awaits_input(const struct client *c);
 /* Starts sending the client's replies that are ready, unless a send is in progress. */
-void client_flush(struct server *s, struct client *c);
+void client_send_replies(struct server *s, struct client *c);
 /* Returns whether the client's oldest unsent reply is an outage error for which
  * --disconnect-on-outage closes the connection instead. All earlier replies have been
  * sent by then, so the client retries as few commands as possible. */
-bool client_must_hang_up(const struct client *c);
+bool client_must_close_on_outage(const struct client *c);
 /* Returns the client of a connection, or NULL if there is none or it has disconnected. */
 struct client *client_find(const struct server *s, struct conn_id conn);
 /* Frees a disconnected client once no send is in progress and no list refers to the
  * client (invariant C2 in client.h). */
-void client_release(struct server *s, struct client *c);
+void client_free_if_unused(struct server *s, struct client *c);
 /* Continues parsing for the clients that were resumed with client_schedule_parse(). */
-void clients_go_on(struct server *s);
+void clients_resume_parsing(struct server *s);
 /* Continues parsing for resumed clients, advances cluster-wide queries, multi-step
  * commands (tasks) and backups, and then sends replies. Returns true if more work is
  * ready, so that the event loop must not sleep. */
 bool clients_end_iteration(struct server *s);
 /* Runs the periodic checks of client connections. */
-void clients_sweep(struct server *s);
+void clients_run_periodic_checks(struct server *s);
 /* Frees all clients, together with their tasks and pending replies. */
 void clients_free(struct server *s);
-/* Records that the host has sent `taken` bytes. Returns false if `conn` is not a client
+/* Records that the host has sent `sent_bytes` bytes. Returns false if `conn` is not a client
  * connection. */
-bool client_sent(struct server *s, struct conn_id conn, size_t taken);
+bool client_on_sent(struct server *s, struct conn_id conn, size_t sent_bytes);
 /* Records that the socket can accept more bytes. Returns false if `conn` is not a client
  * connection. */
-bool client_writable(struct server *s, struct conn_id conn);
+bool client_on_writable(struct server *s, struct conn_id conn);
 
 /* ---- session.c ---- */
 /* Checks and starts one command. When this function returns, the command has a reply or a
  * pending reply. The exception is a command in a database for which this server knows no
  * keyspace: that command is parsed again after a metadata lookup (database.c). `command`
  * is NULL for an unknown command. */
-void session_command(struct server *s, struct client *c, const struct command *command,
-                     const struct bytes *args, uint32_t n_args);
+void session_dispatch_command(struct server *s, struct client *c, const struct command *command,
+                              const struct bytes *args, uint32_t n_args);
 /* Executes a command that has no keys, such as INFO or CLIENT. The caller has checked
  * that the client may run the command. */
-void session_execute(struct server *s, struct client *c, const struct command *command,
-                     const struct bytes *args, uint32_t n_args);
+void session_execute_keyless(struct server *s, struct client *c, const struct command *command,
+                             const struct bytes *args, uint32_t n_args);
 /* Restores the state of a new connection, as RESET does. */
 void session_reset(struct server *s, struct client *c);
 /* Sets the client's name. Replies with an error and returns false if the name is
  * invalid. */
-bool session_name_set(struct server *s, struct client *c, struct bytes name);
+bool session_set_client_name(struct server *s, struct client *c, struct bytes name);
 /* Returns whether the command may start only after all earlier commands have replies. */
-bool session_waits_for_all(const struct client *c, const struct command *command);
+bool command_awaits_earlier_replies(const struct client *c, const struct command *command);
 /* Returns whether the command reads or writes keys. */
-bool session_wants_keys(const struct command *command);
+bool command_accesses_keys(const struct command *command);
 /* Executes a subcommand of CLIENT (session_client.c). */
 void session_client_command(struct server *s, struct client *c, const struct command *command,
                             const struct bytes *args, uint32_t n_args);
 /* Appends the client's line of CLIENT LIST, without a newline or a password hash. */
-void session_client_describe(const struct server *s, const struct client_ctx *c, struct buf *out);
+void session_describe_client(const struct server *s, const struct client_ctx *c, struct buf *out);
 
 /* ---- pause.c ---- */
 /* Executes CLIENT PAUSE. */
-void pause_command(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args);
+void client_pause_command(struct server *s, struct client *c, const struct bytes *args,
+                          uint32_t n_args);
 /* Ends the pause, if there is one, and resumes the postponed clients. */
-void pause_end(struct server *s);
+void client_pause_end(struct server *s);
 /* Returns whether the current pause postpones this command. */
-bool pause_postpones(const struct server *s, const struct client *c, const struct command *command,
-                     uint32_t n_args);
+bool client_pause_delays_command(const struct server *s, const struct client *c,
+                                 const struct command *command, uint32_t n_args);
 /* Ends the current pause if its time is over, or schedules a wake-up for that time. */
-void pause_on_iteration(struct server *s);
+void client_pause_on_iteration(struct server *s);
 
 /* ---- cross_shard_wait.c ---- */
 /* Returns whether the command is a cross-shard write that must wait for memory. */
-bool cross_shard_waits(struct server *s, struct client *c, const struct command *command,
-                       const struct bytes *args, uint32_t n_args);
-/* Resumes the clients that cross_shard_waits() has stopped, if the throttle has
+bool cross_shard_write_must_wait(struct server *s, struct client *c, const struct command *command,
+                                 const struct bytes *args, uint32_t n_args);
+/* Resumes the clients that cross_shard_write_must_wait() has stopped, if the throttle has
  * changed. */
-void cross_shard_resume(struct server *s);
+void cross_shard_resume_throttled(struct server *s);
 
 /* ---- shutdown.c ---- */
 /* Executes SHUTDOWN. */
@@ -285,7 +286,8 @@ void shutdown_command(struct server *s, struct client *c, const struct bytes *ar
 
 /* ---- unknown.c ---- */
 /* Replies with an error to a command that is not in the command table. */
-void unknown_reply(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args);
+void reply_to_unknown_command(struct server *s, struct client *c, const struct bytes *args,
+                              uint32_t n_args);
 
 /* ---- session_tracking.c ---- */
 /* Executes CLIENT TRACKING, CACHING, GETREDIR or TRACKINGINFO. */
@@ -296,65 +298,64 @@ void session_tracking_command(struct server *s, struct client_ctx *c, const stru
 /* Shows a command to the MONITOR clients, and records the keys that the command reads for
  * CLIENT TRACKING. Call this before executing a command. For commands queued by MULTI,
  * both happen at EXEC. */
-void observe_command(struct server *s, struct client *c, const struct command *command,
-                     const struct bytes *args, uint32_t n_args);
+void observe_command_before_run(struct server *s, struct client *c, const struct command *command,
+                                const struct bytes *args, uint32_t n_args);
 /* Records the keys that a command is about to read, if the client uses CLIENT
  * TRACKING. */
-void observe_reads(struct server *s, struct client_ctx *c, const struct command *command,
-                   const struct bytes *args, uint32_t n_args);
+void observe_tracked_reads(struct server *s, struct client_ctx *c, const struct command *command,
+                           const struct bytes *args, uint32_t n_args);
 
 /* ---- database.c ---- */
 /* These two functions execute SELECT and SWAPDB. */
-void database_select(struct server *s, struct client *c, struct bytes number);
-void database_swap(struct server *s, struct client *c, const struct bytes *args);
+void database_select_command(struct server *s, struct client *c, struct bytes number);
+void database_swapdb_command(struct server *s, struct client *c, const struct bytes *args);
 /* Executes MIRROR SWAPDB. */
-void database_swap_mirror(struct server *s, struct client *c, const struct bytes *args);
+void database_mirror_swapdb_command(struct server *s, struct client *c, const struct bytes *args);
 /* Returns the database that the client's next command uses. */
 static inline uint8_t client_database(const struct client *c)
 {
-    return c->multi ? c->queue_database : c->client_ctx.database;
+    return c->in_multi ? c->queue_database : c->client_ctx.database;
 }
 /* Returns whether the command might use a database that has no keyspace. This cheap test
- * lets most commands skip database_waits() and database_answers(). */
-static inline bool database_may_lack(const struct server *s, const struct client *c,
-                                     const struct command *command)
+ * lets most commands skip database_lookup_if_needed() and database_reply_if_missing(). */
+static inline bool database_may_need_lookup(const struct server *s, const struct client *c,
+                                            const struct command *command)
 {
-    return s->meta.databases[client_database(c)] == NULL || c->lookup != LOOKUP_NONE ||
+    return s->meta.databases[client_database(c)] == NULL || c->lookup_state != LOOKUP_NONE ||
            command->id == COMMAND_MOVE || command->id == COMMAND_COPY ||
            command->id == COMMAND_SWAPDB;
 }
 /* Starts a metadata lookup and returns true if the command uses a database for which this
  * server knows no keyspace. The caller must parse the command again after the lookup. */
-bool database_waits(struct server *s, struct client *c, const struct command *command,
-                    const struct bytes *args, uint32_t n_args);
-/* Called after the metadata lookup that database_waits() started. If the lookup failed or
- * the command's database still has no keyspace, replies to the command and returns
- * true. */
-bool database_answers(struct server *s, struct client *c, const struct command *command,
-                      const struct bytes *args, uint32_t n_args);
+bool database_lookup_if_needed(struct server *s, struct client *c, const struct command *command,
+                               const struct bytes *args, uint32_t n_args);
+/* Called after the metadata lookup that database_lookup_if_needed() started. If the lookup failed
+ * or the command's database still has no keyspace, replies to the command and returns true. */
+bool database_reply_if_missing(struct server *s, struct client *c, const struct command *command,
+                               const struct bytes *args, uint32_t n_args);
 
 /* ---- cut_off.c ---- */
 /* Disconnects subscribers if this server cannot reach a majority of the cluster. */
-void cut_off_sweep(struct server *s);
+void subscribers_check_partition(struct server *s);
 
 /* ---- wait.c ---- */
 /* Starts WAIT numreplicas timeout. */
-void wait_begin(struct server *s, struct client_ctx *c, const struct bytes *args);
+void wait_command(struct server *s, struct client_ctx *c, const struct bytes *args);
 /* Starts WAITAOF numlocal numreplicas timeout. */
-void waitaof_begin(struct server *s, struct client_ctx *c, const struct bytes *args);
+void waitaof_command(struct server *s, struct client_ctx *c, const struct bytes *args);
 
 /* ---- token.c ---- */
 /* These two functions execute SESSION TOKEN and SESSION RESUME. */
-void token_give(struct server *s, struct client *c);
-void token_resume(struct server *s, struct client *c, struct bytes text);
+void session_token_command(struct server *s, struct client *c);
+void session_resume_command(struct server *s, struct client *c, struct bytes text);
 
 /* ---- startup and statistics ---- */
 /* Allocates the state of this module when the server starts. */
-void clients_prepare(struct server *s);
+void clients_init(struct server *s);
 /* Computes the client statistics for INFO. */
-clients_figures_fn clients_add_up;
+client_connection_stats_fn clients_compute_stats;
 
 /* ---- waiting.c ---- */
 /* Replies with an error and returns true if the command needs a cluster. Call this only
  * while the server waits for its cluster (s->waits_for). */
-bool waiting_refuses(struct server *s, struct client *c, const struct command *command);
+bool refuse_if_awaiting_cluster(struct server *s, struct client *c, const struct command *command);

@@ -6,7 +6,7 @@
 
 /* Returns whether `since`, the start of a hold or 0, is before the client began to wait.
  * Later holds do not count, or busy servers could take turns holding the client. */
-static bool holds(const struct server *s, const struct client *c, struct instant since)
+static bool hold_predates_wait(const struct server *s, const struct client *c, struct instant since)
 {
     const struct instant began = c->throttled_at.ns != 0 ? c->throttled_at : s->now;
 
@@ -14,30 +14,31 @@ static bool holds(const struct server *s, const struct client *c, struct instant
            s->now.ns < began.ns + THROTTLE_STUCK_MS * NS_PER_MS;
 }
 
-static bool spans_shards(struct server *s, const struct client *c, const struct command *command,
-                         const struct bytes *args, uint32_t n_args)
+static bool is_growing_cross_shard_write(struct server *s, const struct client *c,
+                                         const struct command *command, const struct bytes *args,
+                                         uint32_t n_args)
 {
     struct group_state *gs;
     const struct meta_keyspace *keyspace;
-    enum error_code o;
+    enum error_code error;
 
-    if (c->multi)
-        return command->id == COMMAND_EXEC && c->queue_grows && multi_sole_group(c).v == 0;
+    if (c->in_multi)
+        return command->id == COMMAND_EXEC && c->queue_grows && multi_single_shard_group(c).v == 0;
     return (command->flags & CF_SHARD) != 0 && command_arity_ok(command, n_args) &&
            command_may_add_data(command, args, n_args) &&
            !request_find_shard(s, c->client_ctx.database, command, args, n_args, &gs, &keyspace,
-                               &o) &&
-           o == ERROR_CROSSSLOT;
+                               &error) &&
+           error == ERROR_CROSSSLOT;
 }
 
-bool cross_shard_waits(struct server *s, struct client *c, const struct command *command,
-                       const struct bytes *args, uint32_t n_args)
+bool cross_shard_write_must_wait(struct server *s, struct client *c, const struct command *command,
+                                 const struct bytes *args, uint32_t n_args)
 {
     const bool held = (!s->route->disks.only_forwards &&
-                       holds(s, c, s->route->throttle.held_since)) ||
-                      holds(s, c, throttle_signalled_since(s, SIGNAL_DRAINING));
+                       hold_predates_wait(s, c, s->route->throttle.held_since)) ||
+                      hold_predates_wait(s, c, throttle_signalled_since(s, SIGNAL_DRAINING));
 
-    if (!held || command == NULL || !spans_shards(s, c, command, args, n_args)) {
+    if (!held || command == NULL || !is_growing_cross_shard_write(s, c, command, args, n_args)) {
         c->throttled_at.ns = 0;
         return false;
     }
@@ -46,14 +47,14 @@ bool cross_shard_waits(struct server *s, struct client *c, const struct command 
     return true;
 }
 
-void cross_shard_resume(struct server *s)
+void cross_shard_resume_throttled(struct server *s)
 {
     if (s->client->throttle_changes == s->route->throttle.n_changes) return;
     s->client->throttle_changes = s->route->throttle.n_changes;
     s->client->any_throttled = false;
     for (struct client *c = s->client->first; c != NULL; c = c->next) {
-        if (!c->throttled) continue;
-        c->throttled = false;
+        if (!c->is_throttled) continue;
+        c->is_throttled = false;
         client_schedule_parse(s, &c->client_ctx);
     }
 }

@@ -15,7 +15,7 @@
 #include "client/client.h"
 #include "route/outage.h"
 
-enum { REPEAT_MS = 5000 };
+enum { DISCONNECT_INTERVAL_MS = 5000 };
 
 /* Returns whether the client relies on receiving pub/sub messages or invalidations, and
  * so must be disconnected while this server is partitioned. That includes a client with
@@ -32,8 +32,8 @@ static void disconnect_subscribers(struct server *s)
     uint32_t n = 0;
 
     for (struct client *c = s->client->first; c != NULL; c = c->next) {
-        if (c->closing || !is_subscriber(&c->client_ctx)) continue;
-        c->closing = true;
+        if (c->close_after_reply || !is_subscriber(&c->client_ctx)) continue;
+        c->close_after_reply = true;
         client_schedule_flush(s, &c->client_ctx);
         n++;
     }
@@ -44,15 +44,15 @@ static void disconnect_subscribers(struct server *s)
                          n, n == 1 ? "" : "s");
 }
 
-void cut_off_sweep(struct server *s)
+void subscribers_check_partition(struct server *s)
 {
-    struct instant *last = &s->client->cut_off_at;
+    struct instant *last = &s->client->partition_checked_at;
 
     if (!outage_is_partitioned(s, (struct group_id){META_GROUP})) {
         last->ns = 0;
         return;
     }
-    if (last->ns != 0 && s->now.ns < last->ns + REPEAT_MS * NS_PER_MS) return;
-    if (last->ns == 0 || steer_serves_nothing(s)) disconnect_subscribers(s);
+    if (last->ns != 0 && s->now.ns < last->ns + DISCONNECT_INTERVAL_MS * NS_PER_MS) return;
+    if (last->ns == 0 || steer_should_redirect_all(s)) disconnect_subscribers(s);
     *last = s->now;
 }

@@ -17,26 +17,26 @@
 
 /* ---- SELECT, SWAPDB ---- */
 
-static bool has_old_servers(const struct server *s)
+static bool databases_are_unsupported(const struct server *s)
 {
     return s->meta.has_cluster && s->meta.cluster.feature_level < META_FEATURE_DATABASES;
 }
 
-void database_select(struct server *s, struct client *c, struct bytes number)
+void database_select_command(struct server *s, struct client *c, struct bytes number)
 {
     uint8_t database = 0;
-    enum error_code o = database_parse_number(number, &database);
+    enum error_code error = database_parse_number(number, &database);
 
-    if (database != 0 && has_old_servers(s)) o = ERROR_DB_VERSION;
-    if (o != ERROR_NONE) {
-        client_reply_error_code(s, &c->client_ctx, o);
+    if (database != 0 && databases_are_unsupported(s)) error = ERROR_DB_VERSION;
+    if (error != ERROR_NONE) {
+        client_reply_error_code(s, &c->client_ctx, error);
         return;
     }
     c->client_ctx.database = database;
     client_reply_simple(s, &c->client_ctx, "OK");
 }
 
-void database_swap(struct server *s, struct client *c, const struct bytes *args)
+void database_swapdb_command(struct server *s, struct client *c, const struct bytes *args)
 {
     uint8_t databases[2];
     const enum error_code first = database_parse_number(args[1], &databases[0]);
@@ -59,7 +59,7 @@ void database_swap(struct server *s, struct client *c, const struct bytes *args)
                                                    .databases = {databases[0], databases[1]}});
 }
 
-void database_swap_mirror(struct server *s, struct client *c, const struct bytes *args)
+void database_mirror_swapdb_command(struct server *s, struct client *c, const struct bytes *args)
 {
     uint8_t first, second;
 
@@ -79,26 +79,26 @@ void database_swap_mirror(struct server *s, struct client *c, const struct bytes
 
 /* ---- the lookup, which is a task with an empty reply ---- */
 
-struct lookup {
+struct database_lookup {
     struct task task;
     /* Bit n is set while the lookup still has to create a keyspace for database number
      * n. */
-    uint32_t wanted;
+    uint32_t databases_to_create;
 };
 
-static bool lookup_end(struct task *t, enum error_code failure)
+static bool finish_database_lookup(struct task *t, enum error_code failure)
 {
-    struct client *c = client_of(t->reply->client_ctx);
+    struct client *c = client_of_ctx(t->reply->client_ctx);
 
-    c->lookup = LOOKUP_DONE;
+    c->lookup_state = LOOKUP_DONE;
     c->lookup_failure = failure;
     return true;
 }
 
-static struct request *ask_keyspace(struct server *s, uint32_t database)
+static struct request *new_create_keyspace_request(struct server *s, uint32_t database)
 {
-    const struct meta_command order = {.kind = META_COMMAND_DATABASE, .databases = {database}};
-    struct request *r = request_new_meta_command(s, 2, &order);
+    const struct meta_command command = {.kind = META_COMMAND_DATABASE, .databases = {database}};
+    struct request *r = request_new_meta_command(s, 2, &command);
 
     /* Creating the database's keyspace is idempotent, so the request is retried like a
      * read if the leader is lost. */
@@ -107,7 +107,7 @@ static struct request *ask_keyspace(struct server *s, uint32_t database)
     return r;
 }
 
-static enum error_code failure_of(const struct task_result *last)
+static enum error_code lookup_error_of(const struct task_result *last)
 {
     const struct bytes full = BYTES_OF("-FULL a cluster");
 
@@ -123,12 +123,12 @@ static enum error_code failure_of(const struct task_result *last)
  * until this server has applied it. Then, for each database that needs a keyspace, the
  * lookup sends the meta command that creates the keyspace and requests the position
  * again. */
-static bool lookup_step(struct server *s, struct task *t)
+static bool database_lookup_step(struct server *s, struct task *t)
 {
-    struct lookup *l = (struct lookup *)(void *)t;
-    const enum error_code failure = failure_of(&t->last_result);
+    struct database_lookup *l = (struct database_lookup *)(void *)t;
+    const enum error_code failure = lookup_error_of(&t->last_result);
 
-    if (failure != ERROR_NONE) return lookup_end(t, failure);
+    if (failure != ERROR_NONE) return finish_database_lookup(t, failure);
     if (t->n_requests % 2 == 0) {
         task_submit_request(s, t, meta_position_request(s));
         return false;
@@ -136,20 +136,20 @@ static bool lookup_step(struct server *s, struct task *t)
     t->deadline = t->last_result.deadline;
     if (reconcile_meta_applied_index(s).v < t->last_result.seen.index.v || !s->meta.has_cluster)
         return false;
-    if (has_old_servers(s)) return lookup_end(t, ERROR_DB_VERSION);
+    if (databases_are_unsupported(s)) return finish_database_lookup(t, ERROR_DB_VERSION);
     for (uint32_t n = 0; n < N_DATABASES; n++) {
-        if ((l->wanted & 1u << n) == 0 || s->meta.databases[n] != NULL) continue;
-        l->wanted &= ~(1u << n);
-        task_submit_request(s, t, ask_keyspace(s, n));
+        if ((l->databases_to_create & 1u << n) == 0 || s->meta.databases[n] != NULL) continue;
+        l->databases_to_create &= ~(1u << n);
+        task_submit_request(s, t, new_create_keyspace_request(s, n));
         return false;
     }
-    return lookup_end(t, ERROR_NONE);
+    return finish_database_lookup(t, ERROR_NONE);
 }
 
-static void lookup_too_late(struct server *s, struct task *t)
+static void on_database_lookup_timeout(struct server *s, struct task *t)
 {
     (void)s;
-    (void)lookup_end(t, ERROR_NOLEADER);
+    (void)finish_database_lookup(t, ERROR_NOLEADER);
 }
 
 /* ---- commands ---- */
@@ -157,13 +157,13 @@ static void lookup_too_late(struct server *s, struct task *t)
 /* Returns whether the command may leave state in a shard, so that its database must have
  * a keyspace. Such state is a write, a watch, or an entry in a queue of blocked
  * commands. */
-static bool needs_shard(const struct client *c, const struct command *command,
-                        const struct bytes *args, uint32_t n_args)
+static bool command_needs_keyspace(const struct client *c, const struct command *command,
+                                   const struct bytes *args, uint32_t n_args)
 {
     struct blocking_call call = {.command = command, .args = args, .n_args = n_args};
     const struct server *s = c->client_ctx.server;
 
-    if (c->multi)
+    if (c->in_multi)
         return (command->flags & (CF_SHARD | CF_KEYLESS | CF_FANOUT)) != 0 ||
                command->id == COMMAND_SWAPDB;
     if (!(command->flags & CF_SHARD)) return command->id == COMMAND_WATCH;
@@ -171,7 +171,7 @@ static bool needs_shard(const struct client *c, const struct command *command,
            shard_lock_wait_ms(command, args, n_args) > 0 || blocking_parse(&call, s->wall, s->mem);
 }
 
-static bool looks_at_keys(const struct command *command)
+static bool command_reads_database(const struct command *command)
 {
     switch ((int)command->id) {
     case COMMAND_DBSIZE:
@@ -183,35 +183,37 @@ static bool looks_at_keys(const struct command *command)
     return (command->flags & CF_SHARD) != 0;
 }
 
-bool database_waits(struct server *s, struct client *c, const struct command *command,
-                    const struct bytes *args, uint32_t n_args)
+bool database_lookup_if_needed(struct server *s, struct client *c, const struct command *command,
+                               const struct bytes *args, uint32_t n_args)
 {
-    static const struct task_kind kind = {
-        .size = sizeof(struct lookup), .step = lookup_step, .on_timeout = lookup_too_late};
+    static const struct task_kind kind = {.size = sizeof(struct database_lookup),
+                                          .step = database_lookup_step,
+                                          .on_timeout = on_database_lookup_timeout};
 
-    if (c->lookup == LOOKUP_DONE || !s->meta.has_cluster) return false;
+    if (c->lookup_state == LOOKUP_DONE || !s->meta.has_cluster) return false;
     if (!c->client_ctx.authenticated || !command_arity_ok(command, n_args)) return false;
     uint8_t from = client_database(c);
     uint8_t to = database_written_by_command(command, args, n_args, from);
     /* SWAPDB inside MULTI needs a keyspace for both database numbers, because the
      * commands queued after it may use either. */
-    if (c->multi && command->id == COMMAND_SWAPDB &&
+    if (c->in_multi && command->id == COMMAND_SWAPDB &&
         (database_parse_number(args[1], &from) != ERROR_NONE ||
          database_parse_number(args[2], &to) != ERROR_NONE))
         return false;
     if (s->meta.databases[from] != NULL && s->meta.databases[to] != NULL) return false;
-    const bool makes = needs_shard(c, command, args, n_args);
-    if (!makes && !looks_at_keys(command)) return false;
+    const bool creates_keyspace = command_needs_keyspace(c, command, args, n_args);
+    if (!creates_keyspace && !command_reads_database(command)) return false;
 
-    struct lookup *l = task_new(s, &c->client_ctx, &kind);
-    l->wanted = makes ? 1u << from | 1u << to : 0;
-    c->lookup = LOOKUP_RUNS;
+    struct database_lookup *l = task_new(s, &c->client_ctx, &kind);
+    l->databases_to_create = creates_keyspace ? 1u << from | 1u << to : 0;
+    c->lookup_state = LOOKUP_RUNNING;
     task_start_deferred(s, &l->task);
     return true;
 }
 
-static void answer_empty(struct server *s, struct client_ctx *c, const struct command *command,
-                         const struct bytes *args, uint32_t n_args)
+static void reply_as_empty_database(struct server *s, struct client_ctx *c,
+                                    const struct command *command, const struct bytes *args,
+                                    uint32_t n_args)
 {
     struct scratch_store *w = scratch_store_new(s->mem, s->wall);
     struct reply r = immediate_reply_begin(c);
@@ -233,19 +235,19 @@ static void answer_empty(struct server *s, struct client_ctx *c, const struct co
     scratch_store_free(w);
 }
 
-bool database_answers(struct server *s, struct client *c, const struct command *command,
-                      const struct bytes *args, uint32_t n_args)
+bool database_reply_if_missing(struct server *s, struct client *c, const struct command *command,
+                               const struct bytes *args, uint32_t n_args)
 {
-    if (c->lookup != LOOKUP_DONE) return false;
+    if (c->lookup_state != LOOKUP_DONE) return false;
     if (c->lookup_failure != ERROR_NONE)
         client_reply_error_code(s, &c->client_ctx, c->lookup_failure);
-    else if (c->multi || s->meta.databases[c->client_ctx.database] != NULL)
+    else if (c->in_multi || s->meta.databases[c->client_ctx.database] != NULL)
         return false;
-    else if (needs_shard(c, command, args, n_args))
+    else if (command_needs_keyspace(c, command, args, n_args))
         /* The metadata lookup created a keyspace for this database, but a SWAPDB has
          * since moved the keyspace to another database. */
         client_reply_error_code(s, &c->client_ctx, ERROR_CLOSED);
     else
-        answer_empty(s, &c->client_ctx, command, args, n_args);
+        reply_as_empty_database(s, &c->client_ctx, command, args, n_args);
     return true;
 }

@@ -10,24 +10,24 @@ struct server;
 
 /* Registers a new client connection. `address` is the remote address as text. A client
  * on the admin socket (`is_local_socket`) needs no password and ignores maxclients. */
-void server_client_open(struct server *s, struct conn_id conn, struct bytes address,
-                        bool is_local_socket);
-/* Reports that the connection uses TLS. Call this directly after server_client_open(). If
+void server_on_client_open(struct server *s, struct conn_id conn, struct bytes address,
+                           bool is_local_socket);
+/* Reports that the connection uses TLS. Call this directly after server_on_client_open(). If
  * `certificate_user` is not empty, a verified client certificate names that user. */
-void server_client_tls(struct server *s, struct conn_id conn, struct bytes certificate_user);
-/* Lowers maxclients to `most`, because the process cannot open more files. */
-void server_clients_most(struct server *s, uint32_t most);
+void server_on_client_tls(struct server *s, struct conn_id conn, struct bytes certificate_user);
+/* Lowers maxclients to `clients_max`, because the process cannot open more files. */
+void server_lower_maxclients(struct server *s, uint32_t clients_max);
 /* Counts a connection that the host had to close without registering it. */
-void server_client_refused(struct server *s);
-/* Prefetches into the CPU cache the keys of commands that are about to be parsed. `runs`
+void server_on_client_refused(struct server *s);
+/* Prefetches into the CPU cache the keys of commands that are about to be parsed. `inputs`
  * holds the n pieces of received input that the host will pass next. This is only a
  * performance hint. */
-void server_clients_prefetch(const struct server *s, const struct bytes *runs, uint32_t n);
-/* Returns a buffer to receive into and stores its size, at least 1, in `room`. */
-uint8_t *server_client_space(struct server *s, struct conn_id conn, size_t *room);
-/* Processes `len` bytes that were received into the buffer of server_client_space(). */
-void server_client_data(struct server *s, struct conn_id conn, size_t len);
+void server_prefetch_client_keys(const struct server *s, const struct bytes *inputs, uint32_t n);
+/* Returns a buffer to receive into and stores its size, at least 1, in `capacity`. */
+uint8_t *server_get_client_read_buffer(struct server *s, struct conn_id conn, size_t *capacity);
+/* Processes `len` bytes that were received into the buffer of server_get_client_read_buffer(). */
+void server_on_client_data(struct server *s, struct conn_id conn, size_t len);
 /* Reports that a client whose socket accepts no more output has read some of it. */
-void server_client_reads(struct server *s, struct conn_id conn);
+void server_on_client_read_progress(struct server *s, struct conn_id conn);
 /* Reports that the client or the host has closed the connection. */
-void server_client_closed(struct server *s, struct conn_id conn);
+void server_on_client_closed(struct server *s, struct conn_id conn);

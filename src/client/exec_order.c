@@ -13,21 +13,22 @@
 /* Maximum number of commands such as KEYS or SCAN that run inside a transaction's atomic
  * batches. Each may examine thousands of keys within one event loop iteration. Further
  * such commands run as separate steps. */
-enum { INLINED_MAX = 32 };
+enum { INLINED_COMMANDS_MAX = 32 };
 
 /* A transaction runs in rounds, each with up to four stages: commands without keys, one
  * atomic batch of commands on keys, more commands without keys, and a barrier (a command
  * that must run alone, such as SWAPDB). A command's step number is its round times
  * STAGES, plus its stage. */
-enum stage { STAGE_BEFORE = 0, STAGE_BATCH, STAGE_AFTER, STAGE_BARRIER, STAGES };
+enum round_stage { STAGE_BEFORE = 0, STAGE_BATCH, STAGE_AFTER, STAGE_BARRIER, N_STAGES };
 
-struct bytes *exec_command_args(const struct exec_command *e, struct buf *space, uint32_t *n_args)
+struct bytes *exec_command_decode_args(const struct exec_command *e, struct buf *scratch,
+                                       uint32_t *n_args)
 {
     struct forward f = {.commands = cursor_of(e->encoded)};
 
     *n_args = forward_peek_n_args(&f);
-    space->len = 0;
-    struct bytes *args = (void *)buf_extend(space, *n_args * sizeof *args);
+    scratch->len = 0;
+    struct bytes *args = (void *)buf_extend(scratch, *n_args * sizeof *args);
     forward_next_command(&f, args);
     return args;
 }
@@ -42,8 +43,8 @@ bool exec_command_sets_tracking(const struct command *command)
 /* Returns whether a command such as DBSIZE, SCAN or FLUSHDB can run inside a
  * transaction's atomic batch in a keyspace with this `policy`. That requires a single
  * evaluation in the shard to give the complete reply. */
-static bool mode_inlines(const struct server *s, const struct exec_order *o, enum command_id id,
-                         const struct policy *policy)
+static bool mode_allows_inlining(const struct server *s, const struct exec_order *o,
+                                 enum command_id id, const struct policy *policy)
 {
     const bool has_leader = policy->mode == MODE_RAFT || policy->mode == MODE_PRIMARY;
 
@@ -63,7 +64,7 @@ static bool mode_inlines(const struct server *s, const struct exec_order *o, enu
     return false;
 }
 
-static struct bytes glob_of(enum command_id id, const struct bytes *args, uint32_t n_args)
+static struct bytes match_pattern_of(enum command_id id, const struct bytes *args, uint32_t n_args)
 {
     struct bytes glob = id == COMMAND_KEYS ? args[1] : BYTES_OF("*");
 
@@ -72,8 +73,8 @@ static struct bytes glob_of(enum command_id id, const struct bytes *args, uint32
     return glob;
 }
 
-static bool visits(const struct meta *m, uint8_t database, enum command_id id,
-                   const struct key_pattern *pattern, const struct meta_shard *shard)
+static bool command_visits_shard(const struct meta *m, uint8_t database, enum command_id id,
+                                 const struct key_pattern *pattern, const struct meta_shard *shard)
 {
     if (meta_reshard_is_staged(m, shard)) return false;
     if (id == COMMAND_FLUSHALL) return true;
@@ -83,8 +84,8 @@ static bool visits(const struct meta *m, uint8_t database, enum command_id id,
 
 /* Returns whether a command such as KEYS or DBSIZE would visit exactly one shard, `home`,
  * which holds all keys of the transaction. */
-static bool visits_only(const struct meta *m, uint8_t database, enum command_id id,
-                        struct bytes glob, const struct meta_shard *home)
+static bool visits_only_home_shard(const struct meta *m, uint8_t database, enum command_id id,
+                                   struct bytes glob, const struct meta_shard *home)
 {
     struct key_pattern pattern;
 
@@ -92,35 +93,38 @@ static bool visits_only(const struct meta *m, uint8_t database, enum command_id 
     for (uint32_t i = 0; i < m->n_shards; i++) {
         const struct meta_shard *shard = m->shards[i];
         if (shard->group.v != META_GROUP &&
-            visits(m, database, id, &pattern, shard) != (shard == home))
+            command_visits_shard(m, database, id, &pattern, shard) != (shard == home))
             return false;
     }
     return true;
 }
 
-static bool may_inline(struct server *s, const struct client_ctx *c, const struct exec_order *o,
-                       const struct exec_command *e)
+static bool may_inline_in_batch(struct server *s, const struct client_ctx *c,
+                                const struct exec_order *o, const struct exec_command *e)
 {
-    const struct meta_shard *home = o->home.v == 0 ? NULL : meta_shard(&s->meta, o->home);
+    const struct meta_shard *home = o->sole_group.v == 0 ? NULL
+                                                         : meta_shard(&s->meta, o->sole_group);
     const enum command_id id = e->command->id;
     struct slot_set slots;
 
     if (home == NULL) return false;
     if (s->config.mutant == MUTANT_exec_inlines_all && id == COMMAND_DBSIZE) return true;
-    if (!mode_inlines(s, o, id, &meta_keyspace(&s->meta, home->keyspace)->policy)) return false;
+    if (!mode_allows_inlining(s, o, id, &meta_keyspace(&s->meta, home->keyspace)->policy))
+        return false;
     /* With --present cluster, commands such as KEYS and SCAN must report only this
      * server's hash slots. They then run as separate steps, outside the atomic batch. */
     if ((e->command->flags & CF_READ) != 0 && slot_map_own_slots(s, c, &slots)) return false;
 
-    struct buf space = buf_new(s->mem);
+    struct buf scratch = buf_new(s->mem);
     uint32_t n_args;
-    uint64_t place;
-    const struct bytes *args = exec_command_args(e, &space, &n_args);
-    const bool may = visits_only(&s->meta, c->database, id, glob_of(id, args, n_args), home) &&
-                     (id != COMMAND_SCAN ||
-                      fanout_decode_cursor(&s->meta, o->home, args[1], &place));
-    buf_free(&space);
-    return may;
+    uint64_t position;
+    const struct bytes *args = exec_command_decode_args(e, &scratch, &n_args);
+    const bool is_allowed = visits_only_home_shard(&s->meta, c->database, id,
+                                                   match_pattern_of(id, args, n_args), home) &&
+                            (id != COMMAND_SCAN ||
+                             fanout_decode_cursor(&s->meta, o->sole_group, args[1], &position));
+    buf_free(&scratch);
+    return is_allowed;
 }
 
 /* ---- roles ---- */
@@ -131,9 +135,9 @@ static bool uses_functions(const struct command *command)
            command->id == COMMAND_FUNCTION_DUMP || command->id == COMMAND_FUNCTION_STATS;
 }
 
-static void assign_roles(struct server *s, const struct client_ctx *c, struct exec_order *o)
+static void assign_exec_roles(struct server *s, const struct client_ctx *c, struct exec_order *o)
 {
-    uint32_t last_function_use = 0, tries_left = INLINED_MAX;
+    uint32_t last_function_use = 0, tries_left = INLINED_COMMANDS_MAX;
 
     for (uint32_t i = 0; i < o->n; i++)
         if (uses_functions(o->commands[i].command)) last_function_use = i;
@@ -146,7 +150,7 @@ static void assign_roles(struct server *s, const struct client_ctx *c, struct ex
         } else if (flags & CF_FANOUT) {
             if (tries_left == 0) continue;
             tries_left--;
-            if (may_inline(s, c, o, e)) e->role = EXEC_BATCH;
+            if (may_inline_in_batch(s, c, o, e)) e->role = EXEC_BATCH;
         } else if (e->command->id == COMMAND_SWAPDB) {
             /* SWAPDB changes which shards the database has. So a later command such as
              * DBSIZE or SCAN must not join a batch in the transaction's original
@@ -166,18 +170,18 @@ static void assign_roles(struct server *s, const struct client_ctx *c, struct ex
 /* Assigns a step to each command, without yet delaying any command for WATCH or FENCE.
  * Also chooses the atomic batch that checks WATCH, FENCE and the request id
  * (o->guarded_step). Returns whether all writes are in one batch. */
-static bool assign_steps(struct exec_order *o)
+static bool assign_exec_steps(struct exec_order *o)
 {
     uint32_t round = 0, guarded = UINT32_MAX;
     bool in_batch = false, atomic = true;
 
     for (uint32_t i = 0; i < o->n; i++) {
         struct exec_command *e = &o->commands[i];
-        enum stage stage = e->role == EXEC_BATCH ? STAGE_BATCH : STAGE_BARRIER;
+        enum round_stage stage = e->role == EXEC_BATCH ? STAGE_BATCH : STAGE_BARRIER;
         if (e->role == EXEC_LOCAL)
             stage = in_batch && !exec_command_sets_tracking(e->command) ? STAGE_AFTER
                                                                         : STAGE_BEFORE;
-        e->step = round * STAGES + stage;
+        e->step = round * N_STAGES + stage;
         if (command_has_effect(e->command)) {
             if (guarded == UINT32_MAX && e->role != EXEC_LOCAL) guarded = round;
             atomic = atomic && e->role == EXEC_BATCH && round == guarded;
@@ -185,23 +189,23 @@ static bool assign_steps(struct exec_order *o)
         if (e->role != EXEC_LOCAL) in_batch = e->role == EXEC_BATCH;
         round += e->role == EXEC_BARRIER;
     }
-    o->guarded_step = (guarded == UINT32_MAX ? round : guarded) * STAGES + STAGE_BATCH;
+    o->guarded_step = (guarded == UINT32_MAX ? round : guarded) * N_STAGES + STAGE_BATCH;
     return atomic;
 }
 
-static int by_value(const void *a, const void *b)
+static int compare_step_keys(const void *a, const void *b)
 {
     const uint64_t x = *(const uint64_t *)a, y = *(const uint64_t *)b;
 
     return x < y ? -1 : x > y;
 }
 
-bool exec_order_make(struct server *s, const struct client_ctx *c, struct exec_order *o)
+bool exec_order_compute(struct server *s, const struct client_ctx *c, struct exec_order *o)
 {
     bool has_fence = false;
 
-    assign_roles(s, c, o);
-    const bool atomic = assign_steps(o);
+    assign_exec_roles(s, c, o);
+    const bool atomic = assign_exec_steps(o);
     for (uint32_t i = 0; i < o->n; i++)
         has_fence |= o->commands[i].command->id == COMMAND_FENCE;
     for (uint32_t i = 0; i < o->n; i++) {
@@ -216,6 +220,6 @@ bool exec_order_make(struct server *s, const struct client_ctx *c, struct exec_o
             e->step = o->guarded_step - STAGE_BATCH + STAGE_AFTER;
         o->sorted[i] = (uint64_t)e->step << 32 | i;
     }
-    qsort(o->sorted, o->n, sizeof *o->sorted, by_value);
+    qsort(o->sorted, o->n, sizeof *o->sorted, compare_step_keys);
     return atomic || !(has_fence || o->has_request_id);
 }

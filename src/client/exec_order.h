@@ -41,18 +41,18 @@ struct exec_command {
 };
 
 struct exec_order {
-    /* The fields up to `keys_too_many` are the input of exec_order_make(). */
+    /* The fields up to `keys_too_many` are the input of exec_order_compute(). */
     /* The commands, in the order in which they were queued. */
     struct exec_command *commands;
     uint32_t n;
     /* The shard that has all keys, or 0 if the keys are in several shards. */
-    struct group_id home;
+    struct group_id sole_group;
     bool has_watches, has_request_id;
     /* The shard has refused to run KEYS inside the transaction's atomic batch, because
      * there are too many keys. KEYS must run as a separate step. */
     bool keys_too_many;
 
-    /* The remaining fields are the output of exec_order_make(). */
+    /* The remaining fields are the output of exec_order_compute(). */
     /* The order of execution: `n` values of (step << 32 | index in `commands`), sorted in
      * ascending order. */
     uint64_t *sorted;
@@ -62,7 +62,8 @@ struct exec_order {
 /* Divides the transaction's commands into steps, and computes their order of execution.
  * Returns false if the transaction has FENCE or a request id and its writes are not all
  * in one atomic step. */
-MUST_USE bool exec_order_make(struct server *s, const struct client_ctx *c, struct exec_order *o);
+MUST_USE bool exec_order_compute(struct server *s, const struct client_ctx *c,
+                                 struct exec_order *o);
 
 /* Returns the command that is at `position` in the order of execution. */
 static inline struct exec_command *exec_order_at(const struct exec_order *o, uint32_t position)
@@ -70,7 +71,8 @@ static inline struct exec_command *exec_order_at(const struct exec_order *o, uin
     return &o->commands[(uint32_t)o->sorted[position]];
 }
 
-/* Decodes the arguments of a command. The array is stored in `space`. */
-struct bytes *exec_command_args(const struct exec_command *e, struct buf *space, uint32_t *n_args);
+/* Decodes the arguments of a command. The array is stored in `scratch`. */
+struct bytes *exec_command_decode_args(const struct exec_command *e, struct buf *scratch,
+                                       uint32_t *n_args);
 /* Returns whether the command decides which reads are tracked for a client-side cache. */
 bool exec_command_sets_tracking(const struct command *command);

@@ -24,7 +24,7 @@ enum {
 };
 
 struct exec_steps {
-    struct pending_reply *answer; /* The pending reply to EXEC. */
+    struct pending_reply *exec_reply; /* The pending reply to EXEC. */
     /* Collects the push messages that must wait for the reply to EXEC. */
     struct pending_reply pushes;
     /* The queued commands. Each exec_command.encoded points into this buffer. */
@@ -35,13 +35,13 @@ struct exec_steps {
     struct buf replies;
     struct exec_order order;
     /* meta.version and cutover_adoption_round() at the time when `order` was made. */
-    uint64_t ordered, adoption_round;
+    uint64_t order_meta_version, adoption_round;
     /* EXEC runs the queued commands in steps. The current step has the commands from
      * position `first` up to, but not including, `end` in the order of execution. */
     uint32_t first, end;
     /* A step of the transaction has been started, and its replies have not been collected
      * yet. */
-    bool running;
+    bool is_step_running;
     /* `is_batch`: the current step runs commands on keys as one atomic EXEC.
      * `is_guarded`: the current step also checks WATCH, FENCE and the request id. */
     bool is_batch, is_guarded;
@@ -53,7 +53,7 @@ struct exec_steps {
     bool sets_tracking;
     /* A command of the transaction failed because of an outage, and
      * --disconnect-on-outage closes the client's connection in that case. */
-    bool hangs_up;
+    bool closes_connection;
     /* The reply to EXEC if the transaction failed before any write. */
     struct buf failure;
     /* The transaction has failed, so its remaining commands are not executed. */
@@ -61,79 +61,81 @@ struct exec_steps {
 
     /* The next fields save the connection's database, request id and watched keys as they
      * were when EXEC arrived. */
-    uint8_t database, dedup_len;
-    struct buf watches, watched_in;
+    uint8_t database, request_id_len;
+    struct buf watches, watch_databases;
     uint32_t n_watches;
-    bool watches_apart;
-    uint64_t watches_routed;
+    bool watches_cross_shard;
+    uint64_t watches_meta_version;
 };
 
 /* ---- starting a step ---- */
 
-static void guards_restore(struct client *c, const struct exec_steps *x)
+static void restore_exec_guards(struct client *c, const struct exec_steps *x)
 {
-    c->client_ctx.request_id_len = x->dedup_len;
+    c->client_ctx.request_id_len = x->request_id_len;
     c->client_ctx.n_watches = x->n_watches;
-    c->client_ctx.watches_cross_shard = x->watches_apart;
+    c->client_ctx.watches_cross_shard = x->watches_cross_shard;
     c->client_ctx.multi_group = c->watch_group;
-    c->queue_routed = x->watches_routed;
+    c->queue_meta_version = x->watches_meta_version;
     buf_put(&c->watches, x->watches.at, x->watches.len);
-    buf_put(&c->watched_in, x->watched_in.at, x->watched_in.len);
+    buf_put(&c->watch_databases, x->watch_databases.at, x->watch_databases.len);
 }
 
-static enum error_code batch_append(struct server *s, struct client *c,
-                                    const struct exec_command *e)
+static enum error_code append_to_batch(struct server *s, struct client *c,
+                                       const struct exec_command *e)
 {
-    struct exec_steps *x = c->steps;
+    struct exec_steps *x = c->exec_steps;
     char text[I64_TEXT_MAX];
-    uint64_t place;
+    uint64_t position;
     uint32_t n_args;
-    struct bytes *args = exec_command_args(e, &x->args, &n_args);
+    struct bytes *args = exec_command_decode_args(e, &x->args, &n_args);
 
     /* Decode the client's SCAN cursor: a shard expects a position in its key order. */
     if (e->command->id == COMMAND_SCAN) {
-        if (!fanout_decode_cursor(&s->meta, x->order.home, args[1], &place)) return ERROR_CLOSED;
-        args[1] = (struct bytes){(const uint8_t *)text, format_i64(text, (int64_t)place)};
+        if (!fanout_decode_cursor(&s->meta, x->order.sole_group, args[1], &position))
+            return ERROR_CLOSED;
+        args[1] = (struct bytes){(const uint8_t *)text, format_i64(text, (int64_t)position)};
     }
-    if (x->sets_tracking) observe_reads(s, &c->client_ctx, e->command, args, n_args);
-    return multi_append(s, c, e->command, args, n_args);
+    if (x->sets_tracking) observe_tracked_reads(s, &c->client_ctx, e->command, args, n_args);
+    return multi_append_to_queue(s, c, e->command, args, n_args);
 }
 
-static void batch_start(struct server *s, struct client *c)
+static void start_batch(struct server *s, struct client *c)
 {
-    struct exec_steps *x = c->steps;
-    enum error_code o = ERROR_NONE;
+    struct exec_steps *x = c->exec_steps;
+    enum error_code error = ERROR_NONE;
     bool inlines = false;
 
     c->queue_database = c->client_ctx.database;
-    if (x->is_guarded) guards_restore(c, x);
-    for (uint32_t i = x->first; o == ERROR_NONE && i < x->end; i++) {
+    if (x->is_guarded) restore_exec_guards(c, x);
+    for (uint32_t i = x->first; error == ERROR_NONE && i < x->end; i++) {
         const struct exec_command *e = exec_order_at(&x->order, i);
         inlines |= (e->command->flags & CF_FANOUT) != 0;
-        o = batch_append(s, c, e);
+        error = append_to_batch(s, c, e);
     }
     /* A command such as DBSIZE or SCAN is in this batch only because it visits no other
      * shard than the transaction's. Check that again, because the keyspaces may have
      * changed since the transaction was divided into steps. */
-    if (o == ERROR_NONE && inlines) {
-        if (!c->queue_keys && c->client_ctx.n_watches == 0)
-            c->client_ctx.multi_group = x->order.home;
-        if (multi_sole_group(c).v != x->order.home.v ||
+    if (error == ERROR_NONE && inlines) {
+        if (!c->queue_has_keys && c->client_ctx.n_watches == 0)
+            c->client_ctx.multi_group = x->order.sole_group;
+        if (multi_single_shard_group(c).v != x->order.sole_group.v ||
             x->adoption_round != cutover_adoption_round(&s->meta))
-            o = ERROR_CLOSED;
-        if (x->ordered < c->queue_routed) c->queue_routed = x->ordered;
+            error = ERROR_CLOSED;
+        if (x->order_meta_version < c->queue_meta_version)
+            c->queue_meta_version = x->order_meta_version;
     }
-    if (o == ERROR_NONE) {
+    if (error == ERROR_NONE) {
         multi_submit(s, c);
         return;
     }
     multi_reset(c);
-    client_reply_error_code(s, &c->client_ctx, o);
+    client_reply_error_code(s, &c->client_ctx, error);
 }
 
 /* WAIT and WAITAOF do not block inside MULTI, so this function changes their arguments to
  * wait for zero replicas. */
-static void wait_for_nothing(struct bytes *args, uint32_t n_args)
+static void make_wait_nonblocking(struct bytes *args, uint32_t n_args)
 {
     int64_t count;
 
@@ -141,24 +143,24 @@ static void wait_for_nothing(struct bytes *args, uint32_t n_args)
         if (parse_i64(args[i], &count) && count > 0) args[i] = BYTES_OF("0");
 }
 
-static void command_start(struct server *s, struct client *c, const struct exec_command *e)
+static void start_single_command(struct server *s, struct client *c, const struct exec_command *e)
 {
-    struct exec_steps *x = c->steps;
+    struct exec_steps *x = c->exec_steps;
     uint32_t n_args;
-    struct bytes *args = exec_command_args(e, &x->args, &n_args);
+    struct bytes *args = exec_command_decode_args(e, &x->args, &n_args);
 
     x->sets_tracking |= exec_command_sets_tracking(e->command);
-    if (command_is_wait(e->command)) wait_for_nothing(args, n_args);
+    if (command_is_wait(e->command)) make_wait_nonblocking(args, n_args);
     if (e->command->id == COMMAND_MONITOR)
         client_reply_error(s, &c->client_ctx, "ERR MONITOR isn't allowed for DENY BLOCKING client");
     else
-        session_execute(s, c, e->command, args, n_args);
+        session_execute_keyless(s, c, e->command, args, n_args);
 }
 
 /* Chooses the commands that the transaction executes next (the next step). If the check
  * of the watched keys is due and no command can carry it, the step has no commands and
  * only checks WATCH. Returns false if no step is left. */
-static bool step_choose(struct exec_steps *x)
+static bool choose_next_step(struct exec_steps *x)
 {
     const struct exec_order *o = &x->order;
 
@@ -180,9 +182,9 @@ static bool step_choose(struct exec_steps *x)
     return true;
 }
 
-static void step_start(struct server *s, struct client *c)
+static void start_step(struct server *s, struct client *c)
 {
-    struct exec_steps *x = c->steps;
+    struct exec_steps *x = c->exec_steps;
     const struct exec_command *e = x->is_batch ? NULL : exec_order_at(&x->order, x->first);
     const bool reply_off = c->client_ctx.reply_off;
 
@@ -191,22 +193,22 @@ static void step_start(struct server *s, struct client *c)
     const bool sets_mode = e != NULL && e->command->id == COMMAND_CLIENT_REPLY;
     if (!sets_mode) c->client_ctx.reply_off = false;
     if (e == NULL)
-        batch_start(s, c);
+        start_batch(s, c);
     else
-        command_start(s, c, e);
+        start_single_command(s, c, e);
     if (!sets_mode) c->client_ctx.reply_off = reply_off;
-    x->running = true;
+    x->is_step_running = true;
 }
 
 /* ---- collecting its replies ---- */
 
-static void reply_keep(struct server *s, struct exec_steps *x, struct exec_command *e,
-                       struct bytes reply)
+static void store_command_reply(struct server *s, struct exec_steps *x, struct exec_command *e,
+                                struct bytes reply)
 {
     const uint64_t total = x->replies.len + reply.len;
     struct reply r = {&x->replies, 2};
 
-    /* A denied command already has its reply (step_authorize()). */
+    /* A denied command already has its reply (authorize_step()). */
     if (e->done) return;
     e->done = true;
     e->reply_at = x->replies.len;
@@ -225,7 +227,7 @@ static void reply_keep(struct server *s, struct exec_steps *x, struct exec_comma
 /* Stops the transaction after a step has failed with `reply`. If the transaction has
  * written nothing yet, `reply` becomes the reply to EXEC. Otherwise it is the reply to
  * each command of the failed step. */
-static void step_fail(struct server *s, struct exec_steps *x, struct bytes reply)
+static void fail_step(struct server *s, struct exec_steps *x, struct bytes reply)
 {
     x->stopped = !x->wrote || s->config.mutant != MUTANT_exec_continues;
     if (!x->wrote) {
@@ -233,22 +235,22 @@ static void step_fail(struct server *s, struct exec_steps *x, struct bytes reply
         return;
     }
     for (uint32_t i = x->first; i < x->end; i++)
-        reply_keep(s, x, exec_order_at(&x->order, i), reply);
+        store_command_reply(s, x, exec_order_at(&x->order, i), reply);
 }
 
 /* Checks the permissions for the next step, because the user may have changed since the
  * commands were queued. As in Redis, a denied command gets an error and the other commands
  * run. A PING takes the denied command's place in the step. A denied FENCE fails the whole
  * transaction, whose writes would otherwise be unprotected. */
-static void step_authorize(struct server *s, struct client *c)
+static void authorize_step(struct server *s, struct client *c)
 {
-    struct exec_steps *x = c->steps;
+    struct exec_steps *x = c->exec_steps;
     struct buf why = buf_new(s->mem), error = buf_new(s->mem);
 
     for (uint32_t i = x->first; i < x->end && !x->stopped; i++) {
         struct exec_command *e = exec_order_at(&x->order, i);
         uint32_t n_args;
-        const struct bytes *args = exec_command_args(e, &x->args, &n_args);
+        const struct bytes *args = exec_command_decode_args(e, &x->args, &n_args);
         why.len = error.len = 0;
         if (e->done ||
             authorize_command(s, &c->client_ctx, ACL_LOG_MULTI, e->command, args, n_args, &why))
@@ -258,8 +260,8 @@ static void step_authorize(struct server *s, struct client *c)
                      "accumulated and the EXEC call. This command is no longer allowed for "
                      "the following reason: %.*s",
                      (int)why.len, (const char *)why.at);
-        if (e->command->id == COMMAND_FENCE) step_fail(s, x, buf_bytes(&error));
-        reply_keep(s, x, e, buf_bytes(&error));
+        if (e->command->id == COMMAND_FENCE) fail_step(s, x, buf_bytes(&error));
+        store_command_reply(s, x, e, buf_bytes(&error));
         e->command = command_by_id(COMMAND_PING);
         e->encoded = BYTES_OF("\1\4PING"); /* As forward_put_command() encodes it. */
     }
@@ -270,14 +272,14 @@ static void step_authorize(struct server *s, struct client *c)
 /* Divides the queued commands into steps and computes their order of execution. Fails the
  * transaction if it has FENCE or a request id and its writes are not all in one atomic
  * step, because those checks protect only one step. */
-static void order_make(struct server *s, struct client *c)
+static void compute_step_order(struct server *s, struct client *c)
 {
-    struct exec_steps *x = c->steps;
+    struct exec_steps *x = c->exec_steps;
 
     x->first = x->end = 0;
-    x->ordered = s->meta.version;
+    x->order_meta_version = s->meta.version;
     x->adoption_round = cutover_adoption_round(&s->meta);
-    if (exec_order_make(s, &c->client_ctx, &x->order)) return;
+    if (exec_order_compute(s, &c->client_ctx, &x->order)) return;
     x->stopped = true;
     reply_error(&(struct reply){&x->failure, 2}, error_by_code(ERROR_EXEC_SPLIT)->text);
 }
@@ -291,9 +293,9 @@ static bool has_complete_replies(struct cursor in, int64_t n)
     return n == 0;
 }
 
-static void batch_collect(struct server *s, struct client *c, struct bytes replies)
+static void collect_batch_replies(struct server *s, struct client *c, struct bytes replies)
 {
-    struct exec_steps *x = c->steps;
+    struct exec_steps *x = c->exec_steps;
     struct cursor in = cursor_of(replies);
     int64_t n;
 
@@ -302,22 +304,23 @@ static void batch_collect(struct server *s, struct client *c, struct bytes repli
          * shard has rolled that batch back. Plan the steps again, with KEYS as a separate
          * step. */
         x->order.keys_too_many = true;
-        order_make(s, c);
+        compute_step_order(s, c);
         return;
     }
-    if (error_matches_reply(ERROR_CLOSED, replies) && x->ordered < s->meta.version_keyspaces) {
+    if (error_matches_reply(ERROR_CLOSED, replies) &&
+        x->order_meta_version < s->meta.version_keyspaces) {
         /* A command such as DBSIZE may now have to visit other shards too. */
-        order_make(s, c);
+        compute_step_order(s, c);
         return;
     }
     if (!reply_read_header(&in, '*', &n) || n != x->end - x->first) {
-        step_fail(s, x, replies);
+        fail_step(s, x, replies);
         return;
     }
     if (!has_complete_replies(in, n)) {
         struct buf error = buf_new(s->mem);
         reply_error(&(struct reply){&error, 2}, error_by_code(ERROR_UNCERTAIN)->text);
-        step_fail(s, x, buf_bytes(&error));
+        fail_step(s, x, buf_bytes(&error));
         buf_free(&error);
         return;
     }
@@ -326,12 +329,12 @@ static void batch_collect(struct server *s, struct client *c, struct bytes repli
         struct exec_command *e = exec_order_at(&x->order, i);
         struct buf converted = buf_new(s->mem);
         struct bytes reply;
-        const bool is_whole = reply_read_any(&in, &reply);
-        check(is_whole);
+        const bool is_complete = reply_read_any(&in, &reply);
+        check(is_complete);
         if (e->command->id == COMMAND_SCAN &&
-            fanout_convert_scan_reply(&s->meta, x->order.home, reply, &converted))
+            fanout_convert_scan_reply(&s->meta, x->order.sole_group, reply, &converted))
             reply = buf_bytes(&converted);
-        reply_keep(s, x, e, reply);
+        store_command_reply(s, x, e, reply);
         buf_free(&converted);
         x->wrote |= command_has_effect(e->command);
     }
@@ -341,7 +344,7 @@ static void batch_collect(struct server *s, struct client *c, struct bytes repli
  * Redis, an error in the command's arguments (code ERR) does not stop the transaction.
  * Any other error of a write is treated as an outage and stops the transaction, because
  * later writes could otherwise take effect before this one. */
-static void command_collect(struct server *s, struct exec_steps *x, struct bytes reply)
+static void collect_command_reply(struct server *s, struct exec_steps *x, struct bytes reply)
 {
     struct exec_command *e = exec_order_at(&x->order, x->first);
     const bool writes = command_has_effect(e->command);
@@ -351,21 +354,21 @@ static void command_collect(struct server *s, struct exec_steps *x, struct bytes
     if (reply.len == 0) reply = BYTES_OF("+OK\r\n");
     const bool is_error = reply.at[0] == '-';
     if (writes && is_error && (reply.len < 5 || memcmp(reply.at, "-ERR ", 5) != 0)) {
-        step_fail(s, x, reply);
+        fail_step(s, x, reply);
         return;
     }
-    reply_keep(s, x, e, reply);
+    store_command_reply(s, x, e, reply);
     x->wrote |= writes && !is_error;
 }
 
 /* Removes the pending reply of the transaction's current step from the client's list, and
  * appends its bytes to `out`. */
-static void answer_extract(struct server *s, struct client *c, struct buf *out)
+static void extract_step_reply(struct server *s, struct client *c, struct buf *out)
 {
-    struct pending_reply *before = c->steps->answer, *a = before->next;
+    struct pending_reply *before = c->exec_steps->exec_reply, *a = before->next;
 
     pending_reply_copy(a, out);
-    c->steps->hangs_up |= a->closes_connection;
+    c->exec_steps->closes_connection |= a->closes_connection;
     before->next = a->next;
     if (a->next == NULL) c->client_ctx.last_reply = before;
     c->client_ctx.pending_reply_bytes -= a->counted_bytes;
@@ -373,18 +376,18 @@ static void answer_extract(struct server *s, struct client *c, struct buf *out)
     pending_reply_free(s, a);
 }
 
-static void step_collect(struct server *s, struct client *c)
+static void collect_step_replies(struct server *s, struct client *c)
 {
-    struct exec_steps *x = c->steps;
+    struct exec_steps *x = c->exec_steps;
     struct buf reply = buf_new(s->mem);
 
-    while (x->answer->next != NULL)
-        answer_extract(s, c, &reply);
-    x->running = false;
+    while (x->exec_reply->next != NULL)
+        extract_step_reply(s, c, &reply);
+    x->is_step_running = false;
     if (x->is_batch)
-        batch_collect(s, c, buf_bytes(&reply));
+        collect_batch_replies(s, c, buf_bytes(&reply));
     else
-        command_collect(s, x, buf_bytes(&reply));
+        collect_command_reply(s, x, buf_bytes(&reply));
     buf_free(&reply);
 }
 
@@ -393,7 +396,7 @@ static void step_collect(struct server *s, struct client *c)
 /* Appends the replies of the transaction's subscribe and unsubscribe commands to `out`.
  * Those replies are push messages, so the client must get them even if EXEC does not
  * return its array of replies. */
-static void put_confirmations(const struct exec_steps *x, struct buf *out)
+static void append_subscribe_replies(const struct exec_steps *x, struct buf *out)
 {
     for (uint32_t i = 0; i < x->order.n; i++) {
         const struct exec_command *e = &x->order.commands[i];
@@ -403,7 +406,7 @@ static void put_confirmations(const struct exec_steps *x, struct buf *out)
     }
 }
 
-static void put_replies(const struct exec_steps *x, struct reply *r)
+static void write_exec_reply_array(const struct exec_steps *x, struct reply *r)
 {
     reply_array(r, x->order.n);
     for (uint32_t i = 0; i < x->order.n; i++) {
@@ -415,26 +418,26 @@ static void put_replies(const struct exec_steps *x, struct reply *r)
     }
 }
 
-static void finish(struct server *s, struct client *c)
+static void finish_exec(struct server *s, struct client *c)
 {
-    struct exec_steps *x = c->steps;
-    struct pending_reply *a = x->answer;
+    struct exec_steps *x = c->exec_steps;
+    struct pending_reply *a = x->exec_reply;
     const bool failed = x->failure.len > 0;
 
     if (failed) {
         buf_put(&a->bytes, x->failure.at, x->failure.len);
         c->client_ctx.database = x->database;
     } else {
-        put_replies(x, &(struct reply){&a->bytes, c->client_ctx.resp});
+        write_exec_reply_array(x, &(struct reply){&a->bytes, c->client_ctx.resp});
     }
     if (c->client_ctx.tracker != NULL) c->client_ctx.tracker->has_caching_flag = false;
     pending_reply_mark_ready(s, a);
-    a->closes_connection |= x->hangs_up;
+    a->closes_connection |= x->closes_connection;
 
-    const bool lacks_array = failed || a->is_muted;
-    if (lacks_array || x->pushes.bytes.len > 0) {
+    const bool omits_array = failed || a->is_muted;
+    if (omits_array || x->pushes.bytes.len > 0) {
         struct pending_reply *after = push_message_begin(&c->client_ctx);
-        if (lacks_array) put_confirmations(x, &after->bytes);
+        if (omits_array) append_subscribe_replies(x, &after->bytes);
         buf_put(&after->bytes, x->pushes.bytes.at, x->pushes.bytes.len);
         push_message_end(s, after);
     }
@@ -443,7 +446,7 @@ static void finish(struct server *s, struct client *c)
 
 /* ---- entry points ---- */
 
-static void commands_index(struct server *s, struct exec_steps *x, uint32_t n)
+static void index_queued_commands(struct server *s, struct exec_steps *x, uint32_t n)
 {
     struct forward f = {.commands = cursor_of(buf_bytes(&x->queue))};
     const struct command *container;
@@ -464,55 +467,56 @@ static void commands_index(struct server *s, struct exec_steps *x, uint32_t n)
 
 void exec_steps_begin(struct server *s, struct client *c)
 {
-    struct exec_steps *x = c->steps = mem_alloc(s->mem, sizeof *x);
+    struct exec_steps *x = c->exec_steps = mem_alloc(s->mem, sizeof *x);
 
     *x = (struct exec_steps){
-        .answer = pending_reply_reserve(&c->client_ctx),
+        .exec_reply = pending_reply_reserve(&c->client_ctx),
         .pushes = {.state = PENDING_REPLY_READY,
                    .bytes = buf_new(s->mem),
                    .client_ctx = &c->client_ctx},
-        .queue = c->queue,
+        .queue = c->multi_queue,
         .args = buf_new(s->mem),
         .replies = buf_new(s->mem),
         .failure = buf_new(s->mem),
-        .order = {.home = multi_sole_group(c),
+        .order = {.sole_group = multi_single_shard_group(c),
                   .has_watches = c->client_ctx.n_watches > 0,
                   .has_request_id = c->client_ctx.request_id_len > 0},
         .database = c->client_ctx.database,
-        .dedup_len = c->client_ctx.request_id_len,
+        .request_id_len = c->client_ctx.request_id_len,
         .watches = c->watches,
-        .watched_in = c->watched_in,
+        .watch_databases = c->watch_databases,
         .n_watches = c->client_ctx.n_watches,
-        .watches_apart = c->client_ctx.watches_cross_shard,
-        .watches_routed = c->queue_routed,
+        .watches_cross_shard = c->client_ctx.watches_cross_shard,
+        .watches_meta_version = c->queue_meta_version,
     };
-    commands_index(s, x, c->n_queued);
-    c->queue = c->watches = c->watched_in = buf_new(s->mem);
+    index_queued_commands(s, x, c->n_queued);
+    c->multi_queue = c->watches = c->watch_databases = buf_new(s->mem);
     multi_reset(c);
     /* A preceding CLIENT REPLY SKIP has already been applied to the reply to EXEC, and
      * must not also suppress a reply inside the transaction. */
     c->client_ctx.reply_skip = false;
     c->client_ctx.deferred_pushes = &x->pushes;
-    order_make(s, c);
+    compute_step_order(s, c);
     client_schedule_parse(s, &c->client_ctx);
 }
 
 bool exec_steps_may_continue(const struct client *c)
 {
-    for (const struct pending_reply *a = c->steps->answer->next; a != NULL; a = a->next)
+    for (const struct pending_reply *a = c->exec_steps->exec_reply->next; a != NULL; a = a->next)
         if (a->state != PENDING_REPLY_READY) return false;
     return true;
 }
 
 /* Returns whether the reply of the transaction's current step has a large value that is
  * still being read from disk. Disconnects the client if that value is corrupt. */
-static bool is_loading(struct server *s, struct client *c)
+static bool is_reply_value_loading(struct server *s, struct client *c)
 {
-    for (const struct pending_reply *a = c->steps->answer->next; a != NULL; a = a->next) {
+    for (const struct pending_reply *a = c->exec_steps->exec_reply->next; a != NULL; a = a->next) {
         if (a->external.block == NULL ||
             external_section_present_bytes(&a->external) == a->external.len)
             continue;
-        if (a->external.block->is_source_corrupt) client_drop(s, c, "a stored value is corrupt");
+        if (a->external.block->is_source_corrupt)
+            client_close_async(s, c, "a stored value is corrupt");
         return true;
     }
     return false;
@@ -520,27 +524,27 @@ static bool is_loading(struct server *s, struct client *c)
 
 void exec_steps_continue(struct server *s, struct client *c)
 {
-    struct exec_steps *x = c->steps;
+    struct exec_steps *x = c->exec_steps;
 
     for (uint32_t n = 0; n < STEPS_PER_ITERATION; n++) {
-        if (!exec_steps_may_continue(c) || is_loading(s, c)) return;
+        if (!exec_steps_may_continue(c) || is_reply_value_loading(s, c)) return;
         if (n > 0 && scripts_must_yield(s->scripts)) return;
-        if (x->running) step_collect(s, c);
-        const bool has_step = step_choose(x);
-        if (has_step && c->client_ctx.is_restricted) step_authorize(s, c);
+        if (x->is_step_running) collect_step_replies(s, c);
+        const bool has_step = choose_next_step(x);
+        if (has_step && c->client_ctx.is_restricted) authorize_step(s, c);
         if (!has_step || x->stopped) {
-            finish(s, c);
+            finish_exec(s, c);
             return;
         }
-        step_start(s, c);
+        start_step(s, c);
     }
 }
 
 void exec_steps_free(struct server *s, struct client *c)
 {
-    struct exec_steps *x = c->steps;
+    struct exec_steps *x = c->exec_steps;
 
-    c->steps = NULL;
+    c->exec_steps = NULL;
     c->client_ctx.deferred_pushes = NULL;
     c->client_ctx.pending_reply_bytes -= x->pushes.counted_bytes;
     client_memory_release_reply(s, &x->pushes);
@@ -550,7 +554,7 @@ void exec_steps_free(struct server *s, struct client *c)
     buf_free(&x->replies);
     buf_free(&x->failure);
     buf_free(&x->watches);
-    buf_free(&x->watched_in);
+    buf_free(&x->watch_databases);
     mem_free(s->mem, x->order.commands, x->order.n * sizeof *x->order.commands);
     mem_free(s->mem, x->order.sorted, x->order.n * sizeof *x->order.sorted);
     mem_free(s->mem, x, sizeof *x);

@@ -3,52 +3,53 @@
 #include "client/client.h"
 
 enum {
-    BUDGET_BYTES = 8 << 20,
+    SEND_BUDGET_BYTES = 8 << 20,
     /* A send costs as much as copying this many bytes, whatever its size. */
-    SEND_BYTES = 8 << 10,
+    SEND_OVERHEAD_BYTES = 8 << 10,
     /* A socket accepts at most about this much at once. */
-    SOCKET_BYTES = 4 << 20,
+    SOCKET_BUFFER_BYTES = 4 << 20,
     /* Publishers stay paused while more output than this awaits the host. */
-    AWAITING_MAX_BYTES = BUDGET_BYTES / 8,
+    AWAITING_MAX_BYTES = SEND_BUDGET_BYTES / 8,
     /* Publishers continue after this time even if the subscribers still have output,
      * because messages from other servers may never let the output end. */
     PAUSE_MAX_MS = 5000,
 };
 
-void pacing_published(struct server *s, struct client *c)
+void pacing_charge_publisher(struct server *s, struct client *c)
 {
     struct client_memory *m = &s->route->memory;
-    struct pacing *all = &s->client->pacing;
+    struct pubsub_pacing *pacing = &s->client->pacing;
 
     c->pacing.pushed_bytes += m->pushed_bytes;
     m->pushed_bytes = 0;
-    if (!pacing_pauses(c)) return;
-    if (all->publishers.first == NULL) all->paused_at = s->now;
-    dlist_append(&all->publishers, &c->pacing.paused);
+    if (!pacing_is_publisher_paused(c)) return;
+    if (pacing->publishers.first == NULL) pacing->paused_at = s->now;
+    dlist_append(&pacing->publishers, &c->pacing.publisher_link);
     c->client_ctx.is_backpressured = true;
 }
 
-bool pacing_pauses(const struct client *c)
+bool pacing_is_publisher_paused(const struct client *c)
 {
-    return c->pacing.pushed_bytes >= BUDGET_BYTES;
+    return c->pacing.pushed_bytes >= SEND_BUDGET_BYTES;
 }
 
 bool pacing_may_send(struct server *s, struct client *c)
 {
-    struct pacing *all = &s->client->pacing;
+    struct pubsub_pacing *pacing = &s->client->pacing;
 
-    if (all->spent_bytes < BUDGET_BYTES) return true;
-    dlist_append(&all->subscribers, &c->pacing.queued);
+    if (pacing->spent_bytes < SEND_BUDGET_BYTES) return true;
+    dlist_append(&pacing->subscribers, &c->pacing.subscriber_link);
     return false;
 }
 
-void pacing_sent(struct server *s, size_t bytes, bool more)
+void pacing_charge_send(struct server *s, size_t bytes, bool more)
 {
-    s->client->pacing.spent_bytes += SEND_BYTES + (bytes < SOCKET_BYTES ? bytes : SOCKET_BYTES);
+    s->client->pacing.spent_bytes += SEND_OVERHEAD_BYTES +
+                                     (bytes < SOCKET_BUFFER_BYTES ? bytes : SOCKET_BUFFER_BYTES);
     s->client->pacing.has_more |= more;
 }
 
-void pacing_await_host(struct server *s, struct client *c)
+void pacing_await_send_result(struct server *s, struct client *c)
 {
     const uint64_t bytes = client_unsent_bytes(&c->client_ctx);
 
@@ -56,55 +57,58 @@ void pacing_await_host(struct server *s, struct client *c)
     c->pacing.awaiting_bytes = bytes;
 }
 
-void pacing_host_reported(struct server *s, struct client *c)
+void pacing_on_send_result(struct server *s, struct client *c)
 {
-    struct pacing *all = &s->client->pacing;
+    struct pubsub_pacing *pacing = &s->client->pacing;
 
-    all->awaiting_bytes -= c->pacing.awaiting_bytes;
+    pacing->awaiting_bytes -= c->pacing.awaiting_bytes;
     c->pacing.awaiting_bytes = 0;
     /* Touching a publisher causes another iteration, which may resume the publishers. */
-    if (all->publishers.first != NULL)
+    if (pacing->publishers.first != NULL)
         client_schedule_flush(
-            s, &CONTAINER_OF(all->publishers.first, struct client, pacing.paused)->client_ctx);
+            s, &CONTAINER_OF(pacing->publishers.first, struct client, pacing.publisher_link)
+                    ->client_ctx);
 }
 
 void pacing_begin_sends(struct server *s)
 {
-    struct pacing *all = &s->client->pacing;
+    struct pubsub_pacing *pacing = &s->client->pacing;
 
-    all->spent_bytes = 0;
-    all->has_more = false;
-    while (all->subscribers.first != NULL && all->spent_bytes < BUDGET_BYTES) {
-        struct client *c = CONTAINER_OF(all->subscribers.first, struct client, pacing.queued);
-        dlist_remove(&all->subscribers, &c->pacing.queued);
+    pacing->spent_bytes = 0;
+    pacing->has_more = false;
+    while (pacing->subscribers.first != NULL && pacing->spent_bytes < SEND_BUDGET_BYTES) {
+        struct client *c = CONTAINER_OF(pacing->subscribers.first, struct client,
+                                        pacing.subscriber_link);
+        dlist_remove(&pacing->subscribers, &c->pacing.subscriber_link);
         /* A client that is about to be closed must not begin a send. */
-        if (c->steps == NULL) buffers_check(s, c);
-        if (!c->dropped && !c->disconnected) client_flush(s, c);
+        if (c->exec_steps == NULL) buffers_check_client_limits(s, c);
+        if (!c->close_asap && !c->disconnected_during_exec) client_send_replies(s, c);
     }
 }
 
 bool pacing_end_sends(struct server *s)
 {
-    struct pacing *all = &s->client->pacing;
-    const bool is_sending = all->subscribers.first != NULL;
+    struct pubsub_pacing *pacing = &s->client->pacing;
+    const bool is_sending = pacing->subscribers.first != NULL;
 
-    if (all->publishers.first == NULL) return is_sending;
-    if (s->now.ns < all->paused_at.ns + PAUSE_MAX_MS * NS_PER_MS) {
-        if (is_sending || all->has_more) return true;
-        if (all->awaiting_bytes > AWAITING_MAX_BYTES) return false;
+    if (pacing->publishers.first == NULL) return is_sending;
+    if (s->now.ns < pacing->paused_at.ns + PAUSE_MAX_MS * NS_PER_MS) {
+        if (is_sending || pacing->has_more) return true;
+        if (pacing->awaiting_bytes > AWAITING_MAX_BYTES) return false;
     }
-    while (all->publishers.first != NULL) {
-        struct client *c = CONTAINER_OF(all->publishers.first, struct client, pacing.paused);
-        dlist_remove(&all->publishers, &c->pacing.paused);
+    while (pacing->publishers.first != NULL) {
+        struct client *c = CONTAINER_OF(pacing->publishers.first, struct client,
+                                        pacing.publisher_link);
+        dlist_remove(&pacing->publishers, &c->pacing.publisher_link);
         c->pacing.pushed_bytes = 0;
         client_schedule_flush(s, &c->client_ctx);
     }
     return true;
 }
 
-void pacing_leave(struct server *s, struct client *c)
+void pacing_on_disconnect(struct server *s, struct client *c)
 {
-    dlist_remove(&s->client->pacing.subscribers, &c->pacing.queued);
-    dlist_remove(&s->client->pacing.publishers, &c->pacing.paused);
-    if (c->pacing.awaiting_bytes > 0) pacing_host_reported(s, c);
+    dlist_remove(&s->client->pacing.subscribers, &c->pacing.subscriber_link);
+    dlist_remove(&s->client->pacing.publishers, &c->pacing.publisher_link);
+    if (c->pacing.awaiting_bytes > 0) pacing_on_send_result(s, c);
 }

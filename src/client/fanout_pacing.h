@@ -20,15 +20,15 @@ struct server;
 
 /* The state of one client. */
 struct client_pacing {
-    struct dlist_link queued; /* Link in pacing.subscribers. */
-    struct dlist_link paused; /* Link in pacing.publishers. */
+    struct dlist_link subscriber_link; /* Link in pacing.subscribers. */
+    struct dlist_link publisher_link;  /* Link in pacing.publishers. */
     /* The size of the push messages that the client has caused since its last pause. */
     uint64_t pushed_bytes;
     uint64_t awaiting_bytes; /* The subscriber's part of pacing.awaiting_bytes. */
 };
 
 /* The state of the server. */
-struct pacing {
+struct pubsub_pacing {
     struct dlist subscribers; /* The subscribers that wait for their turn to send. */
     struct dlist publishers;  /* The paused publishers. */
     struct instant paused_at; /* When the first of these publishers was paused. */
@@ -38,22 +38,22 @@ struct pacing {
 };
 
 /* Adds the push messages that the client's last command has produced to its account. */
-void pacing_published(struct server *s, struct client *c);
+void pacing_charge_publisher(struct server *s, struct client *c);
 /* Returns whether the client's next command must wait for the delivery of its
  * messages. */
-bool pacing_pauses(const struct client *c);
+bool pacing_is_publisher_paused(const struct client *c);
 /* Returns whether a subscriber may send now. If not, queues the subscriber. */
 bool pacing_may_send(struct server *s, struct client *c);
 /* Charges a send of `bytes` to the budget. `more` says whether more output is ready. */
-void pacing_sent(struct server *s, size_t bytes, bool more);
+void pacing_charge_send(struct server *s, size_t bytes, bool more);
 /* Records that all output of a subscriber awaits the result of a send. */
-void pacing_await_host(struct server *s, struct client *c);
+void pacing_await_send_result(struct server *s, struct client *c);
 /* Records that the host has reported the result of the client's send. */
-void pacing_host_reported(struct server *s, struct client *c);
+void pacing_on_send_result(struct server *s, struct client *c);
 /* Renews the budget and sends to queued subscribers. Called before the other sends. */
 void pacing_begin_sends(struct server *s);
 /* Resumes the publishers if the delivery is complete. Called after all sends of an
  * iteration. Returns whether the event loop must run again without sleeping. */
 bool pacing_end_sends(struct server *s);
 /* Removes a disconnected client from the queues. */
-void pacing_leave(struct server *s, struct client *c);
+void pacing_on_disconnect(struct server *s, struct client *c);

@@ -11,21 +11,21 @@
 #include "feed/feed.h"
 
 enum feed_access {
-    FEED_ACCESS_NONE = 0, /* The command does not concern the feed. */
-    FEED_ACCESS_WAITS,    /* A lookup has started. */
-    FEED_ACCESS_READS,    /* feed_access_execute() executes the command. */
-    FEED_ACCESS_MISUSES,  /* The command names a feed stream, but cannot read it. */
+    FEED_ACCESS_NONE = 0,   /* The command does not concern the feed. */
+    FEED_ACCESS_LOOKING_UP, /* A lookup has started. */
+    FEED_ACCESS_READ,       /* feed_access_execute() executes the command. */
+    FEED_ACCESS_INVALID,    /* The command names a feed stream, but cannot read it. */
 };
 
-/* Works like feed_access_of() for a command that has passed its quick test. */
+/* Works like feed_access_of_command() for a command that has passed its quick test. */
 enum feed_access feed_access_classify(struct server *s, struct client *c,
                                       const struct command *command, const struct bytes *args,
                                       uint32_t n_args);
 
 /* Returns how the command, which is NULL if it is unknown, uses the feed. */
-static inline enum feed_access feed_access_of(struct server *s, struct client *c,
-                                              const struct command *command,
-                                              const struct bytes *args, uint32_t n_args)
+static inline enum feed_access feed_access_of_command(struct server *s, struct client *c,
+                                                      const struct command *command,
+                                                      const struct bytes *args, uint32_t n_args)
 {
     if (command == NULL) return FEED_ACCESS_NONE;
     bool is_likely = command->id == COMMAND_KEYSPACE_FEED;
@@ -35,6 +35,6 @@ static inline enum feed_access feed_access_of(struct server *s, struct client *c
                                : FEED_ACCESS_NONE;
 }
 
-/* Executes or rejects a command with FEED_ACCESS_READS or FEED_ACCESS_MISUSES. */
+/* Executes or rejects a command with FEED_ACCESS_READ or FEED_ACCESS_INVALID. */
 void feed_access_execute(struct server *s, struct client *c, enum feed_access access,
                          const struct command *command, const struct bytes *args, uint32_t n_args);

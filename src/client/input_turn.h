@@ -25,27 +25,27 @@ struct client;
 enum { INPUT_LARGE_BYTES = 16 << 10 };
 
 /* The state of one client. */
-struct input_turn {
-    struct dlist_link link; /* In input_turns.all, if `bytes` is not 0. */
-    uint64_t bytes;         /* The known size of the large input, or 0. */
-    uint64_t granted;
-    uint64_t shared;  /* The part of `granted` that counts toward I1. */
-    uint64_t command; /* The client's command count at the last update. */
-    bool grows, waits;
-    struct instant moved; /* When the client last sent bytes or received a grant. */
+struct input_grant {
+    struct dlist_link link; /* In input_grants.clients, if `input_bytes` is not 0. */
+    uint64_t input_bytes;   /* The known size of the large input, or 0. */
+    uint64_t granted_bytes;
+    uint64_t shared_bytes;   /* The part of `granted_bytes` that counts toward I1. */
+    uint64_t command_number; /* The client's command count at the last update. */
+    bool may_add_data, is_waiting;
+    struct instant last_progress_at; /* When the client last sent bytes or received a grant. */
 };
 
 /* The state of all clients. */
-struct input_turns {
-    struct dlist all;
-    uint64_t shared;
+struct input_grants {
+    struct dlist clients;
+    uint64_t shared_bytes;
     uint32_t n_waiting;
 };
 
 /* Requests, extends or returns the client's grant after its input has been parsed.
  * Returns false if the incomplete command was refused, and must now be skipped. */
-bool input_turn_update(struct server *s, struct client *c);
+bool input_grant_update(struct server *s, struct client *c);
 /* Returns the client's grant, and removes the client from the list. */
-void input_turn_end(struct server *s, struct client *c);
+void input_grant_release(struct server *s, struct client *c);
 /* Gives grants to the waiting clients, as far as memory allows. */
-void input_turns_on_iteration(struct server *s);
+void input_grants_on_iteration(struct server *s);

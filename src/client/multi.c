@@ -9,57 +9,58 @@
 #include "route/cutover.h"
 #include "route/stats/cross_slot.h"
 
-enum { QUEUE_KEPT_BYTES = 16 * 1024 };
+enum { QUEUE_RETAINED_BYTES_MAX = 16 * 1024 };
 
 void multi_unwatch(struct client *c)
 {
-    c->watches.len = c->watched_in.len = 0;
+    c->watches.len = c->watch_databases.len = 0;
     c->client_ctx.n_watches = 0;
     c->client_ctx.watches_cross_shard = false;
 }
 
 void multi_reset(struct client *c)
 {
-    c->multi = c->client_ctx.command_failed = false;
-    c->queue_writes = c->queue_has_effect = c->queue_keys = c->queue_apart = false;
-    c->queue_has_steps = c->queue_grows = c->queue_asks_caller = false;
+    c->in_multi = c->client_ctx.command_failed = false;
+    c->queue_writes = c->queue_has_effect = c->queue_has_keys = c->queue_is_cross_shard = false;
+    c->queue_has_steps = c->queue_grows = c->queue_needs_permissions = false;
     c->n_queued = c->n_unrouted = 0;
     c->client_ctx.request_id_len = 0;
-    c->queue.len = 0;
-    if (c->queue.cap > QUEUE_KEPT_BYTES) buf_free(&c->queue);
+    c->multi_queue.len = 0;
+    if (c->multi_queue.cap > QUEUE_RETAINED_BYTES_MAX) buf_free(&c->multi_queue);
     multi_unwatch(c);
 }
 
-bool multi_joins_group(const struct client *c, struct group_id group)
+bool multi_all_keys_in_group(const struct client *c, struct group_id group)
 {
-    return (!c->queue_keys && c->client_ctx.n_watches == 0) ||
+    return (!c->queue_has_keys && c->client_ctx.n_watches == 0) ||
            c->client_ctx.multi_group.v == group.v;
 }
 
-const char *multi_size_error(const struct server *s, const struct client *c,
+const char *multi_check_size(const struct server *s, const struct client *c,
                              const struct bytes *args, uint32_t n_args,
                              const struct command *command)
 {
-    enum { BEFORE_ARG = 16, FREE_BYTES = 1 << 20 };
-    const uint64_t before = c->queue.len + c->watches.len;
+    enum { ARG_OVERHEAD_BYTES = 16, UNCHECKED_BYTES_MAX = 1 << 20 };
+    const uint64_t before = c->multi_queue.len + c->watches.len;
     uint64_t bytes = 0;
 
     for (uint32_t i = 0; i < n_args; i++)
-        bytes += args[i].len + BEFORE_ARG;
+        bytes += args[i].len + ARG_OVERHEAD_BYTES;
     if (before + bytes > s->config.limits.client_input_bytes_max)
         return "ERR watched keys and queued commands exceed client-query-buffer-limit";
     /* Queued commands wait for memory (input_turn.h). Watched keys cannot wait, because a
      * client may keep them for any time. */
     const bool grows = c->queue_grows || command_may_add_data(command, args, n_args);
-    const bool fits = c->multi ? throttle_input_can_fit(s, before + bytes, grows)
-                               : before + bytes <= FREE_BYTES || mem_has_space(s->mem, bytes);
+    const bool fits = c->in_multi
+                          ? throttle_input_can_fit(s, before + bytes, grows)
+                          : before + bytes <= UNCHECKED_BYTES_MAX || mem_has_space(s->mem, bytes);
     return fits ? NULL : error_by_code(ERROR_FULL_MEMORY)->text;
 }
 
 /* Returns the shard for a queued command that has no keys. That is the shard of the other
  * commands or, if there are none yet, an arbitrary shard. Returns group 0 if this server
  * has no cluster metadata yet. */
-static struct group_id keyless_group(const struct server *s, const struct client *c)
+static struct group_id group_for_keyless_command(const struct server *s, const struct client *c)
 {
     if (c->n_queued > c->n_unrouted || c->client_ctx.n_watches > 0)
         return c->client_ctx.multi_group;
@@ -69,68 +70,70 @@ static struct group_id keyless_group(const struct server *s, const struct client
 
 /* Sets `*group` to the shard of a command that is being queued after MULTI. Returns an
  * error code if the command cannot be routed. */
-static enum error_code queue_route(struct server *s, struct client *c,
-                                   const struct command *command, const struct bytes *args,
-                                   uint32_t n_args, struct group_id *group)
+static enum error_code route_queued_command(struct server *s, struct client *c,
+                                            const struct command *command, const struct bytes *args,
+                                            uint32_t n_args, struct group_id *group)
 {
     struct group_state *gs;
     const struct meta_keyspace *keyspace;
-    enum error_code o;
+    enum error_code error;
 
     if (command_next_key(command, 0, args, n_args) == 0) {
-        *group = keyless_group(s, c);
+        *group = group_for_keyless_command(s, c);
         return group->v == 0 ? ERROR_NOLEADER : ERROR_NONE;
     }
-    const bool together = request_find_shard(s, c->queue_database, command, args, n_args, &gs,
-                                             &keyspace, &o);
-    if (together && multi_joins_group(c, gs->group)) {
+    const bool in_one_shard = request_find_shard(s, c->queue_database, command, args, n_args, &gs,
+                                                 &keyspace, &error);
+    if (in_one_shard && multi_all_keys_in_group(c, gs->group)) {
         *group = gs->group;
         return ERROR_NONE;
     }
     /* The earlier keys may have moved to this shard since. EXEC routes all keys again. */
-    if (together && c->queue_routed < s->meta.version_keyspaces) {
+    if (in_one_shard && c->queue_meta_version < s->meta.version_keyspaces) {
         *group = c->client_ctx.multi_group;
         return ERROR_NONE;
     }
-    if (together) o = ERROR_CROSSSLOT;
-    if (o != ERROR_CROSSSLOT || !txn_cross_shard_is_allowed(s) ||
-        (!together && !txn_plan_can_split(command)))
-        return o == ERROR_NONE ? ERROR_SYNTAX : o;
+    if (in_one_shard) error = ERROR_CROSSSLOT;
+    if (error != ERROR_CROSSSLOT || !txn_cross_shard_is_allowed(s) ||
+        (!in_one_shard && !txn_plan_can_split(command)))
+        return error == ERROR_NONE ? ERROR_SYNTAX : error;
     /* The transaction now spans several shards. EXEC will divide its commands among
      * them. */
-    c->queue_apart = true;
+    c->queue_is_cross_shard = true;
     *group = meta_shard_for_key(&s->meta, c->queue_database, args[1])->group;
     return ERROR_NONE;
 }
 
 /* Records which database the commands after a SELECT inside MULTI will use. As in Redis,
  * an invalid database number fails only at EXEC. */
-static void queue_select(struct client *c, struct bytes number)
+static void apply_queued_select(struct client *c, struct bytes number)
 {
     if (database_parse_number(number, &c->queue_database) == ERROR_NONE)
-        c->queue_apart |= c->queue_database != c->client_ctx.database;
+        c->queue_is_cross_shard |= c->queue_database != c->client_ctx.database;
 }
 
-enum error_code multi_append(struct server *s, struct client *c, const struct command *command,
-                             const struct bytes *args, uint32_t n_args)
+enum error_code multi_append_to_queue(struct server *s, struct client *c,
+                                      const struct command *command, const struct bytes *args,
+                                      uint32_t n_args)
 {
     if (command->flags & (CF_SHARD | CF_KEYLESS | CF_FANOUT)) {
         struct group_id group;
-        const enum error_code o = queue_route(s, c, command, args, n_args, &group);
-        if (o != ERROR_NONE) return o;
-        if (!c->queue_keys && c->client_ctx.n_watches == 0) c->queue_routed = s->meta.version;
+        const enum error_code error = route_queued_command(s, c, command, args, n_args, &group);
+        if (error != ERROR_NONE) return error;
+        if (!c->queue_has_keys && c->client_ctx.n_watches == 0)
+            c->queue_meta_version = s->meta.version;
         c->client_ctx.multi_group = group;
-        c->queue_keys |= command_next_key(command, 0, args, n_args) != 0;
+        c->queue_has_keys |= command_next_key(command, 0, args, n_args) != 0;
     } else {
         c->n_unrouted++;
     }
-    forward_put_command(&c->queue, args, n_args);
+    forward_put_command(&c->multi_queue, args, n_args);
     c->n_queued++;
-    if (command->id == COMMAND_SELECT) queue_select(c, args[1]);
+    if (command->id == COMMAND_SELECT) apply_queued_select(c, args[1]);
     c->queue_writes |= (command->flags & CF_WRITE) != 0;
     c->queue_grows |= command_may_add_data(command, args, n_args);
     c->queue_has_effect |= command_has_effect(command);
-    c->queue_asks_caller |= command_needs_caller_permissions(command);
+    c->queue_needs_permissions |= command_needs_caller_permissions(command);
     c->queue_has_steps |= (command->flags & (CF_SHARD | CF_KEYLESS)) == 0;
     return ERROR_NONE;
 }
@@ -148,14 +151,14 @@ static void refuse_in_multi(struct server *s, struct client *c, const struct com
                            : text);
 }
 
-void multi_queue(struct server *s, struct client *c, const struct command *command,
-                 const struct bytes *args, uint32_t n_args)
+void multi_queue_command(struct server *s, struct client *c, const struct command *command,
+                         const struct bytes *args, uint32_t n_args)
 {
     if (command->flags & CF_NOMULTI) {
         refuse_in_multi(s, c, command);
         return;
     }
-    const char *why = multi_size_error(s, c, args, n_args, command);
+    const char *why = multi_check_size(s, c, args, n_args, command);
     if (c->n_queued == FORWARD_COMMANDS_MAX)
         why = "ERR too many commands are queued: at most 1048576; split the transaction";
     if (why != NULL) {
@@ -164,42 +167,42 @@ void multi_queue(struct server *s, struct client *c, const struct command *comma
     }
     if (command_is_script(command))
         cross_slot_record_command(s, c->queue_database, command, args, n_args);
-    const enum error_code o = multi_append(s, c, command, args, n_args);
-    if (o == ERROR_NONE)
+    const enum error_code error = multi_append_to_queue(s, c, command, args, n_args);
+    if (error == ERROR_NONE)
         client_reply_simple(s, &c->client_ctx, "QUEUED");
     else
-        client_reply_error_code(s, &c->client_ctx, o);
+        client_reply_error_code(s, &c->client_ctx, error);
 }
 
-void multi_begin(struct server *s, struct client *c)
+void multi_command(struct server *s, struct client *c)
 {
-    if (c->multi) {
+    if (c->in_multi) {
         client_reply_error_keep_multi(s, &c->client_ctx, "ERR MULTI calls can not be nested");
         return;
     }
-    c->multi = true;
+    c->in_multi = true;
     c->watch_group = c->client_ctx.multi_group;
     c->queue_database = c->client_ctx.database;
     c->client_ctx.command_failed = false;
     client_reply_simple(s, &c->client_ctx, "OK");
 }
 
-static enum policy_read read_of(const struct server *s, struct group_id group)
+static enum policy_read read_policy_of_group(const struct server *s, struct group_id group)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, group);
     const struct meta_keyspace *k = shard == NULL ? NULL : meta_keyspace(&s->meta, shard->keyspace);
     return k == NULL ? READ_LINEARIZABLE : k->policy.read;
 }
 
-static void exec_submit(struct server *s, struct client *c)
+static void submit_single_shard_exec(struct server *s, struct client *c)
 {
     struct request *r = request_new(s, FORWARD_EXEC, c->client_ctx.multi_group, c->client_ctx.resp);
     const struct forward f = {
         .kind = FORWARD_EXEC,
         .resp_version = c->client_ctx.resp,
         .dedup_id = client_request_id(&c->client_ctx),
-        .caller = c->queue_asks_caller ? caller_encode_permissions(s, &c->client_ctx)
-                                       : (struct bytes){NULL, 0},
+        .caller = c->queue_needs_permissions ? caller_encode_permissions(s, &c->client_ctx)
+                                             : (struct bytes){NULL, 0},
         .is_import = c->client_ctx.is_importing,
         .no_touch = client_is_no_touch(&c->client_ctx),
         .adoption_round = c->queue_has_steps ? cutover_adoption_round(&s->meta) : 0,
@@ -209,14 +212,14 @@ static void exec_submit(struct server *s, struct client *c)
 
     forward_encode(&r->body, &f);
     buf_put(&r->body, c->watches.at, c->watches.len);
-    buf_put(&r->body, c->queue.at, c->queue.len);
+    buf_put(&r->body, c->multi_queue.at, c->multi_queue.len);
     r->origin = FROM_CLIENT;
     r->client = c->client_ctx.conn;
     r->writes = c->queue_writes;
     r->reads_only = !c->queue_writes;
     r->may_use_script_sha = true;
-    r->read = read_of(s, c->client_ctx.multi_group);
-    r->routed_meta_version = c->queue_routed;
+    r->read = read_policy_of_group(s, c->client_ctx.multi_group);
+    r->routed_meta_version = c->queue_meta_version;
     r->database = c->client_ctx.database;
     if (c->client_ctx.n_watches > 0)
         r->position = client_required_position(&c->client_ctx, r->group);
@@ -228,32 +231,32 @@ static void exec_submit(struct server *s, struct client *c)
     request_submit(s, r);
 }
 
-static void exec_apart(struct server *s, struct client *c)
+static void submit_cross_shard_exec(struct server *s, struct client *c)
 {
     struct txn_plan *p = txn_plan_new(s, &c->client_ctx, true);
 
     p->n_watches = c->client_ctx.n_watches;
     p->watches = c->watches;
-    buf_put(&p->watch_databases, c->watched_in.at, c->watched_in.len);
+    buf_put(&p->watch_databases, c->watch_databases.at, c->watch_databases.len);
     p->n_commands = c->n_queued;
-    p->commands = c->queue;
-    p->watch_meta_version = c->queue_routed;
+    p->commands = c->multi_queue;
+    p->watch_meta_version = c->queue_meta_version;
     c->watches = buf_new(s->mem);
-    c->queue = buf_new(s->mem);
-    const enum error_code o = txn_cross_shard_is_allowed(s) ? txn_plan_build(p, &c->client_ctx)
-                                                            : ERROR_CROSSSLOT;
+    c->multi_queue = buf_new(s->mem);
+    const enum error_code error = txn_cross_shard_is_allowed(s) ? txn_plan_build(p, &c->client_ctx)
+                                                                : ERROR_CROSSSLOT;
     multi_reset(c);
-    if (o == ERROR_NONE) {
+    if (error == ERROR_NONE) {
         txn_coordinate(s, &c->client_ctx, p);
         return;
     }
     char text[ERROR_FORMAT_MAX];
-    client_reply_error(s, &c->client_ctx, txn_error_text(p, o, text));
+    client_reply_error(s, &c->client_ctx, txn_error_text(p, error, text));
     txn_plan_free(p);
 }
 
-void multi_across_shards(struct server *s, struct client *c, const struct bytes *args,
-                         uint32_t n_args)
+void multi_run_cross_shard_command(struct server *s, struct client *c, const struct bytes *args,
+                                   uint32_t n_args)
 {
     if (!txn_cross_shard_is_allowed(s)) {
         client_reply_error_code(s, &c->client_ctx, ERROR_CROSSSLOT);
@@ -262,40 +265,41 @@ void multi_across_shards(struct server *s, struct client *c, const struct bytes 
     struct txn_plan *p = txn_plan_new(s, &c->client_ctx, false);
     forward_put_command(&p->commands, args, n_args);
     p->n_commands = 1;
-    const enum error_code o = txn_plan_build(p, &c->client_ctx);
-    if (o == ERROR_NONE) {
+    const enum error_code error = txn_plan_build(p, &c->client_ctx);
+    if (error == ERROR_NONE) {
         txn_coordinate(s, &c->client_ctx, p);
         return;
     }
     char text[ERROR_FORMAT_MAX];
-    client_reply_error(s, &c->client_ctx, txn_error_text(p, o, text));
+    client_reply_error(s, &c->client_ctx, txn_error_text(p, error, text));
     txn_plan_free(p);
 }
 
-static bool watches_elsewhere(const struct client *c)
+static bool watches_other_database(const struct client *c)
 {
-    for (size_t i = 0; i < c->watched_in.len; i++)
-        if (c->watched_in.at[i] != c->client_ctx.database) return true;
+    for (size_t i = 0; i < c->watch_databases.len; i++)
+        if (c->watch_databases.at[i] != c->client_ctx.database) return true;
     return false;
 }
 
-struct group_id multi_sole_group(const struct client *c)
+struct group_id multi_single_shard_group(const struct client *c)
 {
-    const bool apart = c->queue_apart || c->client_ctx.watches_cross_shard || watches_elsewhere(c);
+    const bool is_cross_shard = c->queue_is_cross_shard || c->client_ctx.watches_cross_shard ||
+                                watches_other_database(c);
 
-    return apart ? (struct group_id){0} : c->client_ctx.multi_group;
+    return is_cross_shard ? (struct group_id){0} : c->client_ctx.multi_group;
 }
 
 void multi_submit(struct server *s, struct client *c)
 {
-    if (multi_sole_group(c).v == 0)
-        exec_apart(s, c);
+    if (multi_single_shard_group(c).v == 0)
+        submit_cross_shard_exec(s, c);
     else
-        exec_submit(s, c);
+        submit_single_shard_exec(s, c);
 }
 
 /* Names the keyspace in whose statistics EXEC counts: that of the last queued key. */
-static void exec_name_keyspace(struct server *s, const struct client *c)
+static void set_exec_stats_keyspace(struct server *s, const struct client *c)
 {
     if (c->n_queued == c->n_unrouted && c->client_ctx.n_watches == 0) return;
     const struct meta_shard *shard = meta_shard(&s->meta, c->client_ctx.multi_group);
@@ -303,13 +307,13 @@ static void exec_name_keyspace(struct server *s, const struct client *c)
         calls_set_keyspace(&s->route->calls, shard->keyspace, c->queue_writes, false);
 }
 
-void multi_exec(struct server *s, struct client *c)
+void multi_exec_command(struct server *s, struct client *c)
 {
-    if (!c->multi) {
+    if (!c->in_multi) {
         client_reply_error_keep_multi(s, &c->client_ctx, "ERR EXEC without MULTI");
         return;
     }
-    exec_name_keyspace(s, c);
+    set_exec_stats_keyspace(s, c);
     if (c->client_ctx.command_failed) {
         multi_reset(c);
         client_reply_error_keep_multi(s, &c->client_ctx, error_by_code(ERROR_EXECABORT)->text);
@@ -328,9 +332,9 @@ void multi_exec(struct server *s, struct client *c)
         multi_submit(s, c);
 }
 
-void multi_discard(struct server *s, struct client *c)
+void multi_discard_command(struct server *s, struct client *c)
 {
-    if (!c->multi) {
+    if (!c->in_multi) {
         client_reply_error_keep_multi(s, &c->client_ctx, "ERR DISCARD without MULTI");
         return;
     }

@@ -4,7 +4,7 @@
  * transaction are observed at EXEC. */
 #include "client/client.h"
 
-static bool is_cached(const struct tracker *t, const struct command *command)
+static bool is_read_tracked(const struct tracker *t, const struct command *command)
 {
     if ((command->flags & CF_WRITE) != 0 && !command_is_script(command)) return false;
     if ((command->flags & CF_SHARD) == 0) return false;
@@ -12,40 +12,40 @@ static bool is_cached(const struct tracker *t, const struct command *command)
     return (t->flags & TRACKING_OPTOUT) == 0 || !t->has_caching_flag;
 }
 
-void observe_reads(struct server *s, struct client_ctx *c, const struct command *command,
-                   const struct bytes *args, uint32_t n_args)
+void observe_tracked_reads(struct server *s, struct client_ctx *c, const struct command *command,
+                           const struct bytes *args, uint32_t n_args)
 {
     uint32_t at = 0;
 
-    if (c->tracker == NULL || !is_cached(c->tracker, command)) return;
+    if (c->tracker == NULL || !is_read_tracked(c->tracker, command)) return;
     c->tracker->last_read = c->commands_total;
     while ((at = command_next_key(command, at, args, n_args)) != 0)
         tracking_record_read(s, c->tracker, args[at]);
 }
 
-static void observe(struct server *s, struct client_ctx *c, const struct command *command,
-                    const struct bytes *args, uint32_t n_args)
+static void monitor_and_track(struct server *s, struct client_ctx *c, const struct command *command,
+                              const struct bytes *args, uint32_t n_args)
 {
     if (s->channel->monitors.count > 0) monitor_client_command(s, c, command, args, n_args);
-    observe_reads(s, c, command, args, n_args);
+    observe_tracked_reads(s, c, command, args, n_args);
 }
 
-static void observe_queue(struct server *s, struct client *c)
+static void observe_multi_queue(struct server *s, struct client *c)
 {
-    struct forward f = {.commands = cursor_of(buf_bytes(&c->queue))};
+    struct forward f = {.commands = cursor_of(buf_bytes(&c->multi_queue))};
     const struct command *container;
 
     for (uint32_t i = 0; i < c->n_queued; i++) {
         const uint32_t n = forward_peek_n_args(&f);
         struct bytes *args = mem_alloc(s->mem, n * sizeof *args);
         forward_next_command(&f, args);
-        observe(s, &c->client_ctx, command_find(args, n, &container), args, n);
+        monitor_and_track(s, &c->client_ctx, command_find(args, n, &container), args, n);
         mem_free(s->mem, args, n * sizeof *args);
     }
 }
 
-void observe_command(struct server *s, struct client *c, const struct command *command,
-                     const struct bytes *args, uint32_t n_args)
+void observe_command_before_run(struct server *s, struct client *c, const struct command *command,
+                                const struct bytes *args, uint32_t n_args)
 {
     struct tracker *t = c->client_ctx.tracker;
     const enum command_id id = command->id;
@@ -55,13 +55,14 @@ void observe_command(struct server *s, struct client *c, const struct command *c
     /* Send the invalidations of earlier writes first, so that they do not needlessly
      * invalidate the value that this command reads. */
     if (t != NULL) changed_keys_flush(s);
-    if (id == COMMAND_EXEC && c->n_queued > 0 && !c->client_ctx.command_failed) observe_queue(s, c);
-    observe(s, &c->client_ctx, command, args, n_args);
+    if (id == COMMAND_EXEC && c->n_queued > 0 && !c->client_ctx.command_failed)
+        observe_multi_queue(s, c);
+    monitor_and_track(s, &c->client_ctx, command, args, n_args);
 
     /* CLIENT CACHING applies to the next command other than CLIENT, or to a whole
      * transaction. */
-    const bool goes_on = c->multi ? id != COMMAND_EXEC && id != COMMAND_DISCARD
-                                  : id == COMMAND_MULTI ||
-                                        (id >= COMMAND_CLIENT && id < COMMAND_COMMAND);
-    if (t != NULL && !goes_on) t->has_caching_flag = false;
+    const bool keeps_caching_flag = c->in_multi ? id != COMMAND_EXEC && id != COMMAND_DISCARD
+                                                : id == COMMAND_MULTI || (id >= COMMAND_CLIENT &&
+                                                                          id < COMMAND_COMMAND);
+    if (t != NULL && !keeps_caching_flag) t->has_caching_flag = false;
 }

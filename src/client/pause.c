@@ -18,38 +18,38 @@
 
 /* ---- which commands wait ---- */
 
-static bool is_write(const struct client *c, const struct command *command)
+static bool is_paused_as_write(const struct client *c, const struct command *command)
 {
     if (command->id == COMMAND_EXEC) return c->queue_has_effect;
     return command_has_effect(command) || command->id == COMMAND_KEYSPACE_DROP;
 }
 
-bool pause_postpones(const struct server *s, const struct client *c, const struct command *command,
-                     uint32_t n_args)
+bool client_pause_delays_command(const struct server *s, const struct client *c,
+                                 const struct command *command, uint32_t n_args)
 {
     if (command == NULL || !command_arity_ok(command, n_args)) return false;
     if (!c->client_ctx.authenticated && (command->flags & CF_NOAUTH) == 0) return false;
-    if (s->client->pause == PAUSE_WRITE) return is_write(c, command);
+    if (s->client->pause == PAUSE_WRITE) return is_paused_as_write(c, command);
     /* CLIENT UNPAUSE and AUTH are never postponed, so that an operator can end a pause
      * that was made too long by mistake. */
     return command->id != COMMAND_CLIENT_UNPAUSE && command->id != COMMAND_AUTH;
 }
 
-void pause_end(struct server *s)
+void client_pause_end(struct server *s)
 {
     s->client->pause = PAUSE_NONE;
     s->client->pause_until.ns = 0;
     for (struct client *c = s->client->first; c != NULL; c = c->next) {
-        if (!c->postponed) continue;
-        c->postponed = false;
+        if (!c->awaits_unpause) continue;
+        c->awaits_unpause = false;
         client_schedule_parse(s, &c->client_ctx);
     }
 }
 
-void pause_on_iteration(struct server *s)
+void client_pause_on_iteration(struct server *s)
 {
     if (s->now.ns >= s->client->pause_until.ns)
-        pause_end(s);
+        client_pause_end(s);
     else
         task_schedule_wakeup(s, s->client->pause_until);
 }
@@ -58,7 +58,7 @@ void pause_on_iteration(struct server *s)
 
 /* Returns whether the client's last command can block for an unlimited time, as BLPOP or
  * WAIT can. CLIENT PAUSE does not wait for such a command. */
-static bool waits_on_purpose(const struct client *c)
+static bool may_block_indefinitely(const struct client *c)
 {
     const struct command *last = c->client_ctx.last_command;
 
@@ -72,31 +72,32 @@ static bool has_running_command(const struct client *c)
     const uint64_t first = client_first_unready_command(&c->client_ctx);
 
     if (first > c->commands_before_pause) return false;
-    return first < c->client_ctx.commands_total || !waits_on_purpose(c);
+    return first < c->client_ctx.commands_total || !may_block_indefinitely(c);
 }
 
-static void reply_paused(struct server *s, struct task *t)
+static void reply_to_client_pause(struct server *s, struct task *t)
 {
     (void)s;
     reply_ok(&(struct reply){&t->reply->bytes, t->resp});
 }
 
-static bool drain_step(struct server *s, struct task *t)
+static bool await_running_commands_step(struct server *s, struct task *t)
 {
     for (const struct client *c = s->client->first; c != NULL; c = c->next)
         if (s->client->pause != PAUSE_NONE && &c->client_ctx != t->reply->client_ctx &&
             has_running_command(c))
             return false;
-    reply_paused(s, t);
+    reply_to_client_pause(s, t);
     return true;
 }
 
 /* Starts a CLIENT PAUSE of `ms` milliseconds. As in Redis, an earlier pause that is
  * longer or stricter stays in force. */
-static void pause_begin(struct server *s, struct client *c, enum pause_mode mode, int64_t ms)
+static void start_client_pause(struct server *s, struct client *c, enum pause_mode mode, int64_t ms)
 {
-    static const struct task_kind drain = {
-        .size = sizeof(struct task), .step = drain_step, .on_timeout = reply_paused};
+    static const struct task_kind drain = {.size = sizeof(struct task),
+                                           .step = await_running_commands_step,
+                                           .on_timeout = reply_to_client_pause};
     struct clients *all = s->client;
     const uint64_t until_ns = s->now.ns + (uint64_t)ms * NS_PER_MS;
 
@@ -110,7 +111,8 @@ static void pause_begin(struct server *s, struct client *c, enum pause_mode mode
     task_start(s, t);
 }
 
-void pause_command(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args)
+void client_pause_command(struct server *s, struct client *c, const struct bytes *args,
+                          uint32_t n_args)
 {
     const bool writes = n_args == 4 && bytes_equal_nocase(args[3], "write");
     const char *error = NULL;
@@ -129,5 +131,5 @@ void pause_command(struct server *s, struct client *c, const struct bytes *args,
     if (error != NULL)
         client_reply_error(s, &c->client_ctx, error);
     else
-        pause_begin(s, c, writes ? PAUSE_WRITE : PAUSE_ALL, ms);
+        start_client_pause(s, c, writes ? PAUSE_WRITE : PAUSE_ALL, ms);
 }

@@ -9,18 +9,18 @@
 
 enum { LOG_DEFAULT_COUNT = 10 };
 
-void permission_refuse(struct server *s, struct client *c, const struct command *command,
-                       const struct bytes *args, uint32_t n_args)
+void permission_reply_denied(struct server *s, struct client *c, const struct command *command,
+                             const struct bytes *args, uint32_t n_args)
 {
     if (!c->client_ctx.authenticated) {
         client_reply_error_code(s, &c->client_ctx, ERROR_NOAUTH);
         return;
     }
-    const bool ends_multi = c->multi && command->id == COMMAND_EXEC;
+    const bool ends_multi = c->in_multi && command->id == COMMAND_EXEC;
     struct buf text = buf_new(s->mem);
 
     buf_putf(&text, "%sNOPERM ", ends_multi ? "EXECABORT Transaction discarded because of: " : "");
-    check(!authorize_command(s, &c->client_ctx, c->multi ? ACL_LOG_MULTI : ACL_LOG_TOPLEVEL,
+    check(!authorize_command(s, &c->client_ctx, c->in_multi ? ACL_LOG_MULTI : ACL_LOG_TOPLEVEL,
                              command, args, n_args, &text));
     buf_put_u8(&text, 0);
     client_reply_error(s, &c->client_ctx, (const char *)text.at);
@@ -28,7 +28,8 @@ void permission_refuse(struct server *s, struct client *c, const struct command 
     c->client_ctx.command_denied = true;
     if (ends_multi) multi_reset(c);
     /* CLIENT CACHING applied to the denied command, and must not affect the next one. */
-    if (c->client_ctx.tracker != NULL && !c->multi) c->client_ctx.tracker->has_caching_flag = false;
+    if (c->client_ctx.tracker != NULL && !c->in_multi)
+        c->client_ctx.tracker->has_caching_flag = false;
 }
 
 /* ---- changes of the user ---- */
@@ -55,33 +56,33 @@ static bool may_monitor(struct server *s, const struct client_ctx *c)
 }
 
 /* Returns whether the client receives data without sending further commands. */
-static bool awaits_data(const struct server *s, const struct client_ctx *c)
+static bool receives_pushed_data(const struct server *s, const struct client_ctx *c)
 {
     return c->subscriptions != NULL || c->tracker != NULL || c->blocked != NULL ||
            c->feed_read != NULL || is_monitor(s, c);
 }
 
-void permission_user_changed(struct server *s, struct client *c)
+void permission_on_user_change(struct server *s, struct client *c)
 {
     struct client_ctx *ctx = &c->client_ctx;
 
-    if (!ctx->authenticated && awaits_data(s, ctx))
-        client_drop(s, c, "its login is no longer valid");
+    if (!ctx->authenticated && receives_pushed_data(s, ctx))
+        client_close_async(s, c, "its login is no longer valid");
     feed_recheck_permissions(s, ctx);
     if (!ctx->is_restricted) return;
     /* An EXEC in steps checks each queued command again. Other transactions need no second
      * check, because their user is unchanged. */
-    if (c->multi) c->queue_has_steps = true;
+    if (c->in_multi) c->queue_has_steps = true;
     /* The client may have cached keys whose changes are now hidden from it. */
     if (ctx->tracker != NULL && !client_may_see_all_keys(ctx, COMMAND_NONE))
         tracking_invalidate_client(s, ctx->tracker);
     blocked_recheck_permissions(s, ctx);
     if (!authorize_pending_requests(s, ctx))
-        client_drop(s, c, "its user may no longer acquire the lock that it waits for");
+        client_close_async(s, c, "its user may no longer acquire the lock that it waits for");
     else if (!may_keep_subscriptions(ctx))
-        client_drop(s, c, "its user may no longer access a subscribed channel");
+        client_close_async(s, c, "its user may no longer access a subscribed channel");
     else if (is_monitor(s, ctx) && !may_monitor(s, ctx))
-        client_drop(s, c, "its user may no longer run MONITOR");
+        client_close_async(s, c, "its user may no longer run MONITOR");
 }
 
 /* ---- request ids ---- */
@@ -99,20 +100,20 @@ void permission_set_request_id(struct server *s, struct client_ctx *c, struct by
         c->request_id_len = (uint8_t)id.len;
         return;
     }
-    struct buf both = buf_new(s->mem);
-    buf_put_blob(&both, c->user->name);
-    buf_put(&both, id.at, id.len);
+    struct buf user_and_id = buf_new(s->mem);
+    buf_put_blob(&user_and_id, c->user->name);
+    buf_put(&user_and_id, id.at, id.len);
     memcpy(c->request_id, marker.at, marker.len);
-    acl_password_hash(buf_bytes(&both), c->request_id + marker.len);
+    acl_password_hash(buf_bytes(&user_and_id), c->request_id + marker.len);
     c->request_id_len = (uint8_t)(marker.len + ACL_HASH_BYTES);
-    buf_free(&both);
+    buf_free(&user_and_id);
 }
 
 /* ---- ACL LOG ---- */
 
 /* Returns whether the client may see the entry. An entry can name a key, also as part of
  * the channel of a keyspace event. A truncated name cannot be checked. */
-static bool is_visible(const struct client_ctx *c, const struct acl_log_entry *e)
+static bool is_acl_log_entry_visible(const struct client_ctx *c, const struct acl_log_entry *e)
 {
     const struct bytes object = buf_bytes(&e->object);
 
@@ -125,7 +126,8 @@ static bool is_visible(const struct client_ctx *c, const struct acl_log_entry *e
                                     : notify_is_visible(c, COMMAND_ACL_LOG, object, NULL);
 }
 
-static void reply_entry(const struct server *s, const struct acl_log_entry *e, struct reply *r)
+static void reply_acl_log_entry(const struct server *s, const struct acl_log_entry *e,
+                                struct reply *r)
 {
     static const char *const reasons[] = {[ACL_LOG_COMMAND] = "command",
                                           [ACL_LOG_KEY] = "key",
@@ -151,16 +153,17 @@ static void reply_entry(const struct server *s, const struct acl_log_entry *e, s
     reply_map_field_int(r, "timestamp-last-updated", e->updated.ms);
 }
 
-static void reply_entries(struct server *s, const struct client_ctx *c, int64_t most,
-                          struct reply *r)
+static void reply_acl_log_entries(struct server *s, const struct client_ctx *c, int64_t count_max,
+                                  struct reply *r)
 {
     struct buf entries = buf_new(s->mem);
     int64_t n = 0;
 
     acl_log_trim(s, s->config.limits.acl_log_max);
-    for (const struct acl_log_entry *e = s->acl_log.newest; e != NULL && n < most; e = e->older) {
-        if (!is_visible(c, e)) continue;
-        reply_entry(s, e, &(struct reply){&entries, r->version});
+    for (const struct acl_log_entry *e = s->acl_log.newest; e != NULL && n < count_max;
+         e = e->older) {
+        if (!is_acl_log_entry_visible(c, e)) continue;
+        reply_acl_log_entry(s, e, &(struct reply){&entries, r->version});
         n++;
     }
     reply_array(r, (uint64_t)n);
@@ -171,7 +174,7 @@ static void reply_entries(struct server *s, const struct client_ctx *c, int64_t 
 void acl_log_command(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args)
 {
     struct reply r = immediate_reply_begin(&c->client_ctx);
-    int64_t most = LOG_DEFAULT_COUNT;
+    int64_t count_max = LOG_DEFAULT_COUNT;
 
     if (n_args > 3) {
         reply_errorf(&r,
@@ -181,10 +184,10 @@ void acl_log_command(struct server *s, struct client *c, const struct bytes *arg
     } else if (n_args == 3 && bytes_equal_nocase(args[2], "reset")) {
         acl_log_trim(s, 0);
         reply_ok(&r);
-    } else if (n_args == 3 && !parse_i64(args[2], &most)) {
+    } else if (n_args == 3 && !parse_i64(args[2], &count_max)) {
         reply_error(&r, error_by_code(ERROR_NOT_INT)->text);
     } else {
-        reply_entries(s, &c->client_ctx, most, &r);
+        reply_acl_log_entries(s, &c->client_ctx, count_max, &r);
     }
     immediate_reply_end(s, &c->client_ctx);
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Applies a user's permissions to a connection. session_command() checks every command
- * with permission_lacks() before the command has any effect, and exec_steps.c checks queued
+/* Applies a user's permissions to a connection. session_dispatch_command() checks every command
+ * with permission_is_denied() before the command has any effect, and exec_steps.c checks queued
  * commands again. route/authorize.h describes how the permissions reach scripts and other
  * servers. */
 #pragma once
@@ -12,9 +12,9 @@
 /* Returns whether the client's user may not run the command. For an unrestricted user this
  * costs one test of a flag. A command that is unknown (NULL) or has the wrong arity gets
  * another error, so the result is false. */
-static inline bool permission_lacks(const struct server *s, const struct client *c,
-                                    const struct command *command, const struct bytes *args,
-                                    uint32_t n_args)
+static inline bool permission_is_denied(const struct server *s, const struct client *c,
+                                        const struct command *command, const struct bytes *args,
+                                        uint32_t n_args)
 {
     struct acl_denial denial;
 
@@ -23,13 +23,13 @@ static inline bool permission_lacks(const struct server *s, const struct client 
            !users_check_permission(s, c->client_ctx.user, command, args, n_args, &denial);
 }
 
-/* Logs the denial of a command for which permission_lacks() is true, and replies. A client
+/* Logs the denial of a command for which permission_is_denied() is true, and replies. A client
  * that has not logged in gets NOAUTH instead. */
-void permission_refuse(struct server *s, struct client *c, const struct command *command,
-                       const struct bytes *args, uint32_t n_args);
+void permission_reply_denied(struct server *s, struct client *c, const struct command *command,
+                             const struct bytes *args, uint32_t n_args);
 /* Applies the new rules of the client's user to everything that the client has queued, is
  * waiting for or has subscribed to. Call this after each change of client_ctx.user. */
-void permission_user_changed(struct server *s, struct client *c);
+void permission_on_user_change(struct server *s, struct client *c);
 /* Sets the request id of CLIENT REQUEST. Each user has separate ids, so no user can get
  * another user's stored reply or occupy another user's id. */
 void permission_set_request_id(struct server *s, struct client_ctx *c, struct bytes id);

@@ -19,7 +19,7 @@
 #include "route/publish.h"
 #include "route/source_positions.h"
 
-static void wrong_arity(struct server *s, struct client *c, const struct command *command)
+static void reply_wrong_arity(struct server *s, struct client *c, const struct command *command)
 {
     char text[128];
 
@@ -34,7 +34,7 @@ void session_reset(struct server *s, struct client *c)
     backup_end(s, &c->client_ctx);
     c->client_ctx.resp = 2;
     c->client_ctx.database = 0;
-    auth_begin(s, c);
+    auth_set_initial_user(s, c);
     c->client_ctx.reply_off = c->reply_skip_next = false;
     c->client_ctx.no_evict = c->client_ctx.no_touch = false;
     c->client_ctx.is_importing = false;
@@ -48,8 +48,8 @@ void session_reset(struct server *s, struct client *c)
 
 /* ---- KEYSPACE, SERVER ---- */
 
-static void keyspace_read(struct server *s, struct client *c, const struct bytes *args,
-                          uint32_t n_args)
+static void keyspace_list_or_info_command(struct server *s, struct client *c,
+                                          const struct bytes *args, uint32_t n_args)
 {
     struct buf effects = buf_new(s->mem);
     struct meta_change change = {&effects};
@@ -68,12 +68,13 @@ static void keyspace_read(struct server *s, struct client *c, const struct bytes
 
 /* Returns whether the client is a RESP2 subscriber. Such a client would mistake an
  * ordinary reply for a message. */
-static bool reads_messages(const struct client *c)
+static bool is_resp2_subscriber(const struct client *c)
 {
     return c->client_ctx.subscriptions != NULL && c->client_ctx.resp == 2;
 }
 
-static void refuse_listener(struct server *s, struct client *c, const struct command *command)
+static void refuse_in_subscribed_mode(struct server *s, struct client *c,
+                                      const struct command *command)
 {
     char text[192];
 
@@ -84,7 +85,7 @@ static void refuse_listener(struct server *s, struct client *c, const struct com
     client_reply_error(s, &c->client_ctx, text);
 }
 
-static void pong(struct server *s, struct client *c, struct bytes text)
+static void reply_subscriber_pong(struct server *s, struct client *c, struct bytes text)
 {
     struct reply r = immediate_reply_begin(&c->client_ctx);
 
@@ -94,11 +95,12 @@ static void pong(struct server *s, struct client *c, struct bytes text)
     immediate_reply_end(s, &c->client_ctx);
 }
 
-static void keyless(struct server *s, struct client *c, const struct command *command,
-                    const struct bytes *args, uint32_t n_args)
+static void execute_keyless_command(struct server *s, struct client *c,
+                                    const struct command *command, const struct bytes *args,
+                                    uint32_t n_args)
 {
-    if (UNLIKELY(reads_messages(c)) && command->id == COMMAND_PING && n_args <= 2) {
-        pong(s, c, n_args == 2 ? args[1] : BYTES_OF(""));
+    if (UNLIKELY(is_resp2_subscriber(c)) && command->id == COMMAND_PING && n_args <= 2) {
+        reply_subscriber_pong(s, c, n_args == 2 ? args[1] : BYTES_OF(""));
         return;
     }
     /* A removed server reaches no subscriber of the cluster. */
@@ -130,13 +132,13 @@ static void keyless(struct server *s, struct client *c, const struct command *co
     publish_now_or_defer(s, &c->client_ctx);
 }
 
-static void admin(struct server *s, struct client *c, const struct command *command,
-                  const struct bytes *args, uint32_t n_args)
+static void execute_admin_command(struct server *s, struct client *c, const struct command *command,
+                                  const struct bytes *args, uint32_t n_args)
 {
     struct reply r = immediate_reply_begin(&c->client_ctx);
     const size_t start = r.out->len;
 
-    admin_command(s, &c->client_ctx, command, args, n_args, &r);
+    admin_execute_command(s, &c->client_ctx, command, args, n_args, &r);
     if (s->config.limits.keyspace_events == s->channel->interests.events) {
         immediate_reply_end(s, &c->client_ctx);
         return;
@@ -147,30 +149,31 @@ static void admin(struct server *s, struct client *c, const struct command *comm
     pubsub_reply_after_peer_acks(s, &c->client_ctx);
 }
 
-static void other(struct server *s, struct client *c, const struct command *command,
-                  const struct bytes *args, uint32_t n_args)
+static void dispatch_by_command_id(struct server *s, struct client *c,
+                                   const struct command *command, const struct bytes *args,
+                                   uint32_t n_args)
 {
     /* The cast to int avoids a compiler warning about the enum values that the switch
      * does not list. */
     switch ((int)command->id) {
     case COMMAND_AUTH: auth_command(s, c, args, n_args); return;
     case COMMAND_HELLO: auth_hello_command(s, c, args, n_args); return;
-    case COMMAND_MULTI: multi_begin(s, c); return;
-    case COMMAND_EXEC: multi_exec(s, c); return;
-    case COMMAND_DISCARD: multi_discard(s, c); return;
+    case COMMAND_MULTI: multi_command(s, c); return;
+    case COMMAND_EXEC: multi_exec_command(s, c); return;
+    case COMMAND_DISCARD: multi_discard_command(s, c); return;
     case COMMAND_WATCH: watch_command(s, c, command, args, n_args); return;
-    case COMMAND_SELECT: database_select(s, c, args[1]); return;
-    case COMMAND_SWAPDB: database_swap(s, c, args); return;
-    case COMMAND_MIRROR_SWAPDB: database_swap_mirror(s, c, args); return;
-    case COMMAND_WAIT: wait_begin(s, &c->client_ctx, args); return;
-    case COMMAND_WAITAOF: waitaof_begin(s, &c->client_ctx, args); return;
+    case COMMAND_SELECT: database_select_command(s, c, args[1]); return;
+    case COMMAND_SWAPDB: database_swapdb_command(s, c, args); return;
+    case COMMAND_MIRROR_SWAPDB: database_mirror_swapdb_command(s, c, args); return;
+    case COMMAND_WAIT: wait_command(s, &c->client_ctx, args); return;
+    case COMMAND_WAITAOF: waitaof_command(s, &c->client_ctx, args); return;
     case COMMAND_MONITOR: monitor_begin(s, &c->client_ctx); return;
     case COMMAND_SHUTDOWN: shutdown_command(s, c, args, n_args); return;
     case COMMAND_READONLY:
     case COMMAND_READWRITE: client_reply_simple(s, &c->client_ctx, "OK"); return;
     case COMMAND_QUIT:
         client_reply_simple(s, &c->client_ctx, "OK");
-        c->closing = true;
+        c->close_after_reply = true;
         return;
     case COMMAND_RESET:
         session_reset(s, c);
@@ -187,28 +190,30 @@ static void other(struct server *s, struct client *c, const struct command *comm
     case COMMAND_SERVER_ACTIVATE:
         keyspace_run_change_command(s, &c->client_ctx, command, args, n_args);
         return;
-    case COMMAND_KEYSPACE_LIST: keyspace_read(s, c, args, n_args); return;
+    case COMMAND_KEYSPACE_LIST: keyspace_list_or_info_command(s, c, args, n_args); return;
     case COMMAND_KEYSPACE_INFO:
-        if (!keyspace_info_with_usage(s, &c->client_ctx, args[2]))
-            keyspace_read(s, c, args, n_args);
+        if (!keyspace_info_start_with_usage(s, &c->client_ctx, args[2]))
+            keyspace_list_or_info_command(s, c, args, n_args);
         return;
-    case COMMAND_KEYSPACE_CHECK: admin_check(s, &c->client_ctx, args[2]); return;
-    case COMMAND_KEYSPACE_DIGEST: admin_digest(s, &c->client_ctx, args[2]); return;
-    case COMMAND_KEYSPACE_HEALTH: admin_health(s, &c->client_ctx, args, n_args); return;
+    case COMMAND_KEYSPACE_CHECK: admin_keyspace_check_command(s, &c->client_ctx, args[2]); return;
+    case COMMAND_KEYSPACE_DIGEST: admin_keyspace_digest_command(s, &c->client_ctx, args[2]); return;
+    case COMMAND_KEYSPACE_HEALTH:
+        admin_keyspace_health_command(s, &c->client_ctx, args, n_args);
+        return;
     case COMMAND_CONFIG_SET:
         if (users_set_requirepass(s, c, args, n_args)) return;
-        if (admin_config_set_starts(s, &c->client_ctx, args, n_args)) return;
+        if (admin_config_set_start_async(s, &c->client_ctx, args, n_args)) return;
         break;
     case COMMAND_CONFIG_REWRITE: admin_config_rewrite(s, &c->client_ctx); return;
-    case COMMAND_SHARD_LIST: admin_shard_list(s, &c->client_ctx, args, n_args); return;
+    case COMMAND_SHARD_LIST: admin_shard_list_command(s, &c->client_ctx, args, n_args); return;
     case COMMAND_FUNCTION_LOAD:
     case COMMAND_FUNCTION_RESTORE:
     case COMMAND_FUNCTION_DELETE:
     case COMMAND_FUNCTION_FLUSH:
         functions_run_change_command(s, &c->client_ctx, args, n_args);
         return;
-    case COMMAND_SESSION_TOKEN: token_give(s, c); return;
-    case COMMAND_SESSION_RESUME: token_resume(s, c, args[2]); return;
+    case COMMAND_SESSION_TOKEN: session_token_command(s, c); return;
+    case COMMAND_SESSION_RESUME: session_resume_command(s, c, args[2]); return;
     case COMMAND_BACKUP_BEGIN:
     case COMMAND_BACKUP_HOLD:
     case COMMAND_BACKUP_FIX:
@@ -223,12 +228,12 @@ static void other(struct server *s, struct client *c, const struct command *comm
     else if (command->id >= COMMAND_SUBSCRIBE)
         pubsub_execute_command(s, &c->client_ctx, command, args, n_args);
     else
-        admin(s, c, command, args, n_args);
+        execute_admin_command(s, c, command, args, n_args);
 }
 
-static NOT_INLINED void begin_fanout(struct server *s, struct client *c,
-                                     const struct command *command, const struct bytes *args,
-                                     uint32_t n_args)
+static NOT_INLINED void start_fanout_command(struct server *s, struct client *c,
+                                             const struct command *command,
+                                             const struct bytes *args, uint32_t n_args)
 {
     struct slot_set slots;
     const bool is_limited = slot_map_own_slots(s, &c->client_ctx, &slots);
@@ -236,20 +241,20 @@ static NOT_INLINED void begin_fanout(struct server *s, struct client *c,
     fanout_start(s, &c->client_ctx, command, args, n_args, is_limited ? &slots : NULL);
 }
 
-void session_execute(struct server *s, struct client *c, const struct command *command,
-                     const struct bytes *args, uint32_t n_args)
+void session_execute_keyless(struct server *s, struct client *c, const struct command *command,
+                             const struct bytes *args, uint32_t n_args)
 {
     if (command->flags & CF_FANOUT)
-        begin_fanout(s, c, command, args, n_args);
+        start_fanout_command(s, c, command, args, n_args);
     else if ((command->flags & CF_KEYLESS) && command->id != COMMAND_SELECT)
-        keyless(s, c, command, args, n_args);
+        execute_keyless_command(s, c, command, args, n_args);
     else
-        other(s, c, command, args, n_args);
+        dispatch_by_command_id(s, c, command, args, n_args);
 }
 
 /* Returns whether the command executes immediately inside MULTI instead of being
  * queued. */
-static bool runs_inside_multi(const struct command *command)
+static bool bypasses_multi_queue(const struct command *command)
 {
     switch ((int)command->id) {
     case COMMAND_EXEC:
@@ -262,10 +267,10 @@ static bool runs_inside_multi(const struct command *command)
     return false;
 }
 
-bool session_waits_for_all(const struct client *c, const struct command *command)
+bool command_awaits_earlier_replies(const struct client *c, const struct command *command)
 {
     if (command == NULL) return false;
-    if (c->multi)
+    if (c->in_multi)
         return (c->queue_has_steps && command->id == COMMAND_EXEC) || command->id == COMMAND_RESET;
     if (command->flags & CF_FANOUT) return true;
     if (command->flags & CF_BLOCKING)
@@ -315,27 +320,27 @@ bool session_waits_for_all(const struct client *c, const struct command *command
     return false;
 }
 
-bool session_wants_keys(const struct command *command)
+bool command_accesses_keys(const struct command *command)
 {
     return command != NULL && (command->flags & (CF_SHARD | CF_FANOUT)) != 0;
 }
 
 /* Discards a request id that has been used. The id of CLIENT REQUEST applies to the next
  * command or, if that command is MULTI, to its EXEC. */
-static void dedup_step(struct client *c)
+static void clear_used_request_id(struct client *c)
 {
-    if (!c->dedup_fresh && !c->multi) c->client_ctx.request_id_len = 0;
-    c->dedup_fresh = false;
+    if (!c->request_id_is_new && !c->in_multi) c->client_ctx.request_id_len = 0;
+    c->request_id_is_new = false;
 }
 
 /* Returns whether the command changes state but cannot be deduplicated by a request
  * id. */
-static bool cannot_dedup(const struct command *command)
+static bool cannot_use_request_id(const struct command *command)
 {
     return (command->flags & (CF_WRITE | CF_ADMIN)) != 0 && (command->flags & CF_SHARD) == 0;
 }
 
-static void refuse_dedup(struct server *s, struct client *c, const struct command *command)
+static void refuse_request_id(struct server *s, struct client *c, const struct command *command)
 {
     char text[192];
 
@@ -347,62 +352,64 @@ static void refuse_dedup(struct server *s, struct client *c, const struct comman
 }
 
 /* Makes `command` the client's current command, whose reply is written next. */
-static inline void command_begin(struct server *s, struct client *c, const struct command *command)
+static inline void set_current_command(struct server *s, struct client *c,
+                                       const struct command *command)
 {
     c->client_ctx.reply_skip = c->reply_skip_next;
     c->reply_skip_next = false;
-    dedup_step(c);
+    clear_used_request_id(c);
     c->client_ctx.last_command = command;
     c->client_ctx.commands_total++;
     s->stats.commands++;
 }
 
-void session_command(struct server *s, struct client *c, const struct command *command,
-                     const struct bytes *args, uint32_t n_args)
+void session_dispatch_command(struct server *s, struct client *c, const struct command *command,
+                              const struct bytes *args, uint32_t n_args)
 {
-    const enum feed_access feed = feed_access_of(s, c, command, args, n_args);
-    if (UNLIKELY(feed == FEED_ACCESS_WAITS)) return;
-    /* This check comes early, because database_waits() may create a keyspace. */
-    if (UNLIKELY(permission_lacks(s, c, command, args, n_args)) && feed != FEED_ACCESS_READS) {
-        command_begin(s, c, command);
-        permission_refuse(s, c, command, args, n_args);
+    const enum feed_access feed = feed_access_of_command(s, c, command, args, n_args);
+    if (UNLIKELY(feed == FEED_ACCESS_LOOKING_UP)) return;
+    /* This check comes early, because database_lookup_if_needed() may create a keyspace. */
+    if (UNLIKELY(permission_is_denied(s, c, command, args, n_args)) && feed != FEED_ACCESS_READ) {
+        set_current_command(s, c, command);
+        permission_reply_denied(s, c, command, args, n_args);
         return;
     }
-    const bool may_lack = command != NULL && feed == FEED_ACCESS_NONE &&
-                          database_may_lack(s, c, command);
-    if (UNLIKELY(may_lack) && database_waits(s, c, command, args, n_args)) return;
-    command_begin(s, c, command);
+    const bool may_need_lookup = command != NULL && feed == FEED_ACCESS_NONE &&
+                                 database_may_need_lookup(s, c, command);
+    if (UNLIKELY(may_need_lookup) && database_lookup_if_needed(s, c, command, args, n_args)) return;
+    set_current_command(s, c, command);
     if (UNLIKELY(command == NULL)) {
-        unknown_reply(s, c, args, n_args);
+        reply_to_unknown_command(s, c, args, n_args);
         return;
     }
     if (UNLIKELY(c->client_ctx.tracker != NULL || s->channel->monitors.count > 0) &&
-        (!c->multi || runs_inside_multi(command)))
-        observe_command(s, c, command, args, n_args);
+        (!c->in_multi || bypasses_multi_queue(command)))
+        observe_command_before_run(s, c, command, args, n_args);
     calls_start_timer(s, command, n_args);
     if (UNLIKELY(!command_arity_ok(command, n_args)))
-        wrong_arity(s, c, command);
+        reply_wrong_arity(s, c, command);
     else if (UNLIKELY(!c->client_ctx.authenticated) && !(command->flags & CF_NOAUTH))
         client_reply_error_code(s, &c->client_ctx, ERROR_NOAUTH);
-    else if (UNLIKELY(reads_messages(c)) && !pubsub_allows_while_subscribed(command))
-        refuse_listener(s, c, command);
-    else if (UNLIKELY(c->client_ctx.request_id_len > 0) && !c->multi && cannot_dedup(command))
-        refuse_dedup(s, c, command);
+    else if (UNLIKELY(is_resp2_subscriber(c)) && !pubsub_allows_while_subscribed(command))
+        refuse_in_subscribed_mode(s, c, command);
+    else if (UNLIKELY(c->client_ctx.request_id_len > 0) && !c->in_multi &&
+             cannot_use_request_id(command))
+        refuse_request_id(s, c, command);
     else if (UNLIKELY(feed != FEED_ACCESS_NONE))
         feed_access_execute(s, c, feed, command, args, n_args);
-    else if (UNLIKELY(may_lack) && database_answers(s, c, command, args, n_args))
+    else if (UNLIKELY(may_need_lookup) && database_reply_if_missing(s, c, command, args, n_args))
         return;
-    else if (UNLIKELY(c->multi) && !runs_inside_multi(command))
-        multi_queue(s, c, command, args, n_args);
+    else if (UNLIKELY(c->in_multi) && !bypasses_multi_queue(command))
+        multi_queue_command(s, c, command, args, n_args);
     else if (LIKELY(command->flags & CF_SHARD)) {
         if (UNLIKELY(command->flags & CF_BLOCKING) &&
             blocked_start_command(s, &c->client_ctx, command, args, n_args))
             return;
         if (UNLIKELY(!request_start_command(s, &c->client_ctx, command, args, n_args)))
-            multi_across_shards(s, c, args, n_args);
+            multi_run_cross_shard_command(s, c, args, n_args);
     } else {
         if ((command->flags & CF_FANOUT) || command->id == COMMAND_WATCH)
             calls_set_keyspace_by_first_key(s, &c->client_ctx, command, args, n_args);
-        session_execute(s, c, command, args, n_args);
+        session_execute_keyless(s, c, command, args, n_args);
     }
 }

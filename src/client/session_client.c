@@ -7,22 +7,22 @@
 #include "context/users.h"
 #include "feed/feed.h"
 
-static bool is_plain(struct bytes text)
+static bool is_printable_without_spaces(struct bytes text)
 {
     for (size_t i = 0; i < text.len; i++)
         if (text.at[i] < '!' || text.at[i] > '~') return false;
     return true;
 }
 
-static void keep(char to[CLIENT_NAME_MAX + 1], struct bytes text)
+static void copy_name(char to[CLIENT_NAME_MAX + 1], struct bytes text)
 {
     if (text.len > 0) memcpy(to, text.at, text.len);
     to[text.len] = 0;
 }
 
-bool session_name_set(struct server *s, struct client *c, struct bytes name)
+bool session_set_client_name(struct server *s, struct client *c, struct bytes name)
 {
-    if (!is_plain(name)) {
+    if (!is_printable_without_spaces(name)) {
         client_reply_error(s, &c->client_ctx,
                            "ERR Client names cannot contain spaces, newlines or special "
                            "characters.");
@@ -32,11 +32,11 @@ bool session_name_set(struct server *s, struct client *c, struct bytes name)
         client_reply_error(s, &c->client_ctx, "ERR Client names cannot be longer than 64 bytes.");
         return false;
     }
-    keep(c->client_ctx.name, name);
+    copy_name(c->client_ctx.name, name);
     return true;
 }
 
-static void setinfo(struct server *s, struct client *c, const struct bytes *args)
+static void client_setinfo_command(struct server *s, struct client *c, const struct bytes *args)
 {
     const bool is_name = bytes_equal_nocase(args[2], "lib-name");
 
@@ -47,7 +47,7 @@ static void setinfo(struct server *s, struct client *c, const struct bytes *args
         immediate_reply_end(s, &c->client_ctx);
         return;
     }
-    if (!is_plain(args[3]) || args[3].len > CLIENT_NAME_MAX) {
+    if (!is_printable_without_spaces(args[3]) || args[3].len > CLIENT_NAME_MAX) {
         client_reply_error(s, &c->client_ctx,
                            is_name ? "ERR lib-name cannot contain spaces, newlines or special "
                                      "characters, nor be longer than 64 bytes."
@@ -55,13 +55,13 @@ static void setinfo(struct server *s, struct client *c, const struct bytes *args
                                      "characters, nor be longer than 64 bytes.");
         return;
     }
-    keep(is_name ? c->client_ctx.lib_name : c->lib_ver, args[3]);
+    copy_name(is_name ? c->client_ctx.lib_name : c->lib_ver, args[3]);
     client_reply_simple(s, &c->client_ctx, "OK");
 }
 
 /* ---- LIST, INFO ---- */
 
-static uint32_t answers_count(const struct client *c)
+static uint32_t count_pending_replies(const struct client *c)
 {
     uint32_t n = 0;
 
@@ -71,11 +71,11 @@ static uint32_t answers_count(const struct client *c)
 }
 
 /* Appends the line of client `c`, as the client `viewer` may see it. */
-static void line(const struct server *s, const struct client *c, const struct client *viewer,
-                 struct buf *out)
+static void append_client_line(const struct server *s, const struct client *c,
+                               const struct client *viewer, struct buf *out)
 {
-    const unsigned long long age = (s->now.ns - c->born.ns) / NS_PER_SEC;
-    const unsigned long long idle = (s->now.ns - c->active.ns) / NS_PER_SEC;
+    const unsigned long long age = (s->now.ns - c->created_at.ns) / NS_PER_SEC;
+    const unsigned long long idle = (s->now.ns - c->last_active_at.ns) / NS_PER_SEC;
     const struct bytes laddr = s->config.advertise_client;
     char flags[4] = "N";
 
@@ -83,15 +83,15 @@ static void line(const struct server *s, const struct client *c, const struct cl
         flags[0] = 'P';
     else if (hmap_find(&s->channel->monitors, c->client_ctx.conn.v) != NULL)
         flags[0] = 'O';
-    else if (c->multi)
+    else if (c->in_multi)
         flags[0] = 'x';
-    else if (c->client_ctx.awaits_command || c->client_ctx.awaits_all_replies || c->postponed)
+    else if (c->client_ctx.awaits_command || c->client_ctx.awaits_all_replies || c->awaits_unpause)
         flags[0] = 'b';
-    else if (c->closing)
+    else if (c->close_after_reply)
         flags[0] = 'c';
     else if (c->client_ctx.tracker != NULL)
         flags[0] = 't';
-    else if (c->local)
+    else if (c->is_admin_socket)
         flags[0] = 'U';
     buf_putf(out, "id=%llu addr=%s laddr=%.*s fd=%llu name=%s age=%llu idle=%llu flags=%s ",
              (unsigned long long)c->client_ctx.id, c->client_ctx.address, (int)laddr.len,
@@ -102,32 +102,33 @@ static void line(const struct server *s, const struct client *c, const struct cl
              "multi-mem=%zu rbs=0 rbp=0 obl=0 oll=%u omem=%llu tot-mem=%llu ",
              c->client_ctx.database, c->client_ctx.n_subscriptions[CHANNEL_NAME],
              c->client_ctx.n_subscriptions[CHANNEL_PATTERN],
-             c->client_ctx.n_subscriptions[CHANNEL_SHARD], c->multi ? (int)c->n_queued : -1,
-             c->in.len - c->in_at, c->in.cap - c->in.len, c->queue.len, answers_count(c),
-             (unsigned long long)c->client_ctx.pending_reply_bytes,
-             (unsigned long long)sizeof *c + c->in.cap + c->queue.cap +
+             c->client_ctx.n_subscriptions[CHANNEL_SHARD], c->in_multi ? (int)c->n_queued : -1,
+             c->input.len - c->input_offset, c->input.cap - c->input.len, c->multi_queue.len,
+             count_pending_replies(c), (unsigned long long)c->client_ctx.pending_reply_bytes,
+             (unsigned long long)sizeof *c + c->input.cap + c->multi_queue.cap +
                  c->client_ctx.pending_reply_bytes);
     buf_putf(out, "events=%s cmd=%s user=%s redir=%lld resp=%u lib-name=%s lib-ver=%s ",
-             c->send_busy ? "rw" : "r",
+             c->is_sending ? "rw" : "r",
              c->client_ctx.last_command == NULL ? "NULL" : c->client_ctx.last_command->name,
              (const char *)c->client_ctx.user->name.at,
              (long long)tracking_redirect(c->client_ctx.tracker), c->client_ctx.resp,
              c->client_ctx.lib_name, c->lib_ver);
-    auth_describe(c, viewer, out);
+    auth_append_client_fields(c, viewer, out);
     buf_put_u8(out, '\n');
 }
 
-void session_client_describe(const struct server *s, const struct client_ctx *c, struct buf *out)
+void session_describe_client(const struct server *s, const struct client_ctx *c, struct buf *out)
 {
     /* Client libraries parse the line, so it needs all fields even without a client. */
     const struct acl_user no_user = {.name = BYTES_OF("")};
-    const struct client none = {.client_ctx.user = &no_user, .born = s->now, .active = s->now};
+    const struct client none = {
+        .client_ctx.user = &no_user, .created_at = s->now, .last_active_at = s->now};
 
-    line(s, c != NULL ? (const struct client *)(const void *)c : &none, NULL, out);
+    append_client_line(s, c != NULL ? (const struct client *)(const void *)c : &none, NULL, out);
     out->len--; /* Remove the newline. */
 }
 
-static bool is_listed(const struct client *c, const struct bytes *ids, uint32_t n_ids)
+static bool client_id_is_listed(const struct client *c, const struct bytes *ids, uint32_t n_ids)
 {
     if (n_ids == 0) return true;
     for (uint32_t i = 0; i < n_ids; i++) {
@@ -137,12 +138,13 @@ static bool is_listed(const struct client *c, const struct bytes *ids, uint32_t 
     return false;
 }
 
-static void reply_lines(struct server *s, struct client *c, const struct bytes *ids, uint32_t n_ids)
+static void reply_client_lines(struct server *s, struct client *c, const struct bytes *ids,
+                               uint32_t n_ids)
 {
     struct buf text = buf_new(s->mem);
 
     for (const struct client *o = s->client->first; o != NULL; o = o->next)
-        if (is_listed(o, ids, n_ids)) line(s, o, c, &text);
+        if (client_id_is_listed(o, ids, n_ids)) append_client_line(s, o, c, &text);
     struct reply r = immediate_reply_begin(&c->client_ctx);
     reply_verbatim(&r, "txt", buf_bytes(&text));
     immediate_reply_end(s, &c->client_ctx);
@@ -160,7 +162,7 @@ static bool type_is_normal(struct bytes type, bool *known)
     return normal;
 }
 
-static void unknown_type(struct server *s, struct client *c, struct bytes type)
+static void reply_unknown_client_type(struct server *s, struct client *c, struct bytes type)
 {
     struct reply r = immediate_reply_begin(&c->client_ctx);
 
@@ -169,19 +171,20 @@ static void unknown_type(struct server *s, struct client *c, struct bytes type)
     immediate_reply_end(s, &c->client_ctx);
 }
 
-static void list(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args)
+static void client_list_command(struct server *s, struct client *c, const struct bytes *args,
+                                uint32_t n_args)
 {
     if (n_args == 2) {
-        reply_lines(s, c, NULL, 0);
+        reply_client_lines(s, c, NULL, 0);
     } else if (n_args == 4 && bytes_equal_nocase(args[2], "type")) {
         bool known;
         const bool normal = type_is_normal(args[3], &known);
         if (!known) {
-            unknown_type(s, c, args[3]);
+            reply_unknown_client_type(s, c, args[3]);
             return;
         }
         static const struct bytes nobody = {(const uint8_t *)"0", 1};
-        reply_lines(s, c, normal ? NULL : &nobody, normal ? 0 : 1);
+        reply_client_lines(s, c, normal ? NULL : &nobody, normal ? 0 : 1);
     } else if (n_args > 3 && bytes_equal_nocase(args[2], "id")) {
         for (uint32_t i = 3; i < n_args; i++) {
             int64_t id;
@@ -189,17 +192,17 @@ static void list(struct server *s, struct client *c, const struct bytes *args, u
             client_reply_error(s, &c->client_ctx, "ERR Invalid client ID");
             return;
         }
-        reply_lines(s, c, args + 3, n_args - 3);
+        reply_client_lines(s, c, args + 3, n_args - 3);
     } else {
         client_reply_error_code(s, &c->client_ctx, ERROR_SYNTAX);
     }
 }
 
-static void info(struct server *s, struct client *c)
+static void client_info_command(struct server *s, struct client *c)
 {
     struct buf text = buf_new(s->mem);
 
-    line(s, c, c, &text);
+    append_client_line(s, c, c, &text);
     struct reply r = immediate_reply_begin(&c->client_ctx);
     reply_verbatim(&r, "txt", buf_bytes(&text));
     immediate_reply_end(s, &c->client_ctx);
@@ -208,16 +211,16 @@ static void info(struct server *s, struct client *c)
 
 /* ---- KILL ---- */
 
-struct kill {
-    bool by_id, by_address, by_local, skip_me, nobody, by_age, by_user;
+struct kill_filter {
+    bool by_id, by_address, by_local_address, skip_me, matches_nobody, by_age, by_user;
     int64_t id, age_s;
-    struct bytes address, local, user;
+    struct bytes address, local_address, user;
 };
 
 /* Parses one option of CLIENT KILL. Returns an error text, or NULL on success. An unknown
  * TYPE is stored in `type`. */
-static const char *kill_option(struct kill *k, struct bytes name, struct bytes value,
-                               struct bytes *type)
+static const char *parse_kill_option(struct kill_filter *k, struct bytes name, struct bytes value,
+                                     struct bytes *type)
 {
     if (bytes_equal_nocase(name, "id")) {
         if (!parse_i64(value, &k->id) || k->id < 1) return "ERR client-id should be greater than 0";
@@ -226,11 +229,11 @@ static const char *kill_option(struct kill *k, struct bytes name, struct bytes v
         k->by_address = true;
         k->address = value;
     } else if (bytes_equal_nocase(name, "laddr")) {
-        k->by_local = true;
-        k->local = value;
+        k->by_local_address = true;
+        k->local_address = value;
     } else if (bytes_equal_nocase(name, "type")) {
         bool known;
-        if (!type_is_normal(value, &known)) k->nobody = true;
+        if (!type_is_normal(value, &known)) k->matches_nobody = true;
         if (!known) *type = value;
     } else if (bytes_equal_nocase(name, "user")) {
         k->by_user = true;
@@ -251,68 +254,72 @@ static const char *kill_option(struct kill *k, struct bytes name, struct bytes v
     return NULL;
 }
 
-static bool is_meant(const struct server *s, const struct kill *k, const struct client *c)
+static bool matches_kill_filter(const struct server *s, const struct kill_filter *k,
+                                const struct client *c)
 {
-    if (k->nobody || c->dropped) return false;
+    if (k->matches_nobody || c->close_asap) return false;
     if (k->by_id && (uint64_t)k->id != c->client_ctx.id) return false;
     if (k->by_address && !bytes_equal(k->address, bytes_of_str(c->client_ctx.address)))
         return false;
     if (k->by_user && !bytes_equal(k->user, c->client_ctx.user->name)) return false;
-    if (k->by_local && !bytes_equal(k->local, s->config.advertise_client)) return false;
-    if (k->by_age && (int64_t)((s->now.ns - c->born.ns) / NS_PER_SEC) < k->age_s) return false;
+    if (k->by_local_address && !bytes_equal(k->local_address, s->config.advertise_client))
+        return false;
+    if (k->by_age && (int64_t)((s->now.ns - c->created_at.ns) / NS_PER_SEC) < k->age_s)
+        return false;
     return true;
 }
 
 /* Disconnects the matching clients and returns their number. If the calling client
  * matches, it receives the reply before its connection closes. */
-static uint32_t kill_all(struct server *s, struct client *me, const struct kill *k)
+static uint32_t kill_matching_clients(struct server *s, struct client *me,
+                                      const struct kill_filter *k)
 {
     uint32_t n = 0;
 
     for (struct client *c = s->client->first; c != NULL; c = c->next) {
-        if (!is_meant(s, k, c) || (c == me && k->skip_me)) continue;
+        if (!matches_kill_filter(s, k, c) || (c == me && k->skip_me)) continue;
         if (c == me)
-            c->closing = true;
+            c->close_after_reply = true;
         else
-            client_drop(s, c, "CLIENT KILL");
+            client_close_async(s, c, "CLIENT KILL");
         n++;
     }
     return n;
 }
 
-static void kill_old_form(struct server *s, struct client *c, struct bytes address)
+static void kill_by_address(struct server *s, struct client *c, struct bytes address)
 {
-    const struct kill k = {.by_address = true, .address = address};
+    const struct kill_filter k = {.by_address = true, .address = address};
 
-    if (kill_all(s, c, &k) == 0)
+    if (kill_matching_clients(s, c, &k) == 0)
         client_reply_error(s, &c->client_ctx, "ERR No such client");
     else
         client_reply_simple(s, &c->client_ctx, "OK");
 }
 
-static void kill_clients(struct server *s, struct client *c, const struct bytes *args,
-                         uint32_t n_args)
+static void client_kill_command(struct server *s, struct client *c, const struct bytes *args,
+                                uint32_t n_args)
 {
-    struct kill k = {.skip_me = true};
+    struct kill_filter k = {.skip_me = true};
     struct bytes type = {NULL, 0};
 
     if (n_args == 3) {
-        kill_old_form(s, c, args[2]);
+        kill_by_address(s, c, args[2]);
         return;
     }
-    const char *wrong = n_args % 2 == 0 ? NULL : error_by_code(ERROR_SYNTAX)->text;
-    for (uint32_t i = 2; wrong == NULL && i + 1 < n_args; i += 2)
-        wrong = kill_option(&k, args[i], args[i + 1], &type);
-    if (wrong == NULL && k.by_user && users_find(s, k.user) == NULL) wrong = "ERR No such user";
-    if (wrong != NULL) {
-        client_reply_error(s, &c->client_ctx, wrong);
+    const char *error = n_args % 2 == 0 ? NULL : error_by_code(ERROR_SYNTAX)->text;
+    for (uint32_t i = 2; error == NULL && i + 1 < n_args; i += 2)
+        error = parse_kill_option(&k, args[i], args[i + 1], &type);
+    if (error == NULL && k.by_user && users_find(s, k.user) == NULL) error = "ERR No such user";
+    if (error != NULL) {
+        client_reply_error(s, &c->client_ctx, error);
         return;
     }
     if (type.at != NULL) {
-        unknown_type(s, c, type);
+        reply_unknown_client_type(s, c, type);
         return;
     }
-    const uint32_t n = kill_all(s, c, &k);
+    const uint32_t n = kill_matching_clients(s, c, &k);
     struct reply r = immediate_reply_begin(&c->client_ctx);
     reply_int(&r, n);
     immediate_reply_end(s, &c->client_ctx);
@@ -320,7 +327,8 @@ static void kill_clients(struct server *s, struct client *c, const struct bytes 
 
 /* ---- other subcommands ---- */
 
-static void unblock(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args)
+static void client_unblock_command(struct server *s, struct client *c, const struct bytes *args,
+                                   uint32_t n_args)
 {
     const bool error = n_args == 4 && bytes_equal_nocase(args[3], "error");
     struct client *other = s->client->first;
@@ -348,7 +356,7 @@ static void unblock(struct server *s, struct client *c, const struct bytes *args
     immediate_reply_end(s, &c->client_ctx);
 }
 
-static void set_reply(struct server *s, struct client *c, struct bytes mode)
+static void set_reply_mode(struct server *s, struct client *c, struct bytes mode)
 {
     if (bytes_equal_nocase(mode, "on")) {
         c->client_ctx.reply_off = c->client_ctx.reply_skip = false;
@@ -362,7 +370,7 @@ static void set_reply(struct server *s, struct client *c, struct bytes mode)
     }
 }
 
-static void set_flag(struct server *s, struct client *c, bool *flag, struct bytes mode)
+static void set_on_off_flag(struct server *s, struct client *c, bool *flag, struct bytes mode)
 {
     const bool on = bytes_equal_nocase(mode, "on");
 
@@ -374,7 +382,7 @@ static void set_flag(struct server *s, struct client *c, bool *flag, struct byte
     client_reply_simple(s, &c->client_ctx, "OK");
 }
 
-static void reply_number(struct server *s, struct client *c)
+static void reply_client_id(struct server *s, struct client *c)
 {
     struct reply r = immediate_reply_begin(&c->client_ctx);
 
@@ -382,7 +390,7 @@ static void reply_number(struct server *s, struct client *c)
     immediate_reply_end(s, &c->client_ctx);
 }
 
-static void reply_name(struct server *s, struct client *c)
+static void reply_client_name(struct server *s, struct client *c)
 {
     struct reply r = immediate_reply_begin(&c->client_ctx);
 
@@ -393,7 +401,7 @@ static void reply_name(struct server *s, struct client *c)
     immediate_reply_end(s, &c->client_ctx);
 }
 
-static void request_id(struct server *s, struct client *c, struct bytes id)
+static void client_request_command(struct server *s, struct client *c, struct bytes id)
 {
     if (id.len == 0 || id.len > FORWARD_DEDUP_MAX) {
         client_reply_error(s, &c->client_ctx,
@@ -401,7 +409,7 @@ static void request_id(struct server *s, struct client *c, struct bytes id)
         return;
     }
     permission_set_request_id(s, &c->client_ctx, id);
-    c->dedup_fresh = true;
+    c->request_id_is_new = true;
     client_reply_simple(s, &c->client_ctx, "OK");
 }
 
@@ -409,27 +417,27 @@ void session_client_command(struct server *s, struct client *c, const struct com
                             const struct bytes *args, uint32_t n_args)
 {
     switch ((int)command->id) {
-    case COMMAND_CLIENT_ID: reply_number(s, c); return;
-    case COMMAND_CLIENT_GETNAME: reply_name(s, c); return;
+    case COMMAND_CLIENT_ID: reply_client_id(s, c); return;
+    case COMMAND_CLIENT_GETNAME: reply_client_name(s, c); return;
     case COMMAND_CLIENT_SETNAME:
-        if (session_name_set(s, c, args[2])) client_reply_simple(s, &c->client_ctx, "OK");
+        if (session_set_client_name(s, c, args[2])) client_reply_simple(s, &c->client_ctx, "OK");
         return;
-    case COMMAND_CLIENT_SETINFO: setinfo(s, c, args); return;
-    case COMMAND_CLIENT_INFO: info(s, c); return;
-    case COMMAND_CLIENT_LIST: list(s, c, args, n_args); return;
-    case COMMAND_CLIENT_KILL: kill_clients(s, c, args, n_args); return;
-    case COMMAND_CLIENT_UNBLOCK: unblock(s, c, args, n_args); return;
-    case COMMAND_CLIENT_PAUSE: pause_command(s, c, args, n_args); return;
+    case COMMAND_CLIENT_SETINFO: client_setinfo_command(s, c, args); return;
+    case COMMAND_CLIENT_INFO: client_info_command(s, c); return;
+    case COMMAND_CLIENT_LIST: client_list_command(s, c, args, n_args); return;
+    case COMMAND_CLIENT_KILL: client_kill_command(s, c, args, n_args); return;
+    case COMMAND_CLIENT_UNBLOCK: client_unblock_command(s, c, args, n_args); return;
+    case COMMAND_CLIENT_PAUSE: client_pause_command(s, c, args, n_args); return;
     case COMMAND_CLIENT_UNPAUSE:
-        pause_end(s);
+        client_pause_end(s);
         client_reply_simple(s, &c->client_ctx, "OK");
         return;
-    case COMMAND_CLIENT_REPLY: set_reply(s, c, args[2]); return;
-    case COMMAND_CLIENT_NO_EVICT: set_flag(s, c, &c->client_ctx.no_evict, args[2]); return;
-    case COMMAND_CLIENT_NO_TOUCH: set_flag(s, c, &c->client_ctx.no_touch, args[2]); return;
+    case COMMAND_CLIENT_REPLY: set_reply_mode(s, c, args[2]); return;
+    case COMMAND_CLIENT_NO_EVICT: set_on_off_flag(s, c, &c->client_ctx.no_evict, args[2]); return;
+    case COMMAND_CLIENT_NO_TOUCH: set_on_off_flag(s, c, &c->client_ctx.no_touch, args[2]); return;
     case COMMAND_CLIENT_IMPORT:
         if (s->meta.cluster.feature_level >= META_FEATURE_MIRROR)
-            set_flag(s, c, &c->client_ctx.is_importing, args[2]);
+            set_on_off_flag(s, c, &c->client_ctx.is_importing, args[2]);
         else
             client_reply_error_code(s, &c->client_ctx,
                                     s->meta.has_cluster ? ERROR_IMPORT_VERSION : ERROR_NOLEADER);
@@ -440,7 +448,7 @@ void session_client_command(struct server *s, struct client *c, const struct com
     case COMMAND_CLIENT_TRACKINGINFO:
         session_tracking_command(s, &c->client_ctx, command, args, n_args);
         return;
-    case COMMAND_CLIENT_REQUEST: request_id(s, c, args[2]); return;
+    case COMMAND_CLIENT_REQUEST: client_request_command(s, c, args[2]); return;
     }
     check(false);
 }

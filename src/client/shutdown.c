@@ -19,7 +19,7 @@ enum {
     OPTION_UNKNOWN = 1 << 5,
 };
 
-static uint32_t option_of(struct bytes word)
+static uint32_t parse_shutdown_option(struct bytes word)
 {
     if (bytes_equal_nocase(word, "nosave")) return OPTION_NOSAVE;
     if (bytes_equal_nocase(word, "save")) return OPTION_SAVE;
@@ -39,7 +39,7 @@ static bool options_are_valid(uint32_t options)
  * the shutdown. */
 static bool shutdown_step(struct server *s, struct task *t)
 {
-    if (s->client->stop != STOP_NONE) return false;
+    if (s->client->stop_cause != STOP_NONE) return false;
     reply_error(&(struct reply){&t->reply->bytes, t->resp},
                 "ERR Errors trying to SHUTDOWN. Check logs.");
     return true;
@@ -47,14 +47,14 @@ static bool shutdown_step(struct server *s, struct task *t)
 
 static void shutdown_abort(struct server *s, struct client_ctx *c)
 {
-    switch (s->client->stop) {
+    switch (s->client->stop_cause) {
     case STOP_NONE: client_reply_error(s, c, "ERR No shutdown in progress."); return;
     case STOP_SIGNAL:
         client_reply_error(s, c, "ERR a shutdown by SIGTERM or SIGINT cannot be aborted");
         return;
     case STOP_COMMAND: break;
     }
-    s->client->stop = STOP_NONE;
+    s->client->stop_cause = STOP_NONE;
     if (s->phase == PHASE_STOPPING) s->phase = PHASE_RUNNING;
     server_log(s, LOG_INFO, "shutdown aborted by client %llu at %s", (unsigned long long)c->id,
                c->address);
@@ -67,7 +67,7 @@ void shutdown_command(struct server *s, struct client *c, const struct bytes *ar
     uint32_t options = 0;
 
     for (uint32_t i = 1; i < n_args; i++)
-        options |= option_of(args[i]);
+        options |= parse_shutdown_option(args[i]);
     if (!options_are_valid(options)) {
         client_reply_error_code(s, &c->client_ctx, ERROR_SYNTAX);
         return;
@@ -78,6 +78,6 @@ void shutdown_command(struct server *s, struct client *c, const struct bytes *ar
     }
     server_log(s, LOG_INFO, "shutdown requested by client %llu at %s",
                (unsigned long long)c->client_ctx.id, c->client_ctx.address);
-    if (s->client->stop == STOP_NONE) s->client->stop = STOP_COMMAND;
+    if (s->client->stop_cause == STOP_NONE) s->client->stop_cause = STOP_COMMAND;
     task_start(s, task_new(s, &c->client_ctx, &kind));
 }

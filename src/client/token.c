@@ -36,7 +36,7 @@ enum {
 
 /* Updates a position from this server's replica before the position goes into a token. A
  * position that was uncommitted when it was recorded may be committed by now. */
-static void settle(struct server *s, struct client_position *p)
+static void refresh_token_position(struct server *s, struct client_position *p)
 {
     struct group_state *gs = server_group_state_find(s, p->group);
 
@@ -45,17 +45,17 @@ static void settle(struct server *s, struct client_position *p)
          * this server's replica still lacks writes that the connection saw there, keep
          * the old position. */
         if (shard_check_position(gs->shard, &p->seen) != POSITION_REACHED) return;
-        const struct shard_position here = shard_session_position(gs->shard);
+        const struct shard_position local = shard_session_position(gs->shard);
         /* An index of 0 means that this replica currently cannot write to its log, and so
          * cannot provide a newer position. The token then keeps the old position. */
-        if (here.index.v > 0) p->seen = here;
+        if (local.index.v > 0) p->seen = local;
         group_state_mark_dirty(s, gs);
         return;
     }
     if (p->seen.is_committed || gs == NULL || gs->shard == NULL) return;
-    const struct shard_position here = shard_position_at(gs->shard, p->seen.index);
-    if (here.term.v == p->seen.term.v && here.index.v == p->seen.index.v)
-        p->seen.is_committed = here.is_committed;
+    const struct shard_position local = shard_position_at(gs->shard, p->seen.index);
+    if (local.term.v == p->seen.term.v && local.index.v == p->seen.index.v)
+        p->seen.is_committed = local.is_committed;
 }
 
 static bool is_in_token(const struct client *c, const struct client_position *p)
@@ -63,7 +63,7 @@ static bool is_in_token(const struct client *c, const struct client_position *p)
     return p->seen.index.v != 0 && !source_position_is_covered(&c->client_ctx, p->group);
 }
 
-static uint32_t count_seen(const struct client *c)
+static uint32_t count_token_positions(const struct client *c)
 {
     uint32_t n = 0;
 
@@ -72,9 +72,9 @@ static uint32_t count_seen(const struct client *c)
     return n;
 }
 
-void token_give(struct server *s, struct client *c)
+void session_token_command(struct server *s, struct client *c)
 {
-    const uint32_t n_seen = count_seen(c);
+    const uint32_t n_seen = count_token_positions(c);
 
     if (n_seen > TOKEN_SHARDS_MAX) {
         client_reply_error(
@@ -90,7 +90,7 @@ void token_give(struct server *s, struct client *c)
     for (uint32_t i = 0; i < c->client_ctx.n_positions; i++) {
         struct client_position *p = &c->client_ctx.positions[i];
         if (!is_in_token(c, p)) continue;
-        settle(s, p);
+        refresh_token_position(s, p);
         buf_put_varint(&token, p->group.v);
         buf_put_varint(&token, p->seen.index.v);
         buf_put_varint(&token, p->seen.term.v);
@@ -107,9 +107,9 @@ void token_give(struct server *s, struct client *c)
 
 /* ---- SESSION RESUME ---- */
 
-enum token_result { TOKEN_GOOD = 1, TOKEN_MALFORMED, TOKEN_FOREIGN };
+enum token_result { TOKEN_VALID = 1, TOKEN_MALFORMED, TOKEN_OTHER_CLUSTER };
 
-static bool position_get(struct cursor *in, struct client_position *out)
+static bool decode_token_position(struct cursor *in, struct client_position *out)
 {
     uint64_t group;
     uint8_t settled;
@@ -126,10 +126,11 @@ static bool position_get(struct cursor *in, struct client_position *out)
 
 /* Decodes a token. With `c` NULL, the function only validates. The caller validates first
  * and then decodes again with `c`, so that an invalid token changes nothing. */
-static enum token_result token_read(struct bytes token, struct cluster_id cluster, struct client *c)
+static enum token_result decode_token(struct bytes token, struct cluster_id cluster,
+                                      struct client *c)
 {
     struct client_position p;
-    uint64_t its_cluster, n;
+    uint64_t token_cluster, n;
     uint8_t format;
 
     if (token.len < sizeof(uint64_t)) return TOKEN_MALFORMED;
@@ -137,17 +138,17 @@ static enum token_result token_read(struct bytes token, struct cluster_id cluste
     if (load_u64le(token.at + body.len) != hash64(body)) return TOKEN_MALFORMED;
     struct cursor in = cursor_of(body);
     if (!get_u8(&in, &format) || format != TOKEN_FORMAT) return TOKEN_MALFORMED;
-    if (!get_u64(&in, &its_cluster) || !get_varint(&in, &n)) return TOKEN_MALFORMED;
-    if (its_cluster != cluster.v) return TOKEN_FOREIGN;
+    if (!get_u64(&in, &token_cluster) || !get_varint(&in, &n)) return TOKEN_MALFORMED;
+    if (token_cluster != cluster.v) return TOKEN_OTHER_CLUSTER;
     if (n > TOKEN_SHARDS_MAX) return TOKEN_MALFORMED;
     for (uint64_t i = 0; i < n; i++) {
-        if (!position_get(&in, &p)) return TOKEN_MALFORMED;
+        if (!decode_token_position(&in, &p)) return TOKEN_MALFORMED;
         if (c != NULL) client_record_position(&c->client_ctx, p.group, &p.seen, false);
     }
-    return cursor_remaining(&in) == 0 ? TOKEN_GOOD : TOKEN_MALFORMED;
+    return cursor_remaining(&in) == 0 ? TOKEN_VALID : TOKEN_MALFORMED;
 }
 
-void token_resume(struct server *s, struct client *c, struct bytes text)
+void session_resume_command(struct server *s, struct client *c, struct bytes text)
 {
     if (c->client_ctx.n_watches > 0) {
         client_reply_error(s, &c->client_ctx,
@@ -158,23 +159,23 @@ void token_resume(struct server *s, struct client *c, struct bytes text)
     enum token_result result = TOKEN_MALFORMED;
 
     if (text.len <= 2 * TOKEN_BYTES_MAX && hex_decode(text, &token))
-        result = token_read(buf_bytes(&token), s->identity.cluster, NULL);
+        result = decode_token(buf_bytes(&token), s->identity.cluster, NULL);
     switch (result) {
-    case TOKEN_GOOD:
+    case TOKEN_VALID:
         /* This mutant, a deliberate bug for the simulator, ignores the token. */
         if (s->config.mutant == MUTANT_token_ignored) {
             client_reply_simple(s, &c->client_ctx, "OK");
             break;
         }
         client_clear_read_positions(&c->client_ctx);
-        result = token_read(buf_bytes(&token), s->identity.cluster, c);
-        check(result == TOKEN_GOOD);
+        result = decode_token(buf_bytes(&token), s->identity.cluster, c);
+        check(result == TOKEN_VALID);
         c->client_ctx.has_unknown_shards = true;
         c->client_ctx.has_session = true;
         client_reply_simple(s, &c->client_ctx, "OK");
         break;
     case TOKEN_MALFORMED: client_reply_error(s, &c->client_ctx, "ERR invalid session token"); break;
-    case TOKEN_FOREIGN:
+    case TOKEN_OTHER_CLUSTER:
         client_reply_error(s, &c->client_ctx, "ERR this session token belongs to another cluster");
         break;
     }

@@ -5,21 +5,22 @@
 #include "context/users.h"
 
 /* A connection keeps its place at least this long, because its AUTH may be on the way. */
-enum { PROTECTED_MS = 1000 };
+enum { EVICTION_GRACE_MS = 1000 };
 
 static bool may_evict(const struct server *s, const struct client *c)
 {
-    return !c->client_ctx.authenticated && !c->extra && c->unauthenticated_since.ns != 0 &&
-           s->now.ns >= c->unauthenticated_since.ns + PROTECTED_MS * NS_PER_MS;
+    return !c->client_ctx.authenticated && !c->is_over_maxclients &&
+           c->unauthenticated_since.ns != 0 &&
+           s->now.ns >= c->unauthenticated_since.ns + EVICTION_GRACE_MS * NS_PER_MS;
 }
 
-static void close_client(struct server *s, struct client *c, const char *why)
+static void close_unauthenticated_client(struct server *s, struct client *c, const char *why)
 {
-    s->stats.auth_disconnections += !c->dropped;
-    client_drop(s, c, why);
+    s->stats.auth_disconnections += !c->close_asap;
+    client_close_async(s, c, why);
 }
 
-void unauthenticated_sweep(struct server *s)
+void unauthenticated_close_expired(struct server *s)
 {
     const uint64_t timeout_ns = s->config.limits.auth_timeout_ns;
 
@@ -32,13 +33,13 @@ void unauthenticated_sweep(struct server *s)
         }
         if (c->unauthenticated_since.ns == 0) c->unauthenticated_since = s->now;
         if (timeout_ns > 0 && s->now.ns >= c->unauthenticated_since.ns + timeout_ns)
-            close_client(s, c, "it did not authenticate within auth-timeout");
+            close_unauthenticated_client(s, c, "it did not authenticate within auth-timeout");
         else
             s->client->n_unauthenticated += may_evict(s, c);
     }
 }
 
-bool unauthenticated_evict(struct server *s)
+bool unauthenticated_evict_one(struct server *s)
 {
     struct client *c = s->client->first;
 
@@ -48,7 +49,8 @@ bool unauthenticated_evict(struct server *s)
         c = c->next;
     s->client->n_unauthenticated = c != NULL ? s->client->n_unauthenticated - 1 : 0;
     if (c == NULL) return false;
-    close_client(s, c, "it had not authenticated, and a new connection needed its place");
-    client_disconnect(s, c, c->why);
+    close_unauthenticated_client(s, c,
+                                 "it had not authenticated, and a new connection needed its place");
+    client_close_now(s, c, c->close_reason);
     return true;
 }

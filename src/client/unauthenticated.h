@@ -15,7 +15,7 @@
 enum { UNAUTHENTICATED_BUFFER_BYTES = 16 << 10 };
 
 /* Closes the connections whose auth-timeout has passed. Call this periodically. */
-void unauthenticated_sweep(struct server *s);
+void unauthenticated_close_expired(struct server *s);
 /* Closes one connection that has had enough time to authenticate, to free a place below
  * maxclients. Returns false if there is no such connection. */
-bool unauthenticated_evict(struct server *s);
+bool unauthenticated_evict_one(struct server *s);

@@ -7,9 +7,9 @@
 
 enum { UNKNOWN_TEXT_MAX = 128 };
 
-static const struct absent {
+static const struct unsupported_commands {
     const char *names, *reason, *replacement;
-} absent[] = {
+} unsupported[] = {
 #define ABSENT(names, reason, replacement) {names, reason, replacement},
 #include "data/absent.def"
 #undef ABSENT
@@ -17,7 +17,7 @@ static const struct absent {
 
 /* Returns whether the command in `args` starts with `name`, which is "COMMAND" or
  * "COMMAND SUBCOMMAND". */
-static bool call_begins_with(const char *name, const struct bytes *args, uint32_t n_args)
+static bool command_starts_with(const char *name, const struct bytes *args, uint32_t n_args)
 {
     char words[UNKNOWN_TEXT_MAX];
 
@@ -30,8 +30,9 @@ static bool call_begins_with(const char *name, const struct bytes *args, uint32_
 
 /* `row` lists Redis commands that sennit does not support. If `args` is one of them,
  * replies with the reason and what to use instead, and returns true. */
-static bool reply_absent(struct server *s, struct client *c, const struct absent *row,
-                         const struct bytes *args, uint32_t n_args)
+static bool reply_if_unsupported(struct server *s, struct client *c,
+                                 const struct unsupported_commands *row, const struct bytes *args,
+                                 uint32_t n_args)
 {
     for (const char *at = row->names; *at != 0;) {
         char name[UNKNOWN_TEXT_MAX], text[4 * UNKNOWN_TEXT_MAX];
@@ -39,7 +40,7 @@ static bool reply_absent(struct server *s, struct client *c, const struct absent
         while (*at != 0 && *at != ',')
             name[len++] = *at++;
         name[len] = 0;
-        if (call_begins_with(name, args, n_args)) {
+        if (command_starts_with(name, args, n_args)) {
             snprintf(text, sizeof text, "ERR %s is not supported: %s; %s", name, row->reason,
                      row->replacement);
             client_reply_error(s, &c->client_ctx, text);
@@ -50,8 +51,9 @@ static bool reply_absent(struct server *s, struct client *c, const struct absent
     return false;
 }
 
-static void unknown_subcommand(struct server *s, struct client *c, const struct command *container,
-                               const struct bytes *args, uint32_t n_args)
+static void reply_unknown_subcommand(struct server *s, struct client *c,
+                                     const struct command *container, const struct bytes *args,
+                                     uint32_t n_args)
 {
     char text[320], upper[32];
     size_t len = 0;
@@ -75,18 +77,18 @@ static void unknown_subcommand(struct server *s, struct client *c, const struct 
 
 /* Returns whether the input is an HTTP request. A web page can make a browser send such a
  * request to this port, and the request body must not be executed as commands. */
-static bool is_http(const struct bytes *args)
+static bool is_http_request(const struct bytes *args)
 {
     return bytes_equal_nocase(args[0], "post") || bytes_equal_nocase(args[0], "host:");
 }
 
-static void unknown_command(struct server *s, struct client *c, const struct bytes *args,
-                            uint32_t n_args)
+static void reply_unknown_command(struct server *s, struct client *c, const struct bytes *args,
+                                  uint32_t n_args)
 {
-    if (is_http(args)) {
-        client_drop(s, c,
-                    "the client sent an HTTP request; a web page may be using a browser "
-                    "to send commands to this port (cross-protocol scripting)");
+    if (is_http_request(args)) {
+        client_close_async(s, c,
+                           "the client sent an HTTP request; a web page may be using a browser "
+                           "to send commands to this port (cross-protocol scripting)");
         return;
     }
     struct buf text = buf_new(s->mem);
@@ -96,11 +98,11 @@ static void unknown_command(struct server *s, struct client *c, const struct byt
              (const char *)name.at);
     size_t used = 0;
     for (uint32_t i = 1; i < n_args && used < UNKNOWN_TEXT_MAX; i++) {
-        const size_t room = UNKNOWN_TEXT_MAX - used;
+        const size_t free_bytes = UNKNOWN_TEXT_MAX - used;
         const struct bytes arg = redact_argument(args, n_args, i);
-        const size_t take = arg.len < room ? arg.len : room;
-        buf_putf(&text, "'%.*s' ", (int)take, (const char *)arg.at);
-        used += take + 3;
+        const size_t quoted_len = arg.len < free_bytes ? arg.len : free_bytes;
+        buf_putf(&text, "'%.*s' ", (int)quoted_len, (const char *)arg.at);
+        used += quoted_len + 3;
     }
     buf_put_u8(&text, 0);
     client_reply_error(s, &c->client_ctx, (const char *)text.at);
@@ -111,8 +113,8 @@ static void unknown_command(struct server *s, struct client *c, const struct byt
  * After a live migration, the old Redis server is configured as a replica of sennit, which
  * makes it read-only. After NOMASTERLINK, Redis keeps its data and retries once a second.
  * After any other error, Redis retries immediately. */
-static bool reply_replica(struct server *s, struct client *c, const struct bytes *args,
-                          uint32_t n_args)
+static bool reply_if_replica_handshake(struct server *s, struct client *c, const struct bytes *args,
+                                       uint32_t n_args)
 {
     if (n_args > 1 && bytes_equal_nocase(args[0], "replconf"))
         client_reply_simple(s, &c->client_ctx, "OK");
@@ -125,16 +127,17 @@ static bool reply_replica(struct server *s, struct client *c, const struct bytes
     return true;
 }
 
-void unknown_reply(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args)
+void reply_to_unknown_command(struct server *s, struct client *c, const struct bytes *args,
+                              uint32_t n_args)
 {
     const struct command *container;
 
-    if (reply_replica(s, c, args, n_args)) return;
-    for (size_t i = 0; i < sizeof absent / sizeof *absent; i++)
-        if (reply_absent(s, c, &absent[i], args, n_args)) return;
+    if (reply_if_replica_handshake(s, c, args, n_args)) return;
+    for (size_t i = 0; i < sizeof unsupported / sizeof *unsupported; i++)
+        if (reply_if_unsupported(s, c, &unsupported[i], args, n_args)) return;
     (void)command_find(args, n_args, &container);
     if (container != NULL)
-        unknown_subcommand(s, c, container, args, n_args);
+        reply_unknown_subcommand(s, c, container, args, n_args);
     else
-        unknown_command(s, c, args, n_args);
+        reply_unknown_command(s, c, args, n_args);
 }

@@ -20,9 +20,9 @@ enum { COMMAND_BYTES_MAX = 2 * META_USERS_BYTES_MAX };
 
 struct user_command {
     struct task task;
-    struct bytes *args; /* Point into `texts`. */
+    struct bytes *args; /* Point into `args_buf`. */
     uint32_t n_args;
-    struct buf texts;
+    struct buf args_buf;
     struct propagation propagation;
 };
 
@@ -31,13 +31,13 @@ static bool is_subcommand(const struct bytes *args, const char *name)
     return bytes_equal_nocase(args[1], name);
 }
 
-static bool has_clear_password(struct bytes rule)
+static bool has_plaintext_password(struct bytes rule)
 {
     return rule.len > 0 && (rule.at[0] == '>' || rule.at[0] == '<');
 }
 
 /* Returns the request for the meta leader, in which hashes replace the passwords. */
-static struct request *request_with_hashes(struct server *s, const struct user_command *u)
+static struct request *new_request_with_hashes(struct server *s, const struct user_command *u)
 {
     enum { HASH_RULE_BYTES = 1 + 2 * ACL_HASH_BYTES };
     struct bytes *args = mem_alloc(s->mem, u->n_args * sizeof *args);
@@ -47,7 +47,7 @@ static struct request *request_with_hashes(struct server *s, const struct user_c
     buf_reserve(&hashes, (size_t)u->n_args * HASH_RULE_BYTES + 1);
     for (uint32_t i = 0; i < u->n_args; i++) {
         const struct bytes rule = args[i] = u->args[i];
-        if (i < 3 || !is_subcommand(u->args, "setuser") || !has_clear_password(rule)) continue;
+        if (i < 3 || !is_subcommand(u->args, "setuser") || !has_plaintext_password(rule)) continue;
         args[i] = (struct bytes){hashes.at + hashes.len, HASH_RULE_BYTES};
         meta_users_put_hash_rule(&hashes, rule.at[0] == '>' ? '#' : '!',
                                  (struct bytes){rule.at + 1, rule.len - 1});
@@ -59,7 +59,7 @@ static struct request *request_with_hashes(struct server *s, const struct user_c
 }
 
 /* Returns whether the command would succeed. If not, the task's reply is the error. */
-static bool is_valid(struct server *s, struct user_command *u)
+static bool validate_user_command(struct server *s, struct user_command *u)
 {
     struct buf effects = buf_new(s->mem), *out = &u->task.reply->bytes;
 
@@ -72,7 +72,7 @@ static bool is_valid(struct server *s, struct user_command *u)
     return true;
 }
 
-static bool after_position(struct server *s, struct user_command *u)
+static bool continue_after_meta_position(struct server *s, struct user_command *u)
 {
     struct task *t = &u->task;
 
@@ -86,13 +86,13 @@ static bool after_position(struct server *s, struct user_command *u)
         reply_bulk(&(struct reply){&t->reply->bytes, t->resp}, buf_bytes(&s->users->committed));
         return true;
     }
-    if (!is_valid(s, u)) return true;
+    if (!validate_user_command(s, u)) return true;
     t->deadline.ns = 0;
-    task_submit_request(s, t, request_with_hashes(s, u));
+    task_submit_request(s, t, new_request_with_hashes(s, u));
     return false;
 }
 
-static bool after_change(struct server *s, struct user_command *u)
+static bool continue_after_user_change(struct server *s, struct user_command *u)
 {
     struct task *t = &u->task;
 
@@ -109,14 +109,15 @@ static bool after_change(struct server *s, struct user_command *u)
     return false;
 }
 
-static bool command_step(struct server *s, struct task *t)
+static bool user_command_step(struct server *s, struct task *t)
 {
     struct user_command *u = (struct user_command *)(void *)t;
 
-    return t->n_requests == 1 ? after_position(s, u) : after_change(s, u);
+    return t->n_requests == 1 ? continue_after_meta_position(s, u)
+                              : continue_after_user_change(s, u);
 }
 
-static void command_too_late(struct server *s, struct task *t)
+static void on_user_command_timeout(struct server *s, struct task *t)
 {
     (void)s;
     if (t->n_requests == 1)
@@ -127,26 +128,27 @@ static void command_too_late(struct server *s, struct task *t)
                     "enforces it yet; ACL LIST shows the users of the server that you query");
 }
 
-static void command_end(struct server *s, struct task *t)
+static void user_command_cleanup(struct server *s, struct task *t)
 {
     struct user_command *u = (struct user_command *)(void *)t;
-    struct client *c = client_of(t->reply->client_ctx);
+    struct client *c = client_of_ctx(t->reply->client_ctx);
 
     if (c != NULL) c->login.changes_users = false;
     propagation_cancel(s, &u->propagation);
-    buf_free(&u->texts);
+    buf_free(&u->args_buf);
     mem_free(s->mem, u->args, u->n_args * sizeof *u->args);
 }
 
 static bool changes_passwords(struct bytes rule)
 {
-    return has_clear_password(rule) || (rule.len > 0 && (rule.at[0] == '#' || rule.at[0] == '!')) ||
+    return has_plaintext_password(rule) ||
+           (rule.len > 0 && (rule.at[0] == '#' || rule.at[0] == '!')) ||
            bytes_equal_nocase(rule, "nopass") || bytes_equal_nocase(rule, "resetpass");
 }
 
 /* Returns the error for a command that cannot start, or NULL. */
-static const char *refusal_of(const struct server *s, const struct bytes *args, uint32_t n_args,
-                              size_t bytes)
+static const char *check_user_command(const struct server *s, const struct bytes *args,
+                                      uint32_t n_args, size_t bytes)
 {
     if (bytes + n_args * sizeof *args > COMMAND_BYTES_MAX)
         return "ERR the command is too large: the rules of all users may have at most 2 "
@@ -160,20 +162,21 @@ static const char *refusal_of(const struct server *s, const struct bytes *args, 
     return meta_users_unsupported_error(&s->meta);
 }
 
-static void start(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args)
+static void start_user_command(struct server *s, struct client *c, const struct bytes *args,
+                               uint32_t n_args)
 {
     /* The task outlives its client, so that a change is not lost if the client sends the
      * command and disconnects. */
     static const struct task_kind kind = {.size = sizeof(struct user_command),
                                           .outlives_client = true,
-                                          .step = command_step,
-                                          .on_timeout = command_too_late,
-                                          .cleanup = command_end};
+                                          .step = user_command_step,
+                                          .on_timeout = on_user_command_timeout,
+                                          .cleanup = user_command_cleanup};
     size_t bytes = 0;
 
     for (uint32_t i = 0; i < n_args; i++)
         bytes += args[i].len;
-    const char *refusal = refusal_of(s, args, n_args, bytes);
+    const char *refusal = check_user_command(s, args, n_args, bytes);
     if (refusal != NULL) {
         client_reply_error(s, &c->client_ctx, refusal);
         return;
@@ -181,19 +184,19 @@ static void start(struct server *s, struct client *c, const struct bytes *args, 
     struct user_command *u = task_new(s, &c->client_ctx, &kind);
     u->n_args = n_args;
     u->args = mem_alloc(s->mem, n_args * sizeof *args);
-    u->texts = buf_new(s->mem);
-    buf_reserve(&u->texts, bytes);
+    u->args_buf = buf_new(s->mem);
+    buf_reserve(&u->args_buf, bytes);
     for (uint32_t i = 0; i < n_args; i++) {
-        u->args[i] = (struct bytes){u->texts.at + u->texts.len, args[i].len};
-        buf_put(&u->texts, args[i].at, args[i].len);
+        u->args[i] = (struct bytes){u->args_buf.at + u->args_buf.len, args[i].len};
+        buf_put(&u->args_buf, args[i].at, args[i].len);
     }
     c->login.changes_users = true;
     task_submit_request(s, &u->task, meta_position_request(s));
     task_start(s, &u->task);
 }
 
-void users_change(struct server *s, struct client *c, const struct command *command,
-                  const struct bytes *args, uint32_t n_args)
+void users_change_command(struct server *s, struct client *c, const struct command *command,
+                          const struct bytes *args, uint32_t n_args)
 {
     (void)command;
     /* A cluster that cannot store users has none, and its backups must keep working. */
@@ -203,7 +206,7 @@ void users_change(struct server *s, struct client *c, const struct command *comm
         immediate_reply_end(s, &c->client_ctx);
         return;
     }
-    start(s, c, args, n_args);
+    start_user_command(s, c, args, n_args);
 }
 
 bool users_set_requirepass(struct server *s, struct client *c, const struct bytes *args,
@@ -241,7 +244,7 @@ bool users_set_requirepass(struct server *s, struct client *c, const struct byte
         buf_putf(&rule, "nopass");
     const struct bytes setuser[] = {BYTES_OF("ACL"), BYTES_OF("SETUSER"), META_USER_DEFAULT,
                                     BYTES_OF("resetpass"), buf_bytes(&rule)};
-    start(s, c, setuser, sizeof setuser / sizeof *setuser);
+    start_user_command(s, c, setuser, sizeof setuser / sizeof *setuser);
     buf_free(&rule);
     return true;
 }

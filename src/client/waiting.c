@@ -3,7 +3,7 @@
  * server executes only the commands that need no cluster. */
 #include "client/client.h"
 
-static bool needs_cluster(const struct command *command)
+static bool command_needs_cluster(const struct command *command)
 {
     if (command->id >= COMMAND_COMMAND && command->id <= COMMAND_COMMAND_GETKEYS) return false;
     switch ((int)command->id) {
@@ -22,9 +22,9 @@ static bool needs_cluster(const struct command *command)
     return true;
 }
 
-bool waiting_refuses(struct server *s, struct client *c, const struct command *command)
+bool refuse_if_awaiting_cluster(struct server *s, struct client *c, const struct command *command)
 {
-    if (command == NULL || !needs_cluster(command)) return false;
+    if (command == NULL || !command_needs_cluster(command)) return false;
     if (!c->client_ctx.authenticated) {
         client_reply_error_code(s, &c->client_ctx, ERROR_NOAUTH);
         return true;

@@ -3,7 +3,7 @@
  * the key's last change. The connection keeps these positions for the next EXEC. */
 #include "client/multi.h"
 
-static bool is_error(struct bytes reply)
+static bool is_watch_error_reply(struct bytes reply)
 {
     /* A RESP error ends with a newline. A successful reply to WATCH is a list of binary
      * log indexes, so it ends with the top byte of an index. That byte cannot be a
@@ -11,25 +11,25 @@ static bool is_error(struct bytes reply)
     return reply.len > 0 && reply.at[reply.len - 1] == '\n';
 }
 
-struct watch {
+struct watch_task {
     struct task task;
     /* The watched keys by shard. The task sends one request to each shard. */
     struct txn_plan *plan;
-    uint32_t n_asked; /* The number of the plan's shards that have been asked. */
+    uint32_t n_requested; /* The number of the plan's shards that have been asked. */
 };
 
 /* Stores one shard's reply to WATCH, which has the log index of each key's last change.
  * If the keys have moved to another shard since an earlier WATCH, EXEC will report that
  * the watched keys have changed. */
-static void watches_keep(struct client *c, const struct task_result *last,
-                         const struct plan_part *part)
+static void store_watched_keys(struct client *c, const struct task_result *last,
+                               const struct plan_part *part)
 {
     struct cursor in = cursor_of(last->bytes);
     struct forward f = {.n_watches = part->n_watches,
                         .watches = cursor_of(buf_bytes(&part->watches))};
 
     if (c->client_ctx.n_watches == 0) {
-        c->queue_routed = last->routed_meta_version;
+        c->queue_meta_version = last->routed_meta_version;
         c->client_ctx.multi_group = last->group;
     }
     if (c->client_ctx.multi_group.v != last->group.v) c->client_ctx.watches_cross_shard = true;
@@ -40,12 +40,13 @@ static void watches_keep(struct client *c, const struct task_result *last,
         if (!get_u64(&in, &change)) return;
         w.last_change.v = change;
         forward_put_watch(&c->watches, &w);
-        buf_put_u8(&c->watched_in, c->client_ctx.database);
+        buf_put_u8(&c->watch_databases, c->client_ctx.database);
         c->client_ctx.n_watches++;
     }
 }
 
-static void watch_call(struct server *s, struct watch *w, const struct plan_part *part)
+static void submit_watch_request(struct server *s, struct watch_task *w,
+                                 const struct plan_part *part)
 {
     struct request *r = request_new(s, FORWARD_WATCH, part->group, 2);
     const struct forward f = {
@@ -62,12 +63,12 @@ static void watch_call(struct server *s, struct watch *w, const struct plan_part
 
 /* Sets the log position that each shard of the plan must have reached. Returns an error if
  * the client may not watch keys in these shards. */
-static enum error_code plan_complete(const struct server *s, const struct client *c,
-                                     struct txn_plan *p)
+static enum error_code set_required_positions(const struct server *s, const struct client *c,
+                                              struct txn_plan *p)
 {
-    const bool together = p->n_parts == 1 && multi_joins_group(c, p->parts[0].group);
+    const bool in_one_shard = p->n_parts == 1 && multi_all_keys_in_group(c, p->parts[0].group);
 
-    if (!together && !txn_cross_shard_is_allowed(s)) return ERROR_CROSSSLOT;
+    if (!in_one_shard && !txn_cross_shard_is_allowed(s)) return ERROR_CROSSSLOT;
     for (uint32_t i = 0; i < p->n_parts; i++)
         p->parts[i].position = client_required_position(&c->client_ctx, p->parts[i].group);
     p->meta_version = s->meta.version;
@@ -75,78 +76,80 @@ static enum error_code plan_complete(const struct server *s, const struct client
 }
 
 /* Assigns the keys that are not watched yet to their new shards. */
-static enum error_code plan_again(struct server *s, const struct client *c, struct watch *w)
+static enum error_code replan_remaining_keys(struct server *s, const struct client *c,
+                                             struct watch_task *w)
 {
     struct txn_plan *old = w->plan;
-    enum error_code o = ERROR_NONE;
+    enum error_code error = ERROR_NONE;
 
     w->plan = txn_plan_new(s, &c->client_ctx, false);
-    for (uint32_t i = w->n_asked - 1; i < old->n_parts; i++) {
+    for (uint32_t i = w->n_requested - 1; i < old->n_parts; i++) {
         struct forward f = {.n_watches = old->parts[i].n_watches,
                             .watches = cursor_of(buf_bytes(&old->parts[i].watches))};
-        for (uint32_t k = 0; o == ERROR_NONE && k < f.n_watches; k++) {
+        for (uint32_t k = 0; error == ERROR_NONE && k < f.n_watches; k++) {
             struct forward_watch key;
             forward_next_watch(&f, &key);
-            o = txn_plan_add_watch(w->plan, &key);
+            error = txn_plan_add_watch(w->plan, &key);
         }
     }
     txn_plan_free(old);
-    w->n_asked = 0;
-    return o != ERROR_NONE ? o : plan_complete(s, c, w->plan);
+    w->n_requested = 0;
+    return error != ERROR_NONE ? error : set_required_positions(s, c, w->plan);
 }
 
 static bool watch_step(struct server *s, struct task *t)
 {
-    struct watch *w = (struct watch *)(void *)t;
-    struct client *c = client_of(t->reply->client_ctx);
+    struct watch_task *w = (struct watch_task *)(void *)t;
+    struct client *c = client_of_ctx(t->reply->client_ctx);
     struct reply reply = {&t->reply->bytes, t->resp};
 
     if (t->last_result.outcome == ERROR_CLOSED &&
         w->plan->meta_version < s->meta.version_keyspaces) {
-        const enum error_code o = plan_again(s, c, w);
-        if (o != ERROR_NONE) return task_fail(t, o);
+        const enum error_code error = replan_remaining_keys(s, c, w);
+        if (error != ERROR_NONE) return task_fail(t, error);
     }
-    if (w->n_asked > 0) {
-        const struct plan_part *part = &w->plan->parts[w->n_asked - 1];
-        if (t->last_result.outcome != ERROR_NONE || is_error(t->last_result.bytes))
+    if (w->n_requested > 0) {
+        const struct plan_part *part = &w->plan->parts[w->n_requested - 1];
+        if (t->last_result.outcome != ERROR_NONE || is_watch_error_reply(t->last_result.bytes))
             return task_reply_with_last_result(t);
         if (t->last_result.bytes.len != part->n_watches * sizeof(uint64_t))
             return task_fail(t, ERROR_NOLEADER);
         client_record_position(&c->client_ctx, t->last_result.group, &t->last_result.seen, false);
-        watches_keep(c, &t->last_result, part);
+        store_watched_keys(c, &t->last_result, part);
     }
-    if (w->n_asked < w->plan->n_parts) {
-        watch_call(s, w, &w->plan->parts[w->n_asked++]);
+    if (w->n_requested < w->plan->n_parts) {
+        submit_watch_request(s, w, &w->plan->parts[w->n_requested++]);
         return false;
     }
     reply_ok(&reply);
     return true;
 }
 
-static void watch_end(struct server *s, struct task *t)
+static void watch_task_cleanup(struct server *s, struct task *t)
 {
     (void)s;
-    txn_plan_free(((struct watch *)(void *)t)->plan);
+    txn_plan_free(((struct watch_task *)(void *)t)->plan);
 }
 
-static const struct task_kind watch_kind = {
-    .size = sizeof(struct watch), .step = watch_step, .cleanup = watch_end};
+static const struct task_kind watch_task_kind = {
+    .size = sizeof(struct watch_task), .step = watch_step, .cleanup = watch_task_cleanup};
 
-static enum error_code watch_plan(const struct server *s, const struct client *c,
-                                  struct txn_plan *p, const struct bytes *args, uint32_t n_args)
+static enum error_code plan_watched_keys(const struct server *s, const struct client *c,
+                                         struct txn_plan *p, const struct bytes *args,
+                                         uint32_t n_args)
 {
     for (uint32_t i = 1; i < n_args; i++) {
         const struct forward_watch w = {.key = args[i]};
-        const enum error_code o = txn_plan_add_watch(p, &w);
-        if (o != ERROR_NONE) return o;
+        const enum error_code error = txn_plan_add_watch(p, &w);
+        if (error != ERROR_NONE) return error;
     }
-    return plan_complete(s, c, p);
+    return set_required_positions(s, c, p);
 }
 
 void watch_command(struct server *s, struct client *c, const struct command *command,
                    const struct bytes *args, uint32_t n_args)
 {
-    if (c->multi) {
+    if (c->in_multi) {
         client_reply_error_keep_multi(s, &c->client_ctx, "ERR WATCH inside MULTI is not allowed");
         return;
     }
@@ -154,19 +157,19 @@ void watch_command(struct server *s, struct client *c, const struct command *com
         client_reply_error(s, &c->client_ctx, "ERR too many keys are watched: at most 1048576");
         return;
     }
-    const char *why = multi_size_error(s, c, args + 1, n_args - 1, command);
+    const char *why = multi_check_size(s, c, args + 1, n_args - 1, command);
     if (why != NULL) {
         client_reply_error(s, &c->client_ctx, why);
         return;
     }
     struct txn_plan *p = txn_plan_new(s, &c->client_ctx, false);
-    const enum error_code o = watch_plan(s, c, p, args, n_args);
-    if (o != ERROR_NONE) {
+    const enum error_code error = plan_watched_keys(s, c, p, args, n_args);
+    if (error != ERROR_NONE) {
         txn_plan_free(p);
-        client_reply_error_code(s, &c->client_ctx, o);
+        client_reply_error_code(s, &c->client_ctx, error);
         return;
     }
-    struct watch *w = task_new(s, &c->client_ctx, &watch_kind);
+    struct watch_task *w = task_new(s, &c->client_ctx, &watch_task_kind);
     w->plan = p;
     task_start(s, &w->task);
 }

@@ -15,10 +15,10 @@ struct server;
 
 /* The state of one client. */
 struct client_wide_reads {
-    struct dlist_link link; /* Link in wide_reads.queue. */
-    bool waits;             /* The client's next command is a wide read that must wait. */
-    bool has_turn;          /* The client has left the queue, and need not enter it again. */
-    struct instant since;   /* When the command began to wait, or 0. */
+    struct dlist_link link;       /* Link in wide_reads.queue. */
+    bool is_waiting;              /* The client's next command is a wide read that must wait. */
+    bool is_dequeued;             /* The client has left the queue, and need not enter it again. */
+    struct instant waiting_since; /* When the command began to wait, or 0. */
     /* The charge of the running read or 0, and the wide_reads.period in which it
      * began. */
     uint64_t charge_bytes, period;
@@ -35,20 +35,20 @@ struct wide_reads {
     /* Charges lapse after a second or less, at the end of a period, so that reads which
      * wait for an unavailable shard do not stop the others. */
     uint64_t period;
-    uint32_t checks; /* The number of periodic checks in this period. */
+    uint32_t n_checks; /* The number of periodic checks in this period. */
 };
 
 /* Returns whether the command is a wide read that must wait. The client is then resumed
  * later. */
-bool wide_read_waits(struct server *s, struct client *c, const struct command *command,
-                     const struct bytes *args, uint32_t n_args);
+bool wide_read_must_wait(struct server *s, struct client *c, const struct command *command,
+                         const struct bytes *args, uint32_t n_args);
 /* Charges the command that has just paused its client, if it is a wide read. */
-void wide_read_started(struct server *s, struct client *c);
+void wide_read_on_start(struct server *s, struct client *c);
 /* Releases the charge of a client whose wide read has ended. */
-void wide_read_ended(struct server *s, struct client *c);
+void wide_read_on_end(struct server *s, struct client *c);
 /* Removes a disconnected client. */
-void wide_reads_leave(struct server *s, struct client *c);
+void wide_reads_on_disconnect(struct server *s, struct client *c);
 /* Resumes as many waiting clients as the budget allows. */
 void wide_reads_end_iteration(struct server *s);
 /* Runs the periodic check, which lets the clients that wait for memory try again. */
-void wide_reads_sweep(struct server *s);
+void wide_reads_run_periodic_check(struct server *s);

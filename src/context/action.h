@@ -9,7 +9,7 @@
 #include "wal/wal.h"
 
 enum server_action_kind {
-    /* Send `bytes` to the client or peer connection `conn`, then call server_sent(). */
+    /* Send `bytes` to the client or peer connection `conn`, then call server_on_sent(). */
     SERVER_SEND = 1,
     /* Close `conn` after writing the bytes sent so far. `text` is the reason. */
     SERVER_CLOSE,
@@ -20,7 +20,7 @@ enum server_action_kind {
     /* Run the storage job `job`, such as a checkpoint, on the checkpoint thread. */
     SERVER_JOB,
     /* Read records into the storage engine's cache (store/fetch.h). `bytes` has a u64 tag and a
-     * blob with the key for each record. Call server_fetch_done() with each tag. */
+     * blob with the key for each record. Call server_on_fetch_done() with each tag. */
     SERVER_FETCH,
     /* Save the discarded log entries in `bytes` to the file in rollback/ that `text`
      * names, unless that file exists. The host formats the entries with
@@ -53,7 +53,7 @@ struct server_action {
     struct bytes bytes;    /* The payload, for the kinds that mention `bytes`. */
     struct group_id group; /* For SERVER_ROLLBACK: the Raft group of the entries. */
     /* For SERVER_SEND: the connection has more output queued. The next iteration returns
-     * that output once server_sent() has reported all of `bytes` as sent. */
+     * that output once server_on_sent() has reported all of `bytes` as sent. */
     bool has_more;
     const char *text;
     enum server_log_level level;

@@ -234,7 +234,7 @@ struct server_config {
     /* Queues a line of the audit log, without blocking. `fields` has the members of a JSON
      * object, without the time and the server's name. NULL if there is no audit log. */
     void (*audit)(void *ctx, const char *server_name, struct bytes fields);
-    /* Reads the clock that the host passes to server_time(), so that the core can measure
+    /* Reads the clock that the host passes to server_set_time(), so that the core can measure
      * time within an event loop iteration. May be NULL. */
     struct instant (*clock)(void *ctx);
     /* Reads the clock that limits the run time of scripts. If this callback is NULL, the

@@ -230,8 +230,8 @@ void context_init(struct server *s, const struct server_config *config, struct i
     while (s->incarnation.v == 0);
     s->now = s->started = now;
     s->wall = s->started_wall = wall;
-    /* A nonzero `serve_keys_at` keeps the server from executing commands on keys. serves_keys()
-     * clears the field when the server is ready. */
+    /* A nonzero `serve_keys_at` keeps the server from executing commands on keys.
+     * try_start_serving_keys() clears the field when the server is ready. */
     s->serve_keys_at.ns = 1;
     s->work.apply_max = s->work.apply_left = s->config.limits.apply_work_max;
     s->groups = hmap_new(s->mem);

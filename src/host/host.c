@@ -41,7 +41,7 @@ enum {
      * the server only looks new because it lost its disk, its old cluster makes contact
      * within this time, since peers reconnect at least once a second
      * (peer/connection.c). */
-    CLAIM_MS = 1300,
+    NEW_CLUSTER_WAIT_MS = 1300,
 };
 
 struct host {
@@ -59,7 +59,7 @@ struct host {
     uint32_t clients_max, store_files_max;
 };
 
-static int fail(const struct host *h, int code, const char *text)
+static int log_startup_error(const struct host *h, int code, const char *text)
 {
     log_line(&h->log, LOG_ERROR, text);
     return code;
@@ -67,7 +67,7 @@ static int fail(const struct host *h, int code, const char *text)
 
 /* Raises the limit of open files to fit --maxclients. If the hard limit is too low,
  * lowers the number of clients instead. */
-static void raise_descriptors(struct host *h)
+static void raise_open_file_limit(struct host *h)
 {
     const uint64_t reserved = loop_fds_reserved(h->config);
     const uint64_t needed = h->config->clients_max + reserved;
@@ -85,8 +85,8 @@ static void raise_descriptors(struct host *h)
                              : 0;
     if (limit.rlim_cur >= needed) return;
 
-    const uint64_t room = limit.rlim_cur > reserved ? limit.rlim_cur - reserved : 0;
-    h->clients_max = room < CLIENTS_MIN ? CLIENTS_MIN : (uint32_t)room;
+    const uint64_t available = limit.rlim_cur > reserved ? limit.rlim_cur - reserved : 0;
+    h->clients_max = available < CLIENTS_MIN ? CLIENTS_MIN : (uint32_t)available;
     log_linef(&h->log, LOG_WARNING,
               "client limit lowered: at most %u clients instead of %llu, because this process "
               "may open only %llu files; raise `ulimit -n`, or LimitNOFILE in the systemd unit",
@@ -100,9 +100,9 @@ static void log_memory_limit(const struct host *h)
     const struct config *c = h->config;
     const struct memory_size *available = &c->available_memory;
     const unsigned long long mb = c->memory_bytes >> 20;
-    char where[CONFIG_WHERE_MAX];
+    char where[CONFIG_LOCATION_MAX];
 
-    config_where(c, SETTING_MEMORY, where);
+    config_format_location(c, SETTING_MEMORY, where);
     if (c->memory_bytes == 0)
         log_line(&h->log, LOG_INFO, "memory limit: none");
     else if (c->sources[SETTING_MEMORY].origin != CONFIG_FROM_DEFAULT)
@@ -116,7 +116,7 @@ static void log_memory_limit(const struct host *h)
 
 /* ---- CONFIG and INFO values that the host owns ---- */
 
-static bool system_text(char *out, size_t out_bytes)
+static bool format_os_name(char *out, size_t out_bytes)
 {
     struct utsname name;
 
@@ -125,7 +125,7 @@ static bool system_text(char *out, size_t out_bytes)
     return true;
 }
 
-static bool memory_text(char *out, size_t out_bytes)
+static bool format_system_memory(char *out, size_t out_bytes)
 {
     const uint64_t bytes = memory_size_of_machine();
 
@@ -133,7 +133,7 @@ static bool memory_text(char *out, size_t out_bytes)
     return bytes > 0;
 }
 
-static bool rss_text(char *out, size_t out_bytes)
+static bool format_rss(char *out, size_t out_bytes)
 {
     const long page_bytes = sysconf(_SC_PAGESIZE);
     unsigned long long pages = 0;
@@ -147,53 +147,55 @@ static bool rss_text(char *out, size_t out_bytes)
     return read && page_bytes > 0;
 }
 
-static bool cpu_text(bool of_kernel, char *out, size_t out_bytes)
+static bool format_cpu_time(bool is_system_time, char *out, size_t out_bytes)
 {
     struct rusage usage;
 
     if (getrusage(RUSAGE_SELF, &usage) != 0) return false;
-    const struct timeval t = of_kernel ? usage.ru_stime : usage.ru_utime;
+    const struct timeval t = is_system_time ? usage.ru_stime : usage.ru_utime;
     snprintf(out, out_bytes, "%lld.%06lld", (long long)t.tv_sec, (long long)t.tv_usec);
     return true;
 }
 
 /* Writes a figure of the storage engine. Returns false if `name` is not one. */
-static bool store_text(const struct host *h, const char *name, char *out, size_t out_bytes)
+static bool get_store_info_field(const struct host *h, const char *name, char *out,
+                                 size_t out_bytes)
 {
     if (strncmp(name, "store_", strlen("store_")) != 0) return false;
     const struct kv_rocksdb_stats stats = kv_rocksdb_stats(h->engine);
     const struct {
         const char *name;
         uint64_t value;
-    } figures[] = {{"store_used_bytes", stats.file_bytes},
-                   {"store_files", stats.files},
-                   {"store_unmerged_files", stats.unmerged_files},
-                   {"store_compaction_backlog_bytes", stats.backlog_bytes}};
+    } fields[] = {{"store_used_bytes", stats.file_bytes},
+                  {"store_files", stats.files},
+                  {"store_unmerged_files", stats.unmerged_files},
+                  {"store_compaction_backlog_bytes", stats.backlog_bytes}};
 
-    for (size_t i = 0; i < sizeof figures / sizeof figures[0]; i++)
-        if (strcmp(name, figures[i].name) == 0)
-            return snprintf(out, out_bytes, "%llu", (unsigned long long)figures[i].value) > 0;
+    for (size_t i = 0; i < sizeof fields / sizeof fields[0]; i++)
+        if (strcmp(name, fields[i].name) == 0)
+            return snprintf(out, out_bytes, "%llu", (unsigned long long)fields[i].value) > 0;
     return false;
 }
 
 /* Writes the value of an INFO field about the process or the machine. Returns false if
  * the field is unknown or unavailable. */
-static bool process_text(const struct host *h, const char *name, char *out, size_t out_bytes)
+static bool get_process_info_field(const struct host *h, const char *name, char *out,
+                                   size_t out_bytes)
 {
-    if (strcmp(name, "os") == 0) return system_text(out, out_bytes);
-    if (strcmp(name, "used_memory_rss") == 0) return rss_text(out, out_bytes);
-    if (strcmp(name, "total_system_memory") == 0) return memory_text(out, out_bytes);
-    if (strcmp(name, "used_cpu_sys") == 0) return cpu_text(true, out, out_bytes);
-    if (strcmp(name, "used_cpu_user") == 0) return cpu_text(false, out, out_bytes);
-    if (store_text(h, name, out, out_bytes)) return true;
-    if (strcmp(name, "rollback_files") != 0) return usage_text(name, out, out_bytes);
-    snprintf(out, out_bytes, "%u", rollback_count());
+    if (strcmp(name, "os") == 0) return format_os_name(out, out_bytes);
+    if (strcmp(name, "used_memory_rss") == 0) return format_rss(out, out_bytes);
+    if (strcmp(name, "total_system_memory") == 0) return format_system_memory(out, out_bytes);
+    if (strcmp(name, "used_cpu_sys") == 0) return format_cpu_time(true, out, out_bytes);
+    if (strcmp(name, "used_cpu_user") == 0) return format_cpu_time(false, out, out_bytes);
+    if (get_store_info_field(h, name, out, out_bytes)) return true;
+    if (strcmp(name, "rollback_files") != 0) return usage_get_info_field(name, out, out_bytes);
+    snprintf(out, out_bytes, "%u", rollback_file_count());
     return true;
 }
 
 /* Writes a value of this server's profile (struct status_profile). Returns false if the
  * value is unknown or unavailable. */
-static bool profile_text(const struct config *c, const char *name, char *out, size_t out_bytes)
+static bool get_profile_field(const struct config *c, const char *name, char *out, size_t out_bytes)
 {
     char path[PATH_MAX];
 
@@ -204,69 +206,70 @@ static bool profile_text(const struct config *c, const char *name, char *out, si
            (size_t)snprintf(out, out_bytes, "%s", path) < out_bytes;
 }
 
-static bool config_get(void *ctx, const char *name, char *out, size_t out_bytes)
+static bool on_config_get(void *ctx, const char *name, char *out, size_t out_bytes)
 {
     const struct host *h = ctx;
-    const struct setting *at = setting_find(bytes_of_str(name));
+    const struct setting *setting = setting_find(bytes_of_str(name));
 
-    if (at == NULL)
-        return reload_text(loop_reload(h->loop), name, out, out_bytes) ||
-               (h->audit != NULL && audit_file_text(h->audit, name, out, out_bytes)) ||
-               loop_thread_text(h->loop, name, out, out_bytes) ||
-               loop_tls_text(h->loop, name, out, out_bytes) ||
-               tls_credentials_text(h->tls, name, out, out_bytes) ||
-               process_text(h, name, out, out_bytes) ||
-               profile_text(h->config, name, out, out_bytes);
-    if (at == &settings[SETTING_LOG_LEVEL])
+    if (setting == NULL)
+        return reload_get_info_field(loop_get_reload_state(h->loop), name, out, out_bytes) ||
+               (h->audit != NULL && audit_file_get_info_field(h->audit, name, out, out_bytes)) ||
+               loop_get_thread_info_field(h->loop, name, out, out_bytes) ||
+               loop_get_tls_info_field(h->loop, name, out, out_bytes) ||
+               tls_credentials_get_info_field(h->tls, name, out, out_bytes) ||
+               get_process_info_field(h, name, out, out_bytes) ||
+               get_profile_field(h->config, name, out, out_bytes);
+    if (setting == &settings[SETTING_LOG_LEVEL])
         snprintf(out, out_bytes, "%s", log_level_name(h->log.level));
-    else if (at == &settings[SETTING_BIND])
+    else if (setting == &settings[SETTING_BIND])
         snprintf(out, out_bytes, "%s", h->config->client.host);
-    else if (at == &settings[SETTING_PORT])
+    else if (setting == &settings[SETTING_PORT])
         snprintf(out, out_bytes, "%u", (unsigned)h->config->client.port);
-    else if (at == &settings[SETTING_PROTECTED_MODE])
+    else if (setting == &settings[SETTING_PROTECTED_MODE])
         snprintf(out, out_bytes, "%s", h->config->insecure ? "no" : "yes");
-    else if (at->is_flag)
-        config_value(reload_config(loop_reload(h->loop)), (enum setting_id)(at - settings), out,
-                     out_bytes);
+    else if (setting->is_flag)
+        config_format_value(reload_current_config(loop_get_reload_state(h->loop)),
+                            (enum setting_id)(setting - settings), out, out_bytes);
     else
         return false;
     return true;
 }
 
-static void config_set(void *ctx, const char *name, const char *value)
+static void on_config_set(void *ctx, const char *name, const char *value)
 {
     struct host *h = ctx;
-    const struct setting *at = setting_find(bytes_of_str(name));
+    const struct setting *setting = setting_find(bytes_of_str(name));
     uint64_t level;
 
-    if (at == &settings[SETTING_LOG_LEVEL] && setting_parse(at, bytes_of_str(value), &level))
+    if (setting == &settings[SETTING_LOG_LEVEL] &&
+        setting_parse(setting, bytes_of_str(value), &level))
         h->log.level = (enum server_log_level)level;
-    config_rewrite_note(h->rewrite, (enum setting_id)(at - settings), value);
+    config_rewrite_record_change(h->rewrite, (enum setting_id)(setting - settings), value);
 }
 
-static const char *config_rewrite(void *ctx, uint64_t *request)
+static const char *on_config_rewrite(void *ctx, uint64_t *request)
 {
     const struct host *h = ctx;
 
     return config_rewrite_poll(h->rewrite, request);
 }
 
-static const char *config_reload(void *ctx, const struct bytes *pairs, uint32_t n,
-                                 uint64_t *request)
+static const char *on_config_reload(void *ctx, const struct bytes *pairs, uint32_t n,
+                                    uint64_t *request)
 {
     const struct host *h = ctx;
 
-    return reload_poll(loop_reload(h->loop), pairs, n, request);
+    return reload_poll_config_set(loop_get_reload_state(h->loop), pairs, n, request);
 }
 
-static void audit(void *ctx, const char *server_name, struct bytes fields)
+static void write_audit_record(void *ctx, const char *server_name, struct bytes fields)
 {
     const struct host *h = ctx;
 
-    audit_file_put(h->audit, server_name, fields);
+    audit_file_append(h->audit, server_name, fields);
 }
 
-static struct instant now(void *ctx)
+static struct instant read_loop_clock(void *ctx)
 {
     const struct host *h = ctx;
 
@@ -275,9 +278,9 @@ static struct instant now(void *ctx)
 
 /* ---- startup ---- */
 
-static uint64_t boot_id_or_warn(const struct host *h)
+static uint64_t read_boot_id_or_warn(const struct host *h)
 {
-    const uint64_t boot = entropy_boot();
+    const uint64_t boot = entropy_boot_id();
 
     if (boot == 0)
         log_line(&h->log, LOG_WARNING,
@@ -305,10 +308,10 @@ static void restart_process(void)
     execv("/proc/self/exe", args);
 }
 
-static int serve(struct host *h, struct server *server)
+static int serve_until_exit(struct host *h, struct server *server)
 {
-    struct secret_files *files = secret_files_new(loop_reload(h->loop), server, h->secrets,
-                                                  &h->log);
+    struct secret_files *files = secret_files_new(loop_get_reload_state(h->loop), server,
+                                                  h->secrets, &h->log);
     struct tls_reload *tls = h->tls != NULL ? tls_reload_new(h->loop, h->tls) : NULL;
     const int code = loop_run(h->loop, server);
 
@@ -327,7 +330,7 @@ static int serve(struct host *h, struct server *server)
 
 /* Returns the addresses through which a server without data joins its cluster. If the result
  * is empty, such a server creates a cluster. */
-static const char *join_addresses(const struct host *h)
+static const char *choose_join_addresses(const struct host *h)
 {
     const struct config *c = h->config;
 
@@ -344,19 +347,19 @@ static const char *join_addresses(const struct host *h)
 static int run_server(struct host *h, const char *version)
 {
     const struct config *c = h->config;
-    char client[CONFIG_ENDPOINT_TEXT], peer[CONFIG_ENDPOINT_TEXT];
+    char client[CONFIG_ENDPOINT_TEXT_MAX], peer[CONFIG_ENDPOINT_TEXT_MAX];
 
-    endpoint_text(&c->advertise_client, client);
-    endpoint_text(&c->advertise_peer, peer);
+    endpoint_format(&c->advertise_client, client);
+    endpoint_format(&c->advertise_peer, peer);
 
     struct server_config sc = {
         .name = bytes_of_str(c->name),
         .advertise_client = bytes_of_str(client),
         .advertise_peer = bytes_of_str(peer),
-        .advertise_http = bytes_of_str(loop_advertised_http(h->loop)),
+        .advertise_http = bytes_of_str(loop_advertised_http_address(h->loop)),
         .zone = bytes_of_str(c->zone),
         .region = bytes_of_str(c->region),
-        .join = bytes_of_str(join_addresses(h)),
+        .join = bytes_of_str(choose_join_addresses(h)),
         .password = secret_bytes(&h->secrets->password.first),
         .password_second = secret_bytes(&h->secrets->password.second),
         .secret = secret_bytes(&h->secrets->cluster.first),
@@ -368,30 +371,30 @@ static int run_server(struct host *h, const char *version)
         .present = c->present,
         .is_exposed = !c->insecure && !endpoint_is_loopback(&c->client),
         .seed = entropy_u64(),
-        .boot_id = boot_id_or_warn(h),
-        .new_cluster_wait_ns = CLAIM_MS * NS_PER_MS,
+        .boot_id = read_boot_id_or_warn(h),
+        .new_cluster_wait_ns = NEW_CLUSTER_WAIT_MS * NS_PER_MS,
         .limits = server_limits_default(),
-        .kv = kv_rocksdb_kv(h->engine),
+        .kv = kv_rocksdb_as_kv(h->engine),
         .wal_files = h->dir.wal_files,
         .n_wal_files = h->dir.n_wal_files,
         .mem = &h->mem,
-        .hmac = mac_sha256,
+        .hmac = hmac_sha256,
         .entropy = entropy_u64,
-        .config_get = config_get,
-        .config_set = config_set,
-        .config_rewrite = c->config_file[0] != 0 ? config_rewrite : NULL,
-        .config_reload = config_reload,
-        .audit = h->audit != NULL ? audit : NULL,
-        .clock = now,
-        .run_time_ns = clock_run_time_ns,
+        .config_get = on_config_get,
+        .config_set = on_config_set,
+        .config_rewrite = c->config_file[0] != 0 ? on_config_rewrite : NULL,
+        .config_reload = on_config_reload,
+        .audit = h->audit != NULL ? write_audit_record : NULL,
+        .clock = read_loop_clock,
+        .run_time_ns = clock_script_time_ns,
         .host_ctx = h,
     };
-    config_limits(c, &sc.limits);
+    config_copy_limits(c, &sc.limits);
     sc.limits.clients_max = h->clients_max;
-    return serve(h, server_new(&sc, loop_now(h->loop), clock_wall()));
+    return serve_until_exit(h, server_new(&sc, loop_now(h->loop), clock_wall()));
 }
 
-static int run_loop(struct host *h, const char *version)
+static int run_with_event_loop(struct host *h, const char *version)
 {
     char why[LOOP_ERROR_MAX];
     const struct loop_config lc = {
@@ -408,11 +411,11 @@ static int run_loop(struct host *h, const char *version)
     };
 
     h->loop = loop_new(&lc, why);
-    if (h->loop == NULL) return fail(h, 1, why);
+    if (h->loop == NULL) return log_startup_error(h, 1, why);
     return run_server(h, version);
 }
 
-static int run_engine(struct host *h, const char *version)
+static int run_with_engine(struct host *h, const char *version)
 {
     const struct store_dir_config config = {
         .dir = &h->dir,
@@ -424,49 +427,49 @@ static int run_engine(struct host *h, const char *version)
     struct data_dir_error why;
 
     h->engine = store_dir_open(&config, &why);
-    if (h->engine == NULL) return fail(h, why.exit_code, why.text);
-    const int usage_error = usage_start(&h->dir);
+    if (h->engine == NULL) return log_startup_error(h, why.exit_code, why.text);
+    const int usage_error = usage_start_thread(&h->dir);
     if (usage_error != 0)
         log_linef(&h->log, LOG_WARNING,
                   "disk usage will not be reported: cannot start a thread: %s",
                   strerror(usage_error));
-    const int code = run_loop(h, version);
+    const int code = run_with_event_loop(h, version);
     kv_rocksdb_close(h->engine);
     return code;
 }
 
-static int run_audited(struct host *h, const char *version)
+static int run_with_audit_file(struct host *h, const char *version)
 {
     char why[AUDIT_ERROR_MAX];
 
-    if (h->config->audit_file[0] == 0) return run_engine(h, version);
+    if (h->config->audit_file[0] == 0) return run_with_engine(h, version);
     h->audit = audit_file_open(h->config->audit_file, &h->log, why);
-    if (h->audit == NULL) return fail(h, 1, why);
-    const int code = run_engine(h, version);
+    if (h->audit == NULL) return log_startup_error(h, 1, why);
+    const int code = run_with_engine(h, version);
     audit_file_close(h->audit);
     return code;
 }
 
 static int run_with_members_file(struct host *h, const char *version)
 {
-    if (h->config->members_file[0] == 0) return run_audited(h, version);
+    if (h->config->members_file[0] == 0) return run_with_audit_file(h, version);
     h->members = members_file_open(h->config->members_file, h->dir.n_wal_files > 0, &h->log);
     if (h->members == NULL) return 2;
-    const int code = run_audited(h, version);
+    const int code = run_with_audit_file(h, version);
     members_file_close(h->members);
     return code;
 }
 
 /* Logs an error about the data directory, with the line or variable that names the
  * directory. Returns the exit code. */
-static int fail_data(const struct host *h, const struct data_dir_error *why)
+static int log_data_dir_error(const struct host *h, const struct data_dir_error *why)
 {
     const struct config_source *source = &h->config->sources[SETTING_DATA];
-    char where[CONFIG_WHERE_MAX];
+    char where[CONFIG_LOCATION_MAX];
 
     if (source->origin != CONFIG_FROM_FILE && source->origin != CONFIG_FROM_VARIABLE)
-        return fail(h, why->exit_code, why->text);
-    config_where(h->config, SETTING_DATA, where);
+        return log_startup_error(h, why->exit_code, why->text);
+    config_format_location(h->config, SETTING_DATA, where);
     log_linef(&h->log, LOG_ERROR, "%s: %s", where, why->text);
     return why->exit_code;
 }
@@ -480,7 +483,7 @@ int host_run(const struct config *config, const struct config_secrets *secrets,
         .log = {.fd = STDERR_FILENO, .level = config->log_level},
         .secrets = secrets,
         .tls = tls,
-        .mem = memory_new(config->memory_bytes),
+        .mem = memory_new_allocator(config->memory_bytes),
     };
     struct data_dir_error why;
 
@@ -489,8 +492,8 @@ int host_run(const struct config *config, const struct config_secrets *secrets,
     for (unsigned i = 0; i < warnings->n_listed; i++)
         log_line(&h.log, LOG_WARNING, warnings->listed[i].text);
     log_memory_limit(&h);
-    raise_descriptors(&h);
-    if (!data_dir_open(&h.dir, config->data, &why)) return fail_data(&h, &why);
+    raise_open_file_limit(&h);
+    if (!data_dir_open(&h.dir, config->data, &why)) return log_data_dir_error(&h, &why);
     if (h.dir.is_new)
         log_linef(&h.log, LOG_WARNING,
                   "created a new data directory, %s: this server starts without data", h.dir.path);

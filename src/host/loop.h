@@ -7,7 +7,7 @@
  *        └─────► libuv: everything else ─┘
  *
  * Each iteration passes all pending events to the core, calls server_end_iteration() and
- * performs the returned actions. The results of the actions, such as server_sent(), are
+ * performs the returned actions. The results of the actions, such as server_on_sent(), are
  * events of the next iteration. If work is left, the loop polls for new events without
  * sleeping. Only rare events go through libuv, because they cost two system calls there
  * instead of one.
@@ -84,15 +84,17 @@ struct instant loop_now(const struct loop *loop);
  * action's exit code. */
 int loop_run(struct loop *loop, struct server *server);
 /* Returns the state with which the loop reloads files on SIGHUP. */
-struct reload *loop_reload(const struct loop *loop);
+struct reload *loop_get_reload_state(const struct loop *loop);
 /* Writes the value of an INFO field about TLS connections. Returns false if the field is
  * unknown, or if the server has no certificate. */
-bool loop_tls_text(const struct loop *loop, const char *name, char *out, size_t out_bytes);
+bool loop_get_tls_info_field(const struct loop *loop, const char *name, char *out,
+                             size_t out_bytes);
 /* Writes the value "io_thread_N", which is a line of INFO, or "io_thread_cpu_N", which is
  * in seconds. Thread 0 is the event loop. Returns false if there is no such value. */
-bool loop_thread_text(const struct loop *loop, const char *name, char *out, size_t out_bytes);
+bool loop_get_thread_info_field(const struct loop *loop, const char *name, char *out,
+                                size_t out_bytes);
 /* Returns the HTTP address for other machines: "host:port", "https://host:port" with TLS,
  * or "" without HTTP. */
-const char *loop_advertised_http(const struct loop *loop);
+const char *loop_advertised_http_address(const struct loop *loop);
 /* Waits for the threads to finish their queued work, and frees the loop. */
 void loop_free(struct loop *loop);

@@ -5,8 +5,8 @@
  *
  *  L1  The core knows an accepted connection of loop->net exactly while its state is
  *      CONN_OPEN. It knows an outgoing connection also in the states before that.
- *  L2  loop->soon is set whenever the core has received an event since the end of its
- *      last iteration. The exception is a server_sent() call that causes no new work. */
+ *  L2  loop->has_pending_work is set whenever the core has received an event since the end of its
+ *      last iteration. The exception is a server_on_sent() call that causes no new work. */
 #pragma once
 
 #include <uv.h>
@@ -29,7 +29,7 @@ enum { LISTENERS_MAX = 16 };
 struct listeners {
     /* The listening sockets. A socket that could not be bound keeps its element, with a
      * libuv handle that is closing. */
-    uv_tcp_t at[LISTENERS_MAX];
+    uv_tcp_t sockets[LISTENERS_MAX];
     uint32_t n;
     struct endpoint endpoint;
     const char *flag;
@@ -39,7 +39,7 @@ struct listeners {
 
 struct http_listener {
     struct listeners listeners;
-    char advertised[sizeof "https://" + CONFIG_ENDPOINT_TEXT]; /* Empty without HTTP. */
+    char advertised[sizeof "https://" + CONFIG_ENDPOINT_TEXT_MAX]; /* Empty without HTTP. */
     bool trusts_network; /* --insecure: other machines may see the dashboard. */
     /* Connections are accepted in batches. `is_waiting` marks the listeners for which
      * libuv holds a connection that did not fit into the current batch. */
@@ -66,26 +66,26 @@ struct tls_counts {
 
 struct loop {
     uv_loop_t uv;
-    struct listeners for_clients, for_peers;
+    struct listeners client_listeners, peer_listeners;
     struct http_listener http;
     struct admin_socket admin;
-    uv_timer_t wake, rollback_again;
+    uv_timer_t wake_timer, rollback_retry_timer;
     /* A timerfd for delays below one millisecond, which is the resolution of libuv's
      * timers. */
-    int fine_fd;
-    /* Time at which `fine_fd` fires, by clock_monotonic_ns(). 0 if the timer is not
+    int fine_timer_fd;
+    /* Time at which `fine_timer_fd` fires, by clock_monotonic_ns(). 0 if the timer is not
      * armed. */
-    uint64_t fine_ns;
-    uv_signal_t terminate, interrupt, hangup;
+    uint64_t fine_timer_at_ns;
+    uv_signal_t sigterm, sigint, sighup;
 
     const struct log *log;
     uint32_t clients_max, fds_reserved;
-    uint64_t start_ns, accept_complained_ns[2];
+    uint64_t start_ns, accept_warned_at_ns[2];
 
     /* The epoll descriptor on which the loop sleeps. The descriptor watches the
-     * connections, `done_fd`, `fine_fd`, `io_fd` and libuv's own descriptor, which covers all
+     * connections, `done_fd`, `fine_timer_fd`, `io_fd` and libuv's own descriptor, which covers all
      * other events. */
-    int ready_fd;
+    int epoll_fd;
     int done_fd; /* An eventfd that the threads signal when they have results. */
     int io_fd;   /* An eventfd that the I/O threads signal when they have messages. */
     struct net net;
@@ -95,8 +95,8 @@ struct loop {
     struct server *server;
     struct wal_thread *wal;
     /* Thread for WAL syncs that run concurrently with the writes of `wal`. */
-    struct wal_thread *syncer;
-    struct wal_thread *maker; /* Thread that creates new WAL segments, which is slow. */
+    struct wal_thread *wal_syncer;
+    struct wal_thread *segment_creator; /* Thread that creates new WAL segments, which is slow. */
     struct job_thread *jobs;
     struct fetch_threads *fetches;
     struct busy_thread *busy;
@@ -104,38 +104,38 @@ struct loop {
     struct audit_file *audit;     /* NULL without an audit log. */
     struct members_file *members; /* NULL without --members-file. */
     const char *rollback_dir;
-    /* List of failed rollback jobs, which the `rollback_again` timer retries. */
-    struct kv_job *rollback_late;
+    /* List of failed rollback jobs, which the `rollback_retry_timer` timer retries. */
+    struct kv_job *rollback_retries;
 
     /* Id for the next accepted connection. Accepted connections have odd ids. */
-    uint64_t next_id;
+    uint64_t next_conn_id;
     /* True if the server core has more output queued after the bytes that were just sent,
      * so that another iteration should follow soon. */
-    bool more;
+    bool has_more_output;
     /* True if the event loop's thread performs this iteration's write-ahead log writes
      * itself, instead of waking the WAL thread. */
-    bool writes;
+    bool writes_wal_inline;
 
-    /* True if an event loop iteration has begun, which means that server_time() has
+    /* True if an event loop iteration has begun, which means that server_set_time() has
      * passed the current time to the server core. */
-    bool iteration_open;
-    uint64_t time_passed_ns; /* When that last happened, by clock_coarse_ns(). */
+    bool is_in_iteration;
+    uint64_t time_set_at_ns; /* When that last happened, by clock_coarse_ns(). */
     /* True if the server core has work pending, so the loop must call
      * server_end_iteration() without sleeping first. */
-    bool soon;
-    bool stopping, exiting;
-    uint64_t stop_ns;
+    bool has_pending_work;
+    bool is_stopping, is_exiting;
+    uint64_t stop_signal_at_ns;
     int exit_code;
     struct trace trace;
-    struct stopwatch watch;
+    struct stopwatch stopwatch;
     struct stall_log stalls;
-    struct notify systemd;
+    struct systemd_notifier systemd;
 };
 
 /* Must be called before each event is passed to the core. Begins an iteration if
  * necessary, and records `what`, `a` and `b` in the crash trace. Returns false if the
  * server has exited, in which case the event must be dropped. */
-bool loop_event(struct loop *loop, const char *what, uint64_t a, uint64_t b);
+bool loop_begin_event(struct loop *loop, const char *what, uint64_t a, uint64_t b);
 
 /* ---- net/listen.c ---- */
 /* Binds the port on every address of the endpoint's host name that belongs to this
@@ -145,8 +145,8 @@ MUST_USE bool listeners_bind(struct listeners *l, struct loop *loop,
                              char why[LOOP_ERROR_MAX]);
 /* Starts accepting connections, and writes the bound addresses to `text`. On failure,
  * returns false and writes the error to `text`. */
-MUST_USE bool listeners_open(struct listeners *l, uv_connection_cb on_connection,
-                             char text[LOOP_ERROR_MAX]);
+MUST_USE bool listeners_listen(struct listeners *l, uv_connection_cb on_connection,
+                               char text[LOOP_ERROR_MAX]);
 /* Closes all listening sockets in `l`. */
 void listeners_close(struct listeners *l);
 
@@ -167,7 +167,7 @@ void admin_socket_close(struct loop *loop);
 
 /* ---- net/accept.c ---- */
 /* Accepts the connection that libuv has reported with `status`. Returns NULL on failure.
- * The caller must call conn_connected() or conn_refuse(). */
+ * The caller must call conn_on_connected() or conn_refuse(). */
 struct host_conn *conn_accept(uv_stream_t *listener, int status, enum conn_kind kind);
 /* These libuv callbacks accept a connection on the client port and on the peer port. */
 void accept_client(uv_stream_t *listener, int status);
@@ -175,7 +175,7 @@ void accept_peer(uv_stream_t *listener, int status);
 /* Returns whether there is a descriptor for the client `c`, which is ready to open. */
 bool accept_has_descriptor(struct loop *loop, const struct host_conn *c);
 /* Returns whether clients also use the descriptors that are kept for TLS handshakes. */
-bool accept_lacks_descriptors(const struct loop *loop);
+bool accept_is_short_of_descriptors(const struct loop *loop);
 
 /* ---- net/core_events.c ---- */
 /* Passes the events of loop->net to the core. */
@@ -186,4 +186,4 @@ extern const struct net_events core_events;
 void tls_report_failure(struct loop *loop, struct conn_id id, enum conn_kind kind,
                         const char *address, const struct tls_error *error);
 /* Counts a connection that has opened or, without `is_open`, has closed again. */
-void tls_report_open(struct loop *loop, enum conn_kind kind, bool uses_tls, bool is_open);
+void tls_count_open_conn(struct loop *loop, enum conn_kind kind, bool uses_tls, bool is_open);

@@ -15,7 +15,7 @@
 #include "host/os/allocation.h"
 #include "host/os/clock.h"
 
-enum { LIST_MAX = CONFIG_PATH_MAX + 1, CHECK_MS = 100, RETRY_MS = 60000 };
+enum { LIST_MAX = CONFIG_PATH_MAX + 1, CHECK_INTERVAL_MS = 100, RETRY_MS = 60000 };
 
 struct members_file {
     const char *path;
@@ -46,7 +46,7 @@ static bool is_address_list(const char *list)
 }
 
 /* Reads the file into f->initial. Returns NULL, or the reason for a failure. */
-static const char *read_list(struct members_file *f)
+static const char *read_members_file(struct members_file *f)
 {
     const int fd = open(f->path, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
 
@@ -70,7 +70,7 @@ struct members_file *members_file_open(const char *path, bool has_data, const st
     exit_unless_allocated(f);
     f->path = path;
     f->log = log;
-    const char *problem = read_list(f);
+    const char *problem = read_members_file(f);
     if (problem == NULL) {
         memcpy(f->list, f->initial, sizeof f->list);
         return f;
@@ -103,7 +103,7 @@ static int sync_and_close(int fd)
 }
 
 /* Replaces the file atomically and durably. Returns 0 or an errno. */
-static int write_list(const struct members_file *f)
+static int write_members_file(const struct members_file *f)
 {
     char temporary[CONFIG_PATH_MAX + 8];
 
@@ -117,11 +117,11 @@ static int write_list(const struct members_file *f)
     return sync_and_close(open(dirname(temporary), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
 }
 
-static void *run_rewrite(void *arg)
+static void *rewrite_thread_main(void *arg)
 {
     struct members_file *f = arg;
 
-    f->error = write_list(f);
+    f->error = write_members_file(f);
     atomic_store(&f->is_writing, false);
     return NULL;
 }
@@ -132,7 +132,7 @@ static void join_thread(struct members_file *f)
     f->has_thread = false;
 }
 
-static void retry_later(struct members_file *f, uint64_t now_ns)
+static void schedule_rewrite_retry(struct members_file *f, uint64_t now_ns)
 {
     log_linef(f->log, LOG_WARNING,
               "cannot write the members file %s: %s; until that is fixed, this server may "
@@ -149,17 +149,17 @@ void members_file_update(struct members_file *f, const struct server *server)
     char list[LIST_MAX];
 
     if (now_ns < f->check_at_ns || atomic_load(&f->is_writing)) return;
-    f->check_at_ns = now_ns + CHECK_MS * NS_PER_MS;
+    f->check_at_ns = now_ns + CHECK_INTERVAL_MS * NS_PER_MS;
     join_thread(f);
     if (f->error != 0) {
-        retry_later(f, now_ns);
+        schedule_rewrite_retry(f, now_ns);
         return;
     }
-    server_member_addresses(server, list, sizeof list - 1);
+    server_format_member_addresses(server, list, sizeof list - 1);
     if (strcmp(list, f->list) == 0 || !is_address_list(list)) return;
     memcpy(f->list, list, strlen(list) + 1);
     atomic_store(&f->is_writing, true);
-    const int error = pthread_create(&f->thread, NULL, run_rewrite, f);
+    const int error = pthread_create(&f->thread, NULL, rewrite_thread_main, f);
     f->has_thread = error == 0;
     if (f->has_thread) return;
     f->error = error;

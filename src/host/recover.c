@@ -21,28 +21,30 @@
 
 enum { MEMORY_BYTES = 256 << 20 };
 
-struct world {
+struct recover_host {
     struct kv_rocksdb *engine;
     struct wal_dir wal;
     struct server *server;
-    bool ended;
-    int code;
+    bool has_exited;
+    int exit_code;
 };
 
 /* Performs one action of the server core synchronously. Blocking on the disk is harmless,
  * because `sennit recover` serves no clients. */
-static void perform(struct world *w, const struct server_action *a)
+static void perform_recover_action(struct recover_host *host, const struct server_action *a)
 {
-    uint64_t got = 0;
+    uint64_t n_read = 0;
 
     switch (a->kind) {
     case SERVER_WAL: {
-        const int error = wal_dir_perform(&w->wal, &a->wal_op, &got);
-        server_wal_done(w->server, a->wal_op.id, error, got);
+        const int error = wal_dir_perform_op(&host->wal, &a->wal_op, &n_read);
+        server_on_wal_done(host->server, a->wal_op.id, error, n_read);
         return;
     }
-    case SERVER_JOB: server_job_done(w->server, a->job, kv_rocksdb_run(w->engine, a->job)); return;
-    /* print_action() has already printed log and exit messages, before a call into the
+    case SERVER_JOB:
+        server_on_job_done(host->server, a->job, kv_rocksdb_run_job(host->engine, a->job));
+        return;
+    /* print_action_message() has already printed log and exit messages, before a call into the
      * server core could invalidate their text. */
     case SERVER_LOG:
     case SERVER_EXIT:
@@ -59,12 +61,12 @@ static void perform(struct world *w, const struct server_action *a)
     }
 }
 
-static void print_action(struct world *w, const struct server_action *a)
+static void print_action_message(struct recover_host *host, const struct server_action *a)
 {
     if (a->kind != SERVER_LOG && a->kind != SERVER_EXIT) return;
     if (a->kind == SERVER_EXIT) {
-        w->ended = true;
-        w->code = a->code;
+        host->has_exited = true;
+        host->exit_code = a->code;
     }
     fprintf(a->kind == SERVER_EXIT && a->code != 0 ? stderr : stdout, "%s%s\n",
             a->kind == SERVER_EXIT && a->code != 0 ? "sennit: " : "", a->text);
@@ -73,25 +75,25 @@ static void print_action(struct world *w, const struct server_action *a)
 /* Runs one iteration of the server core and performs its actions. The actions are copied
  * first, because performing an action calls into the core, which invalidates the core's
  * list of actions. */
-static void run_iteration(struct world *w)
+static void run_iteration(struct recover_host *host)
 {
     struct server_actions out;
 
-    server_time(w->server, (struct instant){clock_monotonic_ns()}, clock_wall());
-    server_end_iteration(w->server, &out);
+    server_set_time(host->server, (struct instant){clock_monotonic_ns()}, clock_wall());
+    server_end_iteration(host->server, &out);
     struct server_action *list = malloc((out.n + 1) * sizeof *list);
     exit_unless_allocated(list);
     const uint32_t n = out.n;
     for (uint32_t i = 0; i < n; i++) {
         list[i] = out.at[i];
-        print_action(w, &list[i]);
+        print_action_message(host, &list[i]);
     }
-    for (uint32_t i = 0; i < n && !w->ended; i++)
-        perform(w, &list[i]);
+    for (uint32_t i = 0; i < n && !host->has_exited; i++)
+        perform_recover_action(host, &list[i]);
     free(list);
 }
 
-static bool remove_log(const struct data_dir *d)
+static bool remove_wal_files(const struct data_dir *d)
 {
     char path[DATA_DIR_PATH_MAX + 32];
 
@@ -110,50 +112,51 @@ static bool remove_log(const struct data_dir *d)
     return synced;
 }
 
-static int run_core(struct world *w, const struct data_dir *d, bool yes, const char *version)
+static int run_core_until_exit(struct recover_host *host, const struct data_dir *d,
+                               bool should_apply, const char *version)
 {
-    struct mem mem = memory_new(0);
+    struct mem mem = memory_new_allocator(0);
     const struct server_config config = {
-        .recover = yes ? RECOVER_APPLY : RECOVER_INSPECT,
+        .recover = should_apply ? RECOVER_APPLY : RECOVER_INSPECT,
         .version = version,
         .seed = entropy_u64(),
-        .boot_id = entropy_boot(),
+        .boot_id = entropy_boot_id(),
         .limits = server_limits_default(),
-        .kv = kv_rocksdb_kv(w->engine),
+        .kv = kv_rocksdb_as_kv(host->engine),
         .wal_files = d->wal_files,
         .n_wal_files = d->n_wal_files,
         .mem = &mem,
     };
 
-    w->server = server_new(&config, (struct instant){clock_monotonic_ns()}, clock_wall());
-    while (!w->ended)
-        run_iteration(w);
-    server_free(w->server);
-    return w->code;
+    host->server = server_new(&config, (struct instant){clock_monotonic_ns()}, clock_wall());
+    while (!host->has_exited)
+        run_iteration(host);
+    server_free(host->server);
+    return host->exit_code;
 }
 
-int recover_run(const char *data, bool yes, const char *version)
+int recover_run(const char *data_path, bool should_apply, const char *version)
 {
     struct data_dir_error why;
     struct data_dir dir;
-    struct world w = {.code = 1};
+    struct recover_host host = {.exit_code = 1};
 
-    if (!data_dir_open_existing(&dir, data, &why)) {
+    if (!data_dir_open_existing(&dir, data_path, &why)) {
         fprintf(stderr, "sennit: %s\n", why.text);
         return why.exit_code;
     }
     const struct log log = {.fd = STDERR_FILENO, .level = LOG_INFO};
-    w.engine = store_dir_open(
+    host.engine = store_dir_open(
         &(struct store_dir_config){.dir = &dir, .log = &log, .memory_bytes = MEMORY_BYTES}, &why);
-    if (w.engine == NULL) {
+    if (host.engine == NULL) {
         fprintf(stderr, "sennit: %s\n", why.text);
     } else {
-        wal_dir_init(&w.wal, dir.wal);
-        w.code = run_core(&w, &dir, yes, version);
-        wal_dir_free(&w.wal);
-        kv_rocksdb_close(w.engine);
-        if (w.code == 0 && yes && !remove_log(&dir)) w.code = 1;
+        wal_dir_init(&host.wal, dir.wal);
+        host.exit_code = run_core_until_exit(&host, &dir, should_apply, version);
+        wal_dir_free(&host.wal);
+        kv_rocksdb_close(host.engine);
+        if (host.exit_code == 0 && should_apply && !remove_wal_files(&dir)) host.exit_code = 1;
     }
     data_dir_close(&dir);
-    return w.code;
+    return host.exit_code;
 }

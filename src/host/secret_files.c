@@ -12,42 +12,43 @@
 #include "peer/secrets.h"
 
 /* The content of a first and a second file. */
-struct loaded {
+struct loaded_secrets {
     struct secret secrets[2];
     char paths[2][CONFIG_PATH_MAX + 1];
     struct config_problems problems; /* Only warnings. */
 };
 
-struct file_pair {
+struct secret_file_pair {
     enum setting_id ids[2];
     void (*set)(struct server *s, struct bytes first, struct bytes second);
-    struct loaded *current; /* The server core points into this. */
+    struct loaded_secrets *current; /* The server core points into this. */
     struct server *server;
     const struct log *log;
 };
 
 struct secret_files {
-    struct file_pair passwords, cluster;
+    struct secret_file_pair passwords, cluster;
 };
 
-static struct loaded *loaded_new(const struct file_pair *pair, const struct config *c)
+static struct loaded_secrets *loaded_secrets_new(const struct secret_file_pair *pair,
+                                                 const struct config *c)
 {
-    struct loaded *l = calloc(1, sizeof *l);
+    struct loaded_secrets *l = calloc(1, sizeof *l);
 
     exit_unless_allocated(l);
     for (size_t i = 0; i < 2; i++)
-        config_value(c, pair->ids[i], l->paths[i], sizeof l->paths[i]);
+        config_format_value(c, pair->ids[i], l->paths[i], sizeof l->paths[i]);
     return l;
 }
 
-static void discard(void *loaded)
+static void free_loaded_secrets(void *loaded)
 {
-    explicit_bzero(loaded, sizeof(struct loaded));
+    explicit_bzero(loaded, sizeof(struct loaded_secrets));
     free(loaded);
 }
 
-static void load_one(const struct file_pair *pair, const struct config *c, struct loaded *l,
-                     size_t i)
+static void load_secret_file(const struct secret_file_pair *pair, const struct config *c,
+                             struct loaded_secrets *l, size_t i)
 {
     struct stat st;
 
@@ -60,41 +61,41 @@ static void load_one(const struct file_pair *pair, const struct config *c, struc
         l->secrets[i] = pair->current->secrets[k];
         return;
     }
-    config_fail(&l->problems, "--%s: %.800s is not a regular file", settings[pair->ids[i]].name,
-                l->paths[i]);
+    config_add_error(&l->problems, "--%s: %.800s is not a regular file",
+                     settings[pair->ids[i]].name, l->paths[i]);
 }
 
-static void *load(void *ctx, const struct config *c, struct config_error *why)
+static void *load_secret_pair(void *ctx, const struct config *c, struct config_error *why)
 {
-    struct loaded *l = loaded_new(ctx, c);
+    struct loaded_secrets *l = loaded_secrets_new(ctx, c);
 
-    load_one(ctx, c, l, 0);
-    load_one(ctx, c, l, 1);
+    load_secret_file(ctx, c, l, 0);
+    load_secret_file(ctx, c, l, 1);
     for (unsigned i = 0; i < l->problems.n_listed; i++) {
         if (!l->problems.listed[i].is_error) continue;
         snprintf(why->text, sizeof why->text, "%s", l->problems.listed[i].text);
-        discard(l);
+        free_loaded_secrets(l);
         return NULL;
     }
     return l;
 }
 
-static bool install(void *ctx, void *loaded)
+static bool install_secret_pair(void *ctx, void *loaded)
 {
-    struct file_pair *pair = ctx;
-    struct loaded *l = loaded, *old = pair->current;
+    struct secret_file_pair *pair = ctx;
+    struct loaded_secrets *l = loaded, *old = pair->current;
 
     if (bytes_equal(secret_bytes(&l->secrets[0]), secret_bytes(&old->secrets[0])) &&
         bytes_equal(secret_bytes(&l->secrets[1]), secret_bytes(&old->secrets[1]))) {
         memcpy(old->paths, l->paths, sizeof old->paths);
-        discard(l);
+        free_loaded_secrets(l);
         return false;
     }
     for (unsigned i = 0; i < l->problems.n_listed; i++)
         log_line(pair->log, LOG_WARNING, l->problems.listed[i].text);
     pair->set(pair->server, secret_bytes(&l->secrets[0]), secret_bytes(&l->secrets[1]));
     pair->current = l;
-    discard(old);
+    free_loaded_secrets(old);
     return true;
 }
 
@@ -105,14 +106,16 @@ static void set_passwords(struct server *s, struct bytes first, struct bytes sec
     users_on_password_change(s);
 }
 
-static void begin(struct file_pair *pair, const struct secret_pair *secrets, struct reload *reload,
-                  const char *what)
+static void register_secret_reloader(struct secret_file_pair *pair,
+                                     const struct secret_pair *secrets, struct reload *reload,
+                                     const char *what)
 {
-    pair->current = loaded_new(pair, reload_config(reload));
+    pair->current = loaded_secrets_new(pair, reload_current_config(reload));
     pair->current->secrets[0] = secrets->first;
     pair->current->secrets[1] = secrets->second;
     reload_register(reload, settings[pair->ids[0]].reloads,
-                    &(struct reloader){what, load, install, discard, NULL, pair});
+                    &(struct reloader){what, load_secret_pair, install_secret_pair,
+                                       free_loaded_secrets, NULL, pair});
 }
 
 struct secret_files *secret_files_new(struct reload *reload, struct server *server,
@@ -129,17 +132,18 @@ struct secret_files *secret_files_new(struct reload *reload, struct server *serv
          server,
          log},
     };
-    begin(&files->passwords, &secrets->password, reload, "the password files");
+    register_secret_reloader(&files->passwords, &secrets->password, reload, "the password files");
     /* Servers with and without a secret refuse each other, so a first secret cannot be
      * introduced one server at a time. */
     if (secrets->cluster.first.len > 0)
-        begin(&files->cluster, &secrets->cluster, reload, "the cluster secret files");
+        register_secret_reloader(&files->cluster, &secrets->cluster, reload,
+                                 "the cluster secret files");
     return files;
 }
 
 void secret_files_free(struct secret_files *files)
 {
-    discard(files->passwords.current);
-    if (files->cluster.current != NULL) discard(files->cluster.current);
+    free_loaded_secrets(files->passwords.current);
+    if (files->cluster.current != NULL) free_loaded_secrets(files->cluster.current);
     free(files);
 }

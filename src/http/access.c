@@ -26,11 +26,11 @@ static bool base64_decode(struct bytes text, struct buf *out)
 
 /* Returns whether `address` ("host:port" or "https://host:port") has the host `name`,
  * ignoring case. */
-static bool has_host(struct bytes address, const char *name)
+static bool address_has_host(struct bytes address, const char *name)
 {
     while (address.len > 0 && memchr(address.at, '/', address.len) != NULL)
-        (void)http_cut(&address, '/');
-    return bytes_equal_nocase(http_cut(&address, ':'), name);
+        (void)http_split_at(&address, '/');
+    return bytes_equal_nocase(http_split_at(&address, ':'), name);
 }
 
 /* Returns whether a Host field is one that a web page cannot point at this server. */
@@ -39,12 +39,13 @@ static bool is_safe_host(const struct server *s, struct bytes field)
     /* Browsers always send the field. */
     if (field.len == 0 || field.at[0] == '[') return true;
 
-    const struct bytes host = http_cut(&field, ':');
+    const struct bytes host = http_split_at(&field, ':');
     char name[META_ADDRESS_MAX + 1];
 
     snprintf(name, sizeof name, "%.*s", (int)host.len, (const char *)host.at);
     return strspn(name, "0123456789.") == host.len || bytes_equal_nocase(host, "localhost") ||
-           has_host(s->config.advertise_http, name) || has_host(s->config.advertise_client, name);
+           address_has_host(s->config.advertise_http, name) ||
+           address_has_host(s->config.advertise_client, name);
 }
 
 static const char *refusal_without_password(const struct server *s,
@@ -64,7 +65,7 @@ static const char *refusal_without_password(const struct server *s,
 
 /* Returns whether the user may run the commands that would show the same information as
  * the dashboard. */
-static bool may_view(const struct acl_user *user)
+static bool may_view_dashboard(const struct acl_user *user)
 {
     const struct bytes info[] = {BYTES_OF("INFO")};
     const struct bytes slowlog[] = {BYTES_OF("SLOWLOG"), BYTES_OF("GET")};
@@ -77,13 +78,13 @@ static bool may_view(const struct acl_user *user)
 
 /* Returns the user that the request's Authorization field logs in, or NULL. An empty user
  * name stands for the default user, as in a redis:// URL. */
-static const struct acl_user *log_in(struct server *s, struct http_client *client,
-                                     struct bytes authorization, bool is_trusted)
+static const struct acl_user *authenticate_basic(struct server *s, struct http_client *client,
+                                                 struct bytes authorization, bool is_trusted)
 {
     struct buf credentials = buf_new(s->mem);
-    const bool is_basic = bytes_equal_nocase(http_cut(&authorization, ' '), "basic") &&
+    const bool is_basic = bytes_equal_nocase(http_split_at(&authorization, ' '), "basic") &&
                           base64_decode(authorization, &credentials);
-    struct bytes password = buf_bytes(&credentials), name = http_cut(&password, ':');
+    struct bytes password = buf_bytes(&credentials), name = http_split_at(&password, ':');
     uint8_t hash[ACL_HASH_BYTES];
 
     if (name.len == 0) name = META_USER_DEFAULT;
@@ -107,26 +108,27 @@ static const struct acl_user *log_in(struct server *s, struct http_client *clien
 bool http_access_check(struct server *s, struct http_client *client,
                        const struct http_request *request, struct http_response *refusal)
 {
-    const char *distrust = refusal_without_password(s, client, request);
-    const bool is_open = !users_require_login(s) && may_view(users_default(s));
+    const char *anonymous_refusal = refusal_without_password(s, client, request);
+    const bool is_open = !users_require_login(s) && may_view_dashboard(users_default(s));
 
-    if (is_open && distrust == NULL) return true;
+    if (is_open && anonymous_refusal == NULL) return true;
     if (is_open && users_count(s) == 1) {
-        http_response_text(refusal, HTTP_STATUS_FORBIDDEN, distrust);
+        http_response_set_text(refusal, HTTP_STATUS_FORBIDDEN, anonymous_refusal);
         return false;
     }
     /* A browser's first request has no credentials, which is not a failed login. */
     const struct acl_user *user = request->authorization.len == 0
                                       ? NULL
-                                      : log_in(s, client, request->authorization, distrust == NULL);
-    if (user != NULL && may_view(user)) return true;
+                                      : authenticate_basic(s, client, request->authorization,
+                                                           anonymous_refusal == NULL);
+    if (user != NULL && may_view_dashboard(user)) return true;
     /* With the status 401, a browser asks for other credentials. */
-    http_response_text(refusal, HTTP_STATUS_UNAUTHORIZED,
-                       user != NULL
-                           ? "access denied: the dashboard shows key names and commands, so "
-                             "the user needs the ACL rules +info +slowlog|get %R~*"
-                           : "authentication required: log in as an ACL user, or as the "
-                             "user default with the password in the server's "
-                             "--password-file");
+    http_response_set_text(refusal, HTTP_STATUS_UNAUTHORIZED,
+                           user != NULL
+                               ? "access denied: the dashboard shows key names and commands, so "
+                                 "the user needs the ACL rules +info +slowlog|get %R~*"
+                               : "authentication required: log in as an ACL user, or as the "
+                                 "user default with the password in the server's "
+                                 "--password-file");
     return false;
 }

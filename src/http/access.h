@@ -15,8 +15,8 @@
 /* The remote end of an HTTP connection. */
 struct http_client {
     char address[64];
-    bool is_trusted;        /* See server_http_open(). */
-    bool lacks_certificate; /* See server_http_lacks_certificate(). */
+    bool is_trusted;             /* See server_http_on_open(). */
+    bool is_certificate_missing; /* See server_http_on_missing_certificate(). */
     bool has_logged_in;
 };
 

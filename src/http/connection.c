@@ -10,8 +10,8 @@
  * one. Refusing the new connection instead would let idle clients block health checks.
  *
  * Each class of requests (routes.h) may use a tenth of the event loop's time. Serving a
- * request advances the class's `paid_at` by ten times the cost of the request. Further
- * requests stay queued while `paid_at` is more than BURST_NS in the future. */
+ * request advances the class's `budget_used_until` by ten times the cost of the request. Further
+ * requests stay queued while `budget_used_until` is more than BURST_NS in the future. */
 #include <stdio.h>
 
 #include "http/http.h"
@@ -57,17 +57,17 @@ struct connection_list {
 };
 
 struct http {
-    struct connection_list all; /* The oldest change of state comes first. */
-    struct instant paid_at[HTTP_CLASSES];
-    struct instant wake;
+    struct connection_list connections; /* The oldest change of state comes first. */
+    struct instant budget_used_until[HTTP_CLASSES];
+    struct instant wake_at;
     uint8_t discarded[READ_BYTES]; /* Receives the input of closed connections. */
 };
 
 /* ---- opening and closing ---- */
 
-static struct http_connection *find(const struct server *s, struct conn_id id)
+static struct http_connection *find_connection(const struct server *s, struct conn_id id)
 {
-    const struct connection_list *all = &s->http->all;
+    const struct connection_list *all = &s->http->connections;
 
     for (uint32_t i = 0; i < all->n; i++)
         if (all->at[i]->id.v == id.v) return all->at[i];
@@ -84,14 +84,15 @@ static void list_remove(struct connection_list *list, const struct http_connecti
         list->at[i] = list->at[i + 1];
 }
 
-static void set_timeout(const struct server *s, struct http_connection *c, uint64_t ms)
+static void set_connection_timeout(const struct server *s, struct http_connection *c, uint64_t ms)
 {
     c->deadline.ns = s->now.ns + ms * NS_PER_MS;
 }
 
-static void set_state(struct server *s, struct http_connection *c, enum connection_state state)
+static void set_connection_state(struct server *s, struct http_connection *c,
+                                 enum connection_state state)
 {
-    struct connection_list *all = &s->http->all;
+    struct connection_list *all = &s->http->connections;
 
     c->state = state;
     list_remove(all, c);
@@ -100,8 +101,8 @@ static void set_state(struct server *s, struct http_connection *c, enum connecti
 
 static void connection_free(struct server *s, struct http_connection *c)
 {
-    list_remove(&s->http->all, c);
-    http_exchange_end(s, &c->exchange);
+    list_remove(&s->http->connections, c);
+    http_exchange_reset(s, &c->exchange);
     buf_free(&c->in);
     buf_free(&c->out);
     mem_free(s->mem, c, sizeof *c);
@@ -117,23 +118,24 @@ static void connection_close(struct server *s, struct http_connection *c, const 
     connection_free(s, c);
 }
 
-void http_begin(struct server *s)
+void http_init(struct server *s)
 {
     s->http = mem_alloc_zeroed(s->mem, sizeof *s->http);
 }
 
 void http_free(struct server *s)
 {
-    while (s->http->all.n > 0)
-        connection_free(s, s->http->all.at[0]);
+    while (s->http->connections.n > 0)
+        connection_free(s, s->http->connections.at[0]);
     mem_free(s->mem, s->http, sizeof *s->http);
 }
 
 /* ---- events ---- */
 
-void server_http_open(struct server *s, struct conn_id conn, struct bytes address, bool is_trusted)
+void server_http_on_open(struct server *s, struct conn_id conn, struct bytes address,
+                         bool is_trusted)
 {
-    struct connection_list *all = &s->http->all;
+    struct connection_list *all = &s->http->connections;
     struct http_connection *c = mem_alloc_zeroed(s->mem, sizeof *c);
 
     if (all->n == HTTP_CONNECTIONS_MAX)
@@ -146,63 +148,63 @@ void server_http_open(struct server *s, struct conn_id conn, struct bytes addres
     c->exchange.client = &c->client;
     c->in = c->out = c->exchange.response.body = buf_new(s->mem);
     http_reader_init(&c->reader);
-    set_timeout(s, c, HTTP_REQUEST_MS);
+    set_connection_timeout(s, c, HTTP_REQUEST_MS);
 }
 
-void server_http_lacks_certificate(struct server *s, struct conn_id conn)
+void server_http_on_missing_certificate(struct server *s, struct conn_id conn)
 {
-    struct http_connection *c = find(s, conn);
+    struct http_connection *c = find_connection(s, conn);
 
-    if (c != NULL) c->client.lacks_certificate = true;
+    if (c != NULL) c->client.is_certificate_missing = true;
 }
 
-uint8_t *server_http_space(struct server *s, struct conn_id conn, size_t *room)
+uint8_t *server_http_receive_buffer(struct server *s, struct conn_id conn, size_t *capacity)
 {
-    struct http_connection *c = find(s, conn);
+    struct http_connection *c = find_connection(s, conn);
 
     /* The host may read from a connection until it has performed SERVER_CLOSE. */
-    *room = READ_BYTES;
+    *capacity = READ_BYTES;
     if (c == NULL) return s->http->discarded;
     buf_reserve(&c->in, READ_BYTES);
     return c->in.at + c->in.len;
 }
 
-void server_http_data(struct server *s, struct conn_id conn, size_t len)
+void server_http_on_data(struct server *s, struct conn_id conn, size_t len)
 {
-    struct http_connection *c = find(s, conn);
+    struct http_connection *c = find_connection(s, conn);
 
     if (c == NULL) return;
     c->in.len += len;
-    if (c->is_idle) set_timeout(s, c, HTTP_REQUEST_MS);
+    if (c->is_idle) set_connection_timeout(s, c, HTTP_REQUEST_MS);
     c->is_idle = false;
 }
 
-void server_http_closed(struct server *s, struct conn_id conn)
+void server_http_on_closed(struct server *s, struct conn_id conn)
 {
-    struct http_connection *c = find(s, conn);
+    struct http_connection *c = find_connection(s, conn);
 
     if (c != NULL) connection_free(s, c);
 }
 
-void server_http_stopped(struct server *s)
+void server_http_on_listener_stopped(struct server *s)
 {
     s->config.advertise_http.len = 0;
 }
 
-bool http_sent(struct server *s, struct conn_id conn, size_t taken)
+bool http_on_sent(struct server *s, struct conn_id conn, size_t sent_bytes)
 {
-    struct http_connection *c = find(s, conn);
+    struct http_connection *c = find_connection(s, conn);
 
     if (c == NULL) return false;
-    check(taken <= c->out.len - c->sent);
-    c->sent += taken;
+    check(sent_bytes <= c->out.len - c->sent);
+    c->sent += sent_bytes;
     c->is_blocked = c->sent < c->out.len;
     return true;
 }
 
-bool http_writable(struct server *s, struct conn_id conn)
+bool http_on_writable(struct server *s, struct conn_id conn)
 {
-    struct http_connection *c = find(s, conn);
+    struct http_connection *c = find_connection(s, conn);
 
     if (c != NULL) c->is_blocked = false;
     return c != NULL;
@@ -214,17 +216,17 @@ static void begin_response(struct server *s, struct http_connection *c)
 {
     http_response_write(&c->exchange.response, &c->exchange.request, &c->out);
     c->keep_alive = c->exchange.request.keep_alive;
-    http_exchange_end(s, &c->exchange);
-    set_state(s, c, SENDING);
-    set_timeout(s, c, HTTP_RESPONSE_MS);
+    http_exchange_reset(s, &c->exchange);
+    set_connection_state(s, c, SENDING);
+    set_connection_timeout(s, c, HTTP_RESPONSE_MS);
 }
 
 /* Replies with an error, after which the connection closes. */
-static void reject(struct server *s, struct http_connection *c, enum http_status status,
-                   const char *text)
+static void reject_request(struct server *s, struct http_connection *c, enum http_status status,
+                           const char *text)
 {
     c->exchange.request = (struct http_request){.method = HTTP_GET};
-    http_response_text(&c->exchange.response, status, text);
+    http_response_set_text(&c->exchange.response, status, text);
     begin_response(s, c);
 }
 
@@ -236,34 +238,34 @@ static void end_response(struct server *s, struct http_connection *c)
     c->is_idle = c->in.len == 0;
     if (c->is_idle) buf_free(&c->in);
     http_reader_init(&c->reader);
-    set_state(s, c, READING);
-    set_timeout(s, c, c->is_idle ? HTTP_IDLE_MS : HTTP_REQUEST_MS);
+    set_connection_state(s, c, READING);
+    set_connection_timeout(s, c, c->is_idle ? HTTP_IDLE_MS : HTTP_REQUEST_MS);
 }
 
 static void read_request(struct server *s, struct http_connection *c)
 {
     if (!http_reader_parse(&c->reader, buf_bytes(&c->in))) return;
 
-    const struct http_request r = http_reader_request(&c->reader, buf_bytes(&c->in));
+    const struct http_request r = http_reader_get_request(&c->reader, buf_bytes(&c->in));
     if (r.error != NULL && tls_is_hello(buf_bytes(&c->in))) {
         notice_log_event(s, NOTICE_CLIENT_CLOSED,
                          notice_subject_of_address(c->client.address, "https"), LOG_WARNING,
                          "refused the HTTP connection from %s: the client sent a TLS "
                          "handshake, but tls-clients is off",
                          c->client.address);
-        reject(s, c, r.error_status, "this port does not use TLS: use an http:// URL");
+        reject_request(s, c, r.error_status, "this port does not use TLS: use an http:// URL");
         return;
     }
     if (r.error != NULL) {
-        reject(s, c, r.error_status, r.error);
+        reject_request(s, c, r.error_status, r.error);
         return;
     }
     c->class = http_route_class(&r);
-    set_state(s, c, QUEUED);
+    set_connection_state(s, c, QUEUED);
 }
 
 /* Finishes a response that has been sent, parses new input, and checks the timeout. */
-static void advance(struct server *s, struct http_connection *c)
+static void advance_connection(struct server *s, struct http_connection *c)
 {
     static_assert(HTTP_REQUEST_MS == 10000, "update the error text");
 
@@ -277,8 +279,8 @@ static void advance(struct server *s, struct http_connection *c)
     if (c->state == READING) read_request(s, c);
     if (c->state == QUEUED || s->now.ns < c->deadline.ns) return;
     if (c->state == READING && c->reader.target.len > 0)
-        reject(s, c, HTTP_STATUS_REQUEST_TIMEOUT,
-               "request timed out: send the whole request within 10 seconds");
+        reject_request(s, c, HTTP_STATUS_REQUEST_TIMEOUT,
+                       "request timed out: send the whole request within 10 seconds");
     else
         connection_close(s, c, "HTTP timeout");
 }
@@ -290,13 +292,14 @@ static uint64_t clock_ns(const struct server *s)
 
 /* Serves a queued request and charges the cost to its class. If the class has used up
  * its share of time, schedules a wake-up instead. */
-static void serve(struct server *s, struct http_connection *c)
+static void serve_queued_request(struct server *s, struct http_connection *c)
 {
-    struct instant *paid_at = &s->http->paid_at[c->class];
-    struct instant *wake = &s->http->wake;
+    struct instant *used_until = &s->http->budget_used_until[c->class];
+    struct instant *wake = &s->http->wake_at;
 
-    if (paid_at->ns > s->now.ns + BURST_NS) {
-        if (wake->ns == 0 || paid_at->ns - BURST_NS < wake->ns) wake->ns = paid_at->ns - BURST_NS;
+    if (used_until->ns > s->now.ns + BURST_NS) {
+        if (wake->ns == 0 || used_until->ns - BURST_NS < wake->ns)
+            wake->ns = used_until->ns - BURST_NS;
         return;
     }
     const uint64_t start_ns = clock_ns(s);
@@ -304,8 +307,8 @@ static void serve(struct server *s, struct http_connection *c)
     uint64_t cost_ns = 0;
 
     /* The request points into `in`, which may have moved since the request was parsed. */
-    c->exchange.request = http_reader_request(&c->reader, buf_bytes(&c->in));
-    if (http_route(s, &c->exchange)) {
+    c->exchange.request = http_reader_get_request(&c->reader, buf_bytes(&c->in));
+    if (http_serve_request(s, &c->exchange)) {
         begin_response(s, c);
         cost_ns = SEND_NS + c->out.len * SEND_NS_PER_BYTE;
     } else if (!was_waiting) {
@@ -313,12 +316,12 @@ static void serve(struct server *s, struct http_connection *c)
         *wake = s->now;
     }
     const uint64_t charge_ns = (cost_ns + clock_ns(s) - start_ns) * COST_FACTOR;
-    if (paid_at->ns < s->now.ns) *paid_at = s->now;
-    paid_at->ns += charge_ns < CHARGE_NS_MAX ? charge_ns : CHARGE_NS_MAX;
+    if (used_until->ns < s->now.ns) *used_until = s->now;
+    used_until->ns += charge_ns < CHARGE_NS_MAX ? charge_ns : CHARGE_NS_MAX;
 }
 
 /* Asks the host to send the rest of the response, and to read only in READING. */
-static void flush(struct server *s, struct http_connection *c)
+static void flush_connection(struct server *s, struct http_connection *c)
 {
     if (c->state == SENDING && !c->is_blocked) {
         struct server_action *a = server_add_action(s, SERVER_SEND);
@@ -332,9 +335,9 @@ static void flush(struct server *s, struct http_connection *c)
 
 /* Closes the slowest readers while the unsent responses exceed HTTP_UNSENT_BYTES_MAX. The
  * newest response always stays, so that a response of any size can be sent. */
-static void limit_unsent(struct server *s)
+static void limit_unsent_bytes(struct server *s)
 {
-    const struct connection_list *all = &s->http->all;
+    const struct connection_list *all = &s->http->connections;
     size_t newer_bytes = 0;
 
     for (uint32_t i = all->n; i > 0; i--) {
@@ -350,26 +353,26 @@ static void limit_unsent(struct server *s)
 
 void http_end_iteration(struct server *s)
 {
-    const struct connection_list *all = &s->http->all;
+    const struct connection_list *all = &s->http->connections;
     /* The passes use copies of the list, because they reorder and close connections. */
     struct http_connection *order[HTTP_CONNECTIONS_MAX];
     uint32_t n = all->n;
 
-    s->http->wake.ns = 0;
+    s->http->wake_at.ns = 0;
     if (n == 0) return;
     memcpy(order, all->at, n * sizeof(struct http_connection *));
     for (uint32_t i = 0; i < n; i++)
-        advance(s, order[i]);
+        advance_connection(s, order[i]);
     n = all->n;
     memcpy(order, all->at, n * sizeof(struct http_connection *));
     for (uint32_t i = 0; i < n; i++) {
-        if (order[i]->state == QUEUED) serve(s, order[i]);
-        flush(s, order[i]);
+        if (order[i]->state == QUEUED) serve_queued_request(s, order[i]);
+        flush_connection(s, order[i]);
     }
-    limit_unsent(s);
+    limit_unsent_bytes(s);
 }
 
-struct instant http_wake(const struct server *s)
+struct instant http_next_wakeup(const struct server *s)
 {
-    return s->http->wake;
+    return s->http->wake_at;
 }

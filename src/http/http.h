@@ -30,33 +30,34 @@ enum {
 
 /* Registers a new connection. `address` is the remote address as text. `is_trusted` is
  * true if the client may see the dashboard of a server that has no password. */
-void server_http_open(struct server *s, struct conn_id conn, struct bytes address, bool is_trusted);
+void server_http_on_open(struct server *s, struct conn_id conn, struct bytes address,
+                         bool is_trusted);
 /* Restricts a new connection to the health checks, because its client did not present the
  * certificate that tls-auth-clients requires. Probes cannot present a certificate. */
-void server_http_lacks_certificate(struct server *s, struct conn_id conn);
-/* Returns a buffer to receive into, and stores its size, at least 1, in `room`. */
-uint8_t *server_http_space(struct server *s, struct conn_id conn, size_t *room);
-/* Reports that `len` bytes were received into the buffer of server_http_space(). */
-void server_http_data(struct server *s, struct conn_id conn, size_t len);
+void server_http_on_missing_certificate(struct server *s, struct conn_id conn);
+/* Returns a buffer to receive into, and stores its size, at least 1, in `capacity`. */
+uint8_t *server_http_receive_buffer(struct server *s, struct conn_id conn, size_t *capacity);
+/* Reports that `len` bytes were received into the buffer of server_http_receive_buffer(). */
+void server_http_on_data(struct server *s, struct conn_id conn, size_t len);
 /* Reports that the client or the host has closed the connection. */
-void server_http_closed(struct server *s, struct conn_id conn);
+void server_http_on_closed(struct server *s, struct conn_id conn);
 /* Reports that the host no longer listens for HTTP, so the address is not advertised. */
-void server_http_stopped(struct server *s);
+void server_http_on_listener_stopped(struct server *s);
 
 /* ---- calls from src/server ---- */
 
 /* Allocates the state of this module. */
-void http_begin(struct server *s);
+void http_init(struct server *s);
 /* Frees all connections and the state of this module. */
 void http_free(struct server *s);
-/* Records that the host has sent `taken` bytes. Returns false if `conn` is not an HTTP
+/* Records that the host has sent `sent_bytes` bytes. Returns false if `conn` is not an HTTP
  * connection. Otherwise the caller must end another iteration soon. */
-bool http_sent(struct server *s, struct conn_id conn, size_t taken);
+bool http_on_sent(struct server *s, struct conn_id conn, size_t sent_bytes);
 /* Records that the socket accepts more bytes. Returns false if `conn` is not an HTTP
  * connection. */
-bool http_writable(struct server *s, struct conn_id conn);
+bool http_on_writable(struct server *s, struct conn_id conn);
 /* Parses requests, sends responses and enforces the limits. */
 void http_end_iteration(struct server *s);
 /* Returns the time at which a postponed request can be served, or 0 if there is none.
  * Timeouts need no such time, because the server ends an iteration every 100 ms. */
-struct instant http_wake(const struct server *s);
+struct instant http_next_wakeup(const struct server *s);

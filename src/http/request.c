@@ -22,7 +22,7 @@ static void span_extend(const struct http_reader *r, struct http_span *span, con
     span->len = offset + (uint32_t)len - span->at;
 }
 
-static int on_target(http_parser *parser, const char *at, size_t len)
+static int on_request_target(http_parser *parser, const char *at, size_t len)
 {
     struct http_reader *r = parser->data;
 
@@ -30,7 +30,7 @@ static int on_target(http_parser *parser, const char *at, size_t len)
     return 0;
 }
 
-static int on_field(http_parser *parser, const char *at, size_t len)
+static int on_header_field(http_parser *parser, const char *at, size_t len)
 {
     struct http_reader *r = parser->data;
 
@@ -40,7 +40,7 @@ static int on_field(http_parser *parser, const char *at, size_t len)
     return 0;
 }
 
-static void begin_value(struct http_reader *r)
+static void begin_header_value(struct http_reader *r)
 {
     const struct bytes field = span_bytes(r->field, r->input);
 
@@ -57,16 +57,16 @@ static void begin_value(struct http_reader *r)
     if (r->value != NULL) r->value->len = 0;
 }
 
-static int on_value(http_parser *parser, const char *at, size_t len)
+static int on_header_value(http_parser *parser, const char *at, size_t len)
 {
     struct http_reader *r = parser->data;
 
-    if (!r->in_value) begin_value(r);
+    if (!r->in_value) begin_header_value(r);
     if (r->value != NULL) span_extend(r, r->value, at, len);
     return 0;
 }
 
-static int on_head_end(http_parser *parser)
+static int on_headers_complete(http_parser *parser)
 {
     enum { SKIP_BODY = 1 };
     struct http_reader *r = parser->data;
@@ -96,10 +96,10 @@ void http_reader_init(struct http_reader *r)
 bool http_reader_parse(struct http_reader *r, struct bytes input)
 {
     static const http_parser_settings callbacks = {
-        .on_url = on_target,
-        .on_header_field = on_field,
-        .on_header_value = on_value,
-        .on_headers_complete = on_head_end,
+        .on_url = on_request_target,
+        .on_header_field = on_header_field,
+        .on_header_value = on_header_value,
+        .on_headers_complete = on_headers_complete,
         .on_message_complete = on_request_end,
     };
     const size_t end = input.len < HTTP_HEAD_BYTES_MAX ? input.len : HTTP_HEAD_BYTES_MAX;
@@ -112,12 +112,12 @@ bool http_reader_parse(struct http_reader *r, struct bytes input)
     return r->parser.http_errno != HPE_OK || r->parsed == HTTP_HEAD_BYTES_MAX;
 }
 
-static struct http_request invalid(enum http_status status, const char *error)
+static struct http_request invalid_request(enum http_status status, const char *error)
 {
     return (struct http_request){.error = error, .error_status = status, .method = HTTP_GET};
 }
 
-static struct bytes field_value(struct http_span span, const uint8_t *input)
+static struct bytes trimmed_field_value(struct http_span span, const uint8_t *input)
 {
     struct bytes value = span_bytes(span, input);
 
@@ -132,29 +132,30 @@ static struct bytes url_part(const struct http_parser_url *url, enum http_parser
     return (struct bytes){target.at + url->field_data[part].off, url->field_data[part].len};
 }
 
-struct http_request http_reader_request(const struct http_reader *r, struct bytes input)
+struct http_request http_reader_get_request(const struct http_reader *r, struct bytes input)
 {
     static_assert(HTTP_HEAD_BYTES_MAX == 16384, "update the error text");
     const struct bytes target = span_bytes(r->target, input.at);
     struct http_parser_url url = {0};
 
     if (!r->is_complete && r->parser.http_errno == HPE_OK)
-        return invalid(r->field.len == 0 ? HTTP_STATUS_URI_TOO_LONG
-                                         : HTTP_STATUS_REQUEST_HEADER_FIELDS_TOO_LARGE,
-                       "request too large: at most 16384 bytes including header fields; "
-                       "in a browser, delete the cookies for this host");
+        return invalid_request(r->field.len == 0 ? HTTP_STATUS_URI_TOO_LONG
+                                                 : HTTP_STATUS_REQUEST_HEADER_FIELDS_TOO_LARGE,
+                               "request too large: at most 16384 bytes including header fields; "
+                               "in a browser, delete the cookies for this host");
     if (!r->is_complete)
-        return invalid(HTTP_STATUS_BAD_REQUEST, "invalid request: this port serves HTTP/1.1; "
-                                                "Redis clients must use the client port");
+        return invalid_request(HTTP_STATUS_BAD_REQUEST,
+                               "invalid request: this port serves HTTP/1.1; "
+                               "Redis clients must use the client port");
     if (r->parser.http_major != 1)
-        return invalid(HTTP_STATUS_HTTP_VERSION_NOT_SUPPORTED,
-                       "unsupported version: use HTTP/1.1 or HTTP/1.0");
+        return invalid_request(HTTP_STATUS_HTTP_VERSION_NOT_SUPPORTED,
+                               "unsupported version: use HTTP/1.1 or HTTP/1.0");
     if (r->n_hosts > 1 || (r->n_hosts == 0 && r->parser.http_minor > 0))
-        return invalid(HTTP_STATUS_BAD_REQUEST,
-                       "invalid request: HTTP/1.1 requires exactly one Host field");
+        return invalid_request(HTTP_STATUS_BAD_REQUEST,
+                               "invalid request: HTTP/1.1 requires exactly one Host field");
     if (http_parser_parse_url((const char *)target.at, target.len, r->parser.method == HTTP_CONNECT,
                               &url) != 0)
-        return invalid(HTTP_STATUS_BAD_REQUEST, "invalid request: malformed URL");
+        return invalid_request(HTTP_STATUS_BAD_REQUEST, "invalid request: malformed URL");
 
     /* A request for a whole URL, as sent to a proxy, overrides the Host field. */
     const struct bytes url_host = url_part(&url, UF_HOST, target);
@@ -164,8 +165,8 @@ struct http_request http_reader_request(const struct http_reader *r, struct byte
         .keep_alive = r->keep_alive,
         .path = path.len > 0 ? path : BYTES_OF("/"),
         .query = url_part(&url, UF_QUERY, target),
-        .host = url_host.len > 0 ? url_host : field_value(r->host, input.at),
-        .authorization = field_value(r->authorization, input.at),
+        .host = url_host.len > 0 ? url_host : trimmed_field_value(r->host, input.at),
+        .authorization = trimmed_field_value(r->authorization, input.at),
     };
 }
 
@@ -196,12 +197,12 @@ static void percent_decode(struct bytes text, struct buf *out)
     }
 }
 
-bool http_query_next(struct bytes *query, const char *name, struct buf *value)
+bool http_query_next_value(struct bytes *query, const char *name, struct buf *value)
 {
     while (query->len > 0) {
-        struct bytes parameter = http_cut(query, '&');
+        struct bytes parameter = http_split_at(query, '&');
 
-        if (!bytes_equal(http_cut(&parameter, '='), bytes_of_str(name))) continue;
+        if (!bytes_equal(http_split_at(&parameter, '='), bytes_of_str(name))) continue;
         value->len = 0;
         percent_decode(parameter, value);
         return true;
@@ -209,7 +210,7 @@ bool http_query_next(struct bytes *query, const char *name, struct buf *value)
     return false;
 }
 
-struct bytes http_cut(struct bytes *text, char separator)
+struct bytes http_split_at(struct bytes *text, char separator)
 {
     const struct bytes all = *text;
     size_t len = 0;

@@ -41,12 +41,12 @@ void http_reader_init(struct http_reader *r);
  * request is complete or invalid, and false if more input is needed. */
 bool http_reader_parse(struct http_reader *r, struct bytes input);
 /* Returns the request, after http_reader_parse() has returned true. */
-struct http_request http_reader_request(const struct http_reader *r, struct bytes input);
+struct http_request http_reader_get_request(const struct http_reader *r, struct bytes input);
 
 /* Finds the next parameter `name` in a query string, and advances *query past it. Returns
  * false if there is none. Otherwise replaces the contents of `value` with the parameter's
  * percent-decoded value. */
-bool http_query_next(struct bytes *query, const char *name, struct buf *value);
+bool http_query_next_value(struct bytes *query, const char *name, struct buf *value);
 /* Returns the bytes before the first `separator`, or all bytes if there is none. Leaves
  * the bytes after the separator in *text. */
-struct bytes http_cut(struct bytes *text, char separator);
+struct bytes http_split_at(struct bytes *text, char separator);

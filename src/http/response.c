@@ -11,7 +11,8 @@ static const char common_fields[] =
     "Cross-Origin-Resource-Policy: same-origin\r\n"
     "Referrer-Policy: no-referrer\r\n";
 
-void http_response_text(struct http_response *response, enum http_status status, const char *text)
+void http_response_set_text(struct http_response *response, enum http_status status,
+                            const char *text)
 {
     response->status = status;
     response->content_type = "text/plain; charset=utf-8";

@@ -12,7 +12,8 @@ struct http_response {
 };
 
 /* Sets the status, and replaces the body with one line of plain text. */
-void http_response_text(struct http_response *response, enum http_status status, const char *text);
+void http_response_set_text(struct http_response *response, enum http_status status,
+                            const char *text);
 /* Appends the response to `out` as the reply to `request`. */
 void http_response_write(const struct http_response *response, const struct http_request *request,
                          struct buf *out);

@@ -8,26 +8,27 @@
 #include "base/text.h"
 #include "http/assets.h"
 
-static const char json[] = "application/json";
+static const char json_content_type[] = "application/json";
 
 static void serve_live(struct server *s, struct http_exchange *x)
 {
     (void)s;
-    http_response_text(&x->response, HTTP_STATUS_OK, "ok");
+    http_response_set_text(&x->response, HTTP_STATUS_OK, "ok");
 }
 
 /* Sets an error response unless this server can write to the keyspace `name`. */
-static void check_keyspace(struct server *s, struct bytes name, struct http_response *response)
+static void check_keyspace_writable(struct server *s, struct bytes name,
+                                    struct http_response *response)
 {
     const struct meta_keyspace *keyspace = meta_keyspace_by_name(&s->meta, name);
 
     if (keyspace == NULL) {
-        http_response_text(response, HTTP_STATUS_NOT_FOUND,
-                           "no such keyspace; `sennit keyspace list` shows the keyspaces");
+        http_response_set_text(response, HTTP_STATUS_NOT_FOUND,
+                               "no such keyspace; `sennit keyspace list` shows the keyspaces");
         return;
     }
-    const struct availability a = availability_of(s, keyspace);
-    if (!a.writable) http_response_text(response, HTTP_STATUS_SERVICE_UNAVAILABLE, a.reason);
+    const struct availability a = availability_assess_keyspace(s, keyspace);
+    if (!a.writable) http_response_set_text(response, HTTP_STATUS_SERVICE_UNAVAILABLE, a.reason);
 }
 
 static void serve_ready(struct server *s, struct http_exchange *x)
@@ -36,34 +37,36 @@ static void serve_ready(struct server *s, struct http_exchange *x)
     struct buf name = buf_new(s->mem);
     const char *reason = NULL;
 
-    http_response_text(&x->response, HTTP_STATUS_OK, "ok");
+    http_response_set_text(&x->response, HTTP_STATUS_OK, "ok");
     /* A server that is not running may not know the keyspaces yet. */
-    if (s->phase == PHASE_RUNNING && http_query_next(&query, "keyspace", &name)) {
+    if (s->phase == PHASE_RUNNING && http_query_next_value(&query, "keyspace", &name)) {
         do
-            check_keyspace(s, buf_bytes(&name), &x->response);
-        while (x->response.status == HTTP_STATUS_OK && http_query_next(&query, "keyspace", &name));
+            check_keyspace_writable(s, buf_bytes(&name), &x->response);
+        while (x->response.status == HTTP_STATUS_OK &&
+               http_query_next_value(&query, "keyspace", &name));
     } else {
-        reason = availability_not_ready(s);
+        reason = availability_not_ready_reason(s);
     }
-    if (reason != NULL) http_response_text(&x->response, HTTP_STATUS_SERVICE_UNAVAILABLE, reason);
+    if (reason != NULL)
+        http_response_set_text(&x->response, HTTP_STATUS_SERVICE_UNAVAILABLE, reason);
     buf_free(&name);
 }
 
 static void serve_metrics(struct server *s, struct http_exchange *x)
 {
     x->response.content_type = "text/plain; version=0.0.4; charset=utf-8";
-    if (x->scrape == NULL) x->scrape = metrics_open(s, &x->response.body);
-    if (!metrics_write(x->scrape)) return;
-    metrics_close(x->scrape);
+    if (x->scrape == NULL) x->scrape = metrics_scrape_start(s, &x->response.body);
+    if (!metrics_scrape_continue(x->scrape)) return;
+    metrics_scrape_free(x->scrape);
     x->scrape = NULL;
 }
 
 static void serve_status(struct server *s, struct http_exchange *x)
 {
-    x->response.content_type = json;
-    if (x->status == NULL) x->status = status_open(s);
-    if (!status_write(s, x->status, &x->response.body)) return;
-    status_close(s, x->status);
+    x->response.content_type = json_content_type;
+    if (x->status == NULL) x->status = status_request_start(s);
+    if (!status_request_poll(s, x->status, &x->response.body)) return;
+    status_request_free(s, x->status);
     x->status = NULL;
 }
 
@@ -73,13 +76,13 @@ static void serve_events(struct server *s, struct http_exchange *x)
     struct buf text = buf_new(s->mem);
     int64_t after = 0;
 
-    x->response.content_type = json;
-    if (http_query_next(&query, "after", &text) &&
+    x->response.content_type = json_content_type;
+    if (http_query_next_value(&query, "after", &text) &&
         (!parse_i64(buf_bytes(&text), &after) || after < 0))
-        http_response_text(&x->response, HTTP_STATUS_BAD_REQUEST,
-                           "invalid parameter: after must be an event id, or 0");
+        http_response_set_text(&x->response, HTTP_STATUS_BAD_REQUEST,
+                               "invalid parameter: after must be an event id, or 0");
     else
-        events_write(s, (uint64_t)after, &x->response.body);
+        status_write_events_document(s, (uint64_t)after, &x->response.body);
     buf_free(&text);
 }
 
@@ -130,23 +133,23 @@ enum http_class http_route_class(const struct http_request *request)
     return route != NULL ? route->class : HTTP_CLASS_OTHER;
 }
 
-bool http_route(struct server *s, struct http_exchange *x)
+bool http_serve_request(struct server *s, struct http_exchange *x)
 {
     const struct http_request *request = &x->request;
     const struct route_row *route = find_route(request->path);
 
     x->response.status = HTTP_STATUS_OK;
     if (request->method != HTTP_GET && request->method != HTTP_HEAD)
-        http_response_text(&x->response, HTTP_STATUS_METHOD_NOT_ALLOWED,
-                           "method not allowed: use GET or HEAD");
+        http_response_set_text(&x->response, HTTP_STATUS_METHOD_NOT_ALLOWED,
+                               "method not allowed: use GET or HEAD");
     else if (route == NULL)
-        http_response_text(&x->response, HTTP_STATUS_NOT_FOUND,
-                           "no such path: use /, /metrics, /livez, /readyz, /api/status "
-                           "or /api/events");
-    else if (x->client->lacks_certificate && route->class == HTTP_CLASS_OTHER)
-        http_response_text(&x->response, HTTP_STATUS_FORBIDDEN,
-                           "a client certificate is required, because tls-auth-clients "
-                           "is yes; only /livez and /readyz need none");
+        http_response_set_text(&x->response, HTTP_STATUS_NOT_FOUND,
+                               "no such path: use /, /metrics, /livez, /readyz, /api/status "
+                               "or /api/events");
+    else if (x->client->is_certificate_missing && route->class == HTTP_CLASS_OTHER)
+        http_response_set_text(&x->response, HTTP_STATUS_FORBIDDEN,
+                               "a client certificate is required, because tls-auth-clients "
+                               "is yes; only /livez and /readyz need none");
     /* A request that is waiting has already passed the access check. */
     else if (route->is_public || x->status != NULL ||
              http_access_check(s, x->client, request, &x->response))
@@ -154,10 +157,10 @@ bool http_route(struct server *s, struct http_exchange *x)
     return x->status == NULL && x->scrape == NULL;
 }
 
-void http_exchange_end(struct server *s, struct http_exchange *x)
+void http_exchange_reset(struct server *s, struct http_exchange *x)
 {
-    if (x->status != NULL) status_close(s, x->status);
-    if (x->scrape != NULL) metrics_close(x->scrape);
+    if (x->status != NULL) status_request_free(s, x->status);
+    if (x->scrape != NULL) metrics_scrape_free(x->scrape);
     x->status = NULL;
     x->scrape = NULL;
     buf_free(&x->response.body);

@@ -24,6 +24,6 @@ struct http_exchange {
 enum http_class http_route_class(const struct http_request *request);
 /* Fills in x->response and returns true. Returns false if the response must wait for
  * other servers. The caller then repeats the call in each event loop iteration. */
-bool http_route(struct server *s, struct http_exchange *x);
+bool http_serve_request(struct server *s, struct http_exchange *x);
 /* Frees the response and cancels any wait, so that `x` can be used again. */
-void http_exchange_end(struct server *s, struct http_exchange *x);
+void http_exchange_reset(struct server *s, struct http_exchange *x);

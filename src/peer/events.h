@@ -21,5 +21,5 @@ void server_peer_received(struct server *s, struct conn_id conn, size_t len);
 /* Reports that a connection has closed, or that a SERVER_CONNECT action has failed. */
 void server_peer_closed(struct server *s, struct conn_id conn, const char *why);
 /* Reports that the event loop has been busy for `ns` without reading input, and that the
- * host has sent busy notices meanwhile (busy.h). Call this after server_time(). */
+ * host has sent busy notices meanwhile (busy.h). Call this after server_set_time(). */
 void server_was_busy(struct server *s, uint64_t ns);

@@ -31,11 +31,11 @@ void access_reports_send(struct server *s, struct group_state *gs, bool is_sweep
     shard_access_report_clear(gs->shard);
 }
 
-bool access_reports_receive(struct server *s, const struct peer_message *heard)
+bool access_reports_receive(struct server *s, const struct peer_message *message)
 {
-    struct shard *replica = group_state_replica(server_group_state_find(s, heard->group));
+    struct shard *replica = group_state_replica(server_group_state_find(s, message->group));
 
-    if (!access_report_is_valid(heard->body)) return false;
-    if (replica != NULL) shard_access_report_apply(replica, heard->body, s->now);
+    if (!access_report_is_valid(message->body)) return false;
+    if (replica != NULL) shard_access_report_apply(replica, message->body, s->now);
     return true;
 }

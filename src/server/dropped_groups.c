@@ -8,23 +8,23 @@
 #include "controller/controller.h"
 #include "route/route.h"
 
-static bool has_requests(const struct route_group *r)
+static bool has_waiting_requests(const struct route_group *r)
 {
     return r->awaiting != NULL || r->request_queues != NULL || r->wait_lists.count > 0 ||
            r->replica_waits != NULL || r->blocked != NULL || r->waiter_queues != NULL ||
            r->n_blocked_txns > 0;
 }
 
-static bool is_unused(const struct server *s, const struct group_state *gs)
+static bool is_group_unused(const struct server *s, const struct group_state *gs)
 {
     /* Group ids are never reused, so a lower id without a record was dropped. */
     return gs->shard == NULL && gs->group.v != META_GROUP &&
            gs->group.v < s->meta.cluster.next_group_id && meta_shard(&s->meta, gs->group) == NULL &&
            !gs->dirty && !gs->watched && !gs->syncing && !gs->loading && gs->deferred_job == NULL &&
-           gs->controller->n_rollback_writes == 0 && !has_requests(gs->route);
+           gs->controller->n_rollback_writes == 0 && !has_waiting_requests(gs->route);
 }
 
-struct group_state *dropped_group_take(struct server *s, uint32_t *next, uint32_t *budget)
+struct group_state *dropped_group_remove_next(struct server *s, uint32_t *next, uint32_t *budget)
 {
     /* A closing points to its group state, and a scrape has an index into s->all_groups. */
     if (s->n_groups == 0 || s->controller->shard_closes != NULL || s->admin->n_scrapes > 0)
@@ -32,7 +32,7 @@ struct group_state *dropped_group_take(struct server *s, uint32_t *next, uint32_
     for (; *budget > 0; --*budget, ++*next) {
         *next %= s->n_groups;
         struct group_state *gs = s->all_groups[*next];
-        if (!is_unused(s, gs)) continue;
+        if (!is_group_unused(s, gs)) continue;
         throttle_update_group_totals(s, gs);
         hmap_free(&gs->route->wait_lists);
         hmap_remove(&s->groups, gs->group.v);

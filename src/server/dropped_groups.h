@@ -2,7 +2,7 @@
 /* Finds the group states of shards that no longer exist, so that the server can free them.
  *
  * Whoever keeps a pointer to a struct group_state beyond one event loop iteration must be
- * visible to is_unused() in dropped_groups.c. Other code keeps the group's id. */
+ * visible to is_group_unused() in dropped_groups.c. Other code keeps the group's id. */
 #pragma once
 
 #include "context/context.h"
@@ -10,4 +10,4 @@
 /* Removes one unused group state from the server and returns that state, or returns NULL.
  * The search continues at index *next of s->all_groups, and reduces *budget by the number of
  * states that it has examined and kept. */
-struct group_state *dropped_group_take(struct server *s, uint32_t *next, uint32_t *budget);
+struct group_state *dropped_group_remove_next(struct server *s, uint32_t *next, uint32_t *budget);

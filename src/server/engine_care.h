@@ -11,20 +11,21 @@
 
 #include "context/context.h"
 
-struct engine_care {
-    uint32_t renew_at; /* The index of the next group whose reader is renewed. */
+struct engine_maintenance {
+    uint32_t renew_index; /* The index of the next group whose reader is renewed. */
     /* The number of groups that the current search for unwritten deletions has yet to examine,
      * and the start of the next search. */
-    uint32_t groups_left;
-    struct instant search_at;
-    bool has_discarded; /* The engine may delete the corrupt files of earlier repairs. */
+    uint32_t n_groups_left;
+    struct instant next_search_at;
+    /* The engine may delete the corrupt files of earlier repairs. */
+    bool has_discarded_corrupt_files;
 };
 
 /* Does the periodic work. Call this about every 100 ms. */
-void engine_care_on_sweep(struct server *s, struct engine_care *care);
+void engine_maintenance_on_sweep(struct server *s, struct engine_maintenance *m);
 /* Moves the readers of the next few shards to the engine's latest commit. */
-void engine_care_renew_readers(struct server *s, struct engine_care *care);
+void engine_maintenance_renew_readers(struct server *s, struct engine_maintenance *m);
 /* Returns why the server must restart, or NULL. */
-const char *engine_care_restart_reason(const struct server *s);
+const char *engine_maintenance_restart_reason(const struct server *s);
 /* Passes the fetches that were started in this iteration to the host. */
-void engine_care_end_iteration(struct server *s);
+void engine_maintenance_submit_fetches(struct server *s);

@@ -6,7 +6,8 @@
 #include "shard/evict/limit.h"
 
 enum {
-    IDLE_MS = 1000, /* While no size changes, the other servers are asked at this interval. */
+    IDLE_SAMPLE_INTERVAL_MS =
+        1000, /* While no size changes, the other servers are asked at this interval. */
     /* After this many equal samples above the margin, the largest shards evidently cannot
      * evict, for example because their keys have no TTL. The other shards then evict too. */
     STALLED_SAMPLES = 10,
@@ -25,21 +26,21 @@ struct balanced_keyspace {
 };
 
 /* This server's replicas of a keyspace. */
-struct local_view {
+struct local_replicas {
     uint64_t led_bytes;
-    bool leads, has_all, needs_budget;
+    bool leads_any, has_all_shards, needs_budget;
 };
 
-static struct local_view look_locally(struct server *s, uint32_t keyspace)
+static struct local_replicas inspect_local_replicas(struct server *s, uint32_t keyspace)
 {
-    struct local_view v = {.has_all = true};
+    struct local_replicas v = {.has_all_shards = true};
     const struct meta_shard *shard;
 
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, keyspace, i)) != NULL; i++) {
         struct group_state *gs = server_group_state_find(s, shard->group);
-        v.has_all &= group_state_replica(gs) != NULL;
+        v.has_all_shards &= group_state_replica(gs) != NULL;
         if (group_state_replica(gs) == NULL || !group_state_is_leader(gs)) continue;
-        v.leads = true;
+        v.leads_any = true;
         v.led_bytes += shard_data_size(gs->shard).bytes;
         v.needs_budget |= shard_needs_evict_budget(gs->shard);
     }
@@ -47,7 +48,7 @@ static struct local_view look_locally(struct server *s, uint32_t keyspace)
 }
 
 /* Returns the size that the most recent replica of a shard has reported, or 0. */
-static uint64_t reported_bytes(const struct gather *g, struct group_id group)
+static uint64_t reported_shard_bytes(const struct gather *g, struct group_id group)
 {
     const struct report_row *best = NULL;
 
@@ -69,19 +70,19 @@ static bool exceeds_margin(uint64_t total, const struct policy *p)
 
 /* Half of the remaining space goes to the shards equally. The rest follows their sizes,
  * because a large shard probably receives many of the writes. */
-static uint64_t allowance_of(uint64_t bytes, uint64_t total, const struct policy *p)
+static uint64_t compute_allowance(uint64_t bytes, uint64_t total, const struct policy *p)
 {
     const double maxmemory = (double)p->maxmemory_bytes;
-    const double left = maxmemory + maxmemory / EVICT_MARGIN_DIVISOR - (double)total;
+    const double remaining = maxmemory + maxmemory / EVICT_MARGIN_DIVISOR - (double)total;
 
     if (exceeds_margin(total, p) || (p->evict == EVICT_NONE && total > p->maxmemory_bytes))
         return bytes;
     const double weight = ((double)bytes / (double)(total + 1) + 1.0 / p->shards) / 2;
-    return bytes + (left > 0 ? (uint64_t)(left * weight) : 0) + 1;
+    return bytes + (remaining > 0 ? (uint64_t)(remaining * weight) : 0) + 1;
 }
 
 /* Completes a sample from k->gather, or else from the local replicas. */
-static void set_budgets(struct server *s, struct balanced_keyspace *k, const struct policy *p)
+static void set_shard_budgets(struct server *s, struct balanced_keyspace *k, const struct policy *p)
 {
     uint64_t sizes[POLICY_SHARDS_MAX], total = 0;
     const struct meta_shard *shard;
@@ -90,7 +91,7 @@ static void set_budgets(struct server *s, struct balanced_keyspace *k, const str
     for (; n < POLICY_SHARDS_MAX && (shard = meta_keyspace_shard_at(&s->meta, k->id, n)) != NULL;
          n++) {
         sizes[n] = k->gather != NULL
-                       ? reported_bytes(k->gather, shard->group)
+                       ? reported_shard_bytes(k->gather, shard->group)
                        : shard_data_size(server_group_state_find(s, shard->group)->shard).bytes;
         total += sizes[n];
     }
@@ -104,73 +105,74 @@ static void set_budgets(struct server *s, struct balanced_keyspace *k, const str
         struct group_state *gs = server_group_state_find(
             s, meta_keyspace_shard_at(&s->meta, k->id, i)->group);
         const uint64_t reduced = sizes[i] - sizes[i] / EVICT_MARGIN_DIVISOR;
-        const uint64_t own = k->n_stalled >= STALLED_SAMPLES && reduced < limit ? reduced : limit;
+        const uint64_t shard_limit = k->n_stalled >= STALLED_SAMPLES && reduced < limit ? reduced
+                                                                                        : limit;
         const struct shard_evict_budget budget = {
-            .limit_bytes = own > 0 ? own : 1,
-            .allowance_bytes = allowance_of(sizes[i], total, p),
+            .limit_bytes = shard_limit > 0 ? shard_limit : 1,
+            .allowance_bytes = compute_allowance(sizes[i], total, p),
             .is_full = total > p->maxmemory_bytes};
         if (group_state_replica(gs) != NULL && shard_set_evict_budget(gs->shard, budget))
             group_state_schedule_retry(s, gs);
     }
 }
 
-static void end_gather(struct server *s, struct balanced_keyspace *k)
+static void release_size_request(struct server *s, struct balanced_keyspace *k)
 {
     if (k->gather != NULL) gather_release(s, k->gather);
     k->gather = NULL;
 }
 
-static void balance(struct server *s, struct balanced_keyspace *k, const struct policy *p)
+static void balance_keyspace(struct server *s, struct balanced_keyspace *k, const struct policy *p)
 {
     if (k->gather != NULL) {
         if (!gather_is_complete(s, k->gather)) return;
-        set_budgets(s, k, p);
-        end_gather(s, k);
+        set_shard_budgets(s, k, p);
+        release_size_request(s, k);
     }
-    const struct local_view v = look_locally(s, k->id);
-    if (!v.leads) return;
-    if (v.has_all) {
-        set_budgets(s, k, p);
+    const struct local_replicas v = inspect_local_replicas(s, k->id);
+    if (!v.leads_any) return;
+    if (v.has_all_shards) {
+        set_shard_budgets(s, k, p);
     } else if (k->is_changing || v.needs_budget || v.led_bytes != k->led_bytes ||
-               s->now.ns >= k->sampled_at.ns + IDLE_MS * NS_PER_MS) {
+               s->now.ns >= k->sampled_at.ns + IDLE_SAMPLE_INTERVAL_MS * NS_PER_MS) {
         k->gather = gather_start_with_records(s, REPORT_GET_REPLICAS, k->id, BYTES_OF(""));
         k->sampled_at = s->now;
         k->led_bytes = v.led_bytes;
     }
 }
 
-static void remove_at(struct server *s, struct balanced_keyspace **at)
+static void remove_balanced_keyspace(struct server *s, struct balanced_keyspace **link)
 {
-    struct balanced_keyspace *k = *at;
+    struct balanced_keyspace *k = *link;
 
-    *at = k->next;
-    end_gather(s, k);
+    *link = k->next;
+    release_size_request(s, k);
     mem_free(s->mem, k, sizeof *k);
 }
 
 void evict_balance_on_sweep(struct server *s, struct evict_balance *b)
 {
-    struct balanced_keyspace **at = &b->keyspaces;
+    struct balanced_keyspace **link = &b->keyspaces;
 
     for (uint32_t i = 0; i < s->meta.n_keyspaces; i++) {
         const struct meta_keyspace *k = s->meta.keyspaces[i];
         if (k->policy.maxmemory_bytes == 0 || k->policy.shards == 1 || k->policy.mirror) continue;
-        while (*at != NULL && (*at)->id < k->id)
-            remove_at(s, at);
-        if (*at == NULL || (*at)->id != k->id) {
+        while (*link != NULL && (*link)->id < k->id)
+            remove_balanced_keyspace(s, link);
+        if (*link == NULL || (*link)->id != k->id) {
             struct balanced_keyspace *added = mem_alloc(s->mem, sizeof *added);
-            *added = (struct balanced_keyspace){.id = k->id, .next = *at};
-            *at = added;
+            *added = (struct balanced_keyspace){.id = k->id, .next = *link};
+            *link = added;
         }
-        balance(s, *at, &k->policy);
-        at = &(*at)->next;
+        balance_keyspace(s, *link, &k->policy);
+        link = &(*link)->next;
     }
-    while (*at != NULL)
-        remove_at(s, at);
+    while (*link != NULL)
+        remove_balanced_keyspace(s, link);
 }
 
 void evict_balance_free(struct server *s, struct evict_balance *b)
 {
     while (b->keyspaces != NULL)
-        remove_at(s, &b->keyspaces);
+        remove_balanced_keyspace(s, &b->keyspaces);
 }

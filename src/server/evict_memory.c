@@ -10,44 +10,47 @@
 enum {
     /* The limits are computed at this interval even if nothing was written, because a
      * snapshot also changes a replica's size. */
-    IDLE_MS = 1000,
+    RECOMPUTE_INTERVAL_MS = 1000,
     /* A starting server's copy of the cluster metadata is current after this time. */
-    COMPARE_AFTER_MS = 3000,
+    POLICY_CHECK_DELAY_MS = 3000,
 };
 
 /* A local replica of a keyspace with an eviction policy. */
-struct evicting {
+struct evicting_replica {
     struct group_state *gs;
     bool in_pool;
-    uint32_t n_siblings; /* The keyspace's local replicas, including this one. */
+    uint32_t n_local_replicas; /* The keyspace's local replicas, including this one. */
     uint64_t data_bytes;
 };
 
 struct evicting_list {
-    struct evicting *at;
+    struct evicting_replica *at;
     size_t n;
 };
 
-/* Appends a struct evicting for each local replica of the keyspace. */
-static void collect(struct server *s, const struct meta_keyspace *k, struct buf *out)
+/* Appends a struct evicting_replica for each local replica of the keyspace. */
+static void collect_evicting_replicas(struct server *s, const struct meta_keyspace *k,
+                                      struct buf *out)
 {
     const bool in_pool = k->policy.maxmemory_bytes == 0 && !k->policy.mirror;
-    const size_t first = out->len / sizeof(struct evicting);
+    const size_t first = out->len / sizeof(struct evicting_replica);
     const struct meta_shard *shard;
     uint32_t n = 0;
 
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, k->id, i)) != NULL; i++) {
         struct group_state *gs = server_group_state_find(s, shard->group);
         if (group_state_replica(gs) == NULL) continue;
-        const struct evicting e = {gs, in_pool, 0, in_pool ? shard_data_size(gs->shard).bytes : 0};
+        const struct evicting_replica e = {gs, in_pool, 0,
+                                           in_pool ? shard_data_size(gs->shard).bytes : 0};
         buf_put(out, &e, sizeof e);
         n++;
     }
     for (uint32_t i = 0; i < n; i++)
-        ((struct evicting *)(void *)out->at)[first + i].n_siblings = n;
+        ((struct evicting_replica *)(void *)out->at)[first + i].n_local_replicas = n;
 }
 
-static uint64_t common_limit(struct server *s, struct evicting_list all, uint64_t pool_bytes)
+static uint64_t compute_common_limit(struct server *s, struct evicting_list all,
+                                     uint64_t pool_bytes)
 {
     struct buf sizes = buf_new(s->mem);
 
@@ -59,17 +62,17 @@ static uint64_t common_limit(struct server *s, struct evicting_list all, uint64_
     return limit == 0 && pool_bytes > 0 ? 1 : limit; /* 0 means unlimited. */
 }
 
-static void limit_data(struct server *s, struct evicting_list all)
+static void set_data_limits(struct server *s, struct evicting_list all)
 {
     const uint64_t pool_bytes = s->mem->limit - s->mem->limit / 4;
-    const uint64_t limit = common_limit(s, all, pool_bytes);
+    const uint64_t limit = compute_common_limit(s, all, pool_bytes);
 
     for (size_t i = 0; i < all.n; i++) {
-        const struct evicting *e = &all.at[i];
+        const struct evicting_replica *e = &all.at[i];
         if (!e->in_pool) continue;
         const uint64_t old = shard_data_limit(e->gs->shard);
-        const uint64_t even = pool_bytes / e->n_siblings;
-        shard_set_evict_share(e->gs->shard, limit, limit < even ? limit : even);
+        const uint64_t equal_share = pool_bytes / e->n_local_replicas;
+        shard_set_evict_share(e->gs->shard, limit, limit < equal_share ? limit : equal_share);
         /* Start eviction, or retry the writes that wait for it. */
         if (limit != old && group_state_is_leader(e->gs) &&
             (e->data_bytes > limit || e->data_bytes > old))
@@ -79,7 +82,7 @@ static void limit_data(struct server *s, struct evicting_list all)
 
 /* Limits each history in proportion to its replica's keys, and shrinks the histories that
  * are too large. Returns true if a history has shrunk. */
-static bool limit_histories(const struct server *s, struct evicting_list all)
+static bool limit_access_histories(const struct server *s, struct evicting_list all)
 {
     const uint64_t keys_max = s->mem->limit / 4 / HISTORY_BYTES_PER_KEY;
     uint64_t total = 0;
@@ -101,20 +104,20 @@ static bool limit_histories(const struct server *s, struct evicting_list all)
 }
 
 /* Logs a warning if --maxmemory-policy was given but has no effect. */
-static void compare_policy(struct server *s, struct evict_memory *m)
+static void warn_if_policy_ignored(struct server *s, struct evict_memory *m)
 {
     const struct meta_keyspace *k = meta_keyspace(&s->meta, KEYSPACE_DEFAULT);
-    const enum evict_policy given = s->config.limits.evict_policy;
+    const enum evict_policy configured = s->config.limits.evict_policy;
 
     if (k == NULL || s->phase != PHASE_RUNNING ||
-        s->now.ns < s->started.ns + COMPARE_AFTER_MS * NS_PER_MS)
+        s->now.ns < s->started.ns + POLICY_CHECK_DELAY_MS * NS_PER_MS)
         return;
     m->has_compared_policy = true;
-    if (given == EVICT_NONE || given == k->policy.evict) return;
+    if (configured == EVICT_NONE || configured == k->policy.evict) return;
     server_log(s, LOG_WARNING,
                "ignored the setting maxmemory-policy %s: it applies only when a cluster is "
                "created, and this cluster uses %s; change that with CONFIG SET",
-               policy_evict_redis_name(given), policy_evict_redis_name(k->policy.evict));
+               policy_evict_redis_name(configured), policy_evict_redis_name(k->policy.evict));
 }
 
 void evict_memory_on_sweep(struct server *s, struct evict_memory *m)
@@ -122,15 +125,17 @@ void evict_memory_on_sweep(struct server *s, struct evict_memory *m)
     const uint64_t inputs = s->work.applied + s->meta.version + s->mem->limit;
     struct buf found = buf_new(s->mem);
 
-    if (!m->has_compared_policy) compare_policy(s, m);
-    if (inputs == m->inputs && s->now.ns < m->computed_at.ns + IDLE_MS * NS_PER_MS) return;
-    m->inputs = inputs;
+    if (!m->has_compared_policy) warn_if_policy_ignored(s, m);
+    if (inputs == m->inputs_sum &&
+        s->now.ns < m->computed_at.ns + RECOMPUTE_INTERVAL_MS * NS_PER_MS)
+        return;
+    m->inputs_sum = inputs;
     m->computed_at = s->now;
     for (uint32_t i = 0; i < s->meta.n_keyspaces; i++)
         if (s->meta.keyspaces[i]->policy.evict != EVICT_NONE)
-            collect(s, s->meta.keyspaces[i], &found);
+            collect_evicting_replicas(s, s->meta.keyspaces[i], &found);
     const struct evicting_list all = {(void *)found.at, found.len / sizeof *all.at};
-    limit_data(s, all);
-    if (limit_histories(s, all)) m->computed_at.ns = 0;
+    set_data_limits(s, all);
+    if (limit_access_histories(s, all)) m->computed_at.ns = 0;
     buf_free(&found);
 }

@@ -15,7 +15,7 @@
 struct evict_memory {
     /* When the limits were last computed, and a sum of the inputs at that time. */
     struct instant computed_at;
-    uint64_t inputs;
+    uint64_t inputs_sum;
     bool has_compared_policy; /* --maxmemory-policy was compared with the cluster's. */
 };
 

@@ -14,42 +14,42 @@
 struct lifecycle {
     /* True if a disk operation of the write-ahead log has finished since the last event
      * loop iteration, which shows the shards that the disk is making progress. */
-    bool wal_alive;
-    struct engine_care engine_care;
-    uint32_t dropped_at; /* Index of the next group that free_dropped_groups() examines. */
-    uint32_t trim_at;    /* Index of the next group whose read cache is trimmed. */
+    bool has_wal_progress;
+    struct engine_maintenance engine_maintenance;
+    uint32_t dropped_scan_index; /* Index of the next group that free_dropped_groups() examines. */
+    uint32_t trim_index;         /* Index of the next group whose read cache is trimmed. */
     /* Number of consecutive groups that had no item to evict from the read cache. */
-    uint32_t trim_in_vain;
+    uint32_t n_failed_trims;
     struct evict_balance evict_balance;
     struct evict_memory evict_memory;
-    struct instant wal_wake;
+    struct instant wal_wake_at;
     /* Time of the next sweep, which checks timeouts and expired keys. */
-    struct instant next_sweep;
+    struct instant next_sweep_at;
     /* The cluster time (the time of day that the servers agree on) at the last periodic
      * check for timeouts and expired keys. */
-    struct wall_time swept_wall;
+    struct wall_time last_sweep_time;
     /* When expired keys were last removed outside the 100 ms periodic check. */
-    struct instant expired_at;
+    struct instant last_extra_expiry_at;
     /* During a graceful shutdown: when it began, when this server last led a shard, and
      * when it last owed another server a reply (0 if never). */
-    struct instant stop_began, stop_led, stop_owed;
+    struct instant stop_began_at, last_leader_at, last_pending_reply_at;
     /* During a departure: since when no request has been in progress here, or 0. */
     struct instant idle_since;
-    /* Whether this server is about to be removed, as of metadata version `removal_seen`. */
+    /* Whether this server is about to be removed, as of metadata version `removal_meta_version`. */
     bool awaits_removal;
-    uint64_t removal_seen;
-    bool stop_noted; /* The shutdown has written the commit indexes to the log. */
+    uint64_t removal_meta_version;
+    bool has_logged_commits; /* The shutdown has written the commit indexes to the log. */
     /* Rate limit for logging Raft role changes (role_log.c): the time at which a full
      * burst of log lines is allowed again. */
-    struct instant role_lines_refilled;
+    struct instant role_log_refilled_at;
     /* Hash of the last logged reason why this server cannot join the cluster yet, so that
      * the same reason is not logged repeatedly. */
-    uint64_t join_why;
+    uint64_t join_refusal_hash;
     /* The running storage job that saves this server's identity (cluster id, server id
      * and name), or NULL. */
     struct identity_job *identity_job;
     /* Number of log files that are still being removed (lost_disk.c). */
-    uint32_t old_files;
+    uint32_t n_wal_files_to_remove;
     struct recover *recover; /* State of `sennit recover`, or NULL in a normal start. */
 };
 
@@ -57,81 +57,81 @@ struct lifecycle {
 /* Processes the output of a call to the write-ahead log module. Queues the requested disk
  * operations as actions, records how far the log is written and synced, and passes
  * finished log reads to their groups. */
-void server_take_wal(struct server *s, const struct wal_out *out);
+void server_process_wal_output(struct server *s, const struct wal_out *out);
 
 /* ---- start.c ---- */
 /* Loads or creates this server's identity (cluster id, server id and name). Then starts
  * opening the write-ahead log or joining a cluster. */
-void start_begin(struct server *s);
+void startup_begin(struct server *s);
 /* Processes the write-ahead log's output during startup, by restoring the recovered
  * records. */
-void start_wal_out(struct server *s, const struct wal_out *out);
+void startup_on_wal_output(struct server *s, const struct wal_out *out);
 /* Keeps looking for the cluster and asking to join until this server has an id, or
  * creates the cluster after SERVER INIT. */
-void start_on_iteration(struct server *s);
+void startup_on_iteration(struct server *s);
 /* Handles the reply to this server's join request. */
-void start_joined(struct server *s, const struct join_reply *j);
+void startup_on_join_reply(struct server *s, const struct join_reply *reply);
 /* Frees the write-ahead log, any job that is saving the server's identity, and the
  * storage engine reader. */
-void start_free(struct server *s);
+void startup_free(struct server *s);
 /* Starts a storage job that saves this server's identity (cluster id, server id and
- * name). start_job_done() is called when the job finishes. */
+ * name). startup_on_identity_saved() is called when the job finishes. */
 void identity_save(struct server *s);
 /* Saves the identity record in a newer format once the cluster reaches feature level 3,
  * so that older versions refuse this data directory. From that level on, the directory
  * may contain shards that older versions cannot open. */
-void start_follow_level(struct server *s);
+void identity_upgrade_format(struct server *s);
 /* Returns whether `job` is the storage job that identity_save() started. */
-bool start_owns_job(const struct server *s, const struct kv_job *job);
+bool identity_is_save_job(const struct server *s, const struct kv_job *job);
 /* Continues startup or `sennit recover` after the storage job of identity_save() has
  * finished. `error` is 0 or an errno value. */
-void start_job_done(struct server *s, int error);
+void startup_on_identity_saved(struct server *s, int error);
 
 /* ---- stop.c ---- */
 /* A stopping server exits only after it has had no forwarded request for at least this
  * long. */
 enum { STOP_QUIET_MS = 50 };
 /* Starts a graceful shutdown. A server that is not yet running exits immediately. */
-void stop_begin(struct server *s);
+void shutdown_begin(struct server *s);
 /* Continues the shutdown, and exits once the other servers no longer need this server. */
-void stop_on_iteration(struct server *s);
+void shutdown_on_iteration(struct server *s);
 /* Runs the departure of a server that is being removed and has no replicas left. Otherwise
  * cancels any departure, for example after SHUTDOWN ABORT. */
-void stop_before_removal(struct server *s);
+void shutdown_drain_before_removal(struct server *s);
 
 /* ---- lost_disk.c ---- */
 /* Delays serving keys until it is known whether this server belongs to another cluster.
  * Called when a server of another cluster has addressed this server as a member, and is
  * about to send that cluster's join address. This server may then have lost its disk and
  * created a new cluster by mistake. */
-void claimed_suspect(struct server *s);
-/* Records that the server at address `by` treats ("claims") this server as a member of
- * another cluster. `join` is that cluster's join address, and may be empty. The process
+void lost_disk_delay_serving(struct server *s);
+/* Records that the server at address `claimant` treats ("claims") this server as a member of
+ * another cluster. `join_address` is that cluster's join address, and may be empty. The process
  * exits once that fact is saved on disk. */
-void claimed_by(struct server *s, const char *by, struct bytes join);
+void lost_disk_on_claim(struct server *s, const char *claimant, struct bytes join_address);
 /* Exits this server because another cluster treats it as a member whose data is not in
  * this data directory. The process restarts to rejoin if that cluster's join address is
  * known, and otherwise fails with instructions. */
-void claimed_refuse(struct server *s);
+void lost_disk_exit_or_restart(struct server *s);
 /* At startup, starts clearing the data directory if an earlier run found that this server
  * is a member of another cluster and lost its disk. Returns false if that is not the case
  * or that cluster's join address is unknown. */
-bool claimed_begin(struct server *s);
-/* Handles the result of removing one write-ahead log file, while claimed_begin() clears
+bool lost_disk_begin_wipe(struct server *s);
+/* Handles the result of removing one write-ahead log file, while lost_disk_begin_wipe() clears
  * the data directory so that this server can rejoin its old cluster. */
-void claimed_file_gone(struct server *s, int error);
+void lost_disk_on_file_removed(struct server *s, int error);
 /* Uses the saved join address of this server's old cluster as if --join had been given.
- * Called after claimed_begin() has cleared the data directory. */
-void claimed_join(struct server *s);
+ * Called after lost_disk_begin_wipe() has cleared the data directory. */
+void lost_disk_use_rejoin_address(struct server *s);
 
 /* ---- recover.c ---- */
 /* Starts `sennit recover`, once the write-ahead log is open. */
 void recover_begin(struct server *s);
 /* Continues `sennit recover` after identity_save() has stored the server's identity
  * record. */
-void recover_saved(struct server *s);
+void recover_on_identity_saved(struct server *s);
 /* Handles a finished checkpoint job of the recovery. Returns false if `job` is not such a
  * job. */
-bool recover_job_done(struct server *s, struct kv_job *job, int error);
+bool recover_on_job_done(struct server *s, struct kv_job *job, int error);
 /* Frees the recovery state. */
 void recover_free(struct server *s);

@@ -26,9 +26,9 @@
 
 /* How long to wait for a join address after a server of another cluster has addressed
  * this server as a member. Matches HANDSHAKE_TIMEOUT_MS in peer/connection.c. */
-enum { WORD_MS = 5000 };
+enum { JOIN_ADDRESS_WAIT_MS = 5000 };
 
-void server_member_addresses(const struct server *s, char *out, size_t out_bytes)
+void server_format_member_addresses(const struct server *s, char *out, size_t out_bytes)
 {
     size_t len = 0;
 
@@ -46,36 +46,36 @@ void server_member_addresses(const struct server *s, char *out, size_t out_bytes
     }
 }
 
-void claimed_suspect(struct server *s)
+void lost_disk_delay_serving(struct server *s)
 {
     if (s->serve_keys_at.ns <= s->now.ns || s->meta.n_servers > 1) return;
-    s->serve_keys_at.ns = s->now.ns + 2 * WORD_MS * NS_PER_MS;
+    s->serve_keys_at.ns = s->now.ns + 2 * JOIN_ADDRESS_WAIT_MS * NS_PER_MS;
 }
 
-void claimed_by(struct server *s, const char *by, struct bytes join)
+void lost_disk_on_claim(struct server *s, const char *claimant, struct bytes join_address)
 {
-    const bool served = s->serve_keys_at.ns <= s->now.ns || s->meta.n_servers > 1;
+    const bool has_served_keys = s->serve_keys_at.ns <= s->now.ns || s->meta.n_servers > 1;
 
     if (s->identity.state == IDENTITY_CLAIMED) return;
-    if (!served && join.len < sizeof s->identity.rejoin_address) {
-        memcpy(s->identity.rejoin_address, join.at, join.len);
-        s->identity.rejoin_address[join.len] = 0;
+    if (!has_served_keys && join_address.len < sizeof s->identity.rejoin_address) {
+        memcpy(s->identity.rejoin_address, join_address.at, join_address.len);
+        s->identity.rejoin_address[join_address.len] = 0;
     }
     if (s->identity.rejoin_address[0] == 0)
         server_log(s, LOG_ERROR,
                    "wrong data directory: a server of another cluster, at %s, expects "
                    "this server to be its member '%s', but this data directory does not "
                    "belong to that member",
-                   by, s->identity.name);
+                   claimant, s->identity.name);
     s->identity.state = IDENTITY_CLAIMED;
-    /* End the delay before serving keys. No key is served anyway, because serves_keys()
+    /* End the delay before serving keys. No key is served anyway, because try_start_serving_keys()
      * returns false in state IDENTITY_CLAIMED (another cluster treats this server as its
      * member). */
     s->serve_keys_at = s->now;
     identity_save(s);
 }
 
-void claimed_refuse(struct server *s)
+void lost_disk_exit_or_restart(struct server *s)
 {
     if (s->identity.rejoin_address[0] != 0) {
         server_exit(s, SERVER_RESTART_CODE,
@@ -99,8 +99,8 @@ void claimed_refuse(struct server *s)
 
 /* Discards the cluster that this server created by mistake. Saves the identity in state
  * IDENTITY_MUST_REJOIN, without a cluster id or server id. The same storage job deletes
- * everything else in the storage engine. Startup continues in start_job_done(). */
-static void forget(struct server *s)
+ * everything else in the storage engine. Startup continues in startup_on_identity_saved(). */
+static void discard_new_cluster(struct server *s)
 {
     s->identity.state = IDENTITY_MUST_REJOIN;
     s->identity.cluster.v = 0;
@@ -108,7 +108,7 @@ static void forget(struct server *s)
     identity_save(s);
 }
 
-bool claimed_begin(struct server *s)
+bool lost_disk_begin_wipe(struct server *s)
 {
     if (s->identity.state != IDENTITY_MUST_REJOIN &&
         (s->identity.state != IDENTITY_CLAIMED || s->identity.rejoin_address[0] == 0))
@@ -116,24 +116,24 @@ bool claimed_begin(struct server *s)
     for (uint32_t i = 0; i < s->config.n_wal_files; i++)
         server_add_action(s, SERVER_WAL)->wal_op = (struct wal_op){
             .kind = WAL_OP_REMOVE, .id = i + 1, .file = s->config.wal_files[i].file};
-    s->lifecycle->old_files = s->config.n_wal_files;
+    s->lifecycle->n_wal_files_to_remove = s->config.n_wal_files;
     s->config.n_wal_files = 0;
-    if (s->lifecycle->old_files == 0) forget(s);
+    if (s->lifecycle->n_wal_files_to_remove == 0) discard_new_cluster(s);
     return true;
 }
 
-void claimed_file_gone(struct server *s, int error)
+void lost_disk_on_file_removed(struct server *s, int error)
 {
     if (error != 0)
         server_exit(s, 1,
                     "cannot remove a file in wal/: %s; %s, then start again, or remove "
                     "the data directory",
                     file_error_text(error), file_error_remedy(error));
-    else if (--s->lifecycle->old_files == 0)
-        forget(s);
+    else if (--s->lifecycle->n_wal_files_to_remove == 0)
+        discard_new_cluster(s);
 }
 
-void claimed_join(struct server *s)
+void lost_disk_use_rejoin_address(struct server *s)
 {
     if (s->config.join.len == 0) s->config.join = bytes_of_str(s->identity.rejoin_address);
     server_log(s, LOG_INFO, "asking to rejoin the cluster at %.*s", (int)s->config.join.len,

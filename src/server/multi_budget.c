@@ -13,7 +13,7 @@
 
 enum { WRITERS_WAIT_MS = 250 };
 
-static void worked(void *ctx, struct shard *shard)
+static void on_backlog_work_done(void *ctx, struct shard *shard)
 {
     struct server *s = ctx;
     struct group_state *gs = server_group_state_find(s, shard_group(shard));
@@ -22,17 +22,17 @@ static void worked(void *ctx, struct shard *shard)
     group_state_mark_dirty(s, gs);
 }
 
-void multi_budget_begin(struct server *s)
+void multi_budget_init(struct server *s)
 {
     s->site_budget = (struct site_budget){
         .work_max = s->config.limits.multi_work_max,
-        .on_worked = worked,
+        .on_worked = on_backlog_work_done,
         .ctx = s,
     };
     (void)site_budget_resize_window(&s->site_budget, s->mem);
 }
 
-static bool writers_starve(const struct server *s)
+static bool are_local_writers_starved(const struct server *s)
 {
     const struct throttle *t = &s->route->throttle;
 
@@ -40,10 +40,11 @@ static bool writers_starve(const struct server *s)
            s->now.ns > t->held_since.ns + WRITERS_WAIT_MS * NS_PER_MS;
 }
 
-void multi_budget_check_log(struct server *s)
+void multi_budget_update_log_space(struct server *s)
 {
     s->site_budget.log_has_space = s->wal_errno == 0 && wal_has_space(s->wal) &&
-                                   !s->route->throttle.is_over_limit && !writers_starve(s);
+                                   !s->route->throttle.is_over_limit &&
+                                   !are_local_writers_starved(s);
 }
 
 void multi_budget_on_iteration(struct server *s)
@@ -59,12 +60,12 @@ void multi_budget_on_iteration(struct server *s)
         }
     }
     if (b->first == NULL) return;
-    multi_budget_check_log(s);
+    multi_budget_update_log_space(s);
     site_budget_run_queue(b);
 }
 
 bool multi_budget_end_iteration(struct server *s)
 {
-    if (s->site_budget.first != NULL) multi_budget_check_log(s);
+    if (s->site_budget.first != NULL) multi_budget_update_log_space(s);
     return site_budget_end_iteration(&s->site_budget);
 }

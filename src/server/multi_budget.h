@@ -6,9 +6,9 @@
 #include "context/context.h"
 
 /* Initializes s->site_budget. */
-void multi_budget_begin(struct server *s);
+void multi_budget_init(struct server *s);
 /* Records in the budget whether the write-ahead log and the memory can take more entries. */
-void multi_budget_check_log(struct server *s);
+void multi_budget_update_log_space(struct server *s);
 /* Updates the windows, and lets the replicas that have a backlog work on it. Must be
  * called before the groups are stepped. */
 void multi_budget_on_iteration(struct server *s);

@@ -29,34 +29,34 @@ struct recover {
     uint32_t n_jobs; /* Number of checkpoint jobs that are still running. */
 };
 
-static bool has_replica(const struct group_state *gs)
+static bool has_nonempty_replica(const struct group_state *gs)
 {
     if (gs == NULL || gs->shard == NULL) return false;
     const struct raft_info info = shard_raft_status(gs->shard);
     return info.last.v > 0;
 }
 
-static void apply_all(struct store *store, struct log_index at, struct bytes effects)
+static void apply_effects(struct store *store, struct log_index index, struct bytes effects)
 {
     struct cursor in = cursor_of(effects);
     struct effect e;
-    enum effect_result got;
+    enum effect_result result;
 
-    while ((got = effect_decode(&in, &e)) == EFFECT_OK)
-        store_apply(store, at, &e);
-    check(got == EFFECT_END);
+    while ((result = effect_decode(&in, &e)) == EFFECT_OK)
+        store_apply(store, index, &e);
+    check(result == EFFECT_END);
 }
 
 /* ---- a cutover that the local metadata lacks ---- */
 
 /* Returns the round of the cutover after which the local replica has deleted all its keys,
  * if the metadata still routes keys to that replica. Otherwise returns 0. */
-static uint64_t missed_round(const struct server *s, const struct meta_shard *shard)
+static uint64_t missed_cutover_round(const struct server *s, const struct meta_shard *shard)
 {
     const struct group_state *gs = server_group_state_find(s, shard->group);
     struct shard_seal seal;
 
-    if (!has_replica(gs) || meta_reshard_is_staged(&s->meta, shard) ||
+    if (!has_nonempty_replica(gs) || meta_reshard_is_staged(&s->meta, shard) ||
         !shard_reshard_find_seal(gs->shard, &seal))
         return 0;
     return shard_reshard_final_index(gs->shard).v > seal.index.v ? seal.round : 0;
@@ -64,13 +64,13 @@ static uint64_t missed_round(const struct server *s, const struct meta_shard *sh
 
 /* Returns the round of the running ADOPT if the local replica has begun the cleanup, which
  * first closes the prefix. Otherwise returns 0. */
-static uint64_t adopted_round(const struct server *s, const struct meta_shard *shard)
+static uint64_t adopt_cleanup_round(const struct server *s, const struct meta_shard *shard)
 {
     const struct group_state *gs = server_group_state_find(s, shard->group);
     const struct bytes prefix = meta_reshard_adopted_prefix(&s->meta);
     struct shard_closed_prefix closed;
 
-    if (!has_replica(gs) || prefix.len == 0 ||
+    if (!has_nonempty_replica(gs) || prefix.len == 0 ||
         !shard_find_closed_prefix(gs->shard, prefix, &closed) ||
         closed.keyspace != s->meta.planned.id)
         return 0;
@@ -78,7 +78,8 @@ static uint64_t adopted_round(const struct server *s, const struct meta_shard *s
 }
 
 /* Returns whether the round belongs to the attempt that the metadata describes. */
-static bool is_round_of_attempt(const struct server *s, struct group_id source, uint64_t round)
+static bool is_round_of_current_reshard(const struct server *s, struct group_id source,
+                                        uint64_t round)
 {
     const struct meta *m = &s->meta;
     const struct group_range destinations = meta_reshard_source_destinations(m, source);
@@ -88,7 +89,7 @@ static bool is_round_of_attempt(const struct server *s, struct group_id source, 
     for (uint32_t i = 0; i < destinations.n; i++) {
         const struct group_state *gs = server_group_state_find(
             s, (struct group_id){destinations.first.v + i});
-        if (has_replica(gs) && shard_reshard_last_end_round(gs->shard, source) == round)
+        if (has_nonempty_replica(gs) && shard_reshard_last_end_round(gs->shard, source) == round)
             return true;
     }
     return false;
@@ -96,21 +97,23 @@ static bool is_round_of_attempt(const struct server *s, struct group_id source, 
 
 /* Adds the cutover to the metadata if a source has already deleted its keys. Cancelling
  * that resharding would drop the destinations, which have the only copy. */
-static void repeat_cutover(struct server *s, struct shard *root)
+static void redo_missed_cutover(struct server *s, struct shard *meta_replica)
 {
     for (uint32_t i = 0; i < s->meta.n_shards; i++) {
         const struct meta_shard *shard = s->meta.shards[i];
-        const uint64_t round = s->meta.reshard.kind == RESHARD_ADOPT ? adopted_round(s, shard)
-                                                                     : missed_round(s, shard);
-        if (round == 0 || !is_round_of_attempt(s, shard->group, round)) continue;
+        const uint64_t round = s->meta.reshard.kind == RESHARD_ADOPT
+                                   ? adopt_cleanup_round(s, shard)
+                                   : missed_cutover_round(s, shard);
+        if (round == 0 || !is_round_of_current_reshard(s, shard->group, round)) continue;
 
         struct meta sealing = s->meta;
         struct buf effects = buf_new(s->mem);
         sealing.reshard.phase = RESHARD_SEALING;
         sealing.reshard.round = round;
         meta_reshard_cut_over(&sealing, NULL, &(struct meta_change){&effects});
-        apply_all(shard_store(root), (struct log_index){shard_applied_index(root).v + 1},
-                  buf_bytes(&effects));
+        apply_effects(shard_store(meta_replica),
+                      (struct log_index){shard_applied_index(meta_replica).v + 1},
+                      buf_bytes(&effects));
         buf_free(&effects);
         reconcile_rebuild_meta(s);
         server_log(s, LOG_INFO,
@@ -121,14 +124,15 @@ static void repeat_cutover(struct server *s, struct shard *root)
 }
 
 /* Returns whether the shard can continue from the local replica. */
-static bool survives(const struct server *s, const struct meta_shard *shard)
+static bool is_shard_recoverable(const struct server *s, const struct meta_shard *shard)
 {
-    return has_replica(server_group_state_find(s, shard->group)) && missed_round(s, shard) == 0;
+    return has_nonempty_replica(server_group_state_find(s, shard->group)) &&
+           missed_cutover_round(s, shard) == 0;
 }
 
 /* ---- the report ---- */
 
-static void put_servers(struct server *s, const struct raft_members *c, struct buf *out)
+static void format_other_voters(struct server *s, const struct raft_members *c, struct buf *out)
 {
     bool first = true;
 
@@ -140,34 +144,35 @@ static void put_servers(struct server *s, const struct raft_members *c, struct b
     buf_put_u8(out, 0);
 }
 
-static void tell_shard(struct server *s, const struct meta_shard *shard)
+static void report_shard_recovery(struct server *s, const struct meta_shard *shard)
 {
     const struct group_state *gs = server_group_state_find(s, shard->group);
     const struct meta_keyspace *k = meta_keyspace(&s->meta, shard->keyspace);
     const char *keyspace = k == NULL ? "(meta)" : k->name.at;
 
-    if (!survives(s, shard)) {
+    if (!is_shard_recoverable(s, shard)) {
         server_log(s, LOG_WARNING,
                    "shard %u of %s: %s, so ALL of the shard's data is lost; the shard will "
                    "be recreated empty",
                    shard->group.v, keyspace,
-                   has_replica(gs)
+                   has_nonempty_replica(gs)
                        ? "a resharding has moved the keys to shards that this server lacks"
                        : "this server has no replica");
         return;
     }
     const struct raft_info info = shard_raft_status(gs->shard);
-    const bool voter = raft_members_has_voter(&info.config, s->identity.server);
+    const bool is_voter = raft_members_has_voter(&info.config, s->identity.server);
     struct buf others = buf_new(s->mem);
-    put_servers(s, &info.config, &others);
-    const uint64_t sure = store_checkpoint_base(shard_store(gs->shard)).index.v;
-    server_log(
-        s, LOG_INFO,
-        "shard %u of %s: %s, log ends at index %llu in epoch %u, term %llu; entries up "
-        "to index %llu are known to be committed, and later entries are kept too%s",
-        shard->group.v, keyspace, voter ? "voter" : "learner", (unsigned long long)info.last.v,
-        term_epoch(info.term), (unsigned long long)term_number(info.term), (unsigned long long)sure,
-        info.needs_repair ? "; THE LOG IS CORRUPT, and entries after the corruption are lost" : "");
+    format_other_voters(s, &info.config, &others);
+    const uint64_t committed = store_checkpoint_base(shard_store(gs->shard)).index.v;
+    server_log(s, LOG_INFO,
+               "shard %u of %s: %s, log ends at index %llu in epoch %u, term %llu; entries up "
+               "to index %llu are known to be committed, and later entries are kept too%s",
+               shard->group.v, keyspace, is_voter ? "voter" : "learner",
+               (unsigned long long)info.last.v, term_epoch(info.term),
+               (unsigned long long)term_number(info.term), (unsigned long long)committed,
+               info.needs_repair ? "; THE LOG IS CORRUPT, and entries after the corruption are lost"
+                                 : "");
     if (others.len > 1)
         server_log(s, LOG_WARNING,
                    "shard %u of %s: any writes after log index %llu that the other "
@@ -179,7 +184,7 @@ static void tell_shard(struct server *s, const struct meta_shard *shard)
 
 /* Warns if the recovery puts keyspace `k` outside its REGIONS, which is unavoidable
  * because every shard needs a voter. */
-static void warn_of_unlisted_region(struct server *s, const struct meta_keyspace *k)
+static void warn_if_outside_regions(struct server *s, const struct meta_keyspace *k)
 {
     const struct policy *p = &k->policy;
 
@@ -193,23 +198,23 @@ static void warn_of_unlisted_region(struct server *s, const struct meta_keyspace
                k->name.at, p->regions[0].name);
 }
 
-static void tell(struct server *s)
+static void report_recovery(struct server *s)
 {
     server_log(s, LOG_INFO, "server '%s' (id %u) of a cluster of %u", s->identity.name,
                s->identity.server.v, s->meta.n_servers);
     for (uint32_t i = 0; i < s->meta.n_shards; i++)
-        tell_shard(s, s->meta.shards[i]);
+        report_shard_recovery(s, s->meta.shards[i]);
     for (uint32_t i = 0; i < s->meta.n_keyspaces; i++)
-        warn_of_unlisted_region(s, s->meta.keyspaces[i]);
+        warn_if_outside_regions(s, s->meta.keyspaces[i]);
 }
 
 /* Returns the epoch in which the shard continues after the recovery, or 0 if the shard is
  * recreated empty. */
-static uint32_t next_epoch(void *ctx, const struct meta_shard *shard)
+static uint32_t epoch_after_recovery(void *ctx, const struct meta_shard *shard)
 {
     const struct group_state *gs = server_group_state_find(ctx, shard->group);
 
-    if (!survives(ctx, shard)) return 0;
+    if (!is_shard_recoverable(ctx, shard)) return 0;
     const struct raft_info info = shard_raft_status(gs->shard);
     const uint32_t known = term_epoch(info.term);
     return (known > shard->epoch ? known : shard->epoch) + 1;
@@ -217,15 +222,15 @@ static uint32_t next_epoch(void *ctx, const struct meta_shard *shard)
 
 /* ---- the stores ---- */
 
-static void checkpoint(struct server *s, struct group_state *gs, struct log_index at,
-                       uint32_t epoch, uint64_t version)
+static void start_recovery_checkpoint(struct server *s, struct group_state *gs,
+                                      struct log_index index, uint32_t epoch, uint64_t version)
 {
-    const struct raft_config alone = {
+    const struct raft_config single_voter = {
         .version = version, .n_voters = 1, .voters = {s->identity.server}};
     struct buf extra = buf_new(s->mem);
 
-    shard_encode_checkpoint_extra(gs->shard, &alone, &extra);
-    const struct store_base base = {at, term_of_epoch(epoch), buf_bytes(&extra)};
+    shard_encode_checkpoint_extra(gs->shard, &single_voter, &extra);
+    const struct store_base base = {index, term_of_epoch(epoch), buf_bytes(&extra)};
     struct kv_job *job = store_checkpoint_job(shard_store(gs->shard), &base);
     /* store_checkpoint_job() must return a job, because the shard runs no other storage job
      * during `sennit recover`. */
@@ -240,39 +245,40 @@ static void checkpoint(struct server *s, struct group_state *gs, struct log_inde
 
 /* Starts a new epoch in the replicas of former shards, and of dropped shards that this server
  * has not removed yet. The next start would otherwise miss their log, and treat the whole log as lost. */
-static void checkpoint_dropped(struct server *s)
+static void checkpoint_dropped_shards(struct server *s)
 {
     for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
         const struct meta_shard *record = meta_shard(&s->meta, gs->group);
-        if (!has_replica(gs) ||
-            (record != NULL && !meta_is_former_shard(record) && survives(s, record)))
+        if (!has_nonempty_replica(gs) ||
+            (record != NULL && !meta_is_former_shard(record) && is_shard_recoverable(s, record)))
             continue;
         const struct raft_info info = shard_raft_status(gs->shard);
-        checkpoint(s, gs, info.last, term_epoch(info.term) + 1, info.config.version + 1);
+        start_recovery_checkpoint(s, gs, info.last, term_epoch(info.term) + 1,
+                                  info.config.version + 1);
     }
 }
 
 /* Skips the ids of the keyspaces whose creation the metadata lacks, but for which a local
  * replica has closed a prefix. Such a keyspace then counts as dropped, so the prefix reopens. */
-static void skip_lost_keyspaces(struct server *s)
+static void skip_lost_keyspace_ids(struct server *s)
 {
     for (uint32_t i = 0; i < s->n_groups; i++) {
         const struct group_state *gs = s->all_groups[i];
-        struct key_position place = {0};
+        struct key_position position = {0};
         struct shard_closed_prefix closed;
         struct bytes name;
         uint32_t skip = 0;
-        while (has_replica(gs) &&
-               shard_next_closed_prefix(gs->shard, &place, &skip, &name, &closed))
+        while (has_nonempty_replica(gs) &&
+               shard_next_closed_prefix(gs->shard, &position, &skip, &name, &closed))
             if (closed.keyspace >= s->meta.cluster.next_keyspace_id)
                 s->meta.cluster.next_keyspace_id = closed.keyspace + 1;
     }
 }
 
-static void rewrite(struct server *s)
+static void rewrite_as_single_server(struct server *s)
 {
-    struct group_state *root = server_group_state_find(s, (struct group_id){META_GROUP});
+    struct group_state *meta_gs = server_group_state_find(s, (struct group_id){META_GROUP});
     struct buf effects = buf_new(s->mem);
 
     /* Choose the new cluster id before rewriting the cluster metadata, because the
@@ -281,24 +287,24 @@ static void rewrite(struct server *s)
     do
         s->identity.cluster.v = prng_next(&s->prng) | 1;
     while (s->identity.cluster.v == s->identity.previous_cluster.v);
-    skip_lost_keyspaces(s);
-    meta_recover_cluster(&s->meta, s->identity.server, s->identity.cluster, next_epoch, s,
+    skip_lost_keyspace_ids(s);
+    meta_recover_cluster(&s->meta, s->identity.server, s->identity.cluster, epoch_after_recovery, s,
                          &(struct meta_change){&effects});
 
     for (uint32_t i = 0; i < s->meta.n_shards; i++) {
         const struct meta_shard *shard = s->meta.shards[i];
         struct group_state *gs = server_group_state_find(s, shard->group);
-        if (!survives(s, shard)) continue;
-        const uint32_t epoch = next_epoch(s, shard);
+        if (!is_shard_recoverable(s, shard)) continue;
+        const uint32_t epoch = epoch_after_recovery(s, shard);
         const struct raft_info info = shard_raft_status(gs->shard);
-        struct log_index at = info.last;
-        if (gs == root) {
-            at.v++;
-            apply_all(shard_store(root->shard), at, buf_bytes(&effects));
+        struct log_index index = info.last;
+        if (gs == meta_gs) {
+            index.v++;
+            apply_effects(shard_store(meta_gs->shard), index, buf_bytes(&effects));
         }
-        checkpoint(s, gs, at, epoch, shard->version + 1);
+        start_recovery_checkpoint(s, gs, index, epoch, shard->version + 1);
     }
-    checkpoint_dropped(s);
+    checkpoint_dropped_shards(s);
     buf_free(&effects);
 }
 
@@ -306,40 +312,40 @@ static void rewrite(struct server *s)
 
 void recover_begin(struct server *s)
 {
-    struct group_state *root = server_group_state_find(s, (struct group_id){META_GROUP});
+    struct group_state *meta_gs = server_group_state_find(s, (struct group_id){META_GROUP});
 
     s->lifecycle->recover = mem_alloc_zeroed(s->mem, sizeof *s->lifecycle->recover);
     for (uint32_t i = 0; i < s->n_groups; i++)
         if (s->all_groups[i]->shard != NULL) shard_replay_entire_log(s->all_groups[i]->shard);
-    if (has_replica(root)) reconcile_rebuild_meta(s);
+    if (has_nonempty_replica(meta_gs)) reconcile_rebuild_meta(s);
     if (!s->meta.has_cluster) {
         server_exit(s, 1,
                     "this server never received the cluster metadata, so there is "
                     "nothing to recover; start it with an empty data directory");
         return;
     }
-    repeat_cutover(s, root->shard);
-    tell(s);
+    redo_missed_cutover(s, meta_gs->shard);
+    report_recovery(s);
     if (s->config.recover == RECOVER_INSPECT) {
         server_exit(s, 0, "nothing was changed");
         return;
     }
     s->identity.state = IDENTITY_RECOVERING;
-    /* `sennit recover` continues in recover_saved() once the identity is saved. */
+    /* `sennit recover` continues in recover_on_identity_saved() once the identity is saved. */
     identity_save(s);
 }
 
-void recover_saved(struct server *s)
+void recover_on_identity_saved(struct server *s)
 {
     if (s->identity.state == IDENTITY_RECOVERING)
-        rewrite(s);
+        rewrite_as_single_server(s);
     else
         server_exit(s, 0, "this server is now a single-server cluster");
 }
 
-bool recover_job_done(struct server *s, struct kv_job *job, int error)
+bool recover_on_job_done(struct server *s, struct kv_job *job, int error)
 {
-    if (s->lifecycle->recover == NULL || start_owns_job(s, job)) return false;
+    if (s->lifecycle->recover == NULL || identity_is_save_job(s, job)) return false;
     for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->controller->retire_job != job) continue;

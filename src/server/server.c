@@ -37,10 +37,10 @@ enum {
     /* After a storage job has failed for lack of disk space, the store has priority over
      * the write-ahead log for this long. The value is three times a shard's delay before
      * retrying a job. */
-    STORE_ROOM_MS = 3000,
+    STORE_PRIORITY_MS = 3000,
     /* When the read cache must shrink, one event loop iteration examines at most this
      * many shards for cached items to evict. */
-    TRIM_LOOKS = 64,
+    TRIM_GROUPS_MAX = 64,
     /* Interval for checking reply timeouts, waiting requests and dead clients. */
     SWEEP_MS = 100,
     /* Maximum number of passes over the groups with pending work in one event loop
@@ -49,7 +49,7 @@ enum {
     /* While expired keys are waiting to be deleted, the server writes one extra log entry
      * of deletes per this interval. The periodic check (SWEEP_MS) writes its own entries
      * in addition. */
-    EXPIRE_ENTRY_MS = 1,
+    EXPIRE_ENTRY_INTERVAL_MS = 1,
     /* Maximum number of log entries that delete expired keys in one event loop iteration,
      * outside the periodic check. */
     EXPIRE_PER_ITERATION = 4,
@@ -57,8 +57,8 @@ enum {
      * of elections do not starve clients. */
     TICKS_PER_ITERATION = 512,
     /* Between two checkpoints, the write-ahead log may grow by at most (free memory /
-     * TABLES_PART) bytes, because the memtables hold the same changes in memory. */
-    TABLES_PART = 4,
+     * MEMTABLE_MEMORY_DIVISOR) bytes, because the memtables hold the same changes in memory. */
+    MEMTABLE_MEMORY_DIVISOR = 4,
     /* Each sweep examines and keeps at most this many groups, and frees at most this many. */
     DROPPED_PER_SWEEP = 256,
 };
@@ -73,22 +73,22 @@ struct group_allocation {
     struct role_log role_log;
 };
 
-static void log_role(struct server *s, struct group_state *gs)
+static void log_role_change(struct server *s, struct group_state *gs)
 {
     role_log_update(s, gs, &((struct group_allocation *)(void *)gs)->role_log);
 }
 
 static struct group_state *group_state_new(struct server *s)
 {
-    struct group_allocation *w = mem_alloc_zeroed(s->mem, sizeof *w);
+    struct group_allocation *allocation = mem_alloc_zeroed(s->mem, sizeof *allocation);
 
-    w->gs.route = &w->route;
-    w->gs.controller = &w->controller;
-    route_group_init(&w->route, s->mem);
-    return &w->gs;
+    allocation->gs.route = &allocation->route;
+    allocation->gs.controller = &allocation->controller;
+    route_group_init(&allocation->route, s->mem);
+    return &allocation->gs;
 }
 
-static void group_free(struct server *s, struct group_state *gs)
+static void free_group_state(struct server *s, struct group_state *gs)
 {
     controller_group_free(s, gs);
     if (gs->shard != NULL) shard_free(gs->shard);
@@ -100,28 +100,29 @@ static void free_dropped_groups(struct server *s)
     uint32_t budget = s->n_groups < DROPPED_PER_SWEEP ? s->n_groups : DROPPED_PER_SWEEP;
 
     for (uint32_t i = 0; i < DROPPED_PER_SWEEP; i++) {
-        struct group_state *gs = dropped_group_take(s, &s->lifecycle->dropped_at, &budget);
+        struct group_state *gs = dropped_group_remove_next(s, &s->lifecycle->dropped_scan_index,
+                                                           &budget);
         if (gs == NULL) return;
-        group_free(s, gs);
+        free_group_state(s, gs);
     }
 }
 
-static void groups_free(struct server *s)
+static void free_all_groups(struct server *s)
 {
     for (uint32_t i = 0; i < s->n_groups; i++)
-        group_free(s, s->all_groups[i]);
+        free_group_state(s, s->all_groups[i]);
 }
 
-static peer_message_fn on_multi_message;
+static peer_message_fn on_leaderless_message;
 
 static const struct peers_events peers_events = {
     .on_conn_lost = requests_on_conn_lost,
     .on_conn_up = pubsub_on_peer_up,
     .on_group_reachable = requests_on_peer_connected,
     .on_join_request = join_request_forward,
-    .on_join_reply = start_joined,
-    .on_foreign_join_address = claimed_by,
-    .on_foreign_claim = claimed_suspect,
+    .on_join_reply = startup_on_join_reply,
+    .on_foreign_join_address = lost_disk_on_claim,
+    .on_foreign_claim = lost_disk_delay_serving,
     .encode_removal_data = holdings_encode_for_removed_server,
     .on_removed = holdings_on_connection_refused,
 };
@@ -135,22 +136,22 @@ struct server *server_new(const struct server_config *config, struct instant now
     s->group_state_new = group_state_new;
     users_init(s, auth_update_clients);
     peers_init(s, &peers_events);
-    peers_register_handler(s, MESSAGE_CAUSAL, on_multi_message);
+    peers_register_handler(s, MESSAGE_CAUSAL, on_leaderless_message);
     peers_register_handler(s, MESSAGE_ACCESSES, access_reports_receive);
     route_init(s, meta_leader_evaluate_request, txn_coordinate_rerouted);
     feed_init(s);
     pubsub_init(s);
     controller_init(s);
-    admin_begin(s, clients_add_up);
-    status_begin(s);
-    clients_prepare(s);
-    http_begin(s);
+    admin_init(s, clients_compute_stats);
+    status_init(s);
+    clients_init(s);
+    http_init(s);
     s->lifecycle = mem_alloc_zeroed(s->mem, sizeof *s->lifecycle);
     s->read_cache.bytes_max = s->config.limits.read_cache_bytes_max;
     s->stores = (struct store_shared){.fetching = hmap_new(s->mem), .new_fetches = buf_new(s->mem)};
-    multi_budget_begin(s);
-    scrub_begin(s);
-    start_begin(s);
+    multi_budget_init(s);
+    scrub_init(s);
+    startup_begin(s);
     clock_sync_load_saved_time(s);
     backup_time_load(s);
     return s;
@@ -172,11 +173,11 @@ void server_free(struct server *s)
      * struct group_state. */
     heap_free(&s->group_state_timers);
     heap_free(&s->expiry_heap);
-    groups_free(s);
+    free_all_groups(s);
     hmap_free(&s->stores.fetching);
     buf_free(&s->stores.new_fetches);
     scrub_free(s);
-    start_free(s);
+    startup_free(s);
     recover_free(s);
     mem_free(s->mem, s->lifecycle, sizeof *s->lifecycle);
     users_free(s);
@@ -188,7 +189,7 @@ void server_free(struct server *s)
 
 /* ---- events ---- */
 
-void server_time(struct server *s, struct instant now, struct wall_time wall)
+void server_set_time(struct server *s, struct instant now, struct wall_time wall)
 {
     check(now.ns >= s->now.ns);
     s->now = now;
@@ -199,42 +200,43 @@ void server_time(struct server *s, struct instant now, struct wall_time wall)
         s->wall = wall;
 }
 
-void server_iteration_took(struct server *s, uint64_t ns)
+void server_record_iteration_time(struct server *s, uint64_t ns)
 {
-    uint32_t span = 0;
+    uint32_t decade = 0;
 
-    for (uint64_t upto_ns = NS_PER_MS / 10; ns > upto_ns && span + 1 < ITERATION_BUCKETS; span++)
-        upto_ns *= 10;
-    s->stats.iteration_buckets[span]++;
+    for (uint64_t limit_ns = NS_PER_MS / 10; ns > limit_ns && decade + 1 < ITERATION_BUCKETS;
+         decade++)
+        limit_ns *= 10;
+    s->stats.iteration_buckets[decade]++;
     histogram_add(&s->stats.iteration, ns, 1);
     latency_add(s, LATENCY_LOOP, ns);
 }
 
-bool server_sent(struct server *s, struct conn_id conn, size_t taken)
+bool server_on_sent(struct server *s, struct conn_id conn, size_t n_sent)
 {
-    if (!client_sent(s, conn, taken)) {
-        if (http_sent(s, conn, taken)) return true;
-        peer_on_sent(s, conn, taken);
+    if (!client_on_sent(s, conn, n_sent)) {
+        if (http_on_sent(s, conn, n_sent)) return true;
+        peer_on_sent(s, conn, n_sent);
     }
     return s->route->clients_to_flush != NULL;
 }
 
-void server_writable(struct server *s, struct conn_id conn)
+void server_on_writable(struct server *s, struct conn_id conn)
 {
-    if (!client_writable(s, conn) && !http_writable(s, conn)) peer_on_writable(s, conn);
+    if (!client_on_writable(s, conn) && !http_on_writable(s, conn)) peer_on_writable(s, conn);
 }
 
-void server_take_wal(struct server *s, const struct wal_out *out)
+void server_process_wal_output(struct server *s, const struct wal_out *out)
 {
     s->route->disks.n_wal_ops += out->n_ops;
     for (uint32_t i = 0; i < out->n_ops; i++) {
-        struct server_action *a = server_add_action(s, SERVER_WAL);
-        a->wal_op = out->ops[i];
+        struct server_action *action = server_add_action(s, SERVER_WAL);
+        action->wal_op = out->ops[i];
         if (out->ops[i].kind != WAL_OP_SYNC) continue;
         s->stats.syncs++;
         latency_begin(s, LATENCY_SYNC, out->ops[i].id);
     }
-    if (!s->wal_open) start_wal_out(s, out);
+    if (!s->wal_open) startup_on_wal_output(s, out);
     if (out->durable.v > s->durable.v) s->durable = out->durable;
     if (out->written.v > s->written.v) s->written = out->written;
     for (uint32_t i = 0; i < out->n_reads; i++) {
@@ -265,40 +267,40 @@ void server_take_wal(struct server *s, const struct wal_out *out)
     }
     out_of_space_set_wal_errno(s, out->shortage_errno);
     s->wal_allows_deletes = out->accepts_deletes;
-    s->lifecycle->wal_wake = out->wake_at;
+    s->lifecycle->wal_wake_at = out->wake_at;
     disk_failover_update(s);
 }
 
-void server_wal_done(struct server *s, uint64_t op, int error, uint64_t got)
+void server_on_wal_done(struct server *s, uint64_t op, int error, uint64_t n_read)
 {
     if (s->phase == PHASE_ENDED) return;
     if (s->wal == NULL) {
-        claimed_file_gone(s, error);
+        lost_disk_on_file_removed(s, error);
         return;
     }
     struct wal_out out;
     latency_end(s, LATENCY_SYNC, op);
     disk_state_on_wal_done(s);
-    wal_op_done(s->wal, op, error, got, s->now, &out);
-    s->lifecycle->wal_alive = true;
-    server_take_wal(s, &out);
+    wal_op_done(s->wal, op, error, n_read, s->now, &out);
+    s->lifecycle->has_wal_progress = true;
+    server_process_wal_output(s, &out);
     if (error != 0 && s->config.mutant == MUTANT_read_error_exits)
         server_exit(s, 1, "an unrelated failure");
 }
 
 /* Handles a storage job that failed for lack of disk space. Gives the storage engine
  * priority over the write-ahead log for disk space, until no job has failed for
- * STORE_ROOM_MS. A successful checkpoint lets the log be trimmed, which frees space,
+ * STORE_PRIORITY_MS. A successful checkpoint lets the log be trimmed, which frees space,
  * whereas further log writes only use up space. */
-static void store_lacks_room(struct server *s, int error)
+static void on_store_out_of_space(struct server *s, int error)
 {
     out_of_space_set_store_errno(s, error);
-    s->store_priority_until.ns = s->now.ns + STORE_ROOM_MS * NS_PER_MS;
+    s->store_priority_until.ns = s->now.ns + STORE_PRIORITY_MS * NS_PER_MS;
     wal_set_engine_out_of_space(s->wal, true);
     disk_failover_update(s);
 }
 
-static void store_room_on_iteration(struct server *s)
+static void expire_store_priority(struct server *s)
 {
     if (s->store_priority_until.ns == 0 || s->now.ns < s->store_priority_until.ns) return;
     s->store_priority_until.ns = 0;
@@ -306,30 +308,30 @@ static void store_room_on_iteration(struct server *s)
     wal_set_engine_out_of_space(s->wal, false);
 }
 
-void server_fetch_done(struct server *s, uint64_t tag)
+void server_on_fetch_done(struct server *s, uint64_t tag)
 {
     if (s->phase == PHASE_ENDED) return;
     struct group_state *gs = server_group_state_find(s, store_finish_fetch(&s->stores, tag));
     if (gs != NULL) group_state_schedule_retry(s, gs);
 }
 
-void server_job_done(struct server *s, struct kv_job *job, int error)
+void server_on_job_done(struct server *s, struct kv_job *job, int error)
 {
     if (s->phase == PHASE_ENDED) return;
     if (s->n_jobs > 0) s->n_jobs--;
     latency_job_done(s, job);
     throttle_on_job_done(s);
     s->route->disks.store_stalled_ns = 0;
-    s->lifecycle->trim_in_vain = 0;
-    if (recover_job_done(s, job, error)) return;
-    if (start_owns_job(s, job)) {
-        start_job_done(s, error);
+    s->lifecycle->n_failed_trims = 0;
+    if (recover_on_job_done(s, job, error)) return;
+    if (identity_is_save_job(s, job)) {
+        startup_on_identity_saved(s, error);
         return;
     }
     /* Transient errors such as a full disk or quota are retried. Any other error may come
      * from a failed sync, and a later successful sync would not prove that the data is on
      * disk. The server therefore exits, as after a log error. */
-    const bool restarts = error != 0 && engine_care_restart_reason(s) != NULL;
+    const bool restarts = error != 0 && engine_maintenance_restart_reason(s) != NULL;
     if (error != 0 && !restarts && !file_error_is_transient(error)) {
         char path[OUT_OF_SPACE_PATH_MAX];
         server_exit(s, 1,
@@ -339,10 +341,10 @@ void server_job_done(struct server *s, struct kv_job *job, int error)
                     file_error_remedy(error));
         return;
     }
-    if (file_error_is_transient(error)) store_lacks_room(s, error);
-    engine_care_renew_readers(s, &s->lifecycle->engine_care);
-    if (clock_sync_on_job_done(s, job) || backup_time_job_done(s, job) ||
-        scrub_job_done(s, job, error))
+    if (file_error_is_transient(error)) on_store_out_of_space(s, error);
+    engine_maintenance_renew_readers(s, &s->lifecycle->engine_maintenance);
+    if (clock_sync_on_job_done(s, job) || backup_time_on_job_done(s, job) ||
+        scrub_on_job_done(s, job, error))
         return;
     struct group_state *gs = hmap_remove(&s->jobs, job->id);
     /* Every storage job that was not handled above belongs to a Raft group. */
@@ -357,29 +359,30 @@ void server_job_done(struct server *s, struct kv_job *job, int error)
 
 /* ---- the event loop iteration ---- */
 
-static void syncing_on_iteration(struct server *s)
+static void notify_syncing_groups(struct server *s)
 {
-    uint32_t kept = 0;
+    uint32_t n_remaining = 0;
     for (uint32_t i = 0; i < s->n_syncing; i++) {
         struct group_state *gs = s->syncing[i];
         if (gs->shard == NULL) {
             gs->syncing = false;
             continue;
         }
-        shard_on_wal_durable(gs->shard, s->durable, s->written, s->lifecycle->wal_alive, s->now);
+        shard_on_wal_durable(gs->shard, s->durable, s->written, s->lifecycle->has_wal_progress,
+                             s->now);
         group_state_mark_dirty(s, gs);
         if (shard_is_syncing(gs->shard))
-            s->syncing[kept++] = gs;
+            s->syncing[n_remaining++] = gs;
         else
             gs->syncing = false;
     }
-    s->n_syncing = kept;
-    s->lifecycle->wal_alive = false;
+    s->n_syncing = n_remaining;
+    s->lifecycle->has_wal_progress = false;
 }
 
 /* Retries the requests that found no leader for their shard and are backing off, once the
  * earliest backoff has ended. */
-static void asks_on_iteration(struct server *s)
+static void retry_requests_after_backoff(struct server *s)
 {
     if (s->route->retry_at.ns == 0 || s->now.ns < s->route->retry_at.ns) return;
     s->route->retry_at.ns = 0;
@@ -388,7 +391,7 @@ static void asks_on_iteration(struct server *s)
             group_state_schedule_retry(s, s->watched[i]);
 }
 
-static void timers_on_iteration(struct server *s)
+static void run_due_timers(struct server *s)
 {
     struct heap_node *node;
     for (uint32_t n = 0; n < TICKS_PER_ITERATION; n++) {
@@ -408,13 +411,14 @@ static void timers_on_iteration(struct server *s)
 }
 
 /* Returns whether the message may overtake its group's bulk data. */
-static bool is_urgent(const struct server *s, const struct raft_msg *m)
+static bool is_urgent_raft_message(const struct server *s, const struct raft_msg *m)
 {
     return m->n_entries == 0 && m->data.len == 0 && m->kind != RAFT_SNAPSHOT &&
            m->kind != RAFT_SNAPSHOT_REPLY && s->config.mutant != MUTANT_heartbeat_queued;
 }
 
-static void send_messages(struct server *s, const struct shard_out *out, struct group_state *gs)
+static void send_raft_messages(struct server *s, const struct shard_out *out,
+                               struct group_state *gs)
 {
     for (uint32_t i = 0; i < out->n_msgs; i++) {
         size_t start;
@@ -422,9 +426,9 @@ static void send_messages(struct server *s, const struct shard_out *out, struct 
         /* No message can be sent to that server now, so drop the message. Raft tolerates
          * message loss. */
         if (body == NULL) continue;
-        size_t at;
-        const struct raft_entry *e = raft_msg_encode_zero_copy(body, &out->msgs[i], &at);
-        if (is_urgent(s, &out->msgs[i]))
+        size_t insert_offset;
+        const struct raft_entry *e = raft_msg_encode_zero_copy(body, &out->msgs[i], &insert_offset);
+        if (is_urgent_raft_message(s, &out->msgs[i]))
             peer_message_end_urgent(s, out->msgs[i].to, start);
         else if (e == NULL)
             peer_message_end(s, out->msgs[i].to, start);
@@ -435,7 +439,7 @@ static void send_messages(struct server *s, const struct shard_out *out, struct 
                     .block = e->block,
                     .block_offset = (uint64_t)(e->payload.at - e->block->bytes.at),
                     .len = e->payload.len,
-                    .insert_offset = at,
+                    .insert_offset = insert_offset,
                 });
         if (out->msgs[i].flags & RAFT_IDLE) idle_heartbeat_on_append_sent(s, gs, &out->msgs[i]);
     }
@@ -443,8 +447,8 @@ static void send_messages(struct server *s, const struct shard_out *out, struct 
 
 /* Sends the messages of a MODE multi or MODE paxos replica to the shard's other
  * replicas. */
-static void send_multi_messages(struct server *s, const struct shard_out *out,
-                                const struct group_state *gs)
+static void send_leaderless_messages(struct server *s, const struct shard_out *out,
+                                     const struct group_state *gs)
 {
     for (uint32_t i = 0; i < out->n_leaderless_msgs; i++) {
         const struct causal_msg *m = &out->leaderless_msgs[i];
@@ -463,24 +467,25 @@ static void send_multi_messages(struct server *s, const struct shard_out *out,
     }
 }
 
-static bool on_multi_message(struct server *s, const struct peer_message *heard)
+static bool on_leaderless_message(struct server *s, const struct peer_message *message)
 {
-    struct group_state *gs = server_group_state_find(s, heard->group);
-    const bool has_room = s->wal_errno == 0 && wal_has_space(s->wal) &&
-                          !s->route->throttle.is_over_limit;
+    struct group_state *gs = server_group_state_find(s, message->group);
+    const bool has_log_space = s->wal_errno == 0 && wal_has_space(s->wal) &&
+                               !s->route->throttle.is_over_limit;
 
     /* Ignore the message if this server has no replica of the shard. */
     if (gs == NULL || gs->shard == NULL) return true;
     group_state_mark_dirty(s, gs);
-    multi_budget_check_log(s);
-    return shard_receive_leaderless(gs->shard, heard->from, heard->body, heard->block,
-                                    has_room && disk_failover_accepts_writes(gs), s->now, s->wall);
+    multi_budget_update_log_space(s);
+    return shard_receive_leaderless(gs->shard, message->from, message->body, message->block,
+                                    has_log_space && disk_failover_accepts_writes(gs), s->now,
+                                    s->wall);
 }
 
 /* Lets the write-ahead log drop the entries that the group no longer needs. Waits while
  * discarded entries are still being saved in rollback/, because a restart would need the
  * log to save them again. */
-static void release(struct server *s, struct group_state *gs)
+static void release_wal_entries(struct server *s, struct group_state *gs)
 {
     if (gs->controller->pending_trim_index.v == 0 || gs->controller->n_rollback_writes > 0) return;
     wal_release_entries(s->wal, gs->group, gs->controller->pending_trim_index);
@@ -490,19 +495,19 @@ static void release(struct server *s, struct group_state *gs)
 /* Starts the shard's pending storage job, but only once all discarded log entries have
  * been saved in rollback/. The job may replace the log with a snapshot, after which a
  * restart could no longer find those entries. */
-static void run_job(struct server *s, struct group_state *gs)
+static void submit_deferred_job(struct server *s, struct group_state *gs)
 {
     if (gs->deferred_job == NULL || gs->controller->n_rollback_writes > 0) return;
     group_state_submit_job(s, gs, gs->deferred_job);
     gs->deferred_job = NULL;
 }
 
-static void role_changed(struct server *s, struct group_state *gs)
+static void on_role_changed(struct server *s, struct group_state *gs)
 {
     const struct server_id leader = shard_leader(gs->shard);
     const struct term term = shard_term(gs->shard);
 
-    log_role(s, gs);
+    log_role_change(s, gs);
     requests_on_term_change(s, gs);
     if (leader.v == s->identity.server.v) {
         gs->route->led_term = term;
@@ -514,8 +519,8 @@ static void role_changed(struct server *s, struct group_state *gs)
     }
 }
 
-static void log_catch_up(struct server *s, const struct group_state *gs,
-                         const struct shard_catch_up_report *c)
+static void log_snapshot_result(struct server *s, const struct group_state *gs,
+                                const struct shard_catch_up_report *c)
 {
     char label[META_LABEL_MAX];
     const char *name = meta_server_label(&s->meta, c->from, label);
@@ -539,7 +544,7 @@ static void group_state_step(struct server *s, struct group_state *gs)
     gs->needs_retry = false;
     if (retry && group_state_replica(gs) == NULL) requests_group_on_iteration(s, gs);
     if (gs->shard == NULL) return;
-    run_job(s, gs);
+    submit_deferred_job(s, gs);
     if (gs->controller->retire_phase != RETIRE_NONE) {
         retire_advance_removal(s, gs);
         return;
@@ -553,7 +558,7 @@ static void group_state_step(struct server *s, struct group_state *gs)
     shard_end_iteration(gs->shard, s->wal, s->now, wall, &out);
     scrub_log_findings(s, gs);
     if (shard_has_partial_entry(gs->shard)) group_state_postpone_timeouts(s, gs);
-    if (out.catch_up_report.from.v != 0) log_catch_up(s, gs, &out.catch_up_report);
+    if (out.catch_up_report.from.v != 0) log_snapshot_result(s, gs, &out.catch_up_report);
     if (out.peer_with_lost_log.v != 0)
         server_log(s, LOG_ERROR,
                    "lost log entries: server %s lacks entries of shard %u that it had "
@@ -580,19 +585,19 @@ static void group_state_step(struct server *s, struct group_state *gs)
         idle_heartbeat_remove_group(s, gs);
         idle_heartbeat_on_follower_woken(s, gs);
     }
-    send_messages(s, &out, gs);
-    send_multi_messages(s, &out, gs);
+    send_raft_messages(s, &out, gs);
+    send_leaderless_messages(s, &out, gs);
     access_reports_send(s, gs, false);
     if (out.discards_entries) rollback_save_replaced(s, gs, out.with_snapshot);
     if (out.job != NULL) gs->deferred_job = out.job;
-    run_job(s, gs);
+    submit_deferred_job(s, gs);
     if (out.load_wanted && !gs->loading) {
         gs->loading = true;
         wal_read(s->wal, gs->group.v, gs->group, out.load.from, out.load.upto, out.load.bytes_max);
     }
     if (out.released_index.v != 0) gs->controller->pending_trim_index = out.released_index;
-    release(s, gs);
-    if (out.role_changed) role_changed(s, gs);
+    release_wal_entries(s, gs);
+    if (out.role_changed) on_role_changed(s, gs);
     integrity_advance_checks(s, gs);
     notify_publish_shard_events(s, gs->shard);
     paxos_change_continue_pause(s, gs);
@@ -630,9 +635,9 @@ static bool step_dirty_groups(struct server *s)
 
 /* Removes expired keys of the shard if this server is the leader, and schedules the next
  * check. */
-static void expire(struct server *s, struct group_state *gs)
+static void remove_expired_keys(struct server *s, struct group_state *gs)
 {
-    struct wall_time first;
+    struct wall_time next_expiry;
 
     heap_remove(&s->expiry_heap, &gs->expiry_node);
     if (gs->shard == NULL || !shard_is_ready_leader(gs->shard)) return;
@@ -648,45 +653,47 @@ static void expire(struct server *s, struct group_state *gs)
      * shard again in the next periodic sweep. */
     if (shard_count_dedup_items(gs->shard) > 0) group_state_mark_active(s, gs);
     if (shard_has_cleanup_backlog(gs->shard)) {
-        heap_set(&s->expiry_heap, &gs->expiry_node, (uint64_t)s->lifecycle->swept_wall.ms - 1);
+        heap_set(&s->expiry_heap, &gs->expiry_node, (uint64_t)s->lifecycle->last_sweep_time.ms - 1);
         return;
     }
-    if (!store_next_expiry_time(shard_store(gs->shard), &first)) return;
+    if (!store_next_expiry_time(shard_store(gs->shard), &next_expiry)) return;
     /* A key has expired but shard_remove_expired() deleted nothing. Schedule the shard for the
      * next periodic expiry check instead of retrying immediately. */
-    if (!expired && first.ms < s->wall.ms) first = s->wall;
-    heap_set(&s->expiry_heap, &gs->expiry_node, first.ms > 0 ? (uint64_t)first.ms : 0);
+    if (!expired && next_expiry.ms < s->wall.ms) next_expiry = s->wall;
+    heap_set(&s->expiry_heap, &gs->expiry_node, next_expiry.ms > 0 ? (uint64_t)next_expiry.ms : 0);
 }
 
-static bool expiry_goes_on(const struct server *s)
+static bool has_expiry_backlog(const struct server *s)
 {
     const struct heap_node *node = heap_min(&s->expiry_heap);
-    return node != NULL && (int64_t)node->key < s->lifecycle->swept_wall.ms;
+    return node != NULL && (int64_t)node->key < s->lifecycle->last_sweep_time.ms;
 }
 
 /* Removes more expired keys between the periodic sweeps (SWEEP_MS), because a sweep
  * writes only one log entry of deletes per shard. The most overdue shard goes first, and
  * the rate is limited so that clients are barely delayed. */
-static void expiry_on_iteration(struct server *s)
+static void work_off_expiry_backlog(struct server *s)
 {
-    uint64_t entries = (s->now.ns - s->lifecycle->expired_at.ns) / (EXPIRE_ENTRY_MS * NS_PER_MS);
+    uint64_t entries = (s->now.ns - s->lifecycle->last_extra_expiry_at.ns) /
+                       (EXPIRE_ENTRY_INTERVAL_MS * NS_PER_MS);
 
     if (entries == 0) return;
-    s->lifecycle->expired_at = s->now;
+    s->lifecycle->last_extra_expiry_at = s->now;
     if (entries > EXPIRE_PER_ITERATION) entries = EXPIRE_PER_ITERATION;
-    for (; entries > 0 && expiry_goes_on(s); entries--)
-        expire(s, (struct group_state *)(void *)((char *)(uintptr_t)heap_min(&s->expiry_heap) -
-                                                 offsetof(struct group_state, expiry_node)));
+    for (; entries > 0 && has_expiry_backlog(s); entries--)
+        remove_expired_keys(
+            s, (struct group_state *)(void *)((char *)(uintptr_t)heap_min(&s->expiry_heap) -
+                                              offsetof(struct group_state, expiry_node)));
 }
 
-static void sweep_group(struct server *s, struct group_state *gs)
+static void run_group_periodic_checks(struct server *s, struct group_state *gs)
 {
     if (gs->route->awaiting != NULL) pending_replies_check_timeouts(s, gs);
     if (gs->route->request_queues != NULL || gs->route->replica_waits != NULL) {
         requests_group_on_iteration(s, gs);
         group_state_mark_dirty(s, gs);
     }
-    expire(s, gs);
+    remove_expired_keys(s, gs);
     access_reports_send(s, gs, true);
     txn_resolve_in_doubt(s, gs);
     integrity_advance_checks(s, gs);
@@ -694,7 +701,7 @@ static void sweep_group(struct server *s, struct group_state *gs)
     membership_advance_change(s, gs);
     /* Check for a role change to log. This periodic check is needed because the Raft
      * module produces no event when a learner becomes a follower or the reverse. */
-    log_role(s, gs);
+    log_role_change(s, gs);
     if (gs->route->awaiting != NULL) group_state_mark_active(s, gs);
 }
 
@@ -703,44 +710,44 @@ static void sweep_group(struct server *s, struct group_state *gs)
  * quarter leaves space for other uses while the cache shrinks. */
 static void update_read_cache_limit(struct server *s)
 {
-    const uint64_t others = s->mem->used - s->read_cache.bytes + s->route->throttle.wanted_bytes +
-                            s->engine.memory_bytes;
+    const uint64_t other_bytes = s->mem->used - s->read_cache.bytes +
+                                 s->route->throttle.wanted_bytes + s->engine.memory_bytes;
     const uint64_t limit = s->mem->limit == 0 ? UINT64_MAX : s->mem->limit;
-    const uint64_t room = limit > others ? (limit - others) / 4 * 3 : 0;
-    const uint64_t most = s->config.limits.read_cache_bytes_max;
+    const uint64_t available = limit > other_bytes ? (limit - other_bytes) / 4 * 3 : 0;
+    const uint64_t configured_max = s->config.limits.read_cache_bytes_max;
 
-    s->read_cache.bytes_max = room < most ? room : most;
+    s->read_cache.bytes_max = available < configured_max ? available : configured_max;
 }
 
 /* Evicts items of one shard from the read cache if the cache is too large or has unused
  * items. Returns true if more work remains. If no shard can free anything, eviction
  * pauses until the next periodic sweep (SWEEP_MS). */
-static bool read_cache_on_iteration(struct server *s)
+static bool trim_read_cache(struct server *s)
 {
-    const struct store_read_cache *k = &s->read_cache;
+    const struct store_read_cache *cache = &s->read_cache;
     struct lifecycle *lifecycle = s->lifecycle;
 
-    for (uint32_t i = 0; i < TRIM_LOOKS; i++) {
-        if (k->bytes <= k->bytes_max && k->unused_bytes == 0) return false;
-        if (lifecycle->trim_in_vain >= s->n_groups) return false;
-        const struct group_state *gs = s->all_groups[lifecycle->trim_at % s->n_groups];
-        lifecycle->trim_in_vain++;
+    for (uint32_t i = 0; i < TRIM_GROUPS_MAX; i++) {
+        if (cache->bytes <= cache->bytes_max && cache->unused_bytes == 0) return false;
+        if (lifecycle->n_failed_trims >= s->n_groups) return false;
+        const struct group_state *gs = s->all_groups[lifecycle->trim_index % s->n_groups];
+        lifecycle->n_failed_trims++;
         if (gs->shard != NULL && store_trim_memory(shard_store(gs->shard))) {
-            lifecycle->trim_in_vain = 0;
+            lifecycle->n_failed_trims = 0;
             return true;
         }
-        lifecycle->trim_at++;
+        lifecycle->trim_index++;
     }
     return true;
 }
 
-static void sweep_on_iteration(struct server *s)
+static void run_periodic_sweep(struct server *s)
 {
     const struct heap_node *node;
 
-    if (s->now.ns < s->lifecycle->next_sweep.ns) return;
-    s->lifecycle->next_sweep.ns = s->now.ns + SWEEP_MS * NS_PER_MS;
-    s->lifecycle->swept_wall = s->wall;
+    if (s->now.ns < s->lifecycle->next_sweep_at.ns) return;
+    s->lifecycle->next_sweep_at.ns = s->now.ns + SWEEP_MS * NS_PER_MS;
+    s->lifecycle->last_sweep_time = s->wall;
     free_dropped_groups(s);
     for (node = heap_min(&s->expiry_heap); node != NULL && (int64_t)node->key < s->wall.ms;
          node = heap_min(&s->expiry_heap)) {
@@ -751,48 +758,48 @@ static void sweep_on_iteration(struct server *s)
         group_state_mark_active(s, gs);
     }
     /* Work on a copy of s->watched, the groups that need a periodic check, because
-     * sweep_group() may add groups to that list for the next check. */
+     * run_group_periodic_checks() may add groups to that list for the next check. */
     const uint32_t n = s->n_watched;
     for (uint32_t i = 0; i < n; i++)
         s->watched[i]->watched = false;
     s->n_watched = 0;
     memcpy(s->stepping, s->watched, n * sizeof *s->watched);
     for (uint32_t i = 0; i < n; i++)
-        sweep_group(s, s->stepping[i]);
+        run_group_periodic_checks(s, s->stepping[i]);
     clock_sync_on_iteration(s);
-    store_room_on_iteration(s);
-    scrub_on_sweep(s);
+    expire_store_priority(s);
+    scrub_on_tick(s);
     evict_balance_on_sweep(s, &s->lifecycle->evict_balance);
     evict_memory_on_sweep(s, &s->lifecycle->evict_memory);
-    s->lifecycle->trim_in_vain = 0;
-    clients_sweep(s);
+    s->lifecycle->n_failed_trims = 0;
+    clients_run_periodic_checks(s);
     blocked_run_periodic(s);
     feed_sweep(s);
     pubsub_sweep(s);
     outage_on_iteration(s);
     if (s->wal_errno) wal_allow_retry(s->wal);
-    engine_care_on_sweep(s, &s->lifecycle->engine_care);
+    engine_maintenance_on_sweep(s, &s->lifecycle->engine_maintenance);
 }
 
 /* Returns how many bytes the log may grow between two rounds of checkpoints. The
  * memtables hold everything logged since the last checkpoint, so this also limits their
  * total size. The limit shrinks as free memory shrinks. */
-static uint64_t log_growth_max(const struct server *s)
+static uint64_t log_growth_max_bytes(const struct server *s)
 {
-    const uint64_t most = checkpoint_log_limit_bytes(
+    const uint64_t configured_max = checkpoint_log_limit_bytes(
         s->config.limits.log_bytes_checkpoint, s->read_cache.bytes + s->read_cache.dirty_bytes);
-    const uint64_t share = mem_available_bytes(s->mem) / TABLES_PART;
+    const uint64_t share = mem_available_bytes(s->mem) / MEMTABLE_MEMORY_DIVISOR;
 
     if (s->wal_errno || share == 0) return 1;
-    return share < most ? share : most;
+    return share < configured_max ? share : configured_max;
 }
 
 /* Requests a checkpoint of every changed shard when the log has grown enough, the disk is
  * full, or memory is short. The checkpoints free log space and memtables. */
-static void checkpoints_on_iteration(struct server *s)
+static void request_checkpoints_if_due(struct server *s)
 {
     const uint64_t grown = s->durable.v - s->checkpoint_lsn.v;
-    if (grown < log_growth_max(s)) return;
+    if (grown < log_growth_max_bytes(s)) return;
     s->checkpoint_lsn = s->durable;
     for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
@@ -805,41 +812,42 @@ static void checkpoints_on_iteration(struct server *s)
     }
 }
 
-static void sooner(struct instant *wake, struct instant other)
+static void update_earliest_wakeup(struct instant *wake, struct instant other)
 {
     if (other.ns != 0 && (wake->ns == 0 || other.ns < wake->ns)) *wake = other;
 }
 
-static struct instant wake_of(struct server *s, bool more)
+static struct instant next_wakeup_time(struct server *s, bool has_more_work)
 {
-    if (more) return s->now;
+    if (has_more_work) return s->now;
     struct instant wake = {s->now.ns + SWEEP_MS * NS_PER_MS};
     const struct heap_node *node = heap_min(&s->route->timers);
-    if (node != NULL) sooner(&wake, (struct instant){node->key});
-    sooner(&wake, s->lifecycle->next_sweep);
-    sooner(&wake, s->route->retry_at);
-    sooner(&wake, s->route->tasks.wake_at);
-    sooner(&wake, blocked_next_wakeup(s));
-    sooner(&wake, feed_wake_at(s));
-    sooner(&wake, reshard_senders_next_wakeup(s));
+    if (node != NULL) update_earliest_wakeup(&wake, (struct instant){node->key});
+    update_earliest_wakeup(&wake, s->lifecycle->next_sweep_at);
+    update_earliest_wakeup(&wake, s->route->retry_at);
+    update_earliest_wakeup(&wake, s->route->tasks.wake_at);
+    update_earliest_wakeup(&wake, blocked_next_wakeup(s));
+    update_earliest_wakeup(&wake, feed_wake_at(s));
+    update_earliest_wakeup(&wake, reshard_senders_next_wakeup(s));
     if (s->phase == PHASE_STOPPING || s->route->departure.number != 0)
-        sooner(&wake, (struct instant){s->now.ns + STOP_QUIET_MS * NS_PER_MS / 4});
-    if (expiry_goes_on(s))
-        sooner(&wake, (struct instant){s->lifecycle->expired_at.ns + EXPIRE_ENTRY_MS * NS_PER_MS});
+        update_earliest_wakeup(&wake, (struct instant){s->now.ns + STOP_QUIET_MS * NS_PER_MS / 4});
+    if (has_expiry_backlog(s))
+        update_earliest_wakeup(&wake, (struct instant){s->lifecycle->last_extra_expiry_at.ns +
+                                                       EXPIRE_ENTRY_INTERVAL_MS * NS_PER_MS});
     node = heap_min(&s->group_state_timers);
-    if (node != NULL) sooner(&wake, (struct instant){node->key});
-    sooner(&wake, s->lifecycle->wal_wake);
-    sooner(&wake, peers_wake_at(s));
-    sooner(&wake, http_wake(s));
-    const bool asks = s->phase == PHASE_JOINING && s->identity.server.v == 0;
-    if (asks) sooner(&wake, peers_join_wake_at(s));
+    if (node != NULL) update_earliest_wakeup(&wake, (struct instant){node->key});
+    update_earliest_wakeup(&wake, s->lifecycle->wal_wake_at);
+    update_earliest_wakeup(&wake, peers_wake_at(s));
+    update_earliest_wakeup(&wake, http_next_wakeup(s));
+    const bool is_joining = s->phase == PHASE_JOINING && s->identity.server.v == 0;
+    if (is_joining) update_earliest_wakeup(&wake, peers_join_wake_at(s));
     return wake;
 }
 
 /* Resumes the Lua scripts that were postponed because scripts had used up their time for
  * one event loop iteration. They resume only after an iteration has ended and sent its
  * messages, which the scripts would otherwise delay. */
-static void scripts_resume(struct server *s)
+static void resume_postponed_scripts(struct server *s)
 {
     struct script_cache *scripts = s->scripts;
 
@@ -854,22 +862,22 @@ void server_end_iteration(struct server *s, struct server_actions *out)
 {
     s->stats.iterations++;
     s->work.apply_left = s->work.scan_left = s->work.apply_max;
-    scripts_resume(s);
+    resume_postponed_scripts(s);
     if (s->phase != PHASE_ENDED) peers_receive_deferred(s);
-    bool more = false;
+    bool has_more_work = false;
     if (s->phase != PHASE_ENDED && s->wal_open && s->lifecycle->recover == NULL) {
-        syncing_on_iteration(s);
+        notify_syncing_groups(s);
         idle_heartbeat_check_timeouts(s);
-        timers_on_iteration(s);
-        asks_on_iteration(s);
-        expiry_on_iteration(s);
+        run_due_timers(s);
+        retry_requests_after_backoff(s);
+        work_off_expiry_backlog(s);
         reconcile_on_iteration(s);
         /* Run the blocked commands (such as BLPOP) that now have data, and the commands
          * pipelined after them. Running them now lets them share one log write with the
          * commands (such as LPUSH) that supplied the data in this iteration. */
-        if (blocked_on_iteration(s)) clients_go_on(s);
+        if (blocked_on_iteration(s)) clients_resume_parsing(s);
         multi_budget_on_iteration(s);
-        more = step_dirty_groups(s);
+        has_more_work = step_dirty_groups(s);
         /* Stepping the groups may have made the writes of blocked commands (such as
          * BLPOP) ready to be acknowledged. Reply to those clients. */
         (void)blocked_on_iteration(s);
@@ -877,44 +885,45 @@ void server_end_iteration(struct server *s, struct server_actions *out)
          * have moved to another shard, the requests that are already waiting then reach
          * that shard before newer requests do. */
         reconcile_apply_meta_changes(s);
-        start_follow_level(s);
+        identity_upgrade_format(s);
         if (s->removed) retire_all_replicas(s);
         feed_on_iteration(s);
         reshard_cleanups_on_iteration(s);
         reshard_senders_on_iteration(s);
         reshard_reports_on_iteration(s);
-        more = keyspace_close_on_iteration(s) || s->n_dirty > 0 || more;
-        checkpoints_on_iteration(s);
-        sweep_on_iteration(s);
+        has_more_work = keyspace_close_on_iteration(s) || s->n_dirty > 0 || has_more_work;
+        request_checkpoints_if_due(s);
+        run_periodic_sweep(s);
         update_read_cache_limit(s);
-        more = read_cache_on_iteration(s) || more;
+        has_more_work = trim_read_cache(s) || has_more_work;
         struct wal_out wal;
         wal_end_iteration(s->wal, s->now, &wal);
-        server_take_wal(s, &wal);
+        server_process_wal_output(s, &wal);
         throttle_on_iteration(s);
-        more = multi_budget_end_iteration(s) || more;
-        more = more || s->n_dirty > 0 || s->route->throttle.should_retry;
+        has_more_work = multi_budget_end_iteration(s) || has_more_work;
+        has_more_work = has_more_work || s->n_dirty > 0 || s->route->throttle.should_retry;
     }
-    if (s->phase != PHASE_ENDED && s->config.recover == RECOVER_NONE) start_on_iteration(s);
-    if (s->client->stop == STOP_COMMAND) stop_begin(s);
-    if (s->phase == PHASE_STOPPING) stop_on_iteration(s);
-    if (s->phase == PHASE_RUNNING) stop_before_removal(s);
+    if (s->phase != PHASE_ENDED && s->config.recover == RECOVER_NONE) startup_on_iteration(s);
+    if (s->client->stop_cause == STOP_COMMAND) shutdown_begin(s);
+    if (s->phase == PHASE_STOPPING) shutdown_on_iteration(s);
+    if (s->phase == PHASE_RUNNING) shutdown_drain_before_removal(s);
     if (s->phase != PHASE_ENDED) {
         if (UNLIKELY(s->route->awaits_subscriptions)) pubsub_sync_on_startup(s);
-        more = more || (s->wal_open && s->lifecycle->recover == NULL && s->n_dirty > 0);
-        more = status_on_iteration(s) || more;
-        more = clients_end_iteration(s) || more;
+        has_more_work = has_more_work ||
+                        (s->wal_open && s->lifecycle->recover == NULL && s->n_dirty > 0);
+        has_more_work = status_on_iteration(s) || has_more_work;
+        has_more_work = clients_end_iteration(s) || has_more_work;
         http_end_iteration(s);
-        more = match_queue_end_iteration(s) || more;
+        has_more_work = match_queue_end_iteration(s) || has_more_work;
         pubsub_end_iteration(s);
         /* Run another iteration if a client has new output, which pubsub_end_iteration()
          * may have just produced for MONITOR clients. */
-        more = s->route->clients_to_flush != NULL || more;
+        has_more_work = s->route->clients_to_flush != NULL || has_more_work;
         peers_end_iteration(s);
     }
     s->scripts->has_yielded = scripts_must_yield(s->scripts);
-    const struct instant wake = wake_of(s, more || s->scripts->has_yielded);
-    if (s->phase != PHASE_ENDED) engine_care_end_iteration(s);
+    const struct instant wake = next_wakeup_time(s, has_more_work || s->scripts->has_yielded);
+    if (s->phase != PHASE_ENDED) engine_maintenance_submit_fetches(s);
     temporary_free_abandoned(s->mem->temporary);
     context_take_actions(s, out);
     out->wake_at = wake;
@@ -922,43 +931,43 @@ void server_end_iteration(struct server *s, struct server_actions *out)
 
 /* ---- inspection ---- */
 
-struct cluster_id server_cluster(const struct server *s)
+struct cluster_id server_get_cluster_id(const struct server *s)
 {
     return s->identity.cluster;
 }
 
-uint32_t server_feature(const struct server *s)
+uint32_t server_feature_level(const struct server *s)
 {
     return s->meta.cluster.feature_level;
 }
 
-struct server_id server_self(const struct server *s)
+struct server_id server_get_id(const struct server *s)
 {
     return s->identity.server;
 }
 
-struct shard *server_shard(const struct server *s, uint32_t *at)
+struct shard *server_next_replica(const struct server *s, uint32_t *cursor)
 {
-    while (*at < s->n_groups) {
-        struct shard *shard = s->all_groups[(*at)++]->shard;
+    while (*cursor < s->n_groups) {
+        struct shard *shard = s->all_groups[(*cursor)++]->shard;
         if (shard != NULL) return shard;
     }
     return NULL;
 }
 
-const struct shard_work_budget *server_work(const struct server *s)
+const struct shard_work_budget *server_work_counters(const struct server *s)
 {
     return &s->work;
 }
 
-bool server_unsettled(const struct server *s)
+bool server_has_keyspace_change(const struct server *s)
 {
     for (uint32_t i = 0; i < s->meta.n_keyspaces; i++)
         if (meta_keyspace_to_close(s->meta.keyspaces[i]) != 0) return true;
     return s->meta.reshard.phase != RESHARD_IDLE;
 }
 
-void server_verify(const struct server *s)
+void server_check_invariants(const struct server *s)
 {
     for (uint32_t i = 0; i < s->n_groups; i++) {
         const struct group_state *gs = s->all_groups[i];

@@ -4,7 +4,7 @@
  * simulator (src/sim) drives the core by passing in events and performing the actions
  * that it returns.
  *
- *      events:   server_client_*()  server_peer_*()  server_wal_done()  server_job_done()
+ *      events:   server_client_*()  server_peer_*()  server_on_wal_done()  server_on_job_done()
  *      actions:  server_end_iteration()  ──►  a list of struct server_action
  *
  * In each event loop iteration, the caller passes in all events that have arrived, calls
@@ -12,8 +12,8 @@
  * state, and all output leaves through actions. One iteration therefore makes one log
  * write, one frame per peer and one send per client.
  *
- *      server_time(s, now, wall);
- *      server_client_data(s, conn, len);            and all other events
+ *      server_set_time(s, now, wall);
+ *      server_on_client_data(s, conn, len);            and all other events
  *      server_end_iteration(s, &actions);
  *      for (uint32_t i = 0; i < actions.n; i++) perform(&actions.at[i]);
  *
@@ -23,7 +23,7 @@
  * Data passed with an event is borrowed only for that call. The data of an action is
  * valid until the next call of any function in this header, with two exceptions. Log
  * operations and jobs are valid until they are reported done. The bytes of a SERVER_SEND
- * are valid until server_sent() is called.
+ * are valid until server_on_sent() is called.
  *
  * Every queue has a limit in struct server_config. A fatal error produces a SERVER_EXIT
  * action, with exit code 1 for a runtime failure and 2 for a usage error. */
@@ -54,35 +54,35 @@ void server_free(struct server *s);
  * declares the event for rollback files. */
 
 /* Records the duration of an event loop iteration, including its actions. */
-void server_iteration_took(struct server *s, uint64_t ns);
-/* Reports that `taken` bytes of the connection's last SERVER_SEND were sent. If that was
- * not all of them, the caller must call server_writable() when more can be sent. Returns
+void server_record_iteration_time(struct server *s, uint64_t ns);
+/* Reports that `n_sent` bytes of the connection's last SERVER_SEND were sent. If that was
+ * not all of them, the caller must call server_on_writable() when more can be sent. Returns
  * true if server_end_iteration() should be called again soon, which is the case if the
  * action had `more` set. */
-bool server_sent(struct server *s, struct conn_id conn, size_t taken);
+bool server_on_sent(struct server *s, struct conn_id conn, size_t n_sent);
 /* Reports that the connection can accept more output. */
-void server_writable(struct server *s, struct conn_id conn);
+void server_on_writable(struct server *s, struct conn_id conn);
 
 /* Reports that the write-ahead log operation `op` has finished. `error` is 0 or an errno
- * value. For a read, `got` is the number of bytes read. */
-void server_wal_done(struct server *s, uint64_t op, int error, uint64_t got);
+ * value. For a read, `n_read` is the number of bytes read. */
+void server_on_wal_done(struct server *s, uint64_t op, int error, uint64_t n_read);
 /* Reports that a storage job has finished. `error` is 0 or an errno value. */
-void server_job_done(struct server *s, struct kv_job *job, int error);
+void server_on_job_done(struct server *s, struct kv_job *job, int error);
 /* Reports that a fetch of SERVER_FETCH has finished, with any result. */
-void server_fetch_done(struct server *s, uint64_t tag);
+void server_on_fetch_done(struct server *s, uint64_t tag);
 /* Starts a graceful shutdown, as on SIGTERM: transfers leadership, syncs the log, and
  * exits with code 0. */
 void server_stop(struct server *s);
 
 /* Sets the current time. Must be the first call of each iteration. */
-void server_time(struct server *s, struct instant now, struct wall_time wall);
+void server_set_time(struct server *s, struct instant now, struct wall_time wall);
 /* Finishes the iteration, and returns in `out` the actions that the caller must
  * perform. */
 void server_end_iteration(struct server *s, struct server_actions *out);
 
 /* Writes the peer addresses of other members of the cluster to `out`, in the syntax of
  * --join, as far as they fit. The text is empty if there is no other member. */
-void server_member_addresses(const struct server *s, char *out, size_t out_bytes);
+void server_format_member_addresses(const struct server *s, char *out, size_t out_bytes);
 
 /* Returns whether releases up to 0.3 can use a store with this identity record. */
 bool server_identity_allows_downgrade(struct bytes identity);
@@ -91,18 +91,18 @@ bool server_identity_allows_downgrade(struct bytes identity);
 struct shard;
 struct shard_work_budget;
 /* Returns the id of the server's cluster. */
-struct cluster_id server_cluster(const struct server *s);
+struct cluster_id server_get_cluster_id(const struct server *s);
 /* Returns the server's own id. */
-struct server_id server_self(const struct server *s);
+struct server_id server_get_id(const struct server *s);
 /* Returns the cluster's feature level as known to this server. */
-uint32_t server_feature(const struct server *s);
+uint32_t server_feature_level(const struct server *s);
 /* Returns the next local replica, or NULL after the last one. Set `*at` to 0 before the
  * first call. */
-struct shard *server_shard(const struct server *s, uint32_t *at);
+struct shard *server_next_replica(const struct server *s, uint32_t *cursor);
 /* Returns the counters of the work that the server's replicas have done. */
-const struct shard_work_budget *server_work(const struct server *s);
+const struct shard_work_budget *server_work_counters(const struct server *s);
 /* Returns whether this server knows of a keyspace that is still being created or
  * dropped. */
-bool server_unsettled(const struct server *s);
+bool server_has_keyspace_change(const struct server *s);
 /* Checks the server's internal invariants, and aborts if one is violated. */
-void server_verify(const struct server *s);
+void server_check_invariants(const struct server *s);

@@ -14,4 +14,4 @@ enum server_stage {
     STAGE_SERVING, /* The server accepts clients, with or without a quorum. */
 };
 
-enum server_stage server_stage(const struct server *s);
+enum server_stage server_startup_stage(const struct server *s);

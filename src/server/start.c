@@ -35,7 +35,7 @@
 #include "store/disk/engine_copy.h"
 #include "wal/wal_time.h"
 
-enum { FORMAT_FIRST = 1, FORMAT_SITES = 2, FORMAT_CHECKSUMS = 3, FORMAT_TERM_HISTORY = 4 };
+enum { FORMAT_INITIAL = 1, FORMAT_SITES = 2, FORMAT_CHECKSUMS = 3, FORMAT_TERM_HISTORY = 4 };
 
 struct identity_job {
     struct kv_job job;
@@ -44,10 +44,10 @@ struct identity_job {
     size_t len;
     /* True if the job also deletes everything in the storage engine except the identity
      * record. */
-    bool alone;
+    bool clears_store;
 };
 
-static int clear_all(const struct kv_ops *ops, struct kv_txn *txn)
+static int delete_all_records(const struct kv_ops *ops, struct kv_txn *txn)
 {
     uint8_t from[KV_KEY_MAX + 1] = {0};
     struct bytes key, value;
@@ -62,10 +62,10 @@ static int clear_all(const struct kv_ops *ops, struct kv_txn *txn)
     return error;
 }
 
-static int identity_run(struct kv_job *job, struct kv_txn *txn)
+static int run_identity_job(struct kv_job *job, struct kv_txn *txn)
 {
     struct identity_job *j = (struct identity_job *)(void *)job;
-    const int error = j->alone ? clear_all(job->ops, txn) : 0;
+    const int error = j->clears_store ? delete_all_records(job->ops, txn) : 0;
     if (error != 0) return error;
     if (j->value[0] >= FORMAT_CHECKSUMS) job->ops->enable_checksums(j->engine);
     return job->ops->put(txn, BYTES_OF("I"), (struct bytes){j->value, j->len});
@@ -74,7 +74,7 @@ static int identity_run(struct kv_job *job, struct kv_txn *txn)
 void identity_save(struct server *s)
 {
     struct buf value = buf_new(s->mem);
-    if (s->identity.format == 0) s->identity.format = FORMAT_FIRST;
+    if (s->identity.format == 0) s->identity.format = FORMAT_INITIAL;
     buf_put_u8(&value, s->identity.format);
     buf_put_u64(&value, s->identity.cluster.v);
     buf_put_u32(&value, s->identity.server.v);
@@ -89,30 +89,30 @@ void identity_save(struct server *s)
     memcpy(j->value, value.at, value.len);
     j->len = value.len;
     j->engine = s->config.kv.engine;
-    j->alone = s->identity.state == IDENTITY_MUST_REJOIN;
+    j->clears_store = s->identity.state == IDENTITY_MUST_REJOIN;
     buf_free(&value);
     j->job = (struct kv_job){
-        .run = identity_run, .writes = true, .ops = s->config.kv.ops, .id = ++s->next_job};
+        .run = run_identity_job, .writes = true, .ops = s->config.kv.ops, .id = ++s->next_job};
     s->lifecycle->identity_job = j;
     server_add_action(s, SERVER_JOB)->job = &j->job;
     s->n_jobs++;
 }
 
-static uint8_t format_of_level(uint32_t level)
+static uint8_t identity_format_for_level(uint32_t level)
 {
     if (level >= META_FEATURE_HOLDINGS) return FORMAT_TERM_HISTORY;
     return level >= META_FEATURE_CHECKSUMS ? FORMAT_CHECKSUMS : FORMAT_SITES;
 }
 
-void start_follow_level(struct server *s)
+void identity_upgrade_format(struct server *s)
 {
     if (s->meta.cluster.feature_level < META_FEATURE_MULTI || s->phase != PHASE_RUNNING) return;
-    const uint8_t format = format_of_level(s->meta.cluster.feature_level);
+    const uint8_t format = identity_format_for_level(s->meta.cluster.feature_level);
     if (s->identity.format >= format || s->lifecycle->identity_job != NULL) return;
     const bool had_checksums = s->identity.format >= FORMAT_CHECKSUMS;
     s->identity.format = format;
     identity_save(s);
-    if (format >= FORMAT_CHECKSUMS && !had_checksums) scrub_add_checksums(s);
+    if (format >= FORMAT_CHECKSUMS && !had_checksums) scrub_enable_checksums(s);
 }
 
 bool server_identity_allows_downgrade(struct bytes identity)
@@ -149,17 +149,17 @@ static bool identity_load(struct server *s, bool *found)
     s->identity.name[name.len] = 0;
     if (s->identity.format >= FORMAT_CHECKSUMS) {
         s->config.kv.ops->enable_checksums(s->config.kv.engine);
-        scrub_add_checksums(s);
+        scrub_enable_checksums(s);
     }
     return true;
 }
 
-static void name_take(struct server *s)
+static void choose_server_name(struct server *s)
 {
-    const struct bytes given = s->config.name;
-    if (given.len > 0 && given.len <= META_NAME_MAX) {
-        memcpy(s->identity.name, given.at, given.len);
-        s->identity.name[given.len] = 0;
+    const struct bytes configured_name = s->config.name;
+    if (configured_name.len > 0 && configured_name.len <= META_NAME_MAX) {
+        memcpy(s->identity.name, configured_name.at, configured_name.len);
+        s->identity.name[configured_name.len] = 0;
         return;
     }
     struct buf text = buf_new(s->mem);
@@ -174,7 +174,7 @@ static void name_take(struct server *s)
  * This is checked before the log is read, because the log may contain entries that only a
  * newer version understands. A higher level reaches the store shortly after taking
  * effect. */
-static bool level_is_known(struct server *s)
+static bool is_feature_level_supported(struct server *s)
 {
     const struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});
     struct meta_cluster cluster;
@@ -188,7 +188,7 @@ static bool level_is_known(struct server *s)
 
 /* Implements wal_time_fn. Only the entries of MODE raft and primary record their time. Recovery
  * does not know a shard's mode yet, so it ignores metadata that is not a plausible time. */
-static int64_t time_of_entry(void *ctx, const struct wal_record *record)
+static int64_t wal_record_time_ms(void *ctx, const struct wal_record *record)
 {
     const struct server *s = ctx;
     const int64_t day_ms = 86400000, oldest_ms = s->wall.ms - 3650 * day_ms;
@@ -198,9 +198,9 @@ static int64_t time_of_entry(void *ctx, const struct wal_record *record)
     return ms > oldest_ms && ms < s->wall.ms + day_ms ? ms : 0;
 }
 
-static void wal_start(struct server *s)
+static void open_wal(struct server *s)
 {
-    if (!level_is_known(s)) {
+    if (!is_feature_level_supported(s)) {
         reconcile_exit_on_newer_meta(s);
         return;
     }
@@ -221,13 +221,13 @@ static void wal_start(struct server *s)
         .bug_accepts_any_seq = s->config.mutant == MUTANT_any_life,
     };
     s->wal = wal_new(&config);
-    wal_set_time_source(s->wal, time_of_entry, s);
+    wal_set_time_source(s->wal, wal_record_time_ms, s);
     struct wal_out out;
     wal_open(s->wal, s->config.wal_files, s->config.n_wal_files, &out);
-    server_take_wal(s, &out);
+    server_process_wal_output(s, &out);
 }
 
-static struct group_state *group_state_with_shard(struct server *s, struct group_id group)
+static struct group_state *open_replica(struct server *s, struct group_id group)
 {
     struct group_state *gs = server_group_state_ensure(s, group);
     if (gs->shard != NULL) return gs;
@@ -253,11 +253,11 @@ static void load_shards(struct server *s)
         more = ops->next(s->kv_reader, &key, &value);
     }
     for (size_t i = 0; i < groups.len; i += 4)
-        group_state_with_shard(s, (struct group_id){load_u32le(groups.at + i)});
+        open_replica(s, (struct group_id){load_u32le(groups.at + i)});
     buf_free(&groups);
 }
 
-static void restore(struct server *s, const struct wal_record *r)
+static void restore_wal_record(struct server *s, const struct wal_record *r)
 {
     if (r->kind == WAL_WATERMARK) return;
     if (s->config.mutant == MUTANT_site_rollback_unasked && r->kind == WAL_BASE && r->index.v == 0)
@@ -269,22 +269,22 @@ static void restore(struct server *s, const struct wal_record *r)
         if (gs == NULL || gs->shard == NULL) return;
         /* If the storage engine still has data for the shard, the shard was assigned to
          * this server again after the removal. Reopen the replica in that case. */
-        const bool kept = shard_applied_index(gs->shard).v > 0;
+        const bool has_stored_data = shard_applied_index(gs->shard).v > 0;
         shard_free(gs->shard);
         gs->shard = NULL;
-        if (kept) group_state_with_shard(s, r->group);
+        if (has_stored_data) open_replica(s, r->group);
         return;
     }
-    shard_restore_wal_record(group_state_with_shard(s, r->group)->shard, r);
+    shard_restore_wal_record(open_replica(s, r->group)->shard, r);
 }
 
 /* Logs each shard that is in the store but missing from the write-ahead log. Returns true
  * if there is such a shard and no log file at all. In that case every replica on this
  * server may have lost entries, including replicas that never wrote a checkpoint to the
  * store. */
-static bool log_is_gone(struct server *s)
+static bool report_missing_wal(struct server *s)
 {
-    bool gone = false;
+    bool is_wal_missing = false;
 
     for (uint32_t i = 0; i < s->n_groups; i++) {
         const struct group_state *gs = s->all_groups[i];
@@ -293,9 +293,9 @@ static bool log_is_gone(struct server *s)
                    "missing files in wal/: the store contains shard %u, but the write-ahead log "
                    "does not; this replica does not vote until other replicas have repaired it",
                    gs->group.v);
-        gone = gone || s->config.n_wal_files == 0;
+        is_wal_missing = is_wal_missing || s->config.n_wal_files == 0;
     }
-    return gone;
+    return is_wal_missing;
 }
 
 /* Returns whether the corrupt ranges of the log may have held a replica's last entries, or
@@ -312,7 +312,7 @@ static bool may_have_lost_records(const struct server *s, const struct group_sta
     return false;
 }
 
-static void opened(struct server *s, const struct wal_out *out)
+static void on_wal_opened(struct server *s, const struct wal_out *out)
 {
     s->wal_open = true;
     s->durable = s->checkpoint_lsn = out->durable;
@@ -326,7 +326,7 @@ static void opened(struct server *s, const struct wal_out *out)
                    "may have lost acknowledged writes; its replicas do not vote until "
                    "other replicas have repaired them",
                    out->corrupt_ranges[i].file, (unsigned long long)out->corrupt_ranges[i].offset);
-    const bool gone = log_is_gone(s);
+    const bool is_wal_missing = report_missing_wal(s);
     const bool lost_store = engine_was_replaced(s->config.kv.ops, s->kv_reader);
     for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
@@ -334,7 +334,7 @@ static void opened(struct server *s, const struct wal_out *out)
         /* The log of a replica without a checkpoint may continue one that was lost. */
         if (lost_store && store_checkpoint_base(shard_store(gs->shard)).index.v == 0)
             store_halt(shard_store(gs->shard));
-        if (gone || may_have_lost_records(s, gs, out)) shard_mark_needs_repair(gs->shard);
+        if (is_wal_missing || may_have_lost_records(s, gs, out)) shard_mark_needs_repair(gs->shard);
         if (s->config.recover != RECOVER_NONE) continue;
         shard_start(gs->shard, s->now);
         group_state_mark_dirty(s, gs);
@@ -345,48 +345,48 @@ static void opened(struct server *s, const struct wal_out *out)
         reconcile_load_meta(s);
 }
 
-void start_wal_out(struct server *s, const struct wal_out *out)
+void startup_on_wal_output(struct server *s, const struct wal_out *out)
 {
     for (uint32_t i = 0; i < out->n_recovered; i++)
-        restore(s, &out->recovered[i]);
+        restore_wal_record(s, &out->recovered[i]);
     if (out->open_error != WAL_OPEN_OK) {
         server_exit(s, 1, "cannot open the write-ahead log: %s", out->open_text);
         return;
     }
-    if (out->opened) opened(s, out);
+    if (out->opened) on_wal_opened(s, out);
 }
 
 /* ---- creating, joining or reopening a cluster ---- */
 
-static void found(struct server *s)
+static void create_cluster(struct server *s)
 {
     s->identity.state = IDENTITY_VALID;
     s->identity.cluster.v = prng_next(&s->prng) | 1;
     s->identity.server.v = 1;
     if (s->config.new_cluster_wait_ns > 0)
         s->serve_keys_at.ns = s->now.ns + s->config.new_cluster_wait_ns;
-    /* Startup continues in start_job_done() once the identity is saved. */
+    /* Startup continues in startup_on_identity_saved() once the identity is saved. */
     identity_save(s);
 }
 
 /* Handles a data directory that `sennit recover` has changed, or whose server turned out
  * to be a member of another cluster (lost_disk.c). Returns true if the normal startup
  * must not continue. */
-static bool is_unsound(struct server *s)
+static bool handle_abnormal_identity(struct server *s)
 {
-    const bool recovers = s->config.recover != RECOVER_NONE;
+    const bool is_recovering = s->config.recover != RECOVER_NONE;
     if (s->identity.state == IDENTITY_VALID) return false;
-    if (s->identity.state == IDENTITY_RECOVERING && recovers) return false;
-    if (s->identity.state == IDENTITY_MUST_REJOIN && recovers) {
+    if (s->identity.state == IDENTITY_RECOVERING && is_recovering) return false;
+    if (s->identity.state == IDENTITY_MUST_REJOIN && is_recovering) {
         server_exit(s, 2, "this directory contains no sennit data");
         return true;
     }
-    if (!recovers && claimed_begin(s)) return true;
+    if (!is_recovering && lost_disk_begin_wipe(s)) return true;
     if (s->identity.state == IDENTITY_CLAIMED) {
-        if (!recovers) claimed_refuse(s);
-        return !recovers;
+        if (!is_recovering) lost_disk_exit_or_restart(s);
+        return !is_recovering;
     }
-    if (s->identity.state == IDENTITY_RECOVERING || (s->config.n_wal_files > 0 && !recovers)) {
+    if (s->identity.state == IDENTITY_RECOVERING || (s->config.n_wal_files > 0 && !is_recovering)) {
         server_exit(s, 1,
                     "a recovery of this data directory was interrupted: run sennit "
                     "recover --data DIR --yes again");
@@ -394,7 +394,7 @@ static bool is_unsound(struct server *s)
     }
     /* An earlier `sennit recover` has done everything except removing the write-ahead log
      * files. Exit successfully, so that the host removes those files. */
-    if (recovers) {
+    if (is_recovering) {
         server_exit(s, 0, "this server is now a single-server cluster");
         return true;
     }
@@ -404,7 +404,7 @@ static bool is_unsound(struct server *s)
     return true;
 }
 
-static void begin_to_join(struct server *s)
+static void begin_joining_cluster(struct server *s)
 {
     if (bytes_equal(s->config.join, s->config.advertise_peer)) {
         server_exit(s, 2,
@@ -416,52 +416,54 @@ static void begin_to_join(struct server *s)
     bootstrap_wait_for_cluster(s);
 }
 
-void start_begin(struct server *s)
+void startup_begin(struct server *s)
 {
     s->kv_reader = s->config.kv.ops->reader_open(s->config.kv.engine);
-    bool known;
-    if (!identity_load(s, &known)) {
+    bool has_identity;
+    if (!identity_load(s, &has_identity)) {
         server_exit(s, 1,
                     "the data directory was written by a newer version of sennit; start "
                     "that version");
         return;
     }
-    if (!known && s->config.n_wal_files > 0) {
+    if (!has_identity && s->config.n_wal_files > 0) {
         server_exit(s, 1,
                     "the data directory has a write-ahead log but no identity, so files are "
                     "missing; restore the whole directory, or start with an empty directory");
         return;
     }
-    if (known) {
-        const struct bytes given = s->config.name;
-        if (given.len > 0 && !bytes_equal(given, bytes_of_str(s->identity.name))) {
+    if (has_identity) {
+        const struct bytes configured_name = s->config.name;
+        if (configured_name.len > 0 &&
+            !bytes_equal(configured_name, bytes_of_str(s->identity.name))) {
             server_exit(s, 2,
                         "this data directory belongs to server '%s', not to '%.*s'; omit "
                         "--name or give another --data",
-                        s->identity.name, (int)given.len, (const char *)given.at);
+                        s->identity.name, (int)configured_name.len,
+                        (const char *)configured_name.at);
             return;
         }
-        if (is_unsound(s)) return;
+        if (handle_abnormal_identity(s)) return;
         load_shards(s);
-        wal_start(s);
+        open_wal(s);
         return;
     }
     if (s->config.recover != RECOVER_NONE) {
         server_exit(s, 2, "this directory contains no sennit data");
         return;
     }
-    name_take(s);
+    choose_server_name(s);
     if (s->config.join.len == 0)
-        found(s);
+        create_cluster(s);
     else
-        begin_to_join(s);
+        begin_joining_cluster(s);
 }
 
-void start_on_iteration(struct server *s)
+void startup_on_iteration(struct server *s)
 {
     if (bootstrap_on_iteration(s)) {
         server_log(s, LOG_INFO, "creating the cluster: all servers in --join are without data");
-        found(s);
+        create_cluster(s);
     }
     if (s->phase == PHASE_JOINING && s->lifecycle->identity_job == NULL &&
         s->identity.server.v == 0)
@@ -471,53 +473,53 @@ void start_on_iteration(struct server *s)
 /* Handles a refused join request. A reason that starts with "ERR " is permanent and ends
  * the process. Other reasons, such as a missing leader or a required operator command,
  * are logged once while the server retries. */
-static void not_joined(struct server *s, struct bytes why)
+static void on_join_refused(struct server *s, struct bytes reason)
 {
-    const uint64_t hash = hash64(why);
+    const uint64_t hash = hash64(reason);
 
-    if (why.len > 4 && memcmp(why.at, "ERR ", 4) == 0) {
-        server_exit(s, 1, "the cluster refused this server: %.*s", (int)why.len - 4,
-                    (const char *)why.at + 4);
+    if (reason.len > 4 && memcmp(reason.at, "ERR ", 4) == 0) {
+        server_exit(s, 1, "the cluster refused this server: %.*s", (int)reason.len - 4,
+                    (const char *)reason.at + 4);
         return;
     }
-    bootstrap_on_join_refused(s, why);
-    if (hash == s->lifecycle->join_why) return;
-    s->lifecycle->join_why = hash;
-    server_log(s, LOG_WARNING, "not joined yet, retrying every second: %.*s", (int)why.len,
-               (const char *)why.at);
-    if (glob_match(BYTES_OF("*sennit cluster *"), why)) shell_log_tls_options(s);
+    bootstrap_on_join_refused(s, reason);
+    if (hash == s->lifecycle->join_refusal_hash) return;
+    s->lifecycle->join_refusal_hash = hash;
+    server_log(s, LOG_WARNING, "not joined yet, retrying every second: %.*s", (int)reason.len,
+               (const char *)reason.at);
+    if (glob_match(BYTES_OF("*sennit cluster *"), reason)) shell_log_tls_options(s);
 }
 
-void start_joined(struct server *s, const struct join_reply *j)
+void startup_on_join_reply(struct server *s, const struct join_reply *reply)
 {
     if (s->phase != PHASE_JOINING || s->identity.server.v != 0) return;
-    if (!j->ok) {
-        not_joined(s, j->text);
+    if (!reply->ok) {
+        on_join_refused(s, reply->text);
         return;
     }
-    s->identity.cluster = j->cluster;
-    s->identity.server = j->server;
+    s->identity.cluster = reply->cluster;
+    s->identity.server = reply->server;
     s->identity.state = IDENTITY_VALID;
     server_log(s, LOG_INFO, "joined the cluster as server '%s' (id %u)", s->identity.name,
-               j->server.v);
+               reply->server.v);
     identity_save(s);
 }
 
-bool start_owns_job(const struct server *s, const struct kv_job *job)
+bool identity_is_save_job(const struct server *s, const struct kv_job *job)
 {
     return s->lifecycle->identity_job != NULL && &s->lifecycle->identity_job->job == job;
 }
 
-void start_job_done(struct server *s, int error)
+void startup_on_identity_saved(struct server *s, int error)
 {
     mem_free(s->mem, s->lifecycle->identity_job, sizeof *s->lifecycle->identity_job);
     s->lifecycle->identity_job = NULL;
     if (s->phase >= PHASE_RUNNING && s->identity.state == IDENTITY_VALID &&
         /* Startup has already finished, so this job only rewrote the identity record in a
-         * newer format (start_follow_level()). A transient error of that job is not
+         * newer format (identity_upgrade_format()). A transient error of that job is not
          * fatal. */
         (error == 0 || file_error_is_transient(error))) {
-        if (error != 0) s->identity.format = FORMAT_FIRST;
+        if (error != 0) s->identity.format = FORMAT_INITIAL;
         return;
     }
     if (error != 0) {
@@ -528,24 +530,24 @@ void start_job_done(struct server *s, int error)
         return;
     }
     if (s->identity.state == IDENTITY_CLAIMED) {
-        claimed_refuse(s);
+        lost_disk_exit_or_restart(s);
         return;
     }
     s->config.kv.ops->reader_renew(s->config.kv.engine, s->kv_reader);
     if (s->identity.state == IDENTITY_MUST_REJOIN) {
-        claimed_join(s);
-        begin_to_join(s);
+        lost_disk_use_rejoin_address(s);
+        begin_joining_cluster(s);
         return;
     }
     if (s->lifecycle->recover != NULL) {
-        recover_saved(s);
+        recover_on_identity_saved(s);
         return;
     }
     if (s->phase == PHASE_JOINING) s->phase = PHASE_OPENING;
-    wal_start(s);
+    open_wal(s);
 }
 
-void start_free(struct server *s)
+void startup_free(struct server *s)
 {
     if (s->wal != NULL) wal_free(s->wal);
     if (s->lifecycle->identity_job != NULL)

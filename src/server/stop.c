@@ -16,37 +16,38 @@
 enum { STOP_MS = 3000, STOP_ROUND_TRIPS = 16 };
 
 /* Ends the process, or restarts it if only the storage engine has caused the stop. */
-static void end(struct server *s, const char *text)
+static void exit_or_restart(struct server *s, const char *text)
 {
-    const char *reason = engine_care_restart_reason(s);
+    const char *reason = engine_maintenance_restart_reason(s);
 
-    if (reason != NULL && s->client->stop != STOP_SIGNAL && s->client->stop != STOP_COMMAND)
+    if (reason != NULL && s->client->stop_cause != STOP_SIGNAL &&
+        s->client->stop_cause != STOP_COMMAND)
         server_exit(s, SERVER_RESTART_CODE, "%s", reason);
     else
         server_exit(s, 0, "%s", text);
 }
 
-void stop_begin(struct server *s)
+void shutdown_begin(struct server *s)
 {
     if (s->phase == PHASE_ENDED || s->phase == PHASE_STOPPING) return;
     if (s->phase != PHASE_RUNNING) {
-        end(s, "stopped before it was ready");
+        exit_or_restart(s, "stopped before it was ready");
         return;
     }
     s->phase = PHASE_STOPPING;
-    s->lifecycle->stop_began = s->now;
-    s->lifecycle->stop_led = s->now;
-    s->lifecycle->stop_owed = (struct instant){0};
+    s->lifecycle->stop_began_at = s->now;
+    s->lifecycle->last_leader_at = s->now;
+    s->lifecycle->last_pending_reply_at = (struct instant){0};
     /* This shutdown must write the commit indexes to the log, even if an earlier, aborted
      * shutdown already did so. */
-    s->lifecycle->stop_noted = false;
+    s->lifecycle->has_logged_commits = false;
     server_log(s, LOG_INFO, "stopping: transferring leadership");
 }
 
 void server_stop(struct server *s)
 {
-    s->client->stop = STOP_SIGNAL;
-    stop_begin(s);
+    s->client->stop_cause = STOP_SIGNAL;
+    shutdown_begin(s);
 }
 
 /* Starts transferring leadership of the group. Returns false if this server is not the
@@ -69,17 +70,17 @@ static bool transfer_leadership(struct server *s, struct group_state *gs)
  * `before`. That write would be unavailable until the restart. */
 static bool has_lagging_site(struct server *s, struct group_state *gs, struct instant before)
 {
-    struct causal_peer_status other;
+    struct causal_peer_status site;
 
     if (gs->shard == NULL || !shard_is_leaderless(gs->shard)) return false;
-    for (uint32_t i = 0; shard_get_site_status(gs->shard, i, s->now, s->wall, &other); i++)
-        if (other.is_connected && other.lag_ns > 0 &&
-            other.lag_ns + NS_PER_MS >= s->now.ns - before.ns)
+    for (uint32_t i = 0; shard_get_site_status(gs->shard, i, s->now, s->wall, &site); i++)
+        if (site.is_connected && site.lag_ns > 0 &&
+            site.lag_ns + NS_PER_MS >= s->now.ns - before.ns)
             return true;
     return false;
 }
 
-static bool is_idle(const struct server *s)
+static bool is_drained(const struct server *s)
 {
     if (!departure_is_drained(s) || departure_has_unfinished_requests(s)) return false;
     if (s->channel->match_queue.first != NULL) return false;
@@ -91,14 +92,14 @@ static bool is_idle(const struct server *s)
 }
 
 /* Begins or continues steps 2 and 3. Returns true if they are complete. */
-static bool depart(struct server *s)
+static bool advance_departure(struct server *s)
 {
     struct instant *idle_since = &s->lifecycle->idle_since;
 
     if (s->route->departure.number == 0) idle_since->ns = 0;
     departure_begin(s);
     departure_on_iteration(s);
-    if (!is_idle(s)) {
+    if (!is_drained(s)) {
         idle_since->ns = 0;
         return false;
     }
@@ -112,29 +113,29 @@ static bool depart(struct server *s)
     return true;
 }
 
-void stop_before_removal(struct server *s)
+void shutdown_drain_before_removal(struct server *s)
 {
-    struct lifecycle *life = s->lifecycle;
+    struct lifecycle *lifecycle = s->lifecycle;
 
-    if (UNLIKELY(life->removal_seen != s->meta.version)) {
+    if (UNLIKELY(lifecycle->removal_meta_version != s->meta.version)) {
         const struct meta_server *self = meta_server(&s->meta, s->identity.server);
         /* A completed removal must not cancel the departure. That would execute the postponed
          * commands, whose messages the other servers no longer accept. */
         if (meta_server_was_removed(&s->meta, s->identity.server)) return;
-        life->removal_seen = s->meta.version;
-        life->awaits_removal = self != NULL && self->state == SERVER_LEAVING &&
-                               meta_count_server_replicas(&s->meta, self->id) == 0;
+        lifecycle->removal_meta_version = s->meta.version;
+        lifecycle->awaits_removal = self != NULL && self->state == SERVER_LEAVING &&
+                                    meta_count_server_replicas(&s->meta, self->id) == 0;
     }
-    if (UNLIKELY(life->awaits_removal)) {
-        if (depart(s)) departure_finish(s);
+    if (UNLIKELY(lifecycle->awaits_removal)) {
+        if (advance_departure(s)) departure_finish(s);
     } else if (UNLIKELY(s->route->departure.number != 0)) {
         departure_cancel(s);
     }
 }
 
-static void note_commits(struct server *s)
+static void log_commit_indexes(struct server *s)
 {
-    s->lifecycle->stop_noted = true;
+    s->lifecycle->has_logged_commits = true;
     for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->shard == NULL) continue;
@@ -145,7 +146,7 @@ static void note_commits(struct server *s)
 
 /* Returns whether this server has evaluated a request of another server in the group, and
  * the reply still waits, for example for the new leader to commit the write. */
-static bool owes_reply(const struct group_state *gs)
+static bool has_pending_peer_reply(const struct group_state *gs)
 {
     for (const struct pending_reply *reply = gs->route->awaiting; reply != NULL;
          reply = reply->condition_next)
@@ -157,48 +158,48 @@ static bool owes_reply(const struct group_state *gs)
  * replies, in a cluster whose servers do not all understand a departure. The quiet period must cover the time in which they learn of the new leaders.
  * That time depends on the network and the load, as the duration of the leadership
  * transfers does, so the period includes that duration. */
-static bool is_still_needed(const struct server *s)
+static bool may_peers_still_forward(const struct server *s)
 {
-    const struct lifecycle *life = s->lifecycle;
-    const uint64_t quiet_ns = server_timeout_ns(s, STOP_QUIET_MS, 2) + life->stop_led.ns -
-                              life->stop_began.ns;
-    const uint64_t last_ns = s->route->last_peer_request_at.ns > life->stop_owed.ns
+    const struct lifecycle *lifecycle = s->lifecycle;
+    const uint64_t quiet_ns = server_timeout_ns(s, STOP_QUIET_MS, 2) +
+                              lifecycle->last_leader_at.ns - lifecycle->stop_began_at.ns;
+    const uint64_t last_ns = s->route->last_peer_request_at.ns > lifecycle->last_pending_reply_at.ns
                                  ? s->route->last_peer_request_at.ns
-                                 : life->stop_owed.ns;
+                                 : lifecycle->last_pending_reply_at.ns;
 
     return s->meta.cluster.feature_level < META_FEATURE_DEPARTURE && last_ns != 0 &&
            s->now.ns < last_ns + quiet_ns;
 }
 
-void stop_on_iteration(struct server *s)
+void shutdown_on_iteration(struct server *s)
 {
     const uint64_t limit_ns = server_timeout_ns(s, STOP_MS, STOP_ROUND_TRIPS);
-    const uint64_t deadline_ns = s->lifecycle->stop_began.ns + limit_ns;
-    bool waits = false;
+    const uint64_t deadline_ns = s->lifecycle->stop_began_at.ns + limit_ns;
+    bool must_wait = false;
 
     for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->shard == NULL) continue;
         if (transfer_leadership(s, gs)) {
-            s->lifecycle->stop_led = s->now;
-            waits = true;
+            s->lifecycle->last_leader_at = s->now;
+            must_wait = true;
         }
         /* Leader balancing may give leadership back to this server. If the server exited
          * as a candidate, the shard would have no leader for an election timeout. */
-        if (shard_raft_status(gs->shard).role == RAFT_CANDIDATE) waits = true;
-        if (owes_reply(gs)) s->lifecycle->stop_owed = s->now;
+        if (shard_raft_status(gs->shard).role == RAFT_CANDIDATE) must_wait = true;
+        if (has_pending_peer_reply(gs)) s->lifecycle->last_pending_reply_at = s->now;
     }
     /* A transfer that does not succeed must leave time for the departure. */
-    if (!waits || s->route->departure.number != 0 || s->now.ns + limit_ns / 3 >= deadline_ns)
-        waits = !depart(s) || waits;
-    if ((waits || is_still_needed(s)) && s->now.ns < deadline_ns) return;
+    if (!must_wait || s->route->departure.number != 0 || s->now.ns + limit_ns / 3 >= deadline_ns)
+        must_wait = !advance_departure(s) || must_wait;
+    if ((must_wait || may_peers_still_forward(s)) && s->now.ns < deadline_ns) return;
     /* Write each shard's commit index to the write-ahead log. After the restart, this
      * server can then apply the committed entries without contacting the other
      * servers. */
-    if (!s->lifecycle->stop_noted) {
-        note_commits(s);
+    if (!s->lifecycle->has_logged_commits) {
+        log_commit_indexes(s);
         return;
     }
     if (s->n_syncing > 0 && s->now.ns < deadline_ns + NS_PER_SEC) return;
-    end(s, "stopped");
+    exit_or_restart(s, "stopped");
 }

@@ -19,8 +19,8 @@ static struct config_problems problems;
 
 static void begin(struct config *c)
 {
-    problems.n_listed = problems.errors = problems.warnings = 0;
-    config_default(c);
+    problems.n_listed = problems.n_errors = problems.n_warnings = 0;
+    config_init_defaults(c);
 }
 
 static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
@@ -34,11 +34,11 @@ static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
 
 static void check_endpoint(const struct endpoint *e)
 {
-    char text[CONFIG_ENDPOINT_TEXT];
+    char text[CONFIG_ENDPOINT_TEXT_MAX];
     struct endpoint back;
 
     if (e->host[0] == 0) return;
-    endpoint_text(e, text);
+    endpoint_format(e, text);
     check(endpoint_parse(bytes_of_str(text), &back));
     check(strcmp(e->host, back.host) == 0);
     check(e->port == back.port);
@@ -47,10 +47,10 @@ static void check_endpoint(const struct endpoint *e)
 static void finish(struct config *c)
 {
     check(memchr(c->join, 0, sizeof c->join) != NULL);
-    config_finish(c, &problems);
+    config_derive_and_validate(c, &problems);
     for (unsigned i = 0; i < problems.n_listed; i++)
         check(problems.listed[i].text[0] != 0);
-    if (problems.errors > 0) return;
+    if (problems.n_errors > 0) return;
     check(c->client.port != 0);
     check(c->peer.port != 0);
     check_endpoint(&c->client);
@@ -67,10 +67,10 @@ static void check_edit(const struct config *c, struct bytes text, struct mem *me
                                          c->file_hashes[SETTING_MAXCLIENTS]};
     struct buf edited = buf_new(mem);
 
-    check(!config_edit(text, &change, &edited));
+    check(!config_edit_setting(text, &change, &edited));
     begin(&after);
     config_parse_text(&after, buf_bytes(&edited), &problems);
-    check(problems.errors == 0 && after.clients_max == 77);
+    check(problems.n_errors == 0 && after.clients_max == 77);
     for (enum setting_id id = 0; id < SETTINGS; id++)
         check(id == SETTING_MAXCLIENTS || after.file_hashes[id] == c->file_hashes[id]);
     buf_free(&edited);
@@ -80,17 +80,17 @@ static void read_file(struct config *c, struct bytes file)
 {
     struct mem mem = {.resize = resize};
     struct buf encoded = buf_new(&mem);
-    uint8_t *decoded = malloc(PLAIN_ROOM(file.len));
+    uint8_t *decoded = malloc(TEXT_DECODED_BYTES_MAX(file.len));
     struct bytes text = {decoded, 0};
 
     check(decoded != NULL);
     begin(c);
-    if (plain_decode(file, decoded, &text.len) == NULL) {
-        check(text.len <= PLAIN_ROOM(file.len));
-        plain_encode_like(file, text, &encoded);
+    if (text_file_decode(file, decoded, &text.len) == NULL) {
+        check(text.len <= TEXT_DECODED_BYTES_MAX(file.len));
+        text_file_encode_like(file, text, &encoded);
         check(bytes_equal(buf_bytes(&encoded), file));
         config_parse_text(c, text, &problems);
-        if (problems.errors == 0 && text.len < CONFIG_LINE_MAX) check_edit(c, text, &mem);
+        if (problems.n_errors == 0 && text.len < CONFIG_LINE_MAX) check_edit(c, text, &mem);
         finish(c);
     }
     buf_free(&encoded);

@@ -50,11 +50,11 @@ static void check_config_file(struct bytes text)
     static struct config config;
     static struct config_problems problems;
 
-    problems.n_listed = problems.errors = problems.warnings = 0;
-    config_default(&config);
+    problems.n_listed = problems.n_errors = problems.n_warnings = 0;
+    config_init_defaults(&config);
     config_parse_text(&config, text, &problems);
-    if (problems.errors > 0) fprintf(stderr, "%s\n", problems.listed[0].text);
-    check(problems.errors == 0);
+    if (problems.n_errors > 0) fprintf(stderr, "%s\n", problems.listed[0].text);
+    check(problems.n_errors == 0);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)

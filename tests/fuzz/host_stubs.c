@@ -59,13 +59,13 @@ void sleep_ms(unsigned ms)
     (void)ms;
 }
 
-struct mem memory_new(size_t limit)
+struct mem memory_new_allocator(size_t limit)
 {
     (void)limit;
     return mem_for_test();
 }
 
-struct mem memory_of_malloc(void)
+struct mem memory_malloc_allocator(void)
 {
     return mem_for_test();
 }

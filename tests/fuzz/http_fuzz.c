@@ -11,8 +11,8 @@ static void deliver(struct rig *r, uint64_t id, struct bytes data)
 {
     rig_input(r, id, data);
     /* Time advances only to serve postponed requests, so nothing times out. */
-    while (rig_iterate(r, 0) || http_wake(&r->s).ns != 0)
-        if (http_wake(&r->s).ns != 0) r->s.now = http_wake(&r->s);
+    while (rig_iterate(r, 0) || http_next_wakeup(&r->s).ns != 0)
+        if (http_next_wakeup(&r->s).ns != 0) r->s.now = http_next_wakeup(&r->s);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)

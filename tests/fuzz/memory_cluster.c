@@ -111,12 +111,12 @@ static void report_input(struct server *server, struct socket *s)
 {
     size_t space;
     uint8_t *to = s->is_peer ? server_peer_read_buffer(server, s->conn, &space)
-                             : server_client_space(server, s->conn, &space);
+                             : server_get_client_read_buffer(server, s->conn, &space);
     const size_t len = s->unread.len < space ? s->unread.len : space;
 
     memcpy(to, s->unread.at, len);
     buf_remove_prefix(&s->unread, len);
-    (s->is_peer ? server_peer_received : server_client_data)(server, s->conn, len);
+    (s->is_peer ? server_peer_received : server_on_client_data)(server, s->conn, len);
     wake_owner(s);
 }
 
@@ -126,7 +126,7 @@ static void report_socket(struct server *server, struct socket *s)
 
     if (!s->is_reported && s->is_peer)
         server_peer_open(server, s->conn, address, s->conn.v % 2 == 0);
-    if (!s->is_reported && !s->is_peer) server_client_open(server, s->conn, address, false);
+    if (!s->is_reported && !s->is_peer) server_on_client_open(server, s->conn, address, false);
     s->is_reported = true;
     if (s->is_paused) return;
     if (s->unread.len > 0) {
@@ -159,7 +159,7 @@ static void complete_wal_op(struct machine *m, const struct wal_op *op)
     case WAL_OP_SYNC: break;
     case WAL_OP_REMOVE: buf_free(file);
     }
-    server_wal_done(m->server, op->id, 0, got);
+    server_on_wal_done(m->server, op->id, 0, got);
 }
 
 static void complete_pending(struct machine *m)
@@ -171,7 +171,7 @@ static void complete_pending(struct machine *m)
         if (a->kind == SERVER_WAL) complete_wal_op(m, &a->wal_op);
         if (a->kind == SERVER_ROLLBACK) rollback_on_file_written(m->server, a->group);
         if (a->kind == SERVER_JOB)
-            server_job_done(m->server, a->job, kv_memory_run_job(m->engine, a->job, 0));
+            server_on_job_done(m->server, a->job, kv_memory_run_job(m->engine, a->job, 0));
     }
     m->pending.len = 0;
 }
@@ -248,7 +248,7 @@ void memory_cluster_iterate(uint32_t server)
 
     if (m->server == NULL || m->has_exited) return;
     m->has_input = false;
-    server_time(m->server, cluster.now, wall_now());
+    server_set_time(m->server, cluster.now, wall_now());
     complete_pending(m);
     for (struct socket *s = cluster.sockets; s < end; s++)
         if (s->is_open && s->owner == server) report_socket(m->server, s);
@@ -259,7 +259,7 @@ void memory_cluster_iterate(uint32_t server)
         perform(server, &actions.at[i]);
     for (struct socket *s = cluster.sockets; s < end && !m->has_exited; s++) {
         if (s->owner != server || s->sent_bytes == 0) continue;
-        m->has_input |= server_sent(m->server, s->conn, s->sent_bytes);
+        m->has_input |= server_on_sent(m->server, s->conn, s->sent_bytes);
         s->sent_bytes = 0;
     }
 }
@@ -396,14 +396,14 @@ void memory_cluster_begin(void)
 
 struct cluster_id memory_cluster_id(void)
 {
-    return server_cluster(cluster.machines[0].server);
+    return server_get_cluster_id(cluster.machines[0].server);
 }
 
 void memory_cluster_end(void)
 {
     for (uint32_t i = 0; i < CLUSTER_SERVERS; i++) {
         struct machine *m = &cluster.machines[i];
-        if (!m->has_exited) server_verify(m->server);
+        if (!m->has_exited) server_check_invariants(m->server);
         server_free(m->server);
         check(m->mem.used == 0);
         kv_memory_free(m->engine);

@@ -20,7 +20,7 @@ struct socket {
     uint32_t owner; /* A server's index, or CLUSTER_SERVERS for the fuzz target. */
     struct conn_id conn;
     bool is_peer, is_open, is_reported, is_paused;
-    size_t sent_bytes; /* Not yet reported with server_sent(). */
+    size_t sent_bytes; /* Not yet reported with server_on_sent(). */
     /* The header fields of the last frame that the owner has sent. */
     struct cluster_id cluster;
     struct incarnation incarnation;

@@ -34,7 +34,7 @@ void kv_rocksdb_close(struct kv_rocksdb *l)
     kv_memory_free(l->engine);
 }
 
-struct kv kv_rocksdb_kv(struct kv_rocksdb *l)
+struct kv kv_rocksdb_as_kv(struct kv_rocksdb *l)
 {
     return kv_memory_as_kv(l->engine);
 }
@@ -44,7 +44,7 @@ void kv_rocksdb_destroy(const char *dir)
     (void)dir;
 }
 
-int kv_rocksdb_run(void *engine, struct kv_job *job)
+int kv_rocksdb_run_job(void *engine, struct kv_job *job)
 {
     return kv_memory_run_job(((struct kv_rocksdb *)engine)->engine, job, 0);
 }

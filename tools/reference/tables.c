@@ -89,7 +89,7 @@ static void print_settings(void)
         char values[SETTING_DESCRIPTION_MAX] = "", value[CONFIG_PATH_MAX + 1] = "";
 
         if (setting_is_number(at)) setting_describe_valid_values(at, values);
-        if (at->is_flag) config_default_text(id, value);
+        if (at->is_flag) config_format_default(id, value);
         ROW("setting", at->name, or_empty(at->redis_name), yes_no(at->is_flag), yes_no(at->may_set),
             or_empty(at->placeholder), values, value, at->help);
     }

@@ -271,7 +271,7 @@ int archive_follow(const struct follow_options *options)
     const struct sigaction stop = {.sa_handler = on_signal};
     char last[TIMESTAMP_TEXT_MAX];
 
-    f = (struct follow){options, *options, *options->target, memory_new(0), .dir.fd = -1};
+    f = (struct follow){options, *options, *options->target, memory_new_allocator(0), .dir.fd = -1};
     f.of_recorders.target = &f.target;
     setvbuf(stdout, NULL, _IOLBF, 0);
     sigaction(SIGINT, &stop, NULL);

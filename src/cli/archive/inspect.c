@@ -72,7 +72,7 @@ static void print_spans(const struct buf *spans, size_t n_generations, bool json
 
 int archive_inspect(const char *path, bool verifies, bool json)
 {
-    struct mem mem = memory_new(0);
+    struct mem mem = memory_new_allocator(0);
     struct buf spans = buf_new(&mem);
     struct archive_dir dir;
     size_t n_bad = 0;

@@ -41,7 +41,7 @@ bool replay_open(struct replay *r, struct backup_dir *dir, const struct manifest
     for (; r->n_stores < n; r->n_stores++)
         r->stores[r->n_stores] = store_open(
             &(struct store_config){.group = {shards[r->n_stores].shard},
-                                   .kv = kv_rocksdb_kv(r->engine),
+                                   .kv = kv_rocksdb_as_kv(r->engine),
                                    .mem = r->mem},
             &found);
     return true;
@@ -71,7 +71,7 @@ static bool checkpoint_all(struct replay *r)
 
     for (uint32_t i = 0; i < r->n_stores; i++) {
         struct kv_job *job = store_checkpoint_job(r->stores[i], &base);
-        const int error = kv_rocksdb_run(r->engine, job);
+        const int error = kv_rocksdb_run_job(r->engine, job);
         store_job_done(r->stores[i], job, error);
         if (error != 0) return fail(r, strerror(error));
     }
@@ -237,7 +237,7 @@ static bool export_shard(struct replay *r, struct manifest_shard *shard)
     const int fd = shard_file_create(r->dir, shard->shard);
     if (fd < 0) return fail(r, r->dir->error);
 
-    struct store_export *x = store_export_open(r->mem, kv_rocksdb_kv(r->engine),
+    struct store_export *x = store_export_open(r->mem, kv_rocksdb_as_kv(r->engine),
                                                (struct group_id){shard->shard});
     struct backup_reader reader = {0};
     struct buf out = buf_new(r->mem);

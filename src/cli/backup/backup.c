@@ -682,7 +682,7 @@ static int run_with(const struct options *opts)
     static struct run run;
 
     run.opts = opts;
-    run.mem = memory_new(0);
+    run.mem = memory_new_allocator(0);
     run.dir.fd = -1;
     run.now = run.manifest = manifest_new(&run.mem);
     const int code = opts->verify ? verify(&run) : take(&run);

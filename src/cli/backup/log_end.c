@@ -52,7 +52,7 @@ static bool query_token(struct link *link, int64_t shard, int64_t *index)
     const struct value *reply = link_ask(link, 2, (const char *const[]){"SESSION", "TOKEN"});
     if (reply == NULL) return false;
 
-    struct mem mem = memory_new(0);
+    struct mem mem = memory_new_allocator(0);
     struct buf token = buf_new(&mem);
     const bool found = hex_decode(value_text(reply), &token) &&
                        decode_token(buf_bytes(&token), shard, index);

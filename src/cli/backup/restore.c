@@ -826,7 +826,7 @@ int command_restore(int n, const char *const *args)
     if (wrong != 0) return wrong;
 
     run.opts = &opts;
-    run.mem = memory_new(0);
+    run.mem = memory_new_allocator(0);
     run.dir.fd = -1;
     run.manifest = run.before = manifest_new(&run.mem);
     const int code = restore(&run);

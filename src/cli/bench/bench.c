@@ -97,7 +97,7 @@ static int find_place(const struct endpoint *server, const struct credentials *c
     int code = 0;
 
     if (!target_open(&target, &client)) return 1;
-    endpoint_text(server, out->name);
+    endpoint_format(server, out->name);
     put_greeting(&client, &out->greeting);
     if (client.transport.tls != NULL) {
         out->tls = credentials->tls;
@@ -128,7 +128,7 @@ static int prepare(struct bench *b)
     const struct plan *p = b->plan;
     int code = raise_descriptors(p);
 
-    b->mem = memory_new(0);
+    b->mem = memory_new_allocator(0);
     for (uint32_t i = 0; i < p->n_servers && code == 0; i++) {
         b->places[i].greeting = buf_new(&b->mem);
         code = find_place(&p->servers[i], p->credentials, &b->places[i]);

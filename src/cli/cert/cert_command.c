@@ -73,9 +73,9 @@ static void print_certificate(X509 *c)
     printf("  issuer   %s\n", certificate_issuer(c).at);
     printf("  usage    %s\n", usage_of(c));
     if (X509_get_ext_by_NID(c, NID_subject_alt_name, -1) >= 0)
-        printf("  covers   %s\n", certificate_names(c).at);
+        printf("  covers   %s\n", certificate_alternative_names(c).at);
     printf("  serial   %s\n", certificate_serial(c).at);
-    printf("  expires  %s", certificate_time(certificate_expiry(c)).at);
+    printf("  expires  %s", certificate_format_time(certificate_expiry(c)).at);
     if (left_s >= 2 * (int64_t)DAY_S)
         printf(" (in %lld days)", (long long)((left_s + DAY_S / 2) / DAY_S));
     printf("\n");
@@ -96,7 +96,7 @@ static int show(const char *path)
             printf("%s, certificate %d of %d\n", path, i + 1, sk_X509_num(all));
         print_certificate(sk_X509_value(all, i));
         fflush(stdout);
-        if (!certificate_is_current(sk_X509_value(all, i), path, &why))
+        if (!certificate_check_dates(sk_X509_value(all, i), path, &why))
             code = problem("%s", why.text);
     }
     pem_certificates_free(all);

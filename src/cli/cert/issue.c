@@ -59,22 +59,22 @@ bool cert_request_check(const struct cert_request *r, struct config_error *why)
 {
     if (r->kind == CERT_AUTHORITY) return true;
     if (!consists_of(r->name, ALPHANUMERIC "._-@:+", CERT_NAME_MAX) || r->name[0] == '.')
-        return config_refuse(why,
-                             "the name must be 1 to %d letters, digits or the characters "
-                             "._-@:+, and not begin with a dot; '%.100s' is not",
-                             CERT_NAME_MAX, r->name);
+        return config_error_set(why,
+                                "the name must be 1 to %d letters, digits or the characters "
+                                "._-@:+, and not begin with a dot; '%.100s' is not",
+                                CERT_NAME_MAX, r->name);
     if (strcasecmp(r->name, "ca") == 0)
-        return config_refuse(why, "the name ca belongs to the authority; choose another");
+        return config_error_set(why, "the name ca belongs to the authority; choose another");
     for (size_t i = 0; i < r->n_hosts; i++) {
         if (r->kind == CERT_SERVER && !is_host(r->hosts[i]))
-            return config_refuse(why,
-                                 "'%.300s' is not a host name or the address of one "
-                                 "machine; examples without a port: db1.example.com, "
-                                 "10.0.0.1, '*.example.com'",
-                                 r->hosts[i]);
+            return config_error_set(why,
+                                    "'%.300s' is not a host name or the address of one "
+                                    "machine; examples without a port: db1.example.com, "
+                                    "10.0.0.1, '*.example.com'",
+                                    r->hosts[i]);
         if (r->kind == CERT_CLIENT && !is_uri(r->hosts[i]))
-            return config_refuse(why, "'%.300s' is not a URI such as spiffe://example.com/app",
-                                 r->hosts[i]);
+            return config_error_set(why, "'%.300s' is not a URI such as spiffe://example.com/app",
+                                    r->hosts[i]);
     }
     return true;
 }
@@ -196,13 +196,13 @@ static bool load_authority(const char *dir, struct tls_identity *out, struct con
     snprintf(cert_file, sizeof cert_file, "%s/ca.crt", dir);
     snprintf(key_file, sizeof key_file, "%s/ca.key", dir);
     if (access(cert_file, F_OK) != 0 && errno == ENOENT)
-        return config_refuse(why,
-                             "%.400s has no authority; create one with `sennit cert ca "
-                             "--dir %.400s`",
-                             dir, dir);
+        return config_error_set(why,
+                                "%.400s has no authority; create one with `sennit cert ca "
+                                "--dir %.400s`",
+                                dir, dir);
     if (!tls_identity_load(out, cert_file, key_file, NULL, why)) return false;
     return X509_check_ca(out->certificate) != 0 ||
-           config_refuse(why, "%.400s is not the certificate of an authority", cert_file);
+           config_error_set(why, "%.400s is not the certificate of an authority", cert_file);
 }
 
 static bool create(const struct cert_request *r, const struct tls_identity *authority,
@@ -215,8 +215,8 @@ static bool create(const struct cert_request *r, const struct tls_identity *auth
     if (ok)
         ok = cert_save(r->dir, authority != NULL ? r->name : "ca", &own, r->overwrite, why);
     else
-        config_refuse(why, "cannot create the certificate: %s",
-                      reason != NULL ? reason : "unknown error");
+        config_error_set(why, "cannot create the certificate: %s",
+                         reason != NULL ? reason : "unknown error");
     tls_identity_free(&own);
     return ok;
 }
@@ -227,11 +227,11 @@ bool cert_issue(const struct cert_request *r, struct config_error *why)
 
     if (!cert_request_check(r, why)) return false;
     if (strlen(r->dir) > CONFIG_PATH_MAX)
-        return config_refuse(why, "the directory's path is too long: at most %d bytes",
-                             CONFIG_PATH_MAX);
+        return config_error_set(why, "the directory's path is too long: at most %d bytes",
+                                CONFIG_PATH_MAX);
     if (r->kind == CERT_AUTHORITY) {
         if (mkdir(r->dir, 0755) != 0 && errno != EEXIST)
-            return config_refuse(why, "cannot create %.400s: %s", r->dir, strerror(errno));
+            return config_error_set(why, "cannot create %.400s: %s", r->dir, strerror(errno));
         return create(r, NULL, why);
     }
     const bool ok = load_authority(r->dir, &authority, why) && create(r, &authority, why);

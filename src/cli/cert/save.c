@@ -21,7 +21,7 @@ struct output {
 
 static bool fail(const char *path, struct config_error *why)
 {
-    return config_refuse(why, "cannot write %.800s: %s", path, strerror(errno));
+    return config_error_set(why, "cannot write %.800s: %s", path, strerror(errno));
 }
 
 static bool may_write(const struct output *o, bool overwrite, struct config_error *why)
@@ -29,9 +29,9 @@ static bool may_write(const struct output *o, bool overwrite, struct config_erro
     struct stat st;
 
     if (lstat(o->path, &st) != 0) return errno == ENOENT || fail(o->path, why);
-    if (S_ISDIR(st.st_mode)) return config_refuse(why, "%.800s is a directory", o->path);
+    if (S_ISDIR(st.st_mode)) return config_error_set(why, "%.800s is a directory", o->path);
     return overwrite ||
-           config_refuse(why, "%.800s already exists; add --overwrite to replace it", o->path);
+           config_error_set(why, "%.800s already exists; add --overwrite to replace it", o->path);
 }
 
 static bool set_access(const struct output *o, int fd)

@@ -155,7 +155,7 @@ static bool add_stream(const struct cursor_file *f, struct feed_reader *r, struc
 
 bool cursor_file_load(const struct cursor_file *f, struct feed_reader *r)
 {
-    struct mem mem = memory_of_malloc();
+    struct mem mem = memory_malloc_allocator();
     struct buf raw = buf_new(&mem), text = buf_new(&mem), name = buf_new(&mem);
     struct feed_name current;
 
@@ -216,7 +216,7 @@ static bool sync_directory(const struct cursor_file *f)
 
 bool cursor_file_save(struct cursor_file *f, const struct feed_reader *r)
 {
-    struct mem mem = memory_of_malloc();
+    struct mem mem = memory_malloc_allocator();
     struct buf text = buf_new(&mem);
     char temporary[PATH_MAX + 16];
     const bool is_new = f->fd < 0;

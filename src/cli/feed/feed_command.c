@@ -293,7 +293,7 @@ int command_feed(int n, const char *const *args)
     if (strcmp(from, "now") != 0 && strcmp(from, "snapshot") != 0)
         return usage_error("feed: --from must be snapshot or now");
 
-    mem = memory_of_malloc();
+    mem = memory_malloc_allocator();
     job.keyspace = words.all[0];
     job.lines = buf_new(&mem);
     const bool good = start(&job, &target, strcmp(from, "now") == 0) && follow(&job);

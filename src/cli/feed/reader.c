@@ -90,10 +90,10 @@ static struct feed_event fail(struct feed_reader *r, struct feed_stream *s, cons
 static struct feed_event retry(struct feed_reader *r, struct feed_stream *s, struct bytes why)
 {
     const uint64_t pause_ms = (uint64_t)s->failures++ * RETRY_STEP_MS;
-    char address[CONFIG_ENDPOINT_TEXT];
+    char address[CONFIG_ENDPOINT_TEXT_MAX];
     char *error = feed_copy_text(why);
 
-    endpoint_text(&r->link.servers[s->server], address);
+    endpoint_format(&r->link.servers[s->server], address);
     snprintf(r->link.error, sizeof r->link.error, "%s%s%.600s", s->is_connected ? address : "",
              s->is_connected ? ": " : "", error);
     free(error);

@@ -120,7 +120,7 @@ static void put_unfinished(const struct feed_reader *r, struct buf *list, struct
 
 void feed_stream_finish(struct feed_reader *r, struct feed_stream *source, struct bytes next)
 {
-    struct mem mem = memory_of_malloc();
+    struct mem mem = memory_malloc_allocator();
     struct buf after = buf_new(&mem);
     struct feed_successor successor;
     struct bytes name;

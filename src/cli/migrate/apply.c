@@ -46,7 +46,7 @@ struct apply *apply_open(const struct import_options *options, const char *sourc
     struct apply *a = calloc(1, sizeof *a);
 
     check(a != NULL);
-    a->mem = memory_of_malloc();
+    a->mem = memory_malloc_allocator();
     a->queue = a->commands = a->request = buf_new(&a->mem);
     a->translation = (struct translation){
         .target = &a->target, .out = &a->commands, .args = buf_new(&a->mem)};

@@ -359,7 +359,7 @@ int compare_main(const struct import_options *options)
 
     check(c != NULL);
     c->options = options;
-    c->mem = memory_of_malloc();
+    c->mem = memory_malloc_allocator();
     c->suspect_keys = buf_new(&c->mem);
     const int code = run(c) && c->n_different == 0 ? 0 : 1;
     if (c->import != NULL) apply_close(c->import);

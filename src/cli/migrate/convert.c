@@ -32,7 +32,7 @@ static void warn_about_unsupported(struct conversion *c)
             convert_warn(c, l,
                          "unknown directive, ignored; it may be misspelt, or belong to a module");
         } else if (d->kind == DIRECTIVE_UNSUPPORTED && !line_is_repeated(l) &&
-                   !has_value(l, d->harmless)) {
+                   !has_value(l, d->harmless_value)) {
             convert_warn(c, l, "not supported; %s", d->text);
             l->is_translated = true;
         }
@@ -75,7 +75,7 @@ static void put_lines(struct buf *out, const char *prefix, const struct buf *lin
 {
     struct bytes rest = buf_bytes(lines), line;
 
-    while (plain_line(&rest, &line))
+    while (text_next_line(&rest, &line))
         buf_putf(out, "%s%.*s\n", prefix, (int)line.len, (const char *)line.at);
 }
 
@@ -133,7 +133,7 @@ static int print_result(struct conversion *c, const char *path)
 
 int convert_main(const char *path, const struct convert_options *options)
 {
-    struct mem mem = memory_new(0);
+    struct mem mem = memory_new_allocator(0);
     struct conversion c = {.options = options,
                            .mem = &mem,
                            .last = &c.lines,

@@ -23,9 +23,9 @@ static struct endpoint endpoint_of(const char *host, int64_t port)
 static void set_endpoint(struct conversion *c, const char *from, const char *name,
                          struct endpoint e)
 {
-    char text[CONFIG_ENDPOINT_TEXT];
+    char text[CONFIG_ENDPOINT_TEXT_MAX];
 
-    endpoint_text(&e, text);
+    endpoint_format(&e, text);
     convert_set(c, from, name, text);
 }
 
@@ -77,15 +77,15 @@ static void protect(struct conversion *c, const struct redis_line *bind, struct 
 
 static void set_other_ports(struct conversion *c, int64_t port)
 {
-    const int direction = port + CONFIG_PEER_OFFSET <= UINT16_MAX ? 1 : -1;
+    const int direction = port + CONFIG_PEER_PORT_OFFSET <= UINT16_MAX ? 1 : -1;
 
     buf_putf(&c->settings, "# To add servers, use an address that they can reach, and "
                            "set cluster-secret-file.\n");
     set_endpoint(c, "", "peer",
-                 endpoint_of("127.0.0.1", port + (int64_t)direction * CONFIG_PEER_OFFSET));
+                 endpoint_of("127.0.0.1", port + (int64_t)direction * CONFIG_PEER_PORT_OFFSET));
     buf_putf(&c->settings, "# Metrics and health checks need no password.\n");
     set_endpoint(c, "", "http",
-                 endpoint_of("127.0.0.1", port + (int64_t)direction * CONFIG_HTTP_OFFSET));
+                 endpoint_of("127.0.0.1", port + (int64_t)direction * CONFIG_HTTP_PORT_OFFSET));
 }
 
 static void set_advertised(struct conversion *c, const struct endpoint *client)
@@ -179,7 +179,7 @@ void convert_network(struct conversion *c)
         client = choose_address(c, bind, port);
     protect(c, bind, &client);
     set_endpoint(c, "bind port tls-port", "client", client);
-    if (!endpoint_is_loopback(&client) || port + CONFIG_PEER_OFFSET > UINT16_MAX)
+    if (!endpoint_is_loopback(&client) || port + CONFIG_PEER_PORT_OFFSET > UINT16_MAX)
         set_other_ports(c, client.port);
     set_advertised(c, &client);
     if (c->has_tls) set_tls(c, plain_port);

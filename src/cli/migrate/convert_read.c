@@ -192,8 +192,8 @@ static const char *load_text(struct conversion *c, const char *path, struct buf 
     }
     fclose(f);
     c->bytes_read += raw.len;
-    buf_reserve(out, PLAIN_ROOM(raw.len) + 1);
-    if (why == NULL) why = plain_decode(buf_bytes(&raw), out->at, &out->len);
+    buf_reserve(out, TEXT_DECODED_BYTES_MAX(raw.len) + 1);
+    if (why == NULL) why = text_file_decode(buf_bytes(&raw), out->at, &out->len);
     buf_free(&raw);
     return why;
 }
@@ -206,9 +206,9 @@ static void read_file(struct conversion *c, struct place at, const struct redis_
     struct bytes text = buf_bytes(&content), line;
 
     if (why != NULL) convert_fail(c, named_in, "cannot read %s: %s", at.file, why);
-    while (c->errors == 0 && plain_line(&text, &line)) {
+    while (c->errors == 0 && text_next_line(&text, &line)) {
         at.number++;
-        line = plain_trim(line);
+        line = text_trim(line);
         if (line.len == 0 || line.at[0] == '#') continue;
         (at.is_acl_file ? read_acl_line : read_line)(c, &at, line);
     }

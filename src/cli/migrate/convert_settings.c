@@ -187,12 +187,12 @@ static uint64_t set_memory(struct conversion *c)
 
     /* Without a limit, Redis never evicts. sennit would, because `memory` has a default. */
     if (bytes == 0) return 0;
-    if (bytes < CONFIG_MEMORY_LEAST)
+    if (bytes < CONFIG_MEMORY_MIN)
         convert_warn(c, limit, "a server needs at least 64mb, so `memory` is 64mb");
-    set_closest(c, limit, "memory", bytes < CONFIG_MEMORY_LEAST ? CONFIG_MEMORY_LEAST : bytes);
+    set_closest(c, limit, "memory", bytes < CONFIG_MEMORY_MIN ? CONFIG_MEMORY_MIN : bytes);
     if (strcasecmp(name, "noeviction") == 0) return 0;
     convert_set(c, "maxmemory-policy", "maxmemory-policy", name);
-    return bytes < CONFIG_MEMORY_LEAST ? bytes : 0;
+    return bytes < CONFIG_MEMORY_MIN ? bytes : 0;
 }
 
 static bool syncs_every_write(struct conversion *c)

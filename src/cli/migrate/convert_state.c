@@ -15,7 +15,7 @@ enum { ERRORS_SHOWN = 20 };
 
 void convert_put_printable(struct buf *out, const char *text)
 {
-    const bool is_utf8 = plain_is_text(bytes_of_str(text));
+    const bool is_utf8 = text_is_printable(bytes_of_str(text));
 
     for (const uint8_t *at = (const uint8_t *)text; *at != 0; at++) {
         const bool is_c1_control = at[0] == 0xc2 && at[1] < 0xa0;
@@ -158,10 +158,10 @@ void convert_path(struct conversion *c, const struct redis_line *line, const cha
 
 /* ---- settings ---- */
 
-/* Appends a value so that plain_value() reads it back. */
+/* Appends a value so that text_parse_value() reads it back. */
 static void put_value(struct buf *out, const char *value)
 {
-    if (plain_is_text(bytes_of_str(value)) && value[0] != 0 &&
+    if (text_is_printable(bytes_of_str(value)) && value[0] != 0 &&
         strpbrk(value, " \t#;\"'\xc2\xe2\xef") == NULL) {
         buf_putf(out, "%s", value);
         return;
@@ -186,8 +186,8 @@ static bool is_accepted(struct conversion *c, const char *name, const char *valu
     convert_put_printable(&shown, value);
     const bool is_text = bytes_equal(buf_bytes(&shown), bytes_of_str(value));
     buf_free(&shown);
-    if (!is_text) return config_refuse(why, "--%s must be UTF-8 text on one line", name);
-    config_default(&scratch);
+    if (!is_text) return config_error_set(why, "--%s must be UTF-8 text on one line", name);
+    config_init_defaults(&scratch);
     return config_set_value(&scratch, (enum setting_id)(at - settings), source, bytes_of_str(value),
                             why);
 }

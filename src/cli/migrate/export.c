@@ -119,7 +119,7 @@ static bool write_file(struct export_job *job, struct export_dir *dir)
 
 static bool export(const struct export_options *o, struct export_dir *dir)
 {
-    struct mem mem = memory_new(0);
+    struct mem mem = memory_new_allocator(0);
     struct progress progress;
     struct backup_dir backup;
     struct manifest manifest;

@@ -325,7 +325,7 @@ static bool prepare(struct follow *f)
 
 int follow_main(const struct import_options *options)
 {
-    struct follow f = {.options = options, .mem = memory_new(0)};
+    struct follow f = {.options = options, .mem = memory_new_allocator(0)};
 
     f.unparsed = buf_new(&f.mem);
     resp_parser_init(&f.parser, &f.mem);

@@ -37,7 +37,7 @@ static int file_main(const struct import_options *options)
     static struct import_target target;
     static struct mem mem;
 
-    mem = memory_new(0);
+    mem = memory_new_allocator(0);
     const bool good = import_target_open(&target, options, &mem) && import_file(&target);
     import_target_close(&target);
     return good ? 0 : 1;

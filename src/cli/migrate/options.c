@@ -109,7 +109,7 @@ static int read_source(const struct given *g, struct target *out)
     if (o->sni != NULL && !credentials_is_valid_sni(o->sni))
         return usage_error("--from-sni must be a host name of at most %d bytes", CONFIG_HOST_MAX);
     if (credentials_imply_tls(o)) {
-        credentials.tls = tls_client_context(o->cacert, o->cert, o->key, why, sizeof why);
+        credentials.tls = tls_client_context_new(o->cacert, o->cert, o->key, why, sizeof why);
         if (credentials.tls == NULL) return usage_error("%s", why);
     }
     return read_source_password(o->password_file, &credentials.password);

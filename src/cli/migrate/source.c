@@ -48,7 +48,7 @@ bool source_lose(struct source *s)
 bool source_open(struct source *s, const struct target *target)
 {
     *s = (struct source){.target = *target, .is_open = true};
-    endpoint_text(&s->target.server, s->address);
+    endpoint_format(&s->target.server, s->address);
     if (!client_open(&s->client, &s->target.server, CALL_TIMEOUT_MS, s->target.credentials))
         return source_lose(s);
     s->client.strict_timeout = true;

@@ -12,7 +12,7 @@ enum { SOURCE_ERROR_MAX = 1024, SOURCE_MASTERS_MAX = 256 };
 
 struct source {
     struct target target;
-    char address[CONFIG_ENDPOINT_TEXT];
+    char address[CONFIG_ENDPOINT_TEXT_MAX];
     struct client client;
     bool is_open;
     bool is_denied; /* The last failure needs other credentials or permissions. */

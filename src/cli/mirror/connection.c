@@ -47,7 +47,7 @@ enum mirror_result mirror_open(struct mirror *m, const struct mirror_options *op
 
     *m = (struct mirror){.options = options,
                          .keyspace = keyspace,
-                         .mem = memory_of_malloc(),
+                         .mem = memory_malloc_allocator(),
                          .must_restart = options->replaces};
     if (!feed_reader_open(&m->source, &options->from, &reading))
         return mirror_error(m, MIRROR_FAILED, "source: %s",

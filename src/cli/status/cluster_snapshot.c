@@ -315,7 +315,7 @@ static void note_expiry(struct cluster_snapshot *snap, const struct snapshot_ser
     if (expiry_s == 0 || left_s >= (int64_t)CERTIFICATE_WARNING_DAYS * DAY_S) return;
     snapshot_note(snap, left_s > 0 ? TONE_WARN : TONE_BAD, "%s of %.*s %s on %s; replace it", what,
                   (int)s->name.len, (const char *)s->name.at, left_s > 0 ? "expires" : "expired",
-                  certificate_time(expiry_s).at);
+                  certificate_format_time(expiry_s).at);
 }
 
 static void note_audit_log(struct cluster_snapshot *snap, const struct snapshot_server *s)
@@ -518,9 +518,9 @@ static struct health_row health_row_of(const struct value *v)
                              .readable = row_number(v, "readable") == 1,
                              .writable = row_number(v, "writable") == 1,
                              .has_advice = row_text(v, "help").len > 0,
-                             .left = (int32_t)row_number(v, "failures_left"),
-                             .most = (int32_t)row_number(v, "failures_most"),
-                             .cause = why.len == 0 ? 0 : hash64(why)};
+                             .failures_left = (int32_t)row_number(v, "failures_left"),
+                             .failures_max = (int32_t)row_number(v, "failures_most"),
+                             .cause_hash = why.len == 0 ? 0 : hash64(why)};
 
     snprintf(row.name, sizeof row.name, "%.*s", (int)name.len, (const char *)name.at);
     return row;
@@ -534,12 +534,12 @@ static void note_health(struct cluster_snapshot *snap, const struct health_row *
     for (uint32_t i = 0; i < n; i++, v += v->span) {
         char text[NOTE_TEXT_MAX];
         uint32_t first = 0;
-        if (rows[i].cause == 0 || health_is_by_choice(&rows[i])) continue;
+        if (rows[i].cause_hash == 0 || health_is_limited_by_config(&rows[i])) continue;
         while (!health_is_same(&rows[first], &rows[i]))
             first++;
         if (first < i) continue;
-        health_describe(rows + i, n - i, row_text(v, "summary"), text);
-        snapshot_note(snap, rows[i].level == HEALTH_REFUSES ? TONE_BAD : TONE_WARN, "%s", text);
+        health_describe_problem(rows + i, n - i, row_text(v, "summary"), text);
+        snapshot_note(snap, rows[i].level == HEALTH_UNWRITABLE ? TONE_BAD : TONE_WARN, "%s", text);
     }
 }
 
@@ -555,13 +555,13 @@ static void summarize_health(struct cluster_snapshot *snap)
     for (uint32_t i = 0; i < n; i++, v += v->span)
         rows[i] = health_row_of(v);
     snap->code = (enum status_code)rows[0].level;
-    health_summarize(rows, n, row_text(worst, "summary"), snap->summary);
-    const struct value *advice = value_at(snap->health.reply, health_advice_row(rows, n));
+    health_summarize_cluster(rows, n, row_text(worst, "summary"), snap->summary);
+    const struct value *advice = value_at(snap->health.reply, health_find_advice_row(rows, n));
     const struct bytes help = row_text(advice, "help");
     snprintf(snap->help, sizeof snap->help, "%.*s", (int)help.len, (const char *)help.at);
     snap->command = row_text(advice, "command");
     if (snap->code != STATUS_HEALTHY) snap->since_ms = row_number(worst, "since_ms");
-    if (snap->code != STATUS_HEALTHY && !health_is_by_choice(&rows[0]))
+    if (snap->code != STATUS_HEALTHY && !health_is_limited_by_config(&rows[0]))
         snap->tone = snap->code == STATUS_UNAVAILABLE ? TONE_BAD : TONE_WARN;
     note_health(snap, rows, n);
     free(rows);

@@ -206,7 +206,7 @@ void conflicts_print(const struct value *conflicts, FILE *out, bool coloured)
     static const struct grid_column columns[] = {{"TIME", GRID_TEXT},         {"KEY", GRID_TEXT},
                                                  {"POLICY", GRID_TEXT},       {"WINNER", GRID_TEXT},
                                                  {"OTHER VALUES", GRID_TEXT}, {"ERROR", GRID_TEXT}};
-    struct mem mem = memory_new(0);
+    struct mem mem = memory_new_allocator(0);
     struct grid g = grid_new(columns, 6);
     struct buf text = buf_new(&mem);
 

@@ -86,7 +86,7 @@ static const struct {
 static void put_keyspace(struct grid *g, struct bytes keyspace, struct bytes option,
                          const struct value *rows)
 {
-    struct mem mem = memory_new(0);
+    struct mem mem = memory_new_allocator(0);
     struct buf list = buf_new(&mem);
 
     grid_put(g, keyspace, TONE_PLAIN);

@@ -485,12 +485,12 @@ static bool has_problem(const struct cluster_snapshot *snap)
 static void print_screen(FILE *out, const struct options *opts, const struct link *link,
                          const struct cluster_snapshot *snap, const struct cluster_snapshot *before)
 {
-    char from[CONFIG_ENDPOINT_TEXT], named[CONFIG_ENDPOINT_TEXT], took[UNIT_TEXT_MAX];
+    char from[CONFIG_ENDPOINT_TEXT_MAX], named[CONFIG_ENDPOINT_TEXT_MAX], took[UNIT_TEXT_MAX];
     char text[NOTE_TEXT_MAX];
 
     print_summary(out, opts, snap);
-    endpoint_text(&link->servers[link->at], from);
-    endpoint_text(&opts->target.server, named);
+    endpoint_format(&link->servers[link->at], from);
+    endpoint_format(&opts->target.server, named);
     snprintf(text, sizeof text,
              "%u of %u servers connected, %u keyspace%s, %u shard%s, feature level %llu "
              "(via %s in %s%s%s%s)",

@@ -235,7 +235,7 @@ bool up_start_delay_proxy(const struct up *up)
     }
     proxy.up = up;
     for (uint32_t i = 0; i < up->n; i++) {
-        const int fd = listen_on((uint16_t)(up->servers[i].port + CONFIG_PEER_OFFSET));
+        const int fd = listen_on((uint16_t)(up->servers[i].port + CONFIG_PEER_PORT_OFFSET));
         if (fd < 0) return false;
         proxy.polled[i] = (struct pollfd){.fd = fd, .events = POLLIN};
     }

@@ -81,7 +81,7 @@ bool up_choose_http_ports(struct up *up)
         struct up_server *s = &up->servers[i];
 
         if (up->http_port == 0) {
-            const uint16_t port = (uint16_t)(s->port + CONFIG_HTTP_OFFSET);
+            const uint16_t port = (uint16_t)(s->port + CONFIG_HTTP_PORT_OFFSET);
             s->http_port = port_is_free(port) ? port : 0;
             continue;
         }
@@ -98,14 +98,14 @@ bool up_ports_are_free(const struct up *up)
 {
     for (uint32_t i = 0; i < 3 * up->n; i++) {
         const uint16_t client = up->servers[i / 3].port;
-        const uint16_t ports[] = {client, (uint16_t)(client + CONFIG_PEER_OFFSET),
+        const uint16_t ports[] = {client, (uint16_t)(client + CONFIG_PEER_PORT_OFFSET),
                                   up_peer_port(up, i / 3)};
         const uint16_t port = ports[i % 3];
         if (port_is_available(port)) continue;
         problem("up: port %u is in use; stop the program that uses it, or choose other "
                 "ports with --port (%u servers need that many consecutive client ports, "
                 "and peer ports %d higher)",
-                port, up->n, CONFIG_PEER_OFFSET);
+                port, up->n, CONFIG_PEER_PORT_OFFSET);
         return false;
     }
     return true;

@@ -19,7 +19,7 @@ void up_path(const struct up *up, const struct up_server *s, const char *suffix,
 
 uint16_t up_peer_port(const struct up *up, uint32_t i)
 {
-    return (uint16_t)(up->port + i + CONFIG_PEER_OFFSET + (up->rtt_ns > 0 ? UP_NODES_MAX : 0));
+    return (uint16_t)(up->port + i + CONFIG_PEER_PORT_OFFSET + (up->rtt_ns > 0 ? UP_NODES_MAX : 0));
 }
 
 _Noreturn static void become_server(const struct up *up, const struct up_server *s,
@@ -48,12 +48,13 @@ _Noreturn static void become_server(const struct up *up, const struct up_server 
         args[n++] = up_region_of(up, s);
     }
     if (up->rtt_ns > 0) {
-        snprintf(proxy, sizeof proxy, "127.0.0.1:%u", (unsigned)s->port + CONFIG_PEER_OFFSET);
+        snprintf(proxy, sizeof proxy, "127.0.0.1:%u", (unsigned)s->port + CONFIG_PEER_PORT_OFFSET);
         args[n++] = "--advertise-peer";
         args[n++] = proxy;
     }
     if (join != NULL) {
-        snprintf(member, sizeof member, "127.0.0.1:%u", (unsigned)join->port + CONFIG_PEER_OFFSET);
+        snprintf(member, sizeof member, "127.0.0.1:%u",
+                 (unsigned)join->port + CONFIG_PEER_PORT_OFFSET);
         args[n++] = "--join";
         args[n++] = member;
     }

@@ -42,7 +42,7 @@ static const char *saved_path(const struct up *up, char path[PATH_MAX])
 static void read_saved(const struct up *up, char list[LIST_MAX + 1])
 {
     char path[PATH_MAX];
-    uint8_t raw[2 * LIST_MAX], text[PLAIN_ROOM(sizeof raw)];
+    uint8_t raw[2 * LIST_MAX], text[TEXT_DECODED_BYTES_MAX(sizeof raw)];
     FILE *f = fopen(saved_path(up, path), "re");
     size_t len;
 
@@ -50,10 +50,10 @@ static void read_saved(const struct up *up, char list[LIST_MAX + 1])
     if (f == NULL) return;
     const struct bytes content = {raw, fread(raw, 1, sizeof raw, f)};
     fclose(f);
-    if (plain_decode(content, text, &len) != NULL) return;
+    if (text_file_decode(content, text, &len) != NULL) return;
     struct bytes lines = {text, len}, line;
-    if (!plain_line(&lines, &line)) return;
-    line = plain_trim(line);
+    if (!text_next_line(&lines, &line)) return;
+    line = text_trim(line);
     snprintf(list, LIST_MAX + 1, "%.*s", (int)line.len, (const char *)line.at);
 }
 

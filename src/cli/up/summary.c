@@ -175,7 +175,7 @@ void up_print_summary(const struct up *up, const bool there[EXAMPLE_KEYSPACES], 
     const bool coloured = color_is_supported();
     const uint32_t n = up_count_members(up);
     char word[PROGRAM_WORD];
-    struct mem mem = memory_new(0);
+    struct mem mem = memory_new_allocator(0);
     struct buf for_sennit = buf_new(&mem), for_redis_cli = buf_new(&mem);
     const char *options = options_text(up, false, &for_sennit);
 

@@ -176,7 +176,7 @@ static void unset_server_variables(void)
     char name[CONFIG_VARIABLE_MAX];
 
     for (enum setting_id id = 0; id < SETTINGS; id++) {
-        config_variable(id, name);
+        config_env_variable_name(id, name);
         const bool is_shared = settings[id].may_set && settings[id].reloads == RELOAD_NONE;
         if (!settings[id].is_flag || is_shared || getenv(name) == NULL) continue;
         problem("up: ignoring %s, which applies only to `sennit server`", name);
@@ -198,7 +198,7 @@ static uint32_t default_nodes(const struct up *up)
  * error. */
 static int read_rtt(struct up *up, const char *text)
 {
-    const unsigned port_max = 65535 - CONFIG_PEER_OFFSET - 2 * UP_NODES_MAX;
+    const unsigned port_max = 65535 - CONFIG_PEER_PORT_OFFSET - 2 * UP_NODES_MAX;
 
     if (text == NULL) return 0;
     if (!parse_duration(bytes_of_str(text), &up->rtt_ns) || up->rtt_ns > UP_RTT_MAX_MS * NS_PER_MS)
@@ -243,9 +243,9 @@ int command_up(int n, const char *const *args)
     if (nodes_text != NULL && !parse_number(nodes_text, 1, UP_NODES_MAX, &nodes))
         return usage_error("up: --nodes must be from 1 to %d", UP_NODES_MAX);
     if (strlen(dir) > 2900) return usage_error("up: --dir is too long: at most 2900 bytes");
-    if (!parse_number(port_text, 1, 65535 - CONFIG_PEER_OFFSET - UP_NODES_MAX, &port))
+    if (!parse_number(port_text, 1, 65535 - CONFIG_PEER_PORT_OFFSET - UP_NODES_MAX, &port))
         return usage_error("up: --port must be from 1 to %d",
-                           65535 - CONFIG_PEER_OFFSET - UP_NODES_MAX);
+                           65535 - CONFIG_PEER_PORT_OFFSET - UP_NODES_MAX);
     up.http_off = http_text != NULL && strcmp(http_text, "off") == 0;
     if (http_text != NULL && !up.http_off &&
         !parse_number(http_text, 1, 65535 - UP_NODES_MAX, &http_port))

@@ -11,19 +11,19 @@
 
 #define FLAG(id, field, ...) [SETTING_##id] = offsetof(struct config, field),
 #define SETTING(id, ...)
-static const size_t fields[SETTINGS] = {
+static const size_t field_offsets[SETTINGS] = {
 #include "context/setting.def"
 };
 #undef FLAG
 #undef SETTING
 
-/* A setting and the place where it was given, as config_where() writes it. */
-struct place {
+/* A setting and the place where it was given, as config_format_location() writes it. */
+struct located_setting {
     const struct setting *setting;
-    const char *where;
+    const char *location;
 };
 
-bool config_refuse(struct config_error *why, const char *format, ...)
+bool config_error_set(struct config_error *why, const char *format, ...)
 {
     va_list args;
 
@@ -33,18 +33,18 @@ bool config_refuse(struct config_error *why, const char *format, ...)
     return false;
 }
 
-static uint64_t number_in(const struct config *c, enum setting_id id)
+static uint64_t get_number_field(const struct config *c, enum setting_id id)
 {
-    const char *field = (const char *)c + fields[id];
+    const char *field = (const char *)c + field_offsets[id];
 
     if (settings[id].kind == SETTING_IS_WORD) return *(const unsigned *)(const void *)field;
     if (settings[id].kind == SETTING_IS_SWITCH) return *(const bool *)field;
     return *(const uint64_t *)(const void *)field;
 }
 
-static void put_number(struct config *c, enum setting_id id, uint64_t v)
+static void set_number_field(struct config *c, enum setting_id id, uint64_t v)
 {
-    char *field = (char *)c + fields[id];
+    char *field = (char *)c + field_offsets[id];
 
     if (settings[id].kind == SETTING_IS_WORD)
         *(unsigned *)(void *)field = (unsigned)v;
@@ -54,7 +54,7 @@ static void put_number(struct config *c, enum setting_id id, uint64_t v)
         *(uint64_t *)(void *)field = v;
 }
 
-void config_default(struct config *c)
+void config_init_defaults(struct config *c)
 {
     const struct server_limits limits = server_limits_default();
 
@@ -68,13 +68,13 @@ void config_default(struct config *c)
     };
     for (enum setting_id id = 0; id < SETTINGS; id++)
         if (settings[id].is_flag && settings[id].limit_bytes > 0)
-            put_number(c, id, setting_get_limit(&settings[id], &limits));
+            set_number_field(c, id, setting_get_limit(&settings[id], &limits));
     c->memory_bytes = c->read_cache_bytes_max = CONFIG_MEMORY_HALF;
 }
 
 /* ---- sources ---- */
 
-void config_variable(enum setting_id id, char out[CONFIG_VARIABLE_MAX])
+void config_env_variable_name(enum setting_id id, char out[CONFIG_VARIABLE_MAX])
 {
     snprintf(out, CONFIG_VARIABLE_MAX, CONFIG_VARIABLE_PREFIX "%s", settings[id].name);
     for (char *at = out; *at != 0; at++) {
@@ -83,18 +83,19 @@ void config_variable(enum setting_id id, char out[CONFIG_VARIABLE_MAX])
     }
 }
 
-void config_where(const struct config *c, enum setting_id id, char out[CONFIG_WHERE_MAX])
+void config_format_location(const struct config *c, enum setting_id id,
+                            char out[CONFIG_LOCATION_MAX])
 {
     if (c->sources[id].origin == CONFIG_FROM_FILE)
-        snprintf(out, CONFIG_WHERE_MAX, "%.200s:%u: %s", c->config_file, c->sources[id].line,
+        snprintf(out, CONFIG_LOCATION_MAX, "%.200s:%u: %s", c->config_file, c->sources[id].line,
                  settings[id].name);
     else if (c->sources[id].origin == CONFIG_FROM_VARIABLE)
-        config_variable(id, out);
+        config_env_variable_name(id, out);
     else
-        snprintf(out, CONFIG_WHERE_MAX, "--%s", settings[id].name);
+        snprintf(out, CONFIG_LOCATION_MAX, "--%s", settings[id].name);
 }
 
-static bool is_given(const struct config *c, enum setting_id id)
+static bool is_explicitly_set(const struct config *c, enum setting_id id)
 {
     return c->sources[id].origin != CONFIG_FROM_DEFAULT;
 }
@@ -124,7 +125,7 @@ bool endpoint_parse(struct bytes text, struct endpoint *out)
     if (bracketed) {
         if (host.len < 2 || host.at[host.len - 1] != ']') return false;
         host = (struct bytes){host.at + 1, host.len - 2};
-        /* Brackets are allowed only around an IPv6 address, so that endpoint_text()
+        /* Brackets are allowed only around an IPv6 address, so that endpoint_format()
          * reproduces the input. */
         if (host.len == 0 || memchr(host.at, ':', host.len) == NULL) return false;
     }
@@ -138,21 +139,21 @@ bool endpoint_parse(struct bytes text, struct endpoint *out)
     return true;
 }
 
-void endpoint_text(const struct endpoint *e, char text[CONFIG_ENDPOINT_TEXT])
+void endpoint_format(const struct endpoint *e, char text[CONFIG_ENDPOINT_TEXT_MAX])
 {
     const char *format = strchr(e->host, ':') != NULL ? "[%s]:%u" : "%s:%u";
 
     if (e->port == 0)
-        snprintf(text, CONFIG_ENDPOINT_TEXT, "%s", e->host);
+        snprintf(text, CONFIG_ENDPOINT_TEXT_MAX, "%s", e->host);
     else
-        snprintf(text, CONFIG_ENDPOINT_TEXT, format, e->host, (unsigned)e->port);
+        snprintf(text, CONFIG_ENDPOINT_TEXT_MAX, format, e->host, (unsigned)e->port);
 }
 
 bool endpoint_default_http(const struct endpoint *client, struct endpoint *out)
 {
-    if (client->port > UINT16_MAX - CONFIG_HTTP_OFFSET) return false;
+    if (client->port > UINT16_MAX - CONFIG_HTTP_PORT_OFFSET) return false;
     *out = *client;
-    out->port = (uint16_t)(client->port + CONFIG_HTTP_OFFSET);
+    out->port = (uint16_t)(client->port + CONFIG_HTTP_PORT_OFFSET);
     return true;
 }
 
@@ -174,66 +175,69 @@ bool endpoint_is_wildcard(const struct endpoint *e)
 
 /* ---- values ---- */
 
-static bool set_name(const struct place *p, struct bytes v, char *out, struct config_error *why)
+static bool parse_name_setting(const struct located_setting *p, struct bytes v, char *out,
+                               struct config_error *why)
 {
-    bool good = v.len > 0 && v.len <= CONFIG_NAME_MAX;
+    bool is_valid = v.len > 0 && v.len <= CONFIG_NAME_MAX;
 
-    for (size_t i = 0; good && i < v.len; i++)
-        good = is_host_byte(v.at[i], false);
-    if (!good)
-        return config_refuse(why, "%s must be 1 to %d letters, digits, '_', '.' or '-', not '%.*s'",
-                             p->where, CONFIG_NAME_MAX, (int)(v.len < 200 ? v.len : 200),
-                             (const char *)v.at);
+    for (size_t i = 0; is_valid && i < v.len; i++)
+        is_valid = is_host_byte(v.at[i], false);
+    if (!is_valid)
+        return config_error_set(
+            why, "%s must be 1 to %d letters, digits, '_', '.' or '-', not '%.*s'", p->location,
+            CONFIG_NAME_MAX, (int)(v.len < 200 ? v.len : 200), (const char *)v.at);
     memcpy(out, v.at, v.len);
     out[v.len] = 0;
     return true;
 }
 
-static bool set_path(const struct place *p, struct bytes v, char *out, struct config_error *why)
+static bool parse_path_setting(const struct located_setting *p, struct bytes v, char *out,
+                               struct config_error *why)
 {
     if (v.len == 0 && p->setting->may_be_empty) {
         out[0] = 0;
         return true;
     }
     if (v.len == 0 || v.len > CONFIG_PATH_MAX || memchr(v.at, 0, v.len) != NULL)
-        return config_refuse(why, "%s must be a path of 1 to %d bytes", p->where, CONFIG_PATH_MAX);
+        return config_error_set(why, "%s must be a path of 1 to %d bytes", p->location,
+                                CONFIG_PATH_MAX);
     /* Reject a path that starts with a quote. The user probably expected a shell to
      * remove the quotes, but no shell processes an argument list or an environment
      * file. */
     if (v.at[0] == '"' || v.at[0] == '\'')
-        return config_refuse(why,
-                             "%s begins with a quote; remove the quotes, or write ./%.*s if "
-                             "they are part of the name",
-                             p->where, (int)(v.len < 200 ? v.len : 200), (const char *)v.at);
+        return config_error_set(why,
+                                "%s begins with a quote; remove the quotes, or write ./%.*s if "
+                                "they are part of the name",
+                                p->location, (int)(v.len < 200 ? v.len : 200), (const char *)v.at);
     memcpy(out, v.at, v.len);
     out[v.len] = 0;
     return true;
 }
 
 /* Stores a passphrase, which may be empty. The error does not quote the value. */
-static bool set_passphrase(const struct place *p, struct bytes v, char *out,
-                           struct config_error *why)
+static bool parse_passphrase_setting(const struct located_setting *p, struct bytes v, char *out,
+                                     struct config_error *why)
 {
-    if (v.len > CONFIG_PASSPHRASE_MAX || !plain_is_text(v))
-        return config_refuse(why, "%s must be text of at most %d bytes", p->where,
-                             CONFIG_PASSPHRASE_MAX);
+    if (v.len > CONFIG_PASSPHRASE_MAX || !text_is_printable(v))
+        return config_error_set(why, "%s must be text of at most %d bytes", p->location,
+                                CONFIG_PASSPHRASE_MAX);
     memset(out, 0, CONFIG_PASSPHRASE_MAX + 1);
     if (v.len > 0) memcpy(out, v.at, v.len);
     return true;
 }
 
-static bool set_endpoint(const struct place *p, struct bytes v, struct endpoint *out,
-                         struct config_error *why)
+static bool parse_endpoint_setting(const struct located_setting *p, struct bytes v,
+                                   struct endpoint *out, struct config_error *why)
 {
     if (endpoint_parse(v, out)) return true;
-    return config_refuse(
-        why, "%s must be %s, not '%.*s'; examples: 127.0.0.1:6379, [::1]:6379", p->where,
+    return config_error_set(
+        why, "%s must be %s, not '%.*s'; examples: 127.0.0.1:6379, [::1]:6379", p->location,
         p->setting->kind == SETTING_IS_ENDPOINT_OR_OFF ? "HOST:PORT or off" : "HOST:PORT",
         (int)(v.len < 200 ? v.len : 200), (const char *)v.at);
 }
 
 /* Returns whether the comma-separated `list` contains `address`. */
-static bool list_has(const char *list, const char *address)
+static bool address_list_contains(const char *list, const char *address)
 {
     for (size_t len; *list != 0; list += len + (list[len] == ',')) {
         len = strcspn(list, ",");
@@ -243,25 +247,26 @@ static bool list_has(const char *list, const char *address)
 }
 
 /* Parses addresses that are separated by commas. Spaces after a comma are dropped. */
-static bool set_endpoints(const struct place *p, struct bytes v, char *out,
-                          struct config_error *why)
+static bool parse_endpoint_list(const struct located_setting *p, struct bytes v, char *out,
+                                struct config_error *why)
 {
-    char list[CONFIG_PATH_MAX + 1] = "", text[CONFIG_ENDPOINT_TEXT];
+    char list[CONFIG_PATH_MAX + 1] = "", text[CONFIG_ENDPOINT_TEXT_MAX];
     size_t len = 0, n = 0;
 
     for (size_t start = 0, end = 0; end <= v.len; end++) {
         struct endpoint e;
         if (end < v.len && v.at[end] != ',') continue;
-        const struct bytes one = v.len > 0 ? (struct bytes){v.at + start, end - start} : v;
-        if (!set_endpoint(p, one, &e, why)) return false;
-        endpoint_text(&e, text);
-        if (list_has(list, text)) return config_refuse(why, "%s lists %s twice", p->where, text);
-        if (one.len < v.len && endpoint_is_wildcard(&e))
-            return config_refuse(why, "%s lists %s, which is not the address of one server",
-                                 p->where, text);
+        const struct bytes item = v.len > 0 ? (struct bytes){v.at + start, end - start} : v;
+        if (!parse_endpoint_setting(p, item, &e, why)) return false;
+        endpoint_format(&e, text);
+        if (address_list_contains(list, text))
+            return config_error_set(why, "%s lists %s twice", p->location, text);
+        if (item.len < v.len && endpoint_is_wildcard(&e))
+            return config_error_set(why, "%s lists %s, which is not the address of one server",
+                                    p->location, text);
         if (++n > SERVER_JOIN_MAX || len + 1 + strlen(text) >= sizeof list)
-            return config_refuse(why, "%s can have at most %d addresses and %d bytes", p->where,
-                                 SERVER_JOIN_MAX, CONFIG_PATH_MAX);
+            return config_error_set(why, "%s can have at most %d addresses and %d bytes",
+                                    p->location, SERVER_JOIN_MAX, CONFIG_PATH_MAX);
         len += (size_t)snprintf(list + len, sizeof list - len, "%s%s", n > 1 ? "," : "", text);
         while (end + 1 < v.len && v.at[end + 1] == ' ')
             end++;
@@ -271,31 +276,33 @@ static bool set_endpoints(const struct place *p, struct bytes v, char *out,
     return true;
 }
 
-static bool set_output_limits(const struct place *p, struct bytes v, struct output_limits *out,
-                              struct config_error *why)
+static bool parse_output_limits_setting(const struct located_setting *p, struct bytes v,
+                                        struct output_limits *out, struct config_error *why)
 {
     uint8_t spaced[CONFIG_LINE_MAX];
 
-    if (v.len <= sizeof spaced && output_limits_parse(plain_spaces(v, spaced), out) == NULL)
+    if (v.len <= sizeof spaced &&
+        output_limits_parse(text_normalize_spaces(v, spaced), out) == NULL)
         return true;
-    return config_refuse(
+    return config_error_set(
         why,
         "%s must be one value with groups of CLASS HARD SOFT SECONDS, such as "
         "'pubsub 64mb 16mb 60', not '%.*s'; the classes are normal, pubsub and replica",
-        p->where, (int)(v.len < 200 ? v.len : 200), (const char *)v.at);
+        p->location, (int)(v.len < 200 ? v.len : 200), (const char *)v.at);
 }
 
-static bool lacks_unit(struct bytes v)
+static bool is_number_without_unit(struct bytes v)
 {
     return v.len > 0 && v.at[v.len - 1] >= '0' && v.at[v.len - 1] <= '9' && v.at[0] != '0';
 }
 
 /* Returns whether a flag reads a number without a unit as seconds. These are the time
  * flags of version 0.1.0, whose command lines must keep their meaning. */
-static bool defaults_to_seconds(const struct setting *at)
+static bool defaults_to_seconds(const struct setting *setting)
 {
-    return at == &settings[SETTING_REQUEST_TIMEOUT] || at == &settings[SETTING_REPLACE_AFTER] ||
-           at == &settings[SETTING_MAX_CLOCK_SKEW];
+    return setting == &settings[SETTING_REQUEST_TIMEOUT] ||
+           setting == &settings[SETTING_REPLACE_AFTER] ||
+           setting == &settings[SETTING_MAX_CLOCK_SKEW];
 }
 
 /* Parses a value like setting_parse(), except that the time flags of version 0.1.0 read a
@@ -305,19 +312,19 @@ static bool defaults_to_seconds(const struct setting *at)
  * configurations working, two kinds of number still mean milliseconds: one that is out of
  * range as seconds, and one with a leading zero, which those builds accepted without a
  * warning. */
-static bool read_number(const struct setting *at, struct bytes v, uint64_t *out)
+static bool parse_number_compatibly(const struct setting *setting, struct bytes v, uint64_t *out)
 {
-    const bool valid = setting_parse(at, v, out);
+    const bool valid = setting_parse(setting, v, out);
     uint64_t ns;
 
-    if (!defaults_to_seconds(at) || (valid && !lacks_unit(v))) return valid;
-    if (!parse_duration(v, &ns) || ns < at->min || ns > at->max) return valid;
+    if (!defaults_to_seconds(setting) || (valid && !is_number_without_unit(v))) return valid;
+    if (!parse_duration(v, &ns) || ns < setting->min || ns > setting->max) return valid;
     *out = ns;
     return true;
 }
 
 /* Translates the spellings of yes and no that YAML and environment files use. */
-static struct bytes yes_or_no(struct bytes v)
+static struct bytes normalize_boolean(struct bytes v)
 {
     static const char *const words[] = {"false", "true", "off", "on", "0", "1"};
 
@@ -326,44 +333,47 @@ static struct bytes yes_or_no(struct bytes v)
     return v;
 }
 
-static bool set_number(struct config *c, const struct place *p, struct bytes v,
-                       struct config_error *why)
+static bool parse_number_setting(struct config *c, const struct located_setting *p, struct bytes v,
+                                 struct config_error *why)
 {
-    const struct setting *at = p->setting;
-    char wanted[SETTING_DESCRIPTION_MAX];
+    const struct setting *setting = p->setting;
+    char valid_values[SETTING_DESCRIPTION_MAX];
     uint64_t number;
 
-    if (!read_number(at, at->kind == SETTING_IS_SWITCH ? yes_or_no(v) : v, &number)) {
-        setting_describe_valid_values(at, wanted);
+    if (!parse_number_compatibly(
+            setting, setting->kind == SETTING_IS_SWITCH ? normalize_boolean(v) : v, &number)) {
+        setting_describe_valid_values(setting, valid_values);
         /* The part after the semicolon names the unit that CONFIG SET assumes for a bare
          * number. Some flags assume another unit, so ask for an explicit one instead. */
-        return config_refuse(
-            why, "%s must be %.*s, not '%.*s'%s", p->where, (int)strcspn(wanted, ";"), wanted,
-            (int)(v.len < 200 ? v.len : 200), (const char *)v.at,
-            at->kind == SETTING_IS_TIME ? "; write a whole number and a unit: ms, s, m or h" : "");
+        return config_error_set(
+            why, "%s must be %.*s, not '%.*s'%s", p->location, (int)strcspn(valid_values, ";"),
+            valid_values, (int)(v.len < 200 ? v.len : 200), (const char *)v.at,
+            setting->kind == SETTING_IS_TIME ? "; write a whole number and a unit: ms, s, m or h"
+                                             : "");
     }
-    put_number(c, (enum setting_id)(at - settings), number);
-    c->without_unit[at - settings] = at->kind == SETTING_IS_TIME && lacks_unit(v);
+    set_number_field(c, (enum setting_id)(setting - settings), number);
+    c->is_missing_unit[setting - settings] = setting->kind == SETTING_IS_TIME &&
+                                             is_number_without_unit(v);
     return true;
 }
 
-static bool set_option(struct config *c, const struct place *p, struct bytes v,
-                       struct config_error *why)
+static bool parse_setting_value(struct config *c, const struct located_setting *p, struct bytes v,
+                                struct config_error *why)
 {
-    void *field = (char *)c + fields[p->setting - settings];
+    void *field = (char *)c + field_offsets[p->setting - settings];
 
     switch (p->setting->kind) {
     case SETTING_IS_FIXED:
     case SETTING_IS_DERIVED: break;
-    case SETTING_IS_NAME: return set_name(p, v, field, why);
-    case SETTING_IS_PATH: return set_path(p, v, field, why);
-    case SETTING_IS_PASSPHRASE: return set_passphrase(p, v, field, why);
-    case SETTING_IS_ENDPOINT: return set_endpoint(p, v, field, why);
-    case SETTING_IS_ENDPOINTS: return set_endpoints(p, v, field, why);
+    case SETTING_IS_NAME: return parse_name_setting(p, v, field, why);
+    case SETTING_IS_PATH: return parse_path_setting(p, v, field, why);
+    case SETTING_IS_PASSPHRASE: return parse_passphrase_setting(p, v, field, why);
+    case SETTING_IS_ENDPOINT: return parse_endpoint_setting(p, v, field, why);
+    case SETTING_IS_ENDPOINTS: return parse_endpoint_list(p, v, field, why);
     case SETTING_IS_ENDPOINT_OR_OFF:
         c->http_off = bytes_equal_nocase(v, "off");
-        return c->http_off || set_endpoint(p, v, field, why);
-    case SETTING_IS_OUTPUT_LIMITS: return set_output_limits(p, v, field, why);
+        return c->http_off || parse_endpoint_setting(p, v, field, why);
+    case SETTING_IS_OUTPUT_LIMITS: return parse_output_limits_setting(p, v, field, why);
     case SETTING_IS_SIZE:
     case SETTING_IS_SIZE_OR_PERCENT:
     case SETTING_IS_TIME:
@@ -372,7 +382,7 @@ static bool set_option(struct config *c, const struct place *p, struct bytes v,
     case SETTING_IS_EVENTS:
     case SETTING_IS_WORD:
     case SETTING_IS_WORD_SET:
-    case SETTING_IS_SWITCH: return set_number(c, p, v, why);
+    case SETTING_IS_SWITCH: return parse_number_setting(c, p, v, why);
     }
     check(false);
     return false;
@@ -381,156 +391,158 @@ static bool set_option(struct config *c, const struct place *p, struct bytes v,
 bool config_set_value(struct config *c, enum setting_id id, struct config_source source,
                       struct bytes value, struct config_error *why)
 {
-    char where[CONFIG_WHERE_MAX];
+    char location[CONFIG_LOCATION_MAX];
 
     c->sources[id] = source;
     if (id == SETTING_DATA) c->data_verbatim[0] = 0;
-    config_where(c, id, where);
-    return set_option(c, &(struct place){&settings[id], where}, value, why);
+    config_format_location(c, id, location);
+    return parse_setting_value(c, &(struct located_setting){&settings[id], location}, value, why);
 }
 
-void config_value(const struct config *c, enum setting_id id, char *out, size_t out_bytes)
+void config_format_value(const struct config *c, enum setting_id id, char *out, size_t out_bytes)
 {
-    const struct setting *at = &settings[id];
-    const void *field = (const char *)c + fields[id];
-    char text[CONFIG_ENDPOINT_TEXT] = "";
+    const struct setting *setting = &settings[id];
+    const void *field = (const char *)c + field_offsets[id];
+    char text[CONFIG_ENDPOINT_TEXT_MAX] = "";
 
-    check(at->is_flag);
-    if (setting_is_number(at)) {
-        setting_format(at, number_in(c, id), text);
-    } else if (at->kind == SETTING_IS_NAME || at->kind == SETTING_IS_PATH ||
-               at->kind == SETTING_IS_ENDPOINTS) {
+    check(setting->is_flag);
+    if (setting_is_number(setting)) {
+        setting_format(setting, get_number_field(c, id), text);
+    } else if (setting->kind == SETTING_IS_NAME || setting->kind == SETTING_IS_PATH ||
+               setting->kind == SETTING_IS_ENDPOINTS) {
         snprintf(out, out_bytes, "%s", (const char *)field);
         return;
-    } else if (at->kind == SETTING_IS_PASSPHRASE) {
+    } else if (setting->kind == SETTING_IS_PASSPHRASE) {
         if (*(const char *)field != 0) snprintf(text, sizeof text, SETTING_HIDDEN);
-    } else if (at->kind == SETTING_IS_OUTPUT_LIMITS) {
+    } else if (setting->kind == SETTING_IS_OUTPUT_LIMITS) {
         static_assert(sizeof text >= OUTPUT_LIMITS_TEXT_MAX, "the limits must fit");
         output_limits_format(field, text);
-    } else if (at->kind == SETTING_IS_ENDPOINT_OR_OFF && c->http_off) {
+    } else if (setting->kind == SETTING_IS_ENDPOINT_OR_OFF && c->http_off) {
         snprintf(text, sizeof text, "off");
     } else if (((const struct endpoint *)field)->host[0] != 0) {
-        endpoint_text(field, text);
+        endpoint_format(field, text);
     }
     snprintf(out, out_bytes, "%s", text);
 }
 
-void config_value_with_unit(const struct config *c, enum setting_id id, char *out, size_t out_bytes)
+void config_format_value_with_unit(const struct config *c, enum setting_id id, char *out,
+                                   size_t out_bytes)
 {
-    const struct setting *at = &settings[id];
+    const struct setting *setting = &settings[id];
     char text[SETTING_TEXT_MAX] = "";
 
-    if (!setting_is_number(at)) {
-        config_value(c, id, out, out_bytes);
+    if (!setting_is_number(setting)) {
+        config_format_value(c, id, out, out_bytes);
         return;
     }
-    if (at->kind != SETTING_IS_SIZE || number_in(c, id) != CONFIG_MEMORY_HALF)
-        setting_format_with_unit(at, number_in(c, id), text);
+    if (setting->kind != SETTING_IS_SIZE || get_number_field(c, id) != CONFIG_MEMORY_HALF)
+        setting_format_with_unit(setting, get_number_field(c, id), text);
     snprintf(out, out_bytes, "%s", text);
 }
 
-void config_limits(const struct config *c, struct server_limits *out)
+void config_copy_limits(const struct config *c, struct server_limits *out)
 {
     out->client_output_limits = c->client_output_limits;
     for (enum setting_id id = 0; id < SETTINGS; id++)
         if (settings[id].is_flag && settings[id].limit_bytes > 0)
-            setting_set_limit(&settings[id], out, number_in(c, id));
+            setting_set_limit(&settings[id], out, get_number_field(c, id));
 }
 
 /* ---- derived values and checks ---- */
 
-static void derive_peer(struct config *c, struct config_problems *problems)
+static void derive_peer_address(struct config *c, struct config_problems *problems)
 {
-    char where[CONFIG_WHERE_MAX];
+    char location[CONFIG_LOCATION_MAX];
 
-    if (is_given(c, SETTING_PEER)) return;
-    config_where(c, SETTING_CLIENT, where);
-    if (c->client.port + CONFIG_PEER_OFFSET > UINT16_MAX) {
-        config_fail(problems,
-                    "%s: port %u is too high for the default peer port (client port + "
-                    "%d); set --peer HOST:PORT",
-                    where, (unsigned)c->client.port, CONFIG_PEER_OFFSET);
+    if (is_explicitly_set(c, SETTING_PEER)) return;
+    config_format_location(c, SETTING_CLIENT, location);
+    if (c->client.port + CONFIG_PEER_PORT_OFFSET > UINT16_MAX) {
+        config_add_error(problems,
+                         "%s: port %u is too high for the default peer port (client port + "
+                         "%d); set --peer HOST:PORT",
+                         location, (unsigned)c->client.port, CONFIG_PEER_PORT_OFFSET);
         return;
     }
     c->peer = c->client;
-    c->peer.port = (uint16_t)(c->client.port + CONFIG_PEER_OFFSET);
+    c->peer.port = (uint16_t)(c->client.port + CONFIG_PEER_PORT_OFFSET);
 }
 
 /* Names the setting that determines the peer address. */
-static void peer_where(const struct config *c, char out[CONFIG_WHERE_MAX])
+static void format_peer_location(const struct config *c, char out[CONFIG_LOCATION_MAX])
 {
-    config_where(c, is_given(c, SETTING_PEER) ? SETTING_PEER : SETTING_CLIENT, out);
+    config_format_location(c, is_explicitly_set(c, SETTING_PEER) ? SETTING_PEER : SETTING_CLIENT,
+                           out);
 }
 
-static void check_exposure(const struct config *c, struct config_problems *problems)
+static void check_network_exposure(const struct config *c, struct config_problems *problems)
 {
-    char where[CONFIG_WHERE_MAX];
+    char location[CONFIG_LOCATION_MAX];
 
     if (c->insecure) return;
-    config_where(c, SETTING_CLIENT, where);
-    if (!is_given(c, SETTING_PASSWORD_FILE) && !endpoint_is_loopback(&c->client))
-        config_fail(problems,
-                    "%s: %s is reachable from other machines, and there is no password; "
-                    "set --password-file FILE, or --insecure if the network is trusted",
-                    where, c->client.host);
-    peer_where(c, where);
-    if (!is_given(c, SETTING_CLUSTER_SECRET_FILE) && c->peer.host[0] != 0 &&
+    config_format_location(c, SETTING_CLIENT, location);
+    if (!is_explicitly_set(c, SETTING_PASSWORD_FILE) && !endpoint_is_loopback(&c->client))
+        config_add_error(problems,
+                         "%s: %s is reachable from other machines, and there is no password; "
+                         "set --password-file FILE, or --insecure if the network is trusted",
+                         location, c->client.host);
+    format_peer_location(c, location);
+    if (!is_explicitly_set(c, SETTING_CLUSTER_SECRET_FILE) && c->peer.host[0] != 0 &&
         !endpoint_is_loopback(&c->peer))
-        config_fail(problems,
-                    "%s: the peer port on %s is reachable from other machines, and there "
-                    "is no cluster secret; set --cluster-secret-file FILE (the same on "
-                    "every server), or --insecure if the network is trusted",
-                    where, c->peer.host);
+        config_add_error(problems,
+                         "%s: the peer port on %s is reachable from other machines, and there "
+                         "is no cluster secret; set --cluster-secret-file FILE (the same on "
+                         "every server), or --insecure if the network is trusted",
+                         location, c->peer.host);
 }
 
-static void check_values(const struct config *c, struct config_problems *problems)
+static void check_setting_conflicts(const struct config *c, struct config_problems *problems)
 {
     const bool same_host = strcmp(c->client.host, c->peer.host) == 0 ||
                            endpoint_is_wildcard(&c->client) || endpoint_is_wildcard(&c->peer);
-    char where[CONFIG_WHERE_MAX];
+    char location[CONFIG_LOCATION_MAX];
 
-    peer_where(c, where);
+    format_peer_location(c, location);
     if (same_host && c->client.port == c->peer.port)
-        config_fail(problems,
-                    "%s: clients and peers cannot share port %u; change --client or --peer", where,
-                    (unsigned)c->client.port);
-    config_where(c, SETTING_REPLACE_LOST, where);
+        config_add_error(problems,
+                         "%s: clients and peers cannot share port %u; change --client or --peer",
+                         location, (unsigned)c->client.port);
+    config_format_location(c, SETTING_REPLACE_LOST, location);
     if (c->replace_lost && (c->name[0] == 0 || c->join[0] == 0))
-        config_fail(problems,
-                    "%s requires --name and --join, which identify the member to replace "
-                    "and its cluster",
-                    where);
-    config_where(c, SETTING_MEMORY, where);
-    if (c->memory_bytes > 0 && c->memory_bytes < CONFIG_MEMORY_LEAST)
-        config_fail(problems, "%s must be at least 64mb, or 0 for unlimited", where);
+        config_add_error(problems,
+                         "%s requires --name and --join, which identify the member to replace "
+                         "and its cluster",
+                         location);
+    config_format_location(c, SETTING_MEMORY, location);
+    if (c->memory_bytes > 0 && c->memory_bytes < CONFIG_MEMORY_MIN)
+        config_add_error(problems, "%s must be at least 64mb, or 0 for unlimited", location);
 }
 
 static void warn_about_missing_units(const struct config *c, struct config_problems *problems)
 {
-    char where[CONFIG_WHERE_MAX], value[SETTING_TEXT_MAX];
+    char location[CONFIG_LOCATION_MAX], value[SETTING_TEXT_MAX];
 
     for (enum setting_id id = 0; id < SETTINGS; id++) {
-        if (!c->without_unit[id]) continue;
-        config_where(c, id, where);
-        config_value_with_unit(c, id, value, sizeof value);
-        config_warn(problems,
-                    "%s has no unit and is read as %s; add a unit (ms, s, m or h) to the "
-                    "value",
-                    where, value);
+        if (!c->is_missing_unit[id]) continue;
+        config_format_location(c, id, location);
+        config_format_value_with_unit(c, id, value, sizeof value);
+        config_add_warning(problems,
+                           "%s has no unit and is read as %s; add a unit (ms, s, m or h) to the "
+                           "value",
+                           location, value);
     }
 }
 
 /* Returns whether other machines could use this machine's host name to reach it.
  * "localhost" does not qualify, and neither does "(none)", which Linux reports for an
  * unset name. */
-static bool machine_has_name(const struct config *c)
+static bool has_usable_hostname(const struct config *c)
 {
     struct endpoint named = {.port = 1};
     struct endpoint parsed;
-    char text[CONFIG_ENDPOINT_TEXT];
+    char text[CONFIG_ENDPOINT_TEXT_MAX];
 
-    memcpy(named.host, c->machine, sizeof named.host);
-    endpoint_text(&named, text);
+    memcpy(named.host, c->machine_name, sizeof named.host);
+    endpoint_format(&named, text);
     return endpoint_parse(bytes_of_str(text), &parsed) && !endpoint_is_loopback(&named) &&
            !endpoint_is_wildcard(&named);
 }
@@ -538,48 +550,49 @@ static bool machine_has_name(const struct config *c)
 /* Sets the advertised address to the listening address, unless the operator gave one. A
  * wildcard address cannot be connected to, so it is replaced with the machine's host
  * name. That is only a guess, but usually right in a container. */
-static void derive_advertised(struct config *c, enum setting_id listen_id, enum setting_id id,
-                              struct config_problems *problems)
+static void derive_advertised_address(struct config *c, enum setting_id listen_id,
+                                      enum setting_id id, struct config_problems *problems)
 {
-    const struct endpoint *listened = (const void *)((const char *)c + fields[listen_id]);
-    struct endpoint *advertised = (void *)((char *)c + fields[id]);
-    char where[CONFIG_WHERE_MAX];
+    const struct endpoint *listened = (const void *)((const char *)c + field_offsets[listen_id]);
+    struct endpoint *advertised = (void *)((char *)c + field_offsets[id]);
+    char location[CONFIG_LOCATION_MAX];
 
-    config_where(c, id, where);
+    config_format_location(c, id, location);
     if (endpoint_is_wildcard(advertised))
-        config_fail(problems,
-                    "%s: others cannot connect to the wildcard address %s; use an address "
-                    "or the host name of this machine",
-                    where, advertised->host);
-    if (is_given(c, id)) return;
+        config_add_error(problems,
+                         "%s: others cannot connect to the wildcard address %s; use an address "
+                         "or the host name of this machine",
+                         location, advertised->host);
+    if (is_explicitly_set(c, id)) return;
     *advertised = *listened;
     if (!endpoint_is_wildcard(listened)) return;
-    if (machine_has_name(c)) {
-        memcpy(advertised->host, c->machine, sizeof advertised->host);
+    if (has_usable_hostname(c)) {
+        memcpy(advertised->host, c->machine_name, sizeof advertised->host);
         return;
     }
-    config_where(c, is_given(c, listen_id) ? listen_id : SETTING_CLIENT, where);
-    config_fail(problems,
-                "%s: others cannot connect to the wildcard address %s, and this machine "
-                "has no usable host name; set --%s HOST:PORT",
-                where, listened->host, settings[id].name);
+    config_format_location(c, is_explicitly_set(c, listen_id) ? listen_id : SETTING_CLIENT,
+                           location);
+    config_add_error(problems,
+                     "%s: others cannot connect to the wildcard address %s, and this machine "
+                     "has no usable host name; set --%s HOST:PORT",
+                     location, listened->host, settings[id].name);
 }
 
 /* A server with a certificate requires TLS, unless the operator chose another mode. */
 static void derive_tls_modes(struct config *c)
 {
     if (c->tls_cert_file[0] == 0) return;
-    if (!is_given(c, SETTING_TLS_CLIENTS)) c->tls_clients = TLS_REQUIRE;
-    if (!is_given(c, SETTING_TLS_PEERS)) c->tls_peers = TLS_REQUIRE;
+    if (!is_explicitly_set(c, SETTING_TLS_CLIENTS)) c->tls_clients = TLS_REQUIRE;
+    if (!is_explicitly_set(c, SETTING_TLS_PEERS)) c->tls_peers = TLS_REQUIRE;
 }
 
-void config_finish(struct config *c, struct config_problems *problems)
+void config_derive_and_validate(struct config *c, struct config_problems *problems)
 {
     derive_tls_modes(c);
-    derive_peer(c, problems);
-    check_exposure(c, problems);
-    check_values(c, problems);
-    derive_advertised(c, SETTING_CLIENT, SETTING_ADVERTISE_CLIENT, problems);
-    derive_advertised(c, SETTING_PEER, SETTING_ADVERTISE_PEER, problems);
+    derive_peer_address(c, problems);
+    check_network_exposure(c, problems);
+    check_setting_conflicts(c, problems);
+    derive_advertised_address(c, SETTING_CLIENT, SETTING_ADVERTISE_CLIENT, problems);
+    derive_advertised_address(c, SETTING_PEER, SETTING_ADVERTISE_PEER, problems);
     warn_about_missing_units(c, problems);
 }

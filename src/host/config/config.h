@@ -2,7 +2,7 @@
 /* The configuration of a server: the value of each setting in context/setting.def, and
  * the place where the value was given.
  *
- *      config_default() ─► config_parse.h ─► config_finish()
+ *      config_init_defaults() ─► config_parse.h ─► config_derive_and_validate()
  *
  * This code does no I/O, so that a fuzzer can cover every path. config_load.h reads the
  * files. A configuration with errors must not be used to run a server. */
@@ -22,13 +22,13 @@ enum {
     CONFIG_PASSPHRASE_MAX = 1023, /* OpenSSL accepts no longer passphrase. */
     CONFIG_LINE_MAX = 8192,
     /* Buffer size for "[host]:65535", including the terminator. */
-    CONFIG_ENDPOINT_TEXT = CONFIG_HOST_MAX + 9,
+    CONFIG_ENDPOINT_TEXT_MAX = CONFIG_HOST_MAX + 9,
     CONFIG_VARIABLE_MAX = 64,
-    CONFIG_WHERE_MAX = 288,
-    CONFIG_PEER_OFFSET = 10000,
-    CONFIG_HTTP_OFFSET = 2000,
+    CONFIG_LOCATION_MAX = 288,
+    CONFIG_PEER_PORT_OFFSET = 10000,
+    CONFIG_HTTP_PORT_OFFSET = 2000,
 };
-#define CONFIG_MEMORY_LEAST (UINT64_C(64) << 20)
+#define CONFIG_MEMORY_MIN (UINT64_C(64) << 20)
 /* The default of --memory and of the read cache. config_load() replaces this value with
  * half of the available memory. */
 #define CONFIG_MEMORY_HALF UINT64_MAX
@@ -65,12 +65,12 @@ struct config {
     char members_file[CONFIG_PATH_MAX + 1];
     uint64_t audit_events, auth_timeout_ns;
     struct endpoint client, peer, http, advertise_client, advertise_peer;
-    /* The addresses of --join, each formatted by endpoint_text(), separated by commas. */
+    /* The addresses of --join, each formatted by endpoint_format(), separated by commas. */
     char join[CONFIG_PATH_MAX + 1];
     bool replace_lost;
     uint64_t removed_exit_code;
     /* Host name of this machine, or empty if unknown. This is not a setting. */
-    char machine[CONFIG_HOST_MAX + 1];
+    char machine_name[CONFIG_HOST_MAX + 1];
     bool http_off; /* `--http off` was given. An empty `http` means the default. */
     bool insecure, cross_shard, hang_up, redis_compatibility;
     uint64_t memory_bytes; /* Memory limit. 0 means unlimited. */
@@ -95,7 +95,7 @@ struct config {
     char tls_key_file[CONFIG_PATH_MAX + 1];
     char tls_key_file_pass[CONFIG_PASSPHRASE_MAX + 1];
     char tls_ca_cert_file[CONFIG_PATH_MAX + 1];
-    enum tls_mode tls_clients, tls_peers; /* config_finish() resolves the defaults. */
+    enum tls_mode tls_clients, tls_peers; /* config_derive_and_validate() resolves the defaults. */
     enum tls_client_auth tls_auth_clients;
     enum tls_user_field tls_user;
     enum tls_protocols tls_protocols;
@@ -107,7 +107,7 @@ struct config {
     uint64_t file_hashes[SETTINGS];
     /* For each setting, true if the setting is a duration that was given as a number
      * without a unit. */
-    bool without_unit[SETTINGS];
+    bool is_missing_unit[SETTINGS];
     /* The raw value of the config file's `data` line, including any comment and quotes.
      * Empty if the line has neither. Version 0.1.0 used this raw value as the path, and
      * may have stored data there. */
@@ -119,12 +119,12 @@ struct config_error {
 };
 
 /* Formats an error message into `why`, and returns false. */
-PRINTF_LIKE(2, 3) bool config_refuse(struct config_error *why, const char *format, ...);
+PRINTF_LIKE(2, 3) bool config_error_set(struct config_error *why, const char *format, ...);
 
 /* Parses "host:port" or "[::1]:port". Returns false if the text is invalid. */
 MUST_USE bool endpoint_parse(struct bytes text, struct endpoint *out);
 /* Formats an endpoint as "host:port", with brackets around an IPv6 address. */
-void endpoint_text(const struct endpoint *e, char text[CONFIG_ENDPOINT_TEXT]);
+void endpoint_format(const struct endpoint *e, char text[CONFIG_ENDPOINT_TEXT_MAX]);
 /* Sets *out to the default HTTP address for a client address. Returns false if the port
  * would exceed 65535. */
 MUST_USE bool endpoint_default_http(const struct endpoint *client, struct endpoint *out);
@@ -134,7 +134,7 @@ bool endpoint_is_loopback(const struct endpoint *e);
 bool endpoint_is_wildcard(const struct endpoint *e);
 
 /* Sets every field to its default. */
-void config_default(struct config *c);
+void config_init_defaults(struct config *c);
 /* Parses `value` and stores it with its source. If the value is invalid, returns false
  * and writes an error that names the source to `why`. */
 MUST_USE bool config_set_value(struct config *c, enum setting_id id, struct config_source source,
@@ -142,22 +142,23 @@ MUST_USE bool config_set_value(struct config *c, enum setting_id id, struct conf
 /* Derives the peer address and the advertised addresses if they were not given, and
  * rejects settings that conflict. A server that listens on a wildcard address advertises
  * the machine's host name. */
-void config_finish(struct config *c, struct config_problems *problems);
+void config_derive_and_validate(struct config *c, struct config_problems *problems);
 
 /* Writes the name of a setting's environment variable, such as "SENNIT_LOG_LEVEL". */
-void config_variable(enum setting_id id, char out[CONFIG_VARIABLE_MAX]);
+void config_env_variable_name(enum setting_id id, char out[CONFIG_VARIABLE_MAX]);
 /* Names a setting as the operator gave it, for the start of a message:
  * "sennit.conf:12: log-level", "SENNIT_LOG_LEVEL" or "--log-level". */
-void config_where(const struct config *c, enum setting_id id, char out[CONFIG_WHERE_MAX]);
+void config_format_location(const struct config *c, enum setting_id id,
+                            char out[CONFIG_LOCATION_MAX]);
 
 /* Writes a flag's value in the format of CONFIG GET, so a time is in milliseconds without
  * a unit. The text is empty if the flag was not given, and SETTING_HIDDEN for a
  * passphrase. */
-void config_value(const struct config *c, enum setting_id id, char *out, size_t out_bytes);
+void config_format_value(const struct config *c, enum setting_id id, char *out, size_t out_bytes);
 /* Writes a flag's value as people would, such as "5s". The text is empty if the flag has
  * no value. */
-void config_value_with_unit(const struct config *c, enum setting_id id, char *out,
-                            size_t out_bytes);
+void config_format_value_with_unit(const struct config *c, enum setting_id id, char *out,
+                                   size_t out_bytes);
 
 /* Copies the settings that have a field in struct server_limits from `c` to *out. */
-void config_limits(const struct config *c, struct server_limits *out);
+void config_copy_limits(const struct config *c, struct server_limits *out);

@@ -16,10 +16,10 @@
 struct config_change {
     enum setting_id id;
     const char *value; /* Must not need quotes, unless it is empty. */
-    /* The config_line_hash() of the line as the server last read or wrote it, or 0. */
+    /* The config_line_value_hash() of the line as the server last read or wrote it, or 0. */
     uint64_t known_hash;
 };
 
 /* Appends `text` with the change applied to `out`. Returns true if an operator's edit was
  * turned into a comment. */
-bool config_edit(struct bytes text, const struct config_change *change, struct buf *out);
+bool config_edit_setting(struct bytes text, const struct config_change *change, struct buf *out);

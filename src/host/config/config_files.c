@@ -13,7 +13,7 @@
 
 enum { USER_MAX = 64, PERMISSIONS_MAX = 256, GROUPS_MAX = 256 };
 
-static void user_name(uid_t uid, char out[USER_MAX])
+static void get_user_name(uid_t uid, char out[USER_MAX])
 {
     struct passwd entry, *user = NULL;
     char strings[4096];
@@ -26,36 +26,37 @@ static void user_name(uid_t uid, char out[USER_MAX])
 
 /* Writes the details that explain a denied access, to be appended to an error. Writes an
  * empty string if this process has the access `mode` to `path`. */
-static void describe_denial(const char *path, int mode, char out[PERMISSIONS_MAX])
+static void describe_denied_access(const char *path, int mode, char out[PERMISSIONS_MAX])
 {
     char owner[USER_MAX], self[USER_MAX];
     struct stat st;
 
     out[0] = 0;
     if (access(path, mode) == 0 || errno != EACCES) return;
-    user_name(geteuid(), self);
+    get_user_name(geteuid(), self);
     if (stat(path, &st) != 0) {
         snprintf(out, PERMISSIONS_MAX, " (user %s may not enter one of its directories)", self);
         return;
     }
-    user_name(st.st_uid, owner);
+    get_user_name(st.st_uid, owner);
     snprintf(out, PERMISSIONS_MAX, " (owner %s, mode %04o; this process runs as user %s)", owner,
              (unsigned)(st.st_mode & 07777), self);
 }
 
-static void warn_if_public(const char *where, const char *path, struct config_problems *problems)
+static void warn_if_world_accessible(const char *location, const char *path,
+                                     struct config_problems *problems)
 {
     struct stat st;
 
     if (stat(path, &st) == 0 && S_ISREG(st.st_mode) && (st.st_mode & (S_IROTH | S_IWOTH)))
-        config_warn(problems,
-                    "%s: every user has access to %s (mode %04o); run `chmod o-rw` on "
-                    "the file",
-                    where, path, (unsigned)(st.st_mode & 07777));
+        config_add_warning(problems,
+                           "%s: every user has access to %s (mode %04o); run `chmod o-rw` on "
+                           "the file",
+                           location, path, (unsigned)(st.st_mode & 07777));
 }
 
 /* Returns whether `id` names a second secret although there is no first one. */
-static bool lacks_first(const struct config *c, enum setting_id id)
+static bool is_first_secret_missing(const struct config *c, enum setting_id id)
 {
     return (id == SETTING_SECOND_PASSWORD_FILE && c->password_file[0] == 0) ||
            (id == SETTING_SECOND_CLUSTER_SECRET_FILE && c->secret_file[0] == 0);
@@ -64,66 +65,68 @@ static bool lacks_first(const struct config *c, enum setting_id id)
 void config_files_load_secret(const struct config *c, enum setting_id id, struct secret *out,
                               struct config_problems *problems)
 {
-    char where[CONFIG_WHERE_MAX], details[PERMISSIONS_MAX], path[CONFIG_PATH_MAX + 1];
+    char location[CONFIG_LOCATION_MAX], details[PERMISSIONS_MAX], path[CONFIG_PATH_MAX + 1];
     struct config_error why;
 
     out->len = 0;
-    config_value(c, id, path, sizeof path);
+    config_format_value(c, id, path, sizeof path);
     if (path[0] == 0) return;
-    config_where(c, id, where);
-    if (lacks_first(c, id)) {
-        config_fail(problems, "%s requires %s", where, settings[id].name + strlen("second-"));
+    config_format_location(c, id, location);
+    if (is_first_secret_missing(c, id)) {
+        config_add_error(problems, "%s requires %s", location,
+                         settings[id].name + strlen("second-"));
         return;
     }
     if (!secret_load(path, out, &why)) {
-        describe_denial(path, R_OK, details);
-        config_fail(problems, "%s: %s%s", where, why.text, details);
+        describe_denied_access(path, R_OK, details);
+        config_add_error(problems, "%s: %s%s", location, why.text, details);
         return;
     }
     if (secret_looks_mistyped(out))
-        config_warn(problems,
-                    "%s: possible typo in %s: the whole first line is the secret, "
-                    "including its quotes, spaces or leading #",
-                    where, path);
-    warn_if_public(where, path, problems);
+        config_add_warning(problems,
+                           "%s: possible typo in %s: the whole first line is the secret, "
+                           "including its quotes, spaces or leading #",
+                           location, path);
+    warn_if_world_accessible(location, path, problems);
 }
 
 /* Reports an error if the data is in a directory that version 0.1.0 named by mistake.
  * That version read the comment and quotes on the config file's `data` line as part of
  * the path. Starting with an empty directory instead would look like a loss of all
  * data. */
-static void check_verbatim_data(const struct config *c, struct config_problems *problems)
+static void check_legacy_data_path(const struct config *c, struct config_problems *problems)
 {
-    char before[CONFIG_PATH_MAX + 16], now[CONFIG_PATH_MAX + 16], where[CONFIG_WHERE_MAX];
+    char legacy_path[CONFIG_PATH_MAX + 16], current_path[CONFIG_PATH_MAX + 16],
+        location[CONFIG_LOCATION_MAX];
 
     if (c->data_verbatim[0] == 0) return;
-    snprintf(before, sizeof before, "%s/FORMAT", c->data_verbatim);
-    snprintf(now, sizeof now, "%s/FORMAT", c->data);
-    if (access(before, F_OK) != 0 || access(now, F_OK) == 0) return;
-    config_where(c, SETTING_DATA, where);
-    config_fail(problems,
-                "%s: the directory %.250s has no data. sennit 0.1.0 read the comment or "
-                "quotes on that line as part of the name, and kept data in '%.300s'; "
-                "rename that directory to the configured name, then start again",
-                where, c->data, c->data_verbatim);
+    snprintf(legacy_path, sizeof legacy_path, "%s/FORMAT", c->data_verbatim);
+    snprintf(current_path, sizeof current_path, "%s/FORMAT", c->data);
+    if (access(legacy_path, F_OK) != 0 || access(current_path, F_OK) == 0) return;
+    config_format_location(c, SETTING_DATA, location);
+    config_add_error(problems,
+                     "%s: the directory %.250s has no data. sennit 0.1.0 read the comment or "
+                     "quotes on that line as part of the name, and kept data in '%.300s'; "
+                     "rename that directory to the configured name, then start again",
+                     location, c->data, c->data_verbatim);
 }
 
 /* Reports an error if the audit log would be appended to a file of another setting. */
 static void check_audit_file_is_distinct(const struct config *c, struct config_problems *problems)
 {
-    char where[CONFIG_WHERE_MAX], path[CONFIG_PATH_MAX + 1];
+    char location[CONFIG_LOCATION_MAX], path[CONFIG_PATH_MAX + 1];
     struct stat audit, st;
 
     if (stat(c->audit_file, &audit) != 0 || !S_ISREG(audit.st_mode)) return;
-    config_where(c, SETTING_AUDIT_FILE, where);
+    config_format_location(c, SETTING_AUDIT_FILE, location);
     for (enum setting_id id = 0; id < SETTINGS; id++) {
         if (settings[id].kind != SETTING_IS_PATH || id == SETTING_AUDIT_FILE) continue;
-        config_value(c, id, path, sizeof path);
+        config_format_value(c, id, path, sizeof path);
         if (stat(path, &st) == 0 && st.st_dev == audit.st_dev && st.st_ino == audit.st_ino)
-            config_fail(problems, "%s: %s is also the file of %s; choose another file", where,
-                        c->audit_file, settings[id].name);
+            config_add_error(problems, "%s: %s is also the file of %s; choose another file",
+                             location, c->audit_file, settings[id].name);
     }
-    warn_if_public(where, c->audit_file, problems);
+    warn_if_world_accessible(location, c->audit_file, problems);
 }
 
 void config_files_load(const struct config *c, struct config_secrets *out,
@@ -134,44 +137,45 @@ void config_files_load(const struct config *c, struct config_secrets *out,
     config_files_load_secret(c, SETTING_CLUSTER_SECRET_FILE, &out->cluster.first, problems);
     config_files_load_secret(c, SETTING_SECOND_CLUSTER_SECRET_FILE, &out->cluster.second, problems);
     check_audit_file_is_distinct(c, problems);
-    check_verbatim_data(c, problems);
+    check_legacy_data_path(c, problems);
 }
 
 /* ---- access ---- */
 
 static void check_data_directory(const struct config *c, struct config_problems *problems)
 {
-    char where[CONFIG_WHERE_MAX], details[PERMISSIONS_MAX], copy[CONFIG_PATH_MAX + 1];
+    char location[CONFIG_LOCATION_MAX], details[PERMISSIONS_MAX], copy[CONFIG_PATH_MAX + 1];
     struct stat st;
 
-    config_where(c, SETTING_DATA, where);
+    config_format_location(c, SETTING_DATA, location);
     const bool exists = stat(c->data, &st) == 0;
     if (exists && !S_ISDIR(st.st_mode)) {
-        config_fail(problems, "%s: %s is not a directory", where, c->data);
+        config_add_error(problems, "%s: %s is not a directory", location, c->data);
         return;
     }
     memcpy(copy, c->data, sizeof copy);
     const char *directory = exists ? c->data : dirname(copy);
     if (!exists && (stat(directory, &st) == 0 ? !S_ISDIR(st.st_mode) : errno != EACCES)) {
-        config_fail(problems, "%s: the parent directory of %s does not exist; create it first",
-                    where, c->data);
+        config_add_error(problems, "%s: the parent directory of %s does not exist; create it first",
+                         location, c->data);
     } else if (access(directory, W_OK | X_OK) != 0) {
         const int error = errno;
-        describe_denial(directory, W_OK | X_OK, details);
+        describe_denied_access(directory, W_OK | X_OK, details);
         /* The default is relative, and the check may run elsewhere than the server. */
         const bool is_default = c->sources[SETTING_DATA].origin == CONFIG_FROM_DEFAULT;
-        (is_default ? config_warn : config_fail)(problems, "%s: cannot write to %s: %s%s", where,
-                                                 directory, strerror(error), details);
+        (is_default ? config_add_warning
+                    : config_add_error)(problems, "%s: cannot write to %s: %s%s", location,
+                                        directory, strerror(error), details);
     }
 }
 
 static void check_audit_file(const struct config *c, struct config_problems *problems)
 {
-    char where[CONFIG_WHERE_MAX], details[PERMISSIONS_MAX], copy[CONFIG_PATH_MAX + 1];
+    char location[CONFIG_LOCATION_MAX], details[PERMISSIONS_MAX], copy[CONFIG_PATH_MAX + 1];
     struct stat st;
 
     if (c->audit_file[0] == 0) return;
-    config_where(c, SETTING_AUDIT_FILE, where);
+    config_format_location(c, SETTING_AUDIT_FILE, location);
     memcpy(copy, c->audit_file, sizeof copy);
     const bool exists = stat(copy, &st) == 0;
     const char *path = exists || errno != ENOENT ? copy : dirname(copy);
@@ -179,13 +183,13 @@ static void check_audit_file(const struct config *c, struct config_problems *pro
     /* The server creates its data directory before it opens the audit log. */
     const bool is_in_data = !exists && strcmp(path, c->data) == 0;
     if (exists && (S_ISDIR(st.st_mode) || S_ISSOCK(st.st_mode))) {
-        config_fail(problems, "%s: %s is a %s; name a file", where, path,
-                    S_ISDIR(st.st_mode) ? "directory" : "socket");
+        config_add_error(problems, "%s: %s is a %s; name a file", location, path,
+                         S_ISDIR(st.st_mode) ? "directory" : "socket");
     } else if (!is_in_data && access(path, mode) != 0) {
         const int error = errno;
-        describe_denial(path, mode, details);
-        config_fail(problems, "%s: cannot write to %s: %s%s", where, path, strerror(error),
-                    details);
+        describe_denied_access(path, mode, details);
+        config_add_error(problems, "%s: cannot write to %s: %s%s", location, path, strerror(error),
+                         details);
     }
 }
 
@@ -205,22 +209,22 @@ static bool mode_allows_reading(const struct stat *st, uid_t uid)
 
 /* Warns about files that the owner of the data directory cannot read. The server probably
  * runs as that user, so a check that root runs would otherwise miss the error. */
-static void check_for_data_owner(const struct config *c, struct config_problems *problems)
+static void check_data_owner_can_read(const struct config *c, struct config_problems *problems)
 {
-    char where[CONFIG_WHERE_MAX], user[USER_MAX], path[CONFIG_PATH_MAX + 1];
+    char location[CONFIG_LOCATION_MAX], user[USER_MAX], path[CONFIG_PATH_MAX + 1];
     struct stat data, st;
 
     if (stat(c->data, &data) != 0 || data.st_uid == 0 || data.st_uid == geteuid()) return;
-    user_name(data.st_uid, user);
+    get_user_name(data.st_uid, user);
     for (enum setting_id id = 0; id < SETTINGS; id++) {
         if (settings[id].kind != SETTING_IS_PATH || id == SETTING_DATA) continue;
-        config_value(c, id, path, sizeof path);
+        config_format_value(c, id, path, sizeof path);
         if (stat(path, &st) != 0 || mode_allows_reading(&st, data.st_uid)) continue;
-        config_where(c, id, where);
-        config_warn(problems,
-                    "%s: user %s, who owns the data directory, cannot read %s (mode "
-                    "%04o); change the owner or group of the file",
-                    where, user, path, (unsigned)(st.st_mode & 07777));
+        config_format_location(c, id, location);
+        config_add_warning(problems,
+                           "%s: user %s, who owns the data directory, cannot read %s (mode "
+                           "%04o); change the owner or group of the file",
+                           location, user, path, (unsigned)(st.st_mode & 07777));
     }
 }
 
@@ -228,5 +232,5 @@ void config_files_check_access(const struct config *c, struct config_problems *p
 {
     check_data_directory(c, problems);
     check_audit_file(c, problems);
-    check_for_data_owner(c, problems);
+    check_data_owner_can_read(c, problems);
 }

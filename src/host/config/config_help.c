@@ -31,8 +31,8 @@ static const char sample_header[] =
 
 /* Appends `text` and a newline, wrapped between the columns `indent` and WIDTH. `column`
  * is the current column. Each continuation line starts with `prefix`. */
-static void put_words(struct buf *out, size_t column, size_t indent, const char *prefix,
-                      const char *text)
+static void append_wrapped_text(struct buf *out, size_t column, size_t indent, const char *prefix,
+                                const char *text)
 {
     while (*text != 0) {
         const size_t len = strcspn(text, " ");
@@ -48,47 +48,47 @@ static void put_words(struct buf *out, size_t column, size_t indent, const char 
     buf_putf(out, "\n");
 }
 
-void config_default_text(enum setting_id id, char out[CONFIG_PATH_MAX + 1])
+void config_format_default(enum setting_id id, char out[CONFIG_PATH_MAX + 1])
 {
     struct config c;
 
-    config_default(&c);
-    config_value_with_unit(&c, id, out, CONFIG_PATH_MAX + 1);
+    config_init_defaults(&c);
+    config_format_value_with_unit(&c, id, out, CONFIG_PATH_MAX + 1);
 }
 
-static void put_flag(struct buf *out, enum setting_id id)
+static void append_flag_help(struct buf *out, enum setting_id id)
 {
-    const struct setting *at = &settings[id];
+    const struct setting *setting = &settings[id];
     char value[CONFIG_PATH_MAX + 1], text[1024];
     const size_t start = out->len;
 
-    buf_putf(out, "  --%s", at->name);
-    if (at->placeholder != NULL) buf_putf(out, " %s", at->placeholder);
+    buf_putf(out, "  --%s", setting->name);
+    if (setting->placeholder != NULL) buf_putf(out, " %s", setting->placeholder);
     size_t column = out->len - start;
     if (column + 2 > INDENT) {
         buf_putf(out, "\n");
         column = 0;
     }
-    config_default_text(id, value);
-    if (value[0] != 0 && at->placeholder != NULL)
-        snprintf(text, sizeof text, "%s (default: %.100s)", at->help, value);
+    config_format_default(id, value);
+    if (value[0] != 0 && setting->placeholder != NULL)
+        snprintf(text, sizeof text, "%s (default: %.100s)", setting->help, value);
     else
-        snprintf(text, sizeof text, "%s", at->help);
-    put_words(out, column, INDENT, "", text);
+        snprintf(text, sizeof text, "%s", setting->help);
+    append_wrapped_text(out, column, INDENT, "", text);
 }
 
-void config_help(struct buf *out)
+void config_format_help(struct buf *out)
 {
     for (enum setting_group group = 0; group < SETTING_GROUPS; group++) {
         buf_putf(out, "%s%s:\n", group > 0 ? "\n" : "", group_titles[group]);
         for (enum setting_id id = 0; id < SETTINGS; id++)
-            if (settings[id].is_flag && settings[id].group == group) put_flag(out, id);
+            if (settings[id].is_flag && settings[id].group == group) append_flag_help(out, id);
     }
 }
 
 /* Appends the description of a setting as a sentence in a comment. Flags in the
  * description become names of settings, such as `client` for --client. */
-static void put_description(struct buf *out, const char *help)
+static void append_setting_description(struct buf *out, const char *help)
 {
     struct buf text = buf_new(out->mem);
 
@@ -105,49 +105,49 @@ static void put_description(struct buf *out, const char *help)
     }
     buf_put(&text, ".", 2);
     buf_putf(out, "#");
-    put_words(out, 1, 2, "#", (const char *)text.at);
+    append_wrapped_text(out, 1, 2, "#", (const char *)text.at);
     buf_free(&text);
 }
 
 /* Describes the valid values of a setting. */
-static void describe_values(const struct setting *at, char out[SETTING_DESCRIPTION_MAX])
+static void describe_valid_values(const struct setting *setting, char out[SETTING_DESCRIPTION_MAX])
 {
-    const char *text = at->placeholder;
+    const char *text = setting->placeholder;
 
-    if (setting_is_number(at)) {
-        setting_describe_valid_values(at, out);
+    if (setting_is_number(setting)) {
+        setting_describe_valid_values(setting, out);
         out[strcspn(out, ";")] = 0; /* The rest is advice for CONFIG SET. */
         return;
     }
-    if (at->kind == SETTING_IS_NAME) text = "up to 64 letters, digits, '_', '.' or '-'";
-    if (at->kind == SETTING_IS_PATH) text = "a path";
-    if (at->kind == SETTING_IS_PASSPHRASE) text = "any text";
-    if (at->kind == SETTING_IS_ENDPOINT_OR_OFF) text = "HOST:PORT or off";
-    if (at->kind == SETTING_IS_OUTPUT_LIMITS) text = "groups such as pubsub 64mb 16mb 60";
+    if (setting->kind == SETTING_IS_NAME) text = "up to 64 letters, digits, '_', '.' or '-'";
+    if (setting->kind == SETTING_IS_PATH) text = "a path";
+    if (setting->kind == SETTING_IS_PASSPHRASE) text = "any text";
+    if (setting->kind == SETTING_IS_ENDPOINT_OR_OFF) text = "HOST:PORT or off";
+    if (setting->kind == SETTING_IS_OUTPUT_LIMITS) text = "groups such as pubsub 64mb 16mb 60";
     snprintf(out, SETTING_DESCRIPTION_MAX, "%s", text);
 }
 
-static void put_sample_setting(struct buf *out, enum setting_id id)
+static void append_sample_setting(struct buf *out, enum setting_id id)
 {
-    const struct setting *at = &settings[id];
-    char value[CONFIG_PATH_MAX + 1], wanted[SETTING_DESCRIPTION_MAX];
+    const struct setting *setting = &settings[id];
+    char value[CONFIG_PATH_MAX + 1], valid_values[SETTING_DESCRIPTION_MAX];
 
     buf_putf(out, "\n");
-    put_description(out, at->help);
-    describe_values(at, wanted);
-    buf_putf(out, "# Value: %s.\n", wanted);
-    if (at->may_set) buf_putf(out, "# CONFIG SET can change it without a restart.\n");
-    config_default_text(id, value);
-    buf_putf(out, "#%s =%s%s\n", at->name, value[0] != 0 ? " " : "", value);
+    append_setting_description(out, setting->help);
+    describe_valid_values(setting, valid_values);
+    buf_putf(out, "# Value: %s.\n", valid_values);
+    if (setting->may_set) buf_putf(out, "# CONFIG SET can change it without a restart.\n");
+    config_format_default(id, value);
+    buf_putf(out, "#%s =%s%s\n", setting->name, value[0] != 0 ? " " : "", value);
 }
 
-void config_sample(struct buf *out)
+void config_format_sample(struct buf *out)
 {
     buf_putf(out, "%s", sample_header);
     for (enum setting_group group = 0; group < SETTING_GROUPS; group++) {
         buf_putf(out, "\n## %s\n", group_titles[group]);
         for (enum setting_id id = 0; id < SETTINGS; id++)
             if (settings[id].is_flag && settings[id].group == group && id != SETTING_CONFIG)
-                put_sample_setting(out, id);
+                append_sample_setting(out, id);
     }
 }

@@ -6,20 +6,20 @@
 
 #include "host/config/redis_directive.h"
 
-enum { NEAR_MAX = 48 };
+enum { HINT_NAME_MAX = 48 };
 
 /* Names that users guess, and the Redis directives whose advice applies to them. */
 static const struct {
     const char *guess, *directive;
 } guesses[] = {{"host", "port"}, {"password", "requirepass"}};
 
-/* Returns the Levenshtein distance, or SIZE_MAX if a word is longer than NEAR_MAX. */
-static size_t distance(const char *a, const char *b)
+/* Returns the Levenshtein distance, or SIZE_MAX if a word is longer than HINT_NAME_MAX. */
+static size_t edit_distance(const char *a, const char *b)
 {
     const size_t n = strlen(a), m = strlen(b);
-    size_t row[NEAR_MAX + 1];
+    size_t row[HINT_NAME_MAX + 1];
 
-    if (n > NEAR_MAX || m > NEAR_MAX) return SIZE_MAX;
+    if (n > HINT_NAME_MAX || m > HINT_NAME_MAX) return SIZE_MAX;
     for (size_t j = 0; j <= m; j++)
         row[j] = j;
     for (size_t i = 1; i <= n; i++) {
@@ -36,7 +36,7 @@ static size_t distance(const char *a, const char *b)
     return row[m];
 }
 
-const char *config_nearest(const char *word, const char *const *names, size_t n)
+const char *config_find_similar_name(const char *word, const char *const *names, size_t n)
 {
     const char *nearest = NULL;
     /* Suggest only names whose edit distance is below this limit. A less similar name
@@ -44,7 +44,7 @@ const char *config_nearest(const char *word, const char *const *names, size_t n)
     size_t best = strlen(word) / 3 + 2;
 
     for (size_t i = 0; i < n; i++) {
-        const size_t d = distance(word, names[i]);
+        const size_t d = edit_distance(word, names[i]);
         if (d >= best) continue;
         best = d;
         nearest = names[i];
@@ -54,9 +54,9 @@ const char *config_nearest(const char *word, const char *const *names, size_t n)
 
 /* Writes `name` in lower case and with '-' for '_'. Returns false if the name is empty or
  * too long to be a setting. */
-static bool normalize(struct bytes name, char out[NEAR_MAX + 1])
+static bool normalize_setting_name(struct bytes name, char out[HINT_NAME_MAX + 1])
 {
-    if (name.len == 0 || name.len > NEAR_MAX) return false;
+    if (name.len == 0 || name.len > HINT_NAME_MAX) return false;
     for (size_t i = 0; i < name.len; i++) {
         const uint8_t c = name.at[i];
         out[i] = (char)(c == '_' ? '-' : c >= 'A' && c <= 'Z' ? c - 'A' + 'a' : c);
@@ -65,13 +65,13 @@ static bool normalize(struct bytes name, char out[NEAR_MAX + 1])
     return true;
 }
 
-const struct setting *config_nearest_setting(struct bytes name)
+const struct setting *config_find_similar_setting(struct bytes name)
 {
     const char *names[2 * SETTINGS];
-    char word[NEAR_MAX + 1];
+    char word[HINT_NAME_MAX + 1];
     size_t n = 0;
 
-    if (!normalize(name, word)) return NULL;
+    if (!normalize_setting_name(name, word)) return NULL;
     const struct setting *same = setting_find(bytes_of_str(word));
     if (same != NULL && same->is_flag) return same;
     for (size_t i = 0; i < SETTINGS; i++)
@@ -79,15 +79,15 @@ const struct setting *config_nearest_setting(struct bytes name)
     for (size_t i = 0; i < SETTINGS; i++)
         if (settings[i].is_flag && settings[i].redis_name != NULL)
             names[n++] = settings[i].redis_name;
-    const char *nearest = config_nearest(word, names, n);
+    const char *nearest = config_find_similar_name(word, names, n);
     return nearest != NULL ? setting_find(bytes_of_str(nearest)) : NULL;
 }
 
 const char *config_redis_advice(struct bytes name)
 {
-    char word[NEAR_MAX + 1];
+    char word[HINT_NAME_MAX + 1];
 
-    if (!normalize(name, word)) return NULL;
+    if (!normalize_setting_name(name, word)) return NULL;
     const struct setting *same = setting_find(bytes_of_str(word));
     if (same != NULL && same->is_flag) return NULL;
     if (strcmp(word, "cluster-secret") == 0)

@@ -18,7 +18,7 @@
 enum { SECRET_FILE_MAX = 2 * CONFIG_SECRET_MAX + 16 };
 
 PRINTF_LIKE(2, 3)
-static bool refuse(struct config_error *why, const char *format, ...)
+static bool set_load_error(struct config_error *why, const char *format, ...)
 {
     va_list args;
 
@@ -28,104 +28,105 @@ static bool refuse(struct config_error *why, const char *format, ...)
     return false;
 }
 
-/* Reads a whole file of at most `room` bytes. Returns false and sets errno on failure,
+/* Reads a whole file of at most `capacity` bytes. Returns false and sets errno on failure,
  * which is EFBIG for a longer file. */
-static bool read_whole(const char *path, uint8_t *into, size_t room, size_t *len)
+static bool read_entire_file(const char *path, uint8_t *into, size_t capacity, size_t *len)
 {
     FILE *f = fopen(path, "rbe");
     if (f == NULL) return false;
 
-    *len = fread(into, 1, room, f);
+    *len = fread(into, 1, capacity, f);
     const bool failed = ferror(f) != 0;
     const int error = failed ? errno : EFBIG;
-    const bool longer = !failed && *len == room && fgetc(f) != EOF;
+    const bool is_too_long = !failed && *len == capacity && fgetc(f) != EOF;
     fclose(f);
     errno = error;
-    return !failed && !longer;
+    return !failed && !is_too_long;
 }
 
 /* Applies the config file. Returns false if the file cannot be read. */
-static bool load_file(struct config *c, struct config_problems *problems)
+static bool load_config_file(struct config *c, struct config_problems *problems)
 {
-    uint8_t *raw = malloc(CONFIG_FILE_MAX), *text = malloc(PLAIN_ROOM(CONFIG_FILE_MAX));
-    char where[CONFIG_WHERE_MAX];
+    uint8_t *raw = malloc(CONFIG_FILE_MAX), *text = malloc(TEXT_DECODED_BYTES_MAX(CONFIG_FILE_MAX));
+    char location[CONFIG_LOCATION_MAX];
     size_t len = 0;
 
     exit_unless_allocated(raw);
     exit_unless_allocated(text);
-    const char *wrong = read_whole(c->config_file, raw, CONFIG_FILE_MAX, &len)
-                            ? plain_decode((struct bytes){raw, len}, text, &len)
-                            : strerror(errno);
-    config_where(c, SETTING_CONFIG, where);
-    if (wrong == NULL)
+    const char *problem = read_entire_file(c->config_file, raw, CONFIG_FILE_MAX, &len)
+                              ? text_file_decode((struct bytes){raw, len}, text, &len)
+                              : strerror(errno);
+    config_format_location(c, SETTING_CONFIG, location);
+    if (problem == NULL)
         config_parse_text(c, (struct bytes){text, len}, problems);
     else
-        config_fail(problems, "%s: cannot read %.600s: %s", where, c->config_file, wrong);
+        config_add_error(problems, "%s: cannot read %.600s: %s", location, c->config_file, problem);
     free(raw);
     free(text);
-    return wrong == NULL;
+    return problem == NULL;
 }
 
-static void parse_overrides(struct config *c, int n, const char *const *args,
-                            struct config_problems *problems)
+static void parse_env_and_flags(struct config *c, int n, const char *const *args,
+                                struct config_problems *problems)
 {
     config_parse_environment(c, (const char *const *)environ, problems);
     config_parse_args(c, n, args, problems);
 }
 
 /* Copies the config file's name from the environment or the flags to `c`. */
-static void find_file(struct config *c, int n, const char *const *args)
+static void find_config_file(struct config *c, int n, const char *const *args)
 {
     struct config_problems ignored = {0};
     struct config scratch;
 
-    config_default(&scratch);
-    parse_overrides(&scratch, n, args, &ignored);
+    config_init_defaults(&scratch);
+    parse_env_and_flags(&scratch, n, args, &ignored);
     memcpy(c->config_file, scratch.config_file, sizeof c->config_file);
     c->sources[SETTING_CONFIG] = scratch.sources[SETTING_CONFIG];
 }
 
 /* Sets the defaults that depend on the available memory. The read cache is limited even
  * if --memory is 0, to leave memory for the kernel's page cache. */
-static void derive_memory(struct config *c, struct config_problems *problems)
+static void derive_memory_defaults(struct config *c, struct config_problems *problems)
 {
     const struct memory_size *available = &c->available_memory;
-    char where[CONFIG_WHERE_MAX];
+    char location[CONFIG_LOCATION_MAX];
 
-    memory_size_find("/proc/self", &c->available_memory);
+    memory_size_detect("/proc/self", &c->available_memory);
     const uint64_t half = available->bytes / 2 >> 20 << 20;
     if (c->memory_bytes == CONFIG_MEMORY_HALF) c->memory_bytes = half;
     if (c->read_cache_bytes_max == CONFIG_MEMORY_HALF)
         c->read_cache_bytes_max = half > 0 ? half : server_limits_default().read_cache_bytes_max;
 
-    config_where(c, SETTING_MEMORY, where);
+    config_format_location(c, SETTING_MEMORY, location);
     if (available->limit_file[0] != 0 && c->memory_bytes >= available->bytes)
-        config_warn(problems,
-                    "%s is not below the limit of %llu MB in %.400s, so the kernel may "
-                    "kill the server; lower the setting or raise that limit",
-                    where, (unsigned long long)(available->bytes >> 20), available->limit_file);
+        config_add_warning(problems,
+                           "%s is not below the limit of %llu MB in %.400s, so the kernel may "
+                           "kill the server; lower the setting or raise that limit",
+                           location, (unsigned long long)(available->bytes >> 20),
+                           available->limit_file);
 }
 
 void config_load(struct config *c, int n, const char *const *args, struct config_problems *problems)
 {
-    config_default(c);
-    find_file(c, n, args);
-    const bool is_complete = c->config_file[0] == 0 || load_file(c, problems);
-    parse_overrides(c, n, args, problems);
-    if (gethostname(c->machine, sizeof c->machine - 1) != 0) c->machine[0] = 0;
+    config_init_defaults(c);
+    find_config_file(c, n, args);
+    const bool is_complete = c->config_file[0] == 0 || load_config_file(c, problems);
+    parse_env_and_flags(c, n, args, problems);
+    if (gethostname(c->machine_name, sizeof c->machine_name - 1) != 0) c->machine_name[0] = 0;
     /* Without the file's settings, the remaining checks would report false errors. */
-    if (is_complete) config_finish(c, problems);
-    derive_memory(c, problems);
+    if (is_complete) config_derive_and_validate(c, problems);
+    derive_memory_defaults(c, problems);
 }
 
 /* Returns the first line of a secret file. A text file is decoded first. A binary secret
  * is used unchanged, up to its first LF or CR LF. */
-static struct bytes first_line(struct bytes raw, uint8_t *text)
+static struct bytes secret_first_line(struct bytes raw, uint8_t *text)
 {
-    struct bytes whole = {text, 0}, line = {text, 0};
+    struct bytes decoded = {text, 0}, line = {text, 0};
 
-    if (plain_decode(raw, text, &whole.len) == NULL && plain_is_text(whole))
-        return plain_line(&whole, &line) ? line : whole;
+    if (text_file_decode(raw, text, &decoded.len) == NULL && text_is_printable(decoded))
+        return text_next_line(&decoded, &line) ? line : decoded;
     const uint8_t *end = raw.len > 0 ? memchr(raw.at, '\n', raw.len) : NULL;
     if (end != NULL) raw.len = (size_t)(end - raw.at);
     if (raw.len > 0 && raw.at[raw.len - 1] == '\r') raw.len--;
@@ -134,15 +135,15 @@ static struct bytes first_line(struct bytes raw, uint8_t *text)
 
 bool secret_load(const char *path, struct secret *out, struct config_error *why)
 {
-    uint8_t raw[SECRET_FILE_MAX], text[PLAIN_ROOM(SECRET_FILE_MAX)];
+    uint8_t raw[SECRET_FILE_MAX], text[TEXT_DECODED_BYTES_MAX(SECRET_FILE_MAX)];
     size_t len = 0;
 
-    if (!read_whole(path, raw, sizeof raw, &len))
-        return refuse(why, "cannot read %.800s: %s", path, strerror(errno));
-    const struct bytes line = first_line((struct bytes){raw, len}, text);
+    if (!read_entire_file(path, raw, sizeof raw, &len))
+        return set_load_error(why, "cannot read %.800s: %s", path, strerror(errno));
+    const struct bytes line = secret_first_line((struct bytes){raw, len}, text);
     if (line.len == 0 || line.len > CONFIG_SECRET_MAX)
-        return refuse(why, "%.800s: the first line must have 1 to %d bytes", path,
-                      CONFIG_SECRET_MAX);
+        return set_load_error(why, "%.800s: the first line must have 1 to %d bytes", path,
+                              CONFIG_SECRET_MAX);
     memcpy(out->at, line.at, line.len);
     out->len = line.len;
     return true;

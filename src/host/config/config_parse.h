@@ -21,7 +21,7 @@ struct config_line {
 /* Splits a line at its first '='. Returns false if the line has no '='. */
 MUST_USE bool config_split_line(struct bytes line, struct config_line *out);
 /* Returns the hash that config.file_hashes stores for the value of a line. */
-uint64_t config_line_hash(const struct config_line *line);
+uint64_t config_line_value_hash(const struct config_line *line);
 
 /* Applies the lines of the config file c->config_file, whose decoded content is
  * `text`. */

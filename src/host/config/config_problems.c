@@ -6,7 +6,8 @@
 #include <stdio.h>
 
 PRINTF_LIKE(3, 0)
-static void add(struct config_problems *p, bool is_error, const char *format, va_list args)
+static void add_config_problem(struct config_problems *p, bool is_error, const char *format,
+                               va_list args)
 {
     if (p->n_listed == CONFIG_PROBLEMS_MAX) return;
     struct config_problem *problem = &p->listed[p->n_listed++];
@@ -17,22 +18,22 @@ static void add(struct config_problems *p, bool is_error, const char *format, va
         if ((uint8_t)*c < ' ' || *c == 0x7f) *c = '?';
 }
 
-void config_fail(struct config_problems *p, const char *format, ...)
+void config_add_error(struct config_problems *p, const char *format, ...)
 {
     va_list args;
 
-    p->errors++;
+    p->n_errors++;
     va_start(args, format);
-    add(p, true, format, args);
+    add_config_problem(p, true, format, args);
     va_end(args);
 }
 
-void config_warn(struct config_problems *p, const char *format, ...)
+void config_add_warning(struct config_problems *p, const char *format, ...)
 {
     va_list args;
 
-    if (++p->warnings > CONFIG_WARNINGS_MAX) return;
+    if (++p->n_warnings > CONFIG_WARNINGS_MAX) return;
     va_start(args, format);
-    add(p, false, format, args);
+    add_config_problem(p, false, format, args);
     va_end(args);
 }

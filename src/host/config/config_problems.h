@@ -20,10 +20,10 @@ struct config_problems {
     } listed[CONFIG_PROBLEMS_MAX];
     unsigned n_listed;
     /* The totals, which include the problems that did not fit in the list. */
-    unsigned errors, warnings;
+    unsigned n_errors, n_warnings;
 };
 
 /* Adds an error. Control characters in the text are replaced with '?'. */
-PRINTF_LIKE(2, 3) void config_fail(struct config_problems *p, const char *format, ...);
+PRINTF_LIKE(2, 3) void config_add_error(struct config_problems *p, const char *format, ...);
 /* Adds a warning, which does not prevent the server from starting. */
-PRINTF_LIKE(2, 3) void config_warn(struct config_problems *p, const char *format, ...);
+PRINTF_LIKE(2, 3) void config_add_warning(struct config_problems *p, const char *format, ...);

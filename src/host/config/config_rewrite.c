@@ -16,17 +16,17 @@
 #include "host/os/allocation.h"
 #include "host/os/memory.h"
 
-struct entry {
+struct rewrite_entry {
     bool is_unsaved;
     char value[CONFIG_PATH_MAX + 1];
     uint64_t known_hash; /* See struct config_change. */
 };
 
 /* The thread owns this struct until it sets `is_done`. */
-struct run {
+struct rewrite_run {
     const char *path;
-    struct entry entries[SETTINGS];
-    bool replaced_edit[SETTINGS]; /* The result of config_edit() for each setting. */
+    struct rewrite_entry entries[SETTINGS];
+    bool replaced_edit[SETTINGS]; /* The result of config_edit_setting() for each setting. */
     char error[CONFIG_ERROR_MAX]; /* Empty after a success. */
     atomic_bool is_done;
 };
@@ -34,8 +34,8 @@ struct run {
 struct config_rewrite {
     const struct config *config;
     const struct log *log;
-    struct entry entries[SETTINGS];
-    struct run run;
+    struct rewrite_entry entries[SETTINGS];
+    struct rewrite_run run;
     pthread_t thread;
     uint64_t n_started, n_finished; /* Runs are numbered from 1. */
     char reply[CONFIG_ERROR_MAX];   /* The reply of the last finished run. */
@@ -45,39 +45,40 @@ struct config_rewrite {
 
 /* Appends `raw` with all changes applied to `out`, in the encoding of `raw`. Returns
  * NULL, or an error message. */
-static const char *edit_all(struct run *run, struct bytes raw, struct buf *out)
+static const char *apply_config_changes(struct rewrite_run *run, struct bytes raw, struct buf *out)
 {
     struct buf text = buf_new(out->mem);
     size_t len = 0;
-    const char *wrong = plain_decode(raw, buf_extend(&text, PLAIN_ROOM(raw.len)), &len);
+    const char *problem = text_file_decode(raw, buf_extend(&text, TEXT_DECODED_BYTES_MAX(raw.len)),
+                                           &len);
 
     text.len = len;
-    for (enum setting_id id = 0; wrong == NULL && id < SETTINGS; id++) {
-        const struct entry *e = &run->entries[id];
+    for (enum setting_id id = 0; problem == NULL && id < SETTINGS; id++) {
+        const struct rewrite_entry *e = &run->entries[id];
         if (!e->is_unsaved) continue;
         struct buf edited = buf_new(out->mem);
-        run->replaced_edit[id] = config_edit(
+        run->replaced_edit[id] = config_edit_setting(
             buf_bytes(&text), &(struct config_change){id, e->value, e->known_hash}, &edited);
         buf_free(&text);
         text = edited;
     }
-    if (wrong == NULL) plain_encode_like(raw, buf_bytes(&text), out);
+    if (problem == NULL) text_file_encode_like(raw, buf_bytes(&text), out);
     buf_free(&text);
     if (out->len > CONFIG_FILE_MAX) return "the file would be too large: at most 1 MB";
-    return wrong;
+    return problem;
 }
 
-static void *run_thread(void *ctx)
+static void *config_rewrite_thread_main(void *ctx)
 {
-    struct run *run = ctx;
-    struct mem mem = memory_of_malloc();
+    struct rewrite_run *run = ctx;
+    struct mem mem = memory_malloc_allocator();
     struct buf before = buf_new(&mem), after = buf_new(&mem);
     struct replace_file file;
 
     if (replace_file_begin(&file, run->path, CONFIG_FILE_MAX, &before)) {
-        const char *wrong = edit_all(run, buf_bytes(&before), &after);
-        if (wrong != NULL)
-            snprintf(run->error, sizeof run->error, "%.400s: %s", run->path, wrong);
+        const char *problem = apply_config_changes(run, buf_bytes(&before), &after);
+        if (problem != NULL)
+            snprintf(run->error, sizeof run->error, "%.400s: %s", run->path, problem);
         else if (!bytes_equal(buf_bytes(&before), buf_bytes(&after)))
             (void)!replace_file_commit(&file, buf_bytes(&after));
     }
@@ -93,11 +94,11 @@ static void *run_thread(void *ctx)
 
 /* Records that a setting was saved. If a flag or variable overrides the file, says so in
  * the log and in the reply. */
-static void note_saved(struct config_rewrite *r, enum setting_id id)
+static void mark_setting_saved(struct config_rewrite *r, enum setting_id id)
 {
-    const struct entry *saved = &r->run.entries[id];
+    const struct rewrite_entry *saved = &r->run.entries[id];
     const size_t len = strlen(r->reply);
-    char where[CONFIG_WHERE_MAX];
+    char location[CONFIG_LOCATION_MAX];
 
     r->entries[id].known_hash = hash64(bytes_of_str(saved->value));
     if (strcmp(r->entries[id].value, saved->value) == 0) r->entries[id].is_unsaved = false;
@@ -109,19 +110,19 @@ static void note_saved(struct config_rewrite *r, enum setting_id id)
                   ? "; the file had been edited to another value, which is now a comment"
                   : "");
     if (r->config->sources[id].origin <= CONFIG_FROM_FILE) return;
-    config_where(r->config, id, where);
+    config_format_location(r->config, id, location);
     log_linef(r->log, LOG_WARNING,
               "saved setting overridden: %s takes precedence over the config file; remove "
               "it before the next start",
-              where);
+              location);
     snprintf(r->reply + len, sizeof r->reply - len, "%s%s",
              strcmp(r->reply, "OK") == 0 ? " but at the next start the saved values are "
                                            "overridden by "
                                          : ", ",
-             where);
+             location);
 }
 
-static void finish_run(struct config_rewrite *r)
+static void finish_rewrite(struct config_rewrite *r)
 {
     r->n_finished = r->n_started;
     if (r->run.error[0] != 0) {
@@ -131,29 +132,29 @@ static void finish_run(struct config_rewrite *r)
     }
     snprintf(r->reply, sizeof r->reply, "OK");
     for (enum setting_id id = 0; id < SETTINGS; id++)
-        if (r->run.entries[id].is_unsaved) note_saved(r, id);
+        if (r->run.entries[id].is_unsaved) mark_setting_saved(r, id);
 }
 
 /* Returns whether a server can start with the unsaved memory limit. CONFIG SET accepts a
  * lower limit than the config file does. */
-static bool memory_is_valid(const struct entry *e)
+static bool is_memory_limit_valid(const struct rewrite_entry *e)
 {
     uint64_t bytes;
 
     return !e->is_unsaved ||
            !setting_parse(&settings[SETTING_MEMORY], bytes_of_str(e->value), &bytes) ||
-           bytes == 0 || bytes >= CONFIG_MEMORY_LEAST;
+           bytes == 0 || bytes >= CONFIG_MEMORY_MIN;
 }
 
-static void start_run(struct config_rewrite *r)
+static void start_rewrite(struct config_rewrite *r)
 {
-    struct run *run = &r->run;
+    struct rewrite_run *run = &r->run;
 
     r->n_started++;
-    *run = (struct run){.path = r->config->config_file};
+    *run = (struct rewrite_run){.path = r->config->config_file};
     memcpy(run->entries, r->entries, sizeof run->entries);
-    if (memory_is_valid(&run->entries[SETTING_MEMORY])) {
-        const int error = pthread_create(&r->thread, NULL, run_thread, run);
+    if (is_memory_limit_valid(&run->entries[SETTING_MEMORY])) {
+        const int error = pthread_create(&r->thread, NULL, config_rewrite_thread_main, run);
         if (error == 0) return;
         snprintf(run->error, sizeof run->error, "cannot start a thread: %s", strerror(error));
     } else {
@@ -162,7 +163,7 @@ static void start_run(struct config_rewrite *r)
                  "unlimited",
                  run->entries[SETTING_MEMORY].value);
     }
-    finish_run(r);
+    finish_rewrite(r);
 }
 
 const char *config_rewrite_poll(struct config_rewrite *r, uint64_t *request)
@@ -171,13 +172,13 @@ const char *config_rewrite_poll(struct config_rewrite *r, uint64_t *request)
     if (*request == 0) *request = r->n_started + 1;
     if (r->n_finished < r->n_started && atomic_load(&r->run.is_done)) {
         check(pthread_join(r->thread, NULL) == 0);
-        finish_run(r);
+        finish_rewrite(r);
     }
-    if (r->n_finished == r->n_started && r->n_finished < *request) start_run(r);
+    if (r->n_finished == r->n_started && r->n_finished < *request) start_rewrite(r);
     return r->n_finished >= *request ? r->reply : NULL;
 }
 
-void config_rewrite_note(struct config_rewrite *r, enum setting_id id, const char *value)
+void config_rewrite_record_change(struct config_rewrite *r, enum setting_id id, const char *value)
 {
     r->entries[id].is_unsaved = true;
     snprintf(r->entries[id].value, sizeof r->entries[id].value, "%s", value);

@@ -19,7 +19,7 @@ struct config_rewrite;
 struct config_rewrite *config_rewrite_new(const struct config *c, const struct log *log);
 /* Records that CONFIG SET changed a setting. `value` has the syntax of the file, but no
  * quotes. */
-void config_rewrite_note(struct config_rewrite *r, enum setting_id id, const char *value);
+void config_rewrite_record_change(struct config_rewrite *r, enum setting_id id, const char *value);
 /* Starts or continues one request. *request must be 0 in the first call. Returns NULL
  * while the request is in progress, and then its reply, which starts with "OK" or "ERR"
  * and is valid until the next call. */

@@ -12,7 +12,7 @@ static const struct redis_directive directives[] = {
 #define COMMAND(list, how) {DIRECTIVE_COMMAND, list, how, .advice = "remove it; " how},
 #define UNNECESSARY(list, why) {DIRECTIVE_UNNECESSARY, list, why, .advice = "remove it; " why},
 #define UNSUPPORTED(list, value, how)                                                              \
-    {DIRECTIVE_UNSUPPORTED, list, how, "remove it; " how, .harmless = (value)},
+    {DIRECTIVE_UNSUPPORTED, list, how, "remove it; " how, .harmless_value = (value)},
 #include "host/config/redis_directive.def"
 };
 

@@ -31,7 +31,7 @@ struct redis_directive {
     const char *setting;
     enum directive_unit unit;
     /* For DIRECTIVE_UNSUPPORTED: the value with which Redis behaves like sennit. */
-    const char *harmless;
+    const char *harmless_value;
 };
 
 /* Returns row `i` of the table, or NULL after the last row. */

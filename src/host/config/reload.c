@@ -12,13 +12,13 @@
 #include "host/config/text_file.h"
 #include "host/os/allocation.h"
 
-static const char *const labels[RELOAD_KINDS] = {
+static const char *const info_prefixes[RELOAD_KINDS] = {
     [RELOAD_TLS] = "tls",
     [RELOAD_PASSWORDS] = "password",
     [RELOAD_CLUSTER_SECRETS] = "cluster_secret",
 };
 
-struct group {
+struct reload_group {
     struct reloader reloader; /* `load` is NULL if the group has no reloader. */
     bool is_requested;
     uint64_t n_changes, n_failures;
@@ -27,14 +27,14 @@ struct group {
 };
 
 /* The thread owns this struct until it sets `is_done`. */
-struct run {
+struct reload_run {
     struct config config;
-    bool is_for_client;
-    struct part {
+    bool is_config_set;
+    struct reload_result {
         bool is_included;
         void *loaded;
-        struct config_error why;
-    } parts[RELOAD_KINDS];
+        struct config_error error;
+    } results[RELOAD_KINDS];
     atomic_bool is_done;
 };
 
@@ -43,8 +43,8 @@ struct reload {
     const struct log *log;
     void (*wake)(void *ctx);
     void *wake_ctx;
-    struct group groups[RELOAD_KINDS];
-    struct run run;
+    struct reload_group groups[RELOAD_KINDS];
+    struct reload_run run;
     pthread_t thread;
     bool is_running;
     /* The CONFIG SET whose run is active or whose reply has not been fetched, or 0. */
@@ -53,14 +53,15 @@ struct reload {
     char reply[CONFIG_ERROR_MAX + 64]; /* Empty until that run has ended. */
 };
 
-static void *run_thread(void *ctx)
+static void *reload_thread_main(void *ctx)
 {
     struct reload *r = ctx;
 
     for (enum reload_kind k = 0; k < RELOAD_KINDS; k++) {
-        const struct reloader *by = &r->groups[k].reloader;
-        struct part *part = &r->run.parts[k];
-        if (part->is_included) part->loaded = by->load(by->ctx, &r->run.config, &part->why);
+        const struct reloader *reloader = &r->groups[k].reloader;
+        struct reload_result *result = &r->run.results[k];
+        if (result->is_included)
+            result->loaded = reloader->load(reloader->ctx, &r->run.config, &result->error);
     }
     atomic_store(&r->run.is_done, true);
     r->wake(r->wake_ctx);
@@ -69,156 +70,159 @@ static void *run_thread(void *ctx)
 
 /* ---- ending a run ---- */
 
-static void install(struct reload *r, enum reload_kind kind)
+static void install_loaded_files(struct reload *r, enum reload_kind kind)
 {
-    struct group *g = &r->groups[kind];
-    const bool changed = g->reloader.install(g->reloader.ctx, r->run.parts[kind].loaded);
+    struct reload_group *g = &r->groups[kind];
+    const bool changed = g->reloader.install(g->reloader.ctx, r->run.results[kind].loaded);
 
     g->n_changes += changed;
-    if (changed || g->error[0] != 0) log_linef(r->log, LOG_INFO, "reloaded %s", g->reloader.what);
+    if (changed || g->error[0] != 0)
+        log_linef(r->log, LOG_INFO, "reloaded %s", g->reloader.description);
     g->error[0] = 0;
 }
 
 /* Records a failure. The text is escaped, because INFO shows it on one line. */
-static void note_failure(struct reload *r, enum reload_kind kind)
+static void record_reload_failure(struct reload *r, enum reload_kind kind)
 {
-    struct group *g = &r->groups[kind];
-    struct bytes why = bytes_of_str(r->run.parts[kind].why.text);
+    struct reload_group *g = &r->groups[kind];
+    struct bytes why = bytes_of_str(r->run.results[kind].error.text);
     char text[CONFIG_ERROR_MAX];
 
     text[utf8_escape(&why, text, sizeof text - 1)] = 0;
     g->n_failures++;
     if (strcmp(g->error, text) != 0)
         log_linef(r->log, LOG_ERROR, "cannot reload %s: %s; the previous state stays in use",
-                  g->reloader.what, text);
+                  g->reloader.description, text);
     memcpy(g->error, text, sizeof text);
-    if (g->reloader.failed != NULL) g->reloader.failed(g->reloader.ctx, text);
+    if (g->reloader.on_failure != NULL) g->reloader.on_failure(g->reloader.ctx, text);
 }
 
-static void finish_requested(struct reload *r)
+static void install_each_result(struct reload *r)
 {
     for (enum reload_kind k = 0; k < RELOAD_KINDS; k++) {
-        if (r->run.parts[k].loaded != NULL)
-            install(r, k);
-        else if (r->run.parts[k].is_included)
-            note_failure(r, k);
+        if (r->run.results[k].loaded != NULL)
+            install_loaded_files(r, k);
+        else if (r->run.results[k].is_included)
+            record_reload_failure(r, k);
     }
 }
 
-static void discard_all(struct reload *r)
+static void discard_loaded_files(struct reload *r)
 {
     for (enum reload_kind k = 0; k < RELOAD_KINDS; k++)
-        if (r->run.parts[k].loaded != NULL) r->groups[k].reloader.discard(r->run.parts[k].loaded);
+        if (r->run.results[k].loaded != NULL)
+            r->groups[k].reloader.discard(r->run.results[k].loaded);
 }
 
-static void refuse(struct reload *r, const char *why)
+static void set_error_reply(struct reload *r, const char *why)
 {
     snprintf(r->reply, sizeof r->reply, "ERR CONFIG SET failed: %s; nothing was changed", why);
 }
 
-static void finish_for_client(struct reload *r)
+static void finish_config_set_reload(struct reload *r)
 {
     for (enum reload_kind k = 0; k < RELOAD_KINDS; k++) {
-        const struct part *part = &r->run.parts[k];
-        if (!part->is_included || part->loaded != NULL) continue;
+        const struct reload_result *result = &r->run.results[k];
+        if (!result->is_included || result->loaded != NULL) continue;
         r->groups[k].n_failures++;
-        refuse(r, part->why.text);
-        discard_all(r);
+        set_error_reply(r, result->error.text);
+        discard_loaded_files(r);
         return;
     }
     r->config = r->run.config;
-    finish_requested(r);
+    install_each_result(r);
     snprintf(r->reply, sizeof r->reply, "OK");
 }
 
-static void finish(struct reload *r)
+static void finish_reload_run(struct reload *r)
 {
-    if (r->run.is_for_client)
-        finish_for_client(r);
+    if (r->run.is_config_set)
+        finish_config_set_reload(r);
     else
-        finish_requested(r);
+        install_each_result(r);
 }
 
 /* ---- starting a run ---- */
 
-static void prepare(struct reload *r, bool is_for_client)
+static void prepare_reload_run(struct reload *r, bool is_config_set)
 {
     r->run.config = r->config;
-    r->run.is_for_client = is_for_client;
-    memset(r->run.parts, 0, sizeof r->run.parts);
+    r->run.is_config_set = is_config_set;
+    memset(r->run.results, 0, sizeof r->run.results);
     atomic_store(&r->run.is_done, false);
 }
 
-static void start(struct reload *r)
+static void start_reload_thread(struct reload *r)
 {
-    const int error = pthread_create(&r->thread, NULL, run_thread, r);
+    const int error = pthread_create(&r->thread, NULL, reload_thread_main, r);
 
     r->is_running = error == 0;
     if (r->is_running) return;
     for (enum reload_kind k = 0; k < RELOAD_KINDS; k++)
-        snprintf(r->run.parts[k].why.text, CONFIG_ERROR_MAX, "cannot start a thread: %s",
+        snprintf(r->run.results[k].error.text, CONFIG_ERROR_MAX, "cannot start a thread: %s",
                  strerror(error));
-    finish(r);
+    finish_reload_run(r);
 }
 
-static void start_requested(struct reload *r)
+static void start_requested_reloads(struct reload *r)
 {
     bool any = false;
 
     if (r->is_running) return;
-    prepare(r, false);
+    prepare_reload_run(r, false);
     for (enum reload_kind k = 0; k < RELOAD_KINDS; k++) {
-        struct group *g = &r->groups[k];
-        r->run.parts[k].is_included = g->is_requested && g->reloader.load != NULL;
-        any |= r->run.parts[k].is_included;
+        struct reload_group *g = &r->groups[k];
+        r->run.results[k].is_included = g->is_requested && g->reloader.load != NULL;
+        any |= r->run.results[k].is_included;
         g->is_requested = false;
     }
-    if (any) start(r);
+    if (any) start_reload_thread(r);
 }
 
 /* Applies one value of CONFIG SET to the configuration of the prepared run. */
-static bool take_value(struct reload *r, const struct setting *at, struct bytes value,
-                       struct config_error *why)
+static bool apply_config_set_value(struct reload *r, const struct setting *setting,
+                                   struct bytes value, struct config_error *why)
 {
     const struct config_source source = {CONFIG_FROM_FLAG, 0};
-    const enum setting_id id = (enum setting_id)(at - settings);
+    const enum setting_id id = (enum setting_id)(setting - settings);
     char current[CONFIG_PATH_MAX + 1];
     /* CONFIG REWRITE must be able to save the value. */
-    bool is_line = plain_is_text(value);
+    bool is_single_line = text_is_printable(value);
 
     for (size_t i = 0; i < value.len; i++)
-        is_line &= value.at[i] >= ' ';
-    config_value(&r->config, id, current, sizeof current);
+        is_single_line &= value.at[i] >= ' ';
+    config_format_value(&r->config, id, current, sizeof current);
     /* Setting the current value succeeds also if there is nothing to reload. */
     if (bytes_equal(value, bytes_of_str(current)) &&
-        (value.len == 0 || r->groups[at->reloads].reloader.load == NULL))
+        (value.len == 0 || r->groups[setting->reloads].reloader.load == NULL))
         return true;
-    if (!is_line || r->groups[at->reloads].reloader.load == NULL) {
+    if (!is_single_line || r->groups[setting->reloads].reloader.load == NULL) {
         snprintf(why->text, sizeof why->text,
-                 !is_line ? "the value of %s must be UTF-8 without control characters"
-                          : "%s is not in use; turning it on needs a restart",
-                 at->name);
+                 !is_single_line ? "the value of %s must be UTF-8 without control characters"
+                                 : "%s is not in use; turning it on needs a restart",
+                 setting->name);
         return false;
     }
-    r->run.parts[at->reloads].is_included = true;
-    return (at->kind == SETTING_IS_PASSPHRASE && bytes_equal(value, BYTES_OF(SETTING_HIDDEN))) ||
+    r->run.results[setting->reloads].is_included = true;
+    return (setting->kind == SETTING_IS_PASSPHRASE &&
+            bytes_equal(value, BYTES_OF(SETTING_HIDDEN))) ||
            config_set_value(&r->run.config, id, source, value, why);
 }
 
-static void start_for_client(struct reload *r, const struct bytes *pairs, uint32_t n)
+static void start_config_set_reload(struct reload *r, const struct bytes *pairs, uint32_t n)
 {
     struct config_error why;
 
     r->reply[0] = 0;
-    prepare(r, true);
+    prepare_reload_run(r, true);
     for (uint32_t i = 0; i < n; i += 2) {
-        const struct setting *at = setting_find(pairs[i]);
-        if (at == NULL || at->reloads == RELOAD_NONE) continue;
-        if (take_value(r, at, pairs[i + 1], &why)) continue;
-        refuse(r, why.text);
+        const struct setting *setting = setting_find(pairs[i]);
+        if (setting == NULL || setting->reloads == RELOAD_NONE) continue;
+        if (apply_config_set_value(r, setting, pairs[i + 1], &why)) continue;
+        set_error_reply(r, why.text);
         return;
     }
-    start(r);
+    start_reload_thread(r);
 }
 
 /* ---- entry points ---- */
@@ -226,22 +230,23 @@ static void start_for_client(struct reload *r, const struct bytes *pairs, uint32
 void reload_request(struct reload *r, enum reload_kind kind)
 {
     r->groups[kind].is_requested = true;
-    start_requested(r);
+    start_requested_reloads(r);
 }
 
 void reload_request_all(struct reload *r)
 {
     for (enum reload_kind k = 0; k < RELOAD_KINDS; k++)
         r->groups[k].is_requested = true;
-    start_requested(r);
+    start_requested_reloads(r);
 }
 
-const char *reload_poll(struct reload *r, const struct bytes *pairs, uint32_t n, uint64_t *request)
+const char *reload_poll_config_set(struct reload *r, const struct bytes *pairs, uint32_t n,
+                                   uint64_t *request)
 {
     if (*request == 0) {
         if (r->is_running || r->request != 0) return NULL;
         *request = r->request = ++r->n_requests;
-        start_for_client(r, pairs, n);
+        start_config_set_reload(r, pairs, n);
     }
     check(*request == r->request);
     if (r->reply[0] == 0) return NULL;
@@ -262,12 +267,13 @@ bool reload_is_done(const struct reload *r)
 void reload_finish(struct reload *r)
 {
     check(pthread_join(r->thread, NULL) == 0);
-    finish(r);
+    finish_reload_run(r);
     r->is_running = false;
-    start_requested(r);
+    start_requested_reloads(r);
 }
 
-static bool group_text(const struct group *g, const char *name, char *out, size_t out_bytes)
+static bool get_group_info_field(const struct reload_group *g, const char *name, char *out,
+                                 size_t out_bytes)
 {
     uint64_t number;
 
@@ -283,18 +289,18 @@ static bool group_text(const struct group *g, const char *name, char *out, size_
     return snprintf(out, out_bytes, "%llu", (unsigned long long)number) > 0;
 }
 
-bool reload_text(const struct reload *r, const char *name, char *out, size_t out_bytes)
+bool reload_get_info_field(const struct reload *r, const char *name, char *out, size_t out_bytes)
 {
     for (enum reload_kind k = RELOAD_NONE + 1; k < RELOAD_KINDS; k++) {
         if (r->groups[k].reloader.load == NULL) continue;
-        const size_t len = strlen(labels[k]);
-        if (strncmp(name, labels[k], len) == 0)
-            return group_text(&r->groups[k], name + len, out, out_bytes);
+        const size_t len = strlen(info_prefixes[k]);
+        if (strncmp(name, info_prefixes[k], len) == 0)
+            return get_group_info_field(&r->groups[k], name + len, out, out_bytes);
     }
     return false;
 }
 
-const struct config *reload_config(const struct reload *r)
+const struct config *reload_current_config(const struct reload *r)
 {
     return &r->config;
 }
@@ -322,7 +328,7 @@ void reload_free(struct reload *r)
 {
     if (r->is_running) {
         check(pthread_join(r->thread, NULL) == 0);
-        discard_all(r);
+        discard_loaded_files(r);
     }
     free(r);
 }

@@ -7,7 +7,7 @@
  * is invalid, the previous content of its whole group stays in use.
  *
  *   SIGHUP, timers  reload_request(). The groups succeed or fail separately.
- *   CONFIG SET      reload_poll(). The run uses a copy of the configuration with the new
+ *   CONFIG SET      reload_poll_config_set(). The run uses a copy of the configuration with the new
  *                   values. The copy and the files take effect together, or not at all.
  *
  * Only the event loop's thread calls these functions. */
@@ -17,7 +17,7 @@
 #include "host/os/log.h"
 
 struct reloader {
-    const char *what; /* Names the files in log lines, such as "the password files". */
+    const char *description; /* Names the files in log lines, such as "the password files". */
     /* Reads and checks the files, on another thread. Returns NULL after a failure. No
      * install() runs meanwhile. */
     void *(*load)(void *ctx, const struct config *c, struct config_error *why);
@@ -27,27 +27,28 @@ struct reloader {
     /* Frees a result of load() that is not installed. */
     void (*discard)(void *loaded);
     /* Reports that a run of reload_request() has failed. May be NULL. */
-    void (*failed)(void *ctx, const char *why);
+    void (*on_failure)(void *ctx, const char *why);
     void *ctx;
 };
 
 struct reload;
 
 /* Returns the state for a server that has started with the configuration `c`. The thread
- * of a run calls wake(ctx) when reload_is_done() has become true. */
+ * of a run calls signal_eventfd(ctx) when reload_is_done() has become true. */
 struct reload *reload_new(const struct config *c, const struct log *log, void (*wake)(void *ctx),
                           void *ctx);
 /* Sets the reloader of a group. CONFIG SET fails for a group that has none. */
 void reload_register(struct reload *r, enum reload_kind kind, const struct reloader *reloader);
 /* Returns the configuration with the current values of the settings that reload files. */
-const struct config *reload_config(const struct reload *r);
+const struct config *reload_current_config(const struct reload *r);
 
 /* Schedules reloading one group. */
 void reload_request(struct reload *r, enum reload_kind kind);
 /* Schedules reloading every group. */
 void reload_request_all(struct reload *r);
 /* Implements server_config.config_reload. The reply is valid until the next call. */
-const char *reload_poll(struct reload *r, const struct bytes *pairs, uint32_t n, uint64_t *request);
+const char *reload_poll_config_set(struct reload *r, const struct bytes *pairs, uint32_t n,
+                                   uint64_t *request);
 
 /* Returns whether a run has ended and awaits reload_finish(). */
 bool reload_is_done(const struct reload *r);
@@ -59,6 +60,6 @@ void reload_finish(struct reload *r);
 /* Writes the value GROUP_reloads, GROUP_reload_failures, GROUP_reload_failed or
  * GROUP_reload_error, where GROUP is tls, password or cluster_secret. Returns false if
  * there is no such value. */
-bool reload_text(const struct reload *r, const char *name, char *out, size_t out_bytes);
+bool reload_get_info_field(const struct reload *r, const char *name, char *out, size_t out_bytes);
 /* Waits for the active run, if any, and frees the state. */
 void reload_free(struct reload *r);

@@ -19,7 +19,7 @@
 
 enum { LOCK_WAIT_MS = 5000, LOCK_RETRY_MS = 10 };
 
-static const char *remedy(int error)
+static const char *replace_error_remedy(int error)
 {
     if (error == EACCES || error == EPERM)
         return "the server's user must own the file and be able to write to its "
@@ -35,16 +35,16 @@ static const char *remedy(int error)
 }
 
 /* Describes the failure of a system call, from errno. Returns false. */
-static bool fail(struct replace_file *f, const char *action, const char *path)
+static bool fail_with_errno(struct replace_file *f, const char *action, const char *path)
 {
     const int error = errno;
 
     snprintf(f->error, sizeof f->error, "cannot %s %.400s: %s; %s", action, path, strerror(error),
-             remedy(error));
+             replace_error_remedy(error));
     return false;
 }
 
-static bool refuse(struct replace_file *f, const char *reason)
+static bool fail_with_reason(struct replace_file *f, const char *reason)
 {
     snprintf(f->error, sizeof f->error, "%.400s %s", f->path, reason);
     return false;
@@ -58,12 +58,12 @@ static bool lock_directory(struct replace_file *f)
     slash[slash == f->directory] = 0;
 
     f->directory_fd = open(f->directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    if (f->directory_fd < 0) return fail(f, "open the directory", f->directory);
+    if (f->directory_fd < 0) return fail_with_errno(f, "open the directory", f->directory);
     for (int waited_ms = 0; waited_ms < LOCK_WAIT_MS; waited_ms += LOCK_RETRY_MS) {
         if (flock(f->directory_fd, LOCK_EX | LOCK_NB) == 0 || errno != EWOULDBLOCK) return true;
         usleep(LOCK_RETRY_MS * 1000);
     }
-    return refuse(f, "is in a directory that another process has locked; try again");
+    return fail_with_reason(f, "is in a directory that another process has locked; try again");
 }
 
 bool replace_file_begin(struct replace_file *f, const char *path, size_t bytes_max,
@@ -74,21 +74,21 @@ bool replace_file_begin(struct replace_file *f, const char *path, size_t bytes_m
 
     *f = (struct replace_file){.fd = -1, .directory_fd = -1};
     snprintf(f->path, sizeof f->path, "%s", path);
-    if (stat(path, &f->before) != 0) return fail(f, "read", path);
-    if (!S_ISREG(f->before.st_mode)) return refuse(f, "is not a regular file");
-    if (realpath(path, f->path) == NULL) return fail(f, "read", path);
+    if (stat(path, &f->before) != 0) return fail_with_errno(f, "read", path);
+    if (!S_ISREG(f->before.st_mode)) return fail_with_reason(f, "is not a regular file");
+    if (realpath(path, f->path) == NULL) return fail_with_errno(f, "read", path);
     if (!lock_directory(f)) return false;
     f->fd = open(f->path, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
-    if (f->fd < 0 || fstat(f->fd, &f->before) != 0) return fail(f, "read", f->path);
+    if (f->fd < 0 || fstat(f->fd, &f->before) != 0) return fail_with_errno(f, "read", f->path);
     while ((n = read(f->fd, chunk, sizeof chunk)) > 0) {
         buf_put(content, chunk, (size_t)n);
-        if (content->len > bytes_max) return refuse(f, "is too large");
+        if (content->len > bytes_max) return fail_with_reason(f, "is too large");
     }
-    return n == 0 || fail(f, "read", f->path);
+    return n == 0 || fail_with_errno(f, "read", f->path);
 }
 
 /* Copies the extended attributes that this process may read and set. */
-static void copy_attributes(int from, int to)
+static void copy_extended_attributes(int from, int to)
 {
     char names[XATTR_LIST_MAX], value[XATTR_SIZE_MAX];
     const ssize_t names_len = flistxattr(from, names, sizeof names);
@@ -101,25 +101,26 @@ static void copy_attributes(int from, int to)
     }
 }
 
-static bool write_temporary(struct replace_file *f, int fd, struct bytes content)
+static bool write_temporary_file(struct replace_file *f, int fd, struct bytes content)
 {
     struct stat created;
 
-    if (fstat(fd, &created) != 0) return fail(f, "write", f->path);
+    if (fstat(fd, &created) != 0) return fail_with_errno(f, "write", f->path);
     if ((created.st_uid != f->before.st_uid || created.st_gid != f->before.st_gid) &&
         fchown(fd, f->before.st_uid, f->before.st_gid) != 0)
-        return fail(f, "keep the owner and group of", f->path);
-    copy_attributes(f->fd, fd);
-    if (fchmod(fd, f->before.st_mode & 07777) != 0) return fail(f, "keep the mode of", f->path);
+        return fail_with_errno(f, "keep the owner and group of", f->path);
+    copy_extended_attributes(f->fd, fd);
+    if (fchmod(fd, f->before.st_mode & 07777) != 0)
+        return fail_with_errno(f, "keep the mode of", f->path);
     for (size_t done = 0; done < content.len;) {
         const ssize_t n = write(fd, content.at + done, content.len - done);
-        if (n < 0 && errno != EINTR) return fail(f, "write", f->path);
+        if (n < 0 && errno != EINTR) return fail_with_errno(f, "write", f->path);
         if (n > 0) done += (size_t)n;
     }
-    return fsync(fd) == 0 || fail(f, "sync", f->path);
+    return fsync(fd) == 0 || fail_with_errno(f, "sync", f->path);
 }
 
-static bool check_unchanged(struct replace_file *f)
+static bool check_file_unchanged(struct replace_file *f)
 {
     struct stat now;
 
@@ -127,7 +128,7 @@ static bool check_unchanged(struct replace_file *f)
         now.st_size == f->before.st_size && now.st_ctim.tv_sec == f->before.st_ctim.tv_sec &&
         now.st_ctim.tv_nsec == f->before.st_ctim.tv_nsec)
         return true;
-    return refuse(f, "was changed by another program during the rewrite; try again");
+    return fail_with_reason(f, "was changed by another program during the rewrite; try again");
 }
 
 bool replace_file_commit(struct replace_file *f, struct bytes content)
@@ -135,23 +136,24 @@ bool replace_file_commit(struct replace_file *f, struct bytes content)
     char temporary[PATH_MAX + 64];
 
     /* A rename would succeed even for a file that the operator has made read-only. */
-    if (access(f->path, W_OK) != 0) return fail(f, "write", f->path);
+    if (access(f->path, W_OK) != 0) return fail_with_errno(f, "write", f->path);
     /* ThreadSanitizer does not know mkostemp(), and would mistake its descriptor for the
      * closed socket that had the same number. */
     snprintf(temporary, sizeof temporary, "%s/.sennit-rewrite-%016" PRIx64, f->directory,
              entropy_u64());
     const int fd = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
-    if (fd < 0) return fail(f, "create a file in", f->directory);
+    if (fd < 0) return fail_with_errno(f, "create a file in", f->directory);
 
-    const bool renamed = write_temporary(f, fd, content) && check_unchanged(f) &&
-                         (rename(temporary, f->path) == 0 || fail(f, "replace", f->path));
+    const bool renamed = write_temporary_file(f, fd, content) && check_file_unchanged(f) &&
+                         (rename(temporary, f->path) == 0 ||
+                          fail_with_errno(f, "replace", f->path));
     close(fd);
     if (!renamed) {
         unlink(temporary);
         return false;
     }
     return fsync(f->directory_fd) == 0 || errno == EINVAL ||
-           fail(f, "sync the replaced file's directory", f->directory);
+           fail_with_errno(f, "sync the replaced file's directory", f->directory);
 }
 
 void replace_file_end(struct replace_file *f)

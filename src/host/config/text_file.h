@@ -2,7 +2,7 @@
 /* Reads text files that people edit by hand, in the encodings that editors on any system
  * produce.
  *
- *      file ─► plain_decode() ─► plain_line() ─► plain_value()
+ *      file ─► text_file_decode() ─► text_next_line() ─► text_parse_value()
  *
  * A line ends with LF, CR LF or CR. The last line needs no line ending.
  *
@@ -16,25 +16,25 @@
 
 #include "base/buf.h"
 
-/* Size of the output buffer that plain_decode() needs for `len` input bytes. */
-#define PLAIN_ROOM(len) ((len) / 2 * 3 + 1)
+/* Size of the output buffer that text_file_decode() needs for `len` input bytes. */
+#define TEXT_DECODED_BYTES_MAX(len) ((len) / 2 * 3 + 1)
 /* Removes a byte order mark, and converts the text to UTF-8 if the mark indicates UTF-16.
- * `out` must hold PLAIN_ROOM(in.len) bytes. Returns NULL, or an error message. */
-MUST_USE const char *plain_decode(struct bytes in, uint8_t *out, size_t *len);
-/* Reverses plain_decode(): appends `text` to `out` with the byte order mark and encoding
+ * `out` must hold TEXT_DECODED_BYTES_MAX(in.len) bytes. Returns NULL, or an error message. */
+MUST_USE const char *text_file_decode(struct bytes in, uint8_t *out, size_t *len);
+/* Reverses text_file_decode(): appends `text` to `out` with the byte order mark and encoding
  * of the file `original`. If that file is UTF-16, `text` must be valid UTF-8. */
-void plain_encode_like(struct bytes original, struct bytes text, struct buf *out);
+void text_file_encode_like(struct bytes original, struct bytes text, struct buf *out);
 /* Returns whether `b` is UTF-8 with no control characters except tabs and line
  * endings. */
-bool plain_is_text(struct bytes b);
+bool text_is_printable(struct bytes b);
 /* Sets *line to the next line of *text, without its line ending, and advances *text to
  * the following line. Returns false at the end of the text. */
-MUST_USE bool plain_line(struct bytes *text, struct bytes *line);
+MUST_USE bool text_next_line(struct bytes *text, struct bytes *line);
 /* Returns `b` without leading and trailing whitespace, including no-break spaces. */
-struct bytes plain_trim(struct bytes b);
+struct bytes text_trim(struct bytes b);
 /* Copies `b` to `out`, which must hold b.len bytes, with an ordinary space for each
  * whitespace character. Returns the copy. */
-struct bytes plain_spaces(struct bytes b, uint8_t *out);
+struct bytes text_normalize_spaces(struct bytes b, uint8_t *out);
 /* Extracts the value from the rest of a line by removing quotes and any comment. `out`
  * must hold in.len bytes. Returns NULL, or an error message. */
-MUST_USE const char *plain_value(struct bytes in, uint8_t *out, size_t *len);
+MUST_USE const char *text_parse_value(struct bytes in, uint8_t *out, size_t *len);

@@ -16,7 +16,7 @@
 
 #include "host/os/allocation.h"
 
-bool data_dir_refuse(struct data_dir_error *why, int exit_code, const char *format, ...)
+bool data_dir_error_set(struct data_dir_error *why, int exit_code, const char *format, ...)
 {
     va_list args;
 
@@ -27,7 +27,7 @@ bool data_dir_refuse(struct data_dir_error *why, int exit_code, const char *form
     return false;
 }
 
-static int sync_path(const char *path)
+static int fsync_directory(const char *path)
 {
     const int fd = open(path, O_RDONLY | O_CLOEXEC | O_DIRECTORY);
     if (fd < 0) return errno;
@@ -37,18 +37,19 @@ static int sync_path(const char *path)
 }
 
 /* Creates a directory unless it exists. The parent directory must exist. */
-static bool make_dir(const char *path, struct data_dir_error *why)
+static bool ensure_directory(const char *path, struct data_dir_error *why)
 {
     struct stat st;
 
     if (mkdir(path, 0700) == 0) return true;
     if (errno != EEXIST)
-        return data_dir_refuse(why, 1, "cannot create directory %s: %s", path, strerror(errno));
+        return data_dir_error_set(why, 1, "cannot create directory %s: %s", path, strerror(errno));
     if (stat(path, &st) == 0 && S_ISDIR(st.st_mode)) return true;
-    return data_dir_refuse(why, 2, "%s is not a directory; choose another path with --data", path);
+    return data_dir_error_set(why, 2, "%s is not a directory; choose another path with --data",
+                              path);
 }
 
-static bool make_top(const char *path, struct data_dir_error *why)
+static bool ensure_data_directory(const char *path, struct data_dir_error *why)
 {
     char parent[DATA_DIR_PATH_MAX];
 
@@ -62,31 +63,32 @@ static bool make_top(const char *path, struct data_dir_error *why)
     else
         slash[slash == parent] = 0;
     if (access(parent, F_OK) != 0 && (errno == ENOENT || errno == ENOTDIR))
-        return data_dir_refuse(
+        return data_dir_error_set(
             why, 2, "--data %s: the parent directory does not exist; create it first", path);
-    if (!make_dir(path, why)) return false;
+    if (!ensure_directory(path, why)) return false;
     if (access(path, R_OK | W_OK | X_OK) == 0) return true;
-    return data_dir_refuse(why, 1, "--data %s: %s; this user must be able to read and write it",
-                           path, strerror(errno));
+    return data_dir_error_set(why, 1, "--data %s: %s; this user must be able to read and write it",
+                              path, strerror(errno));
 }
 
-static bool lock(struct data_dir *d, const char *path, struct data_dir_error *why)
+static bool lock_data_directory(struct data_dir *d, const char *path, struct data_dir_error *why)
 {
     char name[DATA_DIR_PATH_MAX + 16], pid[32] = {0};
 
     snprintf(name, sizeof name, "%s/LOCK", path);
     d->lock_fd = open(name, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
-    if (d->lock_fd < 0) return data_dir_refuse(why, 1, "cannot open %s: %s", name, strerror(errno));
+    if (d->lock_fd < 0)
+        return data_dir_error_set(why, 1, "cannot open %s: %s", name, strerror(errno));
     if (flock(d->lock_fd, LOCK_EX | LOCK_NB) != 0) {
         const int error = errno;
-        const ssize_t got = pread(d->lock_fd, pid, sizeof pid - 1, 0);
-        pid[got > 0 ? strcspn(pid, "\n") : 0] = 0;
+        const ssize_t n_read = pread(d->lock_fd, pid, sizeof pid - 1, 0);
+        pid[n_read > 0 ? strcspn(pid, "\n") : 0] = 0;
         if (error != EWOULDBLOCK)
-            return data_dir_refuse(why, 1, "cannot lock %s: %s", name, strerror(error));
-        return data_dir_refuse(why, 1,
-                               "--data %s is in use by another sennit server (process %s); stop "
-                               "that server, or choose another directory",
-                               path, pid[0] != 0 ? pid : "unknown");
+            return data_dir_error_set(why, 1, "cannot lock %s: %s", name, strerror(error));
+        return data_dir_error_set(why, 1,
+                                  "--data %s is in use by another sennit server (process %s); stop "
+                                  "that server, or choose another directory",
+                                  path, pid[0] != 0 ? pid : "unknown");
     }
     const int len = snprintf(pid, sizeof pid, "%ld\n", (long)getpid());
     /* Write the process id to the LOCK file, where the id is only informational. Write
@@ -97,27 +99,27 @@ static bool lock(struct data_dir *d, const char *path, struct data_dir_error *wh
 
 /* Writes the FORMAT file, which holds the version of the directory layout. For atomicity,
  * the text goes to a temporary file, which is synced and then renamed. */
-static int write_format(const char *path, unsigned format)
+static int write_format_file(const char *path, unsigned format)
 {
-    char name[DATA_DIR_PATH_MAX + 16], aside[DATA_DIR_PATH_MAX + 16], text[32];
+    char name[DATA_DIR_PATH_MAX + 16], temp_name[DATA_DIR_PATH_MAX + 16], text[32];
     const int len = snprintf(text, sizeof text, "sennit %u\n", format);
     int error = 0;
 
     snprintf(name, sizeof name, "%s/FORMAT", path);
-    snprintf(aside, sizeof aside, "%s/FORMAT.new", path);
-    const int fd = open(aside, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+    snprintf(temp_name, sizeof temp_name, "%s/FORMAT.new", path);
+    const int fd = open(temp_name, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     if (fd < 0) return errno;
     /* A short write() does not set errno, so preset ENOSPC as the error to report in that
      * case. */
     errno = ENOSPC;
     if (write(fd, text, (size_t)len) != len || fsync(fd) != 0) error = errno;
     close(fd);
-    return error == 0 && rename(aside, name) != 0 ? errno : error;
+    return error == 0 && rename(temp_name, name) != 0 ? errno : error;
 }
 
 int data_dir_set_format(struct data_dir *d, unsigned format)
 {
-    const int error = d->format == format ? 0 : write_format(d->path, format);
+    const int error = d->format == format ? 0 : write_format_file(d->path, format);
 
     if (error == 0) d->format = format;
     return error;
@@ -125,7 +127,7 @@ int data_dir_set_format(struct data_dir *d, unsigned format)
 
 /* Writes a .gitignore, so that a data directory inside a repository is not committed by
  * accident. Errors are ignored. */
-static void hide_from_git(const char *path)
+static void write_gitignore(const char *path)
 {
     static const char all[] = "*\n";
     char name[DATA_DIR_PATH_MAX + 16];
@@ -140,18 +142,18 @@ static void hide_from_git(const char *path)
 /* Returns whether the directory is empty, apart from hidden files, lost+found, a stale
  * admin socket, and the files that an interrupted first start may have created before it
  * wrote the FORMAT file. */
-static bool is_fresh(DIR *dir)
+static bool is_directory_unused(DIR *dir)
 {
-    bool fresh = true;
+    bool is_unused = true;
 
-    for (struct dirent *e; fresh && (e = readdir(dir)) != NULL;)
-        fresh = e->d_name[0] == '.' || strcmp(e->d_name, "LOCK") == 0 ||
-                strcmp(e->d_name, "FORMAT.new") == 0 || strcmp(e->d_name, "admin.sock") == 0 ||
-                strcmp(e->d_name, "lost+found") == 0;
-    return fresh;
+    for (struct dirent *e; is_unused && (e = readdir(dir)) != NULL;)
+        is_unused = e->d_name[0] == '.' || strcmp(e->d_name, "LOCK") == 0 ||
+                    strcmp(e->d_name, "FORMAT.new") == 0 || strcmp(e->d_name, "admin.sock") == 0 ||
+                    strcmp(e->d_name, "lost+found") == 0;
+    return is_unused;
 }
 
-static bool check_format(struct data_dir *d, const char *path, struct data_dir_error *why)
+static bool check_format_file(struct data_dir *d, const char *path, struct data_dir_error *why)
 {
     char name[DATA_DIR_PATH_MAX + 16], text[32] = {0}, rest = 0;
     unsigned version = 0;
@@ -161,42 +163,44 @@ static bool check_format(struct data_dir *d, const char *path, struct data_dir_e
     if (fd < 0 && errno == ENOENT) {
         DIR *dir = opendir(path);
         if (dir == NULL)
-            return data_dir_refuse(why, 1, "cannot list %s: %s", path, strerror(errno));
-        d->is_new = is_fresh(dir);
+            return data_dir_error_set(why, 1, "cannot list %s: %s", path, strerror(errno));
+        d->is_new = is_directory_unused(dir);
         closedir(dir);
         if (d->is_new) {
-            hide_from_git(path);
+            write_gitignore(path);
             d->format = DATA_DIR_FORMAT;
-            const int error = write_format(path, d->format);
+            const int error = write_format_file(path, d->format);
             return error == 0 ||
-                   data_dir_refuse(why, 1, "cannot write %s: %s", name, strerror(error));
+                   data_dir_error_set(why, 1, "cannot write %s: %s", name, strerror(error));
         }
-        return data_dir_refuse(why, 2,
-                               "--data %s is not a sennit data directory: it has files but no "
-                               "FORMAT file; choose an empty or new directory",
-                               path);
+        return data_dir_error_set(why, 2,
+                                  "--data %s is not a sennit data directory: it has files but no "
+                                  "FORMAT file; choose an empty or new directory",
+                                  path);
     }
-    if (fd < 0) return data_dir_refuse(why, 1, "cannot open %s: %s", name, strerror(errno));
-    const ssize_t got = read(fd, text, sizeof text - 1);
+    if (fd < 0) return data_dir_error_set(why, 1, "cannot open %s: %s", name, strerror(errno));
+    const ssize_t n_read = read(fd, text, sizeof text - 1);
     close(fd);
-    if (got < 0) return data_dir_refuse(why, 1, "cannot read %s: %s", name, strerror(errno));
+    if (n_read < 0) return data_dir_error_set(why, 1, "cannot read %s: %s", name, strerror(errno));
     if (sscanf(text, "sennit %9u%c", &version, &rest) != 2 || rest != '\n')
-        return data_dir_refuse(why, 2,
-                               "%s does not contain \"sennit <version>\": the file is corrupt, or "
-                               "this is not a sennit data directory",
-                               name);
+        return data_dir_error_set(
+            why, 2,
+            "%s does not contain \"sennit <version>\": the file is corrupt, or "
+            "this is not a sennit data directory",
+            name);
     if (version > DATA_DIR_FORMAT)
-        return data_dir_refuse(why, 2,
-                               "--data %s has format %u, but this version supports at most format "
-                               "%d; run the newer sennit that wrote the directory",
-                               path, version, DATA_DIR_FORMAT);
+        return data_dir_error_set(
+            why, 2,
+            "--data %s has format %u, but this version supports at most format "
+            "%d; run the newer sennit that wrote the directory",
+            path, version, DATA_DIR_FORMAT);
     d->format = version;
     return true;
 }
 
 /* Parses a file name of exactly the form "wal-%08x". Returns false for any other file,
  * which the server leaves alone. */
-static bool wal_name(const char *name, uint32_t *file)
+static bool parse_wal_file_name(const char *name, uint32_t *file)
 {
     if (strncmp(name, "wal-", 4) != 0 || strlen(name) != 12) return false;
     if (strspn(name + 4, "0123456789abcdef") != 8) return false;
@@ -204,21 +208,22 @@ static bool wal_name(const char *name, uint32_t *file)
     return true;
 }
 
-static bool list_wal(struct data_dir *d, struct data_dir_error *why)
+static bool list_wal_files(struct data_dir *d, struct data_dir_error *why)
 {
     DIR *dir = opendir(d->wal);
-    if (dir == NULL) return data_dir_refuse(why, 1, "cannot list %s: %s", d->wal, strerror(errno));
+    if (dir == NULL)
+        return data_dir_error_set(why, 1, "cannot list %s: %s", d->wal, strerror(errno));
 
-    bool good = true;
+    bool ok = true;
     uint32_t cap = 0;
-    for (struct dirent *e; good && (e = readdir(dir)) != NULL;) {
+    for (struct dirent *e; ok && (e = readdir(dir)) != NULL;) {
         struct stat st;
         uint32_t file;
 
-        if (!wal_name(e->d_name, &file)) continue;
+        if (!parse_wal_file_name(e->d_name, &file)) continue;
         if (fstatat(dirfd(dir), e->d_name, &st, 0) != 0) {
-            good = data_dir_refuse(why, 1, "cannot stat %s/%s: %s", d->wal, e->d_name,
-                                   strerror(errno));
+            ok = data_dir_error_set(why, 1, "cannot stat %s/%s: %s", d->wal, e->d_name,
+                                    strerror(errno));
             break;
         }
         if (d->n_wal_files == cap) {
@@ -229,21 +234,22 @@ static bool list_wal(struct data_dir *d, struct data_dir_error *why)
         d->wal_files[d->n_wal_files++] = (struct wal_file){file, (uint64_t)st.st_size};
     }
     closedir(dir);
-    return good;
+    return ok;
 }
 
 bool data_dir_open(struct data_dir *d, const char *path, struct data_dir_error *why)
 {
     *d = (struct data_dir){.lock_fd = -1};
     if (strlen(path) > DATA_DIR_PATH_MAX - 64)
-        return data_dir_refuse(why, 2, "--data: the path is too long");
+        return data_dir_error_set(why, 2, "--data: the path is too long");
     snprintf(d->wal, sizeof d->wal, "%s/wal", path);
     snprintf(d->store, sizeof d->store, "%s/store", path);
     snprintf(d->rollback, sizeof d->rollback, "%s/rollback", path);
     snprintf(d->admin_socket, sizeof d->admin_socket, "%s/admin.sock", path);
 
-    if (make_top(path, why) && lock(d, path, why) && check_format(d, path, why) &&
-        make_dir(d->wal, why) && make_dir(d->store, why) && list_wal(d, why)) {
+    if (ensure_data_directory(path, why) && lock_data_directory(d, path, why) &&
+        check_format_file(d, path, why) && ensure_directory(d->wal, why) &&
+        ensure_directory(d->store, why) && list_wal_files(d, why)) {
         if (realpath(path, d->path) == NULL) snprintf(d->path, sizeof d->path, "%s", path);
         return true;
     }
@@ -257,7 +263,7 @@ bool data_dir_open_existing(struct data_dir *d, const char *path, struct data_di
 
     snprintf(format, sizeof format, "%.*s/FORMAT", DATA_DIR_PATH_MAX, path);
     if (access(format, F_OK) != 0 && (errno == ENOENT || errno == ENOTDIR))
-        return data_dir_refuse(why, 2, "%s is not a sennit data directory", path);
+        return data_dir_error_set(why, 2, "%s is not a sennit data directory", path);
     return data_dir_open(d, path, why);
 }
 
@@ -265,16 +271,16 @@ bool data_dir_open_existing(struct data_dir *d, const char *path, struct data_di
  * created (`mkdir -p`, `sennit up`) and could otherwise vanish in a power failure. Skips
  * an ancestor that this user cannot read or that cannot be synced. Returns 0 or an
  * errno. */
-static int sync_above(const char *path)
+static int fsync_ancestor_directories(const char *path)
 {
-    char above[DATA_DIR_PATH_MAX];
+    char ancestor[DATA_DIR_PATH_MAX];
     int error = 0;
 
-    snprintf(above, sizeof above, "%s", path);
-    for (char *slash; error == 0 && (slash = strrchr(above, '/')) != NULL;) {
-        const bool is_root = slash == above;
+    snprintf(ancestor, sizeof ancestor, "%s", path);
+    for (char *slash; error == 0 && (slash = strrchr(ancestor, '/')) != NULL;) {
+        const bool is_root = slash == ancestor;
         slash[is_root] = 0;
-        error = sync_path(above);
+        error = fsync_directory(ancestor);
         if (error == EACCES || error == EINVAL || error == EROFS) error = 0;
         if (is_root) break;
     }
@@ -283,12 +289,12 @@ static int sync_above(const char *path)
 
 bool data_dir_sync(const struct data_dir *d, struct data_dir_error *why)
 {
-    int error = sync_path(d->store);
+    int error = fsync_directory(d->store);
 
-    if (error == 0) error = sync_path(d->path);
-    if (error == 0 && d->n_wal_files == 0) error = sync_above(d->path);
+    if (error == 0) error = fsync_directory(d->path);
+    if (error == 0 && d->n_wal_files == 0) error = fsync_ancestor_directories(d->path);
     if (error == 0) return true;
-    return data_dir_refuse(why, 1, "cannot sync directory %s: %s", d->path, strerror(error));
+    return data_dir_error_set(why, 1, "cannot sync directory %s: %s", d->path, strerror(error));
 }
 
 void data_dir_close(struct data_dir *d)

@@ -47,7 +47,7 @@ MUST_USE bool data_dir_open_existing(struct data_dir *d, const char *path,
 /* Replaces the FORMAT file, unless it has that format. Returns 0 or an errno. */
 int data_dir_set_format(struct data_dir *d, unsigned format);
 /* Fills in `why`, and returns false. */
-bool data_dir_refuse(struct data_dir_error *why, int exit_code, const char *format, ...)
+bool data_dir_error_set(struct data_dir_error *why, int exit_code, const char *format, ...)
     PRINTF_LIKE(3, 4);
 /* Syncs the directories, so that their entries survive a power failure. Call this after
  * the storage engine has created its files. On failure, returns false and fills in

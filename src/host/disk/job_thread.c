@@ -12,16 +12,16 @@
 
 /* A FIFO queue of jobs. Removal shifts the array. That is cheap, because each shard's
  * store has at most one job, so the queue is short. */
-struct queue {
-    struct job_done *at;
+struct job_queue {
+    struct job_result *at;
     size_t len, cap;
 };
 
 struct job_thread {
-    pthread_mutex_t lock; /* Protects both queues and `stopping`. */
-    pthread_cond_t work;
-    struct queue todo, done;
-    bool stopping;
+    pthread_mutex_t lock; /* Protects both queues and `is_stopping`. */
+    pthread_cond_t has_work;
+    struct job_queue pending, done;
+    bool is_stopping;
 
     struct job_engine engine;
     void (*notify)(void *ctx);
@@ -29,7 +29,7 @@ struct job_thread {
     pthread_t thread;
 };
 
-static void queue_put(struct queue *q, struct job_done v)
+static void job_queue_push(struct job_queue *q, struct job_result v)
 {
     if (q->len == q->cap) {
         q->cap = q->cap == 0 ? 16 : q->cap * 2;
@@ -39,7 +39,7 @@ static void queue_put(struct queue *q, struct job_done v)
     q->at[q->len++] = v;
 }
 
-static bool queue_take(struct queue *q, struct job_done *v)
+static bool job_queue_pop(struct job_queue *q, struct job_result *v)
 {
     if (q->len == 0) return false;
     *v = q->at[0];
@@ -49,33 +49,33 @@ static bool queue_take(struct queue *q, struct job_done *v)
     return true;
 }
 
-static void *work(void *arg)
+static void *job_thread_main(void *arg)
 {
     struct job_thread *t = arg;
-    struct job_done next;
+    struct job_result next;
 
-    priority_lower();
+    thread_lower_priority();
     for (;;) {
         check(pthread_mutex_lock(&t->lock) == 0);
-        while (t->todo.len == 0 && !t->stopping)
-            check(pthread_cond_wait(&t->work, &t->lock) == 0);
-        const bool found = queue_take(&t->todo, &next);
+        while (t->pending.len == 0 && !t->is_stopping)
+            check(pthread_cond_wait(&t->has_work, &t->lock) == 0);
+        const bool found = job_queue_pop(&t->pending, &next);
         check(pthread_mutex_unlock(&t->lock) == 0);
         if (!found) return NULL;
 
         next.error = t->engine.run(t->engine.ctx, next.job);
         check(pthread_mutex_lock(&t->lock) == 0);
-        queue_put(&t->done, next);
+        job_queue_push(&t->done, next);
         check(pthread_mutex_unlock(&t->lock) == 0);
         t->notify(t->ctx);
     }
 }
 
-static void free_all(struct job_thread *t)
+static void job_thread_free(struct job_thread *t)
 {
-    check(pthread_cond_destroy(&t->work) == 0);
+    check(pthread_cond_destroy(&t->has_work) == 0);
     check(pthread_mutex_destroy(&t->lock) == 0);
-    free(t->todo.at);
+    free(t->pending.at);
     free(t->done.at);
     free(t);
 }
@@ -89,10 +89,10 @@ struct job_thread *job_thread_start(struct job_engine engine, void (*notify)(voi
     t->notify = notify;
     t->ctx = ctx;
     check(pthread_mutex_init(&t->lock, NULL) == 0);
-    check(pthread_cond_init(&t->work, NULL) == 0);
-    const int error = pthread_create(&t->thread, NULL, work, t);
+    check(pthread_cond_init(&t->has_work, NULL) == 0);
+    const int error = pthread_create(&t->thread, NULL, job_thread_main, t);
     if (error == 0) return t;
-    free_all(t);
+    job_thread_free(t);
     errno = error;
     return NULL;
 }
@@ -100,15 +100,15 @@ struct job_thread *job_thread_start(struct job_engine engine, void (*notify)(voi
 void job_thread_push(struct job_thread *t, struct kv_job *job)
 {
     check(pthread_mutex_lock(&t->lock) == 0);
-    queue_put(&t->todo, (struct job_done){job, 0});
-    check(pthread_cond_signal(&t->work) == 0);
+    job_queue_push(&t->pending, (struct job_result){job, 0});
+    check(pthread_cond_signal(&t->has_work) == 0);
     check(pthread_mutex_unlock(&t->lock) == 0);
 }
 
-bool job_thread_take(struct job_thread *t, struct job_done *done)
+bool job_thread_pop_result(struct job_thread *t, struct job_result *done)
 {
     check(pthread_mutex_lock(&t->lock) == 0);
-    const bool found = queue_take(&t->done, done);
+    const bool found = job_queue_pop(&t->done, done);
     check(pthread_mutex_unlock(&t->lock) == 0);
     return found;
 }
@@ -116,9 +116,9 @@ bool job_thread_take(struct job_thread *t, struct job_done *done)
 void job_thread_stop(struct job_thread *t)
 {
     check(pthread_mutex_lock(&t->lock) == 0);
-    t->stopping = true;
-    check(pthread_cond_signal(&t->work) == 0);
+    t->is_stopping = true;
+    check(pthread_cond_signal(&t->has_work) == 0);
     check(pthread_mutex_unlock(&t->lock) == 0);
     check(pthread_join(t->thread, NULL) == 0);
-    free_all(t);
+    job_thread_free(t);
 }

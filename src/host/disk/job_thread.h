@@ -3,7 +3,7 @@
  * order, so that the event loop never waits for a checkpoint.
  *
  * The caller must not touch a job's memory between job_thread_push() and
- * job_thread_take(). */
+ * job_thread_pop_result(). */
 #pragma once
 
 #include <stddef.h>
@@ -12,7 +12,7 @@
 
 struct job_thread;
 
-struct job_done {
+struct job_result {
     struct kv_job *job;
     int error;
 };
@@ -29,6 +29,6 @@ struct job_thread *job_thread_start(struct job_engine engine, void (*notify)(voi
 void job_thread_push(struct job_thread *t, struct kv_job *job);
 /* Removes the oldest finished job and stores it in *done. Returns false if no job has
  * finished. */
-bool job_thread_take(struct job_thread *t, struct job_done *done);
+bool job_thread_pop_result(struct job_thread *t, struct job_result *done);
 /* Waits until the queued jobs have run, then ends and frees the thread. */
 void job_thread_stop(struct job_thread *t);

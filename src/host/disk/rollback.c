@@ -17,15 +17,15 @@
 #include "host/os/memory.h"
 #include "server/server.h"
 
-enum { PATH_BYTES = 4400, WRITE_BYTES = 256 * 1024 };
+enum { PATH_BYTES = 4400, WRITE_CHUNK_BYTES = 256 * 1024 };
 
-struct rollback {
-    /* Must be the first field, because a job pointer is cast to struct rollback. */
+struct rollback_job {
+    /* Must be the first field, because a job pointer is cast to struct rollback_job. */
     struct kv_job job;
     char dir[PATH_BYTES];
     char name[256];
     struct group_id group;
-    bool late;
+    bool has_failed;
     struct kv_job *next;
     size_t len;
     uint8_t entries[];
@@ -33,7 +33,7 @@ struct rollback {
 
 static _Atomic uint32_t n_files;
 /* Held while a thread counts, so that an older count cannot replace a newer one. */
-static pthread_mutex_t counting = PTHREAD_MUTEX_INITIALIZER;
+static pthread_mutex_t count_lock = PTHREAD_MUTEX_INITIALIZER;
 
 static int write_all(int fd, const uint8_t *at, size_t len)
 {
@@ -47,7 +47,7 @@ static int write_all(int fd, const uint8_t *at, size_t len)
     return 0;
 }
 
-static int sync_dir(const char *dir)
+static int fsync_directory(const char *dir)
 {
     const int fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (fd < 0) return errno;
@@ -58,9 +58,9 @@ static int sync_dir(const char *dir)
 
 /* Converts the discarded log entries to JSON lines and writes the lines to `fd` in
  * pieces, because the text can be six times as large as the entries. */
-static int write_lines(int fd, const struct rollback *r)
+static int write_json_lines(int fd, const struct rollback_job *r)
 {
-    struct mem mem = memory_new(0);
+    struct mem mem = memory_new_allocator(0);
     struct buf text = buf_new(&mem);
     struct cursor in = cursor_of((struct bytes){r->entries, r->len});
     uint32_t shard;
@@ -69,7 +69,7 @@ static int write_lines(int fd, const struct rollback *r)
 
     while (more && error == 0) {
         more = rollback_format_next_entry(&in, shard, &text);
-        if (more && text.len < WRITE_BYTES) continue;
+        if (more && text.len < WRITE_CHUNK_BYTES) continue;
         error = write_all(fd, text.at, text.len);
         text.len = 0;
     }
@@ -81,102 +81,103 @@ static int write_lines(int fd, const struct rollback *r)
  * syncs the parent of `dir`, because `dir` itself may have just been created. Returns 0
  * or an errno.
  *
- * make_file() calls this function even if the rollback file already exists, because the
+ * write_rollback_file() calls this function even if the rollback file already exists, because the
  * process that wrote the file may have crashed before syncing the directories. */
-static int sync_names(const char *dir)
+static int fsync_directory_and_parent(const char *dir)
 {
-    char above[PATH_BYTES + 4];
+    char parent[PATH_BYTES + 4];
 
-    snprintf(above, sizeof above, "%s/..", dir);
-    const int error = sync_dir(dir);
-    return error != 0 ? error : sync_dir(above);
+    snprintf(parent, sizeof parent, "%s/..", dir);
+    const int error = fsync_directory(dir);
+    return error != 0 ? error : fsync_directory(parent);
 }
 
 /* Writes the file under a temporary name and then renames it, so that a crash cannot
  * leave a partial file under the final name. */
-static int make_file(struct rollback *r)
+static int write_rollback_file(struct rollback_job *r)
 {
-    char path[PATH_BYTES + 300], half[PATH_BYTES + 310];
+    char path[PATH_BYTES + 300], temp_path[PATH_BYTES + 310];
 
     if (mkdir(r->dir, 0700) != 0 && errno != EEXIST) return errno;
     snprintf(path, sizeof path, "%s/%s", r->dir, r->name);
-    snprintf(half, sizeof half, "%s.part", path);
-    if (access(path, F_OK) == 0) return sync_names(r->dir);
+    snprintf(temp_path, sizeof temp_path, "%s.part", path);
+    if (access(path, F_OK) == 0) return fsync_directory_and_parent(r->dir);
 
-    const int fd = open(half, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+    const int fd = open(temp_path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     if (fd < 0) return errno;
-    int error = write_lines(fd, r);
+    int error = write_json_lines(fd, r);
     if (error == 0 && fsync(fd) != 0) error = errno;
     if (close(fd) != 0 && error == 0) error = errno;
-    if (error == 0 && rename(half, path) != 0) error = errno;
+    if (error == 0 && rename(temp_path, path) != 0) error = errno;
     if (error != 0) {
-        unlink(half);
+        unlink(temp_path);
         return error;
     }
-    return sync_names(r->dir);
+    return fsync_directory_and_parent(r->dir);
 }
 
-static int run(struct kv_job *job, struct kv_txn *txn)
+static int run_rollback_job(struct kv_job *job, struct kv_txn *txn)
 {
-    struct rollback *r = (struct rollback *)(void *)job;
-    const int error = make_file(r);
+    struct rollback_job *r = (struct rollback_job *)(void *)job;
+    const int error = write_rollback_file(r);
 
     (void)txn;
-    if (error == 0) rollback_recount(r->dir);
+    if (error == 0) rollback_recount_files(r->dir);
     return error;
 }
 
-struct kv_job *rollback_job(const char *dir, struct group_id group, const char *name,
-                            struct bytes entries)
+struct kv_job *rollback_job_new(const char *dir, struct group_id group, const char *name,
+                                struct bytes entries)
 {
-    struct rollback *r = malloc(sizeof *r + entries.len);
+    struct rollback_job *r = malloc(sizeof *r + entries.len);
 
     exit_unless_allocated(r);
-    *r = (struct rollback){.job = {.run = run}, .group = group, .len = entries.len};
+    *r = (struct rollback_job){
+        .job = {.run = run_rollback_job}, .group = group, .len = entries.len};
     snprintf(r->dir, sizeof r->dir, "%s", dir);
     snprintf(r->name, sizeof r->name, "%s", name);
     memcpy(r->entries, entries.at, entries.len);
     return &r->job;
 }
 
-bool rollback_is(const struct kv_job *job)
+bool is_rollback_job(const struct kv_job *job)
 {
-    return job->run == run;
+    return job->run == run_rollback_job;
 }
 
-const char *rollback_name(const struct kv_job *job)
+const char *rollback_job_file_name(const struct kv_job *job)
 {
-    return ((const struct rollback *)(const void *)job)->name;
+    return ((const struct rollback_job *)(const void *)job)->name;
 }
 
-struct group_id rollback_group(const struct kv_job *job)
+struct group_id rollback_job_group(const struct kv_job *job)
 {
-    return ((const struct rollback *)(const void *)job)->group;
+    return ((const struct rollback_job *)(const void *)job)->group;
 }
 
-bool rollback_is_late(const struct kv_job *job)
+bool rollback_job_has_failed(const struct kv_job *job)
 {
-    return ((const struct rollback *)(const void *)job)->late;
+    return ((const struct rollback_job *)(const void *)job)->has_failed;
 }
 
-void rollback_put(struct kv_job **list, struct kv_job *job)
+void rollback_retry_list_push(struct kv_job **list, struct kv_job *job)
 {
-    struct rollback *r = (struct rollback *)(void *)job;
+    struct rollback_job *r = (struct rollback_job *)(void *)job;
 
-    r->late = true;
+    r->has_failed = true;
     r->next = *list;
     *list = job;
 }
 
-struct kv_job *rollback_take(struct kv_job **list)
+struct kv_job *rollback_retry_list_pop(struct kv_job **list)
 {
     struct kv_job *job = *list;
 
-    if (job != NULL) *list = ((struct rollback *)(void *)job)->next;
+    if (job != NULL) *list = ((struct rollback_job *)(void *)job)->next;
     return job;
 }
 
-void rollback_free(struct kv_job *job)
+void rollback_job_free(struct kv_job *job)
 {
     free(job);
 }
@@ -193,33 +194,33 @@ static DIR *open_directory(const char *path)
 }
 
 /* Returns the previous count if the directory exists but cannot be opened. */
-static uint32_t count_files(const char *dir)
+static uint32_t count_rollback_files(const char *dir)
 {
-    DIR *at = open_directory(dir);
+    DIR *listing = open_directory(dir);
     const struct dirent *entry;
     uint32_t n = 0;
 
-    if (at == NULL) return errno == ENOENT ? 0 : n_files;
-    while ((entry = readdir(at)) != NULL) {
+    if (listing == NULL) return errno == ENOENT ? 0 : n_files;
+    while ((entry = readdir(listing)) != NULL) {
         const size_t len = strlen(entry->d_name);
         struct stat file;
 
         if (len <= 6 || strcmp(entry->d_name + len - 6, ".jsonl") != 0) continue;
         /* A file is empty if the discarded entries changed no key. */
-        n += fstatat(dirfd(at), entry->d_name, &file, 0) != 0 || file.st_size > 0;
+        n += fstatat(dirfd(listing), entry->d_name, &file, 0) != 0 || file.st_size > 0;
     }
-    closedir(at);
+    closedir(listing);
     return n;
 }
 
-void rollback_recount(const char *dir)
+void rollback_recount_files(const char *dir)
 {
-    pthread_mutex_lock(&counting);
-    n_files = count_files(dir);
-    pthread_mutex_unlock(&counting);
+    pthread_mutex_lock(&count_lock);
+    n_files = count_rollback_files(dir);
+    pthread_mutex_unlock(&count_lock);
 }
 
-uint32_t rollback_count(void)
+uint32_t rollback_file_count(void)
 {
     return n_files;
 }

@@ -14,25 +14,25 @@
 
 /* Returns a job for the job thread that writes `entries` to the file `name` in `dir`. The
  * arguments are copied. */
-struct kv_job *rollback_job(const char *dir, struct group_id group, const char *name,
-                            struct bytes entries);
-/* Returns whether the job was created by rollback_job(). */
-bool rollback_is(const struct kv_job *job);
+struct kv_job *rollback_job_new(const char *dir, struct group_id group, const char *name,
+                                struct bytes entries);
+/* Returns whether the job was created by rollback_job_new(). */
+bool is_rollback_job(const struct kv_job *job);
 /* Returns the name of the file in rollback/ that the job writes. */
-const char *rollback_name(const struct kv_job *job);
+const char *rollback_job_file_name(const struct kv_job *job);
 /* Returns the Raft group whose discarded log entries the job saves. */
-struct group_id rollback_group(const struct kv_job *job);
+struct group_id rollback_job_group(const struct kv_job *job);
 /* Returns whether an earlier attempt to write the job's rollback file has failed. */
-bool rollback_is_late(const struct kv_job *job);
+bool rollback_job_has_failed(const struct kv_job *job);
 /* Marks a job as failed, and adds it to a list of jobs to retry. */
-void rollback_put(struct kv_job **list, struct kv_job *job);
+void rollback_retry_list_push(struct kv_job **list, struct kv_job *job);
 /* Removes a job from the retry list and returns it. Returns NULL if the list is empty. */
-struct kv_job *rollback_take(struct kv_job **list);
+struct kv_job *rollback_retry_list_pop(struct kv_job **list);
 /* Frees a rollback job. */
-void rollback_free(struct kv_job *job);
+void rollback_job_free(struct kv_job *job);
 
 /* Counts the rollback files in `dir` that are not empty. This blocks while the disk hangs, so
  * the event loop must not call it. A job calls it after writing its file. */
-void rollback_recount(const char *dir);
+void rollback_recount_files(const char *dir);
 /* Returns the last count, without reading the disk. */
-uint32_t rollback_count(void);
+uint32_t rollback_file_count(void);

@@ -23,7 +23,7 @@
 
 enum { RESERVE_BYTES = 16 << 20, WRITE_BACK_BYTES = 1 << 20 };
 static_assert(WRITE_BACK_BYTES % WAL_ZEROS_BYTES == 0, "fill() must reach each multiple");
-enum { NAME_MAX_BYTES = WAL_DIR_MAX + 16, OPEN_TRIES = 500, OPEN_PAUSE_MS = 20 };
+enum { PATH_BYTES_MAX = WAL_DIR_MAX + 16, OPEN_TRIES = 500, OPEN_PAUSE_MS = 20 };
 
 void wal_dir_init(struct wal_dir *d, const char *path)
 {
@@ -35,8 +35,9 @@ void wal_dir_init(struct wal_dir *d, const char *path)
     d->zeros = calloc(1, WAL_ZEROS_BYTES);
     exit_unless_allocated(d->zeros);
     struct statfs fs;
-    d->copies = statfs(path, &fs) == 0 && (fs.f_type == BTRFS_SUPER_MAGIC ||
-                                           fs.f_type == ZFS_MAGIC || fs.f_type == BCACHEFS_MAGIC);
+    d->is_copy_on_write = statfs(path, &fs) == 0 &&
+                          (fs.f_type == BTRFS_SUPER_MAGIC || fs.f_type == ZFS_MAGIC ||
+                           fs.f_type == BCACHEFS_MAGIC);
 }
 
 void wal_dir_free(struct wal_dir *d)
@@ -46,15 +47,15 @@ void wal_dir_free(struct wal_dir *d)
     free(d->zeros);
 }
 
-static void file_name(const struct wal_dir *d, uint32_t file, char name[NAME_MAX_BYTES])
+static void format_segment_path(const struct wal_dir *d, uint32_t file, char name[PATH_BYTES_MAX])
 {
-    snprintf(name, NAME_MAX_BYTES, "%s/wal-%08" PRIx32, d->path, file);
+    snprintf(name, PATH_BYTES_MAX, "%s/wal-%08" PRIx32, d->path, file);
 }
 
-static void forget_fd(struct wal_dir *d, uint32_t file)
+static void close_cached_fd(struct wal_dir *d, uint32_t file)
 {
     for (size_t i = 0; i < WAL_FDS_MAX; i++) {
-        struct wal_fd *f = &d->fds[i];
+        struct wal_cached_fd *f = &d->fds[i];
         if (f->fd < 0 || f->file != file) continue;
         close(f->fd);
         f->fd = -1;
@@ -67,14 +68,14 @@ static void forget_fd(struct wal_dir *d, uint32_t file)
  * The segment being written is evicted only if reads use all other entries between two
  * writes. Even that is safe: an unreported write-back error stays with the inode, and the
  * next fdatasync on a new descriptor returns it (errseq_t, since Linux 4.16). */
-static struct wal_fd *oldest_fd(struct wal_dir *d)
+static struct wal_cached_fd *reclaim_fd_entry(struct wal_dir *d)
 {
-    struct wal_fd *oldest = &d->fds[0];
+    struct wal_cached_fd *oldest = &d->fds[0];
 
     for (size_t i = 0; i < WAL_FDS_MAX; i++) {
-        struct wal_fd *f = &d->fds[i];
+        struct wal_cached_fd *f = &d->fds[i];
         if (f->fd < 0) return f;
-        if (f->used < oldest->used) oldest = f;
+        if (f->last_use < oldest->last_use) oldest = f;
     }
     close(oldest->fd);
     oldest->fd = -1;
@@ -84,7 +85,7 @@ static struct wal_fd *oldest_fd(struct wal_dir *d)
 /* Opens a file, and retries for a while if the process is out of descriptors, which is a
  * transient condition. Creating a file is not retried here, because the write-ahead log
  * module (src/wal) handles a failed WAL_OP_CREATE itself. */
-static int open_patiently(const char *name, int flags)
+static int open_with_retries(const char *name, int flags)
 {
     static const struct timespec pause = {.tv_nsec = OPEN_PAUSE_MS * 1000000L};
 
@@ -97,24 +98,24 @@ static int open_patiently(const char *name, int flags)
 }
 
 /* Returns a descriptor for a segment, from the cache if possible, or -errno. */
-static int open_file(struct wal_dir *d, uint32_t file, int more_flags)
+static int open_segment(struct wal_dir *d, uint32_t file, int extra_flags)
 {
-    char name[NAME_MAX_BYTES];
+    char name[PATH_BYTES_MAX];
 
     for (size_t i = 0; i < WAL_FDS_MAX; i++) {
-        struct wal_fd *f = &d->fds[i];
+        struct wal_cached_fd *f = &d->fds[i];
         if (f->fd < 0 || f->file != file) continue;
-        f->used = ++d->uses;
+        f->last_use = ++d->use_counter;
         return f->fd;
     }
-    file_name(d, file, name);
-    const int fd = open_patiently(name, O_RDWR | O_CLOEXEC | more_flags);
+    format_segment_path(d, file, name);
+    const int fd = open_with_retries(name, O_RDWR | O_CLOEXEC | extra_flags);
     if (fd < 0) return -errno;
-    *oldest_fd(d) = (struct wal_fd){fd, file, ++d->uses};
+    *reclaim_fd_entry(d) = (struct wal_cached_fd){fd, file, ++d->use_counter};
     return fd;
 }
 
-static int write_all(int fd, const uint8_t *at, uint64_t len, uint64_t offset)
+static int pwrite_all(int fd, const uint8_t *at, uint64_t len, uint64_t offset)
 {
     while (len > 0) {
         const ssize_t n = pwrite(fd, at, len, (off_t)offset);
@@ -130,20 +131,20 @@ static int write_all(int fd, const uint8_t *at, uint64_t len, uint64_t offset)
     return 0;
 }
 
-static int read_all(int fd, uint8_t *into, uint64_t len, uint64_t offset, uint64_t *got)
+static int pread_all(int fd, uint8_t *into, uint64_t len, uint64_t offset, uint64_t *n_read)
 {
-    *got = 0;
-    while (*got < len) {
-        const ssize_t n = pread(fd, into + *got, len - *got, (off_t)(offset + *got));
+    *n_read = 0;
+    while (*n_read < len) {
+        const ssize_t n = pread(fd, into + *n_read, len - *n_read, (off_t)(offset + *n_read));
         if (n < 0 && errno == EINTR) continue;
         if (n < 0) return errno;
         if (n == 0) break;
-        *got += (uint64_t)n;
+        *n_read += (uint64_t)n;
     }
     return 0;
 }
 
-static int sync_dir(const struct wal_dir *d)
+static int fsync_wal_directory(const struct wal_dir *d)
 {
     const int fd = open(d->path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (fd < 0) return errno;
@@ -155,7 +156,7 @@ static int sync_dir(const struct wal_dir *d)
 /* Disables copy-on-write for a file on btrfs, so that overwriting a block needs no free
  * space. This also disables btrfs checksums, but the WAL has its own. Other file systems
  * do not support the flag. */
-static void write_in_place(int fd)
+static void disable_copy_on_write(int fd)
 {
     int flags = 0;
 
@@ -167,7 +168,7 @@ static void write_in_place(int fd)
 /* Waits for the write-back that the previous call has started, and starts writing the other
  * changed pages before offset `upto`. One sync of a whole new file would occupy the disk and
  * delay the syncs of the current segment. Returns 0 or an errno. */
-static int write_back(int fd, uint64_t upto)
+static int advance_write_back(int fd, uint64_t upto)
 {
     if (sync_file_range(fd, 0, (off_t)upto, SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE) ==
         0)
@@ -182,7 +183,7 @@ static int write_back(int fd, uint64_t upto)
  * later syncs faster, because overwriting a block commits no file system metadata. No
  * zeros are written to a file that will not be recycled (op->is_oversized). The writes are small,
  * because a kernel without preemption does not yield the CPU during a write. */
-static int fill(struct wal_dir *d, int fd, const struct wal_op *op)
+static int preallocate_file(struct wal_dir *d, int fd, const struct wal_op *op)
 {
     int error = fallocate(fd, 0, 0, (off_t)op->length) == 0 ? 0 : errno;
 
@@ -191,29 +192,30 @@ static int fill(struct wal_dir *d, int fd, const struct wal_op *op)
         error = 0; /* The file system does not support fallocate(). */
     for (uint64_t at = 0; error == 0 && at < op->length; at += WAL_ZEROS_BYTES) {
         const uint64_t left = op->length - at;
-        error = write_all(fd, d->zeros, left < WAL_ZEROS_BYTES ? left : WAL_ZEROS_BYTES, at);
-        if (error == 0 && at > 0 && at % WRITE_BACK_BYTES == 0) error = write_back(fd, at);
+        error = pwrite_all(fd, d->zeros, left < WAL_ZEROS_BYTES ? left : WAL_ZEROS_BYTES, at);
+        if (error == 0 && at > 0 && at % WRITE_BACK_BYTES == 0) error = advance_write_back(fd, at);
     }
     return error;
 }
 
-static const char *reserve_name(const struct wal_dir *d, char name[NAME_MAX_BYTES])
+static const char *format_reserve_path(const struct wal_dir *d, char name[PATH_BYTES_MAX])
 {
-    snprintf(name, NAME_MAX_BYTES, "%s/reserve", d->path);
+    snprintf(name, PATH_BYTES_MAX, "%s/reserve", d->path);
     return name;
 }
 
-static int reserve_make(struct wal_dir *d)
+static int ensure_reserve_file(struct wal_dir *d)
 {
-    const struct wal_op whole = {.length = RESERVE_BYTES};
-    char name[NAME_MAX_BYTES];
+    const struct wal_op reserve_op = {.length = RESERVE_BYTES};
+    char name[PATH_BYTES_MAX];
     struct stat st;
 
-    if (!d->copies || (stat(reserve_name(d, name), &st) == 0 && st.st_size == RESERVE_BYTES))
+    if (!d->is_copy_on_write ||
+        (stat(format_reserve_path(d, name), &st) == 0 && st.st_size == RESERVE_BYTES))
         return 0;
     const int fd = open(name, O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     if (fd < 0) return errno;
-    int error = fill(d, fd, &whole);
+    int error = preallocate_file(d, fd, &reserve_op);
     if (error == 0 && fsync(fd) != 0) error = errno;
     close(fd);
     if (error != 0) unlink(name);
@@ -223,12 +225,12 @@ static int reserve_make(struct wal_dir *d)
 /* Deletes the reserve file, which exists only to set disk space aside, if `error` means a
  * full disk or quota. Returns true if the file was deleted. The space becomes free only
  * after the file system has synced the deletion. */
-static bool reserve_used(const struct wal_dir *d, int error)
+static bool free_reserve_if_disk_full(const struct wal_dir *d, int error)
 {
-    char name[NAME_MAX_BYTES];
+    char name[PATH_BYTES_MAX];
 
-    if (!d->copies || (error != ENOSPC && error != EDQUOT)) return false;
-    if (unlink(reserve_name(d, name)) != 0) return false;
+    if (!d->is_copy_on_write || (error != ENOSPC && error != EDQUOT)) return false;
+    if (unlink(format_reserve_path(d, name)) != 0) return false;
     const int fd = open(d->path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (fd < 0) return false;
     (void)syncfs(fd);
@@ -236,64 +238,65 @@ static bool reserve_used(const struct wal_dir *d, int error)
     return true;
 }
 
-static int create(struct wal_dir *d, const struct wal_op *op)
+static int create_segment(struct wal_dir *d, const struct wal_op *op)
 {
-    const int lacks = reserve_make(d);
+    const int reserve_error = ensure_reserve_file(d);
 
-    if (lacks != 0) return lacks;
-    forget_fd(d, op->file);
-    const int fd = open_file(d, op->file, O_CREAT | O_TRUNC);
+    if (reserve_error != 0) return reserve_error;
+    close_cached_fd(d, op->file);
+    const int fd = open_segment(d, op->file, O_CREAT | O_TRUNC);
     if (fd < 0) return -fd;
 
-    write_in_place(fd);
-    int error = fill(d, fd, op);
+    disable_copy_on_write(fd);
+    int error = preallocate_file(d, fd, op);
     if (error == 0 && fsync(fd) != 0) error = errno;
-    if (error == 0) error = sync_dir(d);
+    if (error == 0) error = fsync_wal_directory(d);
     /* Remove the descriptor from this thread's cache and close it, because a different
      * thread may be the one that writes to this segment. */
-    forget_fd(d, op->file);
+    close_cached_fd(d, op->file);
     if (error != 0) {
-        char name[NAME_MAX_BYTES];
-        file_name(d, op->file, name);
+        char name[PATH_BYTES_MAX];
+        format_segment_path(d, op->file, name);
         unlink(name);
     }
     return error;
 }
 
-static int remove_file(struct wal_dir *d, uint32_t file)
+static int remove_segment(struct wal_dir *d, uint32_t file)
 {
-    char name[NAME_MAX_BYTES];
+    char name[PATH_BYTES_MAX];
 
-    forget_fd(d, file);
-    file_name(d, file, name);
+    close_cached_fd(d, file);
+    format_segment_path(d, file, name);
     if (unlink(name) != 0) return errno;
-    return sync_dir(d);
+    return fsync_wal_directory(d);
 }
 
-int wal_dir_perform(struct wal_dir *d, const struct wal_op *op, uint64_t *got)
+int wal_dir_perform_op(struct wal_dir *d, const struct wal_op *op, uint64_t *n_read)
 {
-    *got = 0;
-    if (op->kind == WAL_OP_CREATE) return create(d, op);
-    if (op->kind == WAL_OP_REMOVE) return remove_file(d, op->file);
+    *n_read = 0;
+    if (op->kind == WAL_OP_CREATE) return create_segment(d, op);
+    if (op->kind == WAL_OP_REMOVE) return remove_segment(d, op->file);
 
-    const int fd = open_file(d, op->file, 0);
+    const int fd = open_segment(d, op->file, 0);
     if (fd < 0) return -fd;
 
     switch (op->kind) {
-    case WAL_OP_READ: return read_all(fd, op->into, op->length, op->offset, got);
+    case WAL_OP_READ: return pread_all(fd, op->into, op->length, op->offset, n_read);
     case WAL_OP_WRITE: {
-        const int error = write_all(fd, op->data.at, op->data.len, op->offset);
-        return reserve_used(d, error) ? write_all(fd, op->data.at, op->data.len, op->offset)
-                                      : error;
+        const int error = pwrite_all(fd, op->data.at, op->data.len, op->offset);
+        return free_reserve_if_disk_full(d, error)
+                   ? pwrite_all(fd, op->data.at, op->data.len, op->offset)
+                   : error;
     }
     /* A failed sync is never retried, because a later success would not prove that the
      * data is on disk. */
     case WAL_OP_SYNC: {
         const int error = fdatasync(fd) == 0 ? 0 : errno;
-        (void)reserve_used(d, error);
+        (void)free_reserve_if_disk_full(d, error);
         /* Close this thread's descriptor. Another thread will delete the segment, and an
          * open descriptor would keep its disk space in use. */
-        if (op->is_background) forget_fd(d, op->file);
+        if (op->is_background) close_cached_fd(d, op->file);
         return error;
     }
     case WAL_OP_CREATE:

@@ -4,7 +4,7 @@
  *
  *      event loop                             thread
  *      wal_thread_push() ... _kick()  ──────► pwrite, fdatasync, ...
- *      wal_thread_take()              ◄────── notify()
+ *      wal_thread_take_results()              ◄────── wake_event_loop()
  *
  * The loop and the thread share only two arrays, under one lock. A write that is followed
  * by a sync is reported together with that sync. The write alone is of no use to the
@@ -25,36 +25,36 @@
 
 struct wal_thread;
 
-struct wal_thread_done {
+struct wal_op_result {
     uint64_t op;
     int error;
     enum wal_op_kind kind;
-    uint64_t got;
-    uint64_t took_ns;
+    uint64_t n_read;
+    uint64_t duration_ns;
 };
 
 /* Starts a thread for the WAL directory `dir`. The thread calls `notify` when results are
- * ready. If `can_wait` is set, the thread runs at a lower priority than the loop. Returns
+ * ready. If `is_low_priority` is set, the thread runs at a lower priority than the loop. Returns
  * NULL and sets errno if the thread cannot be created. */
-struct wal_thread *wal_thread_start(const char *dir, bool can_wait, void (*notify)(void *ctx),
-                                    void *ctx);
+struct wal_thread *wal_thread_start(const char *dir, bool is_low_priority,
+                                    void (*notify)(void *ctx), void *ctx);
 /* Adds a copy of an operation to the pending batch. The thread does not see the operation
- * until wal_thread_kick(). */
+ * until wal_thread_submit(). */
 void wal_thread_push(struct wal_thread *t, const struct wal_op *op);
 /* Passes the operations that wal_thread_push() has collected to the WAL thread, and wakes
  * that thread. */
-void wal_thread_kick(struct wal_thread *t);
+void wal_thread_submit(struct wal_thread *t);
 /* Returns whether the caller should itself perform the operations that wal_thread_push()
  * has collected. That is the case if they are only small writes and the WAL thread is
  * idle. */
-bool wal_thread_is_short(struct wal_thread *t);
+bool wal_thread_can_write_inline(struct wal_thread *t);
 /* Performs the operations that wal_thread_push() has collected on the calling thread,
- * without calling the `notify` callback. Allowed only if wal_thread_is_short() has
+ * without calling the `notify` callback. Allowed only if wal_thread_can_write_inline() has
  * returned true. */
-void wal_thread_perform(struct wal_thread *t);
+void wal_thread_write_inline(struct wal_thread *t);
 /* Sets *done to the operations that finished since the last call, and returns their
  * number. The array is valid until the next call. */
-size_t wal_thread_take(struct wal_thread *t, const struct wal_thread_done **done);
+size_t wal_thread_take_results(struct wal_thread *t, const struct wal_op_result **done);
 /* Performs the remaining operations without reporting their results, then ends and frees
  * the thread. */
 void wal_thread_stop(struct wal_thread *t);

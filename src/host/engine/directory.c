@@ -20,7 +20,7 @@ void directory_remove(const char *path)
     (void)rmdir(path);
 }
 
-void directory_remove_all(const char *prefix)
+void directory_remove_by_prefix(const char *prefix)
 {
     const char *name = strrchr(prefix, '/') + 1;
     const int parent_len = (int)(name - prefix);

@@ -7,6 +7,6 @@
 /* Deletes a directory and the files in it. Does nothing if the directory does not exist. */
 void directory_remove(const char *path);
 /* Calls directory_remove() for each directory whose path starts with `prefix`. */
-void directory_remove_all(const char *prefix);
+void directory_remove_by_prefix(const char *prefix);
 /* Returns the free space on the file system of `path`, or UINT64_MAX if that is unknown. */
 uint64_t directory_free_bytes(const char *path);

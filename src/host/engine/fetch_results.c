@@ -18,12 +18,12 @@ enum {
     WORD_BITS = 64,
     FETCHED_WORDS = 8192,
     FETCHED_MAX = FETCHED_WORDS * WORD_BITS / 32,
-    /* After this many misses in a row, only one key in SAMPLE_PART is searched for. */
+    /* After this many misses in a row, only one key in SAMPLE_DIVISOR is searched for. */
     MISSES_MAX = 4,
-    SAMPLE_PART = 32,
+    SAMPLE_DIVISOR = 32,
 };
 
-struct result {
+struct fetch_result {
     uint64_t serial;
     size_t key_len, stored_len;
     uint8_t bytes[]; /* The key, followed by the stored value. */
@@ -31,7 +31,7 @@ struct result {
 
 struct result_slot {
     _Atomic uint64_t hash; /* A hint: the hash of the result's key, or 0 if the slot is free. */
-    _Atomic(struct result *) result;
+    _Atomic(struct fetch_result *) result;
 };
 
 struct fetch_results {
@@ -56,7 +56,7 @@ void fetch_results_free(struct fetch_results *f)
     free(f);
 }
 
-static _Atomic uint64_t *word_of(struct fetch_results *f, uint64_t hash)
+static _Atomic uint64_t *fetched_bitmap_word(struct fetch_results *f, uint64_t hash)
 {
     return &f->fetched[hash / WORD_BITS % FETCHED_WORDS];
 }
@@ -65,7 +65,7 @@ static bool was_fetched(struct fetch_results *f, struct bytes key)
 {
     const uint64_t hash = hash64(key);
 
-    return (*word_of(f, hash) >> hash % WORD_BITS & 1) != 0;
+    return (*fetched_bitmap_word(f, hash) >> hash % WORD_BITS & 1) != 0;
 }
 
 /* Returns the slot of `set` whose hint is `hash`, or NULL. */
@@ -84,11 +84,11 @@ void fetch_results_add(struct fetch_results *f, uint64_t serial, struct bytes ke
     if (++f->n_fetched % FETCHED_MAX == 0)
         for (size_t i = 0; i < FETCHED_WORDS; i++)
             atomic_store_explicit(&f->fetched[i], 0, memory_order_relaxed);
-    *word_of(f, hash) |= UINT64_C(1) << hash % WORD_BITS;
+    *fetched_bitmap_word(f, hash) |= UINT64_C(1) << hash % WORD_BITS;
     if (stored == NULL || key.len + stored->len > RECORD_BYTES_MAX) return;
-    struct result *r = malloc(sizeof *r + key.len + stored->len);
+    struct fetch_result *r = malloc(sizeof *r + key.len + stored->len);
     if (r == NULL) return;
-    *r = (struct result){serial, key.len, stored->len};
+    *r = (struct fetch_result){serial, key.len, stored->len};
     memcpy(r->bytes, key.at, key.len);
     if (stored->len > 0) memcpy(r->bytes + key.len, stored->at, stored->len);
     struct result_slot *set = f->sets[hash % SETS], *slot = find_slot(set, hash);
@@ -102,11 +102,11 @@ bool fetch_results_take(struct fetch_results *f, uint64_t serial, struct bytes k
                         struct held_records *held)
 {
     const uint64_t hash = hash64(key);
-    struct result_slot *slot = find_slot(f->sets[hash % SETS], hash);
+    struct result_slot *entry = find_slot(f->sets[hash % SETS], hash);
 
-    if (slot == NULL) return false;
-    slot->hash = 0;
-    struct result *r = atomic_exchange(&slot->result, NULL);
+    if (entry == NULL) return false;
+    entry->hash = 0;
+    struct fetch_result *r = atomic_exchange(&entry->result, NULL);
     const bool is_valid = r != NULL && r->serial == serial &&
                           bytes_equal((struct bytes){r->bytes, r->key_len}, key);
 
@@ -116,12 +116,12 @@ bool fetch_results_take(struct fetch_results *f, uint64_t serial, struct bytes k
     return is_valid;
 }
 
-bool fetch_results_expect_hit(struct fetch_results *f, struct bytes key)
+bool fetch_results_should_search(struct fetch_results *f, struct bytes key)
 {
-    return f->n_misses < MISSES_MAX || was_fetched(f, key) || ++f->n_misses % SAMPLE_PART == 0;
+    return f->n_misses < MISSES_MAX || was_fetched(f, key) || ++f->n_misses % SAMPLE_DIVISOR == 0;
 }
 
-void fetch_results_note_search(struct fetch_results *f, struct bytes key, bool is_hit)
+void fetch_results_record_search(struct fetch_results *f, struct bytes key, bool is_hit)
 {
     if (!was_fetched(f, key)) f->n_misses = is_hit ? 0 : f->n_misses + 1;
 }

@@ -25,6 +25,6 @@ bool fetch_results_take(struct fetch_results *f, uint64_t serial, struct bytes k
                         struct held_records *held);
 /* Returns whether a search of the cache for `key` is worthwhile: the key was probably fetched
  * recently, or other searches have succeeded. */
-bool fetch_results_expect_hit(struct fetch_results *f, struct bytes key);
+bool fetch_results_should_search(struct fetch_results *f, struct bytes key);
 /* Notes the outcome of a search of the cache for `key`. */
-void fetch_results_note_search(struct fetch_results *f, struct bytes key, bool is_hit);
+void fetch_results_record_search(struct fetch_results *f, struct bytes key, bool is_hit);

@@ -13,7 +13,7 @@ struct fetch_threads;
 struct fetch_config {
     void (*fetch)(void *engine, struct bytes key);
     void *engine;
-    void (*notify)(void *ctx); /* Called when fetch_threads_take() has results. */
+    void (*notify)(void *ctx); /* Called when fetch_threads_take_results() has results. */
     void *ctx;
 };
 
@@ -23,6 +23,6 @@ struct fetch_threads *fetch_threads_start(struct fetch_config config);
 void fetch_threads_push(struct fetch_threads *t, struct bytes fetches);
 /* Returns the tags of the fetches that have ended since the last call, each as a u64. The result
  * is valid until the next call. */
-struct bytes fetch_threads_take(struct fetch_threads *t);
+struct bytes fetch_threads_take_results(struct fetch_threads *t);
 /* Ends the threads, and discards the queued fetches. */
 void fetch_threads_stop(struct fetch_threads *t);

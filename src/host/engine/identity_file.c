@@ -13,7 +13,7 @@
 #include "meta/meta.h"
 
 enum { HAS_PEERS = 1, HAS_CHECKSUMS = 2, HAS_CORRUPT_FILE = 4 };
-enum { SUM_AT = IDENTITY_FILE_BYTES - sizeof(uint64_t) };
+enum { CHECKSUM_OFFSET = IDENTITY_FILE_BYTES - sizeof(uint64_t) };
 
 static_assert(48 + META_NAME_MAX + META_ADDRESS_MAX <= IDENTITY_RECORD_MAX,
               "the identity record fits");
@@ -26,10 +26,11 @@ struct identity_file identity_file_read(const char *path)
     const int fd = open(path, O_RDONLY | O_CLOEXEC);
 
     if (fd < 0) return f;
-    const bool is_whole = read(fd, sector, sizeof sector) == sizeof sector;
+    const bool is_complete = read(fd, sector, sizeof sector) == sizeof sector;
     close(fd);
-    struct cursor in = cursor_of((struct bytes){sector, SUM_AT});
-    if (!is_whole || load_u64le(sector + SUM_AT) != hash64((struct bytes){sector, SUM_AT}) ||
+    struct cursor in = cursor_of((struct bytes){sector, CHECKSUM_OFFSET});
+    if (!is_complete ||
+        load_u64le(sector + CHECKSUM_OFFSET) != hash64((struct bytes){sector, CHECKSUM_OFFSET}) ||
         !get_u64(&in, &f.commit) || !get_u8(&in, &flags) || !get_blob(&in, &record) ||
         record.len > sizeof f.record)
         return (struct identity_file){0};
@@ -43,14 +44,14 @@ struct identity_file identity_file_read(const char *path)
 
 int identity_file_write(int fd, const struct identity_file *f)
 {
-    struct mem mem = memory_of_malloc();
+    struct mem mem = memory_malloc_allocator();
     struct buf out = buf_new(&mem);
 
     buf_put_u64(&out, f->commit);
     buf_put_u8(&out, (f->has_peers ? HAS_PEERS : 0) | (f->has_checksums ? HAS_CHECKSUMS : 0) |
                          (f->has_corrupt_file ? HAS_CORRUPT_FILE : 0));
     buf_put_blob(&out, (struct bytes){f->record, f->record_len});
-    const size_t padding = SUM_AT - out.len;
+    const size_t padding = CHECKSUM_OFFSET - out.len;
     memset(buf_extend(&out, padding), 0, padding);
     buf_put_u64(&out, hash64(buf_bytes(&out)));
     const ssize_t written = pwrite(fd, out.at, out.len, 0);

@@ -11,7 +11,7 @@ enum {
     KEYS_PER_WORD = 6,
     BITS_PER_KEY = 5,
     BIT_NUMBER_BITS = 6,
-    GROWTH = 8,
+    GROWTH_FACTOR = 8,
     WORDS_MIN = 1 << 19,
     WORDS_MAX = 1 << 23,
     /* A scan reads this many records, or this many bytes, in the time of one lookup. */
@@ -28,7 +28,7 @@ uint64_t key_filter_scan_cost(uint64_t records, uint64_t file_bytes)
 struct key_filter *key_filter_new(uint64_t records, uint64_t bytes_max)
 {
     const uint64_t needed = records / KEYS_PER_WORD + 1;
-    uint64_t n = needed * GROWTH > WORDS_MIN ? needed * GROWTH : WORDS_MIN;
+    uint64_t n = needed * GROWTH_FACTOR > WORDS_MIN ? needed * GROWTH_FACTOR : WORDS_MIN;
 
     if (n > WORDS_MAX) n = WORDS_MAX;
     if (n > bytes_max / sizeof(uint64_t)) n = bytes_max / sizeof(uint64_t);
@@ -51,7 +51,7 @@ void key_filter_unref(struct key_filter *f)
 }
 
 /* Returns the bits of `key`, and sets *word to their position. */
-static uint64_t bits_of(const struct key_filter *f, struct bytes key, size_t *word)
+static uint64_t key_filter_bits(const struct key_filter *f, struct bytes key, size_t *word)
 {
     uint64_t hash = hash64(key), bits = 0;
 
@@ -66,7 +66,7 @@ void key_filter_add(struct key_filter *f, struct bytes key)
     size_t word;
 
     if (key.at[0] != 'D') return;
-    const uint64_t bits = bits_of(f, key, &word);
+    const uint64_t bits = key_filter_bits(f, key, &word);
     (void)atomic_fetch_or_explicit(&f->words[word], bits, memory_order_relaxed);
 }
 
@@ -76,6 +76,6 @@ bool key_filter_excludes(const struct key_filter *f, uint64_t serial, struct byt
     size_t word;
 
     if (first_serial == 0 || serial < first_serial || key.at[0] != 'D') return false;
-    const uint64_t bits = bits_of(f, key, &word);
+    const uint64_t bits = key_filter_bits(f, key, &word);
     return (atomic_load_explicit(&f->words[word], memory_order_relaxed) & bits) != bits;
 }

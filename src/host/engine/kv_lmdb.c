@@ -22,39 +22,39 @@ struct kv_lmdb {
 
 struct kv_reader {
     MDB_txn *txn;
-    struct lmdb_cursor at;
+    struct lmdb_cursor cursor;
     struct engine_key prefix;
 };
 
 struct kv_txn {
     MDB_txn *txn;
-    const struct kv_lmdb *l;
+    const struct kv_lmdb *engine;
 };
 
-static bool say(const char *text)
+static bool write_stderr(const char *text)
 {
     return write(STDERR_FILENO, text, strlen(text)) >= 0;
 }
 
 /* Prints the error and exits immediately. Safe to call from a signal handler. */
-static _Noreturn void unreadable(const char *why)
+static _Noreturn void exit_on_unreadable_store(const char *why)
 {
-    (void)(say("fatal: the store cannot be read: ") && say(why) &&
-           say("\nfix the disk, or start with an empty data directory to resync from "
-               "other "
-               "replicas\n"));
+    (void)(write_stderr("fatal: the store cannot be read: ") && write_stderr(why) &&
+           write_stderr("\nfix the disk, or start with an empty data directory to resync from "
+                        "other "
+                        "replicas\n"));
     _exit(1);
 }
 
 static void on_bus_error(int number)
 {
     (void)number;
-    unreadable("a page of data.mdb is missing or unreadable (SIGBUS)");
+    exit_on_unreadable_store("a page of data.mdb is missing or unreadable (SIGBUS)");
 }
 
-bool lmdb_found(int rc)
+bool lmdb_check_found(int rc)
 {
-    if (rc != 0 && rc != MDB_NOTFOUND) unreadable(mdb_strerror(rc));
+    if (rc != 0 && rc != MDB_NOTFOUND) exit_on_unreadable_store(mdb_strerror(rc));
     return rc == 0;
 }
 
@@ -66,8 +66,8 @@ static struct kv_reader *reader_open(void *engine)
     struct kv_reader *r = calloc(1, sizeof *r);
 
     exit_unless_allocated(r);
-    check(lmdb_found(mdb_txn_begin(l->env, NULL, MDB_RDONLY, &r->txn)) &&
-          lmdb_found(mdb_cursor_open(r->txn, l->dbi, &r->at.cursor)));
+    check(lmdb_check_found(mdb_txn_begin(l->env, NULL, MDB_RDONLY, &r->txn)) &&
+          lmdb_check_found(mdb_cursor_open(r->txn, l->dbi, &r->cursor.cursor)));
     return r;
 }
 
@@ -81,7 +81,7 @@ static void reader_renew(void *engine, struct kv_reader *r)
 static void reader_close(void *engine, struct kv_reader *r)
 {
     (void)engine;
-    mdb_cursor_close(r->at.cursor);
+    mdb_cursor_close(r->cursor.cursor);
     mdb_txn_abort(r->txn);
     free(r);
 }
@@ -94,10 +94,10 @@ static void reader_release(struct kv_reader *r, const void *const *keep, uint32_
     (void)n;
 }
 
-static bool give(const struct kv_reader *r, struct bytes *key, struct bytes *value)
+static bool return_current_record(const struct kv_reader *r, struct bytes *key, struct bytes *value)
 {
-    *key = r->at.key;
-    *value = r->at.value;
+    *key = r->cursor.key;
+    *value = r->cursor.value;
     return key->len >= r->prefix.len && memcmp(key->at, r->prefix.at, r->prefix.len) == 0;
 }
 
@@ -105,7 +105,7 @@ static bool reader_seek_in(struct kv_reader *r, struct bytes from, uint32_t pref
                            struct bytes *key, struct bytes *value)
 {
     engine_key_set(&r->prefix, (struct bytes){from.at, prefix_len});
-    return lmdb_cursor_seek(&r->at, from) && give(r, key, value);
+    return lmdb_cursor_seek(&r->cursor, from) && return_current_record(r, key, value);
 }
 
 static bool reader_seek(struct kv_reader *r, struct bytes from, struct bytes *key,
@@ -123,18 +123,18 @@ static bool reader_get(struct kv_reader *r, struct bytes key, struct bytes *valu
 
 static bool reader_next(struct kv_reader *r, struct bytes *key, struct bytes *value)
 {
-    return lmdb_cursor_next(&r->at) && give(r, key, value);
+    return lmdb_cursor_next(&r->cursor) && return_current_record(r, key, value);
 }
 
 static enum kv_check_result reader_last_check(const struct kv_reader *r)
 {
-    return r->at.check;
+    return r->cursor.check;
 }
 
 /* ---- writing ---- */
 
 /* LMDB reports EIO for a write that a full disk has cut short. */
-static int errno_of(int rc)
+static int lmdb_error_to_errno(int rc)
 {
     return rc == EIO || rc == MDB_MAP_FULL ? ENOSPC : rc >= 0 ? rc : EILSEQ;
 }
@@ -143,25 +143,26 @@ static int txn_put(struct kv_txn *txn, struct bytes key, struct bytes value)
 {
     MDB_val k = lmdb_val(key), v = lmdb_val(value);
 
-    if (!txn->l->has_checksums) return errno_of(mdb_put(txn->txn, txn->l->dbi, &k, &v, 0));
+    if (!txn->engine->has_checksums)
+        return lmdb_error_to_errno(mdb_put(txn->txn, txn->engine->dbi, &k, &v, 0));
     v.mv_size = checksum_stored_bytes(key, value.len);
-    const int rc = mdb_put(txn->txn, txn->l->dbi, &k, &v, MDB_RESERVE);
+    const int rc = mdb_put(txn->txn, txn->engine->dbi, &k, &v, MDB_RESERVE);
     if (rc == 0) checksum_encode(key, value, v.mv_data);
-    return errno_of(rc);
+    return lmdb_error_to_errno(rc);
 }
 
 static int txn_remove(struct kv_txn *txn, struct bytes key)
 {
     MDB_val k = lmdb_val(key);
 
-    return errno_of(mdb_del(txn->txn, txn->l->dbi, &k, NULL));
+    return lmdb_error_to_errno(mdb_del(txn->txn, txn->engine->dbi, &k, NULL));
 }
 
 static bool txn_get(struct kv_txn *txn, struct bytes key, struct bytes *value)
 {
     MDB_val k = lmdb_val(key), v;
 
-    if (!lmdb_found(mdb_get(txn->txn, txn->l->dbi, &k, &v))) return false;
+    if (!lmdb_check_found(mdb_get(txn->txn, txn->engine->dbi, &k, &v))) return false;
     (void)checksum_decode(key, (struct bytes){v.mv_data, v.mv_size}, value);
     return true;
 }
@@ -171,14 +172,14 @@ static void enable_checksums(void *engine)
     ((struct kv_lmdb *)engine)->has_checksums = true;
 }
 
-int kv_lmdb_run(void *engine, struct kv_job *job)
+int kv_lmdb_run_job(void *engine, struct kv_job *job)
 {
-    struct kv_txn txn = {.l = engine};
-    int rc = errno_of(mdb_txn_begin(txn.l->env, NULL, 0, &txn.txn));
+    struct kv_txn txn = {.engine = engine};
+    int rc = lmdb_error_to_errno(mdb_txn_begin(txn.engine->env, NULL, 0, &txn.txn));
 
     if (rc != 0) return rc;
     rc = job->run(job, &txn);
-    if (rc == 0) return errno_of(mdb_txn_commit(txn.txn));
+    if (rc == 0) return lmdb_error_to_errno(mdb_txn_commit(txn.txn));
     mdb_txn_abort(txn.txn);
     return rc;
 }
@@ -216,7 +217,7 @@ void kv_lmdb_close(struct kv_lmdb *l)
     signal(SIGBUS, SIG_DFL);
 }
 
-struct kv kv_lmdb_kv(struct kv_lmdb *l)
+struct kv kv_lmdb_as_kv(struct kv_lmdb *l)
 {
     static const struct kv_ops ops = {
         .reader_open = reader_open,

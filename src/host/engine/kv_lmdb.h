@@ -13,7 +13,7 @@ struct kv_lmdb *kv_lmdb_open(const char *path, uint64_t create_bytes, const char
 /* Closes the engine. All readers must be closed. */
 void kv_lmdb_close(struct kv_lmdb *l);
 /* Returns the engine as a struct kv. */
-struct kv kv_lmdb_kv(struct kv_lmdb *l);
+struct kv kv_lmdb_as_kv(struct kv_lmdb *l);
 /* Runs a job. `engine` is a struct kv_lmdb. Returns 0 once the job's transaction is durable, or
  * an errno. */
-int kv_lmdb_run(void *engine, struct kv_job *job);
+int kv_lmdb_run_job(void *engine, struct kv_job *job);

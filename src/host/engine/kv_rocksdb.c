@@ -18,9 +18,9 @@
 enum {
     /* The parts of the memory limit for the block cache, for each of two write buffers and for
      * key_filter.h. */
-    CACHE_PART = 8,
-    WRITE_BUFFER_PART = 64,
-    KEY_FILTER_PART = 64,
+    CACHE_DIVISOR = 8,
+    WRITE_BUFFER_DIVISOR = 64,
+    KEY_FILTER_DIVISOR = 64,
     /* The cache has 4 shards, and a shard must be able to hold a record of 1 MB. */
     CACHE_SHARD_BITS = 2,
     CACHE_BYTES_MIN = 8 << 20,
@@ -88,7 +88,7 @@ const char *__tsan_default_suppressions(void)
 /* ---- errors ---- */
 
 /* The C API reports an error only as text, which for a system call ends with strerror(). */
-static int errno_of(const char *text)
+static int parse_errno_from_text(const char *text)
 {
     static const int not_corruption[] = {EMFILE, ENFILE, ENOMEM, EACCES, EPERM};
     const size_t len = strlen(text);
@@ -108,15 +108,15 @@ static int errno_of(const char *text)
     return strstr(text, "No space left") != NULL ? ENOSPC : EIO;
 }
 
-int rocks_take_error(char *text)
+int rocks_error_to_errno(char *text)
 {
-    const int error = text == NULL ? 0 : errno_of(text);
+    const int error = text == NULL ? 0 : parse_errno_from_text(text);
 
     rocksdb_free(text);
     return error;
 }
 
-uint64_t rocks_property(const struct kv_rocksdb *e, const char *name)
+uint64_t rocks_get_int_property(const struct kv_rocksdb *e, const char *name)
 {
     uint64_t value;
 
@@ -150,7 +150,7 @@ int rocks_save_identity(struct kv_rocksdb *e, uint64_t commit, const struct byte
     return error == 0 && needs_sync && fdatasync(e->identity_fd) != 0 ? errno : error;
 }
 
-void rocks_note_corruption(struct kv_rocksdb *e)
+void rocks_mark_corrupt(struct kv_rocksdb *e)
 {
     if (!atomic_exchange(&e->has_corrupt_file, true)) (void)rocks_save_identity(e, 0, NULL);
 }
@@ -178,7 +178,7 @@ static void set_table_options(struct kv_rocksdb *e, uint64_t memory_bytes)
     rocksdb_lru_cache_options_t *cache = rocksdb_lru_cache_options_create();
 
     rocksdb_lru_cache_options_set_capacity(
-        cache, clamp(memory_bytes / CACHE_PART, CACHE_BYTES_MIN, CACHE_BYTES_MAX));
+        cache, clamp(memory_bytes / CACHE_DIVISOR, CACHE_BYTES_MIN, CACHE_BYTES_MAX));
     rocksdb_lru_cache_options_set_num_shard_bits(cache, CACHE_SHARD_BITS);
     e->cache = rocksdb_cache_create_lru_opts(cache);
     rocksdb_lru_cache_options_destroy(cache);
@@ -197,13 +197,13 @@ static void set_table_options(struct kv_rocksdb *e, uint64_t memory_bytes)
     rocksdb_block_based_options_destroy(t);
 }
 
-static int n_compactions(void)
+static int compaction_thread_count(void)
 {
     return (int)clamp((uint64_t)sysconf(_SC_NPROCESSORS_ONLN) / CORES_PER_COMPACTION, 1,
                       COMPACTIONS_MAX);
 }
 
-static void set_options(struct kv_rocksdb *e, const struct kv_rocksdb_config *c)
+static void set_database_options(struct kv_rocksdb *e, const struct kv_rocksdb_config *c)
 {
     rocksdb_options_t *defaults = rocksdb_options_create(), *o = rocksdb_options_create();
     const uint64_t memory_bytes = c->memory_bytes;
@@ -214,33 +214,34 @@ static void set_options(struct kv_rocksdb *e, const struct kv_rocksdb_config *c)
     check(text == NULL);
     rocksdb_options_destroy(defaults);
     e->options = o;
-    e->filter_bytes_max = memory_bytes / KEY_FILTER_PART;
+    e->filter_bytes_max = memory_bytes / KEY_FILTER_DIVISOR;
     set_table_options(e, memory_bytes);
     rocksdb_options_set_uint64add_merge_operator(o);
-    rocksdb_options_set_write_buffer_size(
-        o, clamp(memory_bytes / WRITE_BUFFER_PART, WRITE_BUFFER_BYTES_MIN, WRITE_BUFFER_BYTES_MAX));
+    rocksdb_options_set_write_buffer_size(o, clamp(memory_bytes / WRITE_BUFFER_DIVISOR,
+                                                   WRITE_BUFFER_BYTES_MIN, WRITE_BUFFER_BYTES_MAX));
     rocksdb_options_set_max_open_files(o,
                                        (int)clamp(c->files_max, KV_ROCKSDB_FILES_MIN, INT32_MAX));
     rocksdb_options_set_max_background_flushes(o, 1);
-    rocksdb_options_set_max_background_compactions(o, n_compactions());
-    rocksdb_options_set_create_if_missing(o, c->mode == ROCKSDB_CREATE || c->mode == ROCKSDB_FILL);
+    rocksdb_options_set_max_background_compactions(o, compaction_thread_count());
+    rocksdb_options_set_create_if_missing(o, c->mode == ROCKSDB_CREATE ||
+                                                 c->mode == ROCKSDB_COPY_TARGET);
     rocksdb_options_set_paranoid_checks(o, !is_source);
     rocksdb_options_set_disable_auto_compactions(o, is_source);
 }
 
 /* RocksDB's threads inherit the priority of the thread that starts them. */
-static void *start_pools(void *unused)
+static void *start_rocksdb_thread_pools(void *unused)
 {
     rocksdb_env_t *env = rocksdb_create_default_env();
 
-    priority_lower();
-    rocksdb_env_set_background_threads(env, n_compactions());
+    thread_lower_priority();
+    rocksdb_env_set_background_threads(env, compaction_thread_count());
     rocksdb_env_set_high_priority_background_threads(env, 1);
     rocksdb_env_destroy(env);
     return unused;
 }
 
-static void *do_nothing(void *unused)
+static void *probe_thread_main(void *unused)
 {
     return unused;
 }
@@ -249,10 +250,10 @@ static void *do_nothing(void *unused)
 static bool can_start_threads(void)
 {
     pthread_t threads[COMPACTIONS_MAX + OTHER_THREADS];
-    const int wanted = n_compactions() + OTHER_THREADS;
+    const int wanted = compaction_thread_count() + OTHER_THREADS;
     int n = 0;
 
-    while (n < wanted && pthread_create(&threads[n], NULL, do_nothing, NULL) == 0)
+    while (n < wanted && pthread_create(&threads[n], NULL, probe_thread_main, NULL) == 0)
         n++;
     for (int i = 0; i < n; i++)
         check(pthread_join(threads[i], NULL) == 0);
@@ -267,7 +268,7 @@ static int check_space_to_open(const struct kv_rocksdb *e)
 {
     char path[KV_ROCKSDB_PATH_MAX + 16];
 
-    if (e->mode == ROCKSDB_CREATE || e->mode == ROCKSDB_FILL) (void)mkdir(e->dir, 0700);
+    if (e->mode == ROCKSDB_CREATE || e->mode == ROCKSDB_COPY_TARGET) (void)mkdir(e->dir, 0700);
     snprintf(path, sizeof path, "%s/LOG", e->dir);
     const int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     if (fd < 0) return errno == ENOENT ? 0 : errno;
@@ -277,33 +278,35 @@ static int check_space_to_open(const struct kv_rocksdb *e)
     return error;
 }
 
-static bool read_numbers(struct kv_rocksdb *e, struct bytes key, uint64_t *first, uint64_t *second)
+static bool read_u64_record(struct kv_rocksdb *e, struct bytes key, uint64_t *first,
+                            uint64_t *second)
 {
     bool is_corrupt = false;
-    rocksdb_pinnableslice_t *slice = rocks_get(e, e->latest, key, &is_corrupt);
+    rocksdb_pinnableslice_t *slice = rocks_get(e, e->latest_read_options, key, &is_corrupt);
 
     if (slice == NULL) return false;
-    struct cursor in = cursor_of(rocks_bytes(slice));
+    struct cursor in = cursor_of(rocks_slice_bytes(slice));
     const bool is_valid = get_u64(&in, first) && (second == NULL || get_u64(&in, second));
     rocksdb_pinnableslice_destroy(slice);
     return is_valid;
 }
 
-static void load_state(struct kv_rocksdb *e)
+static void load_engine_state(struct kv_rocksdb *e)
 {
     struct bytes value;
     uint64_t count;
     bool is_corrupt;
 
-    if (!read_numbers(e, LAST_COMMIT_KEY, &e->commit, &e->garbage_bytes) ||
-        !read_numbers(e, COMMIT_COUNT_KEY, &count, NULL) || count != e->commit)
-        e->commit = 0;
-    rocksdb_pinnableslice_t *identity = rocks_get(e, e->latest, BYTES_OF("I"), &is_corrupt);
+    if (!read_u64_record(e, LAST_COMMIT_KEY, &e->last_commit, &e->garbage_bytes) ||
+        !read_u64_record(e, COMMIT_COUNT_KEY, &count, NULL) || count != e->last_commit)
+        e->last_commit = 0;
+    rocksdb_pinnableslice_t *identity = rocks_get(e, e->latest_read_options, BYTES_OF("I"),
+                                                  &is_corrupt);
     if (identity == NULL) return;
-    const struct bytes record = rocks_bytes(identity);
+    const struct bytes record = rocks_slice_bytes(identity);
     e->has_checksums = checksum_decode(BYTES_OF("I"), record, &value) != KV_UNCHECKED;
     /* A failure is ignored, because a server must start on a full disk. */
-    (void)rocks_save_identity(e, e->commit, &record);
+    (void)rocks_save_identity(e, e->last_commit, &record);
     rocksdb_pinnableslice_destroy(identity);
 }
 
@@ -322,7 +325,7 @@ static char *open_database(struct kv_rocksdb *e)
     return text;
 }
 
-static void *fail(struct kv_rocksdb *e, int code, struct kv_rocksdb_error *error)
+static void *close_with_error(struct kv_rocksdb *e, int code, struct kv_rocksdb_error *error)
 {
     if (error->text[0] == 0) snprintf(error->text, sizeof error->text, "%s", strerror(code));
     error->code = code;
@@ -352,31 +355,32 @@ struct kv_rocksdb *kv_rocksdb_open(const struct kv_rocksdb_config *config,
     check(pthread_mutex_init(&e->lock, NULL) == 0);
     check(pthread_mutex_init(&e->identity_lock, NULL) == 0);
     check(pthread_cond_init(&e->wake, NULL) == 0);
-    e->latest = rocksdb_readoptions_create();
+    e->latest_read_options = rocksdb_readoptions_create();
     e->fetched = fetch_results_new();
-    set_options(e, config);
-    if (!can_start_threads() || pthread_create(&starter, NULL, start_pools, NULL) != 0) {
+    set_database_options(e, config);
+    if (!can_start_threads() ||
+        pthread_create(&starter, NULL, start_rocksdb_thread_pools, NULL) != 0) {
         snprintf(error->text, sizeof error->text,
                  "cannot start a thread within the limits of processes (ulimit -u) and of "
                  "the address space (ulimit -v)");
-        return fail(e, ENOMEM, error);
+        return close_with_error(e, ENOMEM, error);
     }
     check(pthread_join(starter, NULL) == 0);
 
-    (void)rocks_make_space(e, 0);
+    (void)rocks_ensure_disk_space(e, 0);
     int rc = e->mode == ROCKSDB_INSPECT ? 0 : check_space_to_open(e);
-    if (rc != 0) return fail(e, rc, error);
+    if (rc != 0) return close_with_error(e, rc, error);
     char *text = open_database(e);
     if (text != NULL) {
         snprintf(error->text, sizeof error->text, "%s", text);
-        return fail(e, rocks_take_error(text), error);
+        return close_with_error(e, rocks_error_to_errno(text), error);
     }
     if (config->identity_path != NULL) rc = open_identity_file(e, config->identity_path);
-    load_state(e);
+    load_engine_state(e);
     rocks_publish_snapshot(e);
-    rocks_measure(e);
+    rocks_update_stats(e);
     if (rc == 0 && e->mode <= ROCKSDB_CREATE) rc = rocks_start_maintenance(e);
-    return rc == 0 ? e : fail(e, rc, error);
+    return rc == 0 ? e : close_with_error(e, rc, error);
 }
 
 void kv_rocksdb_close(struct kv_rocksdb *e)
@@ -390,7 +394,7 @@ void kv_rocksdb_close(struct kv_rocksdb *e)
         rocksdb_close(e->db);
     }
     fetch_results_free(e->fetched);
-    rocksdb_readoptions_destroy(e->latest);
+    rocksdb_readoptions_destroy(e->latest_read_options);
     rocksdb_options_destroy(e->options);
     rocksdb_cache_destroy(e->cache);
     if (e->identity_fd >= 0) close(e->identity_fd);
@@ -412,9 +416,9 @@ void kv_rocksdb_destroy(const char *dir)
 
 /* ---- the interface ---- */
 
-uint64_t kv_rocksdb_commit(const struct kv_rocksdb *e)
+uint64_t kv_rocksdb_last_commit(const struct kv_rocksdb *e)
 {
-    return e->commit;
+    return e->last_commit;
 }
 
 struct kv_rocksdb_stats kv_rocksdb_stats(struct kv_rocksdb *e)
@@ -425,7 +429,7 @@ struct kv_rocksdb_stats kv_rocksdb_stats(struct kv_rocksdb *e)
     return stats;
 }
 
-static struct kv_status status(void *engine)
+static struct kv_status get_engine_status(void *engine)
 {
     struct kv_rocksdb *e = engine;
     const struct kv_rocksdb_stats stats = kv_rocksdb_stats(e);
@@ -450,23 +454,23 @@ static void set_has_peers(void *engine, bool has_peers)
 
 static void discard_corrupt_files(void *engine)
 {
-    ((struct kv_rocksdb *)engine)->may_discard = true;
+    ((struct kv_rocksdb *)engine)->may_discard_corrupt_files = true;
 }
 
-static struct kv_ops ops = {.status = status,
-                            .set_has_peers = set_has_peers,
-                            .discard_corrupt_files = discard_corrupt_files};
+static struct kv_ops rocks_ops = {.status = get_engine_status,
+                                  .set_has_peers = set_has_peers,
+                                  .discard_corrupt_files = discard_corrupt_files};
 
-static void complete_ops(void)
+static void init_rocks_ops(void)
 {
-    rocks_set_read_ops(&ops);
-    rocks_set_write_ops(&ops);
+    rocks_set_read_ops(&rocks_ops);
+    rocks_set_write_ops(&rocks_ops);
 }
 
-struct kv kv_rocksdb_kv(struct kv_rocksdb *e)
+struct kv kv_rocksdb_as_kv(struct kv_rocksdb *e)
 {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
 
-    check(pthread_once(&once, complete_ops) == 0);
-    return (struct kv){&ops, e};
+    check(pthread_once(&once, init_rocks_ops) == 0);
+    return (struct kv){&rocks_ops, e};
 }

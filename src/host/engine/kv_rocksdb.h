@@ -17,10 +17,10 @@ enum kv_rocksdb_mode {
     ROCKSDB_SERVE = 0, /* For a server. The database must exist. */
     ROCKSDB_CREATE,    /* Like ROCKSDB_SERVE, but creates a missing database. */
     /* Creates or opens the destination of a copy (store/disk/engine_copy.h), which ends with
-     * kv_rocksdb_seal(). */
-    ROCKSDB_FILL,
+     * kv_rocksdb_finish_copy(). */
+    ROCKSDB_COPY_TARGET,
     ROCKSDB_INSPECT, /* Changes no file, and opens even if some files are corrupt. */
-    ROCKSDB_DRAIN,   /* Like ROCKSDB_INSPECT, but allows kv_rocksdb_discard_before(). */
+    ROCKSDB_DRAIN,   /* Like ROCKSDB_INSPECT, but allows kv_rocksdb_delete_files_before(). */
 };
 
 struct kv_rocksdb_config {
@@ -47,23 +47,23 @@ void kv_rocksdb_close(struct kv_rocksdb *e);
 /* Deletes the files of the closed database in `dir`. */
 void kv_rocksdb_destroy(const char *dir);
 /* Returns the engine as a struct kv. */
-struct kv kv_rocksdb_kv(struct kv_rocksdb *e);
+struct kv kv_rocksdb_as_kv(struct kv_rocksdb *e);
 
 /* Runs a job on the calling thread. `engine` is a struct kv_rocksdb. Returns 0 once the job's
  * transaction is durable, or an errno after the transaction was rolled back. */
-int kv_rocksdb_run(void *engine, struct kv_job *job);
+int kv_rocksdb_run_job(void *engine, struct kv_job *job);
 /* Reads the record with this key into the engine's cache. `engine` is a struct kv_rocksdb. */
 void kv_rocksdb_fetch(void *engine, struct bytes key);
 
 /* Returns the number of the last commit, or 0 if there is none or if an earlier commit is
  * missing. Each copy of a store starts a new range of KV_ROCKSDB_COPY_COMMITS numbers. */
-uint64_t kv_rocksdb_commit(const struct kv_rocksdb *e);
+uint64_t kv_rocksdb_last_commit(const struct kv_rocksdb *e);
 #define KV_ROCKSDB_COPY_COMMITS (UINT64_C(1) << 40)
-/* Completes an engine in the mode ROCKSDB_FILL, which replaces a store whose last commit was
+/* Completes an engine in the mode ROCKSDB_COPY_TARGET, which replaces a store whose last commit was
  * `commit`. Returns 0 or an errno. */
-int kv_rocksdb_seal(struct kv_rocksdb *e, uint64_t commit);
+int kv_rocksdb_finish_copy(struct kv_rocksdb *e, uint64_t commit);
 /* Deletes the files that hold only data keys before `key`. Older readers become invalid. */
-void kv_rocksdb_discard_before(struct kv_rocksdb *e, struct bytes key);
+void kv_rocksdb_delete_files_before(struct kv_rocksdb *e, struct bytes key);
 
 struct kv_rocksdb_stats {
     uint64_t files, file_bytes;

@@ -19,7 +19,7 @@ struct lmdb_cursor {
      * changed. */
     struct bytes key, value;
     enum kv_check_result check;
-    uint8_t room[KV_KEY_MAX];
+    uint8_t key_buffer[KV_KEY_MAX];
 };
 
 static inline MDB_val lmdb_val(struct bytes b)
@@ -29,7 +29,7 @@ static inline MDB_val lmdb_val(struct bytes b)
 
 /* Returns whether an LMDB read found its key. Any other error ends the process. Defined in
  * kv_lmdb.c. */
-bool lmdb_found(int rc);
+bool lmdb_check_found(int rc);
 
 /* Moves to the first key >= `from`. Returns false if there is none. */
 bool lmdb_cursor_seek(struct lmdb_cursor *c, struct bytes from);

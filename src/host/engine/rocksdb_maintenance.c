@@ -27,8 +27,8 @@
 #include "host/os/priority.h"
 
 enum {
-    GARBAGE_PART = 8,
-    UPPER_PART = 6,
+    GARBAGE_DIVISOR = 8,
+    UPPER_LEVELS_DIVISOR = 6,
     COMPACTION_BYTES_MIN = 1 << 20,
     /* The writes have paused if QUIET_TICKS seconds in a row have had fewer bytes each. */
     QUIET_BYTES = 64 << 10,
@@ -36,7 +36,7 @@ enum {
     TICKS_BETWEEN_COMPACTIONS = 5,
     COMPACTION_BYTES_MAX = 512 << 20,
     /* RocksDB needs this much for its manifest and its other small files. */
-    SPARE_BYTES = 256 << 10,
+    METADATA_HEADROOM_BYTES = 256 << 10,
     RESERVE_BYTES = 4 << 20,
     /* RocksDB itself recovers from ENOSPC, at one of its attempts 5 seconds apart. */
     RECOVERY_TICKS = 12,
@@ -51,19 +51,20 @@ struct maintenance {
     struct kv_rocksdb *e;
     uint64_t written_bytes;
     uint64_t garbage_bytes_at_open; /* 0 after a compaction has succeeded. */
-    uint32_t quiet_ticks, rest_ticks, stuck_ticks;
+    uint32_t quiet_ticks, cooldown_ticks, stuck_ticks;
     struct engine_key next_filter_key;
 };
 
 /* ---- disk space ---- */
 
-bool rocks_make_space(struct kv_rocksdb *e, uint64_t bytes)
+bool rocks_ensure_disk_space(struct kv_rocksdb *e, uint64_t bytes)
 {
-    if (directory_free_bytes(e->dir) >= bytes + SPARE_BYTES) return true;
-    return unlink(e->reserve_path) == 0 && directory_free_bytes(e->dir) >= bytes + SPARE_BYTES;
+    if (directory_free_bytes(e->dir) >= bytes + METADATA_HEADROOM_BYTES) return true;
+    return unlink(e->reserve_path) == 0 &&
+           directory_free_bytes(e->dir) >= bytes + METADATA_HEADROOM_BYTES;
 }
 
-static void restore_reserve(const struct kv_rocksdb *e)
+static void recreate_reserve_file(const struct kv_rocksdb *e)
 {
     if (e->reserve_path[0] == 0 || access(e->reserve_path, F_OK) == 0 || e->is_low_on_space ||
         directory_free_bytes(e->dir) < 4 * (uint64_t)RESERVE_BYTES)
@@ -86,7 +87,7 @@ static uint64_t last_level_bytes(const struct kv_rocksdb *e)
     return bytes;
 }
 
-static uint64_t count_files(const struct kv_rocksdb *e, unsigned level)
+static uint64_t count_level_files(const struct kv_rocksdb *e, unsigned level)
 {
     char name[64];
     unsigned long long n = 0;
@@ -98,15 +99,15 @@ static uint64_t count_files(const struct kv_rocksdb *e, unsigned level)
     return n;
 }
 
-void rocks_measure(struct kv_rocksdb *e)
+void rocks_update_stats(struct kv_rocksdb *e)
 {
     struct kv_rocksdb_stats stats = {
-        .file_bytes = rocks_property(e, "rocksdb.live-sst-files-size"),
-        .unmerged_files = count_files(e, 0),
-        .backlog_bytes = rocks_property(e, "rocksdb.estimate-pending-compaction-bytes"),
-        .records = rocks_property(e, "rocksdb.estimate-num-keys"),
+        .file_bytes = rocks_get_int_property(e, "rocksdb.live-sst-files-size"),
+        .unmerged_files = count_level_files(e, 0),
+        .backlog_bytes = rocks_get_int_property(e, "rocksdb.estimate-pending-compaction-bytes"),
+        .records = rocks_get_int_property(e, "rocksdb.estimate-num-keys"),
         .memory_bytes = rocksdb_cache_get_usage(e->cache) +
-                        rocks_property(e, "rocksdb.cur-size-all-mem-tables"),
+                        rocks_get_int_property(e, "rocksdb.cur-size-all-mem-tables"),
     };
     const uint64_t free_bytes = directory_free_bytes(e->dir);
     const uint64_t reserve_bytes = stats.file_bytes < COMPACTION_BYTES_MAX ? stats.file_bytes
@@ -114,9 +115,9 @@ void rocks_measure(struct kv_rocksdb *e)
 
     stats.free_bytes = free_bytes > reserve_bytes ? free_bytes - reserve_bytes : 0;
     for (unsigned level = 0; level < LEVELS; level++)
-        stats.files += count_files(e, level);
+        stats.files += count_level_files(e, level);
     /* A running compaction has already taken some of the space that it needs. */
-    if (e->is_low_on_space || rocks_property(e, "rocksdb.num-running-compactions") == 0 ||
+    if (e->is_low_on_space || rocks_get_int_property(e, "rocksdb.num-running-compactions") == 0 ||
         free_bytes < RESERVE_BYTES)
         e->is_low_on_space = free_bytes < reserve_bytes;
     check(pthread_mutex_lock(&e->lock) == 0);
@@ -126,54 +127,55 @@ void rocks_measure(struct kv_rocksdb *e)
 
 /* ---- compactions ---- */
 
-static void delete_files(struct kv_rocksdb *e, struct bytes from, struct bytes to)
+static void delete_files_in_range(struct kv_rocksdb *e, struct bytes from, struct bytes to)
 {
     char *text = NULL;
 
-    rocksdb_delete_file_in_range(e->db, chars(from), from.len, chars(to), to.len, &text);
+    rocksdb_delete_file_in_range(e->db, bytes_as_chars(from), from.len, bytes_as_chars(to), to.len,
+                                 &text);
     rocksdb_free(text);
 }
 
-void kv_rocksdb_discard_before(struct kv_rocksdb *e, struct bytes key)
+void kv_rocksdb_delete_files_before(struct kv_rocksdb *e, struct bytes key)
 {
     /* The end of RocksDB's range is inclusive, so it must be before `key`. */
-    if (key.len > 1) delete_files(e, BYTES_OF("D"), (struct bytes){key.at, key.len - 1});
+    if (key.len > 1) delete_files_in_range(e, BYTES_OF("D"), (struct bytes){key.at, key.len - 1});
 }
 
 /* Returns whether the write buffers are in table files. After RocksDB 7.8 has recovered from a
  * failed write, neither a flush nor a compaction waits for that. */
-static bool flush(struct kv_rocksdb *e)
+static bool flush_write_buffers(struct kv_rocksdb *e)
 {
     rocksdb_flushoptions_t *options = rocksdb_flushoptions_create();
     char *text = NULL;
 
     rocksdb_flush(e->db, options, &text);
     rocksdb_flushoptions_destroy(options);
-    if (rocks_take_error(text) != 0) return false;
+    if (rocks_error_to_errno(text) != 0) return false;
     for (uint32_t i = 0; i < FLUSH_STEPS; i++) {
-        if (rocks_property(e, "rocksdb.num-immutable-mem-table") == 0) return true;
+        if (rocks_get_int_property(e, "rocksdb.num-immutable-mem-table") == 0) return true;
         usleep(FLUSH_STEP_US);
     }
     return false;
 }
 
 /* Returns whether the compaction has probably succeeded. The C API reports no result. */
-static bool compact_all(struct kv_rocksdb *e)
+static bool compact_database(struct kv_rocksdb *e)
 {
     rocksdb_compactoptions_t *options = rocksdb_compactoptions_create();
-    const uint64_t errors = rocks_property(e, "rocksdb.background-errors");
+    const uint64_t errors = rocks_get_int_property(e, "rocksdb.background-errors");
 
     rocksdb_compactoptions_set_exclusive_manual_compaction(options, false);
     rocksdb_compact_range_opt(e->db, options, NULL, 0, NULL, 0);
     rocksdb_compactoptions_destroy(options);
-    return rocks_property(e, "rocksdb.background-errors") == errors;
+    return rocks_get_int_property(e, "rocksdb.background-errors") == errors;
 }
 
 static bool has_large_upper_levels(const struct kv_rocksdb *e, uint64_t file_bytes)
 {
     const uint64_t upper_bytes = file_bytes - last_level_bytes(e);
 
-    return upper_bytes <= file_bytes && upper_bytes > file_bytes / UPPER_PART &&
+    return upper_bytes <= file_bytes && upper_bytes > file_bytes / UPPER_LEVELS_DIVISOR &&
            upper_bytes > 8 * (uint64_t)COMPACTION_BYTES_MIN;
 }
 
@@ -185,20 +187,20 @@ static bool would_fit_after_reopening(const struct maintenance *m, uint64_t garb
     return m->e->is_low_on_space &&
            garbage_bytes >= m->garbage_bytes_at_open + COMPACTION_BYTES_MIN &&
            file_bytes < garbage_bytes + directory_free_bytes(m->e->dir) &&
-           rocks_property(m->e, "rocksdb.background-errors") > 1;
+           rocks_get_int_property(m->e, "rocksdb.background-errors") > 1;
 }
 
 static void reclaim_space(struct maintenance *m)
 {
     struct kv_rocksdb *e = m->e;
-    struct prefix removed[REMOVED_PREFIXES_MAX];
+    struct rocks_prefix removed[REMOVED_PREFIXES_MAX];
 
     check(pthread_mutex_lock(&e->lock) == 0);
     /* An older reader still needs the deleted records. Deleting files would even take them away
      * from that reader. */
-    const bool is_needed = e->oldest->serial < e->garbage_serial;
+    const bool has_older_reader = e->oldest->serial < e->garbage_serial;
     const uint64_t garbage_bytes = e->garbage_bytes, file_bytes = e->stats.file_bytes;
-    const uint32_t n_removed = is_needed ? 0 : e->n_removed;
+    const uint32_t n_removed = has_older_reader ? 0 : e->n_removed;
     memcpy(removed, e->removed, sizeof removed);
     e->n_removed -= n_removed;
     m->quiet_ticks = e->written_bytes - m->written_bytes < QUIET_BYTES ? m->quiet_ticks + 1 : 0;
@@ -207,18 +209,18 @@ static void reclaim_space(struct maintenance *m)
 
     for (uint32_t i = 0; i < n_removed; i++) {
         const struct bytes from = {removed[i].at, removed[i].len};
-        const struct prefix end = rocks_prefix_end(from);
-        delete_files(e, from, (struct bytes){end.at, end.len});
+        const struct rocks_prefix end = rocks_prefix_end(from);
+        delete_files_in_range(e, from, (struct bytes){end.at, end.len});
     }
     if (m->quiet_ticks == 2) (void)malloc_trim(0);
-    if (m->rest_ticks > 0) m->rest_ticks--;
-    if (is_needed || m->rest_ticks > 0) return;
-    if ((garbage_bytes < COMPACTION_BYTES_MIN || garbage_bytes < file_bytes / GARBAGE_PART) &&
+    if (m->cooldown_ticks > 0) m->cooldown_ticks--;
+    if (has_older_reader || m->cooldown_ticks > 0) return;
+    if ((garbage_bytes < COMPACTION_BYTES_MIN || garbage_bytes < file_bytes / GARBAGE_DIVISOR) &&
         (m->quiet_ticks != QUIET_TICKS || !has_large_upper_levels(e, file_bytes)))
         return;
-    m->rest_ticks = TICKS_BETWEEN_COMPACTIONS;
-    if (!flush(e)) return;
-    if (!compact_all(e)) {
+    m->cooldown_ticks = TICKS_BETWEEN_COMPACTIONS;
+    if (!flush_write_buffers(e)) return;
+    if (!compact_database(e)) {
         if (would_fit_after_reopening(m, garbage_bytes, file_bytes)) e->must_reopen = true;
         return;
     }
@@ -233,7 +235,7 @@ static void reclaim_space(struct maintenance *m)
 
 /* Returns the errno of a failure that has made the database read-only, or 0. Only a write
  * reveals that failure. */
-static int background_error(const struct kv_rocksdb *e)
+static int probe_background_error(const struct kv_rocksdb *e)
 {
     rocksdb_writebatch_t *empty = rocksdb_writebatch_create();
     rocksdb_writeoptions_t *options = rocksdb_writeoptions_create();
@@ -243,7 +245,7 @@ static int background_error(const struct kv_rocksdb *e)
     rocksdb_write(e->db, options, empty, &text);
     rocksdb_writeoptions_destroy(options);
     rocksdb_writebatch_destroy(empty);
-    return rocks_take_error(text);
+    return rocks_error_to_errno(text);
 }
 
 static bool disk_accepts_writes(const struct kv_rocksdb *e)
@@ -264,11 +266,11 @@ static bool disk_accepts_writes(const struct kv_rocksdb *e)
 static void check_for_failure(struct maintenance *m)
 {
     struct kv_rocksdb *e = m->e;
-    const int error = background_error(e);
+    const int error = probe_background_error(e);
 
-    if (error == EILSEQ) rocks_note_corruption(e);
+    if (error == EILSEQ) rocks_mark_corrupt(e);
     if (error == ENOSPC) (void)unlink(e->reserve_path);
-    if (error == 0) restore_reserve(e);
+    if (error == 0) recreate_reserve_file(e);
     m->stuck_ticks = file_error_is_transient(error) && disk_accepts_writes(e) ? m->stuck_ticks + 1
                                                                               : 0;
     if (m->stuck_ticks > (error == ENOSPC ? RECOVERY_TICKS : 0)) e->must_reopen = true;
@@ -284,28 +286,28 @@ static bool wait_for_tick(struct kv_rocksdb *e)
     until.tv_sec++;
     check(pthread_mutex_lock(&e->lock) == 0);
     if (!e->is_closing) (void)pthread_cond_clockwait(&e->wake, &e->lock, CLOCK_MONOTONIC, &until);
-    const bool goes_on = !e->is_closing;
+    const bool should_continue = !e->is_closing;
     check(pthread_mutex_unlock(&e->lock) == 0);
-    return goes_on;
+    return should_continue;
 }
 
-static void *maintain(void *engine)
+static void *maintenance_thread_main(void *engine)
 {
     struct maintenance m = {.e = engine};
 
     check(pthread_mutex_lock(&m.e->lock) == 0);
     m.garbage_bytes_at_open = m.e->garbage_bytes;
     check(pthread_mutex_unlock(&m.e->lock) == 0);
-    priority_lower();
+    thread_lower_priority();
     do {
         (void)rocks_save_identity(m.e, 0, NULL);
-        if (atomic_exchange(&m.e->may_discard, false) && m.e->corrupt_prefix[0] != 0)
-            directory_remove_all(m.e->corrupt_prefix);
-        rocks_measure(m.e);
+        if (atomic_exchange(&m.e->may_discard_corrupt_files, false) && m.e->corrupt_prefix[0] != 0)
+            directory_remove_by_prefix(m.e->corrupt_prefix);
+        rocks_update_stats(m.e);
         check_for_failure(&m);
         if (m.e->has_corrupt_file) continue;
         for (int i = 0; i < FILTER_STEPS_PER_TICK; i++)
-            if (!rocks_fill_filter(m.e, &m.next_filter_key)) break;
+            if (!rocks_fill_key_filter(m.e, &m.next_filter_key)) break;
         reclaim_space(&m);
     } while (wait_for_tick(m.e));
     return NULL;
@@ -313,9 +315,9 @@ static void *maintain(void *engine)
 
 int rocks_start_maintenance(struct kv_rocksdb *e)
 {
-    const int error = pthread_create(&e->maintenance, NULL, maintain, e);
+    const int error = pthread_create(&e->maintenance_thread, NULL, maintenance_thread_main, e);
 
-    e->has_maintenance = error == 0;
+    e->has_maintenance_thread = error == 0;
     return error;
 }
 
@@ -325,13 +327,13 @@ void rocks_stop_maintenance(struct kv_rocksdb *e)
 {
     char *text = NULL;
 
-    if (!e->has_maintenance) return;
+    if (!e->has_maintenance_thread) return;
     check(pthread_mutex_lock(&e->lock) == 0);
     e->is_closing = true;
     check(pthread_cond_signal(&e->wake) == 0);
     check(pthread_mutex_unlock(&e->lock) == 0);
     rocksdb_disable_manual_compaction(e->db);
-    check(pthread_join(e->maintenance, NULL) == 0);
+    check(pthread_join(e->maintenance_thread, NULL) == 0);
     rocksdb_flushoptions_t *options = rocksdb_flushoptions_create();
     rocksdb_flush(e->db, options, &text);
     rocksdb_flushoptions_destroy(options);

@@ -17,20 +17,20 @@
 
 enum { BLOCK_CACHE_TIER = 1, FILTER_STEP_BYTES = 16 << 20 };
 
-struct iteration {
+struct rocks_iterator {
     rocksdb_iterator_t *it;
     rocksdb_readoptions_t *options;
-    struct prefix end; /* The iterator's upper limit. RocksDB points to these bytes. */
-    bool is_mirror;    /* The iterator reads mirrors, whose first byte is not returned. */
-    bool is_valid;     /* The iterator is on the record that was returned last. */
+    struct rocks_prefix end; /* The iterator's upper limit. RocksDB points to these bytes. */
+    bool is_mirror;          /* The iterator reads mirrors, whose first byte is not returned. */
+    bool is_valid;           /* The iterator is on the record that was returned last. */
     /* No record exists from `from` up to the iterator's position. */
     struct engine_key from;
 };
 
 struct kv_reader {
     struct kv_rocksdb *e;
-    struct snapshot *snapshot;
-    struct iteration *iteration; /* NULL until the first seek. */
+    struct rocks_snapshot *snapshot;
+    struct rocks_iterator *iterator; /* NULL until the first seek. */
     enum kv_check_result last_check;
     struct mem mem;
     struct held_records held;
@@ -39,7 +39,7 @@ struct kv_reader {
 
 /* ---- snapshots ---- */
 
-static void snapshot_free(struct kv_rocksdb *e, struct snapshot *s)
+static void snapshot_free(struct kv_rocksdb *e, struct rocks_snapshot *s)
 {
     rocksdb_readoptions_destroy(s->blocking);
     rocksdb_readoptions_destroy(s->cached_only);
@@ -48,7 +48,7 @@ static void snapshot_free(struct kv_rocksdb *e, struct snapshot *s)
     free(s);
 }
 
-static void snapshot_unref(struct kv_rocksdb *e, struct snapshot *s)
+static void snapshot_unref(struct kv_rocksdb *e, struct rocks_snapshot *s)
 {
     check(pthread_mutex_lock(&e->lock) == 0);
     const bool is_unused = --s->refs == 0;
@@ -60,10 +60,10 @@ static void snapshot_unref(struct kv_rocksdb *e, struct snapshot *s)
     if (is_unused) snapshot_free(e, s);
 }
 
-static struct snapshot *snapshot_ref_newest(struct kv_rocksdb *e)
+static struct rocks_snapshot *snapshot_ref_newest(struct kv_rocksdb *e)
 {
     check(pthread_mutex_lock(&e->lock) == 0);
-    struct snapshot *s = e->newest;
+    struct rocks_snapshot *s = e->newest;
     s->refs++;
     check(pthread_mutex_unlock(&e->lock) == 0);
     return s;
@@ -71,16 +71,16 @@ static struct snapshot *snapshot_ref_newest(struct kv_rocksdb *e)
 
 void rocks_publish_snapshot(struct kv_rocksdb *e)
 {
-    struct snapshot *s = malloc(sizeof *s), *previous = e->newest;
+    struct rocks_snapshot *s = malloc(sizeof *s), *previous = e->newest;
 
     exit_unless_allocated(s);
-    *s = (struct snapshot){.older = previous,
-                           .handle = rocksdb_create_snapshot(e->db),
-                           .blocking = rocksdb_readoptions_create(),
-                           .cached_only = rocksdb_readoptions_create(),
-                           .serial = previous != NULL ? previous->serial + 1 : 1,
-                           .refs = 1,
-                           .filter = key_filter_ref(e->filter)};
+    *s = (struct rocks_snapshot){.older = previous,
+                                 .handle = rocksdb_create_snapshot(e->db),
+                                 .blocking = rocksdb_readoptions_create(),
+                                 .cached_only = rocksdb_readoptions_create(),
+                                 .serial = previous != NULL ? previous->serial + 1 : 1,
+                                 .refs = 1,
+                                 .filter = key_filter_ref(e->filter)};
     rocksdb_readoptions_set_snapshot(s->blocking, s->handle);
     rocksdb_readoptions_set_snapshot(s->cached_only, s->handle);
     rocksdb_readoptions_set_read_tier(s->cached_only, BLOCK_CACHE_TIER);
@@ -102,20 +102,20 @@ void rocks_free_snapshots(struct kv_rocksdb *e)
 /* Handles the error text of a read, which may be NULL. Returns whether the read has failed. An
  * error such as a lack of memory says nothing about the data, so the process ends instead of
  * starting a repair. */
-static bool has_failed(struct kv_rocksdb *e, char *text)
+static bool check_read_error(struct kv_rocksdb *e, char *text)
 {
     if (LIKELY(text == NULL)) return false;
-    const int error = rocks_take_error(text);
+    const int error = rocks_error_to_errno(text);
     if (error != EILSEQ) {
         fprintf(stderr, "fatal: the store cannot be read: %s; %s\n", file_error_text(error),
                 file_error_remedy(error));
         _exit(1);
     }
-    rocks_note_corruption(e);
+    rocks_mark_corrupt(e);
     return true;
 }
 
-static struct bytes mirror_of(struct bytes key, uint8_t out[KV_KEY_MAX + 1])
+static struct bytes make_mirror_key(struct bytes key, uint8_t out[KV_KEY_MAX + 1])
 {
     out[0] = MIRROR_BYTE;
     memcpy(out + 1, key.at, key.len);
@@ -129,15 +129,15 @@ rocksdb_pinnableslice_t *rocks_get(struct kv_rocksdb *e, const rocksdb_readoptio
 
     for (bool has_mirror = kv_is_control_key(key);; has_mirror = false) {
         char *text = NULL;
-        rocksdb_pinnableslice_t *slice = rocksdb_get_pinned(e->db, options, chars(key), key.len,
-                                                            &text);
-        *is_corrupt = has_failed(e, text);
+        rocksdb_pinnableslice_t *slice = rocksdb_get_pinned(e->db, options, bytes_as_chars(key),
+                                                            key.len, &text);
+        *is_corrupt = check_read_error(e, text);
         if (!*is_corrupt || !has_mirror) return slice;
-        key = mirror_of(key, mirror);
+        key = make_mirror_key(key, mirror);
     }
 }
 
-struct bytes rocks_bytes(const rocksdb_pinnableslice_t *slice)
+struct bytes rocks_slice_bytes(const rocksdb_pinnableslice_t *slice)
 {
     struct bytes b;
 
@@ -151,7 +151,8 @@ static bool is_known_absent(const struct kv_reader *r, struct bytes key)
            (r->absent != NULL && bytes_equal(engine_key_bytes(r->absent), key));
 }
 
-static bool get(struct kv_reader *r, struct bytes key, struct bytes *value, bool is_transient)
+static bool get_record(struct kv_reader *r, struct bytes key, struct bytes *value,
+                       bool is_transient)
 {
     const struct held_record *held = held_records_find(&r->held, key);
     bool is_corrupt;
@@ -161,8 +162,8 @@ static bool get(struct kv_reader *r, struct bytes key, struct bytes *value, bool
         rocksdb_pinnableslice_t *slice = rocks_get(r->e, r->snapshot->blocking, key, &is_corrupt);
         *value = KV_CORRUPT_VALUE;
         if (slice == NULL) return is_corrupt;
-        held = (is_transient ? held_records_add_transient : held_records_add)(&r->held, key,
-                                                                              rocks_bytes(slice));
+        held = (is_transient ? held_records_add_transient
+                             : held_records_add)(&r->held, key, rocks_slice_bytes(slice));
         rocksdb_pinnableslice_destroy(slice);
     }
     *value = held->value;
@@ -171,21 +172,21 @@ static bool get(struct kv_reader *r, struct bytes key, struct bytes *value, bool
 
 static bool reader_get(struct kv_reader *r, struct bytes key, struct bytes *value)
 {
-    return get(r, key, value, false);
+    return get_record(r, key, value, false);
 }
 
 static bool reader_get_transient(struct kv_reader *r, struct bytes key, struct bytes *value)
 {
-    return get(r, key, value, true);
+    return get_record(r, key, value, true);
 }
 
-/* The result is kept for the get() that follows. For a block that is not cached, RocksDB returns
- * either an error or an empty value. */
-static bool search_cache(struct kv_reader *r, struct bytes key)
+/* The result is kept for the get_record() that follows. For a block that is not cached, RocksDB
+ * returns either an error or an empty value. */
+static bool search_block_cache(struct kv_reader *r, struct bytes key)
 {
     char *text = NULL;
     rocksdb_pinnableslice_t *slice = rocksdb_get_pinned(r->e->db, r->snapshot->cached_only,
-                                                        chars(key), key.len, &text);
+                                                        bytes_as_chars(key), key.len, &text);
 
     if (text != NULL) {
         rocksdb_free(text);
@@ -196,7 +197,7 @@ static bool search_cache(struct kv_reader *r, struct bytes key)
         engine_key_set(r->absent, key);
         return true;
     }
-    const struct bytes stored = rocks_bytes(slice);
+    const struct bytes stored = rocks_slice_bytes(slice);
     if (stored.len > 0) (void)held_records_add(&r->held, key, stored);
     rocksdb_pinnableslice_destroy(slice);
     return stored.len > 0;
@@ -209,19 +210,19 @@ static bool reader_is_cached(struct kv_reader *r, struct bytes key)
     if (is_known_absent(r, key) || held_records_find(&r->held, key) != NULL ||
         fetch_results_take(fetched, r->snapshot->serial, key, &r->held))
         return true;
-    if (!fetch_results_expect_hit(fetched, key)) return false;
-    const bool is_hit = search_cache(r, key);
-    fetch_results_note_search(fetched, key, is_hit);
+    if (!fetch_results_should_search(fetched, key)) return false;
+    const bool is_hit = search_block_cache(r, key);
+    fetch_results_record_search(fetched, key, is_hit);
     return is_hit;
 }
 
 void kv_rocksdb_fetch(void *engine, struct bytes key)
 {
     struct kv_rocksdb *e = engine;
-    struct snapshot *s = snapshot_ref_newest(e);
+    struct rocks_snapshot *s = snapshot_ref_newest(e);
     bool is_corrupt;
     rocksdb_pinnableslice_t *slice = rocks_get(e, s->blocking, key, &is_corrupt);
-    const struct bytes stored = slice != NULL ? rocks_bytes(slice) : BYTES_OF("");
+    const struct bytes stored = slice != NULL ? rocks_slice_bytes(slice) : BYTES_OF("");
 
     fetch_results_add(e->fetched, s->serial, key, slice != NULL ? &stored : NULL);
     if (slice != NULL) rocksdb_pinnableslice_destroy(slice);
@@ -230,9 +231,9 @@ void kv_rocksdb_fetch(void *engine, struct bytes key)
 
 /* ---- iterations ---- */
 
-struct prefix rocks_prefix_end(struct bytes prefix)
+struct rocks_prefix rocks_prefix_end(struct bytes prefix)
 {
-    struct prefix end = {.len = prefix.len};
+    struct rocks_prefix end = {.len = prefix.len};
 
     check(prefix.len <= PREFIX_MAX);
     memcpy(end.at, prefix.at, prefix.len);
@@ -241,25 +242,25 @@ struct prefix rocks_prefix_end(struct bytes prefix)
     return end;
 }
 
-static void iteration_end(struct kv_reader *r)
+static void close_iterator(struct kv_reader *r)
 {
-    if (r->iteration == NULL) return;
-    rocksdb_iter_destroy(r->iteration->it);
-    rocksdb_readoptions_destroy(r->iteration->options);
-    mem_free(&r->mem, r->iteration, sizeof *r->iteration);
-    r->iteration = NULL;
+    if (r->iterator == NULL) return;
+    rocksdb_iter_destroy(r->iterator->it);
+    rocksdb_readoptions_destroy(r->iterator->options);
+    mem_free(&r->mem, r->iterator, sizeof *r->iterator);
+    r->iterator = NULL;
 }
 
 /* An iteration without a prefix reads much data once, and therefore bypasses the cache. */
-static struct iteration *iteration_for(struct kv_reader *r, struct bytes prefix)
+static struct rocks_iterator *iterator_for_prefix(struct kv_reader *r, struct bytes prefix)
 {
-    const struct prefix end = prefix.len > 0 ? rocks_prefix_end(prefix)
-                                             : (struct prefix){{OWN_BYTE}, 1};
-    struct iteration *i = r->iteration;
+    const struct rocks_prefix end = prefix.len > 0 ? rocks_prefix_end(prefix)
+                                                   : (struct rocks_prefix){{ENGINE_KEY_BYTE}, 1};
+    struct rocks_iterator *i = r->iterator;
 
     if (i != NULL && i->end.len == end.len && memcmp(i->end.at, end.at, end.len) == 0) return i;
-    iteration_end(r);
-    i = r->iteration = mem_alloc_zeroed(&r->mem, sizeof *i);
+    close_iterator(r);
+    i = r->iterator = mem_alloc_zeroed(&r->mem, sizeof *i);
     i->end = end;
     i->options = rocksdb_readoptions_create();
     rocksdb_readoptions_set_snapshot(i->options, r->snapshot->handle);
@@ -269,7 +270,7 @@ static struct iteration *iteration_for(struct kv_reader *r, struct bytes prefix)
     return i;
 }
 
-static struct bytes current_key(const struct iteration *i)
+static struct bytes iterator_key(const struct rocks_iterator *i)
 {
     struct bytes key;
 
@@ -278,49 +279,50 @@ static struct bytes current_key(const struct iteration *i)
     return key;
 }
 
-enum step { STEP_RECORD, STEP_END, STEP_FAILED };
+enum iterator_status { ITERATOR_AT_RECORD, ITERATOR_AT_END, ITERATOR_FAILED };
 
-static enum step result_of_step(struct kv_reader *r)
+static enum iterator_status check_iterator_status(struct kv_reader *r)
 {
     char *text = NULL;
 
-    r->iteration->is_valid = rocksdb_iter_valid(r->iteration->it);
-    if (r->iteration->is_valid) return STEP_RECORD;
-    rocksdb_iter_get_error(r->iteration->it, &text);
-    return has_failed(r->e, text) ? STEP_FAILED : STEP_END;
+    r->iterator->is_valid = rocksdb_iter_valid(r->iterator->it);
+    if (r->iterator->is_valid) return ITERATOR_AT_RECORD;
+    rocksdb_iter_get_error(r->iterator->it, &text);
+    return check_read_error(r->e, text) ? ITERATOR_FAILED : ITERATOR_AT_END;
 }
 
 /* Continues an iteration over one kind of control record among the mirrors. */
-static enum step seek_mirror(struct kv_reader *r)
+static enum iterator_status seek_mirror(struct kv_reader *r)
 {
-    const struct engine_key from = r->iteration->from;
+    const struct engine_key from = r->iterator->from;
     uint8_t scratch[KV_KEY_MAX + 1];
-    const struct bytes mirror = mirror_of(engine_key_bytes(&from), scratch);
-    struct iteration *i = iteration_for(r, (struct bytes){mirror.at, 2});
+    const struct bytes mirror = make_mirror_key(engine_key_bytes(&from), scratch);
+    struct rocks_iterator *i = iterator_for_prefix(r, (struct bytes){mirror.at, 2});
 
     i->is_mirror = true;
     i->from = from;
-    rocksdb_iter_seek(i->it, chars(mirror), mirror.len);
-    return result_of_step(r);
+    rocksdb_iter_seek(i->it, bytes_as_chars(mirror), mirror.len);
+    return check_iterator_status(r);
 }
 
-static bool return_record(struct kv_reader *r, enum step step, struct bytes *key,
-                          struct bytes *value)
+static bool return_current_record(struct kv_reader *r, enum iterator_status status,
+                                  struct bytes *key, struct bytes *value)
 {
     const struct held_record *held;
     struct bytes stored;
 
-    if (step == STEP_FAILED && r->iteration->end.len == 1 && r->iteration->end.at[0] != OWN_BYTE &&
-        kv_is_control_key(engine_key_bytes(&r->iteration->from)))
-        step = seek_mirror(r);
-    if (step == STEP_END) return false;
-    if (step == STEP_FAILED) {
-        held = held_records_add_lost(&r->held, engine_key_bytes(&r->iteration->from));
+    if (status == ITERATOR_FAILED && r->iterator->end.len == 1 &&
+        r->iterator->end.at[0] != ENGINE_KEY_BYTE &&
+        kv_is_control_key(engine_key_bytes(&r->iterator->from)))
+        status = seek_mirror(r);
+    if (status == ITERATOR_AT_END) return false;
+    if (status == ITERATOR_FAILED) {
+        held = held_records_add_lost(&r->held, engine_key_bytes(&r->iterator->from));
         /* An iterator that has failed once may skip records later. */
-        iteration_end(r);
+        close_iterator(r);
     } else {
-        stored.at = (const uint8_t *)rocksdb_iter_value(r->iteration->it, &stored.len);
-        held = held_records_add(&r->held, current_key(r->iteration), stored);
+        stored.at = (const uint8_t *)rocksdb_iter_value(r->iterator->it, &stored.len);
+        held = held_records_add(&r->held, iterator_key(r->iterator), stored);
     }
     r->last_check = held->check;
     *key = held->key;
@@ -328,14 +330,14 @@ static bool return_record(struct kv_reader *r, enum step step, struct bytes *key
     return true;
 }
 
-static enum step step_forward(struct kv_reader *r)
+static enum iterator_status advance_iterator(struct kv_reader *r)
 {
-    struct iteration *i = r->iteration;
+    struct rocks_iterator *i = r->iterator;
 
-    engine_key_set(&i->from, current_key(i));
+    engine_key_set(&i->from, iterator_key(i));
     if (i->from.len < KV_KEY_MAX) i->from.at[i->from.len++] = 0;
     rocksdb_iter_next(i->it);
-    return result_of_step(r);
+    return check_iterator_status(r);
 }
 
 /* A seek searches every level of the database. Walks often seek to the current or the next
@@ -344,19 +346,21 @@ static bool reader_seek_in(struct kv_reader *r, struct bytes from, uint32_t pref
                            struct bytes *key, struct bytes *value)
 {
     if (from.len == 0 || from.at[0] <= MIRROR_BYTE) from = BYTES_OF("\x02");
-    struct iteration *i = iteration_for(r, (struct bytes){from.at, prefix_len});
+    struct rocks_iterator *i = iterator_for_prefix(r, (struct bytes){from.at, prefix_len});
 
     if (i->is_valid && bytes_compare(engine_key_bytes(&i->from), from) <= 0) {
-        const enum step step = bytes_compare(current_key(i), from) >= 0 ? STEP_RECORD
-                                                                        : step_forward(r);
-        if (step == STEP_END || (step == STEP_RECORD && bytes_compare(current_key(i), from) >= 0))
-            return return_record(r, step, key, value);
-        if (step == STEP_FAILED) iteration_end(r);
-        i = iteration_for(r, (struct bytes){from.at, prefix_len});
+        const enum iterator_status status = bytes_compare(iterator_key(i), from) >= 0
+                                                ? ITERATOR_AT_RECORD
+                                                : advance_iterator(r);
+        if (status == ITERATOR_AT_END ||
+            (status == ITERATOR_AT_RECORD && bytes_compare(iterator_key(i), from) >= 0))
+            return return_current_record(r, status, key, value);
+        if (status == ITERATOR_FAILED) close_iterator(r);
+        i = iterator_for_prefix(r, (struct bytes){from.at, prefix_len});
     }
     engine_key_set(&i->from, from);
-    rocksdb_iter_seek(i->it, chars(from), from.len);
-    return return_record(r, result_of_step(r), key, value);
+    rocksdb_iter_seek(i->it, bytes_as_chars(from), from.len);
+    return return_current_record(r, check_iterator_status(r), key, value);
 }
 
 static bool reader_seek(struct kv_reader *r, struct bytes from, struct bytes *key,
@@ -367,8 +371,8 @@ static bool reader_seek(struct kv_reader *r, struct bytes from, struct bytes *ke
 
 static bool reader_next(struct kv_reader *r, struct bytes *key, struct bytes *value)
 {
-    return r->iteration != NULL && r->iteration->is_valid &&
-           return_record(r, step_forward(r), key, value);
+    return r->iterator != NULL && r->iterator->is_valid &&
+           return_current_record(r, advance_iterator(r), key, value);
 }
 
 static enum kv_check_result reader_last_check(const struct kv_reader *r)
@@ -384,7 +388,7 @@ static struct kv_reader *reader_open(void *engine)
 
     exit_unless_allocated(r);
     *r = (struct kv_reader){
-        .e = engine, .snapshot = snapshot_ref_newest(engine), .mem = memory_of_malloc()};
+        .e = engine, .snapshot = snapshot_ref_newest(engine), .mem = memory_malloc_allocator()};
     r->held = held_records_new(&r->mem, false);
     return r;
 }
@@ -395,17 +399,17 @@ static void reader_release(struct kv_reader *r, const void *const *keep, uint32_
 }
 
 /* An iterator keeps RocksDB from deleting the files that compactions have replaced. */
-static void forget_results(struct kv_reader *r)
+static void release_reader_results(struct kv_reader *r)
 {
     reader_release(r, NULL, 0);
-    iteration_end(r);
+    close_iterator(r);
     if (r->absent != NULL) mem_free(&r->mem, r->absent, sizeof *r->absent);
     r->absent = NULL;
 }
 
 static void reader_renew(void *engine, struct kv_reader *r)
 {
-    forget_results(r);
+    release_reader_results(r);
     if (r->snapshot == r->e->newest) return;
     snapshot_unref(engine, r->snapshot);
     r->snapshot = snapshot_ref_newest(engine);
@@ -413,14 +417,14 @@ static void reader_renew(void *engine, struct kv_reader *r)
 
 static void reader_close(void *engine, struct kv_reader *r)
 {
-    forget_results(r);
+    release_reader_results(r);
     snapshot_unref(engine, r->snapshot);
     free(r);
 }
 
 /* Each step may use a newer snapshot. A key of the last snapshot has either existed during all
  * steps, or its commit has added it. */
-bool rocks_fill_filter(struct kv_rocksdb *e, struct engine_key *next)
+bool rocks_fill_key_filter(struct kv_rocksdb *e, struct engine_key *next)
 {
     struct kv_reader *r = reader_open(e);
     struct key_filter *f = r->snapshot->filter;

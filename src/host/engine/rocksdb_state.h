@@ -20,13 +20,13 @@
 #include "host/engine/kv_rocksdb.h"
 #include "store/disk/record.h"
 
-enum { MIRROR_BYTE = 0x01, OWN_BYTE = 0xff, REMOVED_PREFIXES_MAX = 64, PREFIX_MAX = 8 };
+enum { MIRROR_BYTE = 0x01, ENGINE_KEY_BYTE = 0xff, REMOVED_PREFIXES_MAX = 64, PREFIX_MAX = 8 };
 #define LAST_COMMIT_KEY BYTES_OF("\xffn")
 #define COMMIT_COUNT_KEY BYTES_OF("\xff+")
 
 /* A view of the database after one commit, which the readers of that commit share. */
-struct snapshot {
-    struct snapshot *older, *newer;
+struct rocks_snapshot {
+    struct rocks_snapshot *older, *newer;
     const rocksdb_snapshot_t *handle;
     rocksdb_readoptions_t *blocking, *cached_only;
     uint64_t serial; /* Counts the snapshots since the engine was opened. */
@@ -34,7 +34,7 @@ struct snapshot {
     struct key_filter *filter; /* May be NULL. */
 };
 
-struct prefix {
+struct rocks_prefix {
     uint8_t at[PREFIX_MAX];
     size_t len;
 };
@@ -44,7 +44,7 @@ struct kv_rocksdb {
     rocksdb_options_t *options;
     rocksdb_cache_t *cache;
     rocksdb_column_family_handle_t *family;
-    rocksdb_readoptions_t *latest;
+    rocksdb_readoptions_t *latest_read_options;
     struct fetch_results *fetched;
     enum kv_rocksdb_mode mode;
     char dir[KV_ROCKSDB_PATH_MAX], reserve_path[KV_ROCKSDB_PATH_MAX];
@@ -52,23 +52,24 @@ struct kv_rocksdb {
 
     /* Only the thread that runs the jobs accesses these fields. */
     bool has_checksums;
-    uint64_t commit;
+    uint64_t last_commit;
     struct key_filter *filter; /* The filter that commits add their keys to, or NULL. */
     uint64_t filter_bytes_max;
-    uint64_t misses; /* The lookups of absent keys that no filter has saved. */
+    uint64_t n_filter_misses; /* The lookups of absent keys that no filter has saved. */
 
-    atomic_bool has_corrupt_file, must_reopen, is_low_on_space, has_peers, may_discard;
-    bool has_failed_write;             /* Belongs to the thread that commits. See may_ingest(). */
-    _Atomic(struct snapshot *) newest; /* Changes only under `lock`. */
+    atomic_bool has_corrupt_file, must_reopen, is_low_on_space, has_peers,
+        may_discard_corrupt_files;
+    bool has_failed_write; /* Belongs to the thread that commits. See can_ingest_table(). */
+    _Atomic(struct rocks_snapshot *) newest; /* Changes only under `lock`. */
 
     pthread_mutex_t lock; /* Protects the snapshots and the next fields. Never held for I/O. */
     pthread_cond_t wake;
-    struct snapshot *oldest;
+    struct rocks_snapshot *oldest;
     struct kv_rocksdb_stats stats;
     /* About the size of the deleted records that no compaction has removed yet, and the first
      * snapshot that lacks them all. */
     uint64_t garbage_bytes, garbage_serial;
-    struct prefix removed[REMOVED_PREFIXES_MAX]; /* Large ranges among those records. */
+    struct rocks_prefix removed[REMOVED_PREFIXES_MAX]; /* Large ranges among those records. */
     uint32_t n_removed;
     uint64_t written_bytes;
     bool is_closing;
@@ -77,11 +78,11 @@ struct kv_rocksdb {
     struct identity_file identity;
     int identity_fd; /* -1 if the engine maintains no such file. */
 
-    pthread_t maintenance;
-    bool has_maintenance;
+    pthread_t maintenance_thread;
+    bool has_maintenance_thread;
 };
 
-static inline const char *chars(struct bytes b)
+static inline const char *bytes_as_chars(struct bytes b)
 {
     return (const char *)b.at;
 }
@@ -89,11 +90,11 @@ static inline const char *chars(struct bytes b)
 /* ---- kv_rocksdb.c ---- */
 /* Frees an error text of RocksDB and returns its errno. Returns 0 for NULL, and EILSEQ if a file
  * is corrupt or unreadable. */
-int rocks_take_error(char *text);
+int rocks_error_to_errno(char *text);
 /* Returns an integer property of the database, or 0. */
-uint64_t rocks_property(const struct kv_rocksdb *e, const char *name);
+uint64_t rocks_get_int_property(const struct kv_rocksdb *e, const char *name);
 /* Sets has_corrupt_file, also in the identity file. */
-void rocks_note_corruption(struct kv_rocksdb *e);
+void rocks_mark_corrupt(struct kv_rocksdb *e);
 /* Updates the identity file. `commit` is 0 and `record` NULL if they have not changed. Returns
  * 0 or an errno. */
 int rocks_save_identity(struct kv_rocksdb *e, uint64_t commit, const struct bytes *record);
@@ -105,7 +106,7 @@ void rocks_set_read_ops(struct kv_ops *ops);
 void rocks_publish_snapshot(struct kv_rocksdb *e);
 /* Adds some more of the store's keys to the newest snapshot's filter, from the key *next on.
  * *next must start empty. Returns whether keys are left. */
-bool rocks_fill_filter(struct kv_rocksdb *e, struct engine_key *next);
+bool rocks_fill_key_filter(struct kv_rocksdb *e, struct engine_key *next);
 /* Frees the last snapshot. All readers must be closed. */
 void rocks_free_snapshots(struct kv_rocksdb *e);
 /* Looks up `key`, or its mirror if `key` is unreadable. Returns NULL if the key does not exist,
@@ -113,9 +114,9 @@ void rocks_free_snapshots(struct kv_rocksdb *e);
 rocksdb_pinnableslice_t *rocks_get(struct kv_rocksdb *e, const rocksdb_readoptions_t *options,
                                    struct bytes key, bool *is_corrupt);
 /* Returns the bytes of a result of rocks_get(). */
-struct bytes rocks_bytes(const rocksdb_pinnableslice_t *slice);
+struct bytes rocks_slice_bytes(const rocksdb_pinnableslice_t *slice);
 /* Returns the first key after all keys that start with `prefix`. */
-struct prefix rocks_prefix_end(struct bytes prefix);
+struct rocks_prefix rocks_prefix_end(struct bytes prefix);
 
 /* ---- rocksdb_write.c ---- */
 /* Sets the functions for transactions. */
@@ -127,7 +128,7 @@ int rocks_start_maintenance(struct kv_rocksdb *e);
 /* Ends the maintenance thread, if there is one. */
 void rocks_stop_maintenance(struct kv_rocksdb *e);
 /* Updates e->stats and is_low_on_space. */
-void rocks_measure(struct kv_rocksdb *e);
+void rocks_update_stats(struct kv_rocksdb *e);
 /* Returns whether the disk has space for `bytes` and for RocksDB's own needs. Deletes the
  * reserve file if that is necessary. */
-bool rocks_make_space(struct kv_rocksdb *e, uint64_t bytes);
+bool rocks_ensure_disk_space(struct kv_rocksdb *e, uint64_t bytes);

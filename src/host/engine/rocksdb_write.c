@@ -35,8 +35,8 @@ enum {
 
 enum write_kind { WRITE_PUT, WRITE_DELETE, WRITE_MERGE, WRITE_REPLACED };
 
-struct write {
-    struct write *same_hash;
+struct txn_write {
+    struct txn_write *next_same_hash;
     uint32_t value_len;
     uint16_t key_len;
     uint8_t kind;
@@ -46,31 +46,31 @@ struct write {
     uint8_t bytes[];
 };
 
-struct chunk {
-    struct chunk *previous;
+struct txn_chunk {
+    struct txn_chunk *previous;
     size_t size;
 };
 
 struct kv_txn {
     struct kv_rocksdb *e;
     struct mem mem;
-    struct chunk *chunk;
+    struct txn_chunk *chunk;
     size_t chunk_used;
-    struct buf writes; /* Pointers to each struct write, in the order of writing. */
+    struct buf writes; /* Pointers to each struct txn_write, in the order of writing. */
     struct hmap by_hash;
-    struct buf prefixes; /* The struct prefix to remove. */
-    struct buf encoded;  /* The last borrowed value that stored_value() has returned. */
+    struct buf removed_prefixes; /* The struct rocks_prefix to remove. */
+    struct buf encoded;          /* The last borrowed value that stored_value() has returned. */
     uint64_t bytes;
     rocksdb_pinnableslice_t *found; /* The result of the last txn_get(). */
     struct kv_reader *reader;       /* For txn_seek(), or NULL. */
 };
 
-static struct bytes key_of(const struct write *w)
+static struct bytes txn_write_key(const struct txn_write *w)
 {
     return (struct bytes){w->bytes, w->key_len};
 }
 
-static struct bytes borrowed_value(const struct write *w)
+static struct bytes borrowed_value(const struct txn_write *w)
 {
     struct bytes value;
 
@@ -79,32 +79,34 @@ static struct bytes borrowed_value(const struct write *w)
 }
 
 /* Returns the value as the database stores it. The result is valid until the next call. */
-static struct bytes stored_value(struct kv_txn *txn, const struct write *w)
+static struct bytes stored_value(struct kv_txn *txn, const struct txn_write *w)
 {
     if (!w->is_borrowed) return (struct bytes){w->bytes + w->key_len, w->value_len};
     const struct bytes value = borrowed_value(w);
     txn->encoded.len = 0;
-    checksum_encode(key_of(w), value,
-                    buf_extend(&txn->encoded, checksum_stored_bytes(key_of(w), value.len)));
+    checksum_encode(txn_write_key(w), value,
+                    buf_extend(&txn->encoded, checksum_stored_bytes(txn_write_key(w), value.len)));
     return buf_bytes(&txn->encoded);
 }
 
-static struct write **writes_of(const struct kv_txn *txn, size_t *n)
+static struct txn_write **txn_write_list(const struct kv_txn *txn, size_t *n)
 {
-    *n = txn->writes.len / sizeof(struct write *);
-    return (struct write **)(void *)txn->writes.at;
+    *n = txn->writes.len / sizeof(struct txn_write *);
+    return (struct txn_write **)(void *)txn->writes.at;
 }
 
 /* ---- collecting writes ---- */
 
-static void *allocate(struct kv_txn *txn, size_t size)
+static void *txn_allocate(struct kv_txn *txn, size_t size)
 {
     size = (size + sizeof(void *) - 1) / sizeof(void *) * sizeof(void *);
     if (txn->chunk == NULL || txn->chunk->size - txn->chunk_used < size) {
-        const size_t usual = txn->bytes < FIRST_CHUNK_BYTES ? FIRST_CHUNK_BYTES : CHUNK_BYTES;
-        const size_t chunk_bytes = sizeof(struct chunk) + (size > usual / 8 ? size : usual);
-        struct chunk *chunk = mem_alloc(&txn->mem, chunk_bytes);
-        *chunk = (struct chunk){txn->chunk, chunk_bytes};
+        const size_t default_bytes = txn->bytes < FIRST_CHUNK_BYTES ? FIRST_CHUNK_BYTES
+                                                                    : CHUNK_BYTES;
+        const size_t chunk_bytes = sizeof(struct txn_chunk) +
+                                   (size > default_bytes / 8 ? size : default_bytes);
+        struct txn_chunk *chunk = mem_alloc(&txn->mem, chunk_bytes);
+        *chunk = (struct txn_chunk){txn->chunk, chunk_bytes};
         txn->chunk = chunk;
         txn->chunk_used = sizeof *chunk;
     }
@@ -113,28 +115,29 @@ static void *allocate(struct kv_txn *txn, size_t size)
     return (uint8_t *)txn->chunk + txn->chunk_used - size;
 }
 
-static struct write *find_in(struct write *chain, struct bytes key)
+static struct txn_write *find_write_in_chain(struct txn_write *chain, struct bytes key)
 {
-    while (chain != NULL && !bytes_equal(key_of(chain), key))
-        chain = chain->same_hash;
+    while (chain != NULL && !bytes_equal(txn_write_key(chain), key))
+        chain = chain->next_same_hash;
     return chain;
 }
 
 /* Adds a write that has space for `value_len` bytes after its key. */
-static struct write *new_write(struct kv_txn *txn, enum write_kind kind, struct bytes key,
-                               size_t value_len)
+static struct txn_write *new_write(struct kv_txn *txn, enum write_kind kind, struct bytes key,
+                                   size_t value_len)
 {
-    struct write *w = allocate(txn, offsetof(struct write, bytes) + key.len + value_len);
+    struct txn_write *w = txn_allocate(txn,
+                                       offsetof(struct txn_write, bytes) + key.len + value_len);
 
-    w->same_hash = hmap_put(&txn->by_hash, hash64(key), w);
+    w->next_same_hash = hmap_put(&txn->by_hash, hash64(key), w);
     w->value_len = (uint32_t)value_len;
     w->key_len = (uint16_t)key.len;
     w->kind = (uint8_t)kind;
     w->is_borrowed = false;
     memcpy(w->bytes, key.at, key.len);
-    struct write *old = find_in(w->same_hash, key);
+    struct txn_write *old = find_write_in_chain(w->next_same_hash, key);
     if (old != NULL) old->kind = WRITE_REPLACED;
-    buf_put(&txn->writes, &w, sizeof(struct write *));
+    buf_put(&txn->writes, &w, sizeof(struct txn_write *));
     return w;
 }
 
@@ -145,8 +148,8 @@ static uint8_t *add_write(struct kv_txn *txn, enum write_kind kind, struct bytes
     return new_write(txn, kind, key, value_len)->bytes + key.len;
 }
 
-static void add_mirror(struct kv_txn *txn, enum write_kind kind, struct bytes key,
-                       struct bytes stored)
+static void add_mirror_write(struct kv_txn *txn, enum write_kind kind, struct bytes key,
+                             struct bytes stored)
 {
     uint8_t mirror[KV_KEY_MAX + 1] = {MIRROR_BYTE};
 
@@ -156,12 +159,13 @@ static void add_mirror(struct kv_txn *txn, enum write_kind kind, struct bytes ke
            stored.len);
 }
 
-static void add_raw(struct kv_txn *txn, enum write_kind kind, struct bytes key, struct bytes stored)
+static void add_write_with_mirror(struct kv_txn *txn, enum write_kind kind, struct bytes key,
+                                  struct bytes stored)
 {
     uint8_t *copy = add_write(txn, kind, key, stored.len);
 
     if (stored.len > 0) memcpy(copy, stored.at, stored.len);
-    add_mirror(txn, kind, key, (struct bytes){copy, stored.len});
+    add_mirror_write(txn, kind, key, (struct bytes){copy, stored.len});
 }
 
 static int txn_put(struct kv_txn *txn, struct bytes key, struct bytes value)
@@ -169,13 +173,13 @@ static int txn_put(struct kv_txn *txn, struct bytes key, struct bytes value)
     check(key.len > 0 && key.len <= KV_KEY_MAX && key.at[0] > MIRROR_BYTE);
 
     if (!txn->e->has_checksums) {
-        add_raw(txn, WRITE_PUT, key, value);
+        add_write_with_mirror(txn, WRITE_PUT, key, value);
         return 0;
     }
     const size_t len = checksum_stored_bytes(key, value.len);
     uint8_t *stored = add_write(txn, WRITE_PUT, key, len);
     checksum_encode(key, value, stored);
-    add_mirror(txn, WRITE_PUT, key, (struct bytes){stored, len});
+    add_mirror_write(txn, WRITE_PUT, key, (struct bytes){stored, len});
     return 0;
 }
 
@@ -185,7 +189,7 @@ static int txn_put_borrowed(struct kv_txn *txn, struct bytes key, struct bytes v
         return txn_put(txn, key, value);
     check(key.len <= KV_KEY_MAX);
 
-    struct write *w = new_write(txn, WRITE_PUT, key, sizeof value);
+    struct txn_write *w = new_write(txn, WRITE_PUT, key, sizeof value);
     w->is_borrowed = true;
     memcpy(w->bytes + key.len, &value, sizeof value);
     txn->bytes += value.len;
@@ -194,32 +198,33 @@ static int txn_put_borrowed(struct kv_txn *txn, struct bytes key, struct bytes v
 
 static int txn_remove(struct kv_txn *txn, struct bytes key)
 {
-    add_raw(txn, WRITE_DELETE, key, BYTES_OF(""));
+    add_write_with_mirror(txn, WRITE_DELETE, key, BYTES_OF(""));
     return 0;
 }
 
 static bool txn_get(struct kv_txn *txn, struct bytes key, struct bytes *value)
 {
-    const struct write *own = find_in(hmap_find(&txn->by_hash, hash64(key)), key);
+    const struct txn_write *pending = find_write_in_chain(hmap_find(&txn->by_hash, hash64(key)),
+                                                          key);
     bool is_corrupt;
 
-    if (own != NULL) {
-        (void)checksum_decode(key, stored_value(txn, own), value);
-        return own->kind == WRITE_PUT;
+    if (pending != NULL) {
+        (void)checksum_decode(key, stored_value(txn, pending), value);
+        return pending->kind == WRITE_PUT;
     }
     if (key_filter_excludes(txn->e->filter, UINT64_MAX, key)) return false;
     if (txn->found != NULL) rocksdb_pinnableslice_destroy(txn->found);
     /* A failed read fails the commit, through has_corrupt_file. */
-    txn->found = rocks_get(txn->e, txn->e->latest, key, &is_corrupt);
-    if (txn->found != NULL) (void)checksum_decode(key, rocks_bytes(txn->found), value);
-    txn->e->misses += txn->found == NULL;
+    txn->found = rocks_get(txn->e, txn->e->latest_read_options, key, &is_corrupt);
+    if (txn->found != NULL) (void)checksum_decode(key, rocks_slice_bytes(txn->found), value);
+    txn->e->n_filter_misses += txn->found == NULL;
     return txn->found != NULL;
 }
 
-static bool seek_in(struct kv_txn *txn, struct bytes from, uint32_t prefix_len, struct bytes *key,
-                    struct bytes *value)
+static bool txn_seek_in_prefix(struct kv_txn *txn, struct bytes from, uint32_t prefix_len,
+                               struct bytes *key, struct bytes *value)
 {
-    const struct kv_ops *ops = kv_rocksdb_kv(txn->e).ops;
+    const struct kv_ops *ops = kv_rocksdb_as_kv(txn->e).ops;
 
     if (txn->reader == NULL) txn->reader = ops->reader_open(txn->e);
     ops->release(txn->reader, NULL, 0);
@@ -229,19 +234,19 @@ static bool seek_in(struct kv_txn *txn, struct bytes from, uint32_t prefix_len, 
 
 static bool txn_seek(struct kv_txn *txn, struct bytes from, struct bytes *key, struct bytes *value)
 {
-    return seek_in(txn, from, 0, key, value);
+    return txn_seek_in_prefix(txn, from, 0, key, value);
 }
 
 /* Each range deletion slows all reads down until it is compacted, so empty ranges get none. */
 static int txn_remove_prefix(struct kv_txn *txn, struct bytes prefix)
 {
-    struct prefix p = {.len = prefix.len};
+    struct rocks_prefix p = {.len = prefix.len};
     struct bytes key, value;
 
     check(prefix.len <= PREFIX_MAX && !kv_is_control_key(prefix));
     memcpy(p.at, prefix.at, prefix.len);
-    if (seek_in(txn, prefix, (uint32_t)prefix.len, &key, &value))
-        buf_put(&txn->prefixes, &p, sizeof p);
+    if (txn_seek_in_prefix(txn, prefix, (uint32_t)prefix.len, &key, &value))
+        buf_put(&txn->removed_prefixes, &p, sizeof p);
     return 0;
 }
 
@@ -272,55 +277,58 @@ static int touch_write_buffer(struct kv_rocksdb *e)
     char *text = NULL;
 
     rocksdb_writeoptions_disable_WAL(options, true);
-    rocksdb_merge(e->db, options, chars(COMMIT_COUNT_KEY), COMMIT_COUNT_KEY.len, zero, sizeof zero,
-                  &text);
+    rocksdb_merge(e->db, options, bytes_as_chars(COMMIT_COUNT_KEY), COMMIT_COUNT_KEY.len, zero,
+                  sizeof zero, &text);
     rocksdb_writeoptions_destroy(options);
-    return rocks_take_error(text);
+    return rocks_error_to_errno(text);
 }
 
-static int commit_batch(struct kv_txn *txn)
+static int commit_via_write_batch(struct kv_txn *txn)
 {
-    if (!rocks_make_space(txn->e, txn->bytes)) return ENOSPC;
-    const int error = txn->e->commit > 0 ? touch_write_buffer(txn->e) : 0;
+    if (!rocks_ensure_disk_space(txn->e, txn->bytes)) return ENOSPC;
+    const int error = txn->e->last_commit > 0 ? touch_write_buffer(txn->e) : 0;
     if (error != 0) return error;
 
     rocksdb_writebatch_t *batch = rocksdb_writebatch_create();
     rocksdb_writeoptions_t *options = rocksdb_writeoptions_create();
-    const struct prefix *prefixes = (const void *)txn->prefixes.at;
+    const struct rocks_prefix *prefixes = (const void *)txn->removed_prefixes.at;
     char *text = NULL;
     size_t n;
 
-    for (size_t i = 0; i < txn->prefixes.len / sizeof *prefixes; i++) {
+    for (size_t i = 0; i < txn->removed_prefixes.len / sizeof *prefixes; i++) {
         const struct bytes from = {prefixes[i].at, prefixes[i].len};
-        const struct prefix end = rocks_prefix_end(from);
-        rocksdb_writebatch_delete_range(batch, chars(from), from.len, (const char *)end.at,
+        const struct rocks_prefix end = rocks_prefix_end(from);
+        rocksdb_writebatch_delete_range(batch, bytes_as_chars(from), from.len, (const char *)end.at,
                                         end.len);
     }
-    for (struct write **w = writes_of(txn, &n); n > 0; n--, w++) {
-        const struct bytes key = key_of(*w), value = stored_value(txn, *w);
+    for (struct txn_write **w = txn_write_list(txn, &n); n > 0; n--, w++) {
+        const struct bytes key = txn_write_key(*w), value = stored_value(txn, *w);
         if ((*w)->kind == WRITE_PUT)
-            rocksdb_writebatch_put(batch, chars(key), key.len, chars(value), value.len);
+            rocksdb_writebatch_put(batch, bytes_as_chars(key), key.len, bytes_as_chars(value),
+                                   value.len);
         else if ((*w)->kind == WRITE_MERGE)
-            rocksdb_writebatch_merge(batch, chars(key), key.len, chars(value), value.len);
+            rocksdb_writebatch_merge(batch, bytes_as_chars(key), key.len, bytes_as_chars(value),
+                                     value.len);
         else if ((*w)->kind == WRITE_DELETE)
-            rocksdb_writebatch_delete(batch, chars(key), key.len);
+            rocksdb_writebatch_delete(batch, bytes_as_chars(key), key.len);
     }
     rocksdb_writeoptions_set_sync(options, true);
     rocksdb_write(txn->e->db, options, batch, &text);
     if (text != NULL) txn->e->has_failed_write = true;
     rocksdb_writeoptions_destroy(options);
     rocksdb_writebatch_destroy(batch);
-    return rocks_take_error(text);
+    return rocks_error_to_errno(text);
 }
 
 /* ---- committing a table file ---- */
 
 static int compare_writes(const void *a, const void *b)
 {
-    return bytes_compare(key_of(*(struct write *const *)a), key_of(*(struct write *const *)b));
+    return bytes_compare(txn_write_key(*(struct txn_write *const *)a),
+                         txn_write_key(*(struct txn_write *const *)b));
 }
 
-static bool is_sorted(struct write *const *writes, size_t n)
+static bool are_writes_sorted(struct txn_write *const *writes, size_t n)
 {
     for (size_t i = 1; i < n; i++)
         if (compare_writes(&writes[i - 1], &writes[i]) > 0) return false;
@@ -332,8 +340,8 @@ static bool is_sorted(struct write *const *writes, size_t n)
 static void sort_writes(struct kv_txn *txn)
 {
     size_t n, starts[UINT8_MAX + 2] = {0}, next[UINT8_MAX + 1];
-    struct write **writes = writes_of(txn, &n);
-    struct write **sorted = mem_alloc(&txn->mem, txn->writes.len);
+    struct txn_write **writes = txn_write_list(txn, &n);
+    struct txn_write **sorted = mem_alloc(&txn->mem, txn->writes.len);
 
     for (size_t i = 0; i < n; i++)
         starts[writes[i]->bytes[0] + 1]++;
@@ -342,14 +350,14 @@ static void sort_writes(struct kv_txn *txn)
     for (size_t i = 0; i < n; i++)
         sorted[next[writes[i]->bytes[0]]++] = writes[i];
     for (size_t byte = 0; byte <= UINT8_MAX; byte++)
-        if (!is_sorted(sorted + starts[byte], starts[byte + 1] - starts[byte]))
-            qsort(sorted + starts[byte], starts[byte + 1] - starts[byte], sizeof(struct write *),
-                  compare_writes);
+        if (!are_writes_sorted(sorted + starts[byte], starts[byte + 1] - starts[byte]))
+            qsort(sorted + starts[byte], starts[byte + 1] - starts[byte],
+                  sizeof(struct txn_write *), compare_writes);
     memcpy(writes, sorted, txn->writes.len);
     mem_free(&txn->mem, sorted, txn->writes.len);
 }
 
-static int write_table(struct kv_txn *txn, const char *path)
+static int write_table_file(struct kv_txn *txn, const char *path)
 {
     rocksdb_envoptions_t *env = rocksdb_envoptions_create();
     rocksdb_sstfilewriter_t *file = rocksdb_sstfilewriter_create(env, txn->e->options);
@@ -358,19 +366,21 @@ static int write_table(struct kv_txn *txn, const char *path)
 
     sort_writes(txn);
     rocksdb_sstfilewriter_open(file, path, &text);
-    for (struct write **w = writes_of(txn, &n); n > 0 && text == NULL; n--, w++) {
-        const struct bytes key = key_of(*w), value = stored_value(txn, *w);
+    for (struct txn_write **w = txn_write_list(txn, &n); n > 0 && text == NULL; n--, w++) {
+        const struct bytes key = txn_write_key(*w), value = stored_value(txn, *w);
         if ((*w)->kind == WRITE_PUT)
-            rocksdb_sstfilewriter_put(file, chars(key), key.len, chars(value), value.len, &text);
+            rocksdb_sstfilewriter_put(file, bytes_as_chars(key), key.len, bytes_as_chars(value),
+                                      value.len, &text);
         else if ((*w)->kind == WRITE_MERGE)
-            rocksdb_sstfilewriter_merge(file, chars(key), key.len, chars(value), value.len, &text);
+            rocksdb_sstfilewriter_merge(file, bytes_as_chars(key), key.len, bytes_as_chars(value),
+                                        value.len, &text);
         else if ((*w)->kind == WRITE_DELETE)
-            rocksdb_sstfilewriter_delete(file, chars(key), key.len, &text);
+            rocksdb_sstfilewriter_delete(file, bytes_as_chars(key), key.len, &text);
     }
     if (text == NULL) rocksdb_sstfilewriter_finish(file, &text);
     rocksdb_sstfilewriter_destroy(file);
     rocksdb_envoptions_destroy(env);
-    return rocks_take_error(text);
+    return rocks_error_to_errno(text);
 }
 
 static void wait_for_compactions(struct kv_rocksdb *e)
@@ -381,18 +391,18 @@ static void wait_for_compactions(struct kv_rocksdb *e)
             stats.backlog_bytes <= BACKLOG_BYTES_MAX + stats.file_bytes)
             return;
         usleep(DELAY_STEP_US);
-        rocks_measure(e);
+        rocks_update_stats(e);
     }
 }
 
 /* RocksDB 7.8 aborts if it ingests a file after it has recovered from a failed write. All commits
  * then go through its log, until the database is opened again. */
-static bool may_ingest(const struct kv_rocksdb *e)
+static bool can_ingest_table(const struct kv_rocksdb *e)
 {
-    return !e->has_failed_write && rocks_property(e, "rocksdb.background-errors") == 0;
+    return !e->has_failed_write && rocks_get_int_property(e, "rocksdb.background-errors") == 0;
 }
 
-static int commit_table(struct kv_txn *txn)
+static int commit_via_table_file(struct kv_txn *txn)
 {
     struct kv_rocksdb *e = txn->e;
     char path[KV_ROCKSDB_PATH_MAX + 16], *text = NULL;
@@ -403,17 +413,17 @@ static int commit_table(struct kv_txn *txn)
     snprintf(path, sizeof path, "%s/incoming", e->dir);
     /* After a crash, this name may be a second link to a file of the database. */
     (void)unlink(path);
-    int error = write_table(txn, path);
-    if (error == ENOSPC) (void)rocks_make_space(e, UINT32_MAX);
-    if (error == 0 && !rocks_make_space(e, 0)) error = ENOSPC;
-    if (error == 0 && !may_ingest(e)) error = EAGAIN;
+    int error = write_table_file(txn, path);
+    if (error == ENOSPC) (void)rocks_ensure_disk_space(e, UINT32_MAX);
+    if (error == 0 && !rocks_ensure_disk_space(e, 0)) error = ENOSPC;
+    if (error == 0 && !can_ingest_table(e)) error = EAGAIN;
     if (error == 0) {
         rocksdb_ingestexternalfileoptions_t *options = rocksdb_ingestexternalfileoptions_create();
         rocksdb_ingestexternalfileoptions_set_move_files(options, true);
         rocksdb_ingest_external_file(e->db, &(const char *){path}, 1, options, &text);
         rocksdb_ingestexternalfileoptions_destroy(options);
         if (text != NULL) e->has_failed_write = true;
-        error = rocks_take_error(text);
+        error = rocks_error_to_errno(text);
     }
     (void)unlink(path);
     return error;
@@ -422,15 +432,16 @@ static int commit_table(struct kv_txn *txn)
 /* ---- jobs ---- */
 
 /* Returns the size of the files' records that the transaction removes by prefix. Keeps only the
- * large prefixes in txn->prefixes if `filters` is set. */
-static uint64_t measure_prefixes(struct kv_txn *txn, bool filters)
+ * large prefixes in txn->removed_prefixes if `keep_only_large` is set. */
+static uint64_t measure_removed_prefixes(struct kv_txn *txn, bool keep_only_large)
 {
-    struct prefix *prefixes = (void *)txn->prefixes.at;
+    struct rocks_prefix *prefixes = (void *)txn->removed_prefixes.at;
     uint64_t sum = 0;
-    size_t kept = 0;
+    size_t n_retained = 0;
 
-    for (size_t i = 0; i < txn->prefixes.len / sizeof *prefixes; i++) {
-        const struct prefix end = rocks_prefix_end((struct bytes){prefixes[i].at, prefixes[i].len});
+    for (size_t i = 0; i < txn->removed_prefixes.len / sizeof *prefixes; i++) {
+        const struct rocks_prefix end = rocks_prefix_end(
+            (struct bytes){prefixes[i].at, prefixes[i].len});
         char *text = NULL;
         uint64_t bytes = 0;
         rocksdb_approximate_sizes(txn->e->db, 1, &(const char *){(const char *)prefixes[i].at},
@@ -438,9 +449,10 @@ static uint64_t measure_prefixes(struct kv_txn *txn, bool filters)
                                   &bytes, &text);
         rocksdb_free(text);
         sum += bytes;
-        if (!filters || bytes >= REMOVED_PREFIX_BYTES_MIN) prefixes[kept++] = prefixes[i];
+        if (!keep_only_large || bytes >= REMOVED_PREFIX_BYTES_MIN)
+            prefixes[n_retained++] = prefixes[i];
     }
-    txn->prefixes.len = kept * sizeof *prefixes;
+    txn->removed_prefixes.len = n_retained * sizeof *prefixes;
     return sum;
 }
 
@@ -452,97 +464,100 @@ static void add_commit_records(struct kv_txn *txn, enum write_kind count_kind, u
     uint8_t value[2 * sizeof(uint64_t)];
 
     store_u64le(value, count);
-    add_raw(txn, count_kind, COMMIT_COUNT_KEY, (struct bytes){value, sizeof count});
+    add_write_with_mirror(txn, count_kind, COMMIT_COUNT_KEY, (struct bytes){value, sizeof count});
     store_u64le(value, commit);
     check(pthread_mutex_lock(&e->lock) == 0);
     store_u64le(value + sizeof commit, e->garbage_bytes + freed_bytes);
     check(pthread_mutex_unlock(&e->lock) == 0);
-    add_raw(txn, WRITE_PUT, LAST_COMMIT_KEY, (struct bytes){value, sizeof value});
+    add_write_with_mirror(txn, WRITE_PUT, LAST_COMMIT_KEY, (struct bytes){value, sizeof value});
 }
 
-static void note_garbage(struct kv_txn *txn, uint64_t freed_bytes)
+static void record_garbage(struct kv_txn *txn, uint64_t freed_bytes)
 {
     struct kv_rocksdb *e = txn->e;
 
-    (void)measure_prefixes(txn, true);
-    const struct prefix *prefixes = (const void *)txn->prefixes.at;
+    (void)measure_removed_prefixes(txn, true);
+    const struct rocks_prefix *prefixes = (const void *)txn->removed_prefixes.at;
     check(pthread_mutex_lock(&e->lock) == 0);
     e->written_bytes += txn->bytes;
     e->garbage_bytes += freed_bytes;
     if (freed_bytes > 0) e->garbage_serial = e->newest->serial;
     for (size_t i = 0;
-         i < txn->prefixes.len / sizeof *prefixes && e->n_removed < REMOVED_PREFIXES_MAX; i++)
+         i < txn->removed_prefixes.len / sizeof *prefixes && e->n_removed < REMOVED_PREFIXES_MAX;
+         i++)
         e->removed[e->n_removed++] = prefixes[i];
     check(pthread_mutex_unlock(&e->lock) == 0);
 }
 
 /* Adds the transaction's keys to the filter. First replaces the filter if that is worthwhile. */
-static void update_filter(struct kv_txn *txn)
+static void update_key_filter(struct kv_txn *txn)
 {
     struct kv_rocksdb *e = txn->e;
     const struct kv_rocksdb_stats stats = kv_rocksdb_stats(e);
     size_t n;
 
-    if (e->filter != NULL && e->filter->first_serial == 0) e->misses = 0;
-    if (e->misses > key_filter_scan_cost(stats.records, stats.file_bytes) && e->has_maintenance) {
+    if (e->filter != NULL && e->filter->first_serial == 0) e->n_filter_misses = 0;
+    if (e->n_filter_misses > key_filter_scan_cost(stats.records, stats.file_bytes) &&
+        e->has_maintenance_thread) {
         key_filter_unref(e->filter);
         e->filter = key_filter_new(stats.records, e->filter_bytes_max);
-        e->misses = 0;
+        e->n_filter_misses = 0;
     }
-    for (struct write **w = writes_of(txn, &n); n > 0 && e->filter != NULL; n--, w++)
-        if ((*w)->kind == WRITE_PUT) key_filter_add(e->filter, key_of(*w));
+    for (struct txn_write **w = txn_write_list(txn, &n); n > 0 && e->filter != NULL; n--, w++)
+        if ((*w)->kind == WRITE_PUT) key_filter_add(e->filter, txn_write_key(*w));
 }
 
-static int commit(struct kv_txn *txn, const struct kv_job *job)
+static int commit_txn(struct kv_txn *txn, const struct kv_job *job)
 {
     struct kv_rocksdb *e = txn->e;
-    const struct write *identity = find_in(hmap_find(&txn->by_hash, hash64(BYTES_OF("I"))),
-                                           BYTES_OF("I"));
+    const struct txn_write *identity = find_write_in_chain(
+        hmap_find(&txn->by_hash, hash64(BYTES_OF("I"))), BYTES_OF("I"));
     const uint64_t freed_bytes = (job->freed_bytes > 0 ? (uint64_t)job->freed_bytes : 0) +
-                                 measure_prefixes(txn, false);
-    const bool is_numbered = e->mode != ROCKSDB_FILL;
+                                 measure_removed_prefixes(txn, false);
+    const bool is_numbered = e->mode != ROCKSDB_COPY_TARGET;
 
-    update_filter(txn);
+    update_key_filter(txn);
     /* These records also make each table file overlap the write buffer. RocksDB then flushes
      * that buffer first. Otherwise versions before 7.10 can misorder the files of level 0. */
-    if (is_numbered) add_commit_records(txn, WRITE_MERGE, 1, e->commit + 1, freed_bytes);
-    const int error = txn->bytes >= INGEST_BYTES_MIN && txn->prefixes.len == 0 && may_ingest(e)
-                          ? commit_table(txn)
-                          : commit_batch(txn);
-    if (error == EILSEQ) rocks_note_corruption(e);
+    if (is_numbered) add_commit_records(txn, WRITE_MERGE, 1, e->last_commit + 1, freed_bytes);
+    const int error = txn->bytes >= INGEST_BYTES_MIN && txn->removed_prefixes.len == 0 &&
+                              can_ingest_table(e)
+                          ? commit_via_table_file(txn)
+                          : commit_via_write_batch(txn);
+    if (error == EILSEQ) rocks_mark_corrupt(e);
     if (error != 0) return error;
-    e->commit += is_numbered;
+    e->last_commit += is_numbered;
     rocks_publish_snapshot(e);
-    note_garbage(txn, freed_bytes);
+    record_garbage(txn, freed_bytes);
     const struct bytes record = identity != NULL ? stored_value(txn, identity) : BYTES_OF("");
-    (void)rocks_save_identity(e, e->commit, identity != NULL ? &record : NULL);
-    if (txn->bytes >= FIRST_CHUNK_BYTES) rocks_measure(e);
+    (void)rocks_save_identity(e, e->last_commit, identity != NULL ? &record : NULL);
+    if (txn->bytes >= FIRST_CHUNK_BYTES) rocks_update_stats(e);
     return 0;
 }
 
 static void txn_begin(struct kv_txn *txn, struct kv_rocksdb *e)
 {
-    *txn = (struct kv_txn){.e = e, .mem = memory_of_malloc()};
-    txn->writes = txn->prefixes = txn->encoded = buf_new(&txn->mem);
+    *txn = (struct kv_txn){.e = e, .mem = memory_malloc_allocator()};
+    txn->writes = txn->removed_prefixes = txn->encoded = buf_new(&txn->mem);
     txn->by_hash = hmap_new(&txn->mem);
 }
 
 static void txn_free(struct kv_txn *txn)
 {
     if (txn->found != NULL) rocksdb_pinnableslice_destroy(txn->found);
-    if (txn->reader != NULL) kv_rocksdb_kv(txn->e).ops->reader_close(txn->e, txn->reader);
+    if (txn->reader != NULL) kv_rocksdb_as_kv(txn->e).ops->reader_close(txn->e, txn->reader);
     while (txn->chunk != NULL) {
-        struct chunk *chunk = txn->chunk;
+        struct txn_chunk *chunk = txn->chunk;
         txn->chunk = chunk->previous;
         mem_free(&txn->mem, chunk, chunk->size);
     }
     buf_free(&txn->writes);
-    buf_free(&txn->prefixes);
+    buf_free(&txn->removed_prefixes);
     buf_free(&txn->encoded);
     hmap_free(&txn->by_hash);
 }
 
-int kv_rocksdb_run(void *engine, struct kv_job *job)
+int kv_rocksdb_run_job(void *engine, struct kv_job *job)
 {
     struct kv_rocksdb *e = engine;
     struct kv_txn txn;
@@ -551,32 +566,33 @@ int kv_rocksdb_run(void *engine, struct kv_job *job)
     txn_begin(&txn, e);
     int error = e->has_corrupt_file ? EILSEQ : job->run(job, &txn);
     if (e->has_corrupt_file) error = EILSEQ;
-    if (error == 0 && txn.writes.len + txn.prefixes.len > 0) error = commit(&txn, job);
+    if (error == 0 && txn.writes.len + txn.removed_prefixes.len > 0) error = commit_txn(&txn, job);
     txn_free(&txn);
     return error;
 }
 
 /* Moves the records of a copy from RocksDB's log into a table file. The commits of a copy have no
  * numbers, so nothing would show that a corrupt log has lost one. */
-static int flush_copy(struct kv_rocksdb *e)
+static int flush_copied_records(struct kv_rocksdb *e)
 {
     char *text = NULL;
 
-    if (!rocks_make_space(e, rocks_property(e, "rocksdb.cur-size-all-mem-tables"))) return ENOSPC;
+    if (!rocks_ensure_disk_space(e, rocks_get_int_property(e, "rocksdb.cur-size-all-mem-tables")))
+        return ENOSPC;
     rocksdb_flushoptions_t *options = rocksdb_flushoptions_create();
     rocksdb_flush(e->db, options, &text);
     rocksdb_flushoptions_destroy(options);
-    return rocks_take_error(text);
+    return rocks_error_to_errno(text);
 }
 
-int kv_rocksdb_seal(struct kv_rocksdb *e, uint64_t commit)
+int kv_rocksdb_finish_copy(struct kv_rocksdb *e, uint64_t commit)
 {
     const uint64_t first = (commit / KV_ROCKSDB_COPY_COMMITS + 1) * KV_ROCKSDB_COPY_COMMITS;
     struct kv_txn txn;
 
     txn_begin(&txn, e);
     add_commit_records(&txn, WRITE_PUT, first, first, 0);
-    const int error = commit_batch(&txn);
+    const int error = commit_via_write_batch(&txn);
     txn_free(&txn);
-    return error == 0 ? flush_copy(e) : error;
+    return error == 0 ? flush_copied_records(e) : error;
 }

@@ -21,8 +21,8 @@
 #include "store/lost_ranges.h"
 
 enum {
-    STEP_BYTES = 16 << 20,
-    PROGRESS_EVERY_S = 5,
+    COPY_STEP_BYTES = 16 << 20,
+    PROGRESS_INTERVAL_S = 5,
     /* After a copy has failed for lack of space, the next attempt starts when this much more is
      * free, or after the given time. */
     MORE_SPACE_BYTES = 16 << 20,
@@ -35,41 +35,42 @@ struct store_dir {
     const struct store_dir_config *config;
     struct data_dir_error *why;
     struct mem mem;
-    char db[KV_ROCKSDB_PATH_MAX], new[KV_ROCKSDB_PATH_MAX], corrupt[KV_ROCKSDB_PATH_MAX];
-    char lmdb[KV_ROCKSDB_PATH_MAX], reserve[KV_ROCKSDB_PATH_MAX];
+    char db_path[KV_ROCKSDB_PATH_MAX], new_path[KV_ROCKSDB_PATH_MAX],
+        corrupt_path[KV_ROCKSDB_PATH_MAX];
+    char lmdb_path[KV_ROCKSDB_PATH_MAX], reserve_path[KV_ROCKSDB_PATH_MAX];
     char identity_path[KV_ROCKSDB_PATH_MAX];
-    char drained[KV_ROCKSDB_PATH_MAX]; /* Marks a db/ from which a copy has deleted files. */
+    char drained_path[KV_ROCKSDB_PATH_MAX]; /* Marks a db/ from which a copy has deleted files. */
     struct identity_file identity;
     struct kv_rocksdb *source; /* The engine that the running copy drains, or NULL. */
-    uint64_t logged_ns;
+    uint64_t logged_at_ns;
     struct kv_rocksdb_error error; /* Why the last step has failed. */
 };
 
 /* ---- files ---- */
 
-static void store_init(struct store_dir *s, const struct store_dir_config *config,
-                       struct data_dir_error *why)
+static void store_dir_init(struct store_dir *s, const struct store_dir_config *config,
+                           struct data_dir_error *why)
 {
     const char *dir = config->dir->store;
 
-    *s = (struct store_dir){.config = config, .why = why, .mem = memory_of_malloc()};
-    snprintf(s->db, sizeof s->db, "%s/db", dir);
-    snprintf(s->new, sizeof s->new, "%s/new", dir);
-    snprintf(s->corrupt, sizeof s->corrupt, "%s/corrupt", dir);
-    snprintf(s->lmdb, sizeof s->lmdb, "%s/data.mdb", dir);
-    snprintf(s->reserve, sizeof s->reserve, "%s/reserve", dir);
-    snprintf(s->drained, sizeof s->drained, "%s/db/drained", dir);
+    *s = (struct store_dir){.config = config, .why = why, .mem = memory_malloc_allocator()};
+    snprintf(s->db_path, sizeof s->db_path, "%s/db", dir);
+    snprintf(s->new_path, sizeof s->new_path, "%s/new", dir);
+    snprintf(s->corrupt_path, sizeof s->corrupt_path, "%s/corrupt", dir);
+    snprintf(s->lmdb_path, sizeof s->lmdb_path, "%s/data.mdb", dir);
+    snprintf(s->reserve_path, sizeof s->reserve_path, "%s/reserve", dir);
+    snprintf(s->drained_path, sizeof s->drained_path, "%s/db/drained", dir);
     snprintf(s->identity_path, sizeof s->identity_path, "%s/IDENTITY", config->dir->path);
     s->identity = identity_file_read(s->identity_path);
 }
 
-static bool exists(const char *path)
+static bool path_exists(const char *path)
 {
     return access(path, F_OK) == 0 || errno != ENOENT;
 }
 
 /* Returns the size of the table files and logs of the database in `path`. */
-static uint64_t data_bytes(const char *path)
+static uint64_t database_file_bytes(const char *path)
 {
     DIR *dir = opendir(path);
     struct stat file;
@@ -84,7 +85,7 @@ static uint64_t data_bytes(const char *path)
     return bytes;
 }
 
-static uint64_t free_bytes(const struct store_dir *s)
+static uint64_t disk_free_bytes(const struct store_dir *s)
 {
     const uint64_t bytes = directory_free_bytes(s->config->dir->store);
 
@@ -92,7 +93,7 @@ static uint64_t free_bytes(const struct store_dir *s)
 }
 
 /* Sets s->error from `code`, which may be 0, and returns `code`. */
-static int note(struct store_dir *s, int code)
+static int set_store_error(struct store_dir *s, int code)
 {
     s->error.code = code;
     snprintf(s->error.text, sizeof s->error.text, "%s",
@@ -100,60 +101,60 @@ static int note(struct store_dir *s, int code)
     return code;
 }
 
-static int sync_dirs(struct store_dir *s)
+static int sync_data_directories(struct store_dir *s)
 {
-    return data_dir_sync(s->config->dir, s->why) ? 0 : note(s, EIO);
+    return data_dir_sync(s->config->dir, s->why) ? 0 : set_store_error(s, EIO);
 }
 
-static int move(struct store_dir *s, const char *from, const char *to)
+static int rename_durably(struct store_dir *s, const char *from, const char *to)
 {
-    return rename(from, to) == 0 ? sync_dirs(s) : note(s, errno);
+    return rename(from, to) == 0 ? sync_data_directories(s) : set_store_error(s, errno);
 }
 
 static struct kv_rocksdb *open_engine(struct store_dir *s, const char *dir,
                                       enum kv_rocksdb_mode mode)
 {
     return kv_rocksdb_open(
-        &(struct kv_rocksdb_config){.dir = dir,
-                                    .mode = mode,
-                                    .memory_bytes = s->config->memory_bytes,
-                                    .files_max = s->config->files_max,
-                                    .identity_path = mode <= ROCKSDB_CREATE ? s->identity_path
-                                                                            : NULL,
-                                    .reserve_path = mode == ROCKSDB_INSPECT ? NULL : s->reserve,
-                                    .corrupt_prefix = s->corrupt},
+        &(struct kv_rocksdb_config){
+            .dir = dir,
+            .mode = mode,
+            .memory_bytes = s->config->memory_bytes,
+            .files_max = s->config->files_max,
+            .identity_path = mode <= ROCKSDB_CREATE ? s->identity_path : NULL,
+            .reserve_path = mode == ROCKSDB_INSPECT ? NULL : s->reserve_path,
+            .corrupt_prefix = s->corrupt_path},
         &s->error);
 }
 
 /* ---- copying ---- */
 
-static void on_progress(void *ctx, struct bytes next, uint64_t copied_bytes)
+static void on_copy_progress(void *ctx, struct bytes next, uint64_t copied_bytes)
 {
     struct store_dir *s = ctx;
     const uint64_t now_ns = clock_monotonic_ns();
 
-    if (s->source != NULL) kv_rocksdb_discard_before(s->source, next);
-    if (now_ns < s->logged_ns + PROGRESS_EVERY_S * NS_PER_SEC) return;
-    s->logged_ns = now_ns;
+    if (s->source != NULL) kv_rocksdb_delete_files_before(s->source, next);
+    if (now_ns < s->logged_at_ns + PROGRESS_INTERVAL_S * NS_PER_SEC) return;
+    s->logged_at_ns = now_ns;
     log_linef(s->config->log, LOG_INFO, "copying the store: %llu MB done",
               (unsigned long long)copied_bytes >> 20);
 }
 
-static struct engine_copy copy_of(struct store_dir *s, struct kv from, struct kv to,
-                                  int (*run)(void *engine, struct kv_job *job))
+static struct engine_copy make_engine_copy(struct store_dir *s, struct kv from, struct kv to,
+                                           int (*run)(void *engine, struct kv_job *job))
 {
-    s->logged_ns = clock_monotonic_ns();
+    s->logged_at_ns = clock_monotonic_ns();
     return (struct engine_copy){.from = from,
                                 .to = to,
                                 .run = run,
-                                .on_progress = on_progress,
+                                .on_progress = on_copy_progress,
                                 .ctx = s,
                                 .mem = &s->mem,
-                                .step_bytes = STEP_BYTES};
+                                .step_bytes = COPY_STEP_BYTES};
 }
 
 /* Reads the identity record. Returns false if there is none. */
-static bool read_identity(struct kv kv, bool *allows_downgrade)
+static bool has_identity_record(struct kv kv, bool *allows_downgrade)
 {
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
     struct bytes value;
@@ -165,64 +166,65 @@ static bool read_identity(struct kv kv, bool *allows_downgrade)
 }
 
 /* Copies `from` to store/new, or completes that copy. */
-static int fill_new(struct store_dir *s, struct kv from, uint64_t commit)
+static int copy_to_new_database(struct store_dir *s, struct kv from, uint64_t commit)
 {
-    struct kv_rocksdb *to = open_engine(s, s->new, ROCKSDB_FILL);
+    struct kv_rocksdb *to = open_engine(s, s->new_path, ROCKSDB_COPY_TARGET);
     bool unused;
 
     if (to == NULL) return s->error.code;
-    struct engine_copy copy = copy_of(s, from, kv_rocksdb_kv(to), kv_rocksdb_run);
-    const bool is_complete = !engine_copy_is_unfinished(copy.to) && read_identity(copy.to, &unused);
+    struct engine_copy copy = make_engine_copy(s, from, kv_rocksdb_as_kv(to), kv_rocksdb_run_job);
+    const bool is_complete = !engine_copy_is_unfinished(copy.to) &&
+                             has_identity_record(copy.to, &unused);
     int rc = is_complete ? 0 : engine_copy_run(&copy);
-    if (rc == 0) rc = kv_rocksdb_seal(to, commit);
+    if (rc == 0) rc = kv_rocksdb_finish_copy(to, commit);
     kv_rocksdb_close(to);
     if (rc == 0 && copy.n_lost_ranges > 0)
         log_linef(s->config->log, LOG_ERROR,
                   "skipped %llu unreadable ranges of the store; other replicas will "
                   "repair them",
                   (unsigned long long)copy.n_lost_ranges);
-    return note(s, rc);
+    return set_store_error(s, rc);
 }
 
 /* ---- converting ---- */
 
-static int convert(struct store_dir *s)
+static int convert_from_lmdb(struct store_dir *s)
 {
     const char *why = NULL;
     struct stat file = {0};
 
-    (void)stat(s->lmdb, &file);
+    (void)stat(s->lmdb_path, &file);
     log_linef(s->config->log, LOG_WARNING,
-              "converting %s (%llu MB) to the new storage engine; this happens once", s->lmdb,
+              "converting %s (%llu MB) to the new storage engine; this happens once", s->lmdb_path,
               (unsigned long long)file.st_size >> 20);
-    struct kv_lmdb *old = kv_lmdb_open(s->lmdb, 0, &why);
+    struct kv_lmdb *old = kv_lmdb_open(s->lmdb_path, 0, &why);
     if (old == NULL) {
         snprintf(s->error.text, sizeof s->error.text, "%s", why);
         return s->error.code = EILSEQ;
     }
-    directory_remove(s->new);
-    directory_remove(s->db);
-    int rc = fill_new(s, kv_lmdb_kv(old), 0);
+    directory_remove(s->new_path);
+    directory_remove(s->db_path);
+    int rc = copy_to_new_database(s, kv_lmdb_as_kv(old), 0);
     kv_lmdb_close(old);
-    if (rc == 0) rc = move(s, s->new, s->db);
-    if (rc == 0) rc = note(s, data_dir_set_format(s->config->dir, DATA_DIR_FORMAT));
-    if (rc == 0) rc = sync_dirs(s);
+    if (rc == 0) rc = rename_durably(s, s->new_path, s->db_path);
+    if (rc == 0) rc = set_store_error(s, data_dir_set_format(s->config->dir, DATA_DIR_FORMAT));
+    if (rc == 0) rc = sync_data_directories(s);
     if (rc != 0) {
-        directory_remove(s->new);
+        directory_remove(s->new_path);
         return rc;
     }
-    if (unlink(s->lmdb) != 0) return note(s, errno);
+    if (unlink(s->lmdb_path) != 0) return set_store_error(s, errno);
     char lock[KV_ROCKSDB_PATH_MAX];
     snprintf(lock, sizeof lock, "%s/lock.mdb", s->config->dir->store);
     (void)unlink(lock);
     log_line(s->config->log, LOG_INFO, "converted the store");
-    return sync_dirs(s);
+    return sync_data_directories(s);
 }
 
-static int write_lmdb(struct store_dir *s, struct kv_rocksdb *from, const char *path)
+static int copy_to_lmdb(struct store_dir *s, struct kv_rocksdb *from, const char *path)
 {
     /* The map only reserves address space. */
-    const uint64_t map_bytes = 2 * free_bytes(s) + STEP_BYTES;
+    const uint64_t map_bytes = 2 * disk_free_bytes(s) + COPY_STEP_BYTES;
     const char *why = NULL;
 
     (void)unlink(path);
@@ -231,46 +233,47 @@ static int write_lmdb(struct store_dir *s, struct kv_rocksdb *from, const char *
         snprintf(s->error.text, sizeof s->error.text, "%s", why);
         return s->error.code = EIO;
     }
-    struct engine_copy copy = copy_of(s, kv_rocksdb_kv(from), kv_lmdb_kv(to), kv_lmdb_run);
+    struct engine_copy copy = make_engine_copy(s, kv_rocksdb_as_kv(from), kv_lmdb_as_kv(to),
+                                               kv_lmdb_run_job);
     const int rc = engine_copy_run(&copy);
     kv_lmdb_close(to);
-    return note(s, rc == 0 && copy.n_lost_ranges > 0 ? EILSEQ : rc);
+    return set_store_error(s, rc == 0 && copy.n_lost_ranges > 0 ? EILSEQ : rc);
 }
 
 bool store_dir_downgrade(const struct store_dir_config *config, struct data_dir_error *why)
 {
     char partial[KV_ROCKSDB_PATH_MAX];
-    bool allows = true;
+    bool allows_downgrade = true;
     struct store_dir s;
     int rc = 0;
 
-    store_init(&s, config, why);
+    store_dir_init(&s, config, why);
     snprintf(partial, sizeof partial, "%s/data.new", config->dir->store);
-    if (!exists(s.lmdb)) {
+    if (!path_exists(s.lmdb_path)) {
         struct kv_rocksdb *e = store_dir_open(config, why);
         if (e == NULL) return false;
-        (void)read_identity(kv_rocksdb_kv(e), &allows);
-        if (allows)
-            rc = lost_ranges_exist(kv_rocksdb_kv(e)) || exists(s.corrupt)
-                     ? note(&s, EILSEQ)
-                     : write_lmdb(&s, e, partial);
+        (void)has_identity_record(kv_rocksdb_as_kv(e), &allows_downgrade);
+        if (allows_downgrade)
+            rc = lost_ranges_exist(kv_rocksdb_as_kv(e)) || path_exists(s.corrupt_path)
+                     ? set_store_error(&s, EILSEQ)
+                     : copy_to_lmdb(&s, e, partial);
         kv_rocksdb_close(e);
-        if (!allows)
-            return data_dir_refuse(why, 1,
-                                   "the cluster has reached feature level 5, which earlier "
-                                   "releases cannot run; to go back, restore a backup");
-        if (rc == 0 && unlink(s.identity_path) != 0) rc = note(&s, errno);
-        if (rc == 0) rc = sync_dirs(&s);
-        if (rc == 0) rc = move(&s, partial, s.lmdb);
+        if (!allows_downgrade)
+            return data_dir_error_set(why, 1,
+                                      "the cluster has reached feature level 5, which earlier "
+                                      "releases cannot run; to go back, restore a backup");
+        if (rc == 0 && unlink(s.identity_path) != 0) rc = set_store_error(&s, errno);
+        if (rc == 0) rc = sync_data_directories(&s);
+        if (rc == 0) rc = rename_durably(&s, partial, s.lmdb_path);
         (void)unlink(partial);
     }
-    if (rc == 0) rc = note(&s, data_dir_set_format(config->dir, DATA_DIR_FORMAT_LMDB));
-    if (rc == 0) rc = sync_dirs(&s);
+    if (rc == 0) rc = set_store_error(&s, data_dir_set_format(config->dir, DATA_DIR_FORMAT_LMDB));
+    if (rc == 0) rc = sync_data_directories(&s);
     if (rc != 0)
-        return data_dir_refuse(why, 1, "cannot convert the store in %s: %s; %s", config->dir->store,
-                               s.error.text, file_error_remedy(rc));
-    directory_remove(s.db);
-    (void)unlink(s.reserve);
+        return data_dir_error_set(why, 1, "cannot convert the store in %s: %s; %s",
+                                  config->dir->store, s.error.text, file_error_remedy(rc));
+    directory_remove(s.db_path);
+    (void)unlink(s.reserve_path);
     return true;
 }
 
@@ -278,19 +281,21 @@ bool store_dir_downgrade(const struct store_dir_config *config, struct data_dir_
 
 /* Makes the verified store/new the store. An older store/corrupt stays, because it may have the
  * only copy of records that this store has lacked since. */
-static int switch_to_new(struct store_dir *s)
+static int switch_to_new_database(struct store_dir *s)
 {
-    char first[KV_ROCKSDB_PATH_MAX + 32];
+    char archive_path[KV_ROCKSDB_PATH_MAX + 32];
     int rc = 0;
 
-    snprintf(first, sizeof first, "%s-%lld", s->corrupt, (long long)clock_wall().ms);
-    if (exists(s->db) && exists(s->corrupt)) rc = move(s, s->corrupt, first);
-    if (rc == 0 && exists(s->db)) rc = move(s, s->db, s->corrupt);
-    return rc == 0 ? move(s, s->new, s->db) : rc;
+    snprintf(archive_path, sizeof archive_path, "%s-%lld", s->corrupt_path,
+             (long long)clock_wall().ms);
+    if (path_exists(s->db_path) && path_exists(s->corrupt_path))
+        rc = rename_durably(s, s->corrupt_path, archive_path);
+    if (rc == 0 && path_exists(s->db_path)) rc = rename_durably(s, s->db_path, s->corrupt_path);
+    return rc == 0 ? rename_durably(s, s->new_path, s->db_path) : rc;
 }
 
 /* Replaces the store with one that has only the server's identity. */
-static int replace(struct store_dir *s)
+static int replace_with_empty_store(struct store_dir *s)
 {
     const struct identity_file *f = &s->identity;
 
@@ -298,27 +303,28 @@ static int replace(struct store_dir *s)
     log_linef(s->config->log, LOG_ERROR,
               "corrupt store: %s; setting it aside as %s; other servers will rebuild this "
               "server's replicas; check the disk",
-              s->error.text, s->corrupt);
-    directory_remove(s->new);
-    struct kv_rocksdb *to = open_engine(s, s->new, ROCKSDB_FILL);
+              s->error.text, s->corrupt_path);
+    directory_remove(s->new_path);
+    struct kv_rocksdb *to = open_engine(s, s->new_path, ROCKSDB_COPY_TARGET);
     if (to == NULL) return s->error.code;
-    struct engine_copy copy = copy_of(s, (struct kv){0}, kv_rocksdb_kv(to), kv_rocksdb_run);
+    struct engine_copy copy = make_engine_copy(s, (struct kv){0}, kv_rocksdb_as_kv(to),
+                                               kv_rocksdb_run_job);
     int rc = engine_init_replacement(&copy, (struct bytes){f->record, f->record_len},
                                      f->has_checksums);
-    if (rc == 0) rc = kv_rocksdb_seal(to, f->commit);
+    if (rc == 0) rc = kv_rocksdb_finish_copy(to, f->commit);
     kv_rocksdb_close(to);
-    return rc == 0 ? switch_to_new(s) : note(s, rc);
+    return rc == 0 ? switch_to_new_database(s) : set_store_error(s, rc);
 }
 
 /* Opens db/ for reading. Returns NULL if it is corrupt as a whole, or for another error. */
-static struct kv_rocksdb *inspect(struct store_dir *s)
+static struct kv_rocksdb *open_for_inspection(struct store_dir *s)
 {
-    struct kv_rocksdb *e = open_engine(s, s->db, ROCKSDB_INSPECT);
+    struct kv_rocksdb *e = open_engine(s, s->db_path, ROCKSDB_INSPECT);
 
     if (e == NULL) return NULL;
     /* A store without commits is valid only while it is being created. */
-    if (kv_rocksdb_commit(e) >= s->identity.commit &&
-        (kv_rocksdb_commit(e) > 0 || kv_rocksdb_stats(e).records == 0))
+    if (kv_rocksdb_last_commit(e) >= s->identity.commit &&
+        (kv_rocksdb_last_commit(e) > 0 || kv_rocksdb_stats(e).records == 0))
         return e;
     kv_rocksdb_close(e);
     s->error = (struct kv_rocksdb_error){EILSEQ, "committed changes are missing"};
@@ -328,29 +334,30 @@ static struct kv_rocksdb *inspect(struct store_dir *s)
 /* Copies the readable records of db/, which `e` has open, and closes `e`. If the disk has no space
  * for both stores and for the snapshots that will repair the replicas, the copy deletes the files
  * that it has read. */
-static int salvage(struct store_dir *s, struct kv_rocksdb *e)
+static int salvage_readable_records(struct store_dir *s, struct kv_rocksdb *e)
 {
-    const uint64_t commit = kv_rocksdb_commit(e), bytes = data_bytes(s->db);
+    const uint64_t commit = kv_rocksdb_last_commit(e), bytes = database_file_bytes(s->db_path);
 
-    if (exists(s->drained) && !exists(s->new)) {
+    if (path_exists(s->drained_path) && !path_exists(s->new_path)) {
         kv_rocksdb_close(e);
-        return note(s, ENODATA);
+        return set_store_error(s, ENODATA);
     }
     log_linef(s->config->log, LOG_ERROR,
-              "corrupt file in %s: copying the readable records (%llu MB); check the disk", s->db,
-              (unsigned long long)bytes >> 20);
-    if (bytes > 4 * (uint64_t)STEP_BYTES && free_bytes(s) < 2 * bytes + bytes / 4) {
+              "corrupt file in %s: copying the readable records (%llu MB); check the disk",
+              s->db_path, (unsigned long long)bytes >> 20);
+    if (bytes > 4 * (uint64_t)COPY_STEP_BYTES && disk_free_bytes(s) < 2 * bytes + bytes / 4) {
         kv_rocksdb_close(e);
-        if (mkdir(s->new, 0700) != 0 && errno != EEXIST) return note(s, errno);
-        if (mknod(s->drained, S_IFREG | 0600, 0) != 0 && errno != EEXIST) return note(s, errno);
-        e = s->source = open_engine(s, s->db, ROCKSDB_DRAIN);
+        if (mkdir(s->new_path, 0700) != 0 && errno != EEXIST) return set_store_error(s, errno);
+        if (mknod(s->drained_path, S_IFREG | 0600, 0) != 0 && errno != EEXIST)
+            return set_store_error(s, errno);
+        e = s->source = open_engine(s, s->db_path, ROCKSDB_DRAIN);
         if (e == NULL) return s->error.code;
     }
-    const int rc = fill_new(s, kv_rocksdb_kv(e), commit);
+    const int rc = copy_to_new_database(s, kv_rocksdb_as_kv(e), commit);
     s->source = NULL;
     kv_rocksdb_close(e);
-    if (rc == EILSEQ || rc == EBADMSG) directory_remove(s->new);
-    return rc == 0 ? switch_to_new(s) : rc;
+    if (rc == EILSEQ || rc == EBADMSG) directory_remove(s->new_path);
+    return rc == 0 ? switch_to_new_database(s) : rc;
 }
 
 /* Returns whether a file with control records is corrupt. The server reads those at its start,
@@ -371,59 +378,61 @@ static bool has_corrupt_control_file(struct kv kv)
 
 /* Repairs db/ if it is known or found to be corrupt. The store is first opened only for reading,
  * because RocksDB would delete the files that a truncated manifest does not name. */
-static int repair(struct store_dir *s, bool is_corrupt)
+static int repair_if_corrupt(struct store_dir *s, bool is_corrupt)
 {
-    struct kv_rocksdb *e = inspect(s);
+    struct kv_rocksdb *e = open_for_inspection(s);
 
-    if (e == NULL) return s->error.code == EILSEQ ? replace(s) : s->error.code;
-    is_corrupt = is_corrupt || exists(s->new) || exists(s->drained) ||
+    if (e == NULL) return s->error.code == EILSEQ ? replace_with_empty_store(s) : s->error.code;
+    is_corrupt = is_corrupt || path_exists(s->new_path) || path_exists(s->drained_path) ||
                  (s->identity.has_corrupt_file &&
-                  kv_rocksdb_commit(e) / KV_ROCKSDB_COPY_COMMITS ==
+                  kv_rocksdb_last_commit(e) / KV_ROCKSDB_COPY_COMMITS ==
                       s->identity.commit / KV_ROCKSDB_COPY_COMMITS) ||
-                 has_corrupt_control_file(kv_rocksdb_kv(e));
+                 has_corrupt_control_file(kv_rocksdb_as_kv(e));
     if (!is_corrupt) {
         kv_rocksdb_close(e);
         return 0;
     }
-    const int rc = salvage(s, e);
+    const int rc = salvage_readable_records(s, e);
     if (rc != ENODATA) return rc;
     s->error = (struct kv_rocksdb_error){EILSEQ, "its internal records are unreadable"};
-    return replace(s);
+    return replace_with_empty_store(s);
 }
 
 /* ---- opening ---- */
 
-static struct kv_rocksdb *try_open(struct store_dir *s)
+static struct kv_rocksdb *try_open_store(struct store_dir *s)
 {
-    if (access(s->lmdb, F_OK) != 0 && errno != ENOENT && note(s, errno) != 0) return NULL;
-    if (exists(s->lmdb) && convert(s) != 0) return NULL;
-    if (note(s, data_dir_set_format(s->config->dir, DATA_DIR_FORMAT)) != 0) return NULL;
-    /* A crash has interrupted switch_to_new(). */
-    if (!exists(s->db) && exists(s->new) && exists(s->corrupt) && move(s, s->new, s->db) != 0)
+    if (access(s->lmdb_path, F_OK) != 0 && errno != ENOENT && set_store_error(s, errno) != 0)
         return NULL;
-    if (s->identity.record_len == 0 && data_bytes(s->db) == 0)
-        return open_engine(s, s->db, ROCKSDB_CREATE);
-    if (repair(s, false) != 0) return NULL;
-    struct kv_rocksdb *e = open_engine(s, s->db, ROCKSDB_SERVE);
+    if (path_exists(s->lmdb_path) && convert_from_lmdb(s) != 0) return NULL;
+    if (set_store_error(s, data_dir_set_format(s->config->dir, DATA_DIR_FORMAT)) != 0) return NULL;
+    /* A crash has interrupted switch_to_new_database(). */
+    if (!path_exists(s->db_path) && path_exists(s->new_path) && path_exists(s->corrupt_path) &&
+        rename_durably(s, s->new_path, s->db_path) != 0)
+        return NULL;
+    if (s->identity.record_len == 0 && database_file_bytes(s->db_path) == 0)
+        return open_engine(s, s->db_path, ROCKSDB_CREATE);
+    if (repair_if_corrupt(s, false) != 0) return NULL;
+    struct kv_rocksdb *e = open_engine(s, s->db_path, ROCKSDB_SERVE);
     /* The inspection skips a corrupt part of RocksDB's log, but this open stops there. */
-    if (e != NULL && kv_rocksdb_commit(e) < s->identity.commit) {
+    if (e != NULL && kv_rocksdb_last_commit(e) < s->identity.commit) {
         kv_rocksdb_close(e);
         s->error = (struct kv_rocksdb_error){EILSEQ, "committed changes are missing"};
-        return replace(s) == 0 ? open_engine(s, s->db, ROCKSDB_SERVE) : NULL;
+        return replace_with_empty_store(s) == 0 ? open_engine(s, s->db_path, ROCKSDB_SERVE) : NULL;
     }
-    if (e != NULL || s->error.code != EILSEQ || repair(s, true) != 0) return e;
-    return open_engine(s, s->db, ROCKSDB_SERVE);
+    if (e != NULL || s->error.code != EILSEQ || repair_if_corrupt(s, true) != 0) return e;
+    return open_engine(s, s->db_path, ROCKSDB_SERVE);
 }
 
-static void wait_for_space(const struct store_dir *s)
+static void wait_for_disk_space(const struct store_dir *s)
 {
-    const uint64_t wanted_bytes = free_bytes(s) + MORE_SPACE_BYTES;
+    const uint64_t wanted_bytes = disk_free_bytes(s) + MORE_SPACE_BYTES;
 
     log_linef(s->config->log, LOG_ERROR,
               "cannot open the store in %s yet: %s; %s. No data is lost, and the server "
               "continues when there is space",
               s->config->dir->store, s->error.text, file_error_remedy(s->error.code));
-    for (uint32_t i = 0; i < RETRY_AFTER_S && free_bytes(s) < wanted_bytes; i++)
+    for (uint32_t i = 0; i < RETRY_AFTER_S && disk_free_bytes(s) < wanted_bytes; i++)
         sleep(1);
 }
 
@@ -432,20 +441,21 @@ struct kv_rocksdb *store_dir_open(const struct store_dir_config *config, struct 
     struct kv_rocksdb *e;
     struct store_dir s;
 
-    store_init(&s, config, why);
-    if (access(s.lmdb, F_OK) == 0 && s.identity.record_len > 0) {
-        (void)data_dir_refuse(why, 1,
-                              "%s was not there when this server last ran; remove it, or restore "
-                              "the whole data directory",
-                              s.lmdb);
+    store_dir_init(&s, config, why);
+    if (access(s.lmdb_path, F_OK) == 0 && s.identity.record_len > 0) {
+        (void)data_dir_error_set(
+            why, 1,
+            "%s was not there when this server last ran; remove it, or restore "
+            "the whole data directory",
+            s.lmdb_path);
         return NULL;
     }
-    while ((e = try_open(&s)) == NULL && config->waits_for_space &&
+    while ((e = try_open_store(&s)) == NULL && config->waits_for_space &&
            (s.error.code == ENOSPC || s.error.code == EDQUOT))
-        wait_for_space(&s);
+        wait_for_disk_space(&s);
     if (e == NULL) {
-        (void)data_dir_refuse(why, 1, "the store cannot be read in %s: %s; %s", config->dir->store,
-                              s.error.text, file_error_remedy(s.error.code));
+        (void)data_dir_error_set(why, 1, "the store cannot be read in %s: %s; %s",
+                                 config->dir->store, s.error.text, file_error_remedy(s.error.code));
         return NULL;
     }
     if (data_dir_sync(config->dir, why)) return e;

@@ -14,7 +14,7 @@
  *
  * Output. The proxy *copies* a send into the queue and reports it to the core as sent,
  * provided that at most IO_COPY_BYTES are then unconfirmed. Otherwise the proxy *lends*
- * the core's buffer to the worker, and calls server_sent() only when the worker has
+ * the core's buffer to the worker, and calls server_on_sent() only when the worker has
  * reported how much the socket accepted. So large replies are not copied, and the replies
  * for a slow client stay in the core, where the output limits apply.
  *
@@ -45,10 +45,10 @@ enum {
 
 /* The messages from the proxy to the worker. */
 enum io_request {
-    IO_ADOPT,  /* Take over the new connection whose descriptor is `value`. */
-    IO_COPY,   /* Send the payload. */
-    IO_LEND,   /* Send the struct bytes in the payload, and reply with IO_SENT. */
-    IO_CREDIT, /* This message carries only credit. */
+    IO_ADOPT,         /* Take over the new connection whose descriptor is `value`. */
+    IO_SEND_COPY,     /* Send the payload. */
+    IO_SEND_BORROWED, /* Send the struct bytes in the payload, and reply with IO_SENT. */
+    IO_CREDIT,        /* This message carries only credit. */
     IO_PAUSE,
     IO_RESUME,
     IO_CLOSE,         /* Write the remaining output, and close the socket. */
@@ -65,8 +65,8 @@ enum io_event {
     /* The socket took `value` lent bytes. If that was not all, IO_WRITABLE follows. */
     IO_SENT,
     IO_WRITABLE,
-    IO_READS,      /* A client whose socket is full has read some of its output. */
-    IO_TLS_FAILED, /* The payload is a struct tls_error. */
+    IO_READ_PROGRESS, /* A client whose socket is full has read some of its output. */
+    IO_TLS_FAILED,    /* The payload is a struct tls_error. */
     IO_INPUT_ENDED,
     IO_CLOSED, /* The worker also no longer uses any lent bytes. */
 };

@@ -29,16 +29,16 @@ void io_proxy_free(struct io_proxy *p);
 void io_proxy_set_credentials(struct io_proxy *p, struct tls_credentials *credentials);
 
 /* Gives the socket of a new client to the thread with the fewest clients. */
-void io_proxy_add(struct io_proxy *p, struct conn_id id, int fd, const char *address);
+void io_proxy_add_client(struct io_proxy *p, struct conn_id id, int fd, const char *address);
 /* Ends the oldest handshake of the thread that has the most unfinished handshakes. */
-void io_proxy_end_handshake(struct io_proxy *p);
+void io_proxy_abort_oldest_handshake(struct io_proxy *p);
 
 /* ---- actions; these functions do not call the core ---- */
 /* Performs a SERVER_SEND. Returns true if the bytes were copied, in which case
  * io_proxy_report_sent() reports them as sent. */
 bool io_proxy_send(struct io_proxy *p, struct conn_id id, struct bytes bytes);
 /* Performs a SERVER_PAUSE or a SERVER_RESUME. */
-void io_proxy_pause(struct io_proxy *p, struct conn_id id, bool is_paused);
+void io_proxy_set_paused(struct io_proxy *p, struct conn_id id, bool is_paused);
 /* Performs a SERVER_CLOSE. */
 void io_proxy_close(struct io_proxy *p, struct conn_id id);
 /* Closes all connections after their remaining output, because the server exits. */
@@ -47,7 +47,7 @@ void io_proxy_close_all(struct io_proxy *p);
 void io_proxy_publish(struct io_proxy *p);
 
 /* ---- events ---- */
-/* Calls server_sent() for the copied sends, and returns whether any call returned true. */
+/* Calls server_on_sent() for the copied sends, and returns whether any call returned true. */
 bool io_proxy_report_sent(struct io_proxy *p);
 /* Returns false if io_proxy_receive() has work. Otherwise the next message wakes the event
  * loop. */
@@ -58,15 +58,15 @@ void io_proxy_receive(struct io_proxy *p);
 
 /* ---- inspection ---- */
 /* Returns the number of sockets that the workers may have open. */
-uint32_t io_proxy_sockets(const struct io_proxy *p);
+uint32_t io_proxy_socket_count(const struct io_proxy *p);
 /* Returns how many of those sockets have not finished the TLS handshake. */
-uint32_t io_proxy_handshakes(const struct io_proxy *p);
+uint32_t io_proxy_handshake_count(const struct io_proxy *p);
 
 struct io_thread_usage {
     uint32_t n_clients;
     clockid_t cpu_clock;
 };
 /* Describes the thread of worker `index`. Returns false if there is no such thread. */
-bool io_proxy_usage(const struct io_proxy *p, size_t index, struct io_thread_usage *out);
+bool io_proxy_get_thread_usage(const struct io_proxy *p, size_t index, struct io_thread_usage *out);
 /* Returns worker `index`, for a test that starts no threads. */
-struct io_worker *io_proxy_worker(const struct io_proxy *p, size_t index);
+struct io_worker *io_proxy_get_worker(const struct io_proxy *p, size_t index);

@@ -8,25 +8,25 @@
 #include "base/check.h"
 #include "host/os/allocation.h"
 
-enum { KEPT_BYTES = 2 << 20 }; /* A larger buffer is freed after use. */
+enum { RETAINED_BYTES_MAX = 2 << 20 }; /* A larger buffer is freed after use. */
 
-static void reserve(struct io_buffer *b, size_t more)
+static void io_buffer_reserve(struct io_buffer *b, size_t extra_bytes)
 {
-    if (LIKELY(more <= b->cap - b->len)) return;
-    b->cap = b->len + more > 2 * b->cap ? b->len + more : 2 * b->cap;
+    if (LIKELY(extra_bytes <= b->cap - b->len)) return;
+    b->cap = b->len + extra_bytes > 2 * b->cap ? b->len + extra_bytes : 2 * b->cap;
     b->at = realloc(b->at, b->cap);
     exit_unless_allocated(b->at);
 }
 
-static void clear(struct io_buffer *b)
+static void io_buffer_clear(struct io_buffer *b)
 {
     b->len = 0;
-    if (b->cap <= KEPT_BYTES) return;
+    if (b->cap <= RETAINED_BYTES_MAX) return;
     free(b->at);
     *b = (struct io_buffer){0};
 }
 
-static void swap(struct io_buffer *a, struct io_buffer *b)
+static void io_buffer_swap(struct io_buffer *a, struct io_buffer *b)
 {
     const struct io_buffer old = *a;
 
@@ -34,17 +34,17 @@ static void swap(struct io_buffer *a, struct io_buffer *b)
     *b = old;
 }
 
-static void lock(struct io_queue *q)
+static void io_queue_lock(struct io_queue *q)
 {
     check(pthread_mutex_lock(&q->shared.lock) == 0);
 }
 
-static void unlock(struct io_queue *q)
+static void io_queue_unlock(struct io_queue *q)
 {
     check(pthread_mutex_unlock(&q->shared.lock) == 0);
 }
 
-static void wake(int fd)
+static void signal_eventfd(int fd)
 {
     const uint64_t one = 1;
 
@@ -67,11 +67,11 @@ void io_queue_free(struct io_queue *q)
 
 /* ---- the sender ---- */
 
-uint8_t *io_queue_space(struct io_queue *q, size_t len)
+uint8_t *io_queue_reserve(struct io_queue *q, size_t len)
 {
     struct io_buffer *staged = &q->sender.staged;
 
-    reserve(staged, sizeof(struct io_message) + len);
+    io_buffer_reserve(staged, sizeof(struct io_message) + len);
     return staged->at + staged->len + sizeof(struct io_message);
 }
 
@@ -84,9 +84,9 @@ void io_queue_commit(struct io_queue *q, struct io_message m)
     staged->len += sizeof m + m.len;
 }
 
-void io_queue_put(struct io_queue *q, struct io_message m, struct bytes payload)
+void io_queue_push(struct io_queue *q, struct io_message m, struct bytes payload)
 {
-    uint8_t *at = io_queue_space(q, payload.len);
+    uint8_t *at = io_queue_reserve(q, payload.len);
 
     if (payload.len > 0) memcpy(at, payload.at, payload.len);
     m.len = (uint32_t)payload.len;
@@ -98,57 +98,57 @@ void io_queue_publish(struct io_queue *q)
     struct io_buffer *staged = &q->sender.staged, *published = &q->shared.published;
 
     if (staged->len == 0) return;
-    lock(q);
+    io_queue_lock(q);
     if (published->len == 0) {
-        swap(staged, published);
+        io_buffer_swap(staged, published);
     } else {
-        reserve(published, staged->len);
+        io_buffer_reserve(published, staged->len);
         memcpy(published->at + published->len, staged->at, staged->len);
         published->len += staged->len;
     }
     q->sender.published_bytes = published->len;
     const bool must_wake = q->shared.receiver_sleeps;
     q->shared.receiver_sleeps = false;
-    unlock(q);
-    clear(staged);
-    if (must_wake) wake(q->shared.receiver_fd);
+    io_queue_unlock(q);
+    io_buffer_clear(staged);
+    if (must_wake) signal_eventfd(q->shared.receiver_fd);
 }
 
-size_t io_queue_bytes(const struct io_queue *q)
+size_t io_queue_pending_bytes(const struct io_queue *q)
 {
     return q->sender.staged.len + q->sender.published_bytes;
 }
 
-bool io_queue_await_space(struct io_queue *q, size_t limit)
+bool io_queue_arm_wakeup_if_full(struct io_queue *q, size_t limit)
 {
     if (q->sender.published_bytes < limit) return false;
-    lock(q);
+    io_queue_lock(q);
     q->sender.published_bytes = q->shared.published.len;
     q->shared.sender_sleeps = q->sender.published_bytes >= limit;
-    unlock(q);
+    io_queue_unlock(q);
     return q->sender.published_bytes >= limit;
 }
 
 /* ---- the receiver ---- */
 
-bool io_queue_await_messages(struct io_queue *q)
+bool io_queue_arm_wakeup_if_empty(struct io_queue *q)
 {
-    lock(q);
+    io_queue_lock(q);
     const bool is_empty = q->shared.published.len == 0;
     q->shared.receiver_sleeps = is_empty;
-    unlock(q);
+    io_queue_unlock(q);
     return is_empty;
 }
 
-struct bytes io_queue_take(struct io_queue *q)
+struct bytes io_queue_take_all(struct io_queue *q)
 {
-    clear(&q->taken);
-    lock(q);
-    if (q->shared.published.len > 0) swap(&q->taken, &q->shared.published);
+    io_buffer_clear(&q->taken);
+    io_queue_lock(q);
+    if (q->shared.published.len > 0) io_buffer_swap(&q->taken, &q->shared.published);
     const bool must_wake = q->shared.sender_sleeps;
     q->shared.receiver_sleeps = q->shared.sender_sleeps = false;
-    unlock(q);
-    if (must_wake) wake(q->shared.sender_fd);
+    io_queue_unlock(q);
+    if (must_wake) signal_eventfd(q->shared.sender_fd);
     return (struct bytes){q->taken.at, q->taken.len};
 }
 

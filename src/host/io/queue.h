@@ -50,23 +50,23 @@ void io_queue_free(struct io_queue *q);
 
 /* ---- the sender ---- */
 /* Returns space for `len` bytes of the next message's payload. */
-uint8_t *io_queue_space(struct io_queue *q, size_t len);
-/* Adds a message whose payload is already in the space from io_queue_space(). */
+uint8_t *io_queue_reserve(struct io_queue *q, size_t len);
+/* Adds a message whose payload is already in the space from io_queue_reserve(). */
 void io_queue_commit(struct io_queue *q, struct io_message m);
 /* Adds a message with a copy of `payload`, and sets the message's `len`. */
-void io_queue_put(struct io_queue *q, struct io_message m, struct bytes payload);
+void io_queue_push(struct io_queue *q, struct io_message m, struct bytes payload);
 /* Makes the added messages visible to the receiver, and wakes the receiver. */
 void io_queue_publish(struct io_queue *q);
 /* Returns an upper limit of the bytes that the receiver has not taken yet. */
-size_t io_queue_bytes(const struct io_queue *q);
+size_t io_queue_pending_bytes(const struct io_queue *q);
 /* Returns true if at least `limit` published bytes wait. The sender is then woken when the
  * receiver takes them. */
-bool io_queue_await_space(struct io_queue *q, size_t limit);
+bool io_queue_arm_wakeup_if_full(struct io_queue *q, size_t limit);
 
 /* ---- the receiver ---- */
 /* Returns true if no message waits. The receiver is then woken by the next message. */
-bool io_queue_await_messages(struct io_queue *q);
+bool io_queue_arm_wakeup_if_empty(struct io_queue *q);
 /* Returns all published messages, which are valid until the next call. */
-struct bytes io_queue_take(struct io_queue *q);
+struct bytes io_queue_take_all(struct io_queue *q);
 /* Removes the first message from `batch`. Returns false if the batch is empty. */
 bool io_message_next(struct bytes *batch, struct io_message *m, struct bytes *payload);

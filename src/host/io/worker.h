@@ -4,7 +4,7 @@
  *
  * The thread repeats two calls, which a test can also make without a thread:
  *
- *      while (io_worker_run(w, io_worker_prepare(w))) continue; */
+ *      while (io_worker_run_once(w, io_worker_prepare_wait(w))) continue; */
 #pragma once
 
 #include "host/config/config.h"
@@ -26,10 +26,10 @@ struct io_worker *io_worker_new(const struct config *config, int loop_fd, enum i
 /* Closes the remaining connections and frees the worker. Its thread must have ended. */
 void io_worker_free(struct io_worker *w);
 /* These functions return the queue to the worker and the queue to the event loop. */
-struct io_queue *io_worker_requests(struct io_worker *w);
-struct io_queue *io_worker_events(struct io_worker *w);
+struct io_queue *io_worker_request_queue(struct io_worker *w);
+struct io_queue *io_worker_event_queue(struct io_worker *w);
 
 /* Announces that the worker is going to sleep, and returns what it waits for. */
-struct io_wait io_worker_prepare(struct io_worker *w);
+struct io_wait io_worker_prepare_wait(struct io_worker *w);
 /* Waits, then reads the sockets and executes the requests. Returns false after IO_STOP. */
-bool io_worker_run(struct io_worker *w, struct io_wait wait);
+bool io_worker_run_once(struct io_worker *w, struct io_wait wait);

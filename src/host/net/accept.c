@@ -16,7 +16,7 @@ static void log_accept_error(struct loop *loop, int status)
     /* Running out of descriptors has its own rate limit, so that other accept errors
      * cannot suppress its log line. */
     const bool no_descriptors = status == UV_EMFILE || status == UV_ENFILE;
-    uint64_t *logged_ns = &loop->accept_complained_ns[no_descriptors];
+    uint64_t *logged_ns = &loop->accept_warned_at_ns[no_descriptors];
 
     if (*logged_ns != 0 && now_ns - *logged_ns < 60 * NS_PER_SEC) return;
     *logged_ns = now_ns;
@@ -26,20 +26,20 @@ static void log_accept_error(struct loop *loop, int status)
 }
 
 /* Returns the number of client sockets of all threads. */
-static uint32_t count_clients(const struct loop *loop)
+static uint32_t count_client_sockets(const struct loop *loop)
 {
-    return loop->net.n_clients + (loop->io != NULL ? io_proxy_sockets(loop->io) : 0);
+    return loop->net.n_clients + (loop->io != NULL ? io_proxy_socket_count(loop->io) : 0);
 }
 
 /* Returns how many clients fit without using the descriptors that the server needs for
  * itself, such as for a new WAL segment. Raises the limit of open files if necessary,
  * because CONFIG SET may have increased maxclients since startup. */
-static uint32_t clients_most(const struct loop *loop)
+static uint32_t max_clients_for_fd_limit(const struct loop *loop)
 {
-    const rlim_t needed = (rlim_t)count_clients(loop) + loop->fds_reserved;
+    const rlim_t needed = (rlim_t)count_client_sockets(loop) + loop->fds_reserved;
     struct rlimit limit;
 
-    if (count_clients(loop) <= loop->clients_max || getrlimit(RLIMIT_NOFILE, &limit) != 0)
+    if (count_client_sockets(loop) <= loop->clients_max || getrlimit(RLIMIT_NOFILE, &limit) != 0)
         return loop->clients_max;
     const rlim_t before = limit.rlim_cur;
     if (needed > before) {
@@ -51,21 +51,22 @@ static uint32_t clients_most(const struct loop *loop)
                : (uint32_t)(limit.rlim_cur - loop->fds_reserved);
 }
 
-bool accept_lacks_descriptors(const struct loop *loop)
+bool accept_is_short_of_descriptors(const struct loop *loop)
 {
-    return count_clients(loop) > clients_most(loop) + FDS_OPERATORS + FDS_HANDSHAKES;
+    return count_client_sockets(loop) >
+           max_clients_for_fd_limit(loop) + FDS_OPERATORS + FDS_HANDSHAKES;
 }
 
 bool accept_has_descriptor(struct loop *loop, const struct host_conn *c)
 {
-    const uint32_t most = clients_most(loop);
-    const uint32_t n = count_clients(loop) - loop->net.tls.roles[TLS_ACCEPT_CLIENT].n;
-    const uint32_t spare = FDS_OPERATORS + (c->kind == CONN_ADMIN ? FDS_ADMIN : 0);
+    const uint32_t clients_max = max_clients_for_fd_limit(loop);
+    const uint32_t n = count_client_sockets(loop) - loop->net.tls.roles[TLS_ACCEPT_CLIENT].n;
+    const uint32_t extra = FDS_OPERATORS + (c->kind == CONN_ADMIN ? FDS_ADMIN : 0);
 
-    if (n <= most || !loop_event(loop, "clients most", most, 0)) return true;
-    server_clients_most(loop->server, most);
-    if (n <= most + spare) return true;
-    server_client_refused(loop->server);
+    if (n <= clients_max || !loop_begin_event(loop, "clients most", clients_max, 0)) return true;
+    server_lower_maxclients(loop->server, clients_max);
+    if (n <= clients_max + extra) return true;
+    server_on_client_refused(loop->server);
     return false;
 }
 
@@ -77,9 +78,9 @@ struct host_conn *conn_accept(uv_stream_t *listener, int status, enum conn_kind 
         log_accept_error(loop, status);
         return NULL;
     }
-    struct host_conn *c = conn_new(&loop->net, (struct conn_id){loop->next_id}, kind);
-    loop->next_id += 2;
-    if (uv_accept(listener, (uv_stream_t *)&c->tcp) == 0 && !loop->exiting) return c;
+    struct host_conn *c = conn_new(&loop->net, (struct conn_id){loop->next_conn_id}, kind);
+    loop->next_conn_id += 2;
+    if (uv_accept(listener, (uv_stream_t *)&c->tcp) == 0 && !loop->is_exiting) return c;
     conn_close(c);
     return NULL;
 }
@@ -87,13 +88,14 @@ struct host_conn *conn_accept(uv_stream_t *listener, int status, enum conn_kind 
 /* Moves a new client's socket to an I/O thread. Returns false if descriptors are short.
  * The event loop then serves the client itself, because a thread would close a refused
  * connection too late to protect the reserved descriptors. */
-static bool pass_to_thread(struct loop *loop, struct host_conn *c)
+static bool pass_client_to_io_thread(struct loop *loop, struct host_conn *c)
 {
-    char address[NET_ADDRESS_TEXT];
+    char address[NET_ADDRESS_TEXT_MAX];
     int fd = -1;
 
-    if (count_clients(loop) > clients_most(loop)) {
-        if (io_proxy_handshakes(loop->io) >= FDS_HANDSHAKES) io_proxy_end_handshake(loop->io);
+    if (count_client_sockets(loop) > max_clients_for_fd_limit(loop)) {
+        if (io_proxy_handshake_count(loop->io) >= FDS_HANDSHAKES)
+            io_proxy_abort_oldest_handshake(loop->io);
         return false;
     }
     /* libuv cannot release a descriptor without closing it. */
@@ -101,7 +103,7 @@ static bool pass_to_thread(struct loop *loop, struct host_conn *c)
     fd = fcntl(fd, F_DUPFD_CLOEXEC, 0);
     if (fd < 0) return false;
     conn_remote_address(c, address);
-    io_proxy_add(loop->io, c->id, fd, address);
+    io_proxy_add_client(loop->io, c->id, fd, address);
     conn_close(c);
     return true;
 }
@@ -111,12 +113,12 @@ void accept_client(uv_stream_t *listener, int status)
     struct loop *loop = listener->data;
     struct host_conn *c = conn_accept(listener, status, CONN_CLIENT);
 
-    if (c != NULL && (loop->io == NULL || !pass_to_thread(loop, c))) conn_connected(c);
+    if (c != NULL && (loop->io == NULL || !pass_client_to_io_thread(loop, c))) conn_on_connected(c);
 }
 
 void accept_peer(uv_stream_t *listener, int status)
 {
     struct host_conn *c = conn_accept(listener, status, CONN_PEER);
 
-    if (c != NULL) conn_connected(c);
+    if (c != NULL) conn_on_connected(c);
 }

@@ -16,15 +16,15 @@
 
 enum { BACKLOG = 1024 };
 
-static void on_connection(uv_stream_t *listener, int status)
+static void on_admin_connection(uv_stream_t *listener, int status)
 {
     struct host_conn *c = conn_accept(listener, status, CONN_ADMIN);
     int fd = -1;
 
     if (c == NULL) return;
     check(uv_fileno((uv_handle_t *)&c->pipe, &fd) == 0);
-    if (unix_socket_is_owner(fd))
-        conn_connected(c);
+    if (unix_socket_peer_is_owner(fd))
+        conn_on_connected(c);
     else
         conn_refuse(c, "-NOPERM only root and the server's user may use admin.sock\r\n");
 }
@@ -32,7 +32,7 @@ static void on_connection(uv_stream_t *listener, int status)
 /* Removes the socket of an earlier process. No process can be using the socket, because
  * this process has locked the data directory. Some copying tools turn a socket into an
  * empty file, so such a file is removed too. */
-static void remove_stale(const char *path)
+static void remove_stale_socket(const char *path)
 {
     struct stat st;
 
@@ -41,12 +41,12 @@ static void remove_stale(const char *path)
 }
 
 /* Returns a socket that is bound to `path`, or a negative errno. */
-static int bind_socket(const char *path)
+static int bind_admin_socket(const char *path)
 {
     struct sockaddr_un at;
     int dir_fd;
 
-    if (!unix_socket_address(path, &at, &dir_fd)) return -errno;
+    if (!unix_socket_make_address(path, &at, &dir_fd)) return -errno;
     const int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     /* Linux creates the file with the mode of the socket. */
     const bool bound = fd >= 0 && fchmod(fd, 0600) == 0 &&
@@ -63,8 +63,8 @@ void admin_socket_open(struct loop *loop)
     struct admin_socket *a = &loop->admin;
 
     if (a->is_open) return;
-    remove_stale(a->path);
-    const int fd = bind_socket(a->path);
+    remove_stale_socket(a->path);
+    const int fd = bind_admin_socket(a->path);
     int error = fd < 0 ? -fd : 0;
 
     if (fd >= 0) {
@@ -72,7 +72,7 @@ void admin_socket_open(struct loop *loop)
         check(uv_pipe_init(&loop->uv, &a->pipe, 0) == 0);
         check(uv_pipe_open(&a->pipe, fd) == 0);
         a->pipe.data = loop;
-        error = -uv_listen((uv_stream_t *)&a->pipe, BACKLOG, on_connection);
+        error = -uv_listen((uv_stream_t *)&a->pipe, BACKLOG, on_admin_connection);
     }
     if (error == 0) return;
     admin_socket_close(loop);

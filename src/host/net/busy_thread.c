@@ -16,22 +16,22 @@
 
 enum { NOTICE_BYTES_MAX = 64 };
 
-struct target {
+struct notice_target {
     struct host_conn *conn; /* Only the event loop's thread follows this pointer. */
     int fd;
     struct tls_session *tls; /* NULL for plain text. */
-    bool is_lent;
+    bool is_borrowed;
     size_t len;
     uint8_t notice[NOTICE_BYTES_MAX];
 };
 
 struct busy_thread {
-    /* Protects the targets, their sessions, `may_send` and `stopping`. */
+    /* Protects the targets, their sessions, `may_send` and `is_stopping`. */
     pthread_mutex_t lock;
     pthread_cond_t stop;
-    struct target *targets;
+    struct notice_target *targets;
     size_t n_targets;
-    bool may_send, stopping;
+    bool may_send, is_stopping;
 
     /* Incremented at the beginning and the end of an iteration, so odd during one. */
     _Atomic uint64_t phase;
@@ -52,7 +52,7 @@ void busy_thread_unlock(struct busy_thread *t)
 
 /* ---- the thread ---- */
 
-struct sample {
+struct loop_sample {
     uint64_t phase, cpu_ns, at_ns;
 };
 
@@ -64,15 +64,15 @@ static uint64_t read_clock_ns(clockid_t clock)
     return (uint64_t)t.tv_sec * NS_PER_SEC + (uint64_t)t.tv_nsec;
 }
 
-static struct sample take_sample(struct busy_thread *t)
+static struct loop_sample sample_event_loop(struct busy_thread *t)
 {
-    return (struct sample){atomic_load(&t->phase), read_clock_ns(t->loop_cpu_clock),
-                           read_clock_ns(CLOCK_MONOTONIC)};
+    return (struct loop_sample){atomic_load(&t->phase), read_clock_ns(t->loop_cpu_clock),
+                                read_clock_ns(CLOCK_MONOTONIC)};
 }
 
 /* TLS records are numbered, so even a record of which nothing was sent corrupts the
  * stream. */
-static void send_encrypted_notice(const struct target *to)
+static void send_encrypted_notice(const struct notice_target *to)
 {
     struct tls_output out = {0};
 
@@ -84,7 +84,7 @@ static void send_encrypted_notice(const struct target *to)
 
 /* Sends the notice if the socket has space. A writable socket takes so few bytes whole.
  * If it does not, the stream would be corrupt, so the connection is shut down. */
-static void send_notice(const struct target *to)
+static void send_busy_notice(const struct notice_target *to)
 {
     struct pollfd socket = {.fd = to->fd, .events = POLLOUT};
 
@@ -103,33 +103,33 @@ static bool wait_until(struct busy_thread *t, uint64_t until_ns)
     const struct timespec until = {(time_t)(until_ns / NS_PER_SEC), (long)(until_ns % NS_PER_SEC)};
     int error = 0;
 
-    while (!t->stopping && error == 0)
+    while (!t->is_stopping && error == 0)
         error = pthread_cond_clockwait(&t->stop, &t->lock, CLOCK_MONOTONIC, &until);
-    return !t->stopping;
+    return !t->is_stopping;
 }
 
-static void *work(void *arg)
+static void *busy_thread_main(void *arg)
 {
     /* A longer gap between two samples means that the whole process was stopped. */
     const uint64_t gap_max_ns = 10 * BUSY_NOTICE_MS * NS_PER_MS;
     struct busy_thread *t = arg;
-    struct sample last = take_sample(t);
+    struct loop_sample last = sample_event_loop(t);
 
     busy_thread_lock(t);
     while (wait_until(t, last.at_ns + BUSY_NOTICE_MS * NS_PER_MS)) {
-        const struct sample now = take_sample(t);
+        const struct loop_sample now = sample_event_loop(t);
         const bool is_busy = now.phase % 2 == 1 && now.phase == last.phase &&
                              now.cpu_ns > last.cpu_ns && now.at_ns - last.at_ns < gap_max_ns;
         if (is_busy) atomic_fetch_add(&t->busy_ns, now.at_ns - last.at_ns);
         for (size_t i = 0; is_busy && t->may_send && i < t->n_targets; i++)
-            if (t->targets[i].is_lent) send_notice(&t->targets[i]);
+            if (t->targets[i].is_borrowed) send_busy_notice(&t->targets[i]);
         last = now;
     }
     busy_thread_unlock(t);
     return NULL;
 }
 
-static void free_all(struct busy_thread *t)
+static void busy_thread_free(struct busy_thread *t)
 {
     check(pthread_cond_destroy(&t->stop) == 0);
     check(pthread_mutex_destroy(&t->lock) == 0);
@@ -145,9 +145,9 @@ struct busy_thread *busy_thread_start(void)
     check(pthread_getcpuclockid(pthread_self(), &t->loop_cpu_clock) == 0);
     check(pthread_mutex_init(&t->lock, NULL) == 0);
     check(pthread_cond_init(&t->stop, NULL) == 0);
-    const int error = pthread_create(&t->thread, NULL, work, t);
+    const int error = pthread_create(&t->thread, NULL, busy_thread_main, t);
     if (error == 0) return t;
-    free_all(t);
+    busy_thread_free(t);
     errno = error;
     return NULL;
 }
@@ -155,18 +155,18 @@ struct busy_thread *busy_thread_start(void)
 void busy_thread_stop(struct busy_thread *t)
 {
     busy_thread_lock(t);
-    t->stopping = true;
+    t->is_stopping = true;
     check(pthread_cond_signal(&t->stop) == 0);
     busy_thread_unlock(t);
     check(pthread_join(t->thread, NULL) == 0);
-    free_all(t);
+    busy_thread_free(t);
 }
 
 /* ---- connections ---- */
 
-void busy_thread_add(struct busy_thread *t, struct host_conn *c, struct bytes notice)
+void busy_thread_add_conn(struct busy_thread *t, struct host_conn *c, struct bytes notice)
 {
-    struct target target = {.conn = c, .fd = c->fd, .tls = c->tls, .len = notice.len};
+    struct notice_target target = {.conn = c, .fd = c->fd, .tls = c->tls, .len = notice.len};
 
     check(notice.len <= sizeof target.notice);
     memcpy(target.notice, notice.at, notice.len);
@@ -177,7 +177,7 @@ void busy_thread_add(struct busy_thread *t, struct host_conn *c, struct bytes no
     busy_thread_unlock(t);
 }
 
-void busy_thread_remove(struct busy_thread *t, const struct host_conn *c)
+void busy_thread_remove_conn(struct busy_thread *t, const struct host_conn *c)
 {
     busy_thread_lock(t);
     for (size_t i = 0; i < t->n_targets; i++)
@@ -185,7 +185,7 @@ void busy_thread_remove(struct busy_thread *t, const struct host_conn *c)
     busy_thread_unlock(t);
 }
 
-void busy_thread_reclaim(struct busy_thread *t)
+void busy_thread_reclaim_conns(struct busy_thread *t)
 {
     if (t->n_targets == 0) return;
     busy_thread_lock(t);
@@ -193,14 +193,14 @@ void busy_thread_reclaim(struct busy_thread *t)
     busy_thread_unlock(t);
 }
 
-void busy_thread_lend(struct busy_thread *t)
+void busy_thread_lend_idle_conns(struct busy_thread *t)
 {
     if (t->n_targets == 0) return;
     busy_thread_lock(t);
     for (size_t i = 0; i < t->n_targets; i++) {
         const struct host_conn *c = t->targets[i].conn;
-        t->targets[i].is_lent = c->state == CONN_OPEN && !c->failed && c->out == NULL &&
-                                !c->owes_writable;
+        t->targets[i].is_borrowed = c->state == CONN_OPEN && !c->has_failed && c->out == NULL &&
+                                    !c->must_report_writable;
     }
     t->may_send = true;
     busy_thread_unlock(t);
@@ -208,15 +208,15 @@ void busy_thread_lend(struct busy_thread *t)
 
 /* ---- iterations ---- */
 
-void busy_thread_set_working(struct busy_thread *t, bool working)
+void busy_thread_set_in_iteration(struct busy_thread *t, bool is_in_iteration)
 {
     const uint64_t phase = atomic_load_explicit(&t->phase, memory_order_relaxed);
 
-    if ((phase % 2 == 1) != working)
+    if ((phase % 2 == 1) != is_in_iteration)
         atomic_store_explicit(&t->phase, phase + 1, memory_order_relaxed);
 }
 
-uint64_t busy_thread_take_ns(struct busy_thread *t)
+uint64_t busy_thread_take_busy_ns(struct busy_thread *t)
 {
     if (atomic_load_explicit(&t->busy_ns, memory_order_relaxed) == 0) return 0;
     return atomic_exchange(&t->busy_ns, 0);

@@ -30,19 +30,19 @@ struct busy_thread *busy_thread_start(void);
 void busy_thread_stop(struct busy_thread *t);
 
 /* Stores a copy of the notice for connection `c`. */
-void busy_thread_add(struct busy_thread *t, struct host_conn *c, struct bytes notice);
+void busy_thread_add_conn(struct busy_thread *t, struct host_conn *c, struct bytes notice);
 /* Removes the connection, if it was added. Call this before the socket is closed. */
-void busy_thread_remove(struct busy_thread *t, const struct host_conn *c);
+void busy_thread_remove_conn(struct busy_thread *t, const struct host_conn *c);
 /* Takes all connections back from the thread, so that the loop may write to them. */
-void busy_thread_reclaim(struct busy_thread *t);
+void busy_thread_reclaim_conns(struct busy_thread *t);
 /* Lends the thread the connections that have no output left. */
-void busy_thread_lend(struct busy_thread *t);
+void busy_thread_lend_idle_conns(struct busy_thread *t);
 
 /* Keeps the thread from using any TLS session until busy_thread_unlock(). */
 void busy_thread_lock(struct busy_thread *t);
 void busy_thread_unlock(struct busy_thread *t);
 
 /* Reports that the loop begins an iteration, or that it has ended one. */
-void busy_thread_set_working(struct busy_thread *t, bool working);
+void busy_thread_set_in_iteration(struct busy_thread *t, bool is_in_iteration);
 /* Returns for how long the thread has found the loop busy since the last call. */
-uint64_t busy_thread_take_ns(struct busy_thread *t);
+uint64_t busy_thread_take_busy_ns(struct busy_thread *t);

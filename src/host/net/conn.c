@@ -21,7 +21,7 @@ enum {
     /* The kernel queues at most this many unsent bytes for a peer, so that a heartbeat
      * does not wait for megabytes of a large message on a slow link. */
     PEER_UNSENT_BYTES = 512 << 10,
-    SWEEP_MS = 100,
+    DEADLINE_CHECK_MS = 100,
     /* Approximate number of bytes to read from all connections in one event loop
      * iteration, so that the data stays in the CPU caches. */
     ITERATION_BYTES = 128 << 10,
@@ -38,7 +38,7 @@ bool conn_is_client(const struct host_conn *c)
 
 /* ---- timeouts ---- */
 
-static void on_sweep(uv_timer_t *timer);
+static void on_deadline_timer(uv_timer_t *timer);
 
 void conn_set_deadline(struct host_conn *c, uint64_t ms)
 {
@@ -46,12 +46,13 @@ void conn_set_deadline(struct host_conn *c, uint64_t ms)
 
     conn_clear_deadline(c);
     c->deadline_ns = clock_monotonic_ns() + ms * NS_PER_MS;
-    c->timed_next = net->timed;
-    c->timed_link = &net->timed;
+    c->timed_next = net->timed_conns;
+    c->timed_link = &net->timed_conns;
     if (c->timed_next != NULL) c->timed_next->timed_link = &c->timed_next;
-    net->timed = c;
-    if (!uv_is_active((uv_handle_t *)&net->sweep))
-        uv_timer_start(&net->sweep, on_sweep, SWEEP_MS, SWEEP_MS);
+    net->timed_conns = c;
+    if (!uv_is_active((uv_handle_t *)&net->deadline_timer))
+        uv_timer_start(&net->deadline_timer, on_deadline_timer, DEADLINE_CHECK_MS,
+                       DEADLINE_CHECK_MS);
 }
 
 void conn_clear_deadline(struct host_conn *c)
@@ -60,39 +61,39 @@ void conn_clear_deadline(struct host_conn *c)
     *c->timed_link = c->timed_next;
     if (c->timed_next != NULL) c->timed_next->timed_link = c->timed_link;
     c->timed_link = NULL;
-    if (c->net->timed == NULL) uv_timer_stop(&c->net->sweep);
+    if (c->net->timed_conns == NULL) uv_timer_stop(&c->net->deadline_timer);
 }
 
 /* Reports if a client whose socket is full has read some of its output. The
  * socket becomes writable only after the client has read a third of the send queue, which
  * may hold megabytes. Until then, a slow client would look like one that does not
  * read. */
-static void check_blocked_client(struct host_conn *c)
+static void check_client_read_progress(struct host_conn *c)
 {
     int queued = 0;
 
     if (ioctl(c->fd, SIOCOUTQ, &queued) != 0) return;
-    if (queued < c->queued_bytes) c->net->events->reads(c);
+    if (queued < c->queued_bytes) c->net->events->on_read_progress(c);
     c->queued_bytes = queued;
 }
 
 /* A linear scan is enough, because few connections are in the list: those that are
  * connecting, are in the TLS handshake, are writing their last output before they close,
  * or are blocked clients. */
-static void on_sweep(uv_timer_t *timer)
+static void on_deadline_timer(uv_timer_t *timer)
 {
     struct net *net = timer->data;
     const uint64_t now_ns = clock_monotonic_ns();
 
-    for (struct host_conn *c = net->timed, *next; c != NULL; c = next) {
+    for (struct host_conn *c = net->timed_conns, *next; c != NULL; c = next) {
         next = c->timed_next;
         if (c->deadline_ns > now_ns) continue;
         if (c->state == CONN_DIALING)
-            dial_timeout(c);
+            dial_on_timeout(c);
         else if (c->state == CONN_HANDSHAKE)
-            tls_handshake_timeout(c);
+            tls_handshake_on_timeout(c);
         else if (c->state == CONN_OPEN)
-            check_blocked_client(c);
+            check_client_read_progress(c);
         else
             conn_close(c);
     }
@@ -136,11 +137,11 @@ void conn_on_handle_closed(uv_handle_t *handle)
 {
     struct host_conn *c = handle->data;
 
-    if (c->again && c->state == CONN_DIALING) {
-        c->again = false;
+    if (c->must_try_next_address && c->state == CONN_DIALING) {
+        c->must_try_next_address = false;
         check(uv_tcp_init(c->net->uv, &c->tcp) == 0);
         c->tcp.data = c;
-        dial_next(c);
+        dial_next_address(c);
         return;
     }
     tls_session_free(c->tls);
@@ -154,12 +155,12 @@ void conn_close(struct host_conn *c)
     struct net *net = c->net;
 
     if (c->state == CONN_CLOSING) return;
-    net->events->closing(c);
-    tls_handshake_end(c);
+    net->events->on_closing(c);
+    tls_handshake_free(c);
     c->state = CONN_CLOSING;
-    if (c->kind == CONN_PEER) busy_thread_remove(net->busy, c);
+    if (c->kind == CONN_PEER) busy_thread_remove_conn(net->busy, c);
     conn_clear_deadline(c);
-    dial_end(c);
+    dial_free_state(c);
     check(hmap_remove(&net->conns, c->id.v) == c);
     net->n_clients -= conn_is_client(c);
     net->n_http -= c->kind == CONN_HTTP;
@@ -168,9 +169,9 @@ void conn_close(struct host_conn *c)
         uv_close((uv_handle_t *)&c->tcp, conn_on_handle_closed);
 }
 
-void conn_lost(struct host_conn *c, const char *why)
+void conn_report_lost(struct host_conn *c, const char *why)
 {
-    if (c->net->events->lost != NULL) c->net->events->lost(c, why);
+    if (c->net->events->on_lost != NULL) c->net->events->on_lost(c, why);
     conn_close(c);
 }
 
@@ -181,37 +182,37 @@ void conn_lost(struct host_conn *c, const char *why)
 
 /* Returns whether a read delivered data. Closes the connection at the end of the stream
  * or on an error other than EAGAIN. */
-static bool check_received(struct host_conn *c, ssize_t done)
+static bool check_receive_result(struct host_conn *c, ssize_t result)
 {
-    if (done > 0) return true;
-    if (done == 0 && c->tls != NULL)
-        tls_conn_end_of_input(c);
-    else if (done == 0 && !c->net->events->input_ended(c))
-        conn_lost(c, "closed by the other side");
-    else if (done < 0 && done != -EAGAIN)
-        conn_lost(c, strerror((int)-done));
+    if (result > 0) return true;
+    if (result == 0 && c->tls != NULL)
+        tls_conn_on_eof(c);
+    else if (result == 0 && !c->net->events->on_input_ended(c))
+        conn_report_lost(c, "closed by the other side");
+    else if (result < 0 && result != -EAGAIN)
+        conn_report_lost(c, strerror((int)-result));
     return false;
 }
 
 /* Reads directly into the owner's buffer, and repeats while each read fills the buffer. A
  * TLS connection reads as much ciphertext as that buffer could hold. */
-static void read_on(struct host_conn *c)
+static void read_until_drained(struct host_conn *c)
 {
-    for (int i = 0; i < READS_MAX && c->reading; i++) {
-        size_t room;
-        uint8_t *at = c->net->events->space(c, &room);
-        struct socket_batch_part part = {.fd = c->fd, .at = at, .len = room};
+    for (int i = 0; i < READS_MAX && c->is_reading; i++) {
+        size_t capacity;
+        uint8_t *at = c->net->events->get_read_buffer(c, &capacity);
+        struct socket_transfer part = {.fd = c->fd, .at = at, .len = capacity};
 
         if (c->tls != NULL) {
             part.at = c->net->tls.in;
-            if (room > TLS_RECEIVE_BYTES) part.len = TLS_RECEIVE_BYTES;
+            if (capacity > TLS_RECEIVE_BYTES) part.len = TLS_RECEIVE_BYTES;
         }
         socket_batch_receive(c->net->batch, &part, 1);
-        if (!check_received(c, part.done)) return;
-        const struct bytes got = {part.at, (size_t)part.done};
-        const bool is_open = c->tls != NULL ? tls_conn_receive(c, got)
-                                            : c->net->events->data(c, got.len);
-        if (!is_open || got.len < part.len) return;
+        if (!check_receive_result(c, part.result)) return;
+        const struct bytes received = {part.at, (size_t)part.result};
+        const bool is_open = c->tls != NULL ? tls_conn_receive(c, received)
+                                            : c->net->events->on_data(c, received.len);
+        if (!is_open || received.len < part.len) return;
     }
 }
 
@@ -219,68 +220,69 @@ static void read_on(struct host_conn *c)
 static bool copy_to_owner(struct host_conn *c, struct bytes in)
 {
     while (in.len > 0) {
-        size_t room;
-        uint8_t *at = c->net->events->space(c, &room);
+        size_t chunk_len;
+        uint8_t *at = c->net->events->get_read_buffer(c, &chunk_len);
 
-        if (room > in.len) room = in.len;
-        memcpy(at, in.at, room);
-        if (!c->net->events->data(c, room)) return false;
-        in.at += room;
-        in.len -= room;
+        if (chunk_len > in.len) chunk_len = in.len;
+        memcpy(at, in.at, chunk_len);
+        if (!c->net->events->on_data(c, chunk_len)) return false;
+        in.at += chunk_len;
+        in.len -= chunk_len;
     }
     return true;
 }
 
-static void take_slice(struct host_conn *c, const struct socket_batch_part *part)
+static void deliver_batched_read(struct host_conn *c, const struct socket_transfer *part)
 {
-    if (!check_received(c, part->done)) return;
+    if (!check_receive_result(c, part->result)) return;
 
-    const struct bytes got = {part->at, (size_t)part->done};
-    if (!(c->tls != NULL ? tls_conn_receive(c, got) : copy_to_owner(c, got))) return;
+    const struct bytes received = {part->at, (size_t)part->result};
+    if (!(c->tls != NULL ? tls_conn_receive(c, received) : copy_to_owner(c, received))) return;
     /* The read filled this connection's receive buffer, so more data may be waiting. */
-    if (part->done == (ssize_t)part->len) read_on(c);
+    if (part->result == (ssize_t)part->len) read_until_drained(c);
 }
 
 /* Limits the number of connections that the next iteration reads, so that the data of one
  * iteration stays in the CPU caches. */
-static void limit_next_iteration(struct net *net, const struct socket_batch_part *parts, uint32_t n)
+static void limit_next_read_batch(struct net *net, const struct socket_transfer *parts, uint32_t n)
 {
     size_t bytes = 0;
 
     for (uint32_t i = 0; i < n; i++)
-        if (parts[i].done > 0) bytes += (size_t)parts[i].done;
-    const size_t most = bytes > 0 ? ITERATION_BYTES * n / bytes : SOCKET_BATCH_MAX;
-    net->events_max = most < EVENTS_MIN         ? EVENTS_MIN
-                      : most > SOCKET_BATCH_MAX ? SOCKET_BATCH_MAX
-                                                : (uint32_t)most;
+        if (parts[i].result > 0) bytes += (size_t)parts[i].result;
+    const size_t conns_max = bytes > 0 ? ITERATION_BYTES * n / bytes : SOCKET_BATCH_MAX;
+    net->events_max = conns_max < EVENTS_MIN         ? EVENTS_MIN
+                      : conns_max > SOCKET_BATCH_MAX ? SOCKET_BATCH_MAX
+                                                     : (uint32_t)conns_max;
 }
 
 void net_receive(struct net *net, struct host_conn *const *ready, uint32_t n)
 {
-    struct socket_batch_part parts[SOCKET_BATCH_MAX];
+    struct socket_transfer parts[SOCKET_BATCH_MAX];
 
-    if (n == 1 && !net->is_stopped) read_on(ready[0]);
+    if (n == 1 && !net->is_stopped) read_until_drained(ready[0]);
     if (n <= 1 || net->is_stopped) return;
     for (uint32_t i = 0; i < n; i++)
-        parts[i] = (struct socket_batch_part){.fd = ready[i]->fd,
-                                              .at = net->slices + (size_t)i * NET_SLICE_BYTES,
-                                              .len = NET_SLICE_BYTES};
+        parts[i] = (struct socket_transfer){.fd = ready[i]->fd,
+                                            .at = net->read_slices + (size_t)i * NET_SLICE_BYTES,
+                                            .len = NET_SLICE_BYTES};
     socket_batch_receive(net->batch, parts, n);
-    limit_next_iteration(net, parts, n);
-    if (net->events->expect != NULL) net->events->expect(net, parts, n);
+    limit_next_read_batch(net, parts, n);
+    if (net->events->prefetch != NULL) net->events->prefetch(net, parts, n);
     for (uint32_t i = 0; i < n; i++) {
         struct host_conn *c = ready[i];
-        if (c->state == CONN_OPEN && !net->is_stopped) take_slice(c, &parts[i]);
+        if (c->state == CONN_OPEN && !net->is_stopped) deliver_batched_read(c, &parts[i]);
     }
 }
 
-void conn_read(struct host_conn *c, bool on)
+void conn_set_reading(struct host_conn *c, bool is_reading)
 {
-    struct epoll_event want = {.events = EPOLLIN, .data.ptr = c};
+    struct epoll_event event = {.events = EPOLLIN, .data.ptr = c};
 
-    if (c->state != CONN_OPEN || c->reading == on) return;
-    c->reading = on;
-    check(epoll_ctl(c->net->ready_fd, on ? EPOLL_CTL_ADD : EPOLL_CTL_DEL, c->fd, &want) == 0);
+    if (c->state != CONN_OPEN || c->is_reading == is_reading) return;
+    c->is_reading = is_reading;
+    check(epoll_ctl(c->net->epoll_fd, is_reading ? EPOLL_CTL_ADD : EPOLL_CTL_DEL, c->fd, &event) ==
+          0);
 }
 
 /* ---- writing ---- */
@@ -292,25 +294,26 @@ void conn_fail_later(struct host_conn *c, int error)
 {
     struct net *net = c->net;
 
-    if (c->failed) return;
-    c->failed = true;
+    if (c->has_failed) return;
+    c->has_failed = true;
     c->error = error;
     if (net->n_failed == net->failed_cap) {
         net->failed_cap = net->failed_cap == 0 ? 64 : net->failed_cap * 2;
-        net->failed = realloc(net->failed, net->failed_cap * sizeof(struct host_conn *));
-        exit_unless_allocated(net->failed);
+        net->failed_conns = realloc(net->failed_conns,
+                                    net->failed_cap * sizeof(struct host_conn *));
+        exit_unless_allocated(net->failed_conns);
     }
-    net->failed[net->n_failed++] = c;
+    net->failed_conns[net->n_failed++] = c;
 }
 
 void net_report_failures(struct net *net)
 {
     for (size_t i = 0; i < net->n_failed; i++)
-        conn_lost(net->failed[i], uv_strerror(net->failed[i]->error));
+        conn_report_lost(net->failed_conns[i], uv_strerror(net->failed_conns[i]->error));
     net->n_failed = 0;
 }
 
-static void on_written(uv_write_t *req, int status)
+static void on_write_done(uv_write_t *req, int status)
 {
     struct host_conn *c = req->data;
 
@@ -318,21 +321,21 @@ static void on_written(uv_write_t *req, int status)
     c->out = NULL;
     if (c->state == CONN_CLOSING) return;
     if (status < 0) {
-        conn_lost(c, uv_strerror(status));
+        conn_report_lost(c, uv_strerror(status));
         return;
     }
     if (c->state == CONN_LINGERING) {
-        if (!c->has_tail) conn_close(c);
+        if (!c->has_final_write) conn_close(c);
         return;
     }
     if (c->state == CONN_HANDSHAKE) {
-        tls_handshake_written(c);
+        tls_handshake_on_written(c);
         return;
     }
     conn_clear_deadline(c);
-    if (!c->owes_writable) return;
-    c->owes_writable = false;
-    c->net->events->writable(c);
+    if (!c->must_report_writable) return;
+    c->must_report_writable = false;
+    c->net->events->on_writable(c);
 }
 
 int conn_write_copy(struct host_conn *c, struct bytes bytes)
@@ -344,14 +347,14 @@ int conn_write_copy(struct host_conn *c, struct bytes bytes)
     memcpy(c->out, bytes.at, bytes.len);
 
     const uv_buf_t buf = {.base = (char *)c->out, .len = bytes.len};
-    const int error = uv_write(&c->write, (uv_stream_t *)&c->tcp, &buf, 1, on_written);
+    const int error = uv_write(&c->write, (uv_stream_t *)&c->tcp, &buf, 1, on_write_done);
     if (error == 0) return 0;
     free(c->out);
     c->out = NULL;
     return error;
 }
 
-void conn_keep_output(struct host_conn *c, struct bytes bytes)
+void conn_queue_unsent_output(struct host_conn *c, struct bytes bytes)
 {
     const int error = conn_write_copy(c, bytes);
 
@@ -360,50 +363,52 @@ void conn_keep_output(struct host_conn *c, struct bytes bytes)
     if (conn_is_client(c) && c->state == CONN_OPEN) conn_set_deadline(c, 0);
 }
 
-void conn_note_sent(struct host_conn *c, struct bytes bytes, size_t taken)
+void conn_record_send_result(struct host_conn *c, struct bytes bytes, size_t n_sent)
 {
     struct net *net = c->net;
 
     /* If the connection is broken, count all its output as sent, which discards the
      * output. The server core is notified of the failure after this iteration's
      * actions. */
-    if (c->failed) taken = bytes.len;
-    c->unsent = (struct bytes){bytes.at + taken, bytes.len - taken};
-    if (c->unsent.len > 0) c->owes_writable = true;
-    if (net->n_sent == net->sent_cap) {
-        net->sent_cap = net->sent_cap == 0 ? 256 : net->sent_cap * 2;
-        net->sent = realloc(net->sent, net->sent_cap * sizeof *net->sent);
-        exit_unless_allocated(net->sent);
+    if (c->has_failed) n_sent = bytes.len;
+    c->unsent = (struct bytes){bytes.at + n_sent, bytes.len - n_sent};
+    if (c->unsent.len > 0) c->must_report_writable = true;
+    if (net->n_send_results == net->send_results_cap) {
+        net->send_results_cap = net->send_results_cap == 0 ? 256 : net->send_results_cap * 2;
+        net->send_results = realloc(net->send_results,
+                                    net->send_results_cap * sizeof *net->send_results);
+        exit_unless_allocated(net->send_results);
     }
-    net->sent[net->n_sent++] = (struct sent){c->id, taken};
+    net->send_results[net->n_send_results++] = (struct send_result){c->id, n_sent};
 }
 
-/* Handles the result of sending `bytes`, where `done` is the number of bytes sent or
+/* Handles the result of sending `bytes`, where `result` is the number of bytes sent or
  * -errno. Of the bytes that the socket did not accept, the first few are copied and
  * queued in libuv, which then reports when the socket is writable. */
-static void sent(struct host_conn *c, struct bytes bytes, ssize_t done)
+static void handle_send_result(struct host_conn *c, struct bytes bytes, ssize_t result)
 {
-    size_t taken = done > 0 ? (size_t)done : 0;
+    size_t n_sent = result > 0 ? (size_t)result : 0;
 
-    if (done < 0 && done != -EAGAIN) {
-        conn_fail_later(c, (int)done);
-    } else if (c->out == NULL && taken < bytes.len) {
-        const size_t left = bytes.len - taken;
-        const size_t most = c->kind == CONN_PEER ? SEND_COPY_MAX : CLIENT_SEND_COPY_MAX;
-        const size_t copied = left < most ? left : most;
-        conn_keep_output(c, (struct bytes){bytes.at + taken, copied});
-        taken += copied;
+    if (result < 0 && result != -EAGAIN) {
+        conn_fail_later(c, (int)result);
+    } else if (c->out == NULL && n_sent < bytes.len) {
+        const size_t left = bytes.len - n_sent;
+        const size_t copy_max = c->kind == CONN_PEER ? SEND_COPY_MAX : CLIENT_SEND_COPY_MAX;
+        const size_t copied = left < copy_max ? left : copy_max;
+        conn_queue_unsent_output(c, (struct bytes){bytes.at + n_sent, copied});
+        n_sent += copied;
     }
-    conn_note_sent(c, bytes, taken);
+    conn_record_send_result(c, bytes, n_sent);
 }
 
-static void flush_plain_text(struct net *net)
+static void flush_plain_text_sends(struct net *net)
 {
-    const struct socket_batch_part *parts = net->sends;
+    const struct socket_transfer *parts = net->sends;
 
     socket_batch_send(net->batch, net->sends, net->n_sends);
     for (uint32_t i = 0; i < net->n_sends; i++)
-        sent(net->senders[i], (struct bytes){parts[i].at, parts[i].len}, parts[i].done);
+        handle_send_result(net->send_conns[i], (struct bytes){parts[i].at, parts[i].len},
+                           parts[i].result);
     net->n_sends = 0;
 }
 
@@ -411,48 +416,48 @@ void conn_send(struct host_conn *c, struct bytes bytes)
 {
     struct net *net = c->net;
 
-    if (c->out != NULL || c->state != CONN_OPEN || c->failed) {
-        conn_note_sent(c, bytes, 0);
+    if (c->out != NULL || c->state != CONN_OPEN || c->has_failed) {
+        conn_record_send_result(c, bytes, 0);
     } else if (c->tls != NULL) {
         tls_conn_send(c, bytes);
     } else {
-        net->senders[net->n_sends] = c;
-        net->sends[net->n_sends++] = (struct socket_batch_part){
+        net->send_conns[net->n_sends] = c;
+        net->sends[net->n_sends++] = (struct socket_transfer){
             .fd = c->fd, .at = (uint8_t *)(uintptr_t)bytes.at, .len = bytes.len};
-        if (net->n_sends == SOCKET_BATCH_MAX) flush_plain_text(net);
+        if (net->n_sends == SOCKET_BATCH_MAX) flush_plain_text_sends(net);
     }
 }
 
-void net_flush(struct net *net)
+void net_flush_sends(struct net *net)
 {
-    if (net->n_sends > 0) flush_plain_text(net);
+    if (net->n_sends > 0) flush_plain_text_sends(net);
     if (net->tls.n_sends > 0) tls_conns_flush(net);
 }
 
 /* A copy of a connection's last output. The connection is closed once the copy is
  * written. */
-struct tail {
+struct final_write {
     uv_write_t write;
     struct host_conn *conn;
     uint8_t *at;
 };
 
-static void on_tail_written(uv_write_t *req, int status)
+static void on_final_write_done(uv_write_t *req, int status)
 {
-    struct tail *tail = req->data;
-    struct host_conn *c = tail->conn;
+    struct final_write *final = req->data;
+    struct host_conn *c = final->conn;
 
     (void)status; /* The connection is closed whether or not the write succeeded. */
-    free(tail->at);
-    free(tail);
+    free(final->at);
+    free(final);
     conn_close(c);
 }
 
 /* Returns a copy of the last output in the form in which it is written to the socket. */
-static uv_buf_t last_output(struct host_conn *c, struct bytes bytes)
+static uv_buf_t copy_final_output(struct host_conn *c, struct bytes bytes)
 {
     if (c->tls != NULL) {
-        const struct tls_output out = tls_conn_last_output(c, bytes);
+        const struct tls_output out = tls_conn_encrypt_final_output(c, bytes);
         return (uv_buf_t){.base = (char *)out.at, .len = out.len};
     }
     char *copy = malloc(bytes.len);
@@ -460,34 +465,35 @@ static uv_buf_t last_output(struct host_conn *c, struct bytes bytes)
     return (uv_buf_t){.base = memcpy(copy, bytes.at, bytes.len), .len = bytes.len};
 }
 
-static void write_tail(struct host_conn *c, struct bytes bytes)
+static void write_final_output(struct host_conn *c, struct bytes bytes)
 {
-    const uv_buf_t buf = last_output(c, bytes);
-    struct tail *tail = malloc(sizeof *tail);
+    const uv_buf_t buf = copy_final_output(c, bytes);
+    struct final_write *final = malloc(sizeof *final);
 
-    exit_unless_allocated(tail);
-    tail->conn = c;
-    tail->write.data = tail;
-    tail->at = (uint8_t *)buf.base;
-    c->has_tail = uv_write(&tail->write, (uv_stream_t *)&c->tcp, &buf, 1, on_tail_written) == 0;
-    if (c->has_tail) return;
-    free(tail->at);
-    free(tail);
+    exit_unless_allocated(final);
+    final->conn = c;
+    final->write.data = final;
+    final->at = (uint8_t *)buf.base;
+    c->has_final_write = uv_write(&final->write, (uv_stream_t *)&c->tcp, &buf, 1,
+                                  on_final_write_done) == 0;
+    if (c->has_final_write) return;
+    free(final->at);
+    free(final);
 }
 
 /* A send in the same iteration may have left bytes unsent in the core's buffer. The core
  * frees that buffer when it closes the connection, so this function copies all the unsent
  * bytes. A TLS connection always has last output: its close_notify. */
-void conn_give_up(struct host_conn *c)
+void conn_close_gracefully(struct host_conn *c)
 {
-    if (c->state != CONN_OPEN || c->failed) {
+    if (c->state != CONN_OPEN || c->has_failed) {
         conn_close(c);
         return;
     }
-    conn_read(c, false);
-    if (c->unsent.len > 0 || c->tls != NULL) write_tail(c, c->unsent);
+    conn_set_reading(c, false);
+    if (c->unsent.len > 0 || c->tls != NULL) write_final_output(c, c->unsent);
     c->unsent.len = 0;
-    if (c->out == NULL && !c->has_tail) {
+    if (c->out == NULL && !c->has_final_write) {
         conn_close(c);
         return;
     }
@@ -497,22 +503,22 @@ void conn_give_up(struct host_conn *c)
 
 /* ---- new connections ---- */
 
-void conn_remote_address(const struct host_conn *c, char text[NET_ADDRESS_TEXT])
+void conn_remote_address(const struct host_conn *c, char text[NET_ADDRESS_TEXT_MAX])
 {
     struct sockaddr_storage at;
     char host[INET6_ADDRSTRLEN] = "";
     int len = sizeof at;
 
-    snprintf(text, NET_ADDRESS_TEXT, "?:0");
+    snprintf(text, NET_ADDRESS_TEXT_MAX, "?:0");
     if (uv_tcp_getpeername(&c->tcp, (struct sockaddr *)&at, &len) != 0) return;
     if (at.ss_family == AF_INET) {
         const struct sockaddr_in *in = (const struct sockaddr_in *)&at;
         uv_ip4_name(in, host, sizeof host);
-        snprintf(text, NET_ADDRESS_TEXT, "%s:%u", host, (unsigned)ntohs(in->sin_port));
+        snprintf(text, NET_ADDRESS_TEXT_MAX, "%s:%u", host, (unsigned)ntohs(in->sin_port));
     } else if (at.ss_family == AF_INET6) {
         const struct sockaddr_in6 *in = (const struct sockaddr_in6 *)&at;
         uv_ip6_name(in, host, sizeof host);
-        snprintf(text, NET_ADDRESS_TEXT, "[%s]:%u", host, (unsigned)ntohs(in->sin6_port));
+        snprintf(text, NET_ADDRESS_TEXT_MAX, "[%s]:%u", host, (unsigned)ntohs(in->sin6_port));
     }
 }
 
@@ -531,22 +537,22 @@ void conn_open(struct host_conn *c)
 {
     c->state = CONN_OPEN;
     conn_clear_deadline(c);
-    dial_end(c);
-    conn_read(c, true);
+    dial_free_state(c);
+    conn_set_reading(c, true);
 }
 
 void conn_refuse(struct host_conn *c, const char *error)
 {
-    const uv_buf_t buf = last_output(c, bytes_of_str(error));
+    const uv_buf_t buf = copy_final_output(c, bytes_of_str(error));
 
     uv_try_write((uv_stream_t *)&c->tcp, &buf, 1);
     free(buf.base);
     conn_close(c);
 }
 
-void conn_connected(struct host_conn *c)
+void conn_on_connected(struct host_conn *c)
 {
-    char address[NET_ADDRESS_TEXT] = "admin.sock:0";
+    char address[NET_ADDRESS_TEXT_MAX] = "admin.sock:0";
 
     check(uv_fileno((uv_handle_t *)&c->tcp, &c->fd) == 0);
     if (c->kind != CONN_ADMIN) {
@@ -555,24 +561,24 @@ void conn_connected(struct host_conn *c)
     }
     if (c->address == NULL) c->address = strdup(address);
     exit_unless_allocated(c->address);
-    if (!tls_handshake_begin(c)) c->net->events->ready(c);
+    if (!tls_handshake_begin(c)) c->net->events->on_ready(c);
 }
 
 /* ---- the net ---- */
 
-void net_init(struct net *net, const struct net_events *events, uv_loop_t *uv, int ready_fd)
+void net_init(struct net *net, const struct net_events *events, uv_loop_t *uv, int epoll_fd)
 {
     net->events = events;
     net->uv = uv;
-    net->ready_fd = ready_fd;
-    net->mem = memory_of_malloc();
+    net->epoll_fd = epoll_fd;
+    net->mem = memory_malloc_allocator();
     net->conns = hmap_new(&net->mem);
     net->events_max = SOCKET_BATCH_MAX;
     net->batch = socket_batch_new();
-    net->slices = malloc((size_t)SOCKET_BATCH_MAX * NET_SLICE_BYTES);
-    exit_unless_allocated(net->slices);
-    check(uv_timer_init(uv, &net->sweep) == 0);
-    net->sweep.data = net;
+    net->read_slices = malloc((size_t)SOCKET_BATCH_MAX * NET_SLICE_BYTES);
+    exit_unless_allocated(net->read_slices);
+    check(uv_timer_init(uv, &net->deadline_timer) == 0);
+    net->deadline_timer.data = net;
 }
 
 void net_close_all(struct net *net)
@@ -585,7 +591,7 @@ void net_close_all(struct net *net)
         conn_close(c);
 }
 
-static void close_handle(uv_handle_t *handle, void *ctx)
+static void close_uv_handle(uv_handle_t *handle, void *ctx)
 {
     (void)ctx;
     if (!uv_is_closing(handle)) uv_close(handle, NULL);
@@ -593,7 +599,7 @@ static void close_handle(uv_handle_t *handle, void *ctx)
 
 void net_free(struct net *net)
 {
-    uv_walk(net->uv, close_handle, NULL);
+    uv_walk(net->uv, close_uv_handle, NULL);
     while (uv_run(net->uv, UV_RUN_DEFAULT) != 0)
         /* Repeat until all handles are closed, because a pending uv_stop() can make
          * uv_run() return early. */
@@ -601,9 +607,9 @@ void net_free(struct net *net)
     check(uv_loop_close(net->uv) == 0);
     socket_batch_free(net->batch);
     hmap_free(&net->conns);
-    free(net->slices);
+    free(net->read_slices);
     free(net->tls.in);
     free(net->tls.out.at);
-    free(net->failed);
-    free(net->sent);
+    free(net->failed_conns);
+    free(net->send_results);
 }

@@ -15,10 +15,10 @@
 
 enum { BATCH_CONNECTIONS = 32, BATCH_MS = 10 };
 
-static void on_batch_end(uv_timer_t *timer);
+static void on_accept_batch_end(uv_timer_t *timer);
 
 /* If the batch is full, leaves the connection with libuv, which then stops accepting. */
-static void on_connection(uv_stream_t *listener, int status)
+static void on_http_connection(uv_stream_t *listener, int status)
 {
     struct loop *loop = listener->data;
     struct http_listener *h = &loop->http;
@@ -26,28 +26,28 @@ static void on_connection(uv_stream_t *listener, int status)
     const uint32_t n_open = loop->net.n_http - loop->net.tls.roles[TLS_ACCEPT_HTTP].n;
 
     if (!uv_is_active((uv_handle_t *)&h->batch_timer))
-        uv_timer_start(&h->batch_timer, on_batch_end, BATCH_MS, 0);
+        uv_timer_start(&h->batch_timer, on_accept_batch_end, BATCH_MS, 0);
     if (status == 0 && (h->n_accepted == BATCH_CONNECTIONS ||
                         n_open >= HTTP_CONNECTIONS_MAX + BATCH_CONNECTIONS)) {
-        h->is_waiting[(uv_tcp_t *)listener - h->listeners.at] = true;
+        h->is_waiting[(uv_tcp_t *)listener - h->listeners.sockets] = true;
         return;
     }
     h->n_accepted += status == 0;
     struct host_conn *c = conn_accept(listener, status, CONN_HTTP);
-    if (c != NULL) conn_connected(c);
+    if (c != NULL) conn_on_connected(c);
 }
 
-static void on_batch_end(uv_timer_t *timer)
+static void on_accept_batch_end(uv_timer_t *timer)
 {
     struct http_listener *h = timer->data;
 
     h->n_accepted = 0;
     for (uint32_t i = 0; i < h->listeners.n; i++) {
-        uv_tcp_t *listener = &h->listeners.at[i];
+        uv_tcp_t *listener = &h->listeners.sockets[i];
 
         if (!h->is_waiting[i] || uv_is_closing((uv_handle_t *)listener)) continue;
         h->is_waiting[i] = false;
-        on_connection((uv_stream_t *)listener, 0);
+        on_http_connection((uv_stream_t *)listener, 0);
     }
 }
 
@@ -85,10 +85,10 @@ static void on_port_requested(uv_poll_t *offer, int status, int events)
              "another port with --http",
              (unsigned)loop->http.listeners.endpoint.port);
     warn_without_http(loop, why);
-    if (loop_event(loop, "http stopped", 0, 0)) server_http_stopped(loop->server);
+    if (loop_begin_event(loop, "http stopped", 0, 0)) server_http_on_listener_stopped(loop->server);
 }
 
-static void offer_port(struct loop *loop, uint16_t port)
+static void offer_default_port(struct loop *loop, uint16_t port)
 {
     struct http_listener *h = &loop->http;
 
@@ -107,51 +107,52 @@ static bool endpoints_overlap(const struct endpoint *a, const struct endpoint *b
 }
 
 /* Returns the flag of this server that already uses the address, or NULL. */
-static const char *conflicting_flag(const struct config *c, const struct endpoint *at,
-                                    bool is_default)
+static const char *find_conflicting_flag(const struct config *c, const struct endpoint *address,
+                                         bool is_default)
 {
-    if (endpoints_overlap(at, &c->client)) return "--client";
-    if (endpoints_overlap(at, &c->peer)) return "--peer";
+    if (endpoints_overlap(address, &c->client)) return "--client";
+    if (endpoints_overlap(address, &c->peer)) return "--peer";
     /* A proxy on this machine may listen on an advertised port, and may start later. */
-    if (is_default && at->port == c->advertise_client.port) return "--advertise-client";
-    if (is_default && at->port == c->advertise_peer.port) return "--advertise-peer";
+    if (is_default && address->port == c->advertise_client.port) return "--advertise-client";
+    if (is_default && address->port == c->advertise_peer.port) return "--advertise-peer";
     return NULL;
 }
 
-static bool listen_on(struct loop *loop, const struct config *c, bool is_default,
-                      char text[LOOP_ERROR_MAX])
+static bool listen_for_http(struct loop *loop, const struct config *c, bool is_default,
+                            char text[LOOP_ERROR_MAX])
 {
     struct listeners *l = &loop->http.listeners;
-    struct endpoint at = c->http;
+    struct endpoint address = c->http;
 
-    if (is_default && !endpoint_default_http(&c->client, &at)) {
+    if (is_default && !endpoint_default_http(&c->client, &address)) {
         snprintf(text, LOOP_ERROR_MAX,
                  "client port %u is too high for the default HTTP port (client port + "
                  "%d); choose a port with --http",
-                 (unsigned)c->client.port, CONFIG_HTTP_OFFSET);
+                 (unsigned)c->client.port, CONFIG_HTTP_PORT_OFFSET);
         return false;
     }
-    const char *flag = conflicting_flag(c, &at, is_default);
+    const char *flag = find_conflicting_flag(c, &address, is_default);
     if (flag != NULL) {
         snprintf(text, LOOP_ERROR_MAX,
                  "the HTTP port %u is in use by %s; choose another port with --http",
-                 (unsigned)at.port, flag);
+                 (unsigned)address.port, flag);
         return false;
     }
     l->is_optional = is_default;
-    if (is_default) offer_port(loop, at.port);
-    return listeners_bind(l, loop, &at, "--http", text) && listeners_open(l, on_connection, text);
+    if (is_default) offer_default_port(loop, address.port);
+    return listeners_bind(l, loop, &address, "--http", text) &&
+           listeners_listen(l, on_http_connection, text);
 }
 
 /* Uses the advertised client host, unless HTTP listens on a specific host of its own. */
-static void advertise(struct http_listener *h, const struct config *c)
+static void set_advertised_address(struct http_listener *h, const struct config *c)
 {
-    struct endpoint at = h->listeners.endpoint;
-    char text[CONFIG_ENDPOINT_TEXT];
+    struct endpoint address = h->listeners.endpoint;
+    char text[CONFIG_ENDPOINT_TEXT_MAX];
 
-    if (endpoint_is_wildcard(&at) || strcmp(at.host, c->client.host) == 0)
-        memcpy(at.host, c->advertise_client.host, sizeof at.host);
-    endpoint_text(&at, text);
+    if (endpoint_is_wildcard(&address) || strcmp(address.host, c->client.host) == 0)
+        memcpy(address.host, c->advertise_client.host, sizeof address.host);
+    endpoint_format(&address, text);
     snprintf(h->advertised, sizeof h->advertised, "%s%s",
              c->tls_clients == TLS_OFF ? "" : "https://", text);
 }
@@ -165,8 +166,8 @@ bool http_listener_open(struct loop *loop, const struct config *c, char why[LOOP
     check(uv_timer_init(&loop->uv, &h->batch_timer) == 0);
     h->batch_timer.data = h;
     h->trusts_network = c->insecure;
-    if (listen_on(loop, c, is_default, why)) {
-        advertise(h, c);
+    if (listen_for_http(loop, c, is_default, why)) {
+        set_advertised_address(h, c);
         log_linef(loop->log, LOG_INFO, "listening for %s (metrics, health checks, dashboard) on %s",
                   c->tls_clients == TLS_OFF ? "HTTP" : "HTTPS", why);
         return true;
@@ -176,7 +177,7 @@ bool http_listener_open(struct loop *loop, const struct config *c, char why[LOOP
     return is_default;
 }
 
-const char *loop_advertised_http(const struct loop *loop)
+const char *loop_advertised_http_address(const struct loop *loop)
 {
     return loop->http.advertised;
 }

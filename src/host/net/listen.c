@@ -12,18 +12,18 @@ enum { BACKLOG = 1024 };
 /* Returns whether a bind error only means that the address does not belong to this
  * machine. One usable address is enough: the machine may lack IPv6, or the name may also
  * resolve to a NAT address. */
-static bool is_not_here(int error)
+static bool is_address_unavailable(int error)
 {
     return error == UV_EADDRNOTAVAIL || error == UV_EAFNOSUPPORT || error == UV_EINVAL;
 }
 
-static bool is_bound(const struct listeners *l, const struct sockaddr *at, socklen_t len)
+static bool is_address_bound(const struct listeners *l, const struct sockaddr *at, socklen_t len)
 {
     for (uint32_t i = 0; i < l->n; i++) {
         struct sockaddr_storage other;
         int other_len = sizeof other;
-        if (uv_is_closing((const uv_handle_t *)&l->at[i])) continue;
-        if (uv_tcp_getsockname(&l->at[i], (struct sockaddr *)&other, &other_len) == 0 &&
+        if (uv_is_closing((const uv_handle_t *)&l->sockets[i])) continue;
+        if (uv_tcp_getsockname(&l->sockets[i], (struct sockaddr *)&other, &other_len) == 0 &&
             (socklen_t)other_len == len && memcmp(&other, at, len) == 0)
             return true;
     }
@@ -32,14 +32,14 @@ static bool is_bound(const struct listeners *l, const struct sockaddr *at, sockl
 
 /* Binds one address, and returns 0 or a libuv error. libuv reports a port that is in use
  * only on listen or getsockname, so getsockname is called here. */
-static int bind_one(struct listeners *l, struct loop *loop, const struct addrinfo *to)
+static int bind_address(struct listeners *l, struct loop *loop, const struct addrinfo *to)
 {
     struct sockaddr_storage at;
     int len = sizeof at;
 
-    if (is_bound(l, to->ai_addr, to->ai_addrlen)) return 0;
+    if (is_address_bound(l, to->ai_addr, to->ai_addrlen)) return 0;
     if (l->n == LISTENERS_MAX) return UV_E2BIG;
-    uv_tcp_t *listener = &l->at[l->n++];
+    uv_tcp_t *listener = &l->sockets[l->n++];
     check(uv_tcp_init(&loop->uv, listener) == 0);
     listener->data = loop;
     int error = uv_tcp_bind(listener, to->ai_addr, 0);
@@ -50,7 +50,8 @@ static int bind_one(struct listeners *l, struct loop *loop, const struct addrinf
 
 /* Binds every address of `host` that belongs to this machine, and adds their number to
  * *bound. Returns 0 or a libuv error. */
-static int bind_host(struct listeners *l, struct loop *loop, const char *host, uint32_t *bound)
+static int bind_host_addresses(struct listeners *l, struct loop *loop, const char *host,
+                               uint32_t *bound)
 {
     const struct addrinfo hints = {.ai_family = AF_UNSPEC,
                                    .ai_socktype = SOCK_STREAM,
@@ -58,46 +59,46 @@ static int bind_host(struct listeners *l, struct loop *loop, const char *host, u
                                    .ai_flags = AI_PASSIVE | AI_NUMERICSERV};
     uv_getaddrinfo_t resolve;
     char port[8];
-    int missing = 0;
+    int unavailable_error = 0;
 
     snprintf(port, sizeof port, "%u", (unsigned)l->endpoint.port);
     int error = uv_getaddrinfo(&loop->uv, &resolve, NULL, host, port, &hints);
     if (error != 0) return error;
     for (const struct addrinfo *to = resolve.addrinfo; to != NULL; to = to->ai_next) {
-        error = bind_one(l, loop, to);
+        error = bind_address(l, loop, to);
         if (error == 0)
             *bound += 1;
-        else if (is_not_here(error))
-            missing = error;
+        else if (is_address_unavailable(error))
+            unavailable_error = error;
         else
             break;
         error = 0;
     }
     uv_freeaddrinfo(resolve.addrinfo);
-    return error != 0 ? error : missing;
+    return error != 0 ? error : unavailable_error;
 }
 
-static int bind_all(struct listeners *l, struct loop *loop)
+static int bind_endpoint(struct listeners *l, struct loop *loop)
 {
     /* Use fixed addresses for "localhost", because /etc/hosts differs between systems. */
     static const char *const local[] = {"127.0.0.1", "::1"};
     const bool is_local = bytes_equal_nocase(bytes_of_str(l->endpoint.host), "localhost");
     uint32_t bound = 0;
-    int error = 0, missing = 0;
+    int error = 0, unavailable_error = 0;
 
     for (size_t i = 0; i < (is_local ? 2 : 1); i++) {
-        error = bind_host(l, loop, is_local ? local[i] : l->endpoint.host, &bound);
-        if (error != 0 && !is_not_here(error)) return error;
-        if (error != 0) missing = error;
+        error = bind_host_addresses(l, loop, is_local ? local[i] : l->endpoint.host, &bound);
+        if (error != 0 && !is_address_unavailable(error)) return error;
+        if (error != 0) unavailable_error = error;
     }
-    return bound > 0 ? 0 : missing;
+    return bound > 0 ? 0 : unavailable_error;
 }
 
-static bool say_why(const struct listeners *l, int error, char why[LOOP_ERROR_MAX])
+static bool format_listen_error(const struct listeners *l, int error, char why[LOOP_ERROR_MAX])
 {
-    char text[CONFIG_ENDPOINT_TEXT];
+    char text[CONFIG_ENDPOINT_TEXT_MAX];
 
-    endpoint_text(&l->endpoint, text);
+    endpoint_format(&l->endpoint, text);
     if (error == UV_EADDRINUSE)
         snprintf(why, LOOP_ERROR_MAX,
                  "port %u is in use by another program (%s %s); stop that program, or "
@@ -111,7 +112,7 @@ static bool say_why(const struct listeners *l, int error, char why[LOOP_ERROR_MA
 
 /* Returns whether to try again after `error`, because the port was another server's
  * default HTTP port. */
-static bool port_was_released(const struct listeners *l, int error)
+static bool try_reclaim_http_port(const struct listeners *l, int error)
 {
     return error == UV_EADDRINUSE && !l->is_optional && port_offer_request(l->endpoint.port);
 }
@@ -121,49 +122,51 @@ bool listeners_bind(struct listeners *l, struct loop *loop, const struct endpoin
 {
     l->endpoint = *endpoint;
     l->flag = flag;
-    int error = bind_all(l, loop);
-    if (port_was_released(l, error)) error = bind_all(l, loop);
-    return error == 0 || say_why(l, error, why);
+    int error = bind_endpoint(l, loop);
+    if (try_reclaim_http_port(l, error)) error = bind_endpoint(l, loop);
+    return error == 0 || format_listen_error(l, error, why);
 }
 
 /* Formats the endpoint and the addresses actually bound, such as "localhost:6379
  * (127.0.0.1, ::1)". */
-static void tell_where(const struct listeners *l, char text[LOOP_ERROR_MAX])
+static void format_bound_addresses(const struct listeners *l, char text[LOOP_ERROR_MAX])
 {
     size_t len;
 
-    endpoint_text(&l->endpoint, text);
+    endpoint_format(&l->endpoint, text);
     len = strlen(text);
-    for (uint32_t i = 0, told = 0; i < l->n; i++) {
+    for (uint32_t i = 0, n_listed = 0; i < l->n; i++) {
         struct sockaddr_storage at;
         char name[INET6_ADDRSTRLEN];
         int at_len = sizeof at;
-        if (uv_is_closing((const uv_handle_t *)&l->at[i])) continue;
-        if (uv_tcp_getsockname(&l->at[i], (struct sockaddr *)&at, &at_len) != 0) continue;
+        if (uv_is_closing((const uv_handle_t *)&l->sockets[i])) continue;
+        if (uv_tcp_getsockname(&l->sockets[i], (struct sockaddr *)&at, &at_len) != 0) continue;
         if (uv_ip_name((struct sockaddr *)&at, name, sizeof name) != 0) continue;
         if (strcmp(name, l->endpoint.host) == 0) return;
-        len += (size_t)snprintf(text + len, LOOP_ERROR_MAX - len, "%s%s", told++ == 0 ? " (" : ", ",
-                                name);
+        len += (size_t)snprintf(text + len, LOOP_ERROR_MAX - len, "%s%s",
+                                n_listed++ == 0 ? " (" : ", ", name);
     }
     snprintf(text + len, LOOP_ERROR_MAX - len, ")");
 }
 
-bool listeners_open(struct listeners *l, uv_connection_cb on_connection, char text[LOOP_ERROR_MAX])
+bool listeners_listen(struct listeners *l, uv_connection_cb on_connection,
+                      char text[LOOP_ERROR_MAX])
 {
     for (uint32_t i = 0; i < l->n; i++) {
-        if (uv_is_closing((const uv_handle_t *)&l->at[i])) continue;
-        int error = uv_listen((uv_stream_t *)&l->at[i], BACKLOG, on_connection);
+        if (uv_is_closing((const uv_handle_t *)&l->sockets[i])) continue;
+        int error = uv_listen((uv_stream_t *)&l->sockets[i], BACKLOG, on_connection);
         /* Binding does not reserve a port, so another server may have taken it since. */
-        if (port_was_released(l, error))
-            error = uv_listen((uv_stream_t *)&l->at[i], BACKLOG, on_connection);
-        if (error != 0) return say_why(l, error, text);
+        if (try_reclaim_http_port(l, error))
+            error = uv_listen((uv_stream_t *)&l->sockets[i], BACKLOG, on_connection);
+        if (error != 0) return format_listen_error(l, error, text);
     }
-    tell_where(l, text);
+    format_bound_addresses(l, text);
     return true;
 }
 
 void listeners_close(struct listeners *l)
 {
     for (uint32_t i = 0; i < l->n; i++)
-        if (!uv_is_closing((uv_handle_t *)&l->at[i])) uv_close((uv_handle_t *)&l->at[i], NULL);
+        if (!uv_is_closing((uv_handle_t *)&l->sockets[i]))
+            uv_close((uv_handle_t *)&l->sockets[i], NULL);
 }

@@ -30,7 +30,7 @@ struct name_lookup {
 
 static atomic_int n_threads;
 
-static void release(struct name_lookup *l)
+static void name_lookup_unref(struct name_lookup *l)
 {
     if (atomic_fetch_sub(&l->references, 1) > 1) return;
     if (l->addresses != NULL) freeaddrinfo(l->addresses);
@@ -38,7 +38,7 @@ static void release(struct name_lookup *l)
     free(l);
 }
 
-static int resolve(const struct name_lookup *l, int flags, struct addrinfo **addresses)
+static int call_getaddrinfo(const struct name_lookup *l, int flags, struct addrinfo **addresses)
 {
     const struct addrinfo hints = {.ai_family = AF_UNSPEC,
                                    .ai_socktype = SOCK_STREAM,
@@ -48,7 +48,7 @@ static int resolve(const struct name_lookup *l, int flags, struct addrinfo **add
     return getaddrinfo(l->host, l->port, &hints, addresses);
 }
 
-static void report(struct name_lookup *l, int status, struct addrinfo *addresses)
+static void publish_lookup_result(struct name_lookup *l, int status, struct addrinfo *addresses)
 {
     pthread_mutex_lock(&l->mutex);
     l->status = status;
@@ -57,18 +57,18 @@ static void report(struct name_lookup *l, int status, struct addrinfo *addresses
     pthread_mutex_unlock(&l->mutex);
 }
 
-static void *run_thread(void *arg)
+static void *lookup_thread_main(void *arg)
 {
     struct addrinfo *addresses = NULL;
-    const int status = resolve(arg, 0, &addresses);
+    const int status = call_getaddrinfo(arg, 0, &addresses);
 
-    report(arg, status, addresses);
-    release(arg);
+    publish_lookup_result(arg, status, addresses);
+    name_lookup_unref(arg);
     atomic_fetch_sub(&n_threads, 1);
     return NULL;
 }
 
-static bool start_thread(struct name_lookup *l)
+static bool start_lookup_thread(struct name_lookup *l)
 {
     sigset_t all, before;
     pthread_t thread;
@@ -79,7 +79,7 @@ static bool start_thread(struct name_lookup *l)
     /* The thread may outlive the event loop, and must not run the loop's signal handlers. */
     sigfillset(&all);
     pthread_sigmask(SIG_SETMASK, &all, &before);
-    const int error = pthread_create(&thread, NULL, run_thread, l);
+    const int error = pthread_create(&thread, NULL, lookup_thread_main, l);
     pthread_sigmask(SIG_SETMASK, &before, NULL);
     if (error == 0) {
         pthread_detach(thread);
@@ -90,9 +90,9 @@ static bool start_thread(struct name_lookup *l)
     return false;
 }
 
-static void on_closed(uv_handle_t *handle)
+static void on_lookup_handle_closed(uv_handle_t *handle)
 {
-    release(handle->data);
+    name_lookup_unref(handle->data);
 }
 
 void name_lookup_cancel(struct name_lookup *l)
@@ -100,14 +100,14 @@ void name_lookup_cancel(struct name_lookup *l)
     pthread_mutex_lock(&l->mutex);
     l->is_cancelled = true;
     pthread_mutex_unlock(&l->mutex);
-    uv_close((uv_handle_t *)&l->finished, on_closed);
+    uv_close((uv_handle_t *)&l->finished, on_lookup_handle_closed);
 }
 
-static void on_finished(uv_async_t *handle)
+static void on_lookup_finished(uv_async_t *handle)
 {
     struct name_lookup *l = handle->data;
 
-    /* This also waits until report() has returned. */
+    /* This also waits until publish_lookup_result() has returned. */
     name_lookup_cancel(l);
     struct addrinfo *addresses = l->addresses;
     l->addresses = NULL;
@@ -121,7 +121,7 @@ struct name_lookup *name_lookup_start(uv_loop_t *uv, const char *host, uint16_t 
     struct addrinfo *addresses = NULL;
 
     exit_unless_allocated(l);
-    check(uv_async_init(uv, &l->finished, on_finished) == 0);
+    check(uv_async_init(uv, &l->finished, on_lookup_finished) == 0);
     check(pthread_mutex_init(&l->mutex, NULL) == 0);
     atomic_init(&l->references, 1);
     l->finished.data = l;
@@ -129,9 +129,9 @@ struct name_lookup *name_lookup_start(uv_loop_t *uv, const char *host, uint16_t 
     l->ctx = ctx;
     snprintf(l->port, sizeof l->port, "%u", (unsigned)port);
     memcpy(l->host, host, strlen(host) + 1);
-    if (resolve(l, AI_NUMERICHOST, &addresses) == 0)
-        report(l, 0, addresses);
-    else if (!start_thread(l))
-        report(l, EAI_AGAIN, NULL);
+    if (call_getaddrinfo(l, AI_NUMERICHOST, &addresses) == 0)
+        publish_lookup_result(l, 0, addresses);
+    else if (!start_lookup_thread(l))
+        publish_lookup_result(l, EAI_AGAIN, NULL);
     return l;
 }

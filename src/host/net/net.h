@@ -19,7 +19,7 @@
 enum {
     /* The size of a read when many sockets are read with one system call. */
     NET_SLICE_BYTES = 16 << 10,
-    NET_ADDRESS_TEXT = INET6_ADDRSTRLEN + 10,
+    NET_ADDRESS_TEXT_MAX = INET6_ADDRSTRLEN + 10,
 };
 
 enum conn_state {
@@ -53,7 +53,7 @@ struct host_conn {
     struct conn_id id;
     enum conn_state state;
     enum conn_kind kind;
-    bool reading, failed;
+    bool is_reading, has_failed;
     struct tls_session *tls; /* NULL for plain text. */
 
     /* The libuv request that writes the copied output in `out`. The write is in progress
@@ -62,10 +62,10 @@ struct host_conn {
     uint8_t *out;
     /* The connection's last output is being written by a separate libuv write (struct
      * tail), after which the connection closes. */
-    bool has_tail;
+    bool has_final_write;
     /* True if the server core has unsent output for this connection, and the loop must
-     * call server_writable() once the socket can take more. */
-    bool owes_writable;
+     * call server_on_writable() once the socket can take more. */
+    bool must_report_writable;
     /* The bytes of this iteration's SERVER_SEND that the socket did not accept and that
      * the host did not copy. They point into the core's buffer. */
     struct bytes unsent;
@@ -75,62 +75,62 @@ struct host_conn {
 
     /* The remote "host:port". For an outgoing connection, this is the dialed name. */
     char *address;
-    struct handshake *handshake; /* Set in the state CONN_HANDSHAKE. */
+    struct tls_handshake *handshake; /* Set in the state CONN_HANDSHAKE. */
 
     struct name_lookup *lookup; /* The name lookup in progress, or NULL. */
     uv_connect_t connect;
     struct addrinfo *addresses, *current_address, *next_address;
     /* True if a connection attempt failed, and `next_address` must be tried with a new
      * socket once the old socket's libuv handle has closed. */
-    bool again;
+    bool must_try_next_address;
     /* The other server does not use TLS, so this outgoing connection is plain text. */
     bool has_fallen_back;
     int error; /* libuv error code of the last failed connect or write. */
 
     /* Time at which connecting, or writing the last output before a close, times out,
      * or at which a blocked client is checked. Valid while the connection is in
-     * net->timed. */
+     * net->timed_conns. */
     uint64_t deadline_ns;
-    /* Links of net->timed, the list of connections that have a timeout. `timed_link` is
+    /* Links of net->timed_conns, the list of connections that have a timeout. `timed_link` is
      * NULL if the connection is not in that list. */
     struct host_conn *timed_next, **timed_link;
 };
 
-struct sent {
+struct send_result {
     struct conn_id conn;
-    size_t taken;
+    size_t n_sent;
 };
 
 struct net_events {
     /* The connection is ready for data. The owner must call conn_open(), conn_refuse() or
      * conn_close(). */
-    void (*ready)(struct host_conn *c);
-    /* Returns a buffer for the connection's next input, and its size in `room`. */
-    uint8_t *(*space)(struct host_conn *c, size_t *room);
+    void (*on_ready)(struct host_conn *c);
+    /* Returns a buffer for the connection's next input, and its size in `capacity`. */
+    uint8_t *(*get_read_buffer)(struct host_conn *c, size_t *capacity);
     /* That buffer holds `len` bytes. Returns false if the server has exited. */
-    bool (*data)(struct host_conn *c, size_t len);
-    /* Announces what the next calls of `data` will deliver. May be NULL. */
-    void (*expect)(struct net *net, const struct socket_batch_part *parts, uint32_t n);
+    bool (*on_data)(struct host_conn *c, size_t len);
+    /* Announces what the next calls of `on_data` will deliver. May be NULL. */
+    void (*prefetch)(struct net *net, const struct socket_transfer *parts, uint32_t n);
     /* The other side has finished sending. Returns true if the owner will close the
      * connection later, and false if the net must close the connection now. */
-    bool (*input_ended)(struct host_conn *c);
+    bool (*on_input_ended)(struct host_conn *c);
     /* The connection accepts output again, after a send that was not taken completely. */
-    void (*writable)(struct host_conn *c);
+    void (*on_writable)(struct host_conn *c);
     /* A client whose socket is full has read some of its output. */
-    void (*reads)(struct host_conn *c);
-    void (*tls_failed)(struct host_conn *c, const struct tls_error *error);
-    /* The connection is broken, and `closing` follows. May be NULL. */
-    void (*lost)(struct host_conn *c, const char *why);
+    void (*on_read_progress)(struct host_conn *c);
+    void (*on_tls_failed)(struct host_conn *c, const struct tls_error *error);
+    /* The connection is broken, and `on_closing` follows. May be NULL. */
+    void (*on_lost)(struct host_conn *c, const char *why);
     /* conn_close() is about to close the socket. This is the connection's last event. */
-    void (*closing)(struct host_conn *c);
+    void (*on_closing)(struct host_conn *c);
     /* Returns whether unfinished handshakes must give up descriptors. May be NULL. */
-    bool (*lacks_descriptors)(struct net *net);
+    bool (*is_short_of_descriptors)(struct net *net);
 };
 
 struct net {
     const struct net_events *events;
     uv_loop_t *uv;
-    int ready_fd; /* The owner's epoll set. A connection's event data is its host_conn. */
+    int epoll_fd; /* The owner's epoll set. A connection's event data is its host_conn. */
     struct busy_thread *busy; /* NULL in a net without peer connections. */
     bool is_stopped;          /* The server has exited, so nothing is read any more. */
 
@@ -138,41 +138,41 @@ struct net {
     struct hmap conns; /* Maps a connection id to its struct host_conn. */
     uint32_t n_clients, n_http;
     uint32_t n_peers; /* Number of incoming peer connections. */
-    struct host_conn *timed;
-    uv_timer_t sweep;
+    struct host_conn *timed_conns;
+    uv_timer_t deadline_timer;
     struct net_tls tls;
 
     struct socket_batch *batch;
     /* Receive buffers for reading many sockets with one system call. Each connection in
      * the batch gets one slice of this memory. */
-    uint8_t *slices;
+    uint8_t *read_slices;
     /* Maximum number of ready connections (epoll events) that the next iteration handles.
      * The limit is lower when each connection delivers much data, so that the data of one
      * iteration stays in the CPU caches. */
     uint32_t events_max;
 
     /* The plain-text sends that wait for the next batch. */
-    struct host_conn *senders[SOCKET_BATCH_MAX];
-    struct socket_batch_part sends[SOCKET_BATCH_MAX];
+    struct host_conn *send_conns[SOCKET_BATCH_MAX];
+    struct socket_transfer sends[SOCKET_BATCH_MAX];
     uint32_t n_sends;
     /* The results of sends. The owner processes and removes them. */
-    struct sent *sent;
-    struct host_conn **failed; /* See conn_fail_later(). */
-    size_t n_sent, sent_cap, n_failed, failed_cap;
+    struct send_result *send_results;
+    struct host_conn **failed_conns; /* See conn_fail_later(). */
+    size_t n_send_results, send_results_cap, n_failed, failed_cap;
 };
 
 /* ---- net/conn.c ---- */
 /* Initializes a zeroed net without TLS. tls_handshakes_init() must follow. */
-void net_init(struct net *net, const struct net_events *events, uv_loop_t *uv, int ready_fd);
+void net_init(struct net *net, const struct net_events *events, uv_loop_t *uv, int epoll_fd);
 /* Closes all connections immediately. */
 void net_close_all(struct net *net);
 /* Closes all handles of the net's libuv loop, and that loop. Then frees the net. */
 void net_free(struct net *net);
 /* Reads from the `n` ready connections, and passes their data to the owner. */
 void net_receive(struct net *net, struct host_conn *const *ready, uint32_t n);
-/* Performs the sends that conn_send() has collected, which completes net->sent. */
-void net_flush(struct net *net);
-/* Calls conn_lost() for the connections that conn_fail_later() has collected. */
+/* Performs the sends that conn_send() has collected, which completes net->send_results. */
+void net_flush_sends(struct net *net);
+/* Calls conn_report_lost() for the connections that conn_fail_later() has collected. */
 void net_report_failures(struct net *net);
 
 /* Creates a connection in the state CONN_DIALING, and adds it to net->conns. */
@@ -182,31 +182,31 @@ bool conn_is_dialed(const struct host_conn *c);
 /* Returns whether the other side is a Redis client. */
 bool conn_is_client(const struct host_conn *c);
 /* Writes the remote "host:port" of a TCP connection. */
-void conn_remote_address(const struct host_conn *c, char text[NET_ADDRESS_TEXT]);
+void conn_remote_address(const struct host_conn *c, char text[NET_ADDRESS_TEXT_MAX]);
 /* Sets up a socket that was just accepted or connected. Starts the TLS handshake, or else
  * reports the connection as ready. */
-void conn_connected(struct host_conn *c);
+void conn_on_connected(struct host_conn *c);
 /* Opens a connection that was reported as ready, and starts reading. */
 void conn_open(struct host_conn *c);
 /* Sends `error` to an accepted connection that is not open, and closes it. */
 void conn_refuse(struct host_conn *c, const char *error);
-/* Adds a send to the current batch. `bytes` must stay valid until net_flush(), and the
+/* Adds a send to the current batch. `bytes` must stay valid until net_flush_sends(), and the
  * connection may have no second send until then. */
 void conn_send(struct host_conn *c, struct bytes bytes);
 /* Copies `bytes` to c->out, and lets libuv write them. Returns 0 or a libuv error. */
 MUST_USE int conn_write_copy(struct host_conn *c, struct bytes bytes);
 /* Queues a copy of output that the socket did not accept during a send. */
-void conn_keep_output(struct host_conn *c, struct bytes bytes);
-/* Ends the send of `bytes`, of which the net has written or copied `taken`, and adds that
- * result to net->sent. */
-void conn_note_sent(struct host_conn *c, struct bytes bytes, size_t taken);
+void conn_queue_unsent_output(struct host_conn *c, struct bytes bytes);
+/* Ends the send of `bytes`, of which the net has written or copied `n_sent`, and adds that
+ * result to net->send_results. */
+void conn_record_send_result(struct host_conn *c, struct bytes bytes, size_t n_sent);
 /* Starts or stops reading from a connection. */
-void conn_read(struct host_conn *c, bool on);
+void conn_set_reading(struct host_conn *c, bool is_reading);
 /* Closes a connection at the core's request, after writing its remaining output. */
-void conn_give_up(struct host_conn *c);
+void conn_close_gracefully(struct host_conn *c);
 /* Reports to the owner that a connection was lost, and closes the connection. */
-void conn_lost(struct host_conn *c, const char *why);
-/* Defers conn_lost() until net_report_failures(). Use this while actions are being
+void conn_report_lost(struct host_conn *c, const char *why);
+/* Defers conn_report_lost() until net_report_failures(). Use this while actions are being
  * performed, because the core must not be called then. */
 void conn_fail_later(struct host_conn *c, int error);
 /* Closes a connection immediately, without reporting to the core. */
@@ -223,10 +223,10 @@ void conn_clear_deadline(struct host_conn *c);
 /* Starts resolving `address` ("host:port") and connecting to it. */
 void dial_begin(struct host_conn *c, const char *address);
 /* Connects to the next resolved address. */
-void dial_next(struct host_conn *c);
+void dial_next_address(struct host_conn *c);
 /* Connects to the same address again, this time without TLS. */
-void dial_plain_text(struct host_conn *c);
+void dial_again_without_tls(struct host_conn *c);
 /* Handles a timeout of the name lookup or of the current connection attempt. */
-void dial_timeout(struct host_conn *c);
+void dial_on_timeout(struct host_conn *c);
 /* Frees the resolved addresses, and cancels a pending name lookup. */
-void dial_end(struct host_conn *c);
+void dial_free_state(struct host_conn *c);

@@ -12,7 +12,7 @@
 enum { BACKLOG = 8, WAIT_MS = 2000 };
 
 /* Returns a socket that is bound or connected to the name of the offer, or -1. */
-static int offer_socket(uint16_t port, bool is_holder)
+static int open_offer_socket(uint16_t port, bool is_holder)
 {
     struct sockaddr_un name = {.sun_family = AF_UNIX};
     /* The leading zero byte makes the name abstract. */
@@ -32,21 +32,21 @@ static int offer_socket(uint16_t port, bool is_holder)
 
 int port_offer_open(uint16_t port)
 {
-    return offer_socket(port, true);
+    return open_offer_socket(port, true);
 }
 
 int port_offer_accept(int offer_fd)
 {
     const int fd = accept4(offer_fd, NULL, NULL, SOCK_CLOEXEC);
 
-    if (fd < 0 || unix_socket_is_owner(fd)) return fd;
+    if (fd < 0 || unix_socket_peer_is_owner(fd)) return fd;
     close(fd);
     return -1;
 }
 
 bool port_offer_request(uint16_t port)
 {
-    struct pollfd request = {.fd = offer_socket(port, false), .events = POLLIN};
+    struct pollfd request = {.fd = open_offer_socket(port, false), .events = POLLIN};
 
     if (request.fd < 0) return false;
     (void)poll(&request, 1, WAIT_MS);

@@ -13,7 +13,7 @@
 
 /* Minimum number of sockets in a batch for using io_uring. Smaller batches use plain
  * system calls, because io_uring has its own overhead. */
-enum { RING_MIN = 2 };
+enum { URING_SOCKETS_MIN = 2 };
 
 struct socket_batch {
     struct io_uring ring;
@@ -25,7 +25,7 @@ struct socket_batch *socket_batch_new(void)
     struct socket_batch *b = calloc(1, sizeof *b);
 
     exit_unless_allocated(b);
-    b->has_ring = uring_probe() && io_uring_queue_init(SOCKET_BATCH_MAX, &b->ring, 0) == 0;
+    b->has_ring = uring_is_usable() && io_uring_queue_init(SOCKET_BATCH_MAX, &b->ring, 0) == 0;
     return b;
 }
 
@@ -40,30 +40,30 @@ void socket_batch_free(struct socket_batch *b)
     free(b);
 }
 
-static void one_by_one(struct socket_batch_part *parts, uint32_t n, bool receive)
+static void transfer_with_syscalls(struct socket_transfer *transfers, uint32_t n, bool is_receive)
 {
     for (uint32_t i = 0; i < n; i++) {
-        struct socket_batch_part *p = &parts[i];
+        struct socket_transfer *p = &transfers[i];
         do
-            p->done = receive ? recv(p->fd, p->at, p->len, MSG_DONTWAIT)
-                              : send(p->fd, p->at, p->len, MSG_DONTWAIT | MSG_NOSIGNAL);
-        while (p->done < 0 && errno == EINTR);
-        if (p->done < 0) p->done = -errno;
+            p->result = is_receive ? recv(p->fd, p->at, p->len, MSG_DONTWAIT)
+                                   : send(p->fd, p->at, p->len, MSG_DONTWAIT | MSG_NOSIGNAL);
+        while (p->result < 0 && errno == EINTR);
+        if (p->result < 0) p->result = -errno;
     }
 }
 
 /* Performs the transfers through io_uring. With MSG_DONTWAIT, they all complete in order
  * before the system call returns. */
-static void by_ring(struct socket_batch *b, struct socket_batch_part *parts, uint32_t n,
-                    bool receive)
+static void transfer_with_uring(struct socket_batch *b, struct socket_transfer *transfers,
+                                uint32_t n, bool is_receive)
 {
     for (uint32_t i = 0; i < n; i++) {
         struct io_uring_sqe *sqe = io_uring_get_sqe(&b->ring);
-        const struct socket_batch_part *p = &parts[i];
+        const struct socket_transfer *p = &transfers[i];
 
         /* The submission queue has space, because it is empty between calls. */
         check(sqe != NULL);
-        if (receive)
+        if (is_receive)
             io_uring_prep_recv(sqe, p->fd, p->at, p->len, MSG_DONTWAIT);
         else
             io_uring_prep_send(sqe, p->fd, p->at, p->len, MSG_DONTWAIT | MSG_NOSIGNAL);
@@ -75,29 +75,29 @@ static void by_ring(struct socket_batch *b, struct socket_batch_part *parts, uin
 
         check(error >= 0 || error == -EINTR || error == -EAGAIN || error == -EBUSY);
         while (io_uring_peek_cqe(&b->ring, &cqe) == 0) {
-            parts[io_uring_cqe_get_data64(cqe)].done = cqe->res;
+            transfers[io_uring_cqe_get_data64(cqe)].result = cqe->res;
             io_uring_cqe_seen(&b->ring, cqe);
             left--;
         }
     }
 }
 
-static void perform(struct socket_batch *b, struct socket_batch_part *parts, uint32_t n,
-                    bool receive)
+static void perform_transfers(struct socket_batch *b, struct socket_transfer *transfers, uint32_t n,
+                              bool is_receive)
 {
     check(n <= SOCKET_BATCH_MAX);
-    if (b->has_ring && n >= RING_MIN)
-        by_ring(b, parts, n, receive);
+    if (b->has_ring && n >= URING_SOCKETS_MIN)
+        transfer_with_uring(b, transfers, n, is_receive);
     else
-        one_by_one(parts, n, receive);
+        transfer_with_syscalls(transfers, n, is_receive);
 }
 
-void socket_batch_receive(struct socket_batch *b, struct socket_batch_part *parts, uint32_t n)
+void socket_batch_receive(struct socket_batch *b, struct socket_transfer *transfers, uint32_t n)
 {
-    perform(b, parts, n, true);
+    perform_transfers(b, transfers, n, true);
 }
 
-void socket_batch_send(struct socket_batch *b, struct socket_batch_part *parts, uint32_t n)
+void socket_batch_send(struct socket_batch *b, struct socket_transfer *transfers, uint32_t n)
 {
-    perform(b, parts, n, false);
+    perform_transfers(b, transfers, n, false);
 }

@@ -15,13 +15,13 @@
 
 enum { SOCKET_BATCH_MAX = 128 }; /* Maximum number of transfers in one call. */
 
-struct socket_batch_part {
+struct socket_transfer {
     int fd;
     uint8_t *at; /* The buffer. A send does not modify the data. */
     size_t len;
     /* The result: the number of bytes transferred, 0 if the other side has closed, or
      * -errno. -EAGAIN means that the socket is not ready. */
-    ssize_t done;
+    ssize_t result;
 };
 
 struct socket_batch;
@@ -32,9 +32,9 @@ struct socket_batch *socket_batch_new(void);
 bool socket_batch_uses_io_uring(const struct socket_batch *b);
 /* Frees a batch object. */
 void socket_batch_free(struct socket_batch *b);
-/* Reads from `n` sockets. Each element of `parts` gives a socket and a buffer, and gets
- * the result in its `done` field. */
-void socket_batch_receive(struct socket_batch *b, struct socket_batch_part *parts, uint32_t n);
-/* Writes to `n` sockets. Each element of `parts` gives a socket and the bytes to send,
- * and gets the result in its `done` field. */
-void socket_batch_send(struct socket_batch *b, struct socket_batch_part *parts, uint32_t n);
+/* Reads from `n` sockets. Each element of `transfers` gives a socket and a buffer, and gets
+ * the result in its `result` field. */
+void socket_batch_receive(struct socket_batch *b, struct socket_transfer *transfers, uint32_t n);
+/* Writes to `n` sockets. Each element of `transfers` gives a socket and the bytes to send,
+ * and gets the result in its `result` field. */
+void socket_batch_send(struct socket_batch *b, struct socket_transfer *transfers, uint32_t n);

@@ -56,89 +56,90 @@ enum {
     PRIORITY_STEPS_MAX = 8,
 };
 
-enum phase { SILENT, QUEUED, WAITING, REFUSED };
+enum handshake_phase { HANDSHAKE_IDLE, HANDSHAKE_QUEUED, HANDSHAKE_WAITING, HANDSHAKE_REFUSED };
 
-struct handshake {
+struct tls_handshake {
     struct host_conn *conn;
     enum tls_role role;
-    enum phase phase;
+    enum handshake_phase phase;
     uint32_t n_steps;
     uint64_t started_ns; /* 0 unless the handshake is in the list `started`. */
     struct dlist *queue; /* Set in the phase QUEUED. */
     struct dlist_link in_all, in_started, in_queue;
 };
 
-static struct handshakes *group_of(const struct handshake *h)
+static struct tls_handshake_queues *queues_of_handshake(const struct tls_handshake *h)
 {
     return &h->conn->net->tls.roles[h->role];
 }
 
-static enum tls_mode mode_of(const struct host_conn *c)
+static enum tls_mode tls_mode_of_conn(const struct host_conn *c)
 {
-    return c->kind == CONN_PEER ? c->net->tls.peers : c->net->tls.clients;
+    return c->kind == CONN_PEER ? c->net->tls.peer_mode : c->net->tls.client_mode;
 }
 
 /* ---- changes of phase ---- */
 
-static void set_phase(struct handshake *h, enum phase phase)
+static void set_handshake_phase(struct tls_handshake *h, enum handshake_phase phase)
 {
-    if (h->phase == QUEUED) dlist_remove(h->queue, &h->in_queue);
+    if (h->phase == HANDSHAKE_QUEUED) dlist_remove(h->queue, &h->in_queue);
     h->phase = phase;
     uv_read_stop((uv_stream_t *)&h->conn->tcp);
 }
 
-static void enqueue(struct handshake *h)
+static void enqueue_handshake(struct tls_handshake *h)
 {
-    set_phase(h, QUEUED);
-    h->queue = h->started_ns != 0 && h->n_steps < PRIORITY_STEPS_MAX ? &group_of(h)->urgent
-                                                                     : &group_of(h)->ordinary;
+    set_handshake_phase(h, HANDSHAKE_QUEUED);
+    h->queue = h->started_ns != 0 && h->n_steps < PRIORITY_STEPS_MAX
+                   ? &queues_of_handshake(h)->urgent
+                   : &queues_of_handshake(h)->ordinary;
     dlist_append(h->queue, &h->in_queue);
-    h->conn->net->tls.is_due = true;
+    h->conn->net->tls.has_runnable_handshakes = true;
 }
 
 /* Returns the handshake that gets CPU time next, or NULL. */
-static struct handshake *first_queued(const struct handshakes *group)
+static struct tls_handshake *first_queued_handshake(const struct tls_handshake_queues *queues)
 {
-    struct dlist_link *first = group->urgent.first != NULL ? group->urgent.first
-                                                           : group->ordinary.first;
+    struct dlist_link *first = queues->urgent.first != NULL ? queues->urgent.first
+                                                            : queues->ordinary.first;
 
-    return first != NULL ? CONTAINER_OF(first, struct handshake, in_queue) : NULL;
+    return first != NULL ? CONTAINER_OF(first, struct tls_handshake, in_queue) : NULL;
 }
 
-static void leave_started(struct handshake *h)
+static void remove_from_started(struct tls_handshake *h)
 {
-    struct handshakes *group = group_of(h);
+    struct tls_handshake_queues *queues = queues_of_handshake(h);
 
     if (h->started_ns == 0) return;
     h->started_ns = 0;
-    dlist_remove(&group->started, &h->in_started);
-    group->n_started--;
-    if (first_queued(group) != NULL) h->conn->net->tls.is_due = true;
+    dlist_remove(&queues->started, &h->in_started);
+    queues->n_started--;
+    if (first_queued_handshake(queues) != NULL) h->conn->net->tls.has_runnable_handshakes = true;
 }
 
-static void drop_session(struct host_conn *c)
+static void free_tls_session(struct host_conn *c)
 {
     tls_session_free(c->tls);
     c->tls = NULL;
 }
 
-void tls_handshake_end(struct host_conn *c)
+void tls_handshake_free(struct host_conn *c)
 {
-    struct handshake *h = c->handshake;
+    struct tls_handshake *h = c->handshake;
 
     if (h == NULL) return;
-    set_phase(h, REFUSED);
-    leave_started(h);
-    dlist_remove(&group_of(h)->all, &h->in_all);
-    group_of(h)->n--;
+    set_handshake_phase(h, HANDSHAKE_REFUSED);
+    remove_from_started(h);
+    dlist_remove(&queues_of_handshake(h)->all, &h->in_all);
+    queues_of_handshake(h)->n--;
     c->handshake = NULL;
     free(h);
 }
 
-static void on_readable(uv_stream_t *stream, ssize_t status, const uv_buf_t *buffer);
+static void on_handshake_readable(uv_stream_t *stream, ssize_t status, const uv_buf_t *buffer);
 
 /* Without a buffer, libuv only reports that the socket is readable. */
-static void no_buffer(uv_handle_t *handle, size_t suggested, uv_buf_t *buffer)
+static void alloc_empty_buffer(uv_handle_t *handle, size_t suggested, uv_buf_t *buffer)
 {
     (void)handle;
     (void)suggested;
@@ -146,74 +147,78 @@ static void no_buffer(uv_handle_t *handle, size_t suggested, uv_buf_t *buffer)
 }
 
 /* Waits for input, but only after all output is written, so that no output piles up. */
-static void await_input(struct handshake *h, enum phase phase)
+static void wait_for_handshake_input(struct tls_handshake *h, enum handshake_phase phase)
 {
     struct host_conn *c = h->conn;
 
-    set_phase(h, phase);
+    set_handshake_phase(h, phase);
     if (c->out != NULL) return;
-    if (phase == REFUSED) (void)shutdown(c->fd, SHUT_WR);
-    const int error = uv_read_start((uv_stream_t *)&c->tcp, no_buffer, on_readable);
-    if (error != 0) conn_lost(c, uv_strerror(error));
+    if (phase == HANDSHAKE_REFUSED) (void)shutdown(c->fd, SHUT_WR);
+    const int error = uv_read_start((uv_stream_t *)&c->tcp, alloc_empty_buffer,
+                                    on_handshake_readable);
+    if (error != 0) conn_report_lost(c, uv_strerror(error));
 }
 
-void tls_handshake_written(struct host_conn *c)
+void tls_handshake_on_written(struct host_conn *c)
 {
-    await_input(c->handshake, c->handshake->phase);
+    wait_for_handshake_input(c->handshake, c->handshake->phase);
 }
 
 /* ---- failures ---- */
 
-static void give_up(struct handshake *h, enum tls_cause cause, const char *text)
+static void abort_handshake(struct tls_handshake *h, enum tls_cause cause, const char *text)
 {
     struct tls_error error;
 
     tls_error_set(&error, cause, text);
-    if (h->phase != REFUSED) h->conn->net->events->tls_failed(h->conn, &error);
-    conn_lost(h->conn, text);
+    if (h->phase != HANDSHAKE_REFUSED) h->conn->net->events->on_tls_failed(h->conn, &error);
+    conn_report_lost(h->conn, text);
 }
 
-static void give_up_closed(struct handshake *h)
+static void abort_handshake_on_close(struct tls_handshake *h)
 {
-    give_up(h, TLS_CAUSE_UNFINISHED, "the other side closed the connection during the handshake");
+    abort_handshake(h, TLS_CAUSE_UNFINISHED,
+                    "the other side closed the connection during the handshake");
 }
 
-static void give_up_overloaded(struct handshake *h)
+static void abort_handshake_on_overload(struct tls_handshake *h)
 {
-    give_up(h, TLS_CAUSE_OVERLOAD, "too many unfinished handshakes, so the oldest one was closed");
+    abort_handshake(h, TLS_CAUSE_OVERLOAD,
+                    "too many unfinished handshakes, so the oldest one was closed");
 }
 
 /* Sends `bytes`, or queues them in libuv. Returns false if the connection is broken. */
-static bool transmit(struct host_conn *c, struct bytes bytes)
+static bool send_handshake_bytes(struct host_conn *c, struct bytes bytes)
 {
     if (bytes.len == 0) return true;
-    const ssize_t done = send(c->fd, bytes.at, bytes.len, MSG_DONTWAIT | MSG_NOSIGNAL);
-    const size_t taken = done > 0 ? (size_t)done : 0;
+    const ssize_t n_bytes = send(c->fd, bytes.at, bytes.len, MSG_DONTWAIT | MSG_NOSIGNAL);
+    const size_t n_sent = n_bytes > 0 ? (size_t)n_bytes : 0;
 
-    if (done < 0 && errno != EAGAIN && errno != EINTR) return false;
-    return taken == bytes.len ||
-           conn_write_copy(c, (struct bytes){bytes.at + taken, bytes.len - taken}) == 0;
+    if (n_bytes < 0 && errno != EAGAIN && errno != EINTR) return false;
+    return n_sent == bytes.len ||
+           conn_write_copy(c, (struct bytes){bytes.at + n_sent, bytes.len - n_sent}) == 0;
 }
 
 /* Sends the reason for a failure. An accepted connection then discards its input for a
  * moment, because closing would reset the connection before the reason is read. */
-static void refuse(struct handshake *h, const struct tls_error *error, struct bytes reason)
+static void refuse_handshake(struct tls_handshake *h, const struct tls_error *error,
+                             struct bytes reason)
 {
     struct host_conn *c = h->conn;
 
-    c->net->events->tls_failed(c, error);
-    if (!transmit(c, reason) || h->role == TLS_DIAL_PEER) {
-        conn_lost(c, error->text);
+    c->net->events->on_tls_failed(c, error);
+    if (!send_handshake_bytes(c, reason) || h->role == TLS_DIAL_PEER) {
+        conn_report_lost(c, error->text);
         return;
     }
-    leave_started(h);
-    drop_session(c);
+    remove_from_started(h);
+    free_tls_session(c);
     conn_set_deadline(c, LINGER_TIMEOUT_MS);
-    await_input(h, REFUSED);
+    wait_for_handshake_input(h, HANDSHAKE_REFUSED);
 }
 
 /* Appends "TLS is required" in the protocol of the port. */
-static void put_requirement(enum tls_role role, struct buf *out)
+static void append_tls_required_error(enum tls_role role, struct buf *out)
 {
     static const char resp[] = "-ERR this server requires TLS; enable TLS in the client, "
                                "for example with redis-cli --tls\r\n";
@@ -236,7 +241,7 @@ static void put_requirement(enum tls_role role, struct buf *out)
     }
 }
 
-static void refuse_plain_text(struct handshake *h)
+static void refuse_plain_text(struct tls_handshake *h)
 {
     struct buf reason = buf_new(&h->conn->net->mem);
     struct tls_error error;
@@ -245,8 +250,8 @@ static void refuse_plain_text(struct handshake *h)
                   h->role == TLS_ACCEPT_PEER
                       ? "the other side sent plain text, but tls-peers is require"
                       : "the other side sent plain text, but tls-clients is require");
-    put_requirement(h->role, &reason);
-    refuse(h, &error, buf_bytes(&reason));
+    append_tls_required_error(h->role, &reason);
+    refuse_handshake(h, &error, buf_bytes(&reason));
     buf_free(&reason);
 }
 
@@ -254,37 +259,37 @@ static void refuse_plain_text(struct handshake *h)
 
 enum first_byte { FIRST_NONE, FIRST_CLOSED, FIRST_TLS, FIRST_PLAIN_TEXT };
 
-static enum first_byte peek(const struct host_conn *c)
+static enum first_byte peek_first_byte(const struct host_conn *c)
 {
     uint8_t byte = 0;
-    const ssize_t done = recv(c->fd, &byte, 1, MSG_PEEK | MSG_DONTWAIT);
+    const ssize_t n_bytes = recv(c->fd, &byte, 1, MSG_PEEK | MSG_DONTWAIT);
 
-    if (done > 0) return byte == TLS_FIRST_BYTE ? FIRST_TLS : FIRST_PLAIN_TEXT;
-    return done < 0 && (errno == EAGAIN || errno == EINTR) ? FIRST_NONE : FIRST_CLOSED;
+    if (n_bytes > 0) return byte == TLS_FIRST_BYTE ? FIRST_TLS : FIRST_PLAIN_TEXT;
+    return n_bytes < 0 && (errno == EAGAIN || errno == EINTR) ? FIRST_NONE : FIRST_CLOSED;
 }
 
-static void admit_plain_text(struct host_conn *c)
+static void accept_as_plain_text(struct host_conn *c)
 {
-    tls_handshake_end(c);
-    c->net->events->ready(c);
+    tls_handshake_free(c);
+    c->net->events->on_ready(c);
 }
 
 /* Acts on the first byte of a SILENT connection. Returns false if there is none yet. */
-static bool take_first_byte(struct handshake *h)
+static bool handle_first_byte(struct tls_handshake *h)
 {
     struct host_conn *c = h->conn;
 
-    switch (peek(c)) {
+    switch (peek_first_byte(c)) {
     case FIRST_NONE: return false;
     /* This is no failure: load balancers test a port by connecting and closing. */
     case FIRST_CLOSED: conn_close(c); break;
     case FIRST_TLS:
         conn_clear_deadline(c);
-        enqueue(h);
+        enqueue_handshake(h);
         break;
     case FIRST_PLAIN_TEXT:
-        if (mode_of(c) == TLS_ALLOW)
-            admit_plain_text(c);
+        if (tls_mode_of_conn(c) == TLS_ALLOW)
+            accept_as_plain_text(c);
         else
             refuse_plain_text(h);
         break;
@@ -294,46 +299,47 @@ static bool take_first_byte(struct handshake *h)
 
 /* A TLS client starts its handshake immediately, but a plain-text client may keep an
  * unused connection in a pool. So in mode allow, a SILENT connection is not closed. */
-static bool may_be_idle_plain_text(const struct handshake *h)
+static bool may_be_idle_plain_text(const struct tls_handshake *h)
 {
-    return h->phase == SILENT && mode_of(h->conn) == TLS_ALLOW && peek(h->conn) != FIRST_TLS;
+    return h->phase == HANDSHAKE_IDLE && tls_mode_of_conn(h->conn) == TLS_ALLOW &&
+           peek_first_byte(h->conn) != FIRST_TLS;
 }
 
-static void on_readable(uv_stream_t *stream, ssize_t status, const uv_buf_t *buffer)
+static void on_handshake_readable(uv_stream_t *stream, ssize_t status, const uv_buf_t *buffer)
 {
     struct host_conn *c = stream->data;
-    struct handshake *h = c->handshake;
+    struct tls_handshake *h = c->handshake;
 
     (void)status;
     (void)buffer;
-    if (h->phase == SILENT) {
-        (void)take_first_byte(h);
-    } else if (h->phase == WAITING) {
-        enqueue(h);
+    if (h->phase == HANDSHAKE_IDLE) {
+        (void)handle_first_byte(h);
+    } else if (h->phase == HANDSHAKE_WAITING) {
+        enqueue_handshake(h);
     } else {
-        const ssize_t done = recv(c->fd, c->net->tls.in, TLS_RECORD_BYTES, MSG_DONTWAIT);
-        if (done == 0 || (done < 0 && errno != EAGAIN)) conn_close(c);
+        const ssize_t n_bytes = recv(c->fd, c->net->tls.in, TLS_RECORD_BYTES, MSG_DONTWAIT);
+        if (n_bytes == 0 || (n_bytes < 0 && errno != EAGAIN)) conn_close(c);
     }
 }
 
-void tls_handshake_timeout(struct host_conn *c)
+void tls_handshake_on_timeout(struct host_conn *c)
 {
     static_assert(HANDSHAKE_TIMEOUT_MS == 10000, "update the error text");
-    struct handshake *h = c->handshake;
+    struct tls_handshake *h = c->handshake;
 
     /* The byte may have arrived during a long event loop iteration. */
-    if (h->phase == SILENT && take_first_byte(h)) return;
+    if (h->phase == HANDSHAKE_IDLE && handle_first_byte(h)) return;
     if (may_be_idle_plain_text(h))
-        admit_plain_text(c);
+        accept_as_plain_text(c);
     else
-        give_up(h, TLS_CAUSE_UNFINISHED,
-                "the other side did not finish the handshake within 10 seconds");
+        abort_handshake(h, TLS_CAUSE_UNFINISHED,
+                        "the other side did not finish the handshake within 10 seconds");
 }
 
 /* ---- the steps of a handshake ---- */
 
 /* Creates the session. Returns false if the connection was closed instead. */
-static bool start(struct handshake *h)
+static bool start_tls_session(struct tls_handshake *h)
 {
     struct host_conn *c = h->conn;
     SSL_CTX *context = tls_credentials_context(c->net->tls.credentials, h->role);
@@ -342,7 +348,7 @@ static bool start(struct handshake *h)
 
     /* Spend no time on a client that has given up while it was in the queue. */
     if (poll(&socket, 1, 0) == 1) {
-        give_up_closed(h);
+        abort_handshake_on_close(h);
         return false;
     }
     if (h->role != TLS_DIAL_PEER)
@@ -350,19 +356,19 @@ static bool start(struct handshake *h)
     else if (endpoint_parse(bytes_of_str(c->address), &to))
         c->tls = tls_session_connect(context, to.host);
     if (c->tls == NULL) {
-        give_up(h, TLS_CAUSE_CERTIFICATE, "no certificate can be valid for this address");
+        abort_handshake(h, TLS_CAUSE_CERTIFICATE, "no certificate can be valid for this address");
         return false;
     }
     h->started_ns = clock_monotonic_ns();
-    dlist_append(&group_of(h)->started, &h->in_started);
-    group_of(h)->n_started++;
+    dlist_append(&queues_of_handshake(h)->started, &h->in_started);
+    queues_of_handshake(h)->n_started++;
     conn_set_deadline(c, HANDSHAKE_TIMEOUT_MS);
     return true;
 }
 
 /* Returns whether `in` is the reply of a server without TLS to our first message. Every
  * version of sennit refuses input that is not a frame. */
-static bool is_plain_text_peer(const struct handshake *h, struct bytes in)
+static bool is_plain_text_peer(const struct tls_handshake *h, struct bytes in)
 {
     struct frame frame;
     size_t used, want;
@@ -373,49 +379,49 @@ static bool is_plain_text_peer(const struct handshake *h, struct bytes in)
 
 /* This is the only case that falls back to plain text. A fallback after an invalid
  * certificate would hide the mistake until the mode is changed to require. */
-static void on_plain_text_peer(struct handshake *h)
+static void on_plain_text_peer(struct tls_handshake *h)
 {
     struct host_conn *c = h->conn;
 
-    if (mode_of(c) != TLS_ALLOW) {
-        give_up(h, TLS_CAUSE_PLAIN_TEXT,
-                "the other side does not use TLS, but tls-peers is require");
+    if (tls_mode_of_conn(c) != TLS_ALLOW) {
+        abort_handshake(h, TLS_CAUSE_PLAIN_TEXT,
+                        "the other side does not use TLS, but tls-peers is require");
         return;
     }
     tls_report_fallback(c);
-    tls_handshake_end(c);
-    drop_session(c);
-    dial_plain_text(c);
+    tls_handshake_free(c);
+    free_tls_session(c);
+    dial_again_without_tls(c);
 }
 
 /* Opens the connection. `rest` is input that arrived together with the handshake. */
-static void complete(struct handshake *h, struct bytes rest)
+static void complete_handshake(struct tls_handshake *h, struct bytes rest)
 {
     struct host_conn *c = h->conn;
     uint8_t binding[TLS_BINDING_BYTES];
 
     if (c->kind == CONN_PEER && !tls_session_channel_binding(c->tls, binding)) {
-        give_up(h, TLS_CAUSE_PROTOCOL,
-                "the other side uses TLSv1.2 without the extended master secret");
+        abort_handshake(h, TLS_CAUSE_PROTOCOL,
+                        "the other side uses TLSv1.2 without the extended master secret");
         return;
     }
-    tls_handshake_end(c);
-    c->net->events->ready(c);
+    tls_handshake_free(c);
+    c->net->events->on_ready(c);
     if (c->state == CONN_OPEN && rest.len > 0) (void)tls_conn_receive(c, rest);
 }
 
-static void step(struct handshake *h)
+static void advance_handshake(struct tls_handshake *h)
 {
     struct host_conn *c = h->conn;
     struct net_tls *t = &c->net->tls;
 
-    if (c->tls == NULL && !start(h)) return;
-    const ssize_t done = recv(c->fd, t->in, TLS_RECORD_BYTES, MSG_DONTWAIT);
-    if (done == 0 || (done < 0 && errno != EAGAIN && errno != EINTR)) {
-        give_up_closed(h);
+    if (c->tls == NULL && !start_tls_session(h)) return;
+    const ssize_t n_bytes = recv(c->fd, t->in, TLS_RECORD_BYTES, MSG_DONTWAIT);
+    if (n_bytes == 0 || (n_bytes < 0 && errno != EAGAIN && errno != EINTR)) {
+        abort_handshake_on_close(h);
         return;
     }
-    struct tls_io io = {.in = {t->in, done > 0 ? (size_t)done : 0}, .out = &t->out};
+    struct tls_io io = {.in = {t->in, n_bytes > 0 ? (size_t)n_bytes : 0}, .out = &t->out};
     if (is_plain_text_peer(h, io.in)) {
         on_plain_text_peer(h);
         return;
@@ -426,54 +432,55 @@ static void step(struct handshake *h)
 
     t->out.len = 0;
     if (result == TLS_FAILED)
-        refuse(h, &io.error, out);
-    else if (!transmit(c, out))
-        give_up_closed(h);
+        refuse_handshake(h, &io.error, out);
+    else if (!send_handshake_bytes(c, out))
+        abort_handshake_on_close(h);
     else if (result == TLS_OK)
-        complete(h, io.in);
+        complete_handshake(h, io.in);
     else
-        await_input(h, WAITING);
+        wait_for_handshake_input(h, HANDSHAKE_WAITING);
 }
 
 /* ---- scheduling ---- */
 
-static void on_due(uv_timer_t *timer)
+static void on_resume_timer(uv_timer_t *timer)
 {
     struct net *net = timer->data;
 
-    net->tls.is_due = true;
+    net->tls.has_runnable_handshakes = true;
 }
 
 /* Sets the timer, unless it is already set to an earlier time. */
-static void run_after(struct net *net, uint64_t ns)
+static void schedule_handshakes_after(struct net *net, uint64_t ns)
 {
-    uv_timer_t *timer = &net->tls.due_timer;
+    uv_timer_t *timer = &net->tls.resume_timer;
     const uint64_t ms = (ns + NS_PER_MS - 1) / NS_PER_MS;
 
     uv_update_time(net->uv);
     if (!uv_is_active((uv_handle_t *)timer) || uv_timer_get_due_in(timer) > ms)
-        uv_timer_start(timer, on_due, ms, 0);
+        uv_timer_start(timer, on_resume_timer, ms, 0);
 }
 
 /* Performs one step of the role's next handshake. Returns false if none can run now. */
-static bool step_next(struct net *net, enum tls_role role)
+static bool advance_next_handshake(struct net *net, enum tls_role role)
 {
-    struct handshakes *group = &net->tls.roles[role];
-    struct handshake *next = first_queued(group);
+    struct tls_handshake_queues *queues = &net->tls.roles[role];
+    struct tls_handshake *next = first_queued_handshake(queues);
 
     if (next == NULL) return false;
     if (role != TLS_ACCEPT_CLIENT || next->started_ns != 0 ||
-        group->n_started < net->tls.clients_started_max) {
-        step(next);
+        queues->n_started < net->tls.clients_started_max) {
+        advance_handshake(next);
         return true;
     }
-    struct handshake *oldest = CONTAINER_OF(group->started.first, struct handshake, in_started);
+    struct tls_handshake *oldest = CONTAINER_OF(queues->started.first, struct tls_handshake,
+                                                in_started);
     const uint64_t age_ns = clock_monotonic_ns() - oldest->started_ns;
     if (age_ns < STALLED_MS * NS_PER_MS) {
-        run_after(net, STALLED_MS * NS_PER_MS - age_ns);
+        schedule_handshakes_after(net, STALLED_MS * NS_PER_MS - age_ns);
         return false;
     }
-    give_up_overloaded(oldest);
+    abort_handshake_on_overload(oldest);
     return true;
 }
 
@@ -487,25 +494,26 @@ void tls_handshakes_run(struct net *net)
     bool has_more = true;
 
     if (t->had_input && now_ns < t->pause_until_ns) {
-        t->is_due = false;
-        run_after(net, t->pause_until_ns - now_ns);
+        t->has_runnable_handshakes = false;
+        schedule_handshakes_after(net, t->pause_until_ns - now_ns);
         return;
     }
     while (has_more && now_ns - start_ns < SLICE_MS * NS_PER_MS) {
         has_more = false;
         for (size_t i = 0; i < TLS_ROLES; i++)
-            if (step_next(net, order[i]) && first_queued(&t->roles[order[i]]) != NULL)
+            if (advance_next_handshake(net, order[i]) &&
+                first_queued_handshake(&t->roles[order[i]]) != NULL)
                 has_more = true;
         now_ns = clock_monotonic_ns();
     }
-    t->is_due = has_more;
+    t->has_runnable_handshakes = has_more;
     t->had_input = false;
     t->pause_until_ns = has_more ? now_ns + (now_ns - start_ns) : 0;
 }
 
 /* ---- new connections ---- */
 
-static bool is_full(struct net *net, enum tls_role role)
+static bool is_at_handshake_limit(struct net *net, enum tls_role role)
 {
     const uint32_t n = net->tls.roles[role].n;
 
@@ -516,23 +524,23 @@ static bool is_full(struct net *net, enum tls_role role)
     case TLS_ACCEPT_CLIENT: break;
     }
     return n >= net->tls.client_handshakes_max ||
-           (n >= FDS_HANDSHAKES && net->events->lacks_descriptors != NULL &&
-            net->events->lacks_descriptors(net));
+           (n >= FDS_HANDSHAKES && net->events->is_short_of_descriptors != NULL &&
+            net->events->is_short_of_descriptors(net));
 }
 
-void tls_handshakes_end_oldest(struct net *net, enum tls_role role)
+void tls_handshakes_abort_oldest(struct net *net, enum tls_role role)
 {
     struct dlist_link *first = net->tls.roles[role].all.first;
 
     if (first == NULL) return;
-    struct handshake *oldest = CONTAINER_OF(first, struct handshake, in_all);
+    struct tls_handshake *oldest = CONTAINER_OF(first, struct tls_handshake, in_all);
     if (may_be_idle_plain_text(oldest))
-        admit_plain_text(oldest->conn);
+        accept_as_plain_text(oldest->conn);
     else
-        give_up_overloaded(oldest);
+        abort_handshake_on_overload(oldest);
 }
 
-static enum tls_role role_of(const struct host_conn *c)
+static enum tls_role tls_role_of_conn(const struct host_conn *c)
 {
     if (c->kind == CONN_PEER) return conn_is_dialed(c) ? TLS_DIAL_PEER : TLS_ACCEPT_PEER;
     return c->kind == CONN_HTTP ? TLS_ACCEPT_HTTP : TLS_ACCEPT_CLIENT;
@@ -540,27 +548,27 @@ static enum tls_role role_of(const struct host_conn *c)
 
 bool tls_handshake_begin(struct host_conn *c)
 {
-    if (c->kind == CONN_ADMIN || mode_of(c) == TLS_OFF || c->has_fallen_back) return false;
-    struct handshake *h = calloc(1, sizeof *h);
+    if (c->kind == CONN_ADMIN || tls_mode_of_conn(c) == TLS_OFF || c->has_fallen_back) return false;
+    struct tls_handshake *h = calloc(1, sizeof *h);
 
     exit_unless_allocated(h);
     h->conn = c;
-    h->role = role_of(c);
-    while (is_full(c->net, h->role))
-        tls_handshakes_end_oldest(c->net, h->role);
-    dlist_append(&group_of(h)->all, &h->in_all);
-    group_of(h)->n++;
+    h->role = tls_role_of_conn(c);
+    while (is_at_handshake_limit(c->net, h->role))
+        tls_handshakes_abort_oldest(c->net, h->role);
+    dlist_append(&queues_of_handshake(h)->all, &h->in_all);
+    queues_of_handshake(h)->n++;
     c->handshake = h;
     c->state = CONN_HANDSHAKE;
     conn_set_deadline(c, HANDSHAKE_TIMEOUT_MS);
     if (h->role == TLS_DIAL_PEER)
-        enqueue(h);
-    else if (!take_first_byte(h))
-        await_input(h, SILENT);
+        enqueue_handshake(h);
+    else if (!handle_first_byte(h))
+        wait_for_handshake_input(h, HANDSHAKE_IDLE);
     return true;
 }
 
-static uint32_t clients_started_max(uint64_t memory_bytes)
+static uint32_t started_handshakes_limit(uint64_t memory_bytes)
 {
     const uint64_t n = memory_bytes / MEMORY_PER_STARTED_BYTES;
 
@@ -571,14 +579,14 @@ static uint32_t clients_started_max(uint64_t memory_bytes)
 /* Returns the limit on the unfinished handshakes of the peer port. They may use a third of
  * the descriptors that clients and files leave, because each peer also has two
  * connections. */
-static uint32_t peer_handshakes_max(const struct config *config)
+static uint32_t peer_handshakes_limit(const struct config *config)
 {
-    const uint64_t taken = config->clients_max + FDS_RESERVED;
+    const uint64_t reserved = config->clients_max + FDS_RESERVED;
     struct rlimit limit;
 
-    if (getrlimit(RLIMIT_NOFILE, &limit) != 0 || limit.rlim_cur <= taken)
+    if (getrlimit(RLIMIT_NOFILE, &limit) != 0 || limit.rlim_cur <= reserved)
         return PEER_HANDSHAKES_MIN;
-    const uint64_t n = PEER_HANDSHAKES_MIN + (limit.rlim_cur - taken) / 3;
+    const uint64_t n = PEER_HANDSHAKES_MIN + (limit.rlim_cur - reserved) / 3;
     return n < PEER_HANDSHAKES_MAX ? (uint32_t)n : PEER_HANDSHAKES_MAX;
 }
 
@@ -589,17 +597,17 @@ void tls_handshakes_init(struct net *net, const struct config *config,
     struct net_tls *t = &net->tls;
 
     t->credentials = credentials;
-    t->clients = config->tls_clients;
-    t->peers = config->tls_peers;
+    t->client_mode = config->tls_clients;
+    t->peer_mode = config->tls_peers;
     t->user_field = config->tls_user;
-    t->clients_started_max = clients_started_max(config->memory_bytes) / n_shares;
+    t->clients_started_max = started_handshakes_limit(config->memory_bytes) / n_shares;
     if (t->clients_started_max < STARTED_PER_THREAD_MIN)
         t->clients_started_max = STARTED_PER_THREAD_MIN;
     t->client_handshakes_max = CLIENT_HANDSHAKES_MAX / n_shares;
-    t->peer_handshakes_max = peer_handshakes_max(config);
-    check(uv_timer_init(net->uv, &t->due_timer) == 0);
-    t->due_timer.data = net;
-    if (t->clients == TLS_OFF && t->peers == TLS_OFF) return;
+    t->peer_handshakes_max = peer_handshakes_limit(config);
+    check(uv_timer_init(net->uv, &t->resume_timer) == 0);
+    t->resume_timer.data = net;
+    if (t->client_mode == TLS_OFF && t->peer_mode == TLS_OFF) return;
     check(t->credentials != NULL);
     t->in = malloc(TLS_RECEIVE_BYTES);
     exit_unless_allocated(t->in);

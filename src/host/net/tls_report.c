@@ -7,8 +7,8 @@
 #include "host/loop_state.h"
 
 /* The port of an incoming connection is random, but that of a dialed one names a peer. */
-static uint64_t subject_of(enum conn_kind kind, bool is_dialed, const char *address,
-                           const char *text)
+static uint64_t tls_notice_subject(enum conn_kind kind, bool is_dialed, const char *address,
+                                   const char *text)
 {
     const uint64_t subject = notice_subject_of_address(address, text) + kind;
 
@@ -22,9 +22,9 @@ void tls_report_failure(struct loop *loop, struct conn_id id, enum conn_kind kin
     const char *name = kind == CONN_HTTP ? "HTTP" : "client";
 
     loop->tls.n_failed[error->cause]++;
-    if (!loop_event(loop, "tls failed", id.v, error->cause)) return;
+    if (!loop_begin_event(loop, "tls failed", id.v, error->cause)) return;
     notice_log_event(loop->server, is_peer ? NOTICE_REFUSED : NOTICE_CLIENT_CLOSED,
-                     subject_of(kind, is_dialed, address, error->text), LOG_WARNING,
+                     tls_notice_subject(kind, is_dialed, address, error->text), LOG_WARNING,
                      "TLS failed on the %s connection %s %s: %s", is_peer ? "peer" : name,
                      is_dialed ? "to" : "from", address, error->text);
 }
@@ -33,15 +33,15 @@ void tls_report_fallback(struct host_conn *c)
 {
     struct loop *loop = CONTAINER_OF(c->net, struct loop, net);
 
-    if (!loop_event(loop, "tls fallback", c->id.v, 0)) return;
+    if (!loop_begin_event(loop, "tls fallback", c->id.v, 0)) return;
     notice_log_event(loop->server, NOTICE_REFUSED,
-                     subject_of(c->kind, true, c->address, "fallback"), LOG_INFO,
+                     tls_notice_subject(c->kind, true, c->address, "fallback"), LOG_INFO,
                      "connecting to %s in plain text: that server does not use TLS, and "
                      "tls-peers is allow",
                      c->address);
 }
 
-void tls_report_open(struct loop *loop, enum conn_kind kind, bool uses_tls, bool is_open)
+void tls_count_open_conn(struct loop *loop, enum conn_kind kind, bool uses_tls, bool is_open)
 {
     struct tls_counts *t = &loop->tls;
     uint32_t *n = &t->n_open[kind == CONN_PEER][uses_tls];
@@ -51,10 +51,10 @@ void tls_report_open(struct loop *loop, enum conn_kind kind, bool uses_tls, bool
     t->n_plain_text += is_open && !uses_tls;
 }
 
-bool loop_tls_text(const struct loop *loop, const char *name, char *out, size_t out_bytes)
+bool loop_get_tls_info_field(const struct loop *loop, const char *name, char *out, size_t out_bytes)
 {
     const struct tls_counts *t = &loop->tls;
-    uint64_t n_unfinished = loop->io != NULL ? io_proxy_handshakes(loop->io) : 0;
+    uint64_t n_unfinished = loop->io != NULL ? io_proxy_handshake_count(loop->io) : 0;
 
     if (loop->net.tls.credentials == NULL) return false;
     for (size_t i = 0; i < TLS_ROLES; i++)

@@ -9,7 +9,7 @@
 #include <string.h>
 #include <unistd.h>
 
-bool unix_socket_address(const char *path, struct sockaddr_un *out, int *dir_fd)
+bool unix_socket_make_address(const char *path, struct sockaddr_un *out, int *dir_fd)
 {
     const int size = sizeof out->sun_path;
     const char *slash = strrchr(path, '/');
@@ -32,7 +32,7 @@ bool unix_socket_address(const char *path, struct sockaddr_un *out, int *dir_fd)
     return false;
 }
 
-bool unix_socket_is_owner(int fd)
+bool unix_socket_peer_is_owner(int fd)
 {
     struct ucred other;
     socklen_t len = sizeof other;

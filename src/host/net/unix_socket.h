@@ -12,6 +12,6 @@
  * longer path is reached through /proc/self/fd. In that case *dir_fd is a descriptor that
  * must stay open while the address is used; otherwise *dir_fd is -1. Returns false with
  * errno set on failure. */
-MUST_USE bool unix_socket_address(const char *path, struct sockaddr_un *out, int *dir_fd);
+MUST_USE bool unix_socket_make_address(const char *path, struct sockaddr_un *out, int *dir_fd);
 /* Returns whether the other end of a connection is root or has this process's user. */
-bool unix_socket_is_owner(int fd);
+bool unix_socket_peer_is_owner(int fd);

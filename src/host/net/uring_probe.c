@@ -12,7 +12,7 @@
 
 /* Sends or receives one byte on socket `fd` through io_uring. Returns whether the
  * operation completed immediately with the result `expected`. */
-static bool transfer(struct io_uring *ring, int fd, bool receive, int expected)
+static bool probe_one_transfer(struct io_uring *ring, int fd, bool receive, int expected)
 {
     /* The buffer is static, because a receive that does not complete immediately may
      * write to it after this function has returned. */
@@ -38,8 +38,9 @@ static bool probe_in_this_process(void)
 
     if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0, pair) != 0) return false;
     if (io_uring_queue_init(1, &ring, 0) == 0) {
-        works = transfer(&ring, pair[0], false, 1) && transfer(&ring, pair[1], true, 1) &&
-                transfer(&ring, pair[1], true, -EAGAIN);
+        works = probe_one_transfer(&ring, pair[0], false, 1) &&
+                probe_one_transfer(&ring, pair[1], true, 1) &&
+                probe_one_transfer(&ring, pair[1], true, -EAGAIN);
         io_uring_queue_exit(&ring);
     }
     close(pair[0]);
@@ -68,7 +69,7 @@ static bool probe_in_child(void)
     return ended == child && WIFEXITED(status) && WEXITSTATUS(status) == 0;
 }
 
-bool uring_probe(void)
+bool uring_is_usable(void)
 {
     return prctl(PR_GET_SECCOMP) == 0 ? probe_in_this_process() : probe_in_child();
 }

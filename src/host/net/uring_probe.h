@@ -11,4 +11,4 @@
 #include <stdbool.h>
 
 /* Returns whether SEND and RECV work through io_uring, and complete without waiting. */
-bool uring_probe(void);
+bool uring_is_usable(void);

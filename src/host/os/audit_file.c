@@ -24,10 +24,10 @@
 enum {
     RETRY_MS = 100,
     /* After a batch, the thread waits this long, so that a busy server wakes it rarely. */
-    GATHER_MS = 2,
+    BATCH_DELAY_MS = 2,
     /* At a stop, the thread retries for this long. A write that hangs gets twice that. */
-    CLOSE_MS = 2000,
-    KEPT_BYTES = 256 << 10, /* A larger buffer is freed after its batch. */
+    CLOSE_TIMEOUT_MS = 2000,
+    RETAINED_BYTES_MAX = 256 << 10, /* A larger buffer is freed after its batch. */
 };
 
 struct audit_file {
@@ -37,11 +37,11 @@ struct audit_file {
     atomic_bool must_reopen;
     atomic_int error; /* The errno that prevents writing, or 0. */
     atomic_uint_fast64_t n_queued, n_written, n_lost;
-    atomic_uint_fast64_t give_up_ns; /* 0 until audit_file_close(). */
+    atomic_uint_fast64_t close_deadline_ns; /* 0 until audit_file_close(). */
 
     pthread_mutex_t mutex; /* Protects the next fields. */
     pthread_cond_t has_work;
-    struct batch {
+    struct audit_batch {
         struct mem mem;
         struct buf lines;
         /* The number of lines that were lost after `lines`, and the time of the first. */
@@ -57,7 +57,7 @@ struct audit_file {
 
 /* ---- lines ---- */
 
-static void put_time(struct buf *out, const char *name, struct wall_time at)
+static void append_json_time(struct buf *out, const char *name, struct wall_time at)
 {
     char text[LOG_TIME_MAX];
 
@@ -65,19 +65,19 @@ static void put_time(struct buf *out, const char *name, struct wall_time at)
     json_add_str(out, name, text);
 }
 
-static void begin_line(struct buf *out, const char *server_name)
+static void begin_audit_line(struct buf *out, const char *server_name)
 {
     json_open(out, NULL, '{');
-    put_time(out, "time", clock_wall());
+    append_json_time(out, "time", clock_wall());
     json_add_str(out, "server", server_name);
 }
 
-static void put_loss(struct batch *b)
+static void append_lost_lines_event(struct audit_batch *b)
 {
-    begin_line(&b->lines, b->server_name);
+    begin_audit_line(&b->lines, b->server_name);
     json_add_str(&b->lines, "event", "lost");
     json_add_uint(&b->lines, "lines", b->n_lost);
-    put_time(&b->lines, "since", b->lost_at);
+    append_json_time(&b->lines, "since", b->lost_at);
     buf_put(&b->lines, "}\n", 2);
     b->n_lost = 0;
 }
@@ -97,7 +97,7 @@ static bool ends_inside_line(const char *path, const struct stat *st)
     return was_read && last != '\n';
 }
 
-static void close_file(struct audit_file *f)
+static void sync_and_close_file(struct audit_file *f)
 {
     struct stat st;
 
@@ -116,7 +116,7 @@ static void close_file(struct audit_file *f)
 
 /* Opens the path, and closes the previous file if the path names another one. Returns 0
  * or an errno. After an error, the previous file stays open. */
-static int open_file(struct audit_file *f)
+static int open_audit_path(struct audit_file *f)
 {
     const int fd = open(f->path, O_WRONLY | O_APPEND | O_CREAT | O_NONBLOCK | O_NOCTTY | O_CLOEXEC,
                         0600);
@@ -132,17 +132,17 @@ static int open_file(struct audit_file *f)
         close(fd);
         return error;
     }
-    close_file(f);
+    sync_and_close_file(f);
     f->fd = fd;
     return 0;
 }
 
-static const char *error_text(int error)
+static const char *audit_error_text(int error)
 {
     return error == ENXIO || error == EPIPE ? "the pipe has no reader" : strerror(error);
 }
 
-static void note_result(struct audit_file *f, int error)
+static void record_write_result(struct audit_file *f, int error)
 {
     const int before = atomic_exchange(&f->error, error);
 
@@ -150,24 +150,24 @@ static void note_result(struct audit_file *f, int error)
         log_linef(&f->log, LOG_ERROR,
                   "cannot write the audit log %s: %s; retrying, and lines are lost once "
                   "%d MB are waiting",
-                  f->path, error_text(error), AUDIT_QUEUE_BYTES >> 20);
+                  f->path, audit_error_text(error), AUDIT_QUEUE_BYTES >> 20);
     else if (error == 0 && before != 0)
         log_linef(&f->log, LOG_INFO, "audit log resumed: %s is writable again", f->path);
 }
 
-static void reopen_if_asked(struct audit_file *f)
+static void reopen_if_requested(struct audit_file *f)
 {
-    const int error = atomic_exchange(&f->must_reopen, false) ? open_file(f) : 0;
+    const int error = atomic_exchange(&f->must_reopen, false) ? open_audit_path(f) : 0;
 
     if (error != 0 && f->fd >= 0)
         log_linef(&f->log, LOG_ERROR,
                   "cannot reopen the audit log %s: %s; the previous file stays in use", f->path,
-                  error_text(error));
+                  audit_error_text(error));
 }
 
 /* Writes some of `lines`, which starts with the file's incomplete line, if any. Removes
  * the completed lines from `lines`. Returns 0 or an errno. */
-static int write_some(struct audit_file *f, struct bytes *lines)
+static int write_pending_lines(struct audit_file *f, struct bytes *lines)
 {
     const ssize_t n = write(f->fd, lines->at + f->partial_bytes, lines->len - f->partial_bytes);
 
@@ -187,44 +187,44 @@ static int write_some(struct audit_file *f, struct bytes *lines)
 }
 
 /* Writes and empties the batch. Returns false if the time for closing has run out. */
-static bool write_batch(struct audit_file *f, struct batch *b)
+static bool write_audit_batch(struct audit_file *f, struct audit_batch *b)
 {
     struct bytes rest = buf_bytes(&b->lines);
 
-    reopen_if_asked(f);
+    reopen_if_requested(f);
     while (rest.len > 0) {
-        if (f->give_up_ns != 0 && clock_monotonic_ns() >= f->give_up_ns) return false;
-        reopen_if_asked(f);
-        int error = f->fd < 0 ? open_file(f) : 0;
-        if (error == 0) error = write_some(f, &rest);
-        note_result(f, error);
+        if (f->close_deadline_ns != 0 && clock_monotonic_ns() >= f->close_deadline_ns) return false;
+        reopen_if_requested(f);
+        int error = f->fd < 0 ? open_audit_path(f) : 0;
+        if (error == 0) error = write_pending_lines(f, &rest);
+        record_write_result(f, error);
         if (error != 0) (void)poll(NULL, 0, RETRY_MS);
     }
     b->lines.len = 0;
-    if (b->lines.cap > KEPT_BYTES) buf_free(&b->lines);
+    if (b->lines.cap > RETAINED_BYTES_MAX) buf_free(&b->lines);
     return true;
 }
 
 /* ---- the thread ---- */
 
-static bool is_empty(const struct batch *b)
+static bool is_batch_empty(const struct audit_batch *b)
 {
     return b->lines.len == 0 && b->n_lost == 0;
 }
 
 /* Waits for work, and exchanges the queue for the empty batch. */
-static struct batch *take_batch(struct audit_file *f)
+static struct audit_batch *wait_for_batch(struct audit_file *f)
 {
     pthread_mutex_lock(&f->mutex);
-    while (is_empty(f->queue) && !f->must_reopen && f->give_up_ns == 0)
+    while (is_batch_empty(f->queue) && !f->must_reopen && f->close_deadline_ns == 0)
         pthread_cond_wait(&f->has_work, &f->mutex);
-    struct batch *taken = f->queue;
+    struct audit_batch *taken = f->queue;
     f->queue = &f->batches[taken == f->batches];
     pthread_mutex_unlock(&f->mutex);
     return taken;
 }
 
-static void *run_thread(void *ctx)
+static void *audit_thread_main(void *ctx)
 {
     struct audit_file *f = ctx;
     sigset_t all;
@@ -233,32 +233,32 @@ static void *run_thread(void *ctx)
     sigfillset(&all);
     pthread_sigmask(SIG_BLOCK, &all, NULL);
     for (bool is_last = false; !is_last;) {
-        is_last = f->give_up_ns != 0;
-        struct batch *b = take_batch(f);
+        is_last = f->close_deadline_ns != 0;
+        struct audit_batch *b = wait_for_batch(f);
         if (b->n_lost > 0) {
             log_linef(&f->log, LOG_ERROR,
                       "lost %llu lines of the audit log, because %s did not accept them "
                       "in time",
                       (unsigned long long)b->n_lost, f->path);
-            put_loss(b);
+            append_lost_lines_event(b);
             f->n_queued++;
         }
-        if (!write_batch(f, b)) break;
-        if (!is_last) (void)poll(NULL, 0, GATHER_MS);
+        if (!write_audit_batch(f, b)) break;
+        if (!is_last) (void)poll(NULL, 0, BATCH_DELAY_MS);
     }
-    close_file(f);
+    sync_and_close_file(f);
     return NULL;
 }
 
 /* ---- the event loop ---- */
 
-void audit_file_put(struct audit_file *f, const char *server_name, struct bytes fields)
+void audit_file_append(struct audit_file *f, const char *server_name, struct bytes fields)
 {
     pthread_mutex_lock(&f->mutex);
-    struct batch *b = f->queue;
-    if (is_empty(b)) pthread_cond_signal(&f->has_work);
+    struct audit_batch *b = f->queue;
+    if (is_batch_empty(b)) pthread_cond_signal(&f->has_work);
     if (b->lines.len < AUDIT_QUEUE_BYTES) {
-        begin_line(&b->lines, server_name);
+        begin_audit_line(&b->lines, server_name);
         buf_put_u8(&b->lines, ',');
         buf_put(&b->lines, fields.at, fields.len);
         buf_put(&b->lines, "}\n", 2);
@@ -273,7 +273,7 @@ void audit_file_put(struct audit_file *f, const char *server_name, struct bytes 
     pthread_mutex_unlock(&f->mutex);
 }
 
-static void wake_thread(struct audit_file *f)
+static void wake_audit_thread(struct audit_file *f)
 {
     pthread_mutex_lock(&f->mutex);
     pthread_cond_signal(&f->has_work);
@@ -283,10 +283,10 @@ static void wake_thread(struct audit_file *f)
 void audit_file_reopen(struct audit_file *f)
 {
     f->must_reopen = true;
-    wake_thread(f);
+    wake_audit_thread(f);
 }
 
-bool audit_file_text(struct audit_file *f, const char *name, char *out, size_t out_bytes)
+bool audit_file_get_info_field(struct audit_file *f, const char *name, char *out, size_t out_bytes)
 {
     const int error = f->error;
     const bool wants_lost = strcmp(name, "audit_lines_lost") == 0;
@@ -295,10 +295,10 @@ bool audit_file_text(struct audit_file *f, const char *name, char *out, size_t o
         return snprintf(out, out_bytes, "%llu",
                         (unsigned long long)(wants_lost ? f->n_lost : f->n_written)) > 0;
     return strcmp(name, "audit_error") == 0 && error != 0 &&
-           snprintf(out, out_bytes, "%s", error_text(error)) > 0;
+           snprintf(out, out_bytes, "%s", audit_error_text(error)) > 0;
 }
 
-static void free_file(struct audit_file *f)
+static void audit_file_free(struct audit_file *f)
 {
     buf_free(&f->batches[0].lines);
     buf_free(&f->batches[1].lines);
@@ -319,24 +319,24 @@ struct audit_file *audit_file_open(const char *path, const struct log *log,
     f->fd = -1;
     f->queue = f->batches;
     for (size_t i = 0; i < 2; i++) {
-        f->batches[i].mem = memory_of_malloc();
+        f->batches[i].mem = memory_malloc_allocator();
         f->batches[i].lines = buf_new(&f->batches[i].mem);
     }
     check(pthread_mutex_init(&f->mutex, NULL) == 0);
     check(pthread_cond_init(&f->has_work, NULL) == 0);
-    int error = open_file(f);
+    int error = open_audit_path(f);
     /* A missing reader and a full disk may be temporary, so the thread retries. */
     if (error == ENOSPC || error == EDQUOT ||
         (error == ENXIO && stat(path, &st) == 0 && S_ISFIFO(st.st_mode)))
         error = 0;
-    if (error == 0) error = pthread_create(&f->thread, NULL, run_thread, f);
+    if (error == 0) error = pthread_create(&f->thread, NULL, audit_thread_main, f);
     if (error == 0) return f;
     snprintf(why, AUDIT_ERROR_MAX,
              "cannot open the audit log %.800s: %s; set --audit-file to a file that this "
              "user may write",
              path, strerror(error));
-    close_file(f);
-    free_file(f);
+    sync_and_close_file(f);
+    audit_file_free(f);
     return NULL;
 }
 
@@ -344,10 +344,10 @@ void audit_file_close(struct audit_file *f)
 {
     struct timespec until;
 
-    f->give_up_ns = clock_monotonic_ns() + CLOSE_MS * NS_PER_MS;
-    wake_thread(f);
+    f->close_deadline_ns = clock_monotonic_ns() + CLOSE_TIMEOUT_MS * NS_PER_MS;
+    wake_audit_thread(f);
     check(clock_gettime(CLOCK_REALTIME, &until) == 0);
-    until.tv_sec += 2 * CLOSE_MS / 1000;
+    until.tv_sec += 2 * CLOSE_TIMEOUT_MS / 1000;
     const bool has_ended = pthread_timedjoin_np(f->thread, NULL, &until) == 0;
     pthread_mutex_lock(&f->mutex);
     const uint64_t unwritten = f->n_queued - f->n_written + f->queue->n_lost;
@@ -358,5 +358,5 @@ void audit_file_close(struct audit_file *f)
                   "the server stopped",
                   (unsigned long long)unwritten, f->path);
     /* A thread that hangs in a write still uses `f`, until the process exits. */
-    if (has_ended) free_file(f);
+    if (has_ended) audit_file_free(f);
 }

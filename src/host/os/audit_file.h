@@ -23,12 +23,12 @@ struct audit_file;
 struct audit_file *audit_file_open(const char *path, const struct log *log,
                                    char why[AUDIT_ERROR_MAX]);
 /* Queues a line with the current time, the server's name and the JSON members `fields`. */
-void audit_file_put(struct audit_file *f, const char *server_name, struct bytes fields);
+void audit_file_append(struct audit_file *f, const char *server_name, struct bytes fields);
 /* Makes the thread open the path again before it writes more, for log rotation. */
 void audit_file_reopen(struct audit_file *f);
 /* Writes the value audit_lines_written, audit_lines_lost or audit_error. Returns false if
  * there is no such value. */
-bool audit_file_text(struct audit_file *f, const char *name, char *out, size_t out_bytes);
+bool audit_file_get_info_field(struct audit_file *f, const char *name, char *out, size_t out_bytes);
 /* Writes the queued lines, syncs the file and frees `f`. Gives up after a few seconds, and
  * logs how many lines were not written. */
 void audit_file_close(struct audit_file *f);

@@ -15,6 +15,6 @@ uint64_t clock_coarse_ns(void);
  * elapsed time, so that a script on an overloaded machine ends before the election
  * timeout. A long pause between two calls, such as a suspended process, counts as 200 ms.
  * The result advances in steps of a few milliseconds. */
-uint64_t clock_run_time_ns(void);
+uint64_t clock_script_time_ns(void);
 /* Returns the wall-clock time in milliseconds since 1970. */
 struct wall_time clock_wall(void);

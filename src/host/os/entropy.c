@@ -25,20 +25,20 @@ uint64_t entropy_u64(void)
 
 /* Returns whether the text is a real boot id. Some sandboxes show only zeros, which are
  * the same after every boot. */
-static bool tells_boots_apart(const char *text)
+static bool is_real_boot_id(const char *text)
 {
     return strspn(text, "0123456789abcdefABCDEF-\n") == strlen(text) &&
            strpbrk(text, "123456789abcdefABCDEF") != NULL;
 }
 
-uint64_t entropy_boot_at(const char *path)
+uint64_t entropy_boot_id_from_file(const char *path)
 {
     char text[64] = "";
     FILE *file = fopen(path, "re");
     uint64_t v = 0;
 
     if (file == NULL) return 0;
-    if (fgets(text, sizeof text, file) != NULL && tells_boots_apart(text))
+    if (fgets(text, sizeof text, file) != NULL && is_real_boot_id(text))
         for (const char *c = text; *c != 0; c++)
             if (*c > ' ') v = v * 1099511628211U + (uint8_t)*c;
     (void)fclose(file);
@@ -47,7 +47,7 @@ uint64_t entropy_boot_at(const char *path)
 
 /* The file boot_id holds a random UUID that the kernel generates at each boot; see
  * proc(5). */
-uint64_t entropy_boot(void)
+uint64_t entropy_boot_id(void)
 {
-    return entropy_boot_at("/proc/sys/kernel/random/boot_id");
+    return entropy_boot_id_from_file("/proc/sys/kernel/random/boot_id");
 }

@@ -10,6 +10,6 @@ uint64_t entropy_u64(void);
 /* Returns a number that changes whenever the machine reboots. Returns 0 if the boot id is
  * unavailable, because /proc is not mounted or a container hides the file. The server
  * then cannot rule out a reboot. */
-uint64_t entropy_boot(void);
+uint64_t entropy_boot_id(void);
 /* Returns a hash of the boot id in the file `path`, or 0 if the file has no valid id. */
-uint64_t entropy_boot_at(const char *path);
+uint64_t entropy_boot_id_from_file(const char *path);

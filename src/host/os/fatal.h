@@ -10,26 +10,26 @@
 
 #include "base/check.h"
 
-enum { TRACE_NOTES = 128 };
+enum { TRACE_EVENTS_MAX = 128 };
 
-struct trace_note {
-    const char *what; /* Name of the event. Must be a string literal. */
+struct trace_event {
+    const char *name; /* Name of the event. Must be a string literal. */
     /* Details of the event, such as a connection id and a length, or an operation id and
      * an errno. */
     uint64_t a, b;
 };
 
 struct trace {
-    struct trace_note notes[TRACE_NOTES];
+    struct trace_event events[TRACE_EVENTS_MAX];
     uint64_t count;
 };
 
 /* Records an event, overwriting the oldest if the ring is full. */
-static inline void trace_put(struct trace *t, const char *what, uint64_t a, uint64_t b)
+static inline void trace_record_event(struct trace *t, const char *what, uint64_t a, uint64_t b)
 {
-    t->notes[t->count++ % TRACE_NOTES] = (struct trace_note){what, a, b};
+    t->events[t->count++ % TRACE_EVENTS_MAX] = (struct trace_event){what, a, b};
 }
 
 /* Registers the trace that a failed check prints, or unregisters it if `trace` is NULL. A
  * process has at most one registered trace. */
-void fatal_lend_trace(const struct trace *trace);
+void fatal_register_trace(const struct trace *trace);

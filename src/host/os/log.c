@@ -30,14 +30,14 @@ size_t log_format_time(char text[LOG_TIME_MAX], struct wall_time at)
     return len + (size_t)snprintf(text + len, LOG_TIME_MAX - len, ".%03dZ", (int)(at.ms % 1000));
 }
 
-size_t log_format(char line[LOG_LINE_MAX], struct wall_time at, enum server_log_level level,
-                  const char *text)
+size_t log_format_line(char line[LOG_LINE_MAX], struct wall_time at, enum server_log_level level,
+                       const char *text)
 {
     size_t len = log_format_time(line, at);
-    const int more = snprintf(line + len, LOG_LINE_MAX - len, " %-5s ", log_level_name(level));
+    const int level_len = snprintf(line + len, LOG_LINE_MAX - len, " %-5s ", log_level_name(level));
 
-    check(more > 0);
-    len += (size_t)more;
+    check(level_len > 0);
+    len += (size_t)level_len;
 
     struct bytes rest = bytes_of_str(text);
     len += utf8_escape(&rest, line + len, LOG_LINE_MAX - 1 - len);
@@ -50,7 +50,7 @@ void log_line(const struct log *log, enum server_log_level level, const char *te
     char line[LOG_LINE_MAX];
 
     if (level < log->level) return;
-    const size_t len = log_format(line, clock_wall(), level, text);
+    const size_t len = log_format_line(line, clock_wall(), level, text);
     /* Write errors are ignored, because there is nowhere to report them. */
     while (write(log->fd, line, len) < 0 && errno == EINTR)
         continue;

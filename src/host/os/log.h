@@ -32,5 +32,5 @@ void log_linef(const struct log *log, enum server_log_level level, const char *f
 size_t log_format_time(char text[LOG_TIME_MAX], struct wall_time at);
 /* Formats a log line, with a newline but no terminating zero, and returns its length.
  * Public only for tests. */
-size_t log_format(char line[LOG_LINE_MAX], struct wall_time at, enum server_log_level level,
-                  const char *text);
+size_t log_format_line(char line[LOG_LINE_MAX], struct wall_time at, enum server_log_level level,
+                       const char *text);

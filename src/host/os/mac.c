@@ -5,7 +5,7 @@
 #include <openssl/evp.h>
 #include <openssl/hmac.h>
 
-void mac_sha256(struct bytes secret, struct bytes message, uint8_t out[MAC_BYTES])
+void hmac_sha256(struct bytes secret, struct bytes message, uint8_t out[MAC_BYTES])
 {
     static const uint8_t none[1];
     unsigned len = 0;

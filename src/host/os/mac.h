@@ -8,4 +8,4 @@
 enum { MAC_BYTES = 32 };
 
 /* Computes the HMAC-SHA256 of `message`, with `secret` as the key. */
-void mac_sha256(struct bytes secret, struct bytes message, uint8_t out[MAC_BYTES]);
+void hmac_sha256(struct bytes secret, struct bytes message, uint8_t out[MAC_BYTES]);

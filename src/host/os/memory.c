@@ -18,16 +18,16 @@
 #include "host/os/priority.h"
 
 enum {
-    ADVISE_BYTES = 8 << 20,
+    HUGE_PAGE_ADVICE_BYTES_MIN = 8 << 20,
     /* malloc() gives a block of at least this size its own mmap(). */
-    MAPPED_BYTES = 128 << 10,
-    PAGES_READY = 3,
+    MMAP_THRESHOLD_BYTES = 128 << 10,
+    PREPARED_PAGES_MAX = 3,
     /* The smallest memory page size of any system. Writing one byte at this stride faults
      * in every page of a block. */
-    SMALL_PAGE = 4 << 10,
+    SMALL_PAGE_BYTES = 4 << 10,
     /* Free bytes that malloc() keeps at the top of the heap before it returns memory to
      * the kernel. */
-    HEAP_SLACK = 16 << 20,
+    TRIM_THRESHOLD_BYTES = 16 << 20,
     /* Below FEW_ARENAS_BYTES, malloc() gets one arena for this much of the memory limit. */
     BYTES_PER_ARENA = 128 << 20,
     FEW_ARENAS_BYTES = 1 << 30,
@@ -37,7 +37,7 @@ enum {
 /* Asks the kernel to use huge pages for a block. Faulting in hundreds of MB in 4 KB pages
  * takes longer than copying the data. The advice covers the block's whole mapping,
  * because a partly advised mapping cannot grow without being copied. */
-static void advise(void *at, size_t size)
+static void advise_huge_pages(void *at, size_t size)
 {
     const uintptr_t page = (uintptr_t)sysconf(_SC_PAGESIZE);
     const uintptr_t from = (uintptr_t)at / page * page;
@@ -55,137 +55,143 @@ static void advise(void *at, size_t size)
 static struct {
     pthread_mutex_t lock;
     pthread_cond_t taken;
-    void *ready[PAGES_READY];
+    void *ready[PREPARED_PAGES_MAX];
     uint32_t n;
-    bool begun;
-} pages = {.lock = PTHREAD_MUTEX_INITIALIZER, .taken = PTHREAD_COND_INITIALIZER};
+    bool has_thread;
+} huge_pages = {.lock = PTHREAD_MUTEX_INITIALIZER, .taken = PTHREAD_COND_INITIALIZER};
 
-static void *page_new(void)
+static void *huge_page_new(void)
 {
     uint8_t *page = aligned_alloc(MEM_HUGE_PAGE_BYTES, MEM_HUGE_PAGE_BYTES);
 
-    if (page != NULL) advise(page, MEM_HUGE_PAGE_BYTES);
+    if (page != NULL) advise_huge_pages(page, MEM_HUGE_PAGE_BYTES);
     return page;
 }
 
-static void *pages_prepare(void *arg)
+static void *prefault_thread_main(void *arg)
 {
     (void)arg;
-    priority_lower();
+    thread_lower_priority();
     for (;;) {
-        uint8_t *page = page_new();
+        uint8_t *page = huge_page_new();
         /* If memory has run out, just end this thread, which only prepares huge pages in
-         * advance. Once no prepared page is left, page_take() allocates a page itself and
+         * advance. Once no prepared page is left, huge_page_alloc() allocates a page itself and
          * handles the failure. */
         if (page == NULL) return NULL;
-        for (size_t at = 0; at < MEM_HUGE_PAGE_BYTES; at += SMALL_PAGE)
+        for (size_t at = 0; at < MEM_HUGE_PAGE_BYTES; at += SMALL_PAGE_BYTES)
             page[at] = 0;
-        check(pthread_mutex_lock(&pages.lock) == 0);
-        while (pages.n == PAGES_READY)
-            check(pthread_cond_wait(&pages.taken, &pages.lock) == 0);
-        pages.ready[pages.n++] = page;
-        check(pthread_mutex_unlock(&pages.lock) == 0);
+        check(pthread_mutex_lock(&huge_pages.lock) == 0);
+        while (huge_pages.n == PREPARED_PAGES_MAX)
+            check(pthread_cond_wait(&huge_pages.taken, &huge_pages.lock) == 0);
+        huge_pages.ready[huge_pages.n++] = page;
+        check(pthread_mutex_unlock(&huge_pages.lock) == 0);
     }
 }
 
-static void *page_take(void)
+static void *huge_page_alloc(void)
 {
     void *page = NULL;
     pthread_t thread;
 
-    check(pthread_mutex_lock(&pages.lock) == 0);
-    if (pages.n > 0) page = pages.ready[--pages.n];
-    const bool first = !pages.begun;
-    pages.begun = true;
-    check(pthread_cond_signal(&pages.taken) == 0);
-    check(pthread_mutex_unlock(&pages.lock) == 0);
-    if (first && pthread_create(&thread, NULL, pages_prepare, NULL) == 0) pthread_detach(thread);
-    return page != NULL ? page : page_new();
+    check(pthread_mutex_lock(&huge_pages.lock) == 0);
+    if (huge_pages.n > 0) page = huge_pages.ready[--huge_pages.n];
+    const bool first = !huge_pages.has_thread;
+    huge_pages.has_thread = true;
+    check(pthread_cond_signal(&huge_pages.taken) == 0);
+    check(pthread_mutex_unlock(&huge_pages.lock) == 0);
+    if (first && pthread_create(&thread, NULL, prefault_thread_main, NULL) == 0)
+        pthread_detach(thread);
+    return page != NULL ? page : huge_page_new();
 }
 
 /* Keeps a freed huge page for reuse, and returns true if the page was kept. A block that
  * realloc() grew to this size may be unaligned, and is then not kept. */
-static bool page_put(void *page)
+static bool huge_page_try_cache(void *page)
 {
     if ((uintptr_t)page % MEM_HUGE_PAGE_BYTES != 0) return false;
-    check(pthread_mutex_lock(&pages.lock) == 0);
-    const bool kept = pages.n < PAGES_READY;
-    if (kept) pages.ready[pages.n++] = page;
-    check(pthread_mutex_unlock(&pages.lock) == 0);
-    return kept;
+    check(pthread_mutex_lock(&huge_pages.lock) == 0);
+    const bool is_cached = huge_pages.n < PREPARED_PAGES_MAX;
+    if (is_cached) huge_pages.ready[huge_pages.n++] = page;
+    check(pthread_mutex_unlock(&huge_pages.lock) == 0);
+    return is_cached;
 }
 
 /* ---- parts of huge pages ---- */
 
-enum { PARTS = 32, PARTS_AT = MEM_HUGE_PAGE_BYTES - PARTS * MEM_SLAB_BYTES };
+enum {
+    SLABS_PER_PAGE = 32,
+    FIRST_SLAB_OFFSET = MEM_HUGE_PAGE_BYTES - SLABS_PER_PAGE * MEM_SLAB_BYTES
+};
 
 /* The header at the start of a huge page that is divided into PARTS blocks ("parts") of
  * MEM_SLAB_BYTES bytes. */
-struct parted {
-    struct parted *next, *prev;
-    uint32_t free; /* Bit i is set if block (part) i of this huge page is free. */
+struct slab_page {
+    struct slab_page *next, *prev;
+    uint32_t free_mask; /* Bit i is set if block (part) i of this huge page is free. */
 };
-static_assert(sizeof(struct parted) <= PARTS_AT, "the header must end before PARTS_AT");
+static_assert(sizeof(struct slab_page) <= FIRST_SLAB_OFFSET, "the header must end before PARTS_AT");
 
 static struct {
     pthread_mutex_t lock;
     /* List of the huge pages that have at least one free block of MEM_SLAB_BYTES bytes. */
-    struct parted *first;
-} parts = {.lock = PTHREAD_MUTEX_INITIALIZER};
+    struct slab_page *first;
+} slab_pages = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
-static void parted_add(struct parted *page)
+static void slab_page_list_add(struct slab_page *page)
 {
     page->prev = NULL;
-    page->next = parts.first;
-    if (parts.first != NULL) parts.first->prev = page;
-    parts.first = page;
+    page->next = slab_pages.first;
+    if (slab_pages.first != NULL) slab_pages.first->prev = page;
+    slab_pages.first = page;
 }
 
-static void parted_remove(struct parted *page)
+static void slab_page_list_remove(struct slab_page *page)
 {
     if (page->next != NULL) page->next->prev = page->prev;
     if (page->prev != NULL)
         page->prev->next = page->next;
     else
-        parts.first = page->next;
+        slab_pages.first = page->next;
 }
 
-static void *part_take(void)
+static void *slab_alloc(void)
 {
-    check(pthread_mutex_lock(&parts.lock) == 0);
-    if (parts.first == NULL) {
-        struct parted *fresh = page_take();
-        if (fresh != NULL) {
-            fresh->free = UINT32_MAX;
-            parted_add(fresh);
+    check(pthread_mutex_lock(&slab_pages.lock) == 0);
+    if (slab_pages.first == NULL) {
+        struct slab_page *new_page = huge_page_alloc();
+        if (new_page != NULL) {
+            new_page->free_mask = UINT32_MAX;
+            slab_page_list_add(new_page);
         }
     }
-    struct parted *page = parts.first;
-    uint8_t *part = NULL;
+    struct slab_page *page = slab_pages.first;
+    uint8_t *slab = NULL;
     if (page != NULL) {
-        part = (uint8_t *)page + PARTS_AT + __builtin_ctz(page->free) * MEM_SLAB_BYTES;
-        page->free &= page->free - 1;
-        if (page->free == 0) parted_remove(page);
+        slab = (uint8_t *)page + FIRST_SLAB_OFFSET +
+               __builtin_ctz(page->free_mask) * MEM_SLAB_BYTES;
+        page->free_mask &= page->free_mask - 1;
+        if (page->free_mask == 0) slab_page_list_remove(page);
     }
-    check(pthread_mutex_unlock(&parts.lock) == 0);
-    return part;
+    check(pthread_mutex_unlock(&slab_pages.lock) == 0);
+    return slab;
 }
 
 /* Returns a block of MEM_SLAB_BYTES bytes (a part) to the huge page that it was cut from. A
  * huge page whose parts are all free is released, unless no other page has a free
  * part. */
-static void part_put(uint8_t *part)
+static void slab_free(uint8_t *slab)
 {
-    const size_t at = (uintptr_t)part % MEM_HUGE_PAGE_BYTES;
-    struct parted *page = (struct parted *)(void *)(part - at);
+    const size_t offset = (uintptr_t)slab % MEM_HUGE_PAGE_BYTES;
+    struct slab_page *page = (struct slab_page *)(void *)(slab - offset);
 
-    check(pthread_mutex_lock(&parts.lock) == 0);
-    if (page->free == 0) parted_add(page);
-    page->free |= UINT32_C(1) << (at - PARTS_AT) / MEM_SLAB_BYTES;
-    const bool goes = page->free == UINT32_MAX && (page->next != NULL || page->prev != NULL);
-    if (goes) parted_remove(page);
-    check(pthread_mutex_unlock(&parts.lock) == 0);
-    if (goes && !page_put(page)) free(page);
+    check(pthread_mutex_lock(&slab_pages.lock) == 0);
+    if (page->free_mask == 0) slab_page_list_add(page);
+    page->free_mask |= UINT32_C(1) << (offset - FIRST_SLAB_OFFSET) / MEM_SLAB_BYTES;
+    const bool should_release = page->free_mask == UINT32_MAX &&
+                                (page->next != NULL || page->prev != NULL);
+    if (should_release) slab_page_list_remove(page);
+    check(pthread_mutex_unlock(&slab_pages.lock) == 0);
+    if (should_release && !huge_page_try_cache(page)) free(page);
 }
 
 /* ---- small blocks ----
@@ -194,110 +200,118 @@ static void part_put(uint8_t *part)
  * with malloc(). Each thread therefore caches a few free blocks of each size. Builds with
  * SENNIT_CHECK_SLOW have no cache, so that sanitizers see every free. */
 
-enum { SMALL_BYTES = 2048, SMALL_STEP = 16, SMALL_SIZES = SMALL_BYTES / SMALL_STEP + 1 };
+enum {
+    SMALL_BYTES_MAX = 2048,
+    SIZE_CLASS_STEP = 16,
+    SIZE_CLASSES = SMALL_BYTES_MAX / SIZE_CLASS_STEP + 1
+};
 #ifdef SENNIT_CHECK_SLOW
-enum { SMALL_KEPT = 0 };
+enum { FREE_LIST_MAX = 0 };
 #else
-enum { SMALL_KEPT = 32 };
+enum { FREE_LIST_MAX = 32 };
 #endif
 
-static _Thread_local struct small {
+static _Thread_local struct small_free_list {
     /* List of the free blocks of one size class. Each block starts with the address of
      * the next block. */
     void *first;
     int n;
-} smalls[SMALL_SIZES];
+} small_free_lists[SIZE_CLASSES];
 
 /* Returns the free list for a size. The size classes match glibc's block sizes (a
  * multiple of 16, plus 8), so rounding up wastes no memory. */
-static struct small *small_of(size_t size)
+static struct small_free_list *free_list_for_size(size_t size)
 {
-    return &smalls[(size + 7) / SMALL_STEP];
+    return &small_free_lists[(size + 7) / SIZE_CLASS_STEP];
 }
 
-static void *small_take(size_t size)
+static void *small_block_alloc(size_t size)
 {
-    struct small *s = small_of(size);
-    void *piece = s->first;
+    struct small_free_list *s = free_list_for_size(size);
+    void *block = s->first;
 
-    if (UNLIKELY(piece == NULL))
-        return malloc(SMALL_KEPT > 0 ? (size_t)(s - smalls) * SMALL_STEP + 8 : size);
-    memcpy(&s->first, piece, sizeof s->first);
+    if (UNLIKELY(block == NULL))
+        return malloc(FREE_LIST_MAX > 0 ? (size_t)(s - small_free_lists) * SIZE_CLASS_STEP + 8
+                                        : size);
+    memcpy(&s->first, block, sizeof s->first);
     s->n--;
-    return piece;
+    return block;
 }
 
-static void small_put(void *piece, size_t size)
+static void small_block_free(void *block, size_t size)
 {
-    struct small *s = small_of(size);
+    struct small_free_list *s = free_list_for_size(size);
 
-    if (UNLIKELY(s->n >= SMALL_KEPT)) {
-        free(piece);
+    if (UNLIKELY(s->n >= FREE_LIST_MAX)) {
+        free(block);
         return;
     }
-    memcpy(piece, &s->first, sizeof s->first);
-    s->first = piece;
+    memcpy(block, &s->first, sizeof s->first);
+    s->first = block;
     s->n++;
 }
 
 /* ---- the allocator ---- */
 
-static void give_back(void *old, size_t size)
+static void free_block(void *old, size_t size)
 {
-    if (size <= SMALL_BYTES)
-        small_put(old, size);
+    if (size <= SMALL_BYTES_MAX)
+        small_block_free(old, size);
     else if (size == MEM_SLAB_BYTES)
-        part_put(old);
-    else if (size != MEM_HUGE_PAGE_BYTES || !page_put(old))
+        slab_free(old);
+    else if (size != MEM_HUGE_PAGE_BYTES || !huge_page_try_cache(old))
         free(old);
 }
 
-static void *allocate(size_t size)
+static void *allocate_block(size_t size)
 {
-    if (size <= SMALL_BYTES) return small_take(size);
-    if (size == MEM_SLAB_BYTES) return part_take();
-    return size == MEM_HUGE_PAGE_BYTES ? page_take() : malloc(size);
+    if (size <= SMALL_BYTES_MAX) return small_block_alloc(size);
+    if (size == MEM_SLAB_BYTES) return slab_alloc();
+    return size == MEM_HUGE_PAGE_BYTES ? huge_page_alloc() : malloc(size);
 }
 
 /* Resizes a block by allocating a new block and copying. Used instead of realloc() if the
  * old or new block is cut from a huge page (MEM_SLAB_BYTES bytes), or if the new block is small
  * enough for the free lists. */
-static void *move(void *old, size_t size_old, size_t size_new)
+static void *resize_by_copying(void *old, size_t size_old, size_t size_new)
 {
-    void *fresh = allocate(size_new);
+    void *resized = allocate_block(size_new);
 
-    if (fresh == NULL) return NULL;
-    memcpy(fresh, old, size_old < size_new ? size_old : size_new);
-    give_back(old, size_old);
-    return fresh;
+    if (resized == NULL) return NULL;
+    memcpy(resized, old, size_old < size_new ? size_old : size_new);
+    free_block(old, size_old);
+    return resized;
 }
 
-static NOT_INLINED void *resize_any(void *old, size_t size_old, size_t size_new)
+static NOT_INLINED void *resize_slow_path(void *old, size_t size_old, size_t size_new)
 {
-    void *fresh;
+    void *resized;
 
     if (size_new == 0) {
-        give_back(old, size_old);
+        free_block(old, size_old);
         return NULL;
     }
     if (old == NULL)
-        fresh = allocate(size_new);
-    else if (size_old == MEM_SLAB_BYTES || size_new == MEM_SLAB_BYTES || size_new <= SMALL_BYTES)
-        fresh = move(old, size_old, size_new);
+        resized = allocate_block(size_new);
+    else if (size_old == MEM_SLAB_BYTES || size_new == MEM_SLAB_BYTES ||
+             size_new <= SMALL_BYTES_MAX)
+        resized = resize_by_copying(old, size_old, size_new);
     else
-        fresh = realloc(old, size_new);
-    exit_unless_allocated(fresh);
-    if (size_new >= ADVISE_BYTES && size_new > size_old) advise(fresh, size_new);
-    return fresh;
+        resized = realloc(old, size_new);
+    exit_unless_allocated(resized);
+    if (size_new >= HUGE_PAGE_ADVICE_BYTES_MIN && size_new > size_old)
+        advise_huge_pages(resized, size_new);
+    return resized;
 }
 
-static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
+static void *resize_block(void *ctx, void *old, size_t size_old, size_t size_new)
 {
     (void)ctx;
-    if (size_old == 0 && size_new <= SMALL_BYTES && small_of(size_new)->n > 0)
-        return small_take(size_new);
-    if (size_new > 0 || size_old > SMALL_BYTES) return resize_any(old, size_old, size_new);
-    small_put(old, size_old);
+    if (size_old == 0 && size_new <= SMALL_BYTES_MAX && free_list_for_size(size_new)->n > 0)
+        return small_block_alloc(size_new);
+    if (size_new > 0 || size_old > SMALL_BYTES_MAX)
+        return resize_slow_path(old, size_old, size_new);
+    small_block_free(old, size_old);
     return NULL;
 }
 
@@ -307,18 +321,18 @@ static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
  *
  * The threads that read records fill the storage engine's cache from their own arenas. Each arena
  * stays at its peak size, which a small limit has no space for. */
-struct mem memory_new(size_t limit)
+struct mem memory_new_allocator(size_t limit)
 {
-    (void)mallopt(M_MMAP_THRESHOLD, MAPPED_BYTES);
-    (void)mallopt(M_TRIM_THRESHOLD, HEAP_SLACK);
+    (void)mallopt(M_MMAP_THRESHOLD, MMAP_THRESHOLD_BYTES);
+    (void)mallopt(M_TRIM_THRESHOLD, TRIM_THRESHOLD_BYTES);
     if (limit != 0 && limit < FEW_ARENAS_BYTES) {
         const int arenas = (int)(limit / BYTES_PER_ARENA);
         (void)mallopt(M_ARENA_MAX, arenas < ARENAS_MIN ? ARENAS_MIN : arenas);
     }
-    return (struct mem){.resize = resize, .limit = limit};
+    return (struct mem){.resize = resize_block, .limit = limit};
 }
 
-static void *resize_plainly(void *ctx, void *old, size_t size_old, size_t size_new)
+static void *resize_with_realloc(void *ctx, void *old, size_t size_old, size_t size_new)
 {
     (void)ctx;
     (void)size_old;
@@ -331,7 +345,7 @@ static void *resize_plainly(void *ctx, void *old, size_t size_old, size_t size_n
     return memory;
 }
 
-struct mem memory_of_malloc(void)
+struct mem memory_malloc_allocator(void)
 {
-    return (struct mem){.resize = resize_plainly};
+    return (struct mem){.resize = resize_with_realloc};
 }

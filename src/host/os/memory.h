@@ -6,7 +6,7 @@
 #include "base/mem.h"
 
 /* Returns an allocator with a limit of `limit` bytes. 0 means unlimited. */
-struct mem memory_new(size_t limit);
+struct mem memory_new_allocator(size_t limit);
 /* Returns an unlimited allocator that any one thread may use. The allocators of
- * memory_new() share state that belongs to the event loop. */
-struct mem memory_of_malloc(void);
+ * memory_new_allocator() share state that belongs to the event loop. */
+struct mem memory_malloc_allocator(void);

@@ -18,13 +18,13 @@ struct limit_file {
     const char *label; /* The start of the line that has the limit. */
 };
 
-struct hierarchy {
+struct cgroup_hierarchy {
     const char *file_system;
     const char *controller; /* Empty for cgroup v2, which has only one hierarchy. */
     struct limit_file limit_files[2];
 };
 
-static const struct hierarchy hierarchies[] = {
+static const struct cgroup_hierarchy hierarchies[] = {
     /* memory.stat includes the limits of the ancestors that a container cannot see. */
     {"cgroup",
      "memory",
@@ -43,7 +43,8 @@ uint64_t memory_size_of_machine(void)
 
 /* Opens DIRECTORY/NAME for reading and writes that path to `path`. Returns NULL on
  * failure. */
-static FILE *open_in(const char *directory, const char *name, char path[MEMORY_SIZE_PATH_MAX])
+static FILE *open_in_directory(const char *directory, const char *name,
+                               char path[MEMORY_SIZE_PATH_MAX])
 {
     const int len = snprintf(path, MEMORY_SIZE_PATH_MAX, "%s/%s", directory, name);
 
@@ -60,10 +61,11 @@ static bool list_contains(char *list, const char *word)
 
 /* Writes the path of this process' cgroup in hierarchy `h` to `out`. Returns false if the
  * process is not in that hierarchy. */
-static bool find_cgroup(const char *proc, const struct hierarchy *h, char out[MEMORY_SIZE_PATH_MAX])
+static bool find_cgroup_path(const char *proc, const struct cgroup_hierarchy *h,
+                             char out[MEMORY_SIZE_PATH_MAX])
 {
     char line[MEMORY_SIZE_PATH_MAX];
-    FILE *f = open_in(proc, "cgroup", line);
+    FILE *f = open_in_directory(proc, "cgroup", line);
     bool found = false;
 
     if (f == NULL) return false;
@@ -80,7 +82,7 @@ static bool find_cgroup(const char *proc, const struct hierarchy *h, char out[ME
 }
 
 /* Decodes the octal escapes of a path in mountinfo, such as \040 for a space. */
-static void unescape(char *path)
+static void unescape_mount_path(char *path)
 {
     char *out = path;
 
@@ -96,11 +98,11 @@ static void unescape(char *path)
 }
 
 /* Lowers *size to the number in a limit file. A missing file or "max" is no limit. */
-static void apply_limit(const char *directory, const struct limit_file *file,
-                        struct memory_size *size)
+static void apply_limit_file(const char *directory, const struct limit_file *file,
+                             struct memory_size *size)
 {
     char path[MEMORY_SIZE_PATH_MAX], line[128];
-    FILE *f = open_in(directory, file->name, path);
+    FILE *f = open_in_directory(directory, file->name, path);
     const size_t label_len = strlen(file->label);
     uint64_t limit = 0;
 
@@ -115,8 +117,8 @@ static void apply_limit(const char *directory, const struct limit_file *file,
 }
 
 /* Applies the limits of `cgroup` and its ancestors that are visible in one mount. */
-static void apply_mount(const struct hierarchy *h, const char *cgroup, const char *root,
-                        const char *mount_point, struct memory_size *size)
+static void apply_mount_limits(const struct cgroup_hierarchy *h, const char *cgroup,
+                               const char *root, const char *mount_point, struct memory_size *size)
 {
     const size_t root_len = strcmp(root, "/") == 0 ? 0 : strlen(root);
     char directory[MEMORY_SIZE_PATH_MAX];
@@ -128,7 +130,7 @@ static void apply_mount(const struct hierarchy *h, const char *cgroup, const cha
         return;
     for (;;) {
         for (size_t i = 0; i < 2; i++)
-            apply_limit(directory, &h->limit_files[i], size);
+            apply_limit_file(directory, &h->limit_files[i], size);
         char *slash = strrchr(directory + strlen(mount_point), '/');
         if (slash == NULL) return;
         *slash = 0;
@@ -138,8 +140,8 @@ static void apply_mount(const struct hierarchy *h, const char *cgroup, const cha
 /* Applies the limits under one line of mountinfo, if the line describes hierarchy `h`:
  *
  *      ID PARENT DEVICE ROOT MOUNT_POINT ... - FILE_SYSTEM SOURCE OPTIONS */
-static void apply_line(const struct hierarchy *h, const char *cgroup, char *line,
-                       struct memory_size *size)
+static void apply_mountinfo_line(const struct cgroup_hierarchy *h, const char *cgroup, char *line,
+                                 struct memory_size *size)
 {
     char *tail = strstr(line, " - "), *fields[5];
 
@@ -152,24 +154,24 @@ static void apply_line(const struct hierarchy *h, const char *cgroup, char *line
     for (size_t i = 0; i < 5; i++) {
         fields[i] = strsep(&line, " ");
         if (fields[i] == NULL) return;
-        unescape(fields[i]);
+        unescape_mount_path(fields[i]);
     }
-    apply_mount(h, cgroup, fields[3], fields[4], size);
+    apply_mount_limits(h, cgroup, fields[3], fields[4], size);
 }
 
-void memory_size_find(const char *proc, struct memory_size *out)
+void memory_size_detect(const char *proc, struct memory_size *out)
 {
     char cgroup[MEMORY_SIZE_PATH_MAX], path[MEMORY_SIZE_PATH_MAX], *line = NULL;
     size_t capacity = 0;
 
     *out = (struct memory_size){.bytes = memory_size_of_machine()};
     for (size_t i = 0; i < sizeof hierarchies / sizeof hierarchies[0]; i++) {
-        if (!find_cgroup(proc, &hierarchies[i], cgroup)) continue;
-        FILE *f = open_in(proc, "mountinfo", path);
+        if (!find_cgroup_path(proc, &hierarchies[i], cgroup)) continue;
+        FILE *f = open_in_directory(proc, "mountinfo", path);
         if (f == NULL) break;
         while (getline(&line, &capacity, f) > 0) {
             line[strcspn(line, "\n")] = 0;
-            apply_line(&hierarchies[i], cgroup, line, out);
+            apply_mountinfo_line(&hierarchies[i], cgroup, line, out);
         }
         fclose(f);
     }

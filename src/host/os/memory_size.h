@@ -22,4 +22,4 @@ struct memory_size {
 uint64_t memory_size_of_machine(void);
 /* Sets *out to the lowest of the machine's memory and the limits of this process' cgroup
  * and its ancestors. `proc` is "/proc/self", except in tests. */
-void memory_size_find(const char *proc, struct memory_size *out);
+void memory_size_detect(const char *proc, struct memory_size *out);

@@ -18,11 +18,12 @@ static const char *const stage_messages[] = {
     [STAGE_SERVING] = "READY=1\nSTATUS=serving clients",
 };
 
-struct notify notify_new(const struct log *log)
+struct systemd_notifier systemd_notifier_new(const struct log *log)
 {
     const char *name = getenv("NOTIFY_SOCKET");
 
-    return (struct notify){.socket_name = name != NULL && name[0] != 0 ? name : NULL, .log = log};
+    return (struct systemd_notifier){.socket_name = name != NULL && name[0] != 0 ? name : NULL,
+                                     .log = log};
 }
 
 /* Sends one datagram, and returns 0 or an errno. A name that starts with '@' is in the
@@ -46,12 +47,12 @@ static int send_datagram(const char *name, const char *message)
     return error;
 }
 
-static void send_if_new(struct notify *n, const char *message)
+static void send_if_changed(struct systemd_notifier *n, const char *message)
 {
-    if (n->socket_name == NULL || message == n->sent) return;
+    if (n->socket_name == NULL || message == n->last_sent) return;
     const int error = send_datagram(n->socket_name, message);
     if (error == EAGAIN) return;
-    n->sent = message;
+    n->last_sent = message;
     if (error != 0)
         log_linef(n->log, LOG_WARNING,
                   "cannot notify systemd at %s: %s; unset NOTIFY_SOCKET if systemd did "
@@ -59,13 +60,13 @@ static void send_if_new(struct notify *n, const char *message)
                   n->socket_name, strerror(error));
 }
 
-void notify_stage(struct notify *n, enum server_stage stage)
+void systemd_notify_stage(struct systemd_notifier *n, enum server_stage stage)
 {
-    send_if_new(n, n->stopping ? "STOPPING=1\nSTATUS=stopping" : stage_messages[stage]);
+    send_if_changed(n, n->is_stopping ? "STOPPING=1\nSTATUS=stopping" : stage_messages[stage]);
 }
 
-void notify_stopping(struct notify *n)
+void systemd_notify_stopping(struct systemd_notifier *n)
 {
-    n->stopping = true;
-    notify_stage(n, STAGE_SERVING);
+    n->is_stopping = true;
+    systemd_notify_stage(n, STAGE_SERVING);
 }

@@ -15,16 +15,16 @@
 #include "host/os/log.h"
 #include "server/stage.h"
 
-struct notify {
+struct systemd_notifier {
     const char *socket_name; /* NULL if nothing is to be sent. */
     const struct log *log;
-    const char *sent; /* The last message that was sent. */
-    bool stopping;
+    const char *last_sent; /* The last message that was sent. */
+    bool is_stopping;
 };
 
-struct notify notify_new(const struct log *log);
+struct systemd_notifier systemd_notifier_new(const struct log *log);
 /* Reports `stage` if it has changed. Never blocks: if systemd's queue is full, the next
  * call sends the message again. */
-void notify_stage(struct notify *n, enum server_stage stage);
+void systemd_notify_stage(struct systemd_notifier *n, enum server_stage stage);
 /* Reports that the process is going to exit. Later stages are not reported. */
-void notify_stopping(struct notify *n);
+void systemd_notify_stopping(struct systemd_notifier *n);

@@ -10,13 +10,13 @@ enum { NICE = 5 };
 
 /* On Linux the nice value is per thread. A failure is ignored, because only latency is
  * affected. */
-void priority_lower(void)
+void thread_lower_priority(void)
 {
     (void)setpriority(PRIO_PROCESS, (id_t)gettid(), NICE);
 }
 
 /* A policy that the operator has chosen stays in place. */
-void priority_avoid_preempting(void)
+void thread_avoid_preempting(void)
 {
     if (sched_getscheduler(0) == SCHED_OTHER)
         (void)sched_setscheduler(0, SCHED_BATCH, &(struct sched_param){0});

@@ -12,7 +12,7 @@
 #include <stdint.h>
 
 struct stall {
-    uint64_t took_ns;
+    uint64_t duration_ns;
     const char *step; /* Name of the iteration's slowest step, as a string literal. */
     uint64_t step_ns;
     uint32_t count; /* Number of slow iterations that the log line summarizes. */
@@ -22,7 +22,8 @@ struct stall_log {
     /* End of the rate limit's quiet period, which is one minute after a slow iteration
      * was last logged. */
     uint64_t quiet_until_ns;
-    uint64_t logged_ns; /* Duration of the slow iteration (stall) that was logged last. */
+    /* Duration of the slow iteration (stall) that was logged last. */
+    uint64_t last_logged_duration_ns;
     /* The worst stall since the last log line. `worst.count` is 0 if there was none. */
     struct stall worst;
 };
@@ -32,4 +33,4 @@ struct stall_log {
 void stall_log_add(struct stall_log *l, struct stall iteration);
 /* Returns true and sets *out to the slow iteration to log, if a log line is due. With
  * `flush`, the rate limit is ignored. */
-bool stall_log_take(struct stall_log *l, uint64_t now_ns, bool flush, struct stall *out);
+bool stall_log_take_due(struct stall_log *l, uint64_t now_ns, bool flush, struct stall *out);

@@ -9,11 +9,11 @@
 #include <stdint.h>
 
 struct stopwatch {
-    bool runs; /* An iteration is being timed. */
-    uint64_t begun_ns;
+    bool is_running; /* An iteration is being timed. */
+    uint64_t started_at_ns;
     const char *step; /* Name of the current step. Step names are string literals. */
-    uint64_t step_ns;
-    const char *slowest;
+    uint64_t step_started_at_ns;
+    const char *slowest_step;
     uint64_t slowest_ns;
 };
 
@@ -21,7 +21,7 @@ struct stopwatch {
 void stopwatch_begin(struct stopwatch *w, uint64_t now_ns);
 /* Ends the timing of the event loop iteration's current step, and starts timing a step
  * named `what`. `coarse_ns` is the current time from clock_coarse_ns(). */
-void stopwatch_step(struct stopwatch *w, const char *what, uint64_t coarse_ns);
-/* Ends the iteration and returns its duration. `slowest` and `slowest_ns` then describe
+void stopwatch_begin_step(struct stopwatch *w, const char *what, uint64_t coarse_ns);
+/* Ends the iteration and returns its duration. `slowest_step` and `slowest_ns` then describe
  * its longest step. */
 uint64_t stopwatch_end(struct stopwatch *w, uint64_t now_ns, uint64_t coarse_ns);

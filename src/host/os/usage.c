@@ -18,7 +18,7 @@
 
 #include "host/disk/rollback.h"
 
-enum { MEASURE_EVERY_S = 2, STALE_AFTER_S = 30, STAT_BLOCK_BYTES = 512 };
+enum { MEASURE_INTERVAL_S = 2, STALE_AFTER_S = 30, STAT_BLOCK_BYTES = 512 };
 
 /* The files stay open, so that the measurements still work when the process has no free
  * descriptor. A file that could not be opened is NULL or -1. */
@@ -37,7 +37,7 @@ static int64_t monotonic_s(void)
 
 /* ---- measurements: each returns -1 if it fails ---- */
 
-static int64_t disk_free_bytes(void)
+static int64_t measure_disk_free_bytes(void)
 {
     struct statvfs disk;
 
@@ -45,7 +45,7 @@ static int64_t disk_free_bytes(void)
     return (int64_t)(disk.f_bavail * disk.f_frsize);
 }
 
-static int64_t disk_size_bytes(void)
+static int64_t measure_disk_size_bytes(void)
 {
     struct statvfs disk;
 
@@ -67,12 +67,12 @@ static int64_t directory_bytes(DIR *dir)
     return bytes;
 }
 
-static int64_t wal_bytes(void)
+static int64_t measure_wal_bytes(void)
 {
     return directory_bytes(wal_dir);
 }
 
-static int64_t store_bytes(void)
+static int64_t measure_store_bytes(void)
 {
     int64_t bytes = directory_bytes(store_dir);
 
@@ -90,7 +90,7 @@ static int64_t store_bytes(void)
     return bytes;
 }
 
-static int64_t open_fds(void)
+static int64_t count_open_fds(void)
 {
     struct stat all;
     int64_t n = 0;
@@ -104,14 +104,14 @@ static int64_t open_fds(void)
     return n;
 }
 
-static int64_t max_fds(void)
+static int64_t get_fd_limit(void)
 {
     struct rlimit limit;
 
     return getrlimit(RLIMIT_NOFILE, &limit) == 0 ? (int64_t)limit.rlim_cur : -1;
 }
 
-static int64_t virtual_memory_bytes(void)
+static int64_t measure_virtual_memory(void)
 {
     char pages[32] = "";
 
@@ -127,17 +127,17 @@ static struct measurement {
     _Atomic int64_t value;
     _Atomic int64_t valid_until_s; /* 0 until the first success. */
 } measurements[] = {
-    {.name = "disk_free_bytes", .measure = disk_free_bytes},
-    {.name = "disk_size_bytes", .measure = disk_size_bytes},
-    {.name = "wal_bytes", .measure = wal_bytes},
-    {.name = "store_bytes", .measure = store_bytes},
-    {.name = "open_fds", .measure = open_fds},
-    {.name = "max_fds", .measure = max_fds},
-    {.name = "virtual_memory_bytes", .measure = virtual_memory_bytes},
+    {.name = "disk_free_bytes", .measure = measure_disk_free_bytes},
+    {.name = "disk_size_bytes", .measure = measure_disk_size_bytes},
+    {.name = "wal_bytes", .measure = measure_wal_bytes},
+    {.name = "store_bytes", .measure = measure_store_bytes},
+    {.name = "open_fds", .measure = count_open_fds},
+    {.name = "max_fds", .measure = get_fd_limit},
+    {.name = "virtual_memory_bytes", .measure = measure_virtual_memory},
 };
 enum { MEASUREMENTS = sizeof measurements / sizeof *measurements };
 
-static void *measure_forever(void *unused)
+static void *usage_thread_main(void *unused)
 {
     (void)unused;
     for (;;) {
@@ -147,13 +147,13 @@ static void *measure_forever(void *unused)
             m->value = value;
             m->valid_until_s = monotonic_s() + STALE_AFTER_S;
         }
-        sleep(MEASURE_EVERY_S);
-        rollback_recount(rollback_dir);
+        sleep(MEASURE_INTERVAL_S);
+        rollback_recount_files(rollback_dir);
     }
     return NULL;
 }
 
-int usage_start(const struct data_dir *dir)
+int usage_start_thread(const struct data_dir *dir)
 {
     pthread_t thread;
 
@@ -162,12 +162,12 @@ int usage_start(const struct data_dir *dir)
     fd_dir = opendir("/proc/self/fd");
     statm_fd = open("/proc/self/statm", O_RDONLY | O_CLOEXEC);
     memcpy(rollback_dir, dir->rollback, sizeof rollback_dir);
-    rollback_recount(rollback_dir);
-    const int error = pthread_create(&thread, NULL, measure_forever, NULL);
+    rollback_recount_files(rollback_dir);
+    const int error = pthread_create(&thread, NULL, usage_thread_main, NULL);
     return error != 0 ? error : pthread_detach(thread);
 }
 
-bool usage_text(const char *name, char *out, size_t out_bytes)
+bool usage_get_info_field(const char *name, char *out, size_t out_bytes)
 {
     struct timespec cpu;
 

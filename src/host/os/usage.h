@@ -12,10 +12,10 @@
 
 #include "host/disk/data_dir.h"
 
-/* Starts the thread for the data directory `dir`. The thread also keeps rollback_count()
+/* Starts the thread for the data directory `dir`. The thread also keeps rollback_file_count()
  * current. Call this at most once per process. Returns 0 or an errno. */
-int usage_start(const struct data_dir *dir);
+int usage_start_thread(const struct data_dir *dir);
 /* Writes the last measurement of `name` as a decimal number. The names are
  * disk_free_bytes, disk_size_bytes, wal_bytes, store_bytes, open_fds, max_fds,
  * virtual_memory_bytes and cpu_seconds. Returns false if the value is unknown. */
-bool usage_text(const char *name, char *out, size_t out_bytes);
+bool usage_get_info_field(const char *name, char *out, size_t out_bytes);

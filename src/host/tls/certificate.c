@@ -9,7 +9,7 @@
 
 #include "host/os/allocation.h"
 
-static BIO *text_begin(void)
+static BIO *text_bio_new(void)
 {
     BIO *out = BIO_new(BIO_s_mem());
 
@@ -18,7 +18,7 @@ static BIO *text_begin(void)
 }
 
 /* Frees `out`, and returns the text that was written to it. */
-static struct certificate_text text_end(BIO *out)
+static struct certificate_text text_bio_finish(BIO *out)
 {
     struct certificate_text text = {""};
     const int len = BIO_read(out, text.at, sizeof text.at - 1);
@@ -30,33 +30,33 @@ static struct certificate_text text_end(BIO *out)
     return text;
 }
 
-static struct certificate_text name_text(const X509_NAME *name)
+static struct certificate_text format_x509_name(const X509_NAME *name)
 {
-    BIO *out = text_begin();
+    BIO *out = text_bio_new();
 
     X509_NAME_print_ex(out, name, 0, XN_FLAG_RFC2253);
-    return text_end(out);
+    return text_bio_finish(out);
 }
 
 struct certificate_text certificate_subject(const X509 *c)
 {
-    return name_text(X509_get_subject_name(c));
+    return format_x509_name(X509_get_subject_name(c));
 }
 
 struct certificate_text certificate_issuer(const X509 *c)
 {
-    return name_text(X509_get_issuer_name(c));
+    return format_x509_name(X509_get_issuer_name(c));
 }
 
 struct certificate_text certificate_serial(const X509 *c)
 {
-    BIO *out = text_begin();
+    BIO *out = text_bio_new();
 
     i2a_ASN1_INTEGER(out, X509_get0_serialNumber(c));
-    return text_end(out);
+    return text_bio_finish(out);
 }
 
-static void put_alternative_name(BIO *out, const GENERAL_NAME *name)
+static void append_alternative_name(BIO *out, const GENERAL_NAME *name)
 {
     char address[INET6_ADDRSTRLEN];
     int type;
@@ -72,19 +72,19 @@ static void put_alternative_name(BIO *out, const GENERAL_NAME *name)
         BIO_puts(out, inet_ntop(len == 4 ? AF_INET : AF_INET6, bytes, address, sizeof address));
 }
 
-struct certificate_text certificate_names(const X509 *c)
+struct certificate_text certificate_alternative_names(const X509 *c)
 {
     GENERAL_NAMES *names = X509_get_ext_d2i(c, NID_subject_alt_name, NULL, NULL);
-    BIO *out = text_begin();
+    BIO *out = text_bio_new();
 
     for (int i = 0; i < sk_GENERAL_NAME_num(names); i++)
-        put_alternative_name(out, sk_GENERAL_NAME_value(names, i));
+        append_alternative_name(out, sk_GENERAL_NAME_value(names, i));
     GENERAL_NAMES_free(names);
     if (BIO_pending(out) == 0) BIO_puts(out, "no names");
-    return text_end(out);
+    return text_bio_finish(out);
 }
 
-struct certificate_text certificate_time(int64_t unix_s)
+struct certificate_text certificate_format_time(int64_t unix_s)
 {
     struct certificate_text text = {""};
     const time_t time = (time_t)unix_s;
@@ -96,40 +96,42 @@ struct certificate_text certificate_time(int64_t unix_s)
 }
 
 /* Converts a time, and returns `otherwise` if the time is malformed. */
-static int64_t unix_time(const ASN1_TIME *time, int64_t otherwise)
+static int64_t asn1_to_unix_time(const ASN1_TIME *time, int64_t otherwise)
 {
     struct tm parts;
 
     return ASN1_TIME_to_tm(time, &parts) == 1 ? (int64_t)timegm(&parts) : otherwise;
 }
 
-int64_t certificate_start(const X509 *c)
+int64_t certificate_valid_from(const X509 *c)
 {
-    return unix_time(X509_get0_notBefore(c), INT64_MAX);
+    return asn1_to_unix_time(X509_get0_notBefore(c), INT64_MAX);
 }
 
 int64_t certificate_expiry(const X509 *c)
 {
-    return unix_time(X509_get0_notAfter(c), 0);
+    return asn1_to_unix_time(X509_get0_notAfter(c), 0);
 }
 
-bool certificate_is_current(const X509 *c, const char *path, struct config_error *why)
+bool certificate_check_dates(const X509 *c, const char *path, struct config_error *why)
 {
     const int64_t now = time(NULL);
 
     if (certificate_expiry(c) <= now)
-        return config_refuse(why, "%.400s: the certificate %s expired on %s; replace it", path,
-                             certificate_subject(c).at, certificate_time(certificate_expiry(c)).at);
-    if (certificate_start(c) > now)
-        return config_refuse(why,
-                             "%.400s: the certificate %s is not valid before %s; check "
-                             "this machine's clock, which shows %s",
-                             path, certificate_subject(c).at,
-                             certificate_time(certificate_start(c)).at, certificate_time(now).at);
+        return config_error_set(why, "%.400s: the certificate %s expired on %s; replace it", path,
+                                certificate_subject(c).at,
+                                certificate_format_time(certificate_expiry(c)).at);
+    if (certificate_valid_from(c) > now)
+        return config_error_set(why,
+                                "%.400s: the certificate %s is not valid before %s; check "
+                                "this machine's clock, which shows %s",
+                                path, certificate_subject(c).at,
+                                certificate_format_time(certificate_valid_from(c)).at,
+                                certificate_format_time(now).at);
     return true;
 }
 
-bool certificate_covers(X509 *c, const char *host)
+bool certificate_matches_host(X509 *c, const char *host)
 {
     char name[CONFIG_HOST_MAX + 1];
 

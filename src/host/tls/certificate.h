@@ -31,15 +31,15 @@ struct certificate_text certificate_issuer(const X509 *c);
 struct certificate_text certificate_serial(const X509 *c);
 /* Returns the host names, addresses and URIs among the subject alternative names,
  * separated by commas. The text is "no names" if there are none. */
-struct certificate_text certificate_names(const X509 *c);
+struct certificate_text certificate_alternative_names(const X509 *c);
 /* Formats a Unix time as "2030-01-02 03:04:05 UTC". */
-struct certificate_text certificate_time(int64_t unix_s);
+struct certificate_text certificate_format_time(int64_t unix_s);
 
 /* Return the Unix times at which the certificate becomes valid and expires. */
-int64_t certificate_start(const X509 *c);
+int64_t certificate_valid_from(const X509 *c);
 int64_t certificate_expiry(const X509 *c);
 /* Returns whether the certificate is valid now. If not, writes an error that names `path`,
  * the certificate's file, to `why`. */
-MUST_USE bool certificate_is_current(const X509 *c, const char *path, struct config_error *why);
+MUST_USE bool certificate_check_dates(const X509 *c, const char *path, struct config_error *why);
 /* Returns whether a subject alternative name matches a host name or an address. */
-bool certificate_covers(X509 *c, const char *host);
+bool certificate_matches_host(X509 *c, const char *host);

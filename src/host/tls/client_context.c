@@ -6,8 +6,8 @@
 
 #include "host/tls/identity.h"
 
-SSL_CTX *tls_client_context(const char *ca_file, const char *cert_file, const char *key_file,
-                            char *why, size_t why_bytes)
+SSL_CTX *tls_client_context_new(const char *ca_file, const char *cert_file, const char *key_file,
+                                char *why, size_t why_bytes)
 {
     struct tls_authorities authorities = {0};
     struct tls_identity identity = {0};
@@ -16,7 +16,7 @@ SSL_CTX *tls_client_context(const char *ca_file, const char *cert_file, const ch
 
     if (key_file == NULL) key_file = cert_file;
     if (cert_file == NULL && key_file != NULL)
-        config_refuse(&error, "the key %.400s needs its certificate; add --cert", key_file);
+        config_error_set(&error, "the key %.400s needs its certificate; add --cert", key_file);
     else if ((ca_file == NULL || tls_authorities_load(&authorities, ca_file, &error)) &&
              (cert_file == NULL || tls_identity_load(&identity, cert_file, key_file, NULL, &error)))
         ctx = tls_context_new(TLS_client_method(), &identity, &authorities, cert_file, &error);

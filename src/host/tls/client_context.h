@@ -8,5 +8,5 @@
  * host on each connection. Each file may be NULL: without `ca_file`, the system's
  * authorities are trusted, and without `key_file`, the key is read from `cert_file`. On
  * failure, returns NULL and writes an error that names the file to `why`. */
-SSL_CTX *tls_client_context(const char *ca_file, const char *cert_file, const char *key_file,
-                            char *why, size_t why_bytes);
+SSL_CTX *tls_client_context_new(const char *ca_file, const char *cert_file, const char *key_file,
+                                char *why, size_t why_bytes);

@@ -11,14 +11,14 @@
 #include "host/os/allocation.h"
 #include "host/tls/identity.h"
 
-struct load {
+struct credentials_load {
     const struct config *c;
     struct config_problems *problems;
     struct tls_identity identity;
     struct tls_authorities authorities;
 };
 
-static const char *key_file_of(const struct config *c)
+static const char *key_file_path(const struct config *c)
 {
     return c->tls_key_file[0] != 0 ? c->tls_key_file : c->tls_cert_file;
 }
@@ -26,55 +26,59 @@ static const char *key_file_of(const struct config *c)
 /* ---- settings ---- */
 
 /* Reports that setting `id` has no effect without `requirement`, if `is_used`. */
-static void require(struct load *l, bool is_used, enum setting_id id, const char *requirement)
+static void report_unmet_requirement(struct credentials_load *l, bool is_used, enum setting_id id,
+                                     const char *requirement)
 {
-    char where[CONFIG_WHERE_MAX];
+    char location[CONFIG_LOCATION_MAX];
 
     if (!is_used) return;
-    config_where(l->c, id, where);
-    config_fail(l->problems, "%s requires %s", where, requirement);
+    config_format_location(l->c, id, location);
+    config_add_error(l->problems, "%s requires %s", location, requirement);
 }
 
 /* Refuses settings that would make the operator believe that TLS is on. */
-static void check_without_certificate(struct load *l)
+static void check_without_certificate(struct credentials_load *l)
 {
     const struct config *c = l->c;
     const char *needed = "a certificate; set tls-cert-file (`sennit cert` creates one)";
 
-    require(l, c->tls_clients != TLS_OFF, SETTING_TLS_CLIENTS, needed);
-    require(l, c->tls_peers != TLS_OFF, SETTING_TLS_PEERS, needed);
-    require(l, c->tls_key_file[0] != 0, SETTING_TLS_KEY_FILE, needed);
-    require(l, c->tls_ca_cert_file[0] != 0, SETTING_TLS_CA_CERT_FILE, needed);
-    require(l, c->tls_auth_clients == TLS_AUTH_YES, SETTING_TLS_AUTH_CLIENTS, needed);
-    require(l, c->tls_user != TLS_USER_OFF, SETTING_TLS_AUTH_CLIENTS_USER, needed);
+    report_unmet_requirement(l, c->tls_clients != TLS_OFF, SETTING_TLS_CLIENTS, needed);
+    report_unmet_requirement(l, c->tls_peers != TLS_OFF, SETTING_TLS_PEERS, needed);
+    report_unmet_requirement(l, c->tls_key_file[0] != 0, SETTING_TLS_KEY_FILE, needed);
+    report_unmet_requirement(l, c->tls_ca_cert_file[0] != 0, SETTING_TLS_CA_CERT_FILE, needed);
+    report_unmet_requirement(l, c->tls_auth_clients == TLS_AUTH_YES, SETTING_TLS_AUTH_CLIENTS,
+                             needed);
+    report_unmet_requirement(l, c->tls_user != TLS_USER_OFF, SETTING_TLS_AUTH_CLIENTS_USER, needed);
 }
 
-static void check_settings(struct load *l)
+static void check_tls_settings(struct credentials_load *l)
 {
     const struct config *c = l->c;
     const char *needed = "the authority that issues client certificates; set "
                          "tls-ca-cert-file";
 
     if (c->tls_ca_cert_file[0] == 0) {
-        require(l, c->tls_peers != TLS_OFF, SETTING_TLS_CERT_FILE,
-                "the authority that issues the servers' certificates; set "
-                "tls-ca-cert-file, or set tls-peers to off");
-        require(l, c->tls_auth_clients == TLS_AUTH_YES, SETTING_TLS_AUTH_CLIENTS, needed);
-        require(l, c->tls_user != TLS_USER_OFF, SETTING_TLS_AUTH_CLIENTS_USER, needed);
+        report_unmet_requirement(l, c->tls_peers != TLS_OFF, SETTING_TLS_CERT_FILE,
+                                 "the authority that issues the servers' certificates; set "
+                                 "tls-ca-cert-file, or set tls-peers to off");
+        report_unmet_requirement(l, c->tls_auth_clients == TLS_AUTH_YES, SETTING_TLS_AUTH_CLIENTS,
+                                 needed);
+        report_unmet_requirement(l, c->tls_user != TLS_USER_OFF, SETTING_TLS_AUTH_CLIENTS_USER,
+                                 needed);
     }
-    require(l, c->tls_user != TLS_USER_OFF && c->tls_auth_clients == TLS_AUTH_NO,
-            SETTING_TLS_AUTH_CLIENTS_USER,
-            "client certificates; set tls-auth-clients to optional or yes");
+    report_unmet_requirement(l, c->tls_user != TLS_USER_OFF && c->tls_auth_clients == TLS_AUTH_NO,
+                             SETTING_TLS_AUTH_CLIENTS_USER,
+                             "client certificates; set tls-auth-clients to optional or yes");
     if (c->tls_auth_clients == TLS_AUTH_YES && c->tls_clients != TLS_REQUIRE)
-        config_warn(l->problems,
-                    "clients can avoid tls-auth-clients by connecting in plain text; set "
-                    "tls-clients to require");
+        config_add_warning(l->problems,
+                           "clients can avoid tls-auth-clients by connecting in plain text; set "
+                           "tls-clients to require");
 }
 
 /* ---- the certificate ---- */
 
 /* Verifies the certificate as another server would. Returns an X509_V_ code. */
-static int verify(const struct load *l, int purpose)
+static int verify_own_certificate(const struct credentials_load *l, int purpose)
 {
     X509_STORE_CTX *ctx = X509_STORE_CTX_new();
     int error = X509_V_ERR_UNSPECIFIED;
@@ -89,96 +93,99 @@ static int verify(const struct load *l, int purpose)
     return error;
 }
 
-static bool has_usage(X509 *certificate, int purpose)
+static bool has_key_usage(X509 *certificate, int purpose)
 {
     return X509_check_purpose(certificate, purpose, 0) == 1;
 }
 
 /* Checks the chain for one purpose, and returns false after reporting an error. A missing
  * usage of the certificate itself has its own error. */
-static bool check_chain(struct load *l, int purpose)
+static bool check_certificate_chain(struct credentials_load *l, int purpose)
 {
     X509 *certificate = l->identity.certificate;
-    const int error = has_usage(certificate, purpose) ? verify(l, purpose) : X509_V_OK;
+    const int error = has_key_usage(certificate, purpose) ? verify_own_certificate(l, purpose)
+                                                          : X509_V_OK;
 
     if (error == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY ||
         error == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT ||
         error == X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT ||
         error == X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN || error == X509_V_ERR_CERT_SIGNATURE_FAILURE)
-        config_fail(l->problems,
-                    "%.250s was not issued by an authority in %.250s, so other servers "
-                    "would refuse it; its issuer is %s; add that authority, or append "
-                    "the intermediate certificates to the certificate",
-                    l->c->tls_cert_file, l->c->tls_ca_cert_file,
-                    certificate_issuer(certificate).at);
+        config_add_error(l->problems,
+                         "%.250s was not issued by an authority in %.250s, so other servers "
+                         "would refuse it; its issuer is %s; add that authority, or append "
+                         "the intermediate certificates to the certificate",
+                         l->c->tls_cert_file, l->c->tls_ca_cert_file,
+                         certificate_issuer(certificate).at);
     else if (error != X509_V_OK)
-        config_fail(l->problems, "%.400s cannot be verified with %.400s: %s", l->c->tls_cert_file,
-                    l->c->tls_ca_cert_file, X509_verify_cert_error_string(error));
+        config_add_error(l->problems, "%.400s cannot be verified with %.400s: %s",
+                         l->c->tls_cert_file, l->c->tls_ca_cert_file,
+                         X509_verify_cert_error_string(error));
     return error == X509_V_OK;
 }
 
-static void check_for_peers(struct load *l)
+static void check_certificate_for_peers(struct credentials_load *l)
 {
     const struct config *c = l->c;
     X509 *certificate = l->identity.certificate;
     const char *host = c->advertise_peer.host;
 
-    if (!has_usage(certificate, X509_PURPOSE_SSL_CLIENT))
-        config_fail(l->problems,
-                    "%.400s lacks the usage clientAuth, which a server needs to connect "
-                    "to other servers; use `sennit cert server`, or set tls-peers to off",
-                    c->tls_cert_file);
-    if (l->authorities.store != NULL && check_chain(l, X509_PURPOSE_SSL_SERVER))
-        check_chain(l, X509_PURPOSE_SSL_CLIENT);
-    if (host[0] != 0 && !certificate_covers(certificate, host))
-        config_fail(l->problems,
-                    "%.300s does not cover %s, the peer address that this server "
-                    "advertises; it covers %s; issue a certificate for that address, or "
-                    "change advertise-peer",
-                    c->tls_cert_file, host, certificate_names(certificate).at);
+    if (!has_key_usage(certificate, X509_PURPOSE_SSL_CLIENT))
+        config_add_error(l->problems,
+                         "%.400s lacks the usage clientAuth, which a server needs to connect "
+                         "to other servers; use `sennit cert server`, or set tls-peers to off",
+                         c->tls_cert_file);
+    if (l->authorities.store != NULL && check_certificate_chain(l, X509_PURPOSE_SSL_SERVER))
+        check_certificate_chain(l, X509_PURPOSE_SSL_CLIENT);
+    if (host[0] != 0 && !certificate_matches_host(certificate, host))
+        config_add_error(l->problems,
+                         "%.300s does not cover %s, the peer address that this server "
+                         "advertises; it covers %s; issue a certificate for that address, or "
+                         "change advertise-peer",
+                         c->tls_cert_file, host, certificate_alternative_names(certificate).at);
 }
 
-static void check_certificate(struct load *l)
+static void check_certificate(struct credentials_load *l)
 {
     const struct config *c = l->c;
     X509 *certificate = l->identity.certificate;
     const char *host = c->advertise_client.host;
 
-    if (!has_usage(certificate, X509_PURPOSE_SSL_SERVER))
-        config_fail(l->problems,
-                    "%.400s is not a server's certificate: it lacks the usage "
-                    "serverAuth; use `sennit cert server`",
-                    c->tls_cert_file);
-    if (c->tls_peers != TLS_OFF) check_for_peers(l);
-    if (c->tls_clients != TLS_OFF && host[0] != 0 && !certificate_covers(certificate, host))
-        config_warn(l->problems,
-                    "%.300s does not cover %s, the client address that this server "
-                    "advertises, so clients that use this address will refuse it; it "
-                    "covers %s",
-                    c->tls_cert_file, host, certificate_names(certificate).at);
+    if (!has_key_usage(certificate, X509_PURPOSE_SSL_SERVER))
+        config_add_error(l->problems,
+                         "%.400s is not a server's certificate: it lacks the usage "
+                         "serverAuth; use `sennit cert server`",
+                         c->tls_cert_file);
+    if (c->tls_peers != TLS_OFF) check_certificate_for_peers(l);
+    if (c->tls_clients != TLS_OFF && host[0] != 0 && !certificate_matches_host(certificate, host))
+        config_add_warning(l->problems,
+                           "%.300s does not cover %s, the client address that this server "
+                           "advertises, so clients that use this address will refuse it; it "
+                           "covers %s",
+                           c->tls_cert_file, host, certificate_alternative_names(certificate).at);
 }
 
 /* ---- warnings ---- */
 
-static void warn_about_expiry(struct load *l, const char *file, int64_t expiry_s)
+static void warn_about_expiry(struct credentials_load *l, const char *file, int64_t expiry_s)
 {
     if (expiry_s - time(NULL) < (int64_t)CERTIFICATE_WARNING_DAYS * DAY_S)
-        config_warn(l->problems, "%.400s has a certificate that expires on %s; renew it", file,
-                    certificate_time(expiry_s).at);
+        config_add_warning(l->problems, "%.400s has a certificate that expires on %s; renew it",
+                           file, certificate_format_time(expiry_s).at);
 }
 
-static void warn_if_public(struct load *l, const char *file, const char *secret)
+static void warn_if_world_accessible(struct credentials_load *l, const char *file,
+                                     const char *secret)
 {
     struct stat st;
 
     if (stat(file, &st) == 0 && (st.st_mode & (S_IROTH | S_IWOTH)) != 0)
-        config_warn(l->problems,
-                    "every user has access to %s in %.400s (mode %04o); run `chmod o-rw` "
-                    "on the file",
-                    secret, file, (unsigned)(st.st_mode & 07777));
+        config_add_warning(l->problems,
+                           "every user has access to %s in %.400s (mode %04o); run `chmod o-rw` "
+                           "on the file",
+                           secret, file, (unsigned)(st.st_mode & 07777));
 }
 
-static void warn(struct load *l)
+static void add_credential_warnings(struct credentials_load *l)
 {
     const struct config *c = l->c;
 
@@ -186,10 +193,10 @@ static void warn(struct load *l)
     if (l->authorities.store != NULL)
         warn_about_expiry(l, c->tls_ca_cert_file, l->authorities.expiry_s);
     if (l->authorities.skipped.text[0] != 0)
-        config_warn(l->problems, "authority ignored: %s", l->authorities.skipped.text);
-    warn_if_public(l, key_file_of(c), "the private key");
+        config_add_warning(l->problems, "authority ignored: %s", l->authorities.skipped.text);
+    warn_if_world_accessible(l, key_file_path(c), "the private key");
     if (c->sources[SETTING_TLS_KEY_FILE_PASS].origin == CONFIG_FROM_FILE)
-        warn_if_public(l, c->config_file, "tls-key-file-pass");
+        warn_if_world_accessible(l, c->config_file, "tls-key-file-pass");
 }
 
 /* ---- contexts ---- */
@@ -198,13 +205,13 @@ static void warn(struct load *l)
  * kinds, and OpenSSL checks only for the usage clientAuth here. */
 static int verify_peer_is_server(int is_valid, X509_STORE_CTX *ctx)
 {
-    if (!is_valid || has_usage(X509_STORE_CTX_get0_cert(ctx), X509_PURPOSE_SSL_SERVER))
+    if (!is_valid || has_key_usage(X509_STORE_CTX_get0_cert(ctx), X509_PURPOSE_SSL_SERVER))
         return is_valid;
     X509_STORE_CTX_set_error(ctx, X509_V_ERR_INVALID_PURPOSE);
     return 0;
 }
 
-static int verify_mode(const struct config *c, enum tls_role role)
+static int verify_mode_for_role(const struct config *c, enum tls_role role)
 {
     const int required = SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT;
 
@@ -216,7 +223,8 @@ static int verify_mode(const struct config *c, enum tls_role role)
     return c->tls_ca_cert_file[0] != 0 ? SSL_VERIFY_PEER : SSL_VERIFY_NONE;
 }
 
-static SSL_CTX *context_new(const struct load *l, enum tls_role role, struct config_error *why)
+static SSL_CTX *role_context_new(const struct credentials_load *l, enum tls_role role,
+                                 struct config_error *why)
 {
     const struct config *c = l->c;
     SSL_CTX *ctx = tls_context_new(role == TLS_DIAL_PEER ? TLS_client_method()
@@ -228,15 +236,15 @@ static SSL_CTX *context_new(const struct load *l, enum tls_role role, struct con
     const long newest = c->tls_protocols == TLS_1_2_ONLY ? TLS1_2_VERSION : TLS1_3_VERSION;
     if (!tls_context_limit_versions(ctx, oldest, newest)) {
         SSL_CTX_free(ctx);
-        config_refuse(why,
-                      "tls-protocols allows only %s, which the system's OpenSSL "
-                      "configuration rules out; "
-                      "remove tls-protocols, or change MinProtocol, MaxProtocol or "
-                      "CipherString in openssl.cnf",
-                      newest == TLS1_2_VERSION ? "TLSv1.2" : "TLSv1.3");
+        config_error_set(why,
+                         "tls-protocols allows only %s, which the system's OpenSSL "
+                         "configuration rules out; "
+                         "remove tls-protocols, or change MinProtocol, MaxProtocol or "
+                         "CipherString in openssl.cnf",
+                         newest == TLS1_2_VERSION ? "TLSv1.2" : "TLSv1.3");
         return NULL;
     }
-    SSL_CTX_set_verify(ctx, verify_mode(c, role),
+    SSL_CTX_set_verify(ctx, verify_mode_for_role(c, role),
                        role == TLS_ACCEPT_PEER ? verify_peer_is_server : NULL);
     X509_VERIFY_PARAM_set_hostflags(SSL_CTX_get0_param(ctx), CERTIFICATE_HOST_FLAGS);
     return ctx;
@@ -254,7 +262,7 @@ static void digest_add(uint8_t digest[SHA256_DIGEST_LENGTH], const X509 *certifi
 
 /* Fills in everything except the contexts. The digest omits the key, which the
  * certificate determines. */
-static void describe(const struct load *l, struct tls_credentials *out)
+static void fill_credential_info(const struct credentials_load *l, struct tls_credentials *out)
 {
     const X509 *certificate = l->identity.certificate;
 
@@ -272,59 +280,59 @@ static void describe(const struct load *l, struct tls_credentials *out)
         digest_add(out->digest, sk_X509_value(l->authorities.all, i));
 }
 
-static struct tls_credentials *credentials_new(struct load *l)
+static struct tls_credentials *credentials_new(struct credentials_load *l)
 {
     struct tls_credentials *out = calloc(1, sizeof *out);
     struct config_error why;
 
     exit_unless_allocated(out);
     for (unsigned role = 0; role < TLS_ROLES; role++) {
-        out->contexts[role] = context_new(l, (enum tls_role)role, &why);
+        out->contexts[role] = role_context_new(l, (enum tls_role)role, &why);
         if (out->contexts[role] != NULL) continue;
-        config_fail(l->problems, "%s", why.text);
+        config_add_error(l->problems, "%s", why.text);
         tls_credentials_free(out);
         return NULL;
     }
-    describe(l, out);
-    warn(l);
+    fill_credential_info(l, out);
+    add_credential_warnings(l);
     return out;
 }
 
 /* ---- loading ---- */
 
 /* Loads the files, and reports the errors of the identity and of the authorities. */
-static void load_files(struct load *l)
+static void load_tls_files(struct credentials_load *l)
 {
     const struct config *c = l->c;
     struct config_error why;
 
     if (c->tls_ca_cert_file[0] != 0 &&
         !tls_authorities_load(&l->authorities, c->tls_ca_cert_file, &why)) {
-        config_fail(l->problems, "%s", why.text);
+        config_add_error(l->problems, "%s", why.text);
         tls_authorities_free(&l->authorities);
         l->authorities = (struct tls_authorities){0};
     }
-    if (tls_identity_load(&l->identity, c->tls_cert_file, key_file_of(c), c->tls_key_file_pass,
+    if (tls_identity_load(&l->identity, c->tls_cert_file, key_file_path(c), c->tls_key_file_pass,
                           &why))
         check_certificate(l);
     else
-        config_fail(l->problems, "%s", why.text);
+        config_add_error(l->problems, "%s", why.text);
 }
 
 struct tls_credentials *tls_credentials_load(const struct config *c,
                                              struct config_problems *problems)
 {
-    struct load l = {.c = c, .problems = problems};
-    const unsigned errors_before = problems->errors;
+    struct credentials_load l = {.c = c, .problems = problems};
+    const unsigned errors_before = problems->n_errors;
 
     if (c->tls_cert_file[0] == 0) {
         check_without_certificate(&l);
         return NULL;
     }
-    check_settings(&l);
+    check_tls_settings(&l);
     if (c->tls_clients == TLS_OFF && c->tls_peers == TLS_OFF) return NULL;
-    load_files(&l);
-    struct tls_credentials *out = problems->errors == errors_before ? credentials_new(&l) : NULL;
+    load_tls_files(&l);
+    struct tls_credentials *out = problems->n_errors == errors_before ? credentials_new(&l) : NULL;
     tls_identity_free(&l.identity);
     tls_authorities_free(&l.authorities);
     return out;
@@ -335,8 +343,8 @@ SSL_CTX *tls_credentials_context(struct tls_credentials *credentials, enum tls_r
     return credentials->contexts[role];
 }
 
-bool tls_credentials_text(const struct tls_credentials *credentials, const char *name, char *out,
-                          size_t out_bytes)
+bool tls_credentials_get_info_field(const struct tls_credentials *credentials, const char *name,
+                                    char *out, size_t out_bytes)
 {
     int64_t number;
 

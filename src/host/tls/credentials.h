@@ -17,7 +17,7 @@ enum tls_role {
     TLS_ACCEPT_CLIENT, /* Asks for a certificate as tls-auth-clients says. */
     /* Asks for a certificate only if one is required, because a browser would prompt.
      * The handshake succeeds without one, so that health checks work. The caller must then
-     * call server_http_lacks_certificate(). */
+     * call server_http_on_missing_certificate(). */
     TLS_ACCEPT_HTTP,
     TLS_ACCEPT_PEER, /* Requires the certificate of a server. */
     TLS_DIAL_PEER,   /* The caller sets the expected host on each connection. */
@@ -44,7 +44,7 @@ struct tls_credentials *tls_credentials_load(const struct config *c,
 SSL_CTX *tls_credentials_context(struct tls_credentials *credentials, enum tls_role role);
 /* Writes the INFO value `name`, such as tls_certificate_serial. Returns false if there is
  * no such value, or if `credentials` is NULL. */
-bool tls_credentials_text(const struct tls_credentials *credentials, const char *name, char *out,
-                          size_t out_bytes);
+bool tls_credentials_get_info_field(const struct tls_credentials *credentials, const char *name,
+                                    char *out, size_t out_bytes);
 /* Frees credentials, which may be NULL. */
 void tls_credentials_free(struct tls_credentials *credentials);

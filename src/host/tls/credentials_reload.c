@@ -21,7 +21,7 @@ struct tls_reload {
     uint64_t warnings_hash; /* Identifies the warnings of the last reload. */
 };
 
-struct loaded {
+struct loaded_credentials {
     struct tls_credentials *credentials;
     uint64_t interval_ms;
     struct config_problems problems;
@@ -29,9 +29,10 @@ struct loaded {
 
 /* ---- the reload thread ---- */
 
-static struct loaded *load_once(const struct config *c, struct config_error *why)
+static struct loaded_credentials *load_credentials_once(const struct config *c,
+                                                        struct config_error *why)
 {
-    struct loaded *l = calloc(1, sizeof *l);
+    struct loaded_credentials *l = calloc(1, sizeof *l);
 
     exit_unless_allocated(l);
     l->interval_ms = c->tls_auto_reload_ns / NS_PER_MS;
@@ -41,41 +42,42 @@ static struct loaded *load_once(const struct config *c, struct config_error *why
     while (first < l->problems.n_listed && !l->problems.listed[first].is_error)
         first++;
     check(first < l->problems.n_listed);
-    config_refuse(why, "%s", l->problems.listed[first].text);
+    config_error_set(why, "%s", l->problems.listed[first].text);
     free(l);
     return NULL;
 }
 
-static void *load(void *ctx, const struct config *c, struct config_error *why)
+static void *load_credentials_with_retry(void *ctx, const struct config *c,
+                                         struct config_error *why)
 {
-    struct loaded *l = load_once(c, why);
+    struct loaded_credentials *l = load_credentials_once(c, why);
 
     (void)ctx;
     if (l != NULL) return l;
     nanosleep(&(struct timespec){.tv_nsec = RETRY_MS * NS_PER_MS}, NULL);
-    return load_once(c, why);
+    return load_credentials_once(c, why);
 }
 
 /* ---- the event loop ---- */
 
-static void on_timer(uv_timer_t *timer)
+static void on_auto_reload_timer(uv_timer_t *timer)
 {
     const struct tls_reload *r = timer->data;
 
     /* If reloads take longer than the interval, queueing the next one would keep CONFIG SET
      * waiting forever. */
-    if (!r->loop->exiting && !reload_is_running(r->loop->reload))
+    if (!r->loop->is_exiting && !reload_is_running(r->loop->reload))
         reload_request(r->loop->reload, RELOAD_TLS);
 }
 
-static void set_interval(struct tls_reload *r, uint64_t ms)
+static void set_auto_reload_interval(struct tls_reload *r, uint64_t ms)
 {
     if (ms == r->interval_ms) return;
     r->interval_ms = ms;
     if (ms == 0)
         uv_timer_stop(&r->timer);
     else
-        uv_timer_start(&r->timer, on_timer, ms, ms);
+        uv_timer_start(&r->timer, on_auto_reload_timer, ms, ms);
 }
 
 static void log_certificate(const struct tls_reload *r)
@@ -85,12 +87,12 @@ static void log_certificate(const struct tls_reload *r)
     log_linef(r->loop->log, LOG_INFO,
               "TLS certificate in use: %s, issued by %s, serial %s, expires on %s; "
               "trusted authorities: %u",
-              c->subject.at, c->issuer.at, c->serial.at, certificate_time(c->expiry_s).at,
+              c->subject.at, c->issuer.at, c->serial.at, certificate_format_time(c->expiry_s).at,
               c->n_authorities);
 }
 
 /* Logs warnings, such as that of a near expiry, unless the last reload had the same. */
-static void log_warnings(struct tls_reload *r, const struct config_problems *p)
+static void log_new_warnings(struct tls_reload *r, const struct config_problems *p)
 {
     uint64_t hash = 0;
 
@@ -101,18 +103,18 @@ static void log_warnings(struct tls_reload *r, const struct config_problems *p)
     r->warnings_hash = hash;
 }
 
-static void discard(void *loaded)
+static void free_loaded_credentials(void *loaded)
 {
-    struct loaded *l = loaded;
+    struct loaded_credentials *l = loaded;
 
     tls_credentials_free(l->credentials);
     free(l);
 }
 
-static bool install(void *ctx, void *loaded)
+static bool install_credentials(void *ctx, void *loaded)
 {
     struct tls_reload *r = ctx;
-    struct loaded *l = loaded;
+    struct loaded_credentials *l = loaded;
     const struct tls_credentials old = *r->credentials;
     const bool changed = memcmp(old.digest, l->credentials->digest, sizeof old.digest) != 0;
 
@@ -122,9 +124,9 @@ static bool install(void *ctx, void *loaded)
         if (r->loop->io != NULL) io_proxy_set_credentials(r->loop->io, r->credentials);
         log_certificate(r);
     }
-    log_warnings(r, &l->problems);
-    set_interval(r, l->interval_ms);
-    discard(l);
+    log_new_warnings(r, &l->problems);
+    set_auto_reload_interval(r, l->interval_ms);
+    free_loaded_credentials(l);
     return changed;
 }
 
@@ -137,12 +139,13 @@ struct tls_reload *tls_reload_new(struct loop *loop, struct tls_credentials *cre
     r->credentials = credentials;
     check(uv_timer_init(&loop->uv, &r->timer) == 0);
     r->timer.data = r;
-    set_interval(r, reload_config(loop->reload)->tls_auto_reload_ns / NS_PER_MS);
+    set_auto_reload_interval(r,
+                             reload_current_config(loop->reload)->tls_auto_reload_ns / NS_PER_MS);
     reload_register(loop->reload, RELOAD_TLS,
-                    &(struct reloader){.what = "the TLS files",
-                                       .load = load,
-                                       .install = install,
-                                       .discard = discard,
+                    &(struct reloader){.description = "the TLS files",
+                                       .load = load_credentials_with_retry,
+                                       .install = install_credentials,
+                                       .discard = free_loaded_credentials,
                                        .ctx = r});
     log_certificate(r);
     return r;

@@ -76,7 +76,7 @@ void tls_error_set(struct tls_error *out, enum tls_cause cause, const char *text
     snprintf(out->text, sizeof out->text, "%s", text);
 }
 
-static void describe_wrong_name(SSL *ssl, struct tls_error *out)
+static void describe_hostname_mismatch(SSL *ssl, struct tls_error *out)
 {
     X509_VERIFY_PARAM *expected = SSL_get0_param(ssl);
     const char *host = X509_VERIFY_PARAM_get0_host(expected, 0);
@@ -90,7 +90,7 @@ static void describe_wrong_name(SSL *ssl, struct tls_error *out)
     OPENSSL_free(ip);
 }
 
-static void describe_certificate(SSL *ssl, struct tls_error *out)
+static void describe_verify_failure(SSL *ssl, struct tls_error *out)
 {
     const long result = SSL_get_verify_result(ssl);
 
@@ -98,18 +98,18 @@ static void describe_certificate(SSL *ssl, struct tls_error *out)
     snprintf(out->text, sizeof out->text, "the other side's certificate is invalid: %s",
              X509_verify_cert_error_string(result));
     if (result == X509_V_ERR_HOSTNAME_MISMATCH || result == X509_V_ERR_IP_ADDRESS_MISMATCH)
-        describe_wrong_name(ssl, out);
+        describe_hostname_mismatch(ssl, out);
     for (size_t i = 0; i < sizeof verify_texts / sizeof verify_texts[0]; i++)
         if (verify_texts[i].result == result)
             tls_error_set(out, TLS_CAUSE_CERTIFICATE, verify_texts[i].text);
 }
 
 /* Returns false if the code is not one for which there is a text. */
-static bool describe_code(SSL *ssl, unsigned long code, struct tls_error *out)
+static bool describe_openssl_error(SSL *ssl, unsigned long code, struct tls_error *out)
 {
     if (ERR_GET_LIB(code) != ERR_LIB_SSL) return false;
     if (ERR_GET_REASON(code) == SSL_R_CERTIFICATE_VERIFY_FAILED) {
-        describe_certificate(ssl, out);
+        describe_verify_failure(ssl, out);
         return true;
     }
     for (size_t i = 0; i < sizeof reason_texts / sizeof reason_texts[0]; i++) {
@@ -130,7 +130,7 @@ void tls_error_describe(SSL *ssl, struct tls_error *out)
              reason != NULL ? reason : "no details");
     if (code == 0) tls_error_set(out, TLS_CAUSE_UNFINISHED, "the other side closed the connection");
     /* The queue starts with the errors of lower layers, such as a signature check. */
-    while (code != 0 && !describe_code(ssl, code, out))
+    while (code != 0 && !describe_openssl_error(ssl, code, out))
         code = ERR_get_error();
     ERR_clear_error();
 }

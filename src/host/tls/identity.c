@@ -19,7 +19,7 @@ enum { CIPHER_LIST_MAX = 512 };
 
 /* Removes and returns the certificate that belongs to `key`, or returns NULL. That
  * certificate should come first, but chains are often concatenated in the wrong order. */
-static X509 *take_certificate_of(STACK_OF(X509) * all, const EVP_PKEY *key)
+static X509 *extract_certificate_for_key(STACK_OF(X509) * all, const EVP_PKEY *key)
 {
     for (int i = 0; i < sk_X509_num(all); i++) {
         const bool matches = X509_check_private_key(sk_X509_value(all, i), key) == 1;
@@ -36,18 +36,18 @@ bool tls_identity_load(struct tls_identity *out, const char *cert_file, const ch
     if (out->intermediates == NULL) return false;
     out->key = pem_key_read(key_file, passphrase, why);
     if (out->key == NULL) return false;
-    out->certificate = take_certificate_of(out->intermediates, out->key);
+    out->certificate = extract_certificate_for_key(out->intermediates, out->key);
     if (out->certificate == NULL)
-        return config_refuse(why,
-                             "the key in %.300s does not match the certificate %s in "
-                             "%.300s; replace the certificate and its key together",
-                             key_file, certificate_subject(sk_X509_value(out->intermediates, 0)).at,
-                             cert_file);
-    if (!certificate_is_current(out->certificate, cert_file, why)) return false;
+        return config_error_set(
+            why,
+            "the key in %.300s does not match the certificate %s in "
+            "%.300s; replace the certificate and its key together",
+            key_file, certificate_subject(sk_X509_value(out->intermediates, 0)).at, cert_file);
+    if (!certificate_check_dates(out->certificate, cert_file, why)) return false;
     out->expiry_s = certificate_expiry(out->certificate);
     for (int i = 0; i < sk_X509_num(out->intermediates); i++) {
         const X509 *c = sk_X509_value(out->intermediates, i);
-        if (!certificate_is_current(c, cert_file, why)) return false;
+        if (!certificate_check_dates(c, cert_file, why)) return false;
         if (certificate_expiry(c) < out->expiry_s) out->expiry_s = certificate_expiry(c);
     }
     return true;
@@ -63,13 +63,14 @@ void tls_identity_free(struct tls_identity *identity)
 /* ---- authorities ---- */
 
 /* Adds a certificate to the store. A self-signed certificate is its own authority. */
-static bool trust(struct tls_authorities *out, X509 *c, const char *file, struct config_error *why)
+static bool add_trusted_authority(struct tls_authorities *out, X509 *c, const char *file,
+                                  struct config_error *why)
 {
     if (X509_check_ca(c) == 0 && X509_self_signed(c, 0) != 1)
-        return config_refuse(why,
-                             "%.400s: the certificate %s is not an authority; use the "
-                             "certificate of its issuer, %s",
-                             file, certificate_subject(c).at, certificate_issuer(c).at);
+        return config_error_set(why,
+                                "%.400s: the certificate %s is not an authority; use the "
+                                "certificate of its issuer, %s",
+                                file, certificate_subject(c).at, certificate_issuer(c).at);
     if (X509_STORE_add_cert(out->store, c) != 1) exit_unless_allocated(NULL);
     if (certificate_expiry(c) < out->expiry_s) out->expiry_s = certificate_expiry(c);
     return true;
@@ -88,12 +89,12 @@ bool tls_authorities_load(struct tls_authorities *out, const char *file, struct 
     out->expiry_s = INT64_MAX;
     for (int i = sk_X509_num(out->all) - 1; i >= 0; i--) {
         X509 *c = sk_X509_value(out->all, i);
-        if (certificate_is_current(c, file, why)) any_is_current = true;
+        if (certificate_check_dates(c, file, why)) any_is_current = true;
         /* An authority that becomes valid later is kept, so that it needs no reload. */
         if (certificate_expiry(c) <= time(NULL)) {
             out->skipped = *why;
             X509_free(sk_X509_delete(out->all, i));
-        } else if (!trust(out, c, file, why)) {
+        } else if (!add_trusted_authority(out, c, file, why)) {
             return false;
         }
     }
@@ -144,7 +145,7 @@ static bool limit_ciphers(SSL_CTX *ctx)
  *
  * Sessions are never resumed. A resumed session skips the verification of certificates,
  * so a certificate could outlive its expiry time or the removal of its authority. */
-static bool set_options(SSL_CTX *ctx)
+static bool set_context_options(SSL_CTX *ctx)
 {
     SSL_CTX_set_options(ctx, SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_TICKET | SSL_OP_NO_COMPRESSION);
     SSL_CTX_set_session_cache_mode(ctx, SSL_SESS_CACHE_OFF);
@@ -156,7 +157,7 @@ static bool set_options(SSL_CTX *ctx)
                                       TLS1_3_VERSION);
 }
 
-static bool present(SSL_CTX *ctx, const struct tls_identity *identity)
+static bool use_identity_in_context(SSL_CTX *ctx, const struct tls_identity *identity)
 {
     if (SSL_CTX_use_cert_and_key(ctx, identity->certificate, identity->key, identity->intermediates,
                                  1) != 1)
@@ -175,10 +176,11 @@ SSL_CTX *tls_context_new(const SSL_METHOD *method, const struct tls_identity *id
 {
     ERR_clear_error();
     SSL_CTX *ctx = SSL_CTX_new(method);
-    const bool has_options = ctx != NULL && set_options(ctx);
+    const bool has_options = ctx != NULL && set_context_options(ctx);
 
     if (has_options && authorities->store != NULL) SSL_CTX_set1_cert_store(ctx, authorities->store);
-    const bool ok = has_options && (identity->key == NULL || present(ctx, identity));
+    const bool ok = has_options &&
+                    (identity->key == NULL || use_identity_in_context(ctx, identity));
     const char *reason = ERR_reason_error_string(ERR_get_error());
     ERR_clear_error();
     if (ok) return ctx;
@@ -186,11 +188,11 @@ SSL_CTX *tls_context_new(const SSL_METHOD *method, const struct tls_identity *id
     if (reason == NULL)
         reason = has_options ? "unknown error" : "no allowed version and cipher is secure enough";
     if (has_options)
-        config_refuse(why,
-                      "%.400s cannot be used: %s; use an ECDSA key or an RSA key of at "
-                      "least 2048 bits, signed with SHA-256 or stronger",
-                      cert_file, reason);
+        config_error_set(why,
+                         "%.400s cannot be used: %s; use an ECDSA key or an RSA key of at "
+                         "least 2048 bits, signed with SHA-256 or stronger",
+                         cert_file, reason);
     else
-        config_refuse(why, "cannot set up TLS: %s; check OpenSSL's configuration", reason);
+        config_error_set(why, "cannot set up TLS: %s; check OpenSSL's configuration", reason);
     return NULL;
 }

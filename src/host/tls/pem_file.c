@@ -20,7 +20,7 @@
 
 enum { LABEL_MAX = 64 };
 
-struct reader {
+struct pem_reader {
     const char *path;
     struct config_error *why;
     char *text; /* The decoded file, as a C string. */
@@ -35,16 +35,16 @@ struct reader {
 };
 
 /* Sets the error to the file's path and `cause`, and returns false. */
-static bool fail(struct reader *r, const char *cause)
+static bool set_pem_error(struct pem_reader *r, const char *cause)
 {
     r->failed = true;
     ERR_clear_error();
-    return config_refuse(r->why, "%.400s %s", r->path, cause);
+    return config_error_set(r->why, "%.400s %s", r->path, cause);
 }
 
 /* ---- the file ---- */
 
-static bool fail_errno(struct reader *r, int error)
+static bool set_pem_errno_error(struct pem_reader *r, int error)
 {
     struct stat st;
     char cause[256];
@@ -54,50 +54,51 @@ static bool fail_errno(struct reader *r, int error)
         snprintf(cause + len, sizeof cause - (size_t)len,
                  " (owner id %u, mode %04o; this process has user id %u)", (unsigned)st.st_uid,
                  (unsigned)(st.st_mode & 07777), (unsigned)geteuid());
-    return fail(r, cause);
+    return set_pem_error(r, cause);
 }
 
 /* Reads the open file into `raw`, which holds PEM_FILE_MAX + 1 bytes. */
-static bool read_regular(struct reader *r, int fd, uint8_t *raw, size_t *len)
+static bool read_regular_file(struct pem_reader *r, int fd, uint8_t *raw, size_t *len)
 {
     struct stat st;
 
-    if (fstat(fd, &st) != 0) return fail_errno(r, errno);
-    if (S_ISDIR(st.st_mode)) return fail(r, "is a directory; name a PEM file in it");
-    if (!S_ISREG(st.st_mode)) return fail(r, "is a pipe or a device; use a regular file");
+    if (fstat(fd, &st) != 0) return set_pem_errno_error(r, errno);
+    if (S_ISDIR(st.st_mode)) return set_pem_error(r, "is a directory; name a PEM file in it");
+    if (!S_ISREG(st.st_mode)) return set_pem_error(r, "is a pipe or a device; use a regular file");
     while (*len <= PEM_FILE_MAX) {
         const ssize_t n = read(fd, raw + *len, PEM_FILE_MAX + 1 - *len);
-        if (n == 0) return *len > 0 || fail(r, "is empty");
-        if (n < 0 && errno != EINTR) return fail_errno(r, errno);
+        if (n == 0) return *len > 0 || set_pem_error(r, "is empty");
+        if (n < 0 && errno != EINTR) return set_pem_errno_error(r, errno);
         if (n > 0) *len += (size_t)n;
     }
-    return fail(r, "is too large: at most 1 MB");
+    return set_pem_error(r, "is too large: at most 1 MB");
 }
 
-static bool decode(struct reader *r, struct bytes raw)
+static bool decode_pem_text(struct pem_reader *r, struct bytes raw)
 {
     size_t len = 0;
 
     if (raw.len > 1 && raw.at[0] == 0x30 && raw.at[1] >= 0x77 && raw.at[1] <= 0x83 &&
-        !plain_is_text(raw))
-        return fail(r, "is in a binary format such as DER or PKCS #12; convert it to PEM");
-    r->text_bytes = PLAIN_ROOM(raw.len) + 1;
+        !text_is_printable(raw))
+        return set_pem_error(r, "is in a binary format such as DER or PKCS #12; convert it to PEM");
+    r->text_bytes = TEXT_DECODED_BYTES_MAX(raw.len) + 1;
     r->rest = r->text = OPENSSL_zalloc(r->text_bytes);
     exit_unless_allocated(r->text);
-    return plain_decode(raw, (uint8_t *)r->text, &len) == NULL ||
-           fail(r, "is not a PEM file, or is half-written: it is not valid text");
+    return text_file_decode(raw, (uint8_t *)r->text, &len) == NULL ||
+           set_pem_error(r, "is not a PEM file, or is half-written: it is not valid text");
 }
 
 /* Reads the whole file. O_NONBLOCK keeps open() from waiting for the writer of a FIFO. */
-static bool reader_open(struct reader *r)
+static bool pem_reader_open(struct pem_reader *r)
 {
     const int fd = open(r->path, O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY);
     size_t len = 0;
 
-    if (fd < 0) return fail_errno(r, errno);
+    if (fd < 0) return set_pem_errno_error(r, errno);
     uint8_t *raw = OPENSSL_malloc(PEM_FILE_MAX + 1);
     exit_unless_allocated(raw);
-    const bool ok = read_regular(r, fd, raw, &len) && decode(r, (struct bytes){raw, len});
+    const bool ok = read_regular_file(r, fd, raw, &len) &&
+                    decode_pem_text(r, (struct bytes){raw, len});
     close(fd);
     OPENSSL_clear_free(raw, len);
     return ok;
@@ -105,47 +106,49 @@ static bool reader_open(struct reader *r)
 
 /* ---- blocks ---- */
 
-static bool fail_block(struct reader *r, const char *fault)
+static bool set_pem_block_error(struct pem_reader *r, const char *fault)
 {
     char cause[128];
 
     snprintf(cause, sizeof cause, "is half-written or corrupt: PEM block %u %s", r->n_blocks,
              fault);
-    return fail(r, cause);
+    return set_pem_error(r, cause);
 }
 
 /* Returns whether the last line of `text` is only the start of a BEGIN marker. */
-static bool ends_in_marker(const char *text)
+static bool ends_with_partial_marker(const char *text)
 {
     struct bytes rest = bytes_of_str(text), line, last = BYTES_OF("");
 
-    while (plain_line(&rest, &line))
-        if (plain_trim(line).len > 0) last = plain_trim(line);
+    while (text_next_line(&rest, &line))
+        if (text_trim(line).len > 0) last = text_trim(line);
     return last.len > 0 && last.len <= strlen(BEGIN) && memcmp(last.at, BEGIN, last.len) == 0;
 }
 
 /* Advances to the next block. Returns false at the end of the file and after an error. */
-static bool reader_next(struct reader *r)
+static bool pem_reader_next_block(struct pem_reader *r)
 {
     char end_marker[LABEL_MAX + sizeof END DASHES];
 
     if (r->failed) return false;
     const char *begin = strstr(r->rest, BEGIN), *end = strstr(r->rest, END);
     r->n_blocks++;
-    if (end != NULL && (begin == NULL || end < begin)) return fail_block(r, "has no BEGIN line");
-    if (begin == NULL) return ends_in_marker(r->rest) && fail_block(r, "is incomplete");
+    if (end != NULL && (begin == NULL || end < begin))
+        return set_pem_block_error(r, "has no BEGIN line");
+    if (begin == NULL)
+        return ends_with_partial_marker(r->rest) && set_pem_block_error(r, "is incomplete");
 
     const char *label = begin + strlen(BEGIN);
     const size_t label_len = strcspn(label, "-\r\n");
     if (label_len >= LABEL_MAX || strncmp(label + label_len, DASHES, strlen(DASHES)) != 0)
-        return fail_block(r, "is incomplete");
+        return set_pem_block_error(r, "is incomplete");
     snprintf(r->label, sizeof r->label, "%.*s", (int)label_len, label);
     snprintf(end_marker, sizeof end_marker, END "%s" DASHES, r->label);
 
     const char *body = label + label_len + strlen(DASHES);
     end = strstr(body, DASHES);
     if (end == NULL || strncmp(end, end_marker, strlen(end_marker)) != 0)
-        return fail_block(r, "has no END line");
+        return set_pem_block_error(r, "has no END line");
     r->body = (struct bytes){(const uint8_t *)body, (size_t)(end - body)};
     r->rest = end + strlen(end_marker);
     return true;
@@ -153,7 +156,7 @@ static bool reader_next(struct reader *r)
 
 /* Returns the current block in the strict layout that OpenSSL reads. An empty line is
  * kept only after the headers of an encrypted key. */
-static BIO *clean_block(const struct reader *r)
+static BIO *normalize_pem_block(const struct pem_reader *r)
 {
     BIO *out = BIO_new(BIO_s_secmem());
     struct bytes rest = r->body, line;
@@ -161,8 +164,8 @@ static BIO *clean_block(const struct reader *r)
 
     exit_unless_allocated(out);
     BIO_printf(out, BEGIN "%s" DASHES "\n", r->label);
-    while (plain_line(&rest, &line)) {
-        line = plain_trim(line);
+    while (text_next_line(&rest, &line)) {
+        line = text_trim(line);
         if (line.len == 0) continue;
         const bool is_header = memchr(line.at, ':', line.len) != NULL;
         if (after_header && !is_header) BIO_puts(out, "\n");
@@ -174,7 +177,7 @@ static BIO *clean_block(const struct reader *r)
     return out;
 }
 
-static bool label_ends_with(const struct reader *r, const char *suffix)
+static bool label_ends_with(const struct pem_reader *r, const char *suffix)
 {
     const size_t len = strlen(r->label), n = strlen(suffix);
 
@@ -189,7 +192,7 @@ struct passphrase {
 };
 
 /* Supplies the passphrase to OpenSSL, which would otherwise prompt on the terminal. */
-static int give_passphrase(char *out, int out_bytes, int is_writing, void *ctx)
+static int passphrase_callback(char *out, int out_bytes, int is_writing, void *ctx)
 {
     struct passphrase *p = ctx;
     const size_t len = p->text != NULL ? strlen(p->text) : 0;
@@ -201,34 +204,34 @@ static int give_passphrase(char *out, int out_bytes, int is_writing, void *ctx)
     return (int)len;
 }
 
-static void add_certificate(struct reader *r, STACK_OF(X509) * all)
+static void parse_and_add_certificate(struct pem_reader *r, STACK_OF(X509) * all)
 {
-    BIO *block = clean_block(r);
-    X509 *certificate = PEM_read_bio_X509_AUX(block, NULL, give_passphrase,
+    BIO *block = normalize_pem_block(r);
+    X509 *certificate = PEM_read_bio_X509_AUX(block, NULL, passphrase_callback,
                                               &(struct passphrase){0});
 
     BIO_free(block);
     if (certificate == NULL)
-        fail_block(r, "is not a valid certificate");
+        set_pem_block_error(r, "is not a valid certificate");
     else if (sk_X509_push(all, certificate) == 0)
         exit_unless_allocated(NULL);
 }
 
 STACK_OF(X509) * pem_certificates_read(const char *path, struct config_error *why)
 {
-    struct reader r = {.path = path, .why = why};
+    struct pem_reader r = {.path = path, .why = why};
     STACK_OF(X509) *all = sk_X509_new_null();
 
     exit_unless_allocated(all);
-    reader_open(&r);
-    while (reader_next(&r)) {
-        if (label_ends_with(&r, "CERTIFICATE")) add_certificate(&r, all);
+    pem_reader_open(&r);
+    while (pem_reader_next_block(&r)) {
+        if (label_ends_with(&r, "CERTIFICATE")) parse_and_add_certificate(&r, all);
         /* Ignoring the list would accept certificates that the operator has revoked. */
         if (label_ends_with(&r, "CRL"))
-            fail(&r, "contains a revocation list, which sennit does not support");
+            set_pem_error(&r, "contains a revocation list, which sennit does not support");
     }
     if (!r.failed && sk_X509_num(all) == 0)
-        fail(&r, "contains no certificate (no line " BEGIN "CERTIFICATE" DASHES ")");
+        set_pem_error(&r, "contains no certificate (no line " BEGIN "CERTIFICATE" DASHES ")");
     OPENSSL_clear_free(r.text, r.text_bytes);
     if (!r.failed) return all;
     pem_certificates_free(all);
@@ -240,34 +243,34 @@ void pem_certificates_free(STACK_OF(X509) * certificates)
     sk_X509_pop_free(certificates, X509_free);
 }
 
-static EVP_PKEY *parse_key(struct reader *r, const char *text)
+static EVP_PKEY *parse_private_key(struct pem_reader *r, const char *text)
 {
     struct passphrase passphrase = {.text = text};
-    BIO *block = clean_block(r);
-    EVP_PKEY *key = PEM_read_bio_PrivateKey(block, NULL, give_passphrase, &passphrase);
+    BIO *block = normalize_pem_block(r);
+    EVP_PKEY *key = PEM_read_bio_PrivateKey(block, NULL, passphrase_callback, &passphrase);
 
     BIO_free(block);
     if (key != NULL) return key;
     if (!passphrase.was_needed)
-        fail_block(r, "is not a valid private key for TLS");
+        set_pem_block_error(r, "is not a valid private key for TLS");
     else if (text == NULL)
-        fail(r, "has an encrypted key; decrypt it with `openssl pkey`");
+        set_pem_error(r, "has an encrypted key; decrypt it with `openssl pkey`");
     else if (text[0] == 0)
-        fail(r, "has an encrypted key; set tls-key-file-pass");
+        set_pem_error(r, "has an encrypted key; set tls-key-file-pass");
     else
-        fail(r, "cannot be decrypted: tls-key-file-pass is not the key's passphrase");
+        set_pem_error(r, "cannot be decrypted: tls-key-file-pass is not the key's passphrase");
     return NULL;
 }
 
 EVP_PKEY *pem_key_read(const char *path, const char *passphrase, struct config_error *why)
 {
-    struct reader r = {.path = path, .why = why};
+    struct pem_reader r = {.path = path, .why = why};
     EVP_PKEY *key = NULL;
 
-    reader_open(&r);
-    while (key == NULL && reader_next(&r))
-        if (label_ends_with(&r, "PRIVATE KEY")) key = parse_key(&r, passphrase);
-    if (!r.failed && key == NULL) fail(&r, "contains no private key");
+    pem_reader_open(&r);
+    while (key == NULL && pem_reader_next_block(&r))
+        if (label_ends_with(&r, "PRIVATE KEY")) key = parse_private_key(&r, passphrase);
+    if (!r.failed && key == NULL) set_pem_error(&r, "contains no private key");
     OPENSSL_clear_free(r.text, r.text_bytes);
     return key;
 }

@@ -32,7 +32,7 @@ struct tls_session {
 
 /* ---- the BIO ---- */
 
-static int bio_read(BIO *bio, char *to, size_t room, size_t *len)
+static int bio_read(BIO *bio, char *to, size_t capacity, size_t *len)
 {
     struct bytes *in = ((struct tls_session *)BIO_get_data(bio))->in;
 
@@ -42,14 +42,14 @@ static int bio_read(BIO *bio, char *to, size_t room, size_t *len)
         BIO_set_retry_read(bio);
         return 0;
     }
-    *len = in->len < room ? in->len : room;
+    *len = in->len < capacity ? in->len : capacity;
     memcpy(to, in->at, *len);
     in->at += *len;
     in->len -= *len;
     return 1;
 }
 
-static void append(struct tls_output *out, const void *from, size_t len)
+static void tls_output_append(struct tls_output *out, const void *from, size_t len)
 {
     if (len > out->cap - out->len) {
         out->cap = out->len + len > 2 * out->cap ? out->len + len : 2 * out->cap;
@@ -62,7 +62,7 @@ static void append(struct tls_output *out, const void *from, size_t len)
 
 static int bio_write(BIO *bio, const char *from, size_t len, size_t *written)
 {
-    append(((struct tls_session *)BIO_get_data(bio))->out, from, len);
+    tls_output_append(((struct tls_session *)BIO_get_data(bio))->out, from, len);
     *written = len;
     return 1;
 }
@@ -118,7 +118,7 @@ struct tls_session *tls_session_accept(SSL_CTX *context)
     return s;
 }
 
-static bool expect_host(SSL *ssl, const char *host)
+static bool set_expected_host(SSL *ssl, const char *host)
 {
     X509_VERIFY_PARAM *expected = SSL_get0_param(ssl);
     char name[DNS_NAME_MAX + 1];
@@ -143,7 +143,7 @@ struct tls_session *tls_session_connect(SSL_CTX *context, const char *host)
     struct tls_session *s = session_new(context);
 
     SSL_set_connect_state(s->ssl);
-    if (expect_host(s->ssl, host)) return s;
+    if (set_expected_host(s->ssl, host)) return s;
     tls_session_free(s);
     return NULL;
 }
@@ -158,7 +158,7 @@ void tls_session_free(struct tls_session *s)
 
 /* ---- transferring data ---- */
 
-static void begin_call(struct tls_session *s, struct bytes *in, struct tls_output *out)
+static void set_call_buffers(struct tls_session *s, struct bytes *in, struct tls_output *out)
 {
     s->in = in;
     s->out = out;
@@ -167,7 +167,7 @@ static void begin_call(struct tls_session *s, struct bytes *in, struct tls_outpu
 }
 
 /* Interprets the return value of a handshake or read that did not succeed. */
-static enum tls_result result_of(struct tls_session *s, int returned, struct tls_io *io)
+static enum tls_result translate_ssl_result(struct tls_session *s, int returned, struct tls_io *io)
 {
     const int error = SSL_get_error(s->ssl, returned);
 
@@ -182,45 +182,45 @@ enum tls_result tls_session_handshake(struct tls_session *s, struct tls_io *io)
 {
     enum tls_result result;
 
-    begin_call(s, &io->in, io->out);
+    set_call_buffers(s, &io->in, io->out);
     do {
         const int returned = SSL_do_handshake(s->ssl);
-        result = returned == 1 ? TLS_OK : result_of(s, returned, io);
+        result = returned == 1 ? TLS_OK : translate_ssl_result(s, returned, io);
     } while (result == TLS_NEEDS_INPUT && io->in.len > 0);
     return result;
 }
 
-static enum tls_result read_records(struct tls_session *s, struct tls_io *io, uint8_t *at,
-                                    size_t room, size_t *len)
+static enum tls_result decrypt_records(struct tls_session *s, struct tls_io *io, uint8_t *at,
+                                       size_t capacity, size_t *len)
 {
     while (io->in.len > 0 || SSL_pending(s->ssl) > 0) {
-        size_t got = 0;
+        size_t n_read = 0;
 
-        if (*len == room) return TLS_OK;
-        if (SSL_read_ex(s->ssl, at + *len, room - *len, &got) != 1) {
-            const enum tls_result result = result_of(s, 0, io);
+        if (*len == capacity) return TLS_OK;
+        if (SSL_read_ex(s->ssl, at + *len, capacity - *len, &n_read) != 1) {
+            const enum tls_result result = translate_ssl_result(s, 0, io);
             /* OpenSSL may return early after a record that holds no data. */
             if (result != TLS_NEEDS_INPUT || io->in.len == 0) return result;
         }
-        *len += got;
+        *len += n_read;
     }
     return TLS_NEEDS_INPUT;
 }
 
-static void release_deferred(struct tls_session *s, struct tls_output *out)
+static void flush_deferred_output(struct tls_session *s, struct tls_output *out)
 {
     if (s->deferred.at == NULL) return;
-    append(out, s->deferred.at, s->deferred.len);
+    tls_output_append(out, s->deferred.at, s->deferred.len);
     free(s->deferred.at);
     s->deferred = (struct tls_output){0};
 }
 
-enum tls_result tls_session_read(struct tls_session *s, struct tls_io *io, uint8_t *at, size_t room,
-                                 size_t *len)
+enum tls_result tls_session_read(struct tls_session *s, struct tls_io *io, uint8_t *at,
+                                 size_t capacity, size_t *len)
 {
     *len = 0;
-    begin_call(s, &io->in, &s->deferred);
-    enum tls_result result = read_records(s, io, at, room, len);
+    set_call_buffers(s, &io->in, &s->deferred);
+    enum tls_result result = decrypt_records(s, io, at, capacity, len);
 
     if (result != TLS_FAILED && s->deferred.len > 0) {
         /* In TLS 1.2, OpenSSL writes during a read only to decline a renegotiation. The
@@ -235,7 +235,7 @@ enum tls_result tls_session_read(struct tls_session *s, struct tls_io *io, uint8
         s->has_ended = true;
         result = TLS_FAILED;
     }
-    if (result == TLS_FAILED) release_deferred(s, io->out);
+    if (result == TLS_FAILED) flush_deferred_output(s, io->out);
     return result;
 }
 
@@ -243,8 +243,8 @@ bool tls_session_write(struct tls_session *s, struct bytes plain, struct tls_out
 {
     size_t written = 0;
 
-    begin_call(s, NULL, out);
-    release_deferred(s, out);
+    set_call_buffers(s, NULL, out);
+    flush_deferred_output(s, out);
     if (!s->has_ended && plain.len > 0)
         s->has_ended = SSL_write_ex(s->ssl, plain.at, plain.len, &written) != 1 ||
                        written != plain.len;
@@ -253,8 +253,8 @@ bool tls_session_write(struct tls_session *s, struct bytes plain, struct tls_out
 
 void tls_session_close(struct tls_session *s, struct tls_output *out)
 {
-    begin_call(s, NULL, out);
-    release_deferred(s, out);
+    set_call_buffers(s, NULL, out);
+    flush_deferred_output(s, out);
     if (!s->has_ended && SSL_is_init_finished(s->ssl)) (void)SSL_shutdown(s->ssl);
     s->has_ended = true;
 }
@@ -275,12 +275,12 @@ static const X509 *verified_certificate(const struct tls_session *s)
     return SSL_get_verify_result(s->ssl) == X509_V_OK ? SSL_get0_peer_certificate(s->ssl) : NULL;
 }
 
-bool tls_session_lacks_certificate(const struct tls_session *s)
+bool tls_session_is_missing_certificate(const struct tls_session *s)
 {
     return (SSL_get_verify_mode(s->ssl) & SSL_VERIFY_PEER) != 0 && verified_certificate(s) == NULL;
 }
 
-static size_t copy_name(const ASN1_STRING *name, uint8_t *out, size_t cap)
+static size_t copy_name_as_utf8(const ASN1_STRING *name, uint8_t *out, size_t cap)
 {
     uint8_t *text = NULL;
     const int converted = ASN1_STRING_to_UTF8(&text, name);
@@ -300,7 +300,7 @@ size_t tls_session_common_name(const struct tls_session *s, uint8_t *out, size_t
     const X509_NAME *subject = X509_get_subject_name(certificate);
     const int at = X509_NAME_get_index_by_NID(subject, NID_commonName, -1);
     if (at < 0 || X509_NAME_get_index_by_NID(subject, NID_commonName, at) >= 0) return 0;
-    return copy_name(X509_NAME_ENTRY_get_data(X509_NAME_get_entry(subject, at)), out, cap);
+    return copy_name_as_utf8(X509_NAME_ENTRY_get_data(X509_NAME_get_entry(subject, at)), out, cap);
 }
 
 size_t tls_session_uri(const struct tls_session *s, uint8_t *out, size_t cap)
@@ -317,7 +317,7 @@ size_t tls_session_uri(const struct tls_session *s, uint8_t *out, size_t cap)
         uri = name->d.uniformResourceIdentifier;
         n_uris++;
     }
-    const size_t len = n_uris == 1 ? copy_name(uri, out, cap) : 0;
+    const size_t len = n_uris == 1 ? copy_name_as_utf8(uri, out, cap) : 0;
     GENERAL_NAMES_free(names);
     return len;
 }

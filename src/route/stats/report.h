@@ -12,7 +12,8 @@
  *               gather_is_complete() ◄── rows ── gather_on_report()
  *                  └─► each client's gather_reply_fn writes its reply
  *
- *      gather_start_for_client(s, client_ctx, REPORT_GET_DIGESTS, keyspace->id, digest_reply);
+ *      gather_start_for_client(s, client_ctx, REPORT_GET_DIGESTS, keyspace->id,
+ *      reply_keyspace_digest);
  *
  * Only one gather per kind and keyspace runs at a time. A client that asks meanwhile
  * waits for the next gather, and shares it with all clients that ask before it begins. So
@@ -160,8 +161,8 @@ void gather_start_for_client(struct server *s, struct client_ctx *c, enum report
 /* Asks all servers for the status of their replicas, and then calls `reply` to write the
  * reply to client `c`. The command's optional last argument names the keyspace; the
  * default is all keyspaces. */
-void admin_ask_replicas(struct server *s, struct client_ctx *c, const struct bytes *args,
-                        uint32_t n_args, gather_reply_fn *reply);
+void admin_query_replicas(struct server *s, struct client_ctx *c, const struct bytes *args,
+                          uint32_t n_args, gather_reply_fn *reply);
 /* Asks all servers for a report of kind `kind` on `keyspace`, for the server's own use.
  * The caller polls the returned object with gather_is_complete(), reads the result and calls
  * gather_release(). */

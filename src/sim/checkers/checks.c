@@ -40,7 +40,7 @@ const struct machine *checks_machine_of(const struct world *w, struct server_id 
 {
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
-        if (m->process != NULL && server_self(m->process->server).v == id.v) return m;
+        if (m->process != NULL && server_get_id(m->process->server).v == id.v) return m;
     }
     return NULL;
 }
@@ -89,7 +89,7 @@ void checks_log_line(struct world *w, uint32_t machine, const char *text)
 static void check_level(struct world *w, uint32_t machine)
 {
     struct checks *c = w->checks;
-    const uint32_t level = server_feature(w->machines[machine].process->server);
+    const uint32_t level = server_feature_level(w->machines[machine].process->server);
 
     if (level <= c->level) return;
     w->report.marks[MARK_raised] += c->level != 0;
@@ -108,7 +108,7 @@ static void check_level(struct world *w, uint32_t machine)
 
 static void check_identity(struct world *w, uint32_t machine)
 {
-    const struct server_id self = server_self(w->machines[machine].process->server);
+    const struct server_id self = server_get_id(w->machines[machine].process->server);
     struct server_id *ids = w->checks->ids;
 
     if (self.v == ids[machine].v) return;
@@ -196,7 +196,7 @@ void checks_after_iteration(struct world *w, uint32_t machine)
     recycled_wal_check(w, machine);
     reshard_check_iteration(w, m);
     for (uint32_t i = 0;;) {
-        struct shard *s = server_shard(m->process->server, &i);
+        struct shard *s = server_next_replica(m->process->server, &i);
         if (s == NULL) break;
         check_totals(w, m, s);
         if (shard_is_leaderless(s)) hmap_put(&c->leaderless_groups, shard_group(s).v, c);
@@ -207,6 +207,6 @@ void checks_after_iteration(struct world *w, uint32_t machine)
     paxos_members_check_switch(w, machine);
     check_level(w, machine);
     if (c->turns[machine]++ % VERIFY_EVERY == 0 && m->process->ready)
-        server_verify(m->process->server);
+        server_check_invariants(m->process->server);
     check_identity(w, machine);
 }

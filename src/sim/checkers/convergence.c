@@ -55,7 +55,7 @@ static bool strangers_gone(struct world *w, struct group_id group, const struct 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
         if (world_replica(m, group) == NULL ||
-            raft_members_contains(&leader->config, server_self(m->process->server)))
+            raft_members_contains(&leader->config, server_get_id(m->process->server)))
             continue;
         return tell(why, "group %u: %s still has a replica that should be removed", group.v,
                     m->name);
@@ -157,9 +157,9 @@ static bool level_converged(const struct world *w, struct buf *why)
             spoken = w->machines[i].feature;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
-        if (!m->started || server_feature(m->process->server) == spoken) continue;
+        if (!m->started || server_feature_level(m->process->server) == spoken) continue;
         return tell(why, "all servers support feature level %u, but %s is at level %u", spoken,
-                    m->name, server_feature(m->process->server));
+                    m->name, server_feature_level(m->process->server));
     }
     return true;
 }
@@ -170,7 +170,7 @@ static bool has_corrupt_site_log(const struct machine *m)
 {
     const struct shard *s;
 
-    for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;)
+    for (uint32_t at = 0; (s = server_next_replica(m->process->server, &at)) != NULL;)
         if (shard_is_leaderless(s) && (raft_is_corrupt(shard_raft(s)) || shard_is_recovering(s)))
             return true;
     return false;
@@ -185,10 +185,11 @@ bool checks_converged(struct world *w, struct buf *why)
         if (!m->started) continue;
         if (m->process == NULL) return tell(why, "%s is down", m->name);
         if (!m->process->ready) return tell(why, "%s is not ready", m->name);
-        if (server_self(m->process->server).v == 0) return tell(why, "%s has not joined", m->name);
+        if (server_get_id(m->process->server).v == 0)
+            return tell(why, "%s has not joined", m->name);
         if (has_corrupt_site_log(m))
             return tell(why, "%s has not repaired a replica with a corrupt log", m->name);
-        if (server_unsettled(m->process->server))
+        if (server_has_keyspace_change(m->process->server))
             return tell(why, "%s sees a keyspace whose creation or removal is unfinished", m->name);
     }
     if (c->n_groups < 2) return tell(why, "no shard has been seen yet");

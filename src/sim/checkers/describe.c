@@ -38,10 +38,10 @@ void checks_describe(struct world *w, struct buf *out)
             buf_putf(out, "  %s is down\n", m->name);
             continue;
         }
-        buf_putf(out, "  %s is server %" PRIu32 "%s\n", m->name, server_self(m->process->server).v,
-                 m->process->ready ? ", ready" : "");
+        buf_putf(out, "  %s is server %" PRIu32 "%s\n", m->name,
+                 server_get_id(m->process->server).v, m->process->ready ? ", ready" : "");
         for (uint32_t k = 0;;) {
-            const struct shard *s = server_shard(m->process->server, &k);
+            const struct shard *s = server_next_replica(m->process->server, &k);
             if (s == NULL) break;
             tell_replica(out, m, s);
         }

@@ -342,7 +342,7 @@ void eviction_check_inspect(struct eviction_check *c, const struct machine *m)
     /* In a plan with this checker, the operator reshards either only "own", or never "own". */
     const char *resharded = c->world->plan->reshard.keyspaces[0];
     const bool is_resharded = resharded != NULL && strcmp(resharded, "own") == 0;
-    for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;) {
+    for (uint32_t at = 0; (s = server_next_replica(m->process->server, &at)) != NULL;) {
         const struct meta_keyspace *k = keyspace_of_group(meta, shard_group(s));
         if (k != NULL && meta_is_former_shard(meta_shard(meta, shard_group(s))))
             retire(c, shard_group(s));

@@ -41,7 +41,7 @@ static const struct paxos *member(const struct world *w, struct server_id id)
 {
     for (const struct machine *m = w->machines; m < w->machines + w->plan->machines; m++) {
         const struct shard *s = acceptor_of(m);
-        if (s != NULL && s->is_ready && server_self(m->process->server).v == id.v)
+        if (s != NULL && s->is_ready && server_get_id(m->process->server).v == id.v)
             return s->acceptor->core;
     }
     return NULL;

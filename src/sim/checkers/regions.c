@@ -174,7 +174,7 @@ static bool region_is_placed(const struct world *w, const struct placement *v, c
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
         if (strcmp(m->region, region) != 0) continue;
-        const struct server_id id = server_self(m->process->server);
+        const struct server_id id = server_get_id(m->process->server);
         active += meta_server(v->meta, id)->state == SERVER_ACTIVE;
         replicas += world_replica(m, v->shard->group) != NULL;
         if (votes(v->shard, id) && !may_vote(v->policy, region)) return false;
@@ -191,7 +191,7 @@ static bool has_right_clock(struct world *w, const struct placement *v, const ch
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
-        const struct server_id id = server_self(m->process->server);
+        const struct server_id id = server_get_id(m->process->server);
         if (strcmp(m->region, region) == 0 && votes(v->shard, id) &&
             (leader < 0 || !clock_sync_is_skewed(w->machines[leader].process->server, id)))
             return true;

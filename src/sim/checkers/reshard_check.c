@@ -372,7 +372,7 @@ void reshard_check_iteration(struct world *w, const struct machine *m)
         follow_metadata(c, &m->process->server->meta);
         follow_drops(c, &m->process->server->meta);
     }
-    for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;)
+    for (uint32_t at = 0; (s = server_next_replica(m->process->server, &at)) != NULL;)
         check_replica(c, m, s);
     c->wal_synced[m->index] = wal_durable_lsn(m->process->server->wal);
     reshard_faults_inspect(m, &c->record);
@@ -438,7 +438,7 @@ static bool is_clean(const struct machine *m, struct buf *why)
                  reshard_phase_name(meta->reshard.phase), meta->reshard.attempt);
         return false;
     }
-    for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;) {
+    for (uint32_t at = 0; (s = server_next_replica(m->process->server, &at)) != NULL;) {
         const struct meta_shard *record = meta_shard(meta, shard_group(s));
         if (shard_group(s).v == META_GROUP) continue;
         if (record == NULL ||

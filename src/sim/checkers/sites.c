@@ -332,7 +332,7 @@ static void take(struct sites *s, uint32_t machine, const struct raft_entry *e, 
                    ", but a different write has the "
                    "same dot (Y2)",
                    machine + 1, c.n, id);
-    if (!same && id >> 32 != server_self(server).v)
+    if (!same && id >> 32 != server_get_id(server).v)
         world_fail(s->world,
                    "s%" PRIu32 " has write %" PRIu32 " of %" PRIx64
                    ", which that writer does not have (Y2)",

@@ -21,7 +21,7 @@ static bool is_healthy_now(const struct world *w)
 void stalls_charged(struct machine *m)
 {
     struct process *l = m->process;
-    const struct shard_work_budget *work = server_work(l->server);
+    const struct shard_work_budget *work = server_work_counters(l->server);
     const uint64_t applied = work->applied - l->checked.applied;
     const uint64_t emitted = work->emitted - l->checked.emitted;
 
@@ -110,14 +110,14 @@ void stalls_after_iteration(struct machine *m)
     const bool is_overdue = w->time.now_ns > w->hung_since_ns + REPLACED_WITHIN_MS * NS_PER_MS;
     w->report.marks[MARK_hung] += is_overdue;
     uint32_t at = 0;
-    for (struct shard *s; (s = server_shard(m->process->server, &at)) != NULL;) {
+    for (struct shard *s; (s = server_next_replica(m->process->server, &at)) != NULL;) {
         const struct raft_info info = shard_raft_status(s);
         check_checkpoint(m, s);
         w->report.marks[MARK_apply_steps] += shard_has_partial_entry(s);
         if (is_healthy_now(w) && info.role == RAFT_PRECANDIDATE)
             world_fail(w, "%s starts an election of shard %u in a healthy cluster (ST1)", m->name,
                        shard_group(s).v);
-        if (is_overdue && info.leader.v == server_self(hung->process->server).v)
+        if (is_overdue && info.leader.v == server_get_id(hung->process->server).v)
             world_fail(w, "%s still follows the hung server %s in shard %u (ST3)", m->name,
                        hung->name, shard_group(s).v);
     }

@@ -239,7 +239,7 @@ bool trees_audit(struct world *w, struct hmap *states, struct bytes expiring_key
             tidy = false;
             continue;
         }
-        for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;) {
+        for (uint32_t at = 0; (s = server_next_replica(m->process->server, &at)) != NULL;) {
             /* A former shard has deleted all its pages, but not the list of dead trees. */
             const bool is_former = shard_reshard_final_index(s).v != 0;
             tidy &= !reshard_is_importing(w, s) && (audit(m, s, states) || is_former) &&

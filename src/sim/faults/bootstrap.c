@@ -56,7 +56,7 @@ static void on_init(void *ctx, uint64_t unused, uint64_t unused_too)
         if (m->process == NULL || m->paused > 0 || prng_chance(&run->prng, 400)) continue;
         world_log(w, "---- SERVER INIT on %s", m->name);
         run->init_was_sent = true;
-        server_time(m->process->server, world_instant(m), world_wall(m));
+        server_set_time(m->process->server, world_instant(m), world_wall(m));
         bootstrap_request_init(m->process->server);
         world_wake(m);
     }

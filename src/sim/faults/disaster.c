@@ -148,7 +148,7 @@ static struct shard *next_destination(const struct machine *m, struct shard *sou
     const uint64_t round = cleanup_round(meta, source);
     struct shard *s;
 
-    while (round != 0 && (s = server_shard(m->process->server, at)) != NULL)
+    while (round != 0 && (s = server_next_replica(m->process->server, at)) != NULL)
         if (meta_reshard_role(meta, shard_group(s)) == RESHARD_ROLE_DESTINATION &&
             shard_reshard_last_end_round(s, shard_group(source)) == round)
             return s;
@@ -183,7 +183,7 @@ static bool note_survived(struct world *w, const struct machine *m)
     const struct meta *meta = &m->process->server->meta;
     struct shard *s;
 
-    for (uint32_t i = 0; (s = server_shard(m->process->server, &i)) != NULL;)
+    for (uint32_t i = 0; (s = server_next_replica(m->process->server, &i)) != NULL;)
         if (!may_be_told(s)) return false;
     const uint32_t moved = note_missed_cutover(w, m);
     for (uint32_t i = 0; i < meta->n_shards; i++) {
@@ -312,7 +312,7 @@ static void check_destinations_kept(struct machine *m)
 {
     struct shard *source;
 
-    for (uint32_t i = 0; (source = server_shard(m->process->server, &i)) != NULL;) {
+    for (uint32_t i = 0; (source = server_next_replica(m->process->server, &i)) != NULL;) {
         uint32_t at = 0;
         if (next_destination(m, source, &at) != NULL)
             world_fail(m->world, "sennit recover drops the only copy of the keys of group %u",
@@ -326,7 +326,7 @@ static void check_closed_prefixes(struct machine *m)
     const struct server *server = m->process->server;
     struct shard *s;
 
-    for (uint32_t i = 0; (s = server_shard(server, &i)) != NULL;) {
+    for (uint32_t i = 0; (s = server_next_replica(server, &i)) != NULL;) {
         struct key_position place = {0};
         struct shard_closed_prefix closed;
         struct bytes name;

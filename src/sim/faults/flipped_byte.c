@@ -60,7 +60,7 @@ static bool is_repaired(const struct machine *m)
 
     if (m->process == NULL || !m->process->ready || kv_memory_has_corrupt_range(m->kv))
         return false;
-    for (uint32_t at = 0; (s = server_shard(m->process->server, &at)) != NULL;)
+    for (uint32_t at = 0; (s = server_next_replica(m->process->server, &at)) != NULL;)
         if (shard_is_corrupt(s)) return false;
     return count_records(m, 0).changed == 0;
 }

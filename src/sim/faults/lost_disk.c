@@ -54,7 +54,7 @@ static bool one_may_go(struct world *w)
         const struct process *l = w->machines[i].process;
         if (l == NULL || !l->ready) continue;
         const struct shard *s;
-        for (uint32_t k = 0; (s = server_shard(l->server, &k)) != NULL;) {
+        for (uint32_t k = 0; (s = server_next_replica(l->server, &k)) != NULL;) {
             if (shard_is_acceptor(s) && !is_agreed(w, s)) return false;
             /* Skip MODE multi shards, which need no majority. A lost disk there loses
              * only the writes that no other replica has. */
@@ -140,7 +140,7 @@ static void replace_founder(struct world *w, const struct machine *lost)
 
 static void give_up_server(struct world *w, struct machine *m)
 {
-    m->lost_id = server_self(m->process->server);
+    m->lost_id = server_get_id(m->process->server);
     w->disks_lost++;
     w->report.marks[MARK_power_cuts]++;
     world_kill(w, m->index, true);

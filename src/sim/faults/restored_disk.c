@@ -59,12 +59,12 @@ static int copy_keys(struct kv_job *job, struct kv_txn *txn)
 static bool votes(const struct machine *m)
 {
     for (uint32_t i = 0;;) {
-        const struct shard *s = server_shard(m->process->server, &i);
+        const struct shard *s = server_next_replica(m->process->server, &i);
         if (s == NULL) return false;
         if (shard_is_leaderless(s)) continue;
         const struct raft_info info = shard_raft_status(s);
         for (uint32_t k = 0; k < info.config.n_voters; k++)
-            if (info.config.voters[k].v == server_self(m->process->server).v) return true;
+            if (info.config.voters[k].v == server_get_id(m->process->server).v) return true;
     }
 }
 

@@ -32,7 +32,7 @@ static void visit_replicas(struct census *c, visit_fn *visit)
         const struct machine *m = &c->world->machines[i];
         uint32_t at = 0;
         for (struct shard *s;
-             m->process != NULL && (s = server_shard(m->process->server, &at)) != NULL;)
+             m->process != NULL && (s = server_next_replica(m->process->server, &at)) != NULL;)
             if (shard_group(s).v < c->n_shards) visit(c, m, s);
     }
 }
@@ -58,7 +58,7 @@ static void note_voter(struct census *c, const struct machine *m, struct shard *
                         info.leader.v != 0 && !info.needs_repair &&
                         info.applied.v + LAG_ENTRIES >= shard->info.commit.v &&
                         raft_members_has_voter(&shard->info.config,
-                                               server_self(m->process->server));
+                                               server_get_id(m->process->server));
 }
 
 struct machine *census_meta_leader(struct world *w)
@@ -134,7 +134,7 @@ static const char *flaw_of_metadata(struct world *w, const struct server *leader
     }
     for (uint32_t i = 0; i < leader->meta.n_shards; i++)
         if (!leader->meta.shards[i]->settled) return "a shard is not settled";
-    return server_unsettled(leader) ? "a keyspace is being created" : NULL;
+    return server_has_keyspace_change(leader) ? "a keyspace is being created" : NULL;
 }
 
 static bool are_connected(const struct world *w)
@@ -143,11 +143,12 @@ static bool are_connected(const struct world *w)
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < w->plan->machines; i++)
-        if (w->machines[i].process != NULL) ids[n++] = server_self(w->machines[i].process->server);
+        if (w->machines[i].process != NULL)
+            ids[n++] = server_get_id(w->machines[i].process->server);
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct process *l = w->machines[i].process;
         for (uint32_t k = 0; l != NULL && k < n; k++)
-            if (ids[k].v != server_self(l->server).v && !peer_is_reachable(l->server, ids[k]))
+            if (ids[k].v != server_get_id(l->server).v && !peer_is_reachable(l->server, ids[k]))
                 return false;
     }
     return true;
@@ -171,7 +172,7 @@ bool census_is_idle(struct world *w)
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct process *l = w->machines[i].process;
         uint32_t at = 0;
-        for (struct shard *s; l != NULL && (s = server_shard(l->server, &at)) != NULL;)
+        for (struct shard *s; l != NULL && (s = server_next_replica(l->server, &at)) != NULL;)
             if (!shard_raft_status(s).is_idle) return false;
     }
     return true;
@@ -183,7 +184,7 @@ static void compare_with_leader(struct census *c, const struct machine *m, struc
     uint64_t keys;
 
     if (replica == shard->leader || shard_applied_index(replica).v != shard->info.applied.v ||
-        !raft_members_has_voter(&shard->info.config, server_self(m->process->server)))
+        !raft_members_has_voter(&shard->info.config, server_get_id(m->process->server)))
         return;
     if (checks_digest_of(c->world, shard_store(replica), &keys) !=
         checks_digest_of(c->world, shard_store(shard->leader), &keys))
@@ -211,5 +212,5 @@ void census_verify(struct world *w)
     visit_replicas(&c, compare_with_leader);
     census_free(&c);
     for (uint32_t i = 0; i < w->plan->machines; i++)
-        if (w->machines[i].process != NULL) server_verify(w->machines[i].process->server);
+        if (w->machines[i].process != NULL) server_check_invariants(w->machines[i].process->server);
 }

@@ -232,7 +232,7 @@ static void lose_server(struct world *w, struct figures *f)
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         uint32_t at = 0, led = 0;
-        for (struct shard *s; (s = server_shard(w->machines[i].process->server, &at));)
+        for (struct shard *s; (s = server_next_replica(w->machines[i].process->server, &at));)
             led += shard_is_ready_leader(s);
         if (i == leader || led <= most) continue;
         most = led;

@@ -114,7 +114,7 @@ static void check_leaders(struct world *w, struct links_state *all)
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct shard *shard;
-        for (uint32_t at = 0; (shard = server_shard(w->machines[i].process->server, &at));) {
+        for (uint32_t at = 0; (shard = server_next_replica(w->machines[i].process->server, &at));) {
             if (shard_leader(shard).v == 0)
                 world_fail(w, "a replica on s%u knows no leader (B3)", i + 1);
             terms += shard_term(shard).v;

@@ -498,7 +498,7 @@ bool cross_shard_forgotten(struct world *w)
         const struct machine *m = &w->machines[i];
         const struct shard *s;
         for (uint32_t k = 0; m->process != NULL;) {
-            if ((s = server_shard(m->process->server, &k)) == NULL) break;
+            if ((s = server_next_replica(m->process->server, &k)) == NULL) break;
             if (shard_txn_count(s, &prepared) > 0) return false;
         }
     }
@@ -579,7 +579,7 @@ static void note_part(struct world *w, const struct effect *e)
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct process *process = w->machines[i].process;
         struct tries *t = &w->cross_shard->tries[i];
-        if (process == NULL || server_self(process->server).v != server) continue;
+        if (process == NULL || server_get_id(process->server).v != server) continue;
         if (e->kind == EFFECT_DELETE) {
             t->again |= number == t->newest;
         } else if (e->value.at[1] == TXN_PREPARED && number > t->newest) {

@@ -72,12 +72,13 @@ static bool is_healthy(struct world *w, const struct server *s, struct bytes doc
  * the next polls receives. Returns true if a document says that the cluster is healthy. */
 static bool poll_status(struct world *w, struct server *s)
 {
-    struct status_request *request = status_open(s);
+    struct status_request *request = status_request_start(s);
     struct buf document = buf_new(&w->mem);
     bool healthy = false;
 
-    if (status_write(s, request, &document)) healthy = is_healthy(w, s, buf_bytes(&document));
-    status_close(s, request);
+    if (status_request_poll(s, request, &document))
+        healthy = is_healthy(w, s, buf_bytes(&document));
+    status_request_free(s, request);
     buf_free(&document);
     return healthy;
 }

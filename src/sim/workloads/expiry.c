@@ -72,7 +72,7 @@ void expiry_client_check(struct world *w)
     for (uint32_t i = 0; i < w->plan->machines && w->expiry_client != NULL; i++) {
         const struct machine *m = &w->machines[i];
         for (uint32_t k = 0; m->process != NULL;) {
-            struct shard *s = server_shard(m->process->server, &k);
+            struct shard *s = server_next_replica(m->process->server, &k);
             struct wall_time first;
             if (s == NULL) break;
             if (world_leader(w, shard_group(s)) != (int)i) continue;

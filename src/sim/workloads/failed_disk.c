@@ -37,13 +37,13 @@ static void inspect(struct workload_run *run, const struct machine *m)
     const struct shard *shard;
 
     if (state->hung_ns == 0 && m->disk_stalled_until_ns != 0) state->hung_ns = w->time.now_ns;
-    if (disk_state_of(server, server_self(server)) < DISK_FULL)
+    if (disk_state_of(server, server_get_id(server)) < DISK_FULL)
         *failing_ns = 0;
     else if (*failing_ns == 0)
         *failing_ns = w->time.now_ns;
     if (*failing_ns == 0 || w->time.now_ns < *failing_ns + failover_ns(w)) return;
     w->report.marks[MARK_disk_failovers]++;
-    for (uint32_t at = 0; (shard = server_shard(server, &at)) != NULL;)
+    for (uint32_t at = 0; (shard = server_next_replica(server, &at)) != NULL;)
         if (shard_is_ready_leader(shard) && shard_raft_status(shard).config.n_voters > 1)
             world_fail(w, "%s leads shard %u although its disk has failed (DK2)", m->name,
                        shard_group(shard).v);

@@ -164,7 +164,7 @@ static void check_no_election(struct workload_run *run, const struct machine *m)
     uint32_t at = 0;
 
     if (run->world->schedule.n > 0) return;
-    while ((shard = server_shard(m->process->server, &at)) != NULL)
+    while ((shard = server_next_replica(m->process->server, &at)) != NULL)
         if (shard_raft_status(shard).role == RAFT_PRECANDIDATE)
             world_fail(run->world, "%s starts an election of shard %u without any fault (O3)",
                        m->name, shard_group(shard).v);

@@ -72,7 +72,7 @@ static void set_secrets(struct machine *m, uint32_t first, uint32_t second)
     world_log(m->world, "%s has the secrets %u and %u", m->name, first, second);
     if (m->process == NULL || m->wrong_secret) return;
     m->process->known_secrets |= accepted_by(m);
-    server_time(m->process->server, world_instant(m), world_wall(m));
+    server_set_time(m->process->server, world_instant(m), world_wall(m));
     server_set_cluster_secrets(m->process->server, secret_text(first), second_text(m));
     world_wake(m);
 }

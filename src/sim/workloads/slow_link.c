@@ -169,7 +169,7 @@ static void inspect(struct workload_run *run, const struct machine *m)
     const struct shard *shard;
     uint32_t at = 0;
 
-    while (b->began_ns != 0 && (shard = server_shard(m->process->server, &at)) != NULL)
+    while (b->began_ns != 0 && (shard = server_next_replica(m->process->server, &at)) != NULL)
         if (shard_raft_status(shard).role == RAFT_PRECANDIDATE)
             world_fail(run->world, "s%u started an election during the burst (SL1)", m->index + 1);
 }

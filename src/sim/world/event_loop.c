@@ -97,7 +97,7 @@ static void read_some(struct machine *m, struct net_stream *s, int side)
     for (struct buf *in = net_readable(s, side); in->len > 0 && budget > 0;) {
         size_t room = 0;
         uint8_t *to = s->peer ? server_peer_read_buffer(l->server, conn, &room)
-                              : server_client_space(l->server, conn, &room);
+                              : server_get_client_read_buffer(l->server, conn, &room);
         size_t len = in->len < room ? in->len : room;
         if (len > budget) len = budget;
         /* The server offers no buffer for the received bytes, because the server is
@@ -108,7 +108,7 @@ static void read_some(struct machine *m, struct net_stream *s, int side)
         if (s->peer)
             server_peer_received(l->server, conn, len);
         else
-            server_client_data(l->server, conn, len);
+            server_on_client_data(l->server, conn, len);
         net_took(&w->net, s, side, len);
         budget -= len;
     }
@@ -131,7 +131,7 @@ static void hand_in_opened(struct machine *m, const struct input *in)
     if (s->peer)
         server_peer_open(l->server, conn, bytes_of_str(address), in->side == 0);
     else
-        server_client_open(l->server, conn, bytes_of_str(address), false);
+        server_on_client_open(l->server, conn, bytes_of_str(address), false);
 }
 
 static void hand_in_stream(struct machine *m, const struct input *in)
@@ -144,7 +144,7 @@ static void hand_in_stream(struct machine *m, const struct input *in)
     switch (in->kind) {
     case INPUT_OPEN: hand_in_opened(m, in); break;
     case INPUT_READ: read_some(m, s, in->side); break;
-    case INPUT_WRITABLE: server_writable(l->server, conn); break;
+    case INPUT_WRITABLE: server_on_writable(l->server, conn); break;
     case INPUT_CLOSED:
     case INPUT_DIAL_FAILED:
         read_some(m, s, in->side);
@@ -154,7 +154,7 @@ static void hand_in_stream(struct machine *m, const struct input *in)
         if (s->peer)
             server_peer_closed(l->server, conn, in->why);
         else
-            server_client_closed(l->server, conn);
+            server_on_client_closed(l->server, conn);
         break;
     case INPUT_WAL_DONE:
     case INPUT_JOB_DONE:
@@ -169,12 +169,12 @@ static void hand_in(struct machine *m, const struct input *in)
     const bool had_ended = l->server->phase == PHASE_ENDED;
 
     switch (in->kind) {
-    case INPUT_WAL_DONE: server_wal_done(l->server, in->a, in->error, in->b); break;
+    case INPUT_WAL_DONE: server_on_wal_done(l->server, in->a, in->error, in->b); break;
     case INPUT_JOB_DONE:
-        server_job_done(l->server, in->job, in->error);
+        server_on_job_done(l->server, in->job, in->error);
         sites_after_job(m->world, m->index);
         break;
-    case INPUT_FETCH_DONE: server_fetch_done(l->server, in->a); break;
+    case INPUT_FETCH_DONE: server_on_fetch_done(l->server, in->a); break;
     case INPUT_ROLLBACK_DONE:
         rollback_on_file_written(l->server, (struct group_id){(uint32_t)in->a});
         break;
@@ -317,7 +317,7 @@ static void perform_send(struct machine *m, const struct server_action *a)
     m->sends++;
     m->sent_bytes += taken;
     work_sent(m, a->conn, taken == a->bytes.len);
-    const bool soon = server_sent(l->server, a->conn, taken);
+    const bool soon = server_on_sent(l->server, a->conn, taken);
     if (soon || (taken > 0 && a->has_more)) world_wake(m);
 }
 

@@ -192,7 +192,7 @@ void world_stop(struct world *w, uint32_t index)
     if (m->process == NULL || m->process->stopping || m->paused > 0) return;
     w->report.marks[MARK_stops]++;
     m->process->stopping = true;
-    server_time(m->process->server, world_instant(m), world_wall(m));
+    server_set_time(m->process->server, world_instant(m), world_wall(m));
     server_stop(m->process->server);
     world_wake(m);
 }

@@ -91,7 +91,7 @@ bool work_charge(struct machine *m)
 {
     struct world *w = m->world;
     struct process *l = m->process;
-    const struct shard_work_budget *work = server_work(l->server);
+    const struct shard_work_budget *work = server_work_counters(l->server);
     const uint64_t units = work->emitted + work->applied - l->charged;
 
     if (w->plan->work_us == 0 || units == 0) return false;
@@ -112,7 +112,7 @@ void work_pass_time(struct machine *m)
 {
     struct process *l = m->process;
 
-    server_time(l->server, world_instant(m), world_wall(m));
+    server_set_time(l->server, world_instant(m), world_wall(m));
     if (l->busy_ns > 0) server_was_busy(l->server, l->busy_ns);
     l->busy_ns = 0;
 }

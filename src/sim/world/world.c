@@ -354,7 +354,7 @@ struct group_id world_first_group(struct world *w)
         const struct machine *m = &w->machines[i];
         if (m->process == NULL) continue;
         for (uint32_t k = 0;;) {
-            const struct shard *s = server_shard(m->process->server, &k);
+            const struct shard *s = server_next_replica(m->process->server, &k);
             if (s == NULL) break;
             const struct group_id g = shard_group(s);
             const bool own = w->plan->policies[0] != NULL;

@@ -318,7 +318,8 @@ void reroute_on_transaction_end(struct server *s, struct client_ctx *c)
 }
 
 /* Stubs for admin/hold.c. These tests never send BACKUP HOLD or BACKUP FIX. */
-void backup_hold(struct server *s, struct client_ctx *c, const struct bytes *args, uint32_t n_args)
+void backup_hold_command(struct server *s, struct client_ctx *c, const struct bytes *args,
+                         uint32_t n_args)
 {
     (void)s;
     (void)c;
@@ -327,26 +328,26 @@ void backup_hold(struct server *s, struct client_ctx *c, const struct bytes *arg
     fail();
 }
 
-void backup_fix(struct server *s, struct client_ctx *c)
+void backup_fix_command(struct server *s, struct client_ctx *c)
 {
     (void)s;
     (void)c;
     fail();
 }
 
-void backup_let_go(struct server *s, struct backup *b)
+void backup_release_hold(struct server *s, struct backup *b)
 {
     (void)s;
-    b->held_until.ns = 0;
+    b->hold_deadline.ns = 0;
     rig->fixed = false;
 }
 
-struct backup_part backup_fixed(struct backup *b, struct group_id group)
+struct backup_shard_export backup_take_fixed_export(struct backup *b, struct group_id group)
 {
     (void)b;
-    if (!rig->fixed || group.v != 5) return (struct backup_part){.copy = NULL};
+    if (!rig->fixed || group.v != 5) return (struct backup_shard_export){.reader = NULL};
     rig->fixed = false;
-    return (struct backup_part){.copy = shard_open_export(NULL)};
+    return (struct backup_shard_export){.reader = shard_open_export(NULL)};
 }
 
 void backup_hold_on_iteration(struct server *s, struct backup *b)
@@ -355,7 +356,7 @@ void backup_hold_on_iteration(struct server *s, struct backup *b)
     (void)b;
 }
 
-struct server_id admin_leader(const struct server *s, struct group_id group)
+struct server_id admin_known_leader(const struct server *s, struct group_id group)
 {
     (void)s;
     (void)group;
@@ -469,10 +470,10 @@ void client_schedule_parse(struct server *s, struct client_ctx *c)
     (void)c;
 }
 
-void scrub_report(struct server *s, struct bytes ekey)
+void scrub_report_corrupt_record(struct server *s, struct bytes engine_key)
 {
     (void)s;
-    (void)ekey;
+    (void)engine_key;
     fail();
 }
 
@@ -483,7 +484,7 @@ void server_log(struct server *s, enum server_log_level level, const char *forma
     (void)format;
 }
 
-void backup_time_set(struct server *s)
+void backup_time_record_success(struct server *s)
 {
     (void)s;
 }
@@ -659,13 +660,13 @@ static void a_copy_that_is_fixed_stays_while_it_is_wanted(void **state)
     checkpoint(r);
     for (uint32_t i = 0; i < 2; i++) {
         struct backup *b = backup_new(&r->s, &r->clients[i]);
-        b->parts = mem_alloc_zeroed(r->s.mem, sizeof *b->parts);
-        b->n_parts = b->parts_cap = 1;
-        b->used = r->s.now;
+        b->held_shards = mem_alloc_zeroed(r->s.mem, sizeof *b->held_shards);
+        b->n_held_shards = b->held_shards_cap = 1;
+        b->last_used_at = r->s.now;
     }
     for (int i = 0; i < 5; i++) {
         pass(r, 50000);
-        r->clients[0].backup->used = r->s.now; /* Simulate a repeated BACKUP FIX. */
+        r->clients[0].backup->last_used_at = r->s.now; /* Simulate a repeated BACKUP FIX. */
     }
     begin(r, 1);
     assert_true(strstr(r->error, "backup aborted") != NULL);

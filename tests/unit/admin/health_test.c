@@ -90,16 +90,16 @@ static struct health health_of(struct rig *r, const char *name)
     bool known = false;
 
     r->s.meta = r->world.meta;
-    struct health_list l = health_all(&r->s, &r->gather);
+    struct health_list l = health_of_all_keyspaces(&r->s, &r->gather);
     assert_int_equal(l.n, r->s.meta.n_keyspaces + 1);
     for (uint32_t i = 0; i < l.n; i++) {
-        const struct meta_keyspace *k = l.all[i].keyspace;
-        if (i > 0) assert_true(l.all[i - 1].row.level >= l.all[i].row.level);
+        const struct meta_keyspace *k = l.items[i].keyspace;
+        if (i > 0) assert_true(l.items[i - 1].row.level >= l.items[i].row.level);
         if (strcmp(k == NULL ? "(meta)" : k->name.at, name) != 0) continue;
-        found = l.all[i];
+        found = l.items[i];
         known = true;
     }
-    health_free(&r->s, &l);
+    health_list_free(&r->s, &l);
     assert_true(known);
     return found;
 }
@@ -123,86 +123,86 @@ static const struct one {
 #define PRIMARY "KEYSPACE CREATE k MODE primary "
 #define MULTI "KEYSPACE CREATE k MODE multi"
 #define PAXOS "KEYSPACE CREATE k MODE paxos"
-    {NULL, "LFF", "", HEALTH_WELL, true, true, 1, 1, "", ""},
-    {NULL, "LF.", "", HEALTH_WEAK, true, true, 0, 1, "1 of 3 replicas is unreachable (n3)",
+    {NULL, "LFF", "", HEALTH_OK, true, true, 1, 1, "", ""},
+    {NULL, "LF.", "", HEALTH_AT_RISK, true, true, 0, 1, "1 of 3 replicas is unreachable (n3)",
      "restart n3"},
-    {NULL, "C..", "", HEALTH_REFUSES, false, false, 0, 1,
+    {NULL, "C..", "", HEALTH_UNWRITABLE, false, false, 0, 1,
      "n1 (the server queried) cannot reach the other 2 servers: it is partitioned",
      "--server h2:6379"},
-    {NULL, "CFF", "", HEALTH_REFUSES, false, false, 0, 1, "none is the leader", "seconds"},
-    {NULL, "LFD", "its log is damaged", HEALTH_REFUSES, true, false, 0, 1, "its log is damaged",
+    {NULL, "CFF", "", HEALTH_UNWRITABLE, false, false, 0, 1, "none is the leader", "seconds"},
+    {NULL, "LFD", "its log is damaged", HEALTH_UNWRITABLE, true, false, 0, 1, "its log is damaged",
      "log of that server"},
-    {NULL, "FLFFF", "", HEALTH_WELL, true, true, 1, 1, "", ""},
-    {NULL, "L", "", HEALTH_WEAK, true, true, 0, 0, "only one server", "--join h1:16379"},
-    {NULL, "LF", "", HEALTH_WEAK, true, true, 0, 0, "two servers, and only n1 votes",
+    {NULL, "FLFFF", "", HEALTH_OK, true, true, 1, 1, "", ""},
+    {NULL, "L", "", HEALTH_AT_RISK, true, true, 0, 0, "only one server", "--join h1:16379"},
+    {NULL, "LF", "", HEALTH_AT_RISK, true, true, 0, 0, "two servers, and only n1 votes",
      "start a third"},
-    {NULL, ".F", "", HEALTH_REFUSES, false, false, 0, 0,
+    {NULL, ".F", "", HEALTH_UNWRITABLE, false, false, 0, 0,
      "n1, the only server that can accept writes", "sennit recover"},
-    {"KEYSPACE CREATE k MODE raft READ any", "F..", "", HEALTH_REFUSES, true, false, 0, 1,
+    {"KEYSPACE CREATE k MODE raft READ any", "F..", "", HEALTH_UNWRITABLE, true, false, 0, 1,
      "is partitioned", "query another server"},
-    {"KEYSPACE CREATE k MODE raft READ any MAXLAG 1000", "F..", "", HEALTH_REFUSES, false, false, 0,
-     1, "is partitioned", ""},
-    {"KEYSPACE CREATE k MODE raft REPLICAS 5", "LFF..", "", HEALTH_WEAK, true, true, 0, 2,
+    {"KEYSPACE CREATE k MODE raft READ any MAXLAG 1000", "F..", "", HEALTH_UNWRITABLE, false, false,
+     0, 1, "is partitioned", ""},
+    {"KEYSPACE CREATE k MODE raft REPLICAS 5", "LFF..", "", HEALTH_AT_RISK, true, true, 0, 2,
      "2 of 5 replicas are unreachable (n4, n5)", "start n4, n5"},
-    {"KEYSPACE CREATE k MODE raft REPLICAS 5", "LFFF.", "", HEALTH_WELL, true, true, 1, 2,
+    {"KEYSPACE CREATE k MODE raft REPLICAS 5", "LFFF.", "", HEALTH_OK, true, true, 1, 2,
      "1 of 5 replicas is unreachable (n5)", "start n5"},
-    {"KEYSPACE CREATE k MODE raft REPLICAS 5", "CF...", "", HEALTH_REFUSES, false, false, 0, 2,
+    {"KEYSPACE CREATE k MODE raft REPLICAS 5", "CF...", "", HEALTH_UNWRITABLE, false, false, 0, 2,
      "3 of 5 replicas are unreachable (n3, n4, n5)", "start n3, n4, n5"},
-    {PRIMARY "ACK 1", "LFF", "", HEALTH_WELL, true, true, 1, 1, "", ""},
-    {PRIMARY "ACK 2", "LFF", "", HEALTH_WEAK, true, true, 0, 0, "ACK option requires all 3",
+    {PRIMARY "ACK 1", "LFF", "", HEALTH_OK, true, true, 1, 1, "", ""},
+    {PRIMARY "ACK 2", "LFF", "", HEALTH_AT_RISK, true, true, 0, 0, "ACK option requires all 3",
      "alter k ACK 1"},
-    {PRIMARY "ACK all", "LFF", "", HEALTH_WEAK, true, true, 0, 0, "ACK option requires all 3",
+    {PRIMARY "ACK all", "LFF", "", HEALTH_AT_RISK, true, true, 0, 0, "ACK option requires all 3",
      "alter k ACK 1"},
-    {PRIMARY "ACK 2", "LF.", "fewer followers answer than ACK asks for", HEALTH_REFUSES, true,
+    {PRIMARY "ACK 2", "LF.", "fewer followers answer than ACK asks for", HEALTH_UNWRITABLE, true,
      false, 0, 0, "fewer followers answer than ACK asks for; 1 of 3 replicas is unreachable (n3)",
      "start the missing servers"},
     /* Like the previous case, but the leader runs version 0.1.0, which does not report
      * the missing followers itself. */
-    {PRIMARY "ACK 2", "LF.", "", HEALTH_REFUSES, true, false, 0, 0, "fewer followers",
+    {PRIMARY "ACK 2", "LF.", "", HEALTH_UNWRITABLE, true, false, 0, 0, "fewer followers",
      "start the missing servers"},
-    {PRIMARY "ACK 1", "LF.", "", HEALTH_WEAK, true, true, 0, 1, "(n3)", "start n3"},
-    {PRIMARY "ACK async", "LF.", "", HEALTH_WEAK, true, true, 0, 1, "(n3)", "start n3"},
+    {PRIMARY "ACK 1", "LF.", "", HEALTH_AT_RISK, true, true, 0, 1, "(n3)", "start n3"},
+    {PRIMARY "ACK async", "LF.", "", HEALTH_AT_RISK, true, true, 0, 1, "(n3)", "start n3"},
     /* With ACK 1 and 5 replicas, a commit needs 2 replicas and an election needs 4
      * votes. */
-    {PRIMARY "ACK 1 REPLICAS 5", "LFFFF", "", HEALTH_WELL, true, true, 1, 1, "", ""},
-    {PRIMARY "ACK 1 REPLICAS 5", "LF...", "", HEALTH_WEAK, true, true, 0, 1, "3 of 5", ""},
-    {PRIMARY "FAILOVER manual", "LFF", "", HEALTH_WEAK, true, true, 0, 0, "FAILOVER manual",
+    {PRIMARY "ACK 1 REPLICAS 5", "LFFFF", "", HEALTH_OK, true, true, 1, 1, "", ""},
+    {PRIMARY "ACK 1 REPLICAS 5", "LF...", "", HEALTH_AT_RISK, true, true, 0, 1, "3 of 5", ""},
+    {PRIMARY "FAILOVER manual", "LFF", "", HEALTH_AT_RISK, true, true, 0, 0, "FAILOVER manual",
      "failover k --force"},
-    {NULL, "LFF", "its disk has no room; writes are refused", HEALTH_REFUSES, true, false, 0, 1,
+    {NULL, "LFF", "its disk has no room; writes are refused", HEALTH_UNWRITABLE, true, false, 0, 1,
      "its disk has no room", "free some space"},
-    {NULL, "LFF", "the memory bound is reached; writes are refused", HEALTH_REFUSES, true, false, 0,
-     1, "memory bound", "--memory"},
-    {NULL, "D", "its log is damaged, and no other server can repair it", HEALTH_REFUSES, true,
+    {NULL, "LFF", "the memory bound is reached; writes are refused", HEALTH_UNWRITABLE, true, false,
+     0, 1, "memory bound", "--memory"},
+    {NULL, "D", "its log is damaged, and no other server can repair it", HEALTH_UNWRITABLE, true,
      false, 0, 0, "its log is damaged", "sennit recover"},
     /* MODE multi accepts writes as long as any one replica does. */
-    {MULTI, "SSS", "", HEALTH_WELL, true, true, 2, 2, "", ""},
-    {MULTI, "SS.", "", HEALTH_WELL, true, true, 1, 2, "is unreachable (n3)", "start n3"},
-    {MULTI, "S..", "", HEALTH_WEAK, true, true, 0, 2, "2 of 3 replicas", "start n2, n3"},
-    {MULTI, "SSX", "its disk has no room; writes are refused", HEALTH_WELL, true, true, 1, 2,
+    {MULTI, "SSS", "", HEALTH_OK, true, true, 2, 2, "", ""},
+    {MULTI, "SS.", "", HEALTH_OK, true, true, 1, 2, "is unreachable (n3)", "start n3"},
+    {MULTI, "S..", "", HEALTH_AT_RISK, true, true, 0, 2, "2 of 3 replicas", "start n2, n3"},
+    {MULTI, "SSX", "its disk has no room; writes are refused", HEALTH_OK, true, true, 1, 2,
      "(n3): its disk has no room", "disk"},
-    {MULTI, "XXX", "its disk has no room; writes are refused", HEALTH_REFUSES, true, false, 0, 2,
+    {MULTI, "XXX", "its disk has no room; writes are refused", HEALTH_UNWRITABLE, true, false, 0, 2,
      "n1 reports: its disk has no room", "free some space"},
-    {MULTI " REPLICAS 1", "SSS", "", HEALTH_WEAK, true, true, 0, 0, "can accept writes",
+    {MULTI " REPLICAS 1", "SSS", "", HEALTH_AT_RISK, true, true, 0, 0, "can accept writes",
      "alter k REPLICAS 3"},
-    {MULTI, "SS", "", HEALTH_WELL, true, true, 1, 1, "", ""},
-    {MULTI, "S", "", HEALTH_WEAK, true, true, 0, 0, "only one server", "two more"},
+    {MULTI, "SS", "", HEALTH_OK, true, true, 1, 1, "", ""},
+    {MULTI, "S", "", HEALTH_AT_RISK, true, true, 0, 0, "only one server", "two more"},
     /* MODE paxos needs any majority of the replicas. */
-    {PAXOS, "AAA", "", HEALTH_WELL, true, true, 1, 1, "", ""},
-    {PAXOS, "AA.", "", HEALTH_WEAK, true, true, 0, 1, "1 of 3 replicas is unreachable (n3)",
+    {PAXOS, "AAA", "", HEALTH_OK, true, true, 1, 1, "", ""},
+    {PAXOS, "AA.", "", HEALTH_AT_RISK, true, true, 0, 1, "1 of 3 replicas is unreachable (n3)",
      "start n3"},
-    {PAXOS, "A..", "", HEALTH_REFUSES, false, false, 0, 1, "cannot reach the other 2",
+    {PAXOS, "A..", "", HEALTH_UNWRITABLE, false, false, 0, 1, "cannot reach the other 2",
      "query another server"},
-    {PAXOS " REPLICAS 5", "AAAA.", "", HEALTH_WELL, true, true, 1, 2, "(n5)", "start n5"},
-    {PAXOS " REPLICAS 5", "AA...", "", HEALTH_REFUSES, false, false, 0, 2,
+    {PAXOS " REPLICAS 5", "AAAA.", "", HEALTH_OK, true, true, 1, 2, "(n5)", "start n5"},
+    {PAXOS " REPLICAS 5", "AA...", "", HEALTH_UNWRITABLE, false, false, 0, 2,
      "3 of 5 replicas are unreachable (n3, n4, n5)", "as soon as 3 replicas"},
-    {PAXOS, "AAY", "its disk has no room; writes are refused", HEALTH_WEAK, true, true, 0, 1,
+    {PAXOS, "AAY", "its disk has no room; writes are refused", HEALTH_AT_RISK, true, true, 0, 1,
      "(n3): its disk has no room", "disk"},
     /* Replicas with full disks can still agree on existing values, so reads work. */
-    {PAXOS, "AYY", "its disk has no room; writes are refused", HEALTH_REFUSES, true, false, 0, 1,
+    {PAXOS, "AYY", "its disk has no room; writes are refused", HEALTH_UNWRITABLE, true, false, 0, 1,
      "(n2, n3): its disk has no room", "disk"},
-    {PAXOS, "AA", "", HEALTH_WEAK, true, true, 0, 0, "two servers, and only n1 votes",
+    {PAXOS, "AA", "", HEALTH_AT_RISK, true, true, 0, 0, "two servers, and only n1 votes",
      "start a third"},
-    {PAXOS, "A", "", HEALTH_WEAK, true, true, 0, 0, "only one server", "two more"},
+    {PAXOS, "A", "", HEALTH_AT_RISK, true, true, 0, 0, "only one server", "two more"},
 };
 
 static void a_keyspace_is_what_its_servers_say(void **state)
@@ -215,15 +215,15 @@ static void a_keyspace_is_what_its_servers_say(void **state)
         const struct health h = health_of(r, c->create == NULL ? "default" : "k");
         print_message("%s %s: %d %d %d, %d of %d: %s; %s\n", c->letters,
                       c->create == NULL ? "" : c->create, h.row.level, h.row.readable,
-                      h.row.writable, h.row.left, h.row.most, h.why, h.help);
+                      h.row.writable, h.row.failures_left, h.row.failures_max, h.reason, h.advice);
         assert_int_equal(h.row.level, c->level);
         assert_int_equal(h.row.readable, c->readable);
         assert_int_equal(h.row.writable, c->writable);
-        assert_int_equal(h.row.left, c->left);
-        assert_int_equal(h.row.most, c->most);
-        assert_non_null(strstr(h.why, c->why));
-        assert_non_null(strstr(h.help, c->help));
-        if (c->level == HEALTH_WELL && c->why[0] == 0) assert_string_equal(h.why, "");
+        assert_int_equal(h.row.failures_left, c->left);
+        assert_int_equal(h.row.failures_max, c->most);
+        assert_non_null(strstr(h.reason, c->why));
+        assert_non_null(strstr(h.advice, c->help));
+        if (c->level == HEALTH_OK && c->why[0] == 0) assert_string_equal(h.reason, "");
         rig_free(r);
     }
 }
@@ -237,20 +237,20 @@ static void one_that_is_being_made_or_dropped_wakes_nobody(void **state)
     meta_world_command(&r->world, "KEYSPACE CREATE k MODE raft");
     hear(r, "LFF", "");
     struct health h = health_of(r, "k");
-    assert_int_equal(h.row.level, HEALTH_WEAK);
+    assert_int_equal(h.row.level, HEALTH_AT_RISK);
     assert_false(h.row.writable);
-    assert_int_equal(h.row.left, -1);
-    assert_non_null(strstr(h.why, "created"));
-    assert_int_equal(health_of(r, "(meta)").row.level, HEALTH_WELL);
+    assert_int_equal(h.row.failures_left, -1);
+    assert_non_null(strstr(h.reason, "created"));
+    assert_int_equal(health_of(r, "(meta)").row.level, HEALTH_OK);
 
     /* An unreachable replica is worse than a keyspace that is being created, so `default`
      * is listed before k. */
     hear(r, "LF.", "");
-    struct health_list l = health_all(&r->s, &r->gather);
+    struct health_list l = health_of_all_keyspaces(&r->s, &r->gather);
     assert_int_equal(l.n, 3);
-    assert_string_equal(l.all[0].keyspace->name.at, "default");
-    assert_string_equal(l.all[2].keyspace->name.at, "k");
-    health_free(&r->s, &l);
+    assert_string_equal(l.items[0].keyspace->name.at, "default");
+    assert_string_equal(l.items[2].keyspace->name.at, "k");
+    health_list_free(&r->s, &l);
     rig_free(r);
 }
 
@@ -262,14 +262,14 @@ static void the_sentence_names_the_keyspace(void **state)
 
     hear(r, "LFFFF", "");
     struct health h = health_of(r, "k");
-    health_sentence(&h, (struct wall_time){0}, &text);
+    health_append_sentence(&h, (struct wall_time){0}, &text);
     buf_put_u8(&text, 0);
     assert_string_equal((const char *)text.at,
                         "k can be written, and can tolerate 1 server failure");
     hear(r, "CF...", "");
     h = health_of(r, "(meta)");
     text.len = 0;
-    health_sentence(&h, (struct wall_time){0}, &text);
+    health_append_sentence(&h, (struct wall_time){0}, &text);
     buf_put_u8(&text, 0);
     assert_string_equal((const char *)text.at, "Cluster metadata cannot be changed: 3 of "
                                                "5 replicas are unreachable (n3, n4, n5)");
@@ -286,8 +286,8 @@ static void the_sentence_says_since_when(void **state)
     hear(r, "LFFFF", "its disk has no room; writes are refused");
     struct health h = health_of(r, "default");
     h.row.since.ms = INT64_C(1835406179000);
-    health_sentence(&h, (struct wall_time){h.row.since.ms + 3600000}, &text);
-    health_sentence(&h, (struct wall_time){h.row.since.ms + 86400000}, &text);
+    health_append_sentence(&h, (struct wall_time){h.row.since.ms + 3600000}, &text);
+    health_append_sentence(&h, (struct wall_time){h.row.since.ms + 86400000}, &text);
     buf_put_u8(&text, 0);
     assert_non_null(strstr((const char *)text.at, "have failed since 03:02 UTC, but reads"));
     assert_non_null(strstr((const char *)text.at, "have failed since 2028-02-29 03:02 UTC"));
@@ -314,8 +314,8 @@ static void the_command_fits_how_the_server_was_started(void **state)
     };
     struct rig *r = rig_new(3, NULL);
     struct buf text = buf_new(&r->world.mem);
-    struct status status = {.members = hmap_new(&r->world.mem)};
-    struct member n3 = {.profile = buf_new(&r->world.mem)};
+    struct status_state status = {.members = hmap_new(&r->world.mem)};
+    struct status_member n3 = {.profile = buf_new(&r->world.mem)};
 
     (void)state;
     r->s.admin->status = &status;
@@ -328,7 +328,7 @@ static void the_command_fits_how_the_server_was_started(void **state)
         hear(r, "LF.", "");
         r->parts[2].state = cases[i].state;
         const struct health h = health_of(r, "default");
-        remedy_command(&r->s, &r->gather, h.keyspace, &h.remedy, &text);
+        remedy_append_shell_command(&r->s, &r->gather, h.keyspace, &h.remedy, &text);
         buf_put_u8(&text, 0);
         assert_string_equal((const char *)text.at, cases[i].command);
     }

@@ -62,13 +62,13 @@ static void a_connection_is_answered_as_what_its_client_takes_us_for(void **stat
         struct client_ctx c = {0};
         s.config.present = t->present;
         for (size_t j = 0; t->refused[j] != 0; j++) {
-            const char *why = present_refusal(&s, &c, command_of(t->commands[j]));
+            const char *why = presentation_check_command(&s, &c, command_of(t->commands[j]));
             if ((why != NULL) != (t->refused[j] == 'x'))
                 fail_msg("talk %zu, %s: %s", i, t->commands[j], why == NULL ? "ok" : why);
         }
-        const struct present p = present_to(&s, &c);
-        assert_string_equal(p.mode, t->mode);
-        assert_int_equal(p.cluster, t->cluster);
+        const struct presented_role p = presentation_role_for_client(&s, &c);
+        assert_string_equal(p.redis_mode, t->mode);
+        assert_int_equal(p.cluster_enabled, t->cluster);
     }
 }
 
@@ -80,7 +80,7 @@ static void our_tools_are_answered_cluster_under_each_setting(void **state)
     (void)state;
     for (int p = PRESENT_AUTO; p <= PRESENT_SENTINEL; p++) {
         s.config.present = (enum server_present)p;
-        assert_null(present_refusal(&s, &c, command_of("CLUSTER NODES")));
+        assert_null(presentation_check_command(&s, &c, command_of("CLUSTER NODES")));
     }
 }
 

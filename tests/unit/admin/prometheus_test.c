@@ -14,13 +14,14 @@ static void labels_stay_text(void **state)
     struct buf out = buf_new(&mem);
     struct prometheus p = prometheus_new(&out);
 
-    prometheus_family(&p, "empty", "gauge", "has no samples");
-    prometheus_family(&p, "m", "gauge", "help");
-    const size_t mark = prometheus_label(&p, "a", BYTES_OF("\"} 1\n\\ \xc3\xa9\xff\x1b\0\xc3"));
-    prometheus_label(&p, "b", BYTES_OF(""));
-    prometheus_seconds(&p, 12000500000);
-    prometheus_labels_cut(&p, mark);
-    prometheus_seconds(&p, 0);
+    prometheus_start_family(&p, "empty", "gauge", "has no samples");
+    prometheus_start_family(&p, "m", "gauge", "help");
+    const size_t mark = prometheus_push_label(&p, "a",
+                                              BYTES_OF("\"} 1\n\\ \xc3\xa9\xff\x1b\0\xc3"));
+    prometheus_push_label(&p, "b", BYTES_OF(""));
+    prometheus_write_seconds(&p, 12000500000);
+    prometheus_pop_labels(&p, mark);
+    prometheus_write_seconds(&p, 0);
     buf_put_u8(&out, 0);
     assert_string_equal(
         (const char *)out.at,
@@ -56,8 +57,8 @@ static void buckets_are_written_cumulatively(void **state)
     histogram_add(&h, 0, 1);
     histogram_add(&h, 70000, 2);
     histogram_add(&h, UINT64_C(3600000000000), 1);
-    prometheus_family(&p, "h", "histogram", "help");
-    prometheus_histogram(&p, &h);
+    prometheus_start_family(&p, "h", "histogram", "help");
+    prometheus_write_histogram(&p, &h);
     buf_put_u8(&out, 0);
     const char *text = (const char *)out.at;
     assert_non_null(strstr(text, "\nh_bucket{le=\"0.00005\"} 1\nh_bucket{le=\"0.0001\"} 3\n"));

@@ -89,16 +89,16 @@ static void a_client_that_does_not_read_is_not_served_further(void **state)
 
     for (int i = 0; i < 1000; i++)
         put_command(&in, "0123456789012345678901234567890123456789");
-    for (int i = 0; i < 20 && !c->paused; i++) {
+    for (int i = 0; i < 20 && !c->is_read_paused; i++) {
         half_data(h, 1, (struct bytes){in.at, in.len});
         half_turn(h, &out, 0);
     }
-    assert_true(c->paused);
+    assert_true(c->is_read_paused);
     assert_true(c->client_ctx.is_backpressured);
     assert_true(h->n_commands < 1000);
-    for (int i = 0; i < 2000 && (c->paused || c->in.len > c->in_at); i++)
+    for (int i = 0; i < 2000 && (c->is_read_paused || c->input.len > c->input_offset); i++)
         half_turn(h, &out, 1000);
-    assert_false(c->paused);
+    assert_false(c->is_read_paused);
     assert_true(h->n_commands % 1000 == 0);
     buf_free(&in);
     buf_free(&out);
@@ -122,18 +122,18 @@ static void a_publisher_waits_for_unreported_sends(void **state)
         half_data(h, 3 + 2 * i, buf_bytes(&in));
     }
     h->s.route->memory.pushed_bytes = 8 << 20;
-    pacing_published(&h->s, publisher);
+    pacing_charge_publisher(&h->s, publisher);
     for (int i = 0; i < 3; i++) {
         assert_false(clients_end_iteration(&h->s));
-        assert_true(pacing_pauses(publisher));
+        assert_true(pacing_is_publisher_paused(publisher));
     }
     assert_int_equal(half_count(h, SERVER_SEND), SUBSCRIBERS);
     for (uint64_t i = 0; i < SUBSCRIBERS; i++) {
-        assert_true(client_sent(&h->s, h->actions[i].conn, h->actions[i].bytes.len));
+        assert_true(client_on_sent(&h->s, h->actions[i].conn, h->actions[i].bytes.len));
         subscribers[i]->client_ctx.subscriptions = NULL;
     }
     assert_true(clients_end_iteration(&h->s));
-    assert_false(pacing_pauses(publisher));
+    assert_false(pacing_is_publisher_paused(publisher));
     buf_free(&in);
     half_free(h);
 }
@@ -154,18 +154,18 @@ static void what_a_client_sends_is_kept_while_there_is_memory(void **state)
         half_turn(h, &out, 0);
     }
     assert_true(c->client_ctx.is_backpressured);
-    assert_false(c->paused);
+    assert_false(c->is_read_paused);
     h->mem.limit = h->mem.used + 1;
     half_data(h, 1, (struct bytes){in.at, in.len});
     half_turn(h, &out, 0);
-    assert_true(c->paused);
-    clients_sweep(&h->s);
+    assert_true(c->is_read_paused);
+    clients_run_periodic_checks(&h->s);
     half_turn(h, &out, 0);
-    assert_true(c->paused);
+    assert_true(c->is_read_paused);
     h->mem.limit = 0;
-    clients_sweep(&h->s);
+    clients_run_periodic_checks(&h->s);
     half_turn(h, &out, 0);
-    assert_false(c->paused);
+    assert_false(c->is_read_paused);
     buf_free(&in);
     buf_free(&out);
     half_free(h);
@@ -219,11 +219,11 @@ static void bytes_on_their_way_outlive_their_client(void **state)
     clients_end_iteration(&h->s);
     assert_int_equal(half_count(h, SERVER_SEND), 1);
     const struct bytes sent = h->actions[h->n_actions - 1].bytes;
-    client_drop(&h->s, c, "for the test");
+    client_close_async(&h->s, c, "for the test");
     clients_end_iteration(&h->s);
     assert_int_equal(h->s.client->n, 0);
     assert_memory_equal(sent.at, "$3\r\none\r\n", sent.len);
-    assert_true(client_sent(&h->s, (struct conn_id){1}, sent.len));
+    assert_true(client_on_sent(&h->s, (struct conn_id){1}, sent.len));
     assert_int_equal(h->s.client->by_conn.count, 0);
     half_free(h);
 }
@@ -241,13 +241,13 @@ static void too_many_clients_are_told_so(void **state)
         half_client(h, 3);
         half_data(h, 3, bytes_of_str(said[i]));
         h->s.now.ns += NS_PER_SEC;
-        clients_sweep(&h->s);
+        clients_run_periodic_checks(&h->s);
         half_turn(h, &out, SIZE_MAX);
         half_turn(h, &out, SIZE_MAX);
         expect_out(&out, "-ERR max number of clients reached\r\n");
         assert_int_equal(h->n_commands, 0);
         assert_int_equal(h->s.client->n, 1);
-        assert_int_equal(h->s.client->n_extra, 0);
+        assert_int_equal(h->s.client->n_over_maxclients, 0);
         assert_int_equal(h->s.stats.rejected, 1);
         buf_free(&out);
         half_free(h);
@@ -280,13 +280,13 @@ static void an_operator_gets_in(void **state)
 
     /* After a regular client has disconnected, the first extra connection that sends a
      * data command becomes a regular client. The second is rejected. */
-    server_client_closed(&h->s, (struct conn_id){1});
+    server_on_client_closed(&h->s, (struct conn_id){1});
     out.len = 0;
     half_data(h, 7, BYTES_OF("GET a\r\n"));
     half_data(h, 9, BYTES_OF("GET a\r\n"));
     half_turn(h, &out, SIZE_MAX);
     expect_out(&out, "$3\r\nGET\r\n-ERR max number of clients reached\r\n");
-    assert_int_equal(h->s.client->n_extra, CLIENTS_OVER_LIMIT_MAX - 2);
+    assert_int_equal(h->s.client->n_over_maxclients, CLIENTS_OVER_LIMIT_MAX - 2);
     buf_free(&out);
     half_free(h);
 }

@@ -92,7 +92,7 @@ static struct bytes told(struct half *h)
 
 static bool resumes(struct half *h, struct client *c, struct bytes token)
 {
-    token_resume(&h->s, c, token);
+    session_resume_command(&h->s, c, token);
     return told(h).at[0] == '+';
 }
 
@@ -120,7 +120,7 @@ static void a_token_brings_its_positions_and_no_others(void **state)
     h->s.identity.cluster.v = 77;
     note(a, 4, 1000000, 3, true);
     note(a, 1, UINT64_MAX, UINT64_MAX, false);
-    token_give(&h->s, a);
+    session_token_command(&h->s, a);
     assert_true(a->client_ctx.has_session);
     const struct bytes token = digits_kept(told(h), room);
 
@@ -148,7 +148,7 @@ static void a_token_brings_its_positions_and_no_others(void **state)
     h->s.identity.cluster.v = 77;
     /* The new token omits shard 9, which has only a write position and no read
      * position. */
-    token_give(&h->s, b);
+    session_token_command(&h->s, b);
     assert_true(bytes_equal(told(h), (struct bytes){room, token.len}));
     half_free(h);
 }
@@ -164,11 +164,11 @@ static void a_sites_token_says_no_less_than_the_session_saw(void **state)
 
     note(a, 7, 10, 1, true);
     site_has = 9;
-    token_give(&h->s, a);
+    session_token_command(&h->s, a);
     (void)told(h);
     assert_int_equal(client_seen_position(&a->client_ctx, (struct group_id){7}).index.v, 10);
     site_has = 12;
-    token_give(&h->s, a);
+    session_token_command(&h->s, a);
     (void)told(h);
     assert_int_equal(client_seen_position(&a->client_ctx, (struct group_id){7}).index.v, 12);
     site_has = 0;
@@ -184,12 +184,12 @@ static void a_token_holds_256_shards_and_no_more(void **state)
 
     for (uint32_t g = 0; g < SHARDS_MAX; g++)
         note(a, UINT32_MAX - g, UINT64_MAX - g, UINT64_MAX, false);
-    token_give(&h->s, a);
+    session_token_command(&h->s, a);
     const struct bytes token = digits_kept(told(h), room);
     assert_true(resumes(h, b, token));
     assert_int_equal(b->client_ctx.n_positions, SHARDS_MAX);
     note(a, 1, 1, 1, true);
-    token_give(&h->s, a);
+    session_token_command(&h->s, a);
     assert_int_equal(told(h).at[0], '-');
     half_free(h);
 }

@@ -139,7 +139,7 @@ static void the_end_of_a_server_frees_an_answer_once(void **state)
         assert_non_null(h->s.route->tasks.polling.first);
         if (gone) {
             struct buf out = buf_new(&h->mem);
-            server_client_closed(&h->s, c->conn);
+            server_on_client_closed(&h->s, c->conn);
             half_turn(h, &out, SIZE_MAX);
             buf_free(&out);
         }

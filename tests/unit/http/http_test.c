@@ -51,7 +51,7 @@ static void start(uint64_t id, const char *request)
 /* Sends a request on a new connection 0, and returns the response. */
 static const char *exchange(const char *request)
 {
-    server_http_closed(&rig->s, (struct conn_id){0});
+    server_http_on_closed(&rig->s, (struct conn_id){0});
     start(0, request);
     settle();
     return output(0);
@@ -171,7 +171,7 @@ static void a_disconnect_cancels_the_status_query(void **state)
     rig->status_waits = true;
     exchange(GET("/api/status"));
     assert_int_equal(rig->n_open_status, 1);
-    server_http_closed(&rig->s, (struct conn_id){0});
+    server_http_on_closed(&rig->s, (struct conn_id){0});
     assert_int_equal(rig->n_open_status, 0);
 }
 
@@ -223,7 +223,7 @@ static void without_a_password_the_dashboard_checks_the_host(void **state)
     }
     assert_int_equal(status_of(GET("http://site.example/api/events")), 403);
 
-    server_http_open(&rig->s, (struct conn_id){1}, BYTES_OF("10.0.0.9:5"), false);
+    server_http_on_open(&rig->s, (struct conn_id){1}, BYTES_OF("10.0.0.9:5"), false);
     rig_input(rig, 1, BYTES_OF(GET("/livez") GET("/api/events")));
     settle();
     assert_has(output(1), "ok\nHTTP/1.1 403");
@@ -314,8 +314,8 @@ static void scrapes_get_a_tenth_of_the_time_and_delay_no_probe(void **state)
         rig_iterate(rig, 1);
         assert_has(output(0), "200 OK");
         assert_true(rig->n_scrapes <= before + 1);
-        assert_true(http_wake(&rig->s).ns > rig->s.now.ns);
-        server_http_closed(&rig->s, (struct conn_id){0});
+        assert_true(http_next_wakeup(&rig->s).ns > rig->s.now.ns);
+        server_http_on_closed(&rig->s, (struct conn_id){0});
     }
     assert_in_range((rig->s.now.ns - start_ns) / NS_PER_MS, 9 * SCRAPERS * COST_MS,
                     11 * SCRAPERS * COST_MS);

@@ -51,7 +51,7 @@ struct rig *rig_new(const char *password)
     r->s.phase = PHASE_RUNNING;
     add_keyspace(r, &r->up, BYTES_OF("up"));
     add_keyspace(r, &r->down, BYTES_OF("down"));
-    http_begin(&r->s);
+    http_init(&r->s);
     for (uint32_t i = 0; i < RIG_CONNECTIONS; i++)
         r->connections[i].received = buf_new(&r->mem);
     return r;
@@ -70,18 +70,18 @@ void rig_free(struct rig *r)
 
 void rig_open(struct rig *r, uint64_t id)
 {
-    server_http_open(&r->s, (struct conn_id){id}, BYTES_OF("127.0.0.1:5"), true);
+    server_http_on_open(&r->s, (struct conn_id){id}, BYTES_OF("127.0.0.1:5"), true);
 }
 
 void rig_input(struct rig *r, uint64_t id, struct bytes data)
 {
     while (data.len > 0) {
         size_t len;
-        uint8_t *at = server_http_space(&r->s, (struct conn_id){id}, &len);
+        uint8_t *at = server_http_receive_buffer(&r->s, (struct conn_id){id}, &len);
 
         if (len > data.len) len = data.len;
         memcpy(at, data.at, len);
-        server_http_data(&r->s, (struct conn_id){id}, len);
+        server_http_on_data(&r->s, (struct conn_id){id}, len);
         data = (struct bytes){data.at + len, data.len - len};
     }
 }
@@ -94,8 +94,8 @@ static size_t perform_send(struct rig *r, const struct server_action *a)
 
     check(!c->is_closed && a->bytes.len > 0);
     buf_put(&c->received, a->bytes.at, taken);
-    check(http_sent(&r->s, a->conn, taken));
-    if (taken > 0 && taken < a->bytes.len) check(http_writable(&r->s, a->conn));
+    check(http_on_sent(&r->s, a->conn, taken));
+    if (taken > 0 && taken < a->bytes.len) check(http_on_writable(&r->s, a->conn));
     return taken;
 }
 
@@ -123,7 +123,7 @@ bool rig_iterate(struct rig *r, uint64_t ms)
 
 /* ---- stubs ---- */
 
-struct scrape *metrics_open(struct server *s, struct buf *out)
+struct scrape *metrics_scrape_start(struct server *s, struct buf *out)
 {
     struct rig *r = rig_of(s);
 
@@ -133,51 +133,51 @@ struct scrape *metrics_open(struct server *s, struct buf *out)
     return (struct scrape *)(void *)out;
 }
 
-bool metrics_write(struct scrape *m)
+bool metrics_scrape_continue(struct scrape *m)
 {
     (void)m;
     return true;
 }
 
-void metrics_close(struct scrape *m)
+void metrics_scrape_free(struct scrape *m)
 {
     (void)m;
 }
 
-struct status_request *status_open(struct server *s)
+struct status_request *status_request_start(struct server *s)
 {
     rig_of(s)->n_open_status++;
     return (struct status_request *)(void *)s; /* A placeholder that is not NULL. */
 }
 
-bool status_write(struct server *s, struct status_request *request, struct buf *out)
+bool status_request_poll(struct server *s, struct status_request *request, struct buf *out)
 {
     (void)request;
     if (!rig_of(s)->status_waits) buf_putf(out, "{status}");
     return !rig_of(s)->status_waits;
 }
 
-void status_close(struct server *s, struct status_request *request)
+void status_request_free(struct server *s, struct status_request *request)
 {
     (void)request;
     check(rig_of(s)->n_open_status > 0);
     rig_of(s)->n_open_status--;
 }
 
-void events_write(struct server *s, uint64_t after_id, struct buf *out)
+void status_write_events_document(struct server *s, uint64_t after_id, struct buf *out)
 {
     (void)s;
     buf_putf(out, "{after %llu}", (unsigned long long)after_id);
 }
 
-struct availability availability_of(struct server *s, const struct meta_keyspace *k)
+struct availability availability_assess_keyspace(struct server *s, const struct meta_keyspace *k)
 {
     const bool writable = k == &rig_of(s)->up;
 
     return (struct availability){.writable = writable, .reason = writable ? NULL : "no leader"};
 }
 
-const char *availability_not_ready(struct server *s)
+const char *availability_not_ready_reason(struct server *s)
 {
     return rig_of(s)->not_ready;
 }

@@ -79,7 +79,7 @@ static void obey(struct lone *l, const struct server_action *a)
     case SERVER_SEND:
         assert_true(a->conn.v < CONNS_MAX);
         buf_put(&l->sent[a->conn.v], a->bytes.at, a->bytes.len);
-        server_sent(l->server, a->conn, a->bytes.len);
+        server_on_sent(l->server, a->conn, a->bytes.len);
         break;
     case SERVER_CLOSE:
         assert_true(a->conn.v < CONNS_MAX);
@@ -87,10 +87,12 @@ static void obey(struct lone *l, const struct server_action *a)
         break;
     case SERVER_WAL: {
         const uint64_t got = perform(l, &a->wal_op);
-        server_wal_done(l->server, a->wal_op.id, 0, got);
+        server_on_wal_done(l->server, a->wal_op.id, 0, got);
         break;
     }
-    case SERVER_JOB: server_job_done(l->server, a->job, kv_memory_run_job(l->kv, a->job, 0)); break;
+    case SERVER_JOB:
+        server_on_job_done(l->server, a->job, kv_memory_run_job(l->kv, a->job, 0));
+        break;
     case SERVER_LOG:
         if (a->level >= LOG_WARNING) snprintf(l->log, sizeof l->log, "%s", a->text);
         break;
@@ -127,7 +129,7 @@ static void run(struct lone *l, uint32_t ms)
 {
     for (uint32_t i = 0; i < ms; i++) {
         l->now.ns += NS_PER_MS;
-        server_time(l->server, l->now, (struct wall_time){1000000 + i});
+        server_set_time(l->server, l->now, (struct wall_time){1000000 + i});
         for (uint32_t turns = 0; turns < 4; turns++)
             turn(l);
     }
@@ -221,9 +223,9 @@ static struct frame head_of(const struct lone *l, enum frame_kind kind)
 {
     return (struct frame){
         .kind = kind,
-        .cluster = server_cluster(l->server),
+        .cluster = server_get_cluster_id(l->server),
         .from = {2},
-        .to = server_self(l->server),
+        .to = server_get_id(l->server),
         .incarnation = {99},
     };
 }
@@ -312,7 +314,7 @@ static struct shard *data_shard(const struct lone *l)
 {
     struct shard *s;
 
-    for (uint32_t i = 0; (s = server_shard(l->server, &i)) != NULL;)
+    for (uint32_t i = 0; (s = server_next_replica(l->server, &i)) != NULL;)
         if (shard_group(s).v != 0) return s;
     fail_msg("no shard");
     return NULL;
@@ -349,7 +351,7 @@ static void R44_who_looks_for_another_server_is_told_so(void **state)
     head = head_of(l, FRAME_HELLO);
     /* The sender has this server's own id, as if a copy of the data directory had been
      * started. */
-    head.from = server_self(l->server);
+    head.from = server_get_id(l->server);
     give_hello(l, 3, &head, false);
     expect_refused(l, 3, "the same id");
     lone_free(l);
@@ -361,7 +363,7 @@ static void give_append(struct lone *l, uint64_t conn, const struct frame *head,
     struct buf batch = buf_new(&l->outside);
     struct frame with = *head;
     const struct raft_msg m = {
-        .kind = RAFT_APPEND, .from = {2}, .to = server_self(l->server), .term = term};
+        .kind = RAFT_APPEND, .from = {2}, .to = server_get_id(l->server), .term = term};
 
     with.kind = FRAME_BATCH;
     with.incarnation.v = incarnation;
@@ -633,11 +635,11 @@ static void client_says(struct lone *l, uint64_t conn, const char *text)
 {
     size_t room = 0;
     const size_t len = strlen(text);
-    uint8_t *at = server_client_space(l->server, (struct conn_id){conn}, &room);
+    uint8_t *at = server_get_client_read_buffer(l->server, (struct conn_id){conn}, &room);
 
     assert_true(room >= len);
     memcpy(at, bytes_of_str(text).at, len);
-    server_client_data(l->server, (struct conn_id){conn}, len);
+    server_on_client_data(l->server, (struct conn_id){conn}, len);
 }
 
 static uint32_t level_of(struct lone *l)
@@ -647,7 +649,7 @@ static uint32_t level_of(struct lone *l)
 
     conn = conn < CONNS_MAX - 2 ? conn + 2 : 13;
     l->sent[conn].len = 0;
-    server_client_open(l->server, (struct conn_id){conn}, BYTES_OF("127.0.0.1:5"), false);
+    server_on_client_open(l->server, (struct conn_id){conn}, BYTES_OF("127.0.0.1:5"), false);
     client_says(l, conn, "CLUSTER INFO\r\n");
     run(l, 3);
     buf_put_u8(&l->sent[conn], 0);
@@ -780,7 +782,7 @@ static void R40_a_request_for_another_term_is_refused(void **state)
         assert_true(got_reply(l, 1, id, &reply));
         assert_int_equal(reply.status, FORWARD_REFUSED);
         assert_int_equal(reply.term.v, term.v);
-        assert_int_equal(reply.leader.v, server_self(l->server).v);
+        assert_int_equal(reply.leader.v, server_get_id(l->server).v);
     }
     give_forward(l, 1, 43, term);
     run(l, 20);
@@ -808,7 +810,7 @@ static void R40_a_forward_whose_target_is_lost_is_uncertain(void **state)
     struct frame f;
     (void)state;
 
-    server_client_open(l->server, (struct conn_id){21}, BYTES_OF("127.0.0.1:5"), false);
+    server_on_client_open(l->server, (struct conn_id){21}, BYTES_OF("127.0.0.1:5"), false);
     client_says(l, 21, "INCR n\r\n");
     run(l, 20);
     assert_true(heard(l, 21, ":1\r\n"));
@@ -894,7 +896,7 @@ static void what_is_refused_goes_before_what_came_after_it(void **state)
     struct bytes last;
     (void)state;
 
-    server_client_open(l->server, (struct conn_id){21}, BYTES_OF("127.0.0.1:5"), false);
+    server_on_client_open(l->server, (struct conn_id){21}, BYTES_OF("127.0.0.1:5"), false);
     connect_as_peer(l, 1);
     run(l, 20);
     l->sent[1].len = 0;
@@ -938,7 +940,7 @@ static struct lone *lone_with_dialer(struct term *term)
 
     assert_true(joins(l, 1, META_FEATURE_LEVEL_MAX, text));
     assert_true(l->dialed.v != 0);
-    server_client_open(l->server, (struct conn_id){21}, BYTES_OF("127.0.0.1:5"), false);
+    server_on_client_open(l->server, (struct conn_id){21}, BYTES_OF("127.0.0.1:5"), false);
     connect_as_peer(l, 3);
     term->v = shard_term(data_shard(l)).v + 100;
     return l;
@@ -1018,10 +1020,10 @@ static void a_large_request_goes_on_as_it_began(void **state)
     client_says(l, 21, begin);
     for (size_t left = LARGE; left > 0;) {
         size_t room = 0;
-        uint8_t *at = server_client_space(l->server, (struct conn_id){21}, &room);
+        uint8_t *at = server_get_client_read_buffer(l->server, (struct conn_id){21}, &room);
         if (room > left) room = left;
         memset(at, 'x', room);
-        server_client_data(l->server, (struct conn_id){21}, room);
+        server_on_client_data(l->server, (struct conn_id){21}, room);
         left -= room;
     }
     client_says(l, 21, "\r\n");
@@ -1117,7 +1119,7 @@ static void give_members(struct lone *l, uint64_t conn, struct term term)
     raft_info(shard_raft(data_shard(l)), &info);
     const struct raft_config three = {.version = info.config.version + 1,
                                       .n_voters = 3,
-                                      .voters = {server_self(l->server), {2}, {3}},
+                                      .voters = {server_get_id(l->server), {2}, {3}},
                                       .rules = info.config.rules};
     raft_config_encode(&config, &three);
     const struct raft_entry entry = {.index = {info.last.v + 1},
@@ -1126,7 +1128,7 @@ static void give_members(struct lone *l, uint64_t conn, struct term term)
                                      .payload = buf_bytes(&config)};
     const struct raft_msg m = {.kind = RAFT_APPEND,
                                .from = {2},
-                               .to = server_self(l->server),
+                               .to = server_get_id(l->server),
                                .term = term,
                                .index = info.last,
                                .log_term = info.last_term,
@@ -1165,7 +1167,7 @@ static void what_moves_puts_an_end_off_and_not_away(void **state)
     give_frame(l, 3, &head, buf_bytes(&body));
     for (; ms < GIVEN_UP_MS && l->sent[21].len == 0; ms++) {
         l->now.ns += NS_PER_MS;
-        server_time(l->server, l->now, (struct wall_time){2000000 + ms});
+        server_set_time(l->server, l->now, (struct wall_time){2000000 + ms});
         if (ms % 100 == 0) {
             give_append(l, 3, &hello, 99, term);
             give_frame(l, l->dialed.v, &pong, (struct bytes){0});

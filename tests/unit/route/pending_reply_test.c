@@ -208,7 +208,7 @@ static void the_answer_of_a_client_that_went_is_freed_with_its_gate(void **state
 
     reply_behind(c, "one", &closed);
     struct pending_reply *filling = pending_reply_reserve(&c->client_ctx);
-    server_client_closed(&h->s, (struct conn_id){1});
+    server_on_client_closed(&h->s, (struct conn_id){1});
     assert_int_equal(h->s.client->by_conn.count, 0);
     h->applied.v = 1;
     pending_replies_check_conditions(&h->s, &h->gs);
@@ -236,7 +236,7 @@ static void a_pop_for_a_client_that_went_is_put_back(void **state)
     h->applied.v = 1;
     pending_replies_check_conditions(&h->s, &h->gs);
     expect_bytes(h, "+job\r\n+other\r\n");
-    server_client_closed(&h->s, (struct conn_id){1});
+    server_on_client_closed(&h->s, (struct conn_id){1});
     h->applied.v = 2;
     pending_replies_check_conditions(&h->s, &h->gs);
     assert_int_equal(h->put_back, strlen("+job\r\n"));

@@ -35,7 +35,7 @@ struct half *half_new(void)
     h->s.now.ns = NS_PER_SEC;
     h->s.scripts = &h->scripts;
     rooms_give(&h->rooms, &h->s, &h->gs);
-    clients_prepare(&h->s);
+    clients_init(&h->s);
     h->s.route->timers = heap_new(&h->mem);
     /* A non-NULL placeholder, which is never dereferenced. */
     h->gs.shard = (struct shard *)(void *)h;
@@ -59,7 +59,7 @@ void half_free(struct half *h)
 
 struct client *half_client(struct half *h, uint64_t conn)
 {
-    server_client_open(&h->s, (struct conn_id){conn}, BYTES_OF("127.0.0.1:5"), false);
+    server_on_client_open(&h->s, (struct conn_id){conn}, BYTES_OF("127.0.0.1:5"), false);
     return hmap_find(&h->s.client->by_conn, conn);
 }
 
@@ -67,11 +67,11 @@ void half_data(struct half *h, uint64_t conn, struct bytes data)
 {
     while (data.len > 0) {
         size_t room = 0;
-        uint8_t *at = server_client_space(&h->s, (struct conn_id){conn}, &room);
+        uint8_t *at = server_get_client_read_buffer(&h->s, (struct conn_id){conn}, &room);
         assert_true(room > 0);
         const size_t len = data.len < room ? data.len : room;
         memcpy(at, data.at, len);
-        server_client_data(&h->s, (struct conn_id){conn}, len);
+        server_on_client_data(&h->s, (struct conn_id){conn}, len);
         data.at += len;
         data.len -= len;
     }
@@ -86,8 +86,8 @@ bool half_turn(struct half *h, struct buf *out, size_t most)
         if (a->kind != SERVER_SEND) continue;
         const size_t take = a->bytes.len < most ? a->bytes.len : most;
         buf_put(out, a->bytes.at, take);
-        client_sent(&h->s, a->conn, take);
-        if (take < a->bytes.len) client_writable(&h->s, a->conn);
+        client_on_sent(&h->s, a->conn, take);
+        if (take < a->bytes.len) client_on_writable(&h->s, a->conn);
     }
     return more;
 }
@@ -224,13 +224,13 @@ void request_queues_on_disconnect(struct client_ctx *c)
     (void)c;
 }
 
-bool session_waits_for_all(const struct client *c, const struct command *command)
+bool command_awaits_earlier_replies(const struct client *c, const struct command *command)
 {
     (void)c;
     return command != NULL && command->id == COMMAND_WAIT;
 }
 
-bool session_wants_keys(const struct command *command)
+bool command_accesses_keys(const struct command *command)
 {
     return command != NULL && command->id == COMMAND_GET;
 }
@@ -244,7 +244,7 @@ void undo_blocking_pop(struct server *s, struct group_id group, struct pop_sourc
     half->put_back += reply.len;
 }
 
-void auth_begin(struct server *s, struct client *c)
+void auth_set_initial_user(struct server *s, struct client *c)
 {
     c->client_ctx.authenticated = s->config.password.len == 0;
 }
@@ -257,8 +257,8 @@ bool clock_sync_is_waiting(struct server *s)
 
 /* Replies with the command's name. If half->hold is set, opens a pending reply instead,
  * which the test completes. */
-void session_command(struct server *s, struct client *c, const struct command *command,
-                     const struct bytes *args, uint32_t n_args)
+void session_dispatch_command(struct server *s, struct client *c, const struct command *command,
+                              const struct bytes *args, uint32_t n_args)
 {
     (void)command;
     (void)n_args;
@@ -312,7 +312,7 @@ void source_positions_cancel_check(struct client_ctx *c)
     (void)c;
 }
 
-void cut_off_sweep(struct server *s)
+void subscribers_check_partition(struct server *s)
 {
     (void)s;
 }
@@ -344,8 +344,8 @@ void backup_end(struct server *s, struct client_ctx *c)
 }
 
 /* These tests never pause clients and never run an EXEC in steps. */
-bool pause_postpones(const struct server *s, const struct client *c, const struct command *command,
-                     uint32_t n_args)
+bool client_pause_delays_command(const struct server *s, const struct client *c,
+                                 const struct command *command, uint32_t n_args)
 {
     (void)s;
     (void)c;
@@ -354,7 +354,7 @@ bool pause_postpones(const struct server *s, const struct client *c, const struc
     abort();
 }
 
-void pause_on_iteration(struct server *s)
+void client_pause_on_iteration(struct server *s)
 {
     (void)s;
     abort();
@@ -421,8 +421,8 @@ bool throttle_delays_input(const struct server *s, uint64_t bytes)
     return false;
 }
 
-bool cross_shard_waits(struct server *s, struct client *c, const struct command *command,
-                       const struct bytes *args, uint32_t n_args)
+bool cross_shard_write_must_wait(struct server *s, struct client *c, const struct command *command,
+                                 const struct bytes *args, uint32_t n_args)
 {
     (void)s;
     (void)c;
@@ -432,7 +432,7 @@ bool cross_shard_waits(struct server *s, struct client *c, const struct command 
     return false;
 }
 
-void cross_shard_resume(struct server *s)
+void cross_shard_resume_throttled(struct server *s)
 {
     (void)s;
 }
@@ -500,7 +500,7 @@ bool client_may_see_command(const struct client_ctx *c, enum command_id via,
     abort();
 }
 
-void session_client_describe(const struct server *s, const struct client_ctx *c, struct buf *out)
+void session_describe_client(const struct server *s, const struct client_ctx *c, struct buf *out)
 {
     (void)s;
     (void)c;

@@ -18,10 +18,10 @@ static void assert_edit(const char *at_start, const char *now, enum setting_id i
     struct mem mem = mem_for_test();
     struct buf out = buf_new(&mem);
 
-    config_default(&c);
+    config_init_defaults(&c);
     config_parse_text(&c, bytes_of_str(at_start), &problems);
-    const bool replaced = config_edit(bytes_of_str(now),
-                                      &(struct config_change){id, value, c.file_hashes[id]}, &out);
+    const bool replaced = config_edit_setting(
+        bytes_of_str(now), &(struct config_change){id, value, c.file_hashes[id]}, &out);
     buf_put_u8(&out, 0);
     assert_string_equal((const char *)out.at, expected);
     assert_int_equal(replaced, strstr(expected, "replaced by") != NULL);

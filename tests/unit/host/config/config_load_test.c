@@ -216,12 +216,12 @@ static bool load(struct config *c, struct config_error *why, int n, const char *
 {
     static struct config_problems problems;
 
-    problems.n_listed = problems.errors = problems.warnings = 0;
+    problems.n_listed = problems.n_errors = problems.n_warnings = 0;
     config_load(c, n, args, &problems);
     for (unsigned i = problems.n_listed; i-- > 0;)
         if (problems.listed[i].is_error)
             memcpy(why->text, problems.listed[i].text, sizeof why->text);
-    return problems.errors == 0;
+    return problems.n_errors == 0;
 }
 
 /* Fails the test if `a` and `b` differ in any command-line setting except --config.
@@ -233,8 +233,8 @@ static void assert_same(const struct config *a, const struct config *b, const ch
 
     for (enum setting_id id = 0; id < SETTINGS; id++) {
         if (!settings[id].is_flag || id == SETTING_CONFIG) continue;
-        config_value(a, id, one, sizeof one);
-        config_value(b, id, other, sizeof other);
+        config_format_value(a, id, one, sizeof one);
+        config_format_value(b, id, other, sizeof other);
         if (strcmp(one, other) != 0)
             fail_msg("%s, with %s: %s is '%s' instead of '%s'", name, what, settings[id].name,
                      other, one);
@@ -271,7 +271,7 @@ static void try_value(const struct setting *at, const char *name, const char *va
             fail_msg("%s = %s with %s: %s", name, value, spellings[i].what, why.text);
         assert_same(&by_flag, &by_file, spellings[i].what, flag);
     }
-    config_variable((enum setting_id)(at - settings), text);
+    config_env_variable_name((enum setting_id)(at - settings), text);
     assert_int_equal(setenv(text, value, 1), 0);
     assert_true(load(&by_file, &why, at != &settings[SETTING_INSECURE],
                      (const char *const[]){"--insecure"}));
@@ -313,7 +313,7 @@ static void what_config_get_tells_is_read_as_the_same(void **state)
         for (size_t i = values_of(&settings[id], values, room); i-- > 0;) {
             snprintf(flag, sizeof flag, "--%s=%s", settings[id].name, values[i]);
             assert_true(load(&c, &why, 2, (const char *const[]){"--insecure", flag}));
-            config_value(&c, id, value, sizeof value);
+            config_format_value(&c, id, value, sizeof value);
             snprintf(flag, sizeof flag, "--%s=%s%s", settings[id].name, value,
                      settings[id].kind == SETTING_IS_TIME ? "ms" : "");
             assert_true(load(&again, &why, 2, (const char *const[]){"--insecure", flag}));
@@ -329,7 +329,7 @@ static void every_flag_is_in_the_help(void **state)
     char flag[64];
 
     (void)state;
-    config_help(&text);
+    config_format_help(&text);
     buf_put(&text, "", 1);
     for (enum setting_id id = 0; id < SETTINGS; id++) {
         if (!settings[id].is_flag) continue;

@@ -13,7 +13,7 @@ static struct config_problems problems;
 static void begin(struct config *c)
 {
     memset(&problems, 0, sizeof problems);
-    config_default(c);
+    config_init_defaults(c);
 }
 
 /* Returns whether there was no error. Otherwise copies the first error to `why`. */
@@ -30,7 +30,7 @@ static bool is_valid(struct config_error *why)
 static bool finish_with(struct config *c, struct config_error *why, int n, const char *const *args)
 {
     config_parse_args(c, n, args, &problems);
-    config_finish(c, &problems);
+    config_derive_and_validate(c, &problems);
     return is_valid(why);
 }
 
@@ -198,11 +198,11 @@ static void times_of_the_first_release_are_seconds_without_a_unit(void **state)
         const char *name = settings[cases[i].id].name;
         snprintf(text, sizeof text, "--%s", name);
         assert_true(from_args(&c, &why, ARGS(text, cases[i].given)));
-        config_value(&c, cases[i].id, ms, sizeof ms);
+        config_format_value(&c, cases[i].id, ms, sizeof ms);
         assert_string_equal(ms, cases[i].ms);
         snprintf(text, sizeof text, "%s = %s\n", name, cases[i].given);
         assert_true(from_text(&c, &why, text));
-        config_value(&c, cases[i].id, ms, sizeof ms);
+        config_format_value(&c, cases[i].id, ms, sizeof ms);
         assert_string_equal(ms, cases[i].ms);
     }
     assert_false(from_args(&c, &why, ARGS("--request-timeout", "3600001")));
@@ -262,7 +262,7 @@ static bool from_args_on(const char *machine, struct config *c, struct config_er
                          const char *const *args)
 {
     begin(c);
-    memcpy(c->machine, machine, strlen(machine) + 1);
+    memcpy(c->machine_name, machine, strlen(machine) + 1);
     return finish_with(c, why, n, args);
 }
 
@@ -325,7 +325,7 @@ static void an_endpoint_is_a_host_and_a_port(void **state)
         "[]:1",    "host:-1", "host:00001", "h\tost:1", "[fe80::1]", "a/b:1",
     };
     struct endpoint e = {"kept", 9};
-    char text[CONFIG_ENDPOINT_TEXT];
+    char text[CONFIG_ENDPOINT_TEXT_MAX];
 
     (void)state;
     for (size_t i = 0; i < sizeof wrong / sizeof wrong[0]; i++) {
@@ -333,10 +333,10 @@ static void an_endpoint_is_a_host_and_a_port(void **state)
         assert_string_equal(e.host, "kept");
     }
     assert_true(endpoint_parse(bytes_of_str("[fe80::1%eth0]:1"), &e));
-    endpoint_text(&e, text);
+    endpoint_format(&e, text);
     assert_string_equal(text, "[fe80::1%eth0]:1");
     assert_true(endpoint_parse(bytes_of_str("db-1.example.org:65535"), &e));
-    endpoint_text(&e, text);
+    endpoint_format(&e, text);
     assert_string_equal(text, "db-1.example.org:65535");
 }
 

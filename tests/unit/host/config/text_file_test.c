@@ -7,11 +7,11 @@
 
 static void decoded(const char *in, size_t len, const char *wanted)
 {
-    uint8_t out[PLAIN_ROOM(64)];
+    uint8_t out[TEXT_DECODED_BYTES_MAX(64)];
     size_t n = 0;
 
     assert_true(len <= 64);
-    const char *why = plain_decode((struct bytes){(const uint8_t *)in, len}, out, &n);
+    const char *why = text_file_decode((struct bytes){(const uint8_t *)in, len}, out, &n);
     if (wanted == NULL) {
         assert_non_null(why);
         return;
@@ -51,14 +51,14 @@ static void the_mark_at_the_beginning_says_how_to_read_a_file(void **state)
  * UTF-16 become 3 bytes of UTF-8. */
 static void a_decoded_file_has_room(void **state)
 {
-    uint8_t in[2 + 2 * 20], out[PLAIN_ROOM(sizeof in)];
+    uint8_t in[2 + 2 * 20], out[TEXT_DECODED_BYTES_MAX(sizeof in)];
     size_t len;
 
     (void)state;
     memset(in, 0x20, sizeof in); /* Each pair of bytes is U+2020. */
     in[0] = 0xff;
     in[1] = 0xfe;
-    assert_null(plain_decode((struct bytes){in, sizeof in}, out, &len));
+    assert_null(text_file_decode((struct bytes){in, sizeof in}, out, &len));
     assert_int_equal(len, 60);
     assert_true(len <= sizeof out);
 }
@@ -74,10 +74,10 @@ static void a_line_ends_as_any_editor_ends_it(void **state)
     for (size_t i = 0; i < sizeof texts / sizeof texts[0]; i++) {
         struct bytes text = bytes_of_str(texts[i]);
         for (size_t k = 0; k < 4; k++) {
-            assert_true(plain_line(&text, &line));
+            assert_true(text_next_line(&text, &line));
             assert_true(bytes_equal(line, bytes_of_str(lines[k])));
         }
-        assert_false(plain_line(&text, &line));
+        assert_false(text_next_line(&text, &line));
     }
 }
 
@@ -134,7 +134,7 @@ static void a_value_is_what_its_writer_sees(void **state)
 
     (void)state;
     for (size_t i = 0; i < sizeof values / sizeof values[0]; i++) {
-        const char *why = plain_value(bytes_of_str(values[i].line), out, &len);
+        const char *why = text_parse_value(bytes_of_str(values[i].line), out, &len);
         if (values[i].value == NULL) {
             if (why == NULL) fail_msg("%s is taken", values[i].line);
             continue;

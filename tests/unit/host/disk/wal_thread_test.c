@@ -24,7 +24,7 @@ struct bench {
     struct wal_thread *thread;
     sem_t notified;
     uint64_t next_id;
-    struct wal_thread_done dones[DONES_MAX];
+    struct wal_op_result dones[DONES_MAX];
     size_t n_dones;
 };
 
@@ -72,13 +72,13 @@ static void push(struct bench *b, struct wal_op op)
  * they completed in order. */
 static void settle(struct bench *b)
 {
-    const struct wal_thread_done *done;
+    const struct wal_op_result *done;
 
-    wal_thread_kick(b->thread);
+    wal_thread_submit(b->thread);
     while (b->n_dones < b->next_id) {
         while (sem_wait(&b->notified) != 0)
             continue;
-        const size_t n = wal_thread_take(b->thread, &done);
+        const size_t n = wal_thread_take_results(b->thread, &done);
         for (size_t i = 0; i < n; i++)
             b->dones[b->n_dones++] = done[i];
     }
@@ -108,7 +108,7 @@ static void what_is_written_is_read_back(void **state)
     for (size_t i = 0; i < b->n_dones; i++)
         assert_int_equal(b->dones[i].error, 0);
     /* The read stops at the end of the file. */
-    assert_int_equal(b->dones[3].got, FILE_BYTES);
+    assert_int_equal(b->dones[3].n_read, FILE_BYTES);
     for (size_t i = 0; i < FILE_BYTES; i++) {
         const uint8_t want = i >= 777 && i < 5777 ? data[i - 777] : 0;
         if (back[i] != want) fail_msg("byte %zu is %u", i, back[i]);
@@ -140,31 +140,31 @@ static void the_caller_writes_only_what_is_short_while_the_thread_rests(void **s
     struct bench *b = *state;
     static uint8_t data[1 << 20];
     uint8_t back[4] = {0};
-    const struct wal_thread_done *done;
+    const struct wal_op_result *done;
     struct wal_op write = {.kind = WAL_OP_WRITE, .file = 1, .data = run_of(data, 4)};
 
     memcpy(data, (char[]){'h', 'e', 'r', 'e'}, 4);
-    assert_false(wal_thread_is_short(b->thread)); /* No operation is queued. */
+    assert_false(wal_thread_can_write_inline(b->thread)); /* No operation is queued. */
     push(b, (struct wal_op){.kind = WAL_OP_CREATE, .file = 1, .length = FILE_BYTES});
-    assert_false(wal_thread_is_short(b->thread));
+    assert_false(wal_thread_can_write_inline(b->thread));
     settle(b);
 
     push(b, write);
-    assert_true(wal_thread_is_short(b->thread));
-    wal_thread_perform(b->thread);
-    assert_int_equal(wal_thread_take(b->thread, &done), 1);
+    assert_true(wal_thread_can_write_inline(b->thread));
+    wal_thread_write_inline(b->thread);
+    assert_int_equal(wal_thread_take_results(b->thread, &done), 1);
     assert_int_equal(done->op, b->next_id);
     assert_int_equal(done->error, 0);
     b->dones[b->n_dones++] = *done;
 
     push(b, write);
     push(b, (struct wal_op){.kind = WAL_OP_SYNC, .file = 1});
-    assert_false(wal_thread_is_short(b->thread));
+    assert_false(wal_thread_can_write_inline(b->thread));
     settle(b);
     write.data.len = sizeof data;
     push(b, write);
-    assert_false(wal_thread_is_short(b->thread));
-    wal_thread_kick(b->thread);
+    assert_false(wal_thread_can_write_inline(b->thread));
+    wal_thread_submit(b->thread);
     /* The thread is either still writing, or has finished and its result has not been
      * collected yet. */
     push(b, (struct wal_op){.kind = WAL_OP_READ, .file = 1, .length = 4, .into = back});
@@ -220,7 +220,7 @@ static void all_is_done_in_order(void **state)
         push(b, (struct wal_op){
                     .kind = WAL_OP_WRITE, .file = 3, .offset = i, .data = run_of(data, 64)});
         if (prng_chance(&random, 200)) push(b, (struct wal_op){.kind = WAL_OP_SYNC, .file = 3});
-        if (prng_chance(&random, 300)) wal_thread_kick(b->thread);
+        if (prng_chance(&random, 300)) wal_thread_submit(b->thread);
         if (prng_chance(&random, 50)) settle(b);
     }
     settle(b);

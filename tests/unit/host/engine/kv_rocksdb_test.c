@@ -28,7 +28,7 @@ static void open_engine(enum kv_rocksdb_mode mode)
             .dir = "db", .mode = mode, .memory_bytes = 64 << 20, .identity_path = "IDENTITY"},
         &error);
     if (engine == NULL) fail_msg("%s", error.text);
-    kv = kv_rocksdb_kv(engine);
+    kv = kv_rocksdb_as_kv(engine);
 }
 
 static void reopen(void)
@@ -76,19 +76,20 @@ static void suite_close(struct suite_engine *e)
 
 static int suite_run_job(struct suite_engine *e, struct kv_job *job)
 {
-    return kv_rocksdb_run(e->impl, job);
+    return kv_rocksdb_run_job(e->impl, job);
 }
 
 /* ---- commits ---- */
 
 static int run(int (*function)(struct kv_job *job, struct kv_txn *txn))
 {
-    return kv_rocksdb_run(engine, &(struct kv_job){.run = function, .writes = true, .ops = kv.ops});
+    return kv_rocksdb_run_job(engine,
+                              &(struct kv_job){.run = function, .writes = true, .ops = kv.ops});
 }
 
 static void write_rounds(uint32_t first, uint32_t end)
 {
-    sample_write(kv, kv_rocksdb_run, first, end);
+    sample_write(kv, kv_rocksdb_run_job, first, end);
 }
 
 static bool has(struct kv_reader *reader, const char *key)
@@ -196,7 +197,7 @@ static void commits_keep_their_order_and_number_after_a_crash(void **state)
         files_copy("crashed", "db");
         assert_int_equal(identity_file_read("IDENTITY").commit, commit);
         open_engine(ROCKSDB_SERVE);
-        assert_int_equal(kv_rocksdb_commit(engine), commit);
+        assert_int_equal(kv_rocksdb_last_commit(engine), commit);
         expect_now(commit % 2 == 0 ? expect_large : expect_small);
     }
 }
@@ -257,7 +258,7 @@ static void a_failed_job_changes_nothing(void **state)
     expect_now(expect_small);
     reopen();
     expect_now(expect_small);
-    assert_int_equal(kv_rocksdb_commit(engine), 1);
+    assert_int_equal(kv_rocksdb_last_commit(engine), 1);
 }
 
 static void a_failed_write_reports_its_cause_and_can_be_repeated(void **state)
@@ -492,7 +493,7 @@ static void a_job_that_reads_a_corrupt_block_does_not_commit(void **state)
     open_engine(ROCKSDB_SERVE);
     assert_int_equal(run(read_and_put), EILSEQ);
     reopen();
-    assert_int_equal(kv_rocksdb_commit(engine), 1);
+    assert_int_equal(kv_rocksdb_last_commit(engine), 1);
 }
 
 static void only_some_modes_create_a_database(void **state)

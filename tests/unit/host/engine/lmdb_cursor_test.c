@@ -41,10 +41,10 @@ static int setup(void **state)
     (void)state;
     engine = kv_lmdb_open(path, FILE_BYTES_MAX, &why);
     if (engine == NULL) return 1;
-    kv = kv_lmdb_kv(engine);
+    kv = kv_lmdb_as_kv(engine);
     kv.ops->enable_checksums(engine);
-    return kv_lmdb_run(engine,
-                       &(struct kv_job){.run = put_every_second, .writes = true, .ops = kv.ops});
+    return kv_lmdb_run_job(
+        engine, &(struct kv_job){.run = put_every_second, .writes = true, .ops = kv.ops});
 }
 
 static int teardown(void **state)

@@ -64,7 +64,7 @@ static bool try_start(void)
     open_dir();
     engine = store_dir_open(&config, &why);
     if (engine == NULL) data_dir_close(&dir);
-    kv = kv_rocksdb_kv(engine);
+    kv = kv_rocksdb_as_kv(engine);
     return engine != NULL;
 }
 
@@ -126,7 +126,8 @@ static int put_probe(struct kv_job *job, struct kv_txn *txn)
 
 static int run(int (*function)(struct kv_job *job, struct kv_txn *txn))
 {
-    return kv_rocksdb_run(engine, &(struct kv_job){.run = function, .writes = true, .ops = kv.ops});
+    return kv_rocksdb_run_job(engine,
+                              &(struct kv_job){.run = function, .writes = true, .ops = kv.ops});
 }
 
 static void make_templates(const char *closed, const char *running, bool checksums)
@@ -135,9 +136,9 @@ static void make_templates(const char *closed, const char *running, bool checksu
     start();
     kv.ops->set_has_peers(engine, true);
     if (checksums) kv.ops->enable_checksums(engine);
-    sample_write(kv, kv_rocksdb_run, 0, SAMPLE_ROUNDS / 2);
+    sample_write(kv, kv_rocksdb_run_job, 0, SAMPLE_ROUNDS / 2);
     restart();
-    sample_write(kv, kv_rocksdb_run, SAMPLE_ROUNDS / 2, SAMPLE_ROUNDS);
+    sample_write(kv, kv_rocksdb_run_job, SAMPLE_ROUNDS / 2, SAMPLE_ROUNDS);
     files_copy_open("data", running, DB "/MANIFEST-*");
     stop();
     files_copy("data", closed);
@@ -173,7 +174,7 @@ static uint32_t jobs_left;
 
 static int run_until_crash(void *to, struct kv_job *job)
 {
-    return jobs_left-- == 0 ? ECANCELED : kv_rocksdb_run(to, job);
+    return jobs_left-- == 0 ? ECANCELED : kv_rocksdb_run_job(to, job);
 }
 
 static struct kv_rocksdb *open_engine(const char *path, enum kv_rocksdb_mode mode)
@@ -189,12 +190,12 @@ static struct kv_rocksdb *open_engine(const char *path, enum kv_rocksdb_mode mod
 /* Runs the first `jobs` jobs of a copy to store/new. Returns whether the copy is complete. */
 static bool copy_partly(struct kv from, uint32_t jobs)
 {
-    struct kv_rocksdb *to = open_engine(NEW, ROCKSDB_FILL);
+    struct kv_rocksdb *to = open_engine(NEW, ROCKSDB_COPY_TARGET);
     struct mem mem = mem_for_test();
 
     jobs_left = jobs;
     const int rc = engine_copy_run(&(struct engine_copy){.from = from,
-                                                         .to = kv_rocksdb_kv(to),
+                                                         .to = kv_rocksdb_as_kv(to),
                                                          .run = run_until_crash,
                                                          .mem = &mem,
                                                          .step_bytes = 1 << 20});
@@ -219,8 +220,8 @@ static void make_lmdb_dir(bool checksums, uint32_t rounds)
     files_remove("data");
     set_format(DATA_DIR_FORMAT_LMDB);
     struct kv_lmdb *l = open_lmdb(64 << 20);
-    if (checksums) kv_lmdb_kv(l).ops->enable_checksums(l);
-    sample_write(kv_lmdb_kv(l), kv_lmdb_run, 0, rounds);
+    if (checksums) kv_lmdb_as_kv(l).ops->enable_checksums(l);
+    sample_write(kv_lmdb_as_kv(l), kv_lmdb_run_job, 0, rounds);
     kv_lmdb_close(l);
 }
 
@@ -275,7 +276,7 @@ static void a_conversion_restarts_after_a_crash_in_the_copy(void **state)
     for (uint32_t jobs = 0; !is_complete; jobs++) {
         files_copy("before", "data");
         struct kv_lmdb *l = open_lmdb(0);
-        is_complete = copy_partly(kv_lmdb_kv(l), jobs);
+        is_complete = copy_partly(kv_lmdb_as_kv(l), jobs);
         kv_lmdb_close(l);
         expect_converted(LMDB_ROUNDS);
     }
@@ -325,8 +326,8 @@ static void expect_downgraded(bool checksums)
 {
     struct kv_lmdb *l = open_lmdb(0);
 
-    sample_expect_intact(kv_lmdb_kv(l), SAMPLE_ROUNDS);
-    assert_int_equal(has_checksums(kv_lmdb_kv(l), BYTES_OF("D")), checksums);
+    sample_expect_intact(kv_lmdb_as_kv(l), SAMPLE_ROUNDS);
+    assert_int_equal(has_checksums(kv_lmdb_as_kv(l), BYTES_OF("D")), checksums);
     kv_lmdb_close(l);
     assert_int_equal(format(), DATA_DIR_FORMAT_LMDB);
     assert_false(files_exist(DB) || files_exist(IDENTITY) || files_exist("data/store/data.new"));
@@ -463,7 +464,7 @@ static void a_salvage_continues_after_a_crash_in_the_copy(void **state)
     for (uint32_t jobs = 0; !is_complete; jobs++) {
         files_copy("before", "data");
         struct kv_rocksdb *from = open_engine(DB, ROCKSDB_INSPECT);
-        is_complete = copy_partly(kv_rocksdb_kv(from), jobs);
+        is_complete = copy_partly(kv_rocksdb_as_kv(from), jobs);
         kv_rocksdb_close(from);
         expect_salvaged();
     }

@@ -58,7 +58,7 @@ struct conn {
 
     /* The core. */
     size_t received, sent;
-    uint8_t *sending; /* A copy of the bytes that await server_sent(). */
+    uint8_t *sending; /* A copy of the bytes that await server_on_sent(). */
     size_t sending_len;
     bool is_blocked, is_paused, is_closed;
 };
@@ -114,14 +114,14 @@ uint64_t clock_monotonic_ns(void)
     return 1;
 }
 
-bool loop_event(struct loop *loop, const char *what, uint64_t a, uint64_t b)
+bool loop_begin_event(struct loop *loop, const char *what, uint64_t a, uint64_t b)
 {
     (void)what, (void)a, (void)b;
-    loop->soon = true;
-    return !loop->exiting;
+    loop->has_pending_work = true;
+    return !loop->is_exiting;
 }
 
-void tls_report_open(struct loop *loop, enum conn_kind kind, bool uses_tls, bool is_open)
+void tls_count_open_conn(struct loop *loop, enum conn_kind kind, bool uses_tls, bool is_open)
 {
     (void)loop, (void)kind, (void)is_open;
     assert_false(uses_tls);
@@ -157,33 +157,33 @@ static struct conn *open_conn(struct server *s, struct conn_id id)
     return c;
 }
 
-void server_client_open(struct server *s, struct conn_id conn, struct bytes address,
-                        bool is_local_socket)
+void server_on_client_open(struct server *s, struct conn_id conn, struct bytes address,
+                           bool is_local_socket)
 {
     (void)address, (void)is_local_socket;
     assert_int_equal(open_conn(s, conn)->id.v, 0);
     s->conns[conn.v / 2].id = conn;
 }
 
-void server_client_tls(struct server *s, struct conn_id conn, struct bytes certificate_user)
+void server_on_client_tls(struct server *s, struct conn_id conn, struct bytes certificate_user)
 {
     (void)s, (void)conn, (void)certificate_user;
     fail();
 }
 
-void server_clients_prefetch(const struct server *s, const struct bytes *runs, uint32_t n)
+void server_prefetch_client_keys(const struct server *s, const struct bytes *inputs, uint32_t n)
 {
-    (void)s, (void)runs, (void)n;
+    (void)s, (void)inputs, (void)n;
 }
 
-uint8_t *server_client_space(struct server *s, struct conn_id conn, size_t *room)
+uint8_t *server_get_client_read_buffer(struct server *s, struct conn_id conn, size_t *capacity)
 {
     (void)open_conn(s, conn);
-    *room = random_size(s, sizeof s->space);
+    *capacity = random_size(s, sizeof s->space);
     return s->space;
 }
 
-void server_client_data(struct server *s, struct conn_id conn, size_t len)
+void server_on_client_data(struct server *s, struct conn_id conn, size_t len)
 {
     struct conn *c = open_conn(s, conn);
 
@@ -195,21 +195,21 @@ void server_client_data(struct server *s, struct conn_id conn, size_t len)
 }
 
 /* Overwrites the bytes, so that a worker that still uses them sends wrong output. */
-bool server_sent(struct server *s, struct conn_id conn, size_t taken)
+bool server_on_sent(struct server *s, struct conn_id conn, size_t n_sent)
 {
     struct conn *c = &s->conns[conn.v / 2];
 
     assert_non_null(c->sending);
-    assert_true(taken <= c->sending_len);
-    c->sent += taken;
-    c->is_blocked = taken < c->sending_len;
+    assert_true(n_sent <= c->sending_len);
+    c->sent += n_sent;
+    c->is_blocked = n_sent < c->sending_len;
     explicit_bzero(c->sending, c->sending_len);
     free(c->sending);
     c->sending = NULL;
     return true;
 }
 
-void server_writable(struct server *s, struct conn_id conn)
+void server_on_writable(struct server *s, struct conn_id conn)
 {
     struct conn *c = open_conn(s, conn);
 
@@ -217,12 +217,12 @@ void server_writable(struct server *s, struct conn_id conn)
     c->is_blocked = false;
 }
 
-void server_client_reads(struct server *s, struct conn_id conn)
+void server_on_client_read_progress(struct server *s, struct conn_id conn)
 {
     (void)open_conn(s, conn);
 }
 
-void server_client_closed(struct server *s, struct conn_id conn)
+void server_on_client_closed(struct server *s, struct conn_id conn)
 {
     struct conn *c = open_conn(s, conn);
 
@@ -251,7 +251,7 @@ static void core_act(struct server *s, struct conn *c)
     if (c->sending == NULL && !c->is_blocked && c->sent < c->output.len) core_send(s, c);
     if (must_pause != c->is_paused) {
         c->is_paused = must_pause;
-        io_proxy_pause(s->loop.io, c->id, must_pause);
+        io_proxy_set_paused(s->loop.io, c->id, must_pause);
     }
     /* A close during a send may drop the bytes of that send, but no earlier bytes. */
     if (c->ending == CORE_CLOSES &&
@@ -267,7 +267,9 @@ static bool step_loop(struct server *s)
     uint64_t times;
 
     switch (s->loop_phase) {
-    case PREPARES: s->loop_has_work = loop->soon || !io_proxy_may_sleep(loop->io); break;
+    case PREPARES:
+        s->loop_has_work = loop->has_pending_work || !io_proxy_may_sleep(loop->io);
+        break;
     case SLEEPS:
         if (read(loop->io_fd, &times, sizeof times) < 0 && !s->loop_has_work &&
             (s->is_ending || !prng_chance(&s->prng, 200)))
@@ -278,7 +280,7 @@ static bool step_loop(struct server *s)
         for (size_t i = 0; i < CONNS; i++)
             core_act(s, &s->conns[i]);
         io_proxy_publish(loop->io);
-        loop->soon = io_proxy_report_sent(loop->io);
+        loop->has_pending_work = io_proxy_report_sent(loop->io);
         break;
     }
     s->loop_phase = s->loop_phase == ENDS_ITERATION ? PREPARES : s->loop_phase + 1;
@@ -287,15 +289,15 @@ static bool step_loop(struct server *s)
 
 static bool step_worker(struct server *s, size_t i)
 {
-    struct io_worker *w = io_proxy_worker(s->loop.io, i);
+    struct io_worker *w = io_proxy_get_worker(s->loop.io, i);
 
     if (s->worker_phases[i] == PREPARES) {
-        s->waits[i] = io_worker_prepare(w);
+        s->waits[i] = io_worker_prepare_wait(w);
         s->worker_phases[i] = SLEEPS;
         return true;
     }
     if (s->waits[i].timeout_ms != 0 && !is_readable(s->waits[i].fd)) return false;
-    assert_true(io_worker_run(w, (struct io_wait){s->waits[i].fd, 0}));
+    assert_true(io_worker_run_once(w, (struct io_wait){s->waits[i].fd, 0}));
     s->worker_phases[i] = PREPARES;
     return true;
 }
@@ -323,7 +325,8 @@ static void client_connect(struct server *s, struct conn *c)
     c->input = random_stream(s);
     c->output = random_stream(s);
     c->read_per_thousand = (uint32_t)random_size(s, 1000);
-    io_proxy_add(s->loop.io, (struct conn_id){(uint64_t)(c - s->conns) * 2 + 1}, pair[1], "client");
+    io_proxy_add_client(s->loop.io, (struct conn_id){(uint64_t)(c - s->conns) * 2 + 1}, pair[1],
+                        "client");
 }
 
 static bool client_write(struct server *s, struct conn *c)
@@ -416,13 +419,13 @@ static void take_random_steps(struct server *s)
 /* Runs until nobody can take a step, and then checks that all connections have ended. */
 static void finish(struct server *s)
 {
-    s->is_ending = s->loop.soon = s->loop_has_work = true;
+    s->is_ending = s->loop.has_pending_work = s->loop_has_work = true;
     for (bool has_moved = true; has_moved && s->violation == NULL;) {
         has_moved = false;
         for (size_t actor = 0; actor < ACTORS; actor++)
             has_moved = step(s, actor) || has_moved;
     }
-    require(s, io_proxy_sockets(s->loop.io) == 0, STUCK);
+    require(s, io_proxy_socket_count(s->loop.io) == 0, STUCK);
     for (const struct conn *c = s->conns; c < s->conns + CONNS; c++) {
         require(s, c->is_closed && c->fd < 0 && c->sending == NULL, STUCK);
         require(s, c->ending == CLIENT_ABORTS || c->read >= c->sent, OUTPUT_LOST);

@@ -51,19 +51,19 @@ static void each_line_gets_its_own(void **state)
     for (uint32_t n = 1; n <= PAIRS; n = n == 1 ? PAIRS : n + 1) {
         struct socket_batch *b = socket_batch_new();
         struct line *lines = lines_open();
-        struct socket_batch_part parts[SOCKET_BATCH_MAX];
+        struct socket_transfer parts[SOCKET_BATCH_MAX];
         uint8_t back[SOCKET_BATCH_MAX][TEXT + 1];
 
         for (uint32_t i = 0; i < n; i++)
-            parts[i] = (struct socket_batch_part){lines[i].near, lines[i].text, 1 + i % TEXT, 0};
+            parts[i] = (struct socket_transfer){lines[i].near, lines[i].text, 1 + i % TEXT, 0};
         socket_batch_send(b, parts, n);
         for (uint32_t i = 0; i < n; i++) {
-            assert_int_equal(parts[i].done, 1 + i % TEXT);
-            parts[i] = (struct socket_batch_part){lines[i].far, back[i], sizeof back[i], 0};
+            assert_int_equal(parts[i].result, 1 + i % TEXT);
+            parts[i] = (struct socket_transfer){lines[i].far, back[i], sizeof back[i], 0};
         }
         socket_batch_receive(b, parts, n);
         for (uint32_t i = 0; i < n; i++) {
-            assert_int_equal(parts[i].done, 1 + i % TEXT);
+            assert_int_equal(parts[i].result, 1 + i % TEXT);
             assert_memory_equal(back[i], lines[i].text, 1 + i % TEXT);
         }
         lines_close(lines);
@@ -82,7 +82,7 @@ static void nothing_waits(void **state)
     uint8_t back[3][TEXT];
 
     for (int round = 0; round < 2; round++) {
-        struct socket_batch_part parts[3] = {
+        struct socket_transfer parts[3] = {
             {lines[0].near, much, sizeof much, 0},
             {lines[1].near, lines[1].text, TEXT, 0},
             {lines[2].near, lines[2].text, TEXT, 0},
@@ -92,21 +92,21 @@ static void nothing_waits(void **state)
             lines[2].far = -1;
         }
         socket_batch_send(b, parts, 3);
-        if (round == 0) assert_true(parts[0].done > 0);
-        if (round == 1) assert_int_equal(parts[0].done, -EAGAIN);
-        assert_true(parts[0].done < (ssize_t)sizeof much);
-        assert_int_equal(parts[1].done, TEXT);
-        assert_int_equal(parts[2].done, -EPIPE);
+        if (round == 0) assert_true(parts[0].result > 0);
+        if (round == 1) assert_int_equal(parts[0].result, -EAGAIN);
+        assert_true(parts[0].result < (ssize_t)sizeof much);
+        assert_int_equal(parts[1].result, TEXT);
+        assert_int_equal(parts[2].result, -EPIPE);
     }
-    struct socket_batch_part parts[3] = {
+    struct socket_transfer parts[3] = {
         {lines[0].near, back[0], TEXT, 0},
         {lines[1].far, back[1], TEXT, 0},
         {lines[2].near, back[2], TEXT, 0},
     };
     socket_batch_receive(b, parts, 3);
-    assert_int_equal(parts[0].done, -EAGAIN);
-    assert_int_equal(parts[1].done, TEXT);
-    assert_int_equal(parts[2].done, 0);
+    assert_int_equal(parts[0].result, -EAGAIN);
+    assert_int_equal(parts[1].result, TEXT);
+    assert_int_equal(parts[2].result, 0);
     lines_close(lines);
     socket_batch_free(b);
 }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests entropy_boot_at(), which derives a number that identifies the current boot of the
+/* Tests entropy_boot_id_from_file(), which derives a number that identifies the current boot of the
  * machine from the kernel's boot_id file. */
 #include "host/os/entropy.h"
 
@@ -18,7 +18,7 @@ static uint64_t boot_of(const char *text)
     assert_true(fd >= 0);
     assert_int_equal(write(fd, text, strlen(text)), strlen(text));
     close(fd);
-    const uint64_t boot = entropy_boot_at(path);
+    const uint64_t boot = entropy_boot_id_from_file(path);
     unlink(path);
     return boot;
 }
@@ -40,9 +40,9 @@ static void what_tells_nothing_is_no_boot(void **state)
     static const char *const texts[] = {"", "\n", "not available\n",
                                         "00000000-0000-0000-0000-000000000000\n"};
     (void)state;
-    assert_int_equal(entropy_boot_at("/nonexistent/boot_id"), 0);
-    assert_int_equal(entropy_boot_at("/tmp"), 0);
-    assert_int_equal(entropy_boot_at("/dev/null"), 0);
+    assert_int_equal(entropy_boot_id_from_file("/nonexistent/boot_id"), 0);
+    assert_int_equal(entropy_boot_id_from_file("/tmp"), 0);
+    assert_int_equal(entropy_boot_id_from_file("/dev/null"), 0);
     for (size_t i = 0; i < sizeof texts / sizeof texts[0]; i++)
         assert_int_equal(boot_of(texts[i]), 0);
 }

@@ -57,7 +57,7 @@ static void assert_limit(uint64_t bytes, const char *file)
 {
     struct memory_size size;
 
-    memory_size_find("proc", &size);
+    memory_size_detect("proc", &size);
     assert_int_equal(size.bytes, bytes);
     assert_string_equal(size.limit_file, file);
 }

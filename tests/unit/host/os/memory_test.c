@@ -26,7 +26,7 @@ static void expect_filled(const uint8_t *at, size_t size, uint8_t with)
 
 static void no_piece_touches_another(void **state)
 {
-    struct mem mem = memory_new(0);
+    struct mem mem = memory_new_allocator(0);
     struct prng p = prng_seed(1);
     uint8_t *at[HELD] = {NULL};
     size_t held[HELD] = {0};
@@ -53,7 +53,7 @@ static void no_piece_touches_another(void **state)
  * must be at least as large as the request. */
 static void small_pieces_have_their_whole_size(void **state)
 {
-    struct mem mem = memory_new(0);
+    struct mem mem = memory_new_allocator(0);
     struct prng p = prng_seed(2);
     uint8_t *at[HELD] = {NULL};
     size_t held[HELD] = {0};

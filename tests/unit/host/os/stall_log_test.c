@@ -11,8 +11,9 @@ static uint64_t iterate(struct stall_log *l, uint64_t at_s, uint64_t took_ms)
 {
     struct stall line;
 
-    stall_log_add(l, (struct stall){.took_ns = took_ms * NS_PER_MS});
-    return stall_log_take(l, at_s * NS_PER_SEC, false, &line) ? line.took_ns / NS_PER_MS : 0;
+    stall_log_add(l, (struct stall){.duration_ns = took_ms * NS_PER_MS});
+    return stall_log_take_due(l, at_s * NS_PER_SEC, false, &line) ? line.duration_ns / NS_PER_MS
+                                                                  : 0;
 }
 
 static void the_worst_stall_of_a_minute_is_logged(void **state)
@@ -48,12 +49,12 @@ static void a_flush_returns_the_pending_stalls(void **state)
 
     (void)state;
     assert_int_equal(iterate(&l, 1, 100), 100);
-    stall_log_add(&l, (struct stall){.took_ns = 120 * NS_PER_MS, .step = "data"});
-    stall_log_add(&l, (struct stall){.took_ns = 15 * NS_PER_MS, .step = "sending"});
-    assert_true(stall_log_take(&l, 2 * NS_PER_SEC, true, &line));
+    stall_log_add(&l, (struct stall){.duration_ns = 120 * NS_PER_MS, .step = "data"});
+    stall_log_add(&l, (struct stall){.duration_ns = 15 * NS_PER_MS, .step = "sending"});
+    assert_true(stall_log_take_due(&l, 2 * NS_PER_SEC, true, &line));
     assert_string_equal(line.step, "data");
     assert_int_equal(line.count, 2);
-    assert_false(stall_log_take(&l, 2 * NS_PER_SEC, true, &line));
+    assert_false(stall_log_take_due(&l, 2 * NS_PER_SEC, true, &line));
 }
 
 int main(void)

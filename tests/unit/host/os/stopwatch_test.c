@@ -11,19 +11,19 @@ static void the_longest_step_is_known(void **state)
     (void)state;
 
     stopwatch_begin(&w, 100);
-    stopwatch_step(&w, "data", 0);
-    stopwatch_step(&w, "data", 4);
-    stopwatch_step(&w, "job done", 5);
+    stopwatch_begin_step(&w, "data", 0);
+    stopwatch_begin_step(&w, "data", 4);
+    stopwatch_begin_step(&w, "job done", 5);
     stopwatch_begin(&w, 180); /* Ignored, because the stopwatch is already running. */
-    stopwatch_step(&w, "sending", 25);
+    stopwatch_begin_step(&w, "sending", 25);
     assert_int_equal(stopwatch_end(&w, 131, 26), 31);
-    assert_string_equal(w.slowest, "job done");
+    assert_string_equal(w.slowest_step, "job done");
     assert_int_equal(w.slowest_ns, 20);
 
     stopwatch_begin(&w, 200);
-    stopwatch_step(&w, "actions", 30);
+    stopwatch_begin_step(&w, "actions", 30);
     assert_int_equal(stopwatch_end(&w, 201, 30), 1);
-    assert_string_equal(w.slowest, "actions");
+    assert_string_equal(w.slowest_step, "actions");
     assert_int_equal(w.slowest_ns, 0);
 }
 

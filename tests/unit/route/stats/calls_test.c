@@ -160,7 +160,7 @@ static void who_goes_leaves_calls_that_are_counted(void **state)
     struct pending_reply *a;
 
     call(h, COMMAND_SET, BYTES_OF("k"), &a);
-    server_client_closed(&h->s, (struct conn_id){1});
+    server_on_client_closed(&h->s, (struct conn_id){1});
     h->s.now.ns += 20 * NS_PER_MS;
     answered(h, a, "+OK\r\n");
     assert_int_equal(of(h, COMMAND_SET)->calls, 1);

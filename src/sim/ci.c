@@ -20,27 +20,27 @@ enum { SCALE_TIME_FACTOR = 60, SCALE_SEEDS = 2 };
 enum { LONG_MACHINES_MAX = 128 };
 
 /* The part of a report that two runs with the same seed must share. */
-struct outcome {
-    enum report_verdict verdict;
-    uint64_t trace, happened;
+struct run_fingerprint {
+    enum report_result result;
+    uint64_t trace, n_events;
 };
 
-struct tally {
-    const struct ci_options *order;
-    uint32_t passed, failed;
+struct ci_results {
+    const struct ci_options *options;
+    uint32_t n_passed, n_failed;
     uint64_t marks[PLANS_MAX][MARK_END];
-    uint64_t longest_ns[PLANS_MAX];
-    uint32_t good[PLANS_MAX], bad[PLANS_MAX];
+    uint64_t longest_wait_ns[PLANS_MAX];
+    uint32_t n_seeds_passed[PLANS_MAX], n_seeds_failed[PLANS_MAX];
     /* For each plan, a bit for each seed below 64 that has passed without a mutant. */
-    uint64_t sound_seeds[PLANS_MAX];
+    uint64_t passed_seed_bits[PLANS_MAX];
     /* For each plan, the outcome of replay_seed() if the batch has run that seed. */
-    struct outcome to_replay[PLANS_MAX];
+    struct run_fingerprint replay_fingerprints[PLANS_MAX];
 };
 
-static void count(struct tally *t, bool ok)
+static void count_result(struct ci_results *t, bool ok)
 {
-    t->passed += ok;
-    t->failed += !ok;
+    t->n_passed += ok;
+    t->n_failed += !ok;
 }
 
 /* ---- reporting a failure ---- */
@@ -53,37 +53,37 @@ static void *resize_by_libc(void *ctx, void *old, size_t size_old, size_t size_n
         free(old);
         return NULL;
     }
-    void *fresh = realloc(old, size_new);
-    if (fresh == NULL) abort();
-    return fresh;
+    void *resized = realloc(old, size_new);
+    if (resized == NULL) abort();
+    return resized;
 }
 
-static void print_schedule(const struct run_options *order)
+static void print_schedule(const struct run_options *options)
 {
     struct mem mem = {.resize = resize_by_libc};
     struct buf text = buf_new(&mem);
-    struct schedule schedule;
-    uint32_t told = 0;
+    struct fault_schedule schedule;
+    uint32_t n_printed = 0;
 
-    schedule_draw(&schedule, order->plan, order->seed);
+    fault_schedule_generate(&schedule, options->plan, options->seed);
     for (uint32_t i = 0; i < schedule.n; i++) {
-        if (order->left_out[i]) continue;
+        if (options->is_fault_omitted[i]) continue;
         fault_describe(&text, i, &schedule.faults[i]);
-        told++;
+        n_printed++;
     }
-    if (told == 0) buf_putf(&text, "  (no fault is needed)\n");
-    printf("fault schedule, %u of %u faults:\n%.*s", told, schedule.n, (int)text.len,
+    if (n_printed == 0) buf_putf(&text, "  (no fault is needed)\n");
+    printf("fault schedule, %u of %u faults:\n%.*s", n_printed, schedule.n, (int)text.len,
            (const char *)text.at);
-    printf("replay: sennit-sim --plan %s --seed %" PRIu64 " --verbose", order->plan->name,
-           order->seed);
-    if (order->distance.has_rtt) printf(" --rtt %u", order->distance.rtt_ms);
-    if (order->distance.has_mbit) printf(" --mbit %u", order->distance.mbit);
-    if (told < schedule.n) {
+    printf("replay: sennit-sim --plan %s --seed %" PRIu64 " --verbose", options->plan->name,
+           options->seed);
+    if (options->distance.has_rtt) printf(" --rtt %u", options->distance.rtt_ms);
+    if (options->distance.has_mbit) printf(" --mbit %u", options->distance.mbit);
+    if (n_printed < schedule.n) {
         const char *comma = "";
         printf(" --keep ");
-        if (told == 0) printf("none");
+        if (n_printed == 0) printf("none");
         for (uint32_t i = 0; i < schedule.n; i++) {
-            if (order->left_out[i]) continue;
+            if (options->is_fault_omitted[i]) continue;
             printf("%s%u", comma, i);
             comma = ",";
         }
@@ -92,13 +92,15 @@ static void print_schedule(const struct run_options *order)
     buf_free(&text);
 }
 
-static void tell_failure(const struct run_options *order, const struct report *report)
+static void shrink_and_print_failure(const struct run_options *options,
+                                     const struct run_report *report)
 {
-    struct run_options smallest = *order;
-    struct report r = *report;
+    struct run_options smallest = *options;
+    struct run_report r = *report;
 
-    printf("FAILED plan %s, seed %" PRIu64 "\n%s\n", order->plan->name, order->seed, report->text);
-    run_shrink(&smallest, &r, SHRINK_TRIES);
+    printf("FAILED plan %s, seed %" PRIu64 "\n%s\n", options->plan->name, options->seed,
+           report->text);
+    run_shrink_schedule(&smallest, &r, SHRINK_TRIES);
     printf("shrunk: %s\n", r.text);
     print_schedule(&smallest);
     fflush(stdout);
@@ -106,44 +108,45 @@ static void tell_failure(const struct run_options *order, const struct report *r
 
 /* ---- running each plan with many seeds ---- */
 
-static bool wants(const struct ci_options *order, uint32_t plan)
+static bool is_plan_selected(const struct ci_options *options, uint32_t plan)
 {
     const struct plan *p = plan_at(plan);
 
-    if (order->plan != NULL) return strcmp(order->plan, p->name) == 0;
-    return !ci_is_long(p) || (order->long_plans && p->machines <= LONG_MACHINES_MAX);
+    if (options->plan != NULL) return strcmp(options->plan, p->name) == 0;
+    return !ci_plan_is_long(p) || (options->runs_long_plans && p->machines <= LONG_MACHINES_MAX);
 }
 
-static struct outcome outcome_of(const struct report *r)
+static struct run_fingerprint fingerprint_of(const struct run_report *r)
 {
-    return (struct outcome){r->verdict, r->trace, r->happened};
+    return (struct run_fingerprint){r->result, r->trace_hash, r->n_events};
 }
 
 /* Returns the number of additional seeds of each plan that have a reader of the change
  * feed. They replace no other seed, because a mark may depend on any of those. */
-static uint32_t count_feed_seeds(const struct ci_options *order)
+static uint32_t count_feed_seeds(const struct ci_options *options)
 {
-    return (order->seeds + CI_SEEDS - 1) / CI_SEEDS;
+    return (options->n_seeds + CI_SEEDS - 1) / CI_SEEDS;
 }
 
 /* Returns the additional seed with this number, or 0 if the plan needs none. */
-static uint64_t feed_seed(const struct ci_options *order, const struct plan *plan, uint32_t number)
+static uint64_t feed_seed(const struct ci_options *options, const struct plan *plan,
+                          uint32_t number)
 {
-    const uint64_t seed = FEED_SEEDS_FIRST + (order->first_seed + number) % FEED_SEEDS;
+    const uint64_t seed = FEED_SEEDS_FIRST + (options->first_seed + number) % FEED_SEEDS_COUNT;
 
     if (plan->feed_reader || !plan_has_feed_reader(plan, seed)) return 0;
     return distance_batch_seed(plan, seed);
 }
 
 /* Returns the seed that checks the determinism of a plan, and if possible of its reader. */
-static uint64_t replay_seed(const struct ci_options *order, const struct plan *plan)
+static uint64_t replay_seed(const struct ci_options *options, const struct plan *plan)
 {
-    const uint64_t seed = feed_seed(order, plan, 0);
+    const uint64_t seed = feed_seed(options, plan, 0);
 
-    return seed != 0 ? seed : distance_batch_seed(plan, order->first_seed);
+    return seed != 0 ? seed : distance_batch_seed(plan, options->first_seed);
 }
 
-static bool lacks_mark(const struct tally *t, uint32_t plan)
+static bool has_missing_mark(const struct ci_results *t, uint32_t plan)
 {
     const struct plan *p = plan_at(plan);
 
@@ -154,101 +157,106 @@ static bool lacks_mark(const struct tally *t, uint32_t plan)
 
 /* Each round runs one seed of each plan. The ordinary rounds come first, then those with
  * a reader of the change feed, and then those for missing marks. */
-static bool plan_next(void *ctx, uint32_t i, struct run_options *out)
+static bool next_plan_run(void *ctx, uint32_t i, struct run_options *out)
 {
-    const struct tally *t = ctx;
-    const uint32_t plan = i % plan_count(), feed_rounds = count_feed_seeds(t->order);
+    const struct ci_results *t = ctx;
+    const uint32_t plan = i % plan_count(), feed_rounds = count_feed_seeds(t->options);
     uint32_t round = i / plan_count();
-    const bool is_for_marks = round >= t->order->seeds + feed_rounds;
+    const bool is_for_marks = round >= t->options->n_seeds + feed_rounds;
 
-    if (!wants(t->order, plan) || (is_for_marks && !lacks_mark(t, plan))) return false;
+    if (!is_plan_selected(t->options, plan) || (is_for_marks && !has_missing_mark(t, plan)))
+        return false;
     if (is_for_marks) round -= feed_rounds;
     out->plan = plan_at(plan);
-    out->seed = distance_batch_seed(out->plan, t->order->first_seed + round);
-    out->distance = t->order->distance;
-    out->seconds_max = t->order->run_seconds_max;
-    if (!is_for_marks && round >= t->order->seeds) {
-        out->seed = feed_seed(t->order, out->plan, round - t->order->seeds);
+    out->seed = distance_batch_seed(out->plan, t->options->first_seed + round);
+    out->distance = t->options->distance;
+    out->cpu_seconds_max = t->options->run_seconds_max;
+    if (!is_for_marks && round >= t->options->n_seeds) {
+        out->seed = feed_seed(t->options, out->plan, round - t->options->n_seeds);
         return out->seed != 0;
     }
     if (!plan_is_scale(out->plan)) return true;
     /* A scale plan has no random faults and is expensive, so it gets few seeds. */
-    out->seconds_max *= SCALE_TIME_FACTOR;
-    return round < (ci_is_long(out->plan) ? 1 : SCALE_SEEDS);
+    out->cpu_seconds_max *= SCALE_TIME_FACTOR;
+    return round < (ci_plan_is_long(out->plan) ? 1 : SCALE_SEEDS);
 }
 
-static bool plan_done(void *ctx, uint32_t i, const struct run_options *order,
-                      const struct report *report)
+static bool on_plan_run_done(void *ctx, uint32_t i, const struct run_options *options,
+                             const struct run_report *report)
 {
-    struct tally *t = ctx;
+    struct ci_results *t = ctx;
     const uint32_t plan = i % plan_count();
-    const bool is_plain = !order->distance.has_rtt && !order->distance.has_mbit;
+    const bool has_default_distance = !options->distance.has_rtt && !options->distance.has_mbit;
 
     for (uint32_t k = 0; k < MARK_END; k++)
         t->marks[plan][k] += report->marks[k];
-    if (report->longest_ns > t->longest_ns[plan]) t->longest_ns[plan] = report->longest_ns;
-    if (is_plain && order->seed == replay_seed(t->order, order->plan))
-        t->to_replay[plan] = outcome_of(report);
-    if (report->verdict == REPORT_PASSED) {
-        t->good[plan]++;
-        if (order->seed < 64 && is_plain) t->sound_seeds[plan] |= UINT64_C(1) << order->seed;
+    if (report->longest_wait_ns > t->longest_wait_ns[plan])
+        t->longest_wait_ns[plan] = report->longest_wait_ns;
+    if (has_default_distance && options->seed == replay_seed(t->options, options->plan))
+        t->replay_fingerprints[plan] = fingerprint_of(report);
+    if (report->result == REPORT_PASSED) {
+        t->n_seeds_passed[plan]++;
+        if (options->seed < 64 && has_default_distance)
+            t->passed_seed_bits[plan] |= UINT64_C(1) << options->seed;
         return true;
     }
     /* Shrinking is slow, so later failures get only their first line. */
-    if (t->bad[plan]++ < FAILURES_SHOWN)
-        tell_failure(order, report);
+    if (t->n_seeds_failed[plan]++ < FAILURES_SHOWN)
+        shrink_and_print_failure(options, report);
     else
-        printf("FAILED plan %s, seed %" PRIu64 ": %.*s\n", order->plan->name, order->seed,
+        printf("FAILED plan %s, seed %" PRIu64 ": %.*s\n", options->plan->name, options->seed,
                (int)strcspn(report->text, "\n"), report->text);
     return true;
 }
 
 /* Prints the result of a test plan. A plan passes if all its seeds pass, and each event
  * that the plan must cover (mark, see report.h) occurred with at least one seed. */
-static void plan_verdict(struct tally *t, uint32_t plan)
+static void print_plan_result(struct ci_results *t, uint32_t plan)
 {
     const struct plan *p = plan_at(plan);
-    bool ok = t->bad[plan] == 0;
+    bool ok = t->n_seeds_failed[plan] == 0;
 
-    printf("%-12s %u seeds passed, %u failed;", p->name, t->good[plan], t->bad[plan]);
+    printf("%-12s %u seeds passed, %u failed;", p->name, t->n_seeds_passed[plan],
+           t->n_seeds_failed[plan]);
     printf(" %" PRIu64 " operations, %" PRIu64 " unknown, %" PRIu64 " histories;",
            t->marks[plan][MARK_answered], t->marks[plan][MARK_unknown],
            t->marks[plan][MARK_histories]);
-    printf(" longest wait for a reply %" PRIu64 " ms\n", t->longest_ns[plan] / NS_PER_MS);
-    for (uint32_t i = 0; i < p->n_marks && t->order->marks; i++) {
+    printf(" longest wait for a reply %" PRIu64 " ms\n", t->longest_wait_ns[plan] / NS_PER_MS);
+    for (uint32_t i = 0; i < p->n_marks && t->options->requires_marks; i++) {
         if (t->marks[plan][p->marks[i]] > 0) continue;
-        printf("FAILED plan %s: no seed reached the mark: %s\n", p->name, mark_text(p->marks[i]));
+        printf("FAILED plan %s: no seed reached the mark: %s\n", p->name,
+               mark_description(p->marks[i]));
         ok = false;
     }
-    count(t, ok);
+    count_result(t, ok);
 }
 
-static void run_plans(struct tally *t)
+static void run_plans(struct ci_results *t)
 {
-    const uint32_t rounds = t->order->seeds + count_feed_seeds(t->order) +
-                            (t->order->marks ? MARK_SEEDS_MAX : 0);
+    const uint32_t rounds = t->options->n_seeds + count_feed_seeds(t->options) +
+                            (t->options->requires_marks ? MARK_SEEDS_MAX : 0);
     const struct run_batch batch = {
         .n = rounds * plan_count(),
-        .jobs = t->order->jobs,
+        .n_jobs = t->options->n_jobs,
         .ctx = t,
-        .next = plan_next,
-        .done = plan_done,
+        .next_run = next_plan_run,
+        .on_done = on_plan_run_done,
     };
     check(plan_count() <= PLANS_MAX);
-    run_batch(&batch);
+    run_batch_execute(&batch);
     for (uint32_t i = 0; i < plan_count(); i++)
-        if (wants(t->order, i)) plan_verdict(t, i);
+        if (is_plan_selected(t->options, i)) print_plan_result(t, i);
     fflush(stdout);
 }
 
 /* ---- regression seeds ---- */
 
 struct seeds_file {
-    struct tally *tally;
+    struct ci_results *results;
     FILE *file;
 };
 
-static bool seed_line_next(void *ctx, uint32_t i, struct run_options *out)
+static bool next_regression_run(void *ctx, uint32_t i, struct run_options *out)
 {
     const struct seeds_file *f = ctx;
     char line[512], name[32];
@@ -257,44 +265,44 @@ static bool seed_line_next(void *ctx, uint32_t i, struct run_options *out)
     if (fgets(line, sizeof line, f->file) == NULL || line[0] == '#' ||
         sscanf(line, "%31s %" SCNu64, name, &out->seed) != 2)
         return false;
-    out->plan = plan_named(name);
-    out->seconds_max = f->tally->order->run_seconds_max;
+    out->plan = plan_find_by_name(name);
+    out->cpu_seconds_max = f->results->options->run_seconds_max;
     if (out->plan != NULL) return true;
-    printf("FAILED %s names an unknown plan: %s\n", f->tally->order->seeds_file, name);
-    count(f->tally, false);
+    printf("FAILED %s names an unknown plan: %s\n", f->results->options->seeds_file, name);
+    count_result(f->results, false);
     return false;
 }
 
-static bool seed_line_done(void *ctx, uint32_t i, const struct run_options *order,
-                           const struct report *report)
+static bool on_regression_run_done(void *ctx, uint32_t i, const struct run_options *options,
+                                   const struct run_report *report)
 {
     const struct seeds_file *f = ctx;
 
     (void)i;
-    count(f->tally, report->verdict == REPORT_PASSED);
-    if (report->verdict != REPORT_PASSED) tell_failure(order, report);
+    count_result(f->results, report->result == REPORT_PASSED);
+    if (report->result != REPORT_PASSED) shrink_and_print_failure(options, report);
     return true;
 }
 
-static void run_seeds_file(struct tally *t)
+static void run_regression_seeds(struct ci_results *t)
 {
-    const uint32_t before = t->passed + t->failed;
-    struct seeds_file f = {t, fopen(t->order->seeds_file, "r")};
+    const uint32_t before = t->n_passed + t->n_failed;
+    struct seeds_file f = {t, fopen(t->options->seeds_file, "r")};
 
     if (f.file == NULL) {
         printf("FAILED cannot read %s; run sennit-sim in the root of the repository\n",
-               t->order->seeds_file);
-        count(t, false);
+               t->options->seeds_file);
+        count_result(t, false);
         return;
     }
-    run_batch(&(struct run_batch){.n = SEED_LINES_MAX,
-                                  .jobs = t->order->jobs,
-                                  .ctx = &f,
-                                  .next = seed_line_next,
-                                  .done = seed_line_done});
+    run_batch_execute(&(struct run_batch){.n = SEED_LINES_MAX,
+                                          .n_jobs = t->options->n_jobs,
+                                          .ctx = &f,
+                                          .next_run = next_regression_run,
+                                          .on_done = on_regression_run_done});
     check(feof(f.file));
     (void)fclose(f.file);
-    printf("regression seeds: %u run\n", t->passed + t->failed - before);
+    printf("regression seeds: %u run\n", t->n_passed + t->n_failed - before);
 }
 
 /* ---- replays ---- */
@@ -302,218 +310,221 @@ static void run_seeds_file(struct tally *t)
 /* Checks determinism by running every third test plan twice with the same seed. The
  * second run uses different memory addresses and different bytes in uninitialized
  * memory. */
-static void run_replays(struct tally *t)
+static void run_replays(struct ci_results *t)
 {
-    uint32_t same = 0, n = 0;
+    uint32_t n_identical = 0, n = 0;
 
     for (uint32_t i = 0; i < plan_count(); i += 3) {
-        if (ci_is_long(plan_at(i))) continue;
-        struct run_options order = {.plan = plan_at(i),
-                                    .seed = replay_seed(t->order, plan_at(i)),
-                                    .seconds_max = t->order->run_seconds_max};
-        struct outcome first = t->to_replay[i];
-        struct report second;
-        if (first.verdict == REPORT_NONE) {
-            run_in_child(&order, &second);
-            first = outcome_of(&second);
+        if (ci_plan_is_long(plan_at(i))) continue;
+        struct run_options options = {.plan = plan_at(i),
+                                      .seed = replay_seed(t->options, plan_at(i)),
+                                      .cpu_seconds_max = t->options->run_seconds_max};
+        struct run_fingerprint first = t->replay_fingerprints[i];
+        struct run_report second;
+        if (first.result == REPORT_NONE) {
+            run_in_child(&options, &second);
+            first = fingerprint_of(&second);
         }
-        order.salt = 0xb9;
-        run_in_child(&order, &second);
-        const bool ok = first.trace == second.trace && first.happened == second.happened &&
-                        first.verdict == second.verdict;
+        options.salt = 0xb9;
+        run_in_child(&options, &second);
+        const bool ok = first.trace == second.trace_hash && first.n_events == second.n_events &&
+                        first.result == second.result;
         if (!ok)
             printf("FAILED plan %s, seed %" PRIu64 " is not deterministic: a second run differs\n",
-                   order.plan->name, order.seed);
-        same += ok;
+                   options.plan->name, options.seed);
+        n_identical += ok;
         n++;
     }
-    printf("replays: %u of %u were identical\n", same, n);
-    count(t, same == n);
+    printf("replays: %u of %u were identical\n", n_identical, n);
+    count_result(t, n_identical == n);
 }
 
 /* ---- mutants: deliberate server bugs that the checkers must detect ---- */
 
-struct hunted {
-    const char *name, *broken;
+struct mutant_spec {
+    const char *name, *broken_rule;
     uint32_t runs_max;
     const char *plans[4];
 };
 
-static const struct hunted mutants[MUTANT_END] = {
-#define MUTANT(name_, broken_, runs_max_, ...)                                                     \
-    [MUTANT_##name_] = {#name_, broken_, runs_max_, {__VA_ARGS__}},
+static const struct mutant_spec mutant_specs[MUTANT_END] = {
+#define MUTANT(name_, broken_rule_, runs_max_, ...)                                                \
+    [MUTANT_##name_] = {#name_, broken_rule_, runs_max_, {__VA_ARGS__}},
 #include "context/mutant.def"
 #undef MUTANT
 };
 
-enum mutant mutant_named(const char *name)
+enum mutant mutant_by_name(const char *name)
 {
     for (uint32_t i = 1; i < MUTANT_END; i++)
-        if (strcmp(mutants[i].name, name) == 0) return (enum mutant)i;
+        if (strcmp(mutant_specs[i].name, name) == 0) return (enum mutant)i;
     return MUTANT_NONE;
 }
 
-void mutants_list(void)
+void mutants_print_all(void)
 {
     for (uint32_t i = 1; i < MUTANT_END; i++)
-        printf("%-23s %s\n", mutants[i].name, mutants[i].broken);
+        printf("%-23s %s\n", mutant_specs[i].name, mutant_specs[i].broken_rule);
 }
 
-struct hunt {
-    struct tally *tally;
+struct mutant_search {
+    struct ci_results *results;
     enum mutant mutant;
-    uint32_t n_plans, runs_done;
+    uint32_t n_plans, n_runs_done;
     /* Number of seeds to skip, so that the search starts at the seed that detected this
      * deliberate bug (mutant) in the past. The skipped seeds are tried last. */
-    uint64_t seeds_skipped;
-    bool caught;
+    uint64_t n_seeds_skipped;
+    bool is_caught;
     const struct plan *plan;
     uint64_t seed;
-    char text[160];
+    char failure_text[160];
 };
 
 /* Returns how many seeds to skip in the search for a run that detects the deliberate bug
  * `mutant`. The search then starts at the seed that detected the bug in the past, as
  * listed in tests/seeds/caught.txt. Skipped seeds are tried last, so an outdated list
  * only makes the search slower. */
-static uint64_t seeds_before_hint(const struct ci_options *order, const char *mutant)
+static uint64_t count_seeds_to_skip(const struct ci_options *options, const char *mutant)
 {
     FILE *file = fopen("tests/seeds/caught.txt", "r");
     char name[64];
-    uint64_t seed, before = 0;
+    uint64_t seed, n_skipped = 0;
 
     if (file == NULL) return 0;
     while (fscanf(file, "%63s %" SCNu64, name, &seed) == 2)
-        if (strcmp(name, mutant) == 0 && seed >= order->first_seed)
-            before = seed - order->first_seed;
+        if (strcmp(name, mutant) == 0 && seed >= options->first_seed)
+            n_skipped = seed - options->first_seed;
     (void)fclose(file);
-    return before;
+    return n_skipped;
 }
 
-static bool hunt_next(void *ctx, uint32_t i, struct run_options *out)
+static bool next_mutant_run(void *ctx, uint32_t i, struct run_options *out)
 {
-    const struct hunt *h = ctx;
+    const struct mutant_search *search = ctx;
 
-    i += h->runs_done;
-    i = (uint32_t)((i + h->seeds_skipped * h->n_plans) % mutants[h->mutant].runs_max);
-    out->plan = plan_named(mutants[h->mutant].plans[i % h->n_plans]);
+    i += search->n_runs_done;
+    i = (uint32_t)((i + search->n_seeds_skipped * search->n_plans) %
+                   mutant_specs[search->mutant].runs_max);
+    out->plan = plan_find_by_name(mutant_specs[search->mutant].plans[i % search->n_plans]);
     check(out->plan != NULL);
-    out->seed = h->tally->order->first_seed + i / h->n_plans;
-    out->mutant = h->mutant;
-    out->seconds_max = h->tally->order->run_seconds_max;
+    out->seed = search->results->options->first_seed + i / search->n_plans;
+    out->mutant = search->mutant;
+    out->cpu_seconds_max = search->results->options->run_seconds_max;
     return true;
 }
 
 /* Returns whether a run passes without its mutant. Many mutants are caught by the same plan
  * and seed, so the result is remembered. */
-static bool passes_without_mutant(struct tally *t, struct run_options order)
+static bool passes_without_mutant(struct ci_results *t, struct run_options options)
 {
-    const uint64_t bit = order.seed < 64 ? UINT64_C(1) << order.seed : 0;
-    struct report r;
+    const uint64_t bit = options.seed < 64 ? UINT64_C(1) << options.seed : 0;
+    struct run_report r;
     uint32_t plan = 0;
 
-    while (plan_at(plan) != order.plan)
+    while (plan_at(plan) != options.plan)
         plan++;
-    if ((t->sound_seeds[plan] & bit) != 0) return true;
-    order.mutant = MUTANT_NONE;
-    run_in_child(&order, &r);
-    if (r.verdict == REPORT_PASSED) t->sound_seeds[plan] |= bit;
-    return r.verdict == REPORT_PASSED;
+    if ((t->passed_seed_bits[plan] & bit) != 0) return true;
+    options.mutant = MUTANT_NONE;
+    run_in_child(&options, &r);
+    if (r.result == REPORT_PASSED) t->passed_seed_bits[plan] |= bit;
+    return r.result == REPORT_PASSED;
 }
 
-static bool hunt_done(void *ctx, uint32_t i, const struct run_options *order,
-                      const struct report *report)
+static bool on_mutant_run_done(void *ctx, uint32_t i, const struct run_options *options,
+                               const struct run_report *report)
 {
-    struct hunt *h = ctx;
+    struct mutant_search *search = ctx;
 
     (void)i;
-    if (report->verdict != REPORT_FAILED || h->caught) return !h->caught;
+    if (report->result != REPORT_FAILED || search->is_caught) return !search->is_caught;
     /* The failure counts only if the deliberate bug (mutant) caused it, so the same run
      * must pass without that bug. */
-    if (!passes_without_mutant(h->tally, *order)) return true;
-    h->caught = true;
-    h->plan = order->plan;
-    h->seed = order->seed;
+    if (!passes_without_mutant(search->results, *options)) return true;
+    search->is_caught = true;
+    search->plan = options->plan;
+    search->seed = options->seed;
     const char *end = strchr(report->text, '\n');
     const size_t len = end != NULL ? (size_t)(end - report->text) : strlen(report->text);
-    snprintf(h->text, sizeof h->text, "%.*s", (int)(len < 150 ? len : 150), report->text);
+    snprintf(search->failure_text, sizeof search->failure_text, "%.*s",
+             (int)(len < 150 ? len : 150), report->text);
     return false;
 }
 
 /* Prepares the search for a mutant. Returns false if the batch leaves the mutant out. */
-static bool hunt_init(struct hunt *h, struct tally *t, enum mutant mutant)
+static bool mutant_search_init(struct mutant_search *search, struct ci_results *t,
+                               enum mutant mutant)
 {
-    const struct hunted *m = &mutants[mutant];
-    bool wanted = t->order->plan == NULL;
+    const struct mutant_spec *m = &mutant_specs[mutant];
+    bool is_selected = t->options->plan == NULL;
 
-    *h = (struct hunt){.tally = t, .mutant = mutant};
-    for (; h->n_plans < 4 && m->plans[h->n_plans] != NULL; h->n_plans++)
-        wanted = wanted || strcmp(m->plans[h->n_plans], t->order->plan) == 0;
-    h->seeds_skipped = seeds_before_hint(t->order, m->name);
-    return wanted;
+    *search = (struct mutant_search){.results = t, .mutant = mutant};
+    for (; search->n_plans < 4 && m->plans[search->n_plans] != NULL; search->n_plans++)
+        is_selected = is_selected || strcmp(m->plans[search->n_plans], t->options->plan) == 0;
+    search->n_seeds_skipped = count_seeds_to_skip(t->options, m->name);
+    return is_selected;
 }
 
 /* `ctx` is an array with a search for each mutant. An unused search has no tally. */
-static bool first_run_next(void *ctx, uint32_t i, struct run_options *out)
+static bool next_first_mutant_run(void *ctx, uint32_t i, struct run_options *out)
 {
-    struct hunt *h = (struct hunt *)ctx + i;
+    struct mutant_search *search = (struct mutant_search *)ctx + i;
 
-    return h->tally != NULL && hunt_next(h, 0, out);
+    return search->results != NULL && next_mutant_run(search, 0, out);
 }
 
-static bool first_run_done(void *ctx, uint32_t i, const struct run_options *order,
-                           const struct report *report)
+static bool on_first_mutant_run_done(void *ctx, uint32_t i, const struct run_options *options,
+                                     const struct run_report *report)
 {
-    struct hunt *h = (struct hunt *)ctx + i;
+    struct mutant_search *search = (struct mutant_search *)ctx + i;
 
-    (void)hunt_done(h, 0, order, report);
-    h->runs_done = 1;
+    (void)on_mutant_run_done(search, 0, options, report);
+    search->n_runs_done = 1;
     return true;
 }
 
-static void hunt_finish(struct hunt *h)
+static void mutant_search_finish(struct mutant_search *search)
 {
-    const struct hunted *m = &mutants[h->mutant];
+    const struct mutant_spec *m = &mutant_specs[search->mutant];
 
-    run_batch(&(struct run_batch){.n = h->caught ? 0 : m->runs_max - 1,
-                                  .jobs = h->tally->order->jobs,
-                                  .ctx = h,
-                                  .next = hunt_next,
-                                  .done = hunt_done});
-    count(h->tally, h->caught);
-    if (h->caught)
-        printf("mutant caught: %s (%s): plan %s, seed %" PRIu64 ": %s\n", m->name, m->broken,
-               h->plan->name, h->seed, h->text);
+    run_batch_execute(&(struct run_batch){.n = search->is_caught ? 0 : m->runs_max - 1,
+                                          .n_jobs = search->results->options->n_jobs,
+                                          .ctx = search,
+                                          .next_run = next_mutant_run,
+                                          .on_done = on_mutant_run_done});
+    count_result(search->results, search->is_caught);
+    if (search->is_caught)
+        printf("mutant caught: %s (%s): plan %s, seed %" PRIu64 ": %s\n", m->name, m->broken_rule,
+               search->plan->name, search->seed, search->failure_text);
     else
         printf("FAILED mutant not caught within %u runs: %s (%s)\n", m->runs_max, m->name,
-               m->broken);
+               m->broken_rule);
     fflush(stdout);
 }
 
 /* The first run usually catches a mutant, so the first runs of all mutants form one batch. */
-static void run_mutants(struct tally *t)
+static void run_mutants(struct ci_results *t)
 {
-    struct hunt hunts[MUTANT_END] = {0};
+    struct mutant_search searches[MUTANT_END] = {0};
 
     for (uint32_t i = 1; i < MUTANT_END; i++)
-        if (!hunt_init(&hunts[i], t, (enum mutant)i)) hunts[i].tally = NULL;
-    run_batch(&(struct run_batch){.n = MUTANT_END,
-                                  .jobs = t->order->jobs,
-                                  .ctx = hunts,
-                                  .next = first_run_next,
-                                  .done = first_run_done});
+        if (!mutant_search_init(&searches[i], t, (enum mutant)i)) searches[i].results = NULL;
+    run_batch_execute(&(struct run_batch){.n = MUTANT_END,
+                                          .n_jobs = t->options->n_jobs,
+                                          .ctx = searches,
+                                          .next_run = next_first_mutant_run,
+                                          .on_done = on_first_mutant_run_done});
     for (uint32_t i = 1; i < MUTANT_END; i++)
-        if (hunts[i].tally != NULL) hunt_finish(&hunts[i]);
+        if (searches[i].results != NULL) mutant_search_finish(&searches[i]);
 }
 
-int ci_run(const struct ci_options *order)
+int ci_run(const struct ci_options *options)
 {
-    struct tally t = {.order = order};
+    struct ci_results t = {.options = options};
 
-    if (order->seeds > 0) run_plans(&t);
-    if (order->seeds_file != NULL) run_seeds_file(&t);
-    if (order->replays) run_replays(&t);
-    if (order->mutants) run_mutants(&t);
-    printf("%u passed, %u failed\n", t.passed, t.failed);
-    return t.failed > 0;
+    if (options->n_seeds > 0) run_plans(&t);
+    if (options->seeds_file != NULL) run_regression_seeds(&t);
+    if (options->runs_replays) run_replays(&t);
+    if (options->runs_mutants) run_mutants(&t);
+    printf("%u passed, %u failed\n", t.n_passed, t.n_failed);
+    return t.n_failed > 0;
 }

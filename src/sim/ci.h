@@ -16,14 +16,14 @@ enum { CI_SEEDS = 8 };
 struct ci_options {
     const char *plan; /* The plan to run, or NULL for all plans. */
     uint64_t first_seed;
-    uint32_t seeds; /* Number of seeds per plan. */
-    uint32_t jobs;
+    uint32_t n_seeds; /* Number of seeds per plan. */
+    uint32_t n_jobs;
     uint32_t run_seconds_max;
-    bool replays, mutants;
+    bool runs_replays, runs_mutants;
     /* Requires every event that a plan must cover (mark, see report.h). A plan gets
      * additional seeds while one of its marks is missing. */
-    bool marks;
-    bool long_plans;                  /* Includes the plans for which ci_is_long() is true. */
+    bool requires_marks;
+    bool runs_long_plans;             /* Includes the plans for which ci_plan_is_long() is true. */
     struct distance_options distance; /* Applies to the seeds of the plans. */
     /* Path of the file that lists the regression seeds, which are seeds that failed in
      * the past, or NULL. */
@@ -32,16 +32,16 @@ struct ci_options {
 
 /* Returns true if the plan is too slow for --ci. Only --long and --plan run
  * such a plan. */
-static inline bool ci_is_long(const struct plan *plan)
+static inline bool ci_plan_is_long(const struct plan *plan)
 {
     return plan->machines > 16 || plan->is_long;
 }
 
 /* Runs the batch and prints the results, ending with "N passed, N failed". Returns 0 if
  * nothing failed, and 1 otherwise. */
-int ci_run(const struct ci_options *order);
+int ci_run(const struct ci_options *options);
 
 /* Returns the deliberate bug (mutant) with this name, or MUTANT_NONE. */
-enum mutant mutant_named(const char *name);
+enum mutant mutant_by_name(const char *name);
 /* Prints the name and description of each deliberate bug (mutant). */
-void mutants_list(void);
+void mutants_print_all(void);

@@ -47,34 +47,34 @@ enum { RUN_SECONDS_MAX = 1200 };
 enum { RUN_SECONDS_MAX = 120 };
 #endif
 
-enum mode { MODE_NONE, MODE_SEED, MODE_CI, MODE_LONG, MODE_SAMPLE, MODE_MUTANTS, MODE_LIST };
+enum sim_mode { MODE_NONE, MODE_SEED, MODE_CI, MODE_LONG, MODE_SAMPLE, MODE_MUTANTS, MODE_LIST };
 
 struct arguments {
-    enum mode mode;
+    enum sim_mode mode;
     struct run_options run;
     struct ci_options ci;
-    const char *keep;
-    bool here;
+    const char *fault_list;
+    bool runs_in_process;
 };
 
-static _Noreturn void wrong(const char *what, const char *which)
+static _Noreturn void exit_with_usage_error(const char *message, const char *detail)
 {
-    fprintf(stderr, "sennit-sim: %s%s%s\n%s", what, which != NULL ? ": " : "",
-            which != NULL ? which : "", usage);
+    fprintf(stderr, "sennit-sim: %s%s%s\n%s", message, detail != NULL ? ": " : "",
+            detail != NULL ? detail : "", usage);
     exit(2);
 }
 
-static uint64_t number(const char *option, const char *text)
+static uint64_t parse_number_option(const char *option, const char *text)
 {
     int64_t n;
 
     if (text == NULL || !parse_i64(bytes_of_str(text), &n) || n < 0)
-        wrong("a non-negative number must follow", option);
+        exit_with_usage_error("a non-negative number must follow", option);
     return (uint64_t)n;
 }
 
 /* Parses one option and returns the number of arguments consumed. */
-static int read_option(struct arguments *a, const char *option, const char *value)
+static int parse_option(struct arguments *a, const char *option, const char *value)
 {
     if (strcmp(option, "--ci") == 0) return a->mode = MODE_CI, 1;
     if (strcmp(option, "--long") == 0) return a->mode = MODE_LONG, 1;
@@ -82,93 +82,95 @@ static int read_option(struct arguments *a, const char *option, const char *valu
     if (strcmp(option, "--mutants") == 0) return a->mode = MODE_MUTANTS, 1;
     if (strcmp(option, "--list") == 0) return a->mode = MODE_LIST, 1;
     if (strcmp(option, "--verbose") == 0) return a->run.verbose = true, 1;
-    if (strcmp(option, "--here") == 0) return a->here = true, 1;
+    if (strcmp(option, "--here") == 0) return a->runs_in_process = true, 1;
     if (strcmp(option, "--help") == 0) {
         printf("%s", usage);
         exit(0);
     }
-    if (value == NULL) wrong("unknown option, or its value is missing", option);
+    if (value == NULL) exit_with_usage_error("unknown option, or its value is missing", option);
     if (strcmp(option, "--seed") == 0) {
-        a->run.seed = number(option, value);
+        a->run.seed = parse_number_option(option, value);
         a->mode = MODE_SEED;
     } else if (strcmp(option, "--plan") == 0) {
-        a->run.plan = plan_named(value);
-        if (a->run.plan == NULL) wrong("no such plan", value);
+        a->run.plan = plan_find_by_name(value);
+        if (a->run.plan == NULL) exit_with_usage_error("no such plan", value);
         a->ci.plan = value;
     } else if (strcmp(option, "--keep") == 0) {
-        a->keep = value;
+        a->fault_list = value;
     } else if (strcmp(option, "--mutant") == 0) {
-        a->run.mutant = mutant_named(value);
-        if (a->run.mutant == MUTANT_NONE) wrong("no such mutant", value);
+        a->run.mutant = mutant_by_name(value);
+        if (a->run.mutant == MUTANT_NONE) exit_with_usage_error("no such mutant", value);
     } else if (strcmp(option, "--rtt") == 0) {
         a->run.distance.has_rtt = true;
-        a->run.distance.rtt_ms = (uint32_t)number(option, value);
+        a->run.distance.rtt_ms = (uint32_t)parse_number_option(option, value);
     } else if (strcmp(option, "--mbit") == 0) {
         a->run.distance.has_mbit = true;
-        a->run.distance.mbit = (uint32_t)number(option, value);
+        a->run.distance.mbit = (uint32_t)parse_number_option(option, value);
     } else if (strcmp(option, "--salt") == 0) {
-        a->run.salt = (uint8_t)number(option, value);
+        a->run.salt = (uint8_t)parse_number_option(option, value);
     } else if (strcmp(option, "--seeds") == 0) {
-        a->ci.seeds = (uint32_t)number(option, value);
+        a->ci.n_seeds = (uint32_t)parse_number_option(option, value);
     } else if (strcmp(option, "--first") == 0) {
-        a->ci.first_seed = number(option, value);
+        a->ci.first_seed = parse_number_option(option, value);
     } else if (strcmp(option, "--jobs") == 0) {
-        a->ci.jobs = (uint32_t)number(option, value);
+        a->ci.n_jobs = (uint32_t)parse_number_option(option, value);
     } else {
-        wrong("unknown option", option);
+        exit_with_usage_error("unknown option", option);
     }
     return 2;
 }
 
-static void read_keep(struct run_options *run, const char *keep)
+static void parse_keep_option(struct run_options *run, const char *keep)
 {
     if (keep == NULL) return;
-    for (uint32_t i = 0; i < SCHEDULE_MAX; i++)
-        run->left_out[i] = true;
+    for (uint32_t i = 0; i < SCHEDULE_FAULTS_MAX; i++)
+        run->is_fault_omitted[i] = true;
     if (strcmp(keep, "none") == 0) return;
     for (const char *at = keep; *at != 0;) {
         char *end;
         const unsigned long i = strtoul(at, &end, 10);
-        if (end == at || i >= SCHEDULE_MAX)
-            wrong("--keep needs comma-separated fault numbers", keep);
-        run->left_out[i] = false;
+        if (end == at || i >= SCHEDULE_FAULTS_MAX)
+            exit_with_usage_error("--keep needs comma-separated fault numbers", keep);
+        run->is_fault_omitted[i] = false;
         at = *end == ',' ? end + 1 : end;
-        if (*end != ',' && *end != 0) wrong("--keep needs comma-separated fault numbers", keep);
+        if (*end != ',' && *end != 0)
+            exit_with_usage_error("--keep needs comma-separated fault numbers", keep);
     }
 }
 
-static void list(void)
+static void print_plans_and_mutants(void)
 {
     printf("plans\n");
     for (uint32_t i = 0; i < plan_count(); i++)
         printf("%-12s %s\n", plan_at(i)->name, plan_at(i)->about);
     printf("\nmutants\n");
-    mutants_list();
+    mutants_print_all();
 }
 
 static int run_seed(const struct arguments *a)
 {
-    int failed = 0;
+    int n_failed = 0;
 
     for (uint32_t i = 0; i < plan_count(); i++) {
-        struct run_options order = a->run;
-        struct report r;
-        if (order.plan != NULL ? order.plan != plan_at(i) : ci_is_long(plan_at(i))) continue;
-        order.plan = plan_at(i);
-        if (a->here) run_here(&order);
-        run_in_child(&order, &r);
-        const bool ok = r.verdict == REPORT_PASSED;
+        struct run_options options = a->run;
+        struct run_report r;
+        if (options.plan != NULL ? options.plan != plan_at(i) : ci_plan_is_long(plan_at(i)))
+            continue;
+        options.plan = plan_at(i);
+        if (a->runs_in_process) run_in_this_process(&options);
+        run_in_child(&options, &r);
+        const bool ok = r.result == REPORT_PASSED;
         printf("%s plan %s, seed %" PRIu64 ", trace %016" PRIx64 ", %" PRIu64
                " events, %.1f s of virtual time\n",
-               ok ? "passed" : "FAILED", order.plan->name, order.seed, r.trace, r.happened,
+               ok ? "passed" : "FAILED", options.plan->name, options.seed, r.trace_hash, r.n_events,
                (double)r.ended_ns / 1e9);
         if (r.text[0] != 0) printf("%s\n", r.text);
         for (uint32_t k = 0; k < MARK_END; k++)
-            if (order.verbose && r.marks[k] > 0)
-                printf("  %8" PRIu64 "  %s\n", r.marks[k], mark_text((enum mark)k));
-        failed += !ok;
+            if (options.verbose && r.marks[k] > 0)
+                printf("  %8" PRIu64 "  %s\n", r.marks[k], mark_description((enum mark)k));
+        n_failed += !ok;
     }
-    return failed > 0;
+    return n_failed > 0;
 }
 
 int main(int argc, char **argv)
@@ -178,33 +180,33 @@ int main(int argc, char **argv)
 
     a.ci.first_seed = 1;
     a.ci.run_seconds_max = RUN_SECONDS_MAX;
-    a.ci.jobs = processors > 0 ? (uint32_t)processors : 1;
+    a.ci.n_jobs = processors > 0 ? (uint32_t)processors : 1;
     for (int i = 1; i < argc;)
-        i += read_option(&a, argv[i], i + 1 < argc ? argv[i + 1] : NULL);
-    read_keep(&a.run, a.keep);
+        i += parse_option(&a, argv[i], i + 1 < argc ? argv[i + 1] : NULL);
+    parse_keep_option(&a.run, a.fault_list);
     a.ci.distance = a.run.distance;
-    if (a.ci.jobs == 0) wrong("--jobs must be at least 1", NULL);
+    if (a.ci.n_jobs == 0) exit_with_usage_error("--jobs must be at least 1", NULL);
     switch (a.mode) {
-    case MODE_LIST: list(); return 0;
+    case MODE_LIST: print_plans_and_mutants(); return 0;
     case MODE_SEED: return run_seed(&a);
     case MODE_CI:
-        if (a.ci.seeds == 0) a.ci.seeds = CI_SEEDS;
-        a.ci.marks = true;
-        a.ci.replays = a.ci.mutants = a.ci.plan == NULL;
+        if (a.ci.n_seeds == 0) a.ci.n_seeds = CI_SEEDS;
+        a.ci.requires_marks = true;
+        a.ci.runs_replays = a.ci.runs_mutants = a.ci.plan == NULL;
         a.ci.seeds_file = a.ci.plan == NULL ? "tests/seeds/failed.txt" : NULL;
         return ci_run(&a.ci);
     case MODE_LONG:
-        if (a.ci.seeds == 0) a.ci.seeds = (10000 + plan_count() - 1) / plan_count();
-        a.ci.marks = a.ci.replays = a.ci.long_plans = true;
+        if (a.ci.n_seeds == 0) a.ci.n_seeds = (10000 + plan_count() - 1) / plan_count();
+        a.ci.requires_marks = a.ci.runs_replays = a.ci.runs_long_plans = true;
         return ci_run(&a.ci);
     case MODE_SAMPLE:
-        if (a.ci.seeds == 0) a.ci.seeds = CI_SEEDS;
+        if (a.ci.n_seeds == 0) a.ci.n_seeds = CI_SEEDS;
         return ci_run(&a.ci);
     case MODE_MUTANTS:
-        a.ci.seeds = 0;
-        a.ci.mutants = true;
+        a.ci.n_seeds = 0;
+        a.ci.runs_mutants = true;
         return ci_run(&a.ci);
     case MODE_NONE: break;
     }
-    wrong("specify --seed, --ci, --long, --sample, --mutants or --list", NULL);
+    exit_with_usage_error("specify --seed, --ci, --long, --sample, --mutants or --list", NULL);
 }

@@ -9,15 +9,15 @@
 
 #include "base/check.h"
 
-_Noreturn void report_end(const struct report *report)
+_Noreturn void report_write_and_exit(const struct run_report *report)
 {
     fflush(stdout);
     if (write(REPORT_FD, report, sizeof *report) != (ssize_t)sizeof *report)
         fprintf(stderr, "%s\n", report->text);
-    _exit(report->verdict == REPORT_PASSED ? 0 : 1);
+    _exit(report->result == REPORT_PASSED ? 0 : 1);
 }
 
-const char *mark_text(enum mark mark)
+const char *mark_description(enum mark mark)
 {
     static const char *const texts[MARK_END] = {
 #define MARK(name, text) text,
@@ -32,12 +32,12 @@ const char *mark_text(enum mark mark)
  * as failed. Set the environment variable SENNIT_SIM_ABORT to call abort() instead. */
 _Noreturn void check_failed(const char *what, const char *file, int line)
 {
-    struct report report = {.verdict = REPORT_FAILED};
+    struct run_report report = {.result = REPORT_FAILED};
 
     snprintf(report.text, sizeof report.text, "check failed at %s:%d: %s", file, line, what);
     if (getenv("SENNIT_SIM_ABORT") != NULL) {
         fprintf(stderr, "%s\n", report.text);
         abort();
     }
-    report_end(&report);
+    report_write_and_exit(&report);
 }

@@ -209,15 +209,15 @@ enum mark {
         MARK_END,
 };
 
-enum report_verdict { REPORT_NONE = 0, REPORT_PASSED, REPORT_FAILED };
+enum report_result { REPORT_NONE = 0, REPORT_PASSED, REPORT_FAILED };
 
-struct report {
-    enum report_verdict verdict;
-    uint64_t trace;    /* Hash of the run's events. Identical runs have the same trace. */
-    uint64_t happened; /* Number of events executed. */
-    uint64_t ended_ns; /* Virtual time at the end of the run. */
+struct run_report {
+    enum report_result result;
+    uint64_t trace_hash; /* Hash of the run's events. Identical runs have the same trace. */
+    uint64_t n_events;   /* Number of events executed. */
+    uint64_t ended_ns;   /* Virtual time at the end of the run. */
     /* Longest time that a client waited for a reply during the faults. */
-    uint64_t longest_ns;
+    uint64_t longest_wait_ns;
     uint64_t marks[MARK_END];
     /* The violated rule and the last known state if the run failed, or else the figures
      * of a scale plan. */
@@ -225,6 +225,6 @@ struct report {
 };
 
 /* Writes the report and exits the process. */
-_Noreturn void report_end(const struct report *report);
+_Noreturn void report_write_and_exit(const struct run_report *report);
 /* Returns the description of a coverage counter (mark), such as "leaders elected". */
-const char *mark_text(enum mark mark);
+const char *mark_description(enum mark mark);

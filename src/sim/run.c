@@ -44,73 +44,77 @@
 
 enum { JOBS_MAX = 64 };
 
-static const uint64_t setup_ns = 90 * NS_PER_SEC, calm_ns = 240 * NS_PER_SEC,
-                      settle_ns = 15 * NS_PER_SEC, repair_ns = 60 * NS_PER_SEC;
+static const uint64_t setup_timeout_ns = 90 * NS_PER_SEC,
+                      quiet_period_timeout_ns = 240 * NS_PER_SEC,
+                      txn_cleanup_timeout_ns = 15 * NS_PER_SEC, repair_timeout_ns = 60 * NS_PER_SEC;
 
 /* ---- the phases of a run ---- */
 
-static bool converged(struct world *w)
+static bool has_converged(struct world *w)
 {
     /* Test whether the replicas have converged only after every 64th simulation event,
      * because the test is slower than processing an event. */
-    return w->time.happened % 64 == 0 && bootstrap_has_formed(w) && checks_converged(w, NULL) &&
-           sites_converged(w, NULL);
+    return w->time.n_events % 64 == 0 && bootstrap_is_cluster_formed(w) &&
+           checks_has_converged(w, NULL) && sites_have_converged(w, NULL);
 }
 
-static void wait_converged(struct world *w, uint64_t limit_ns, const char *when)
+static void wait_for_convergence(struct world *w, uint64_t timeout_ns, const char *failure_text)
 {
     struct buf why = buf_new(&w->mem);
 
-    if (world_run(w, w->time.now_ns + limit_ns, converged)) return;
-    if (checks_converged(w, &why) && sites_converged(w, &why)) return;
+    if (world_run_until(w, w->time.now_ns + timeout_ns, has_converged)) return;
+    if (checks_has_converged(w, &why) && sites_have_converged(w, &why)) return;
     buf_putf(&why, "\n");
-    checks_describe(w, &why);
+    checks_describe_cluster(w, &why);
     sites_describe(w, &why);
-    world_fail(w, "%s, after %" PRIu64 " s: %.*s", when, limit_ns / NS_PER_SEC, (int)why.len,
-               (const char *)why.at);
+    world_fail(w, "%s, after %" PRIu64 " s: %.*s", failure_text, timeout_ns / NS_PER_SEC,
+               (int)why.len, (const char *)why.at);
 }
 
-static void wait_clients(struct world *w, bool (*until)(struct world *w), uint64_t limit_ns,
-                         const char *when)
+static void wait_until_or_fail(struct world *w, bool (*until)(struct world *w), uint64_t timeout_ns,
+                               const char *failure_text)
 {
     struct buf why = buf_new(&w->mem);
 
-    if (world_run(w, w->time.now_ns + limit_ns, until)) return;
-    clients_describe(w, &why);
+    if (world_run_until(w, w->time.now_ns + timeout_ns, until)) return;
+    basic_clients_describe_pending(w, &why);
     reshard_operator_describe(w, &why);
     buf_putf(&why, "\n");
-    checks_describe(w, &why);
-    world_fail(w, "%s, after %" PRIu64 " s: %.*s", when, limit_ns / NS_PER_SEC, (int)why.len,
-               (const char *)why.at);
+    checks_describe_cluster(w, &why);
+    world_fail(w, "%s, after %" PRIu64 " s: %.*s", failure_text, timeout_ns / NS_PER_SEC,
+               (int)why.len, (const char *)why.at);
 }
 
-static bool is_led(struct world *w)
+static bool all_groups_have_leaders(struct world *w)
 {
-    return w->time.happened % 64 == 0 && checks_led(w);
+    return w->time.n_events % 64 == 0 && checks_all_groups_have_leaders(w);
 }
 
-static void make_keyspaces(struct world *w)
+static void create_keyspaces(struct world *w)
 {
-    const bool goes = (w->plan->traits & PLAN_BEGIN_SHORT) != 0;
-    const uint32_t machine = goes ? (uint32_t)prng_below(&w->faults, w->plan->machines) : 0;
-    const bool before = goes && prng_chance(&w->faults, 500);
+    const bool kills_server = (w->plan->traits & PLAN_DOWN_IN_SETUP) != 0;
+    const uint32_t machine = kills_server ? (uint32_t)prng_below(&w->fault_prng, w->plan->machines)
+                                          : 0;
+    const bool kills_first = kills_server && prng_chance(&w->fault_prng, 500);
 
-    if (before) {
-        world_kill(w, machine, false);
-        (void)world_run(w, w->time.now_ns + prng_below(&w->faults, 6 * NS_PER_SEC), NULL);
+    if (kills_first) {
+        world_kill_server(w, machine, false);
+        (void)world_run_until(w, w->time.now_ns + prng_below(&w->fault_prng, 6 * NS_PER_SEC), NULL);
     }
-    clients_make_keyspaces(w);
-    if (goes && !before) {
-        (void)world_run(w, w->time.now_ns + prng_below(&w->faults, 500 * NS_PER_MS), NULL);
-        world_kill(w, machine, false);
+    operator_create_keyspaces(w);
+    if (kills_server && !kills_first) {
+        (void)world_run_until(w, w->time.now_ns + prng_below(&w->fault_prng, 500 * NS_PER_MS),
+                              NULL);
+        world_kill_server(w, machine, false);
     }
-    wait_clients(w, clients_operator_done, setup_ns, "creating keyspaces");
-    if (!goes) return;
-    wait_clients(w, is_led, setup_ns, "a shard has no leader while one server is down");
-    world_start(w, machine);
+    wait_until_or_fail(w, operator_is_done, setup_timeout_ns, "creating keyspaces");
+    if (!kills_server) return;
+    wait_until_or_fail(w, all_groups_have_leaders, setup_timeout_ns,
+                       "a shard has no leader while one server is down");
+    world_start_server(w, machine);
 }
 
-static bool all_execute_commands(struct world *w)
+static bool all_servers_execute_commands(struct world *w)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct process *p = w->machines[i].process;
@@ -119,33 +123,34 @@ static bool all_execute_commands(struct world *w)
     return true;
 }
 
-static void set_up(struct world *w)
+static void run_setup_phase(struct world *w)
 {
     const bool alone = (w->plan->traits & PLAN_START_ALONE) != 0;
-    const bool recovers = (w->plan->traits & PLAN_RECOVERS) != 0;
-    const uint32_t n = alone ? 1 : recovers ? DISASTER_MEMBERS : lost_disk_members(w);
+    const bool recovers = (w->plan->traits & PLAN_DISASTER) != 0;
+    const uint32_t n = alone ? 1 : recovers ? DISASTER_MEMBERS : lost_disk_reserve_spare(w);
 
-    bootstrap_run_begin(w);
+    bootstrap_start_init_jobs(w);
     if (w->plan->start == START_INIT_DURING_FAULTS) {
-        world_start(w, 0);
+        world_start_server(w, 0);
         return;
     }
     for (uint32_t i = 0; i < n; i++) {
-        (void)world_run(w, w->time.now_ns + prng_below(&w->faults, NS_PER_SEC), NULL);
-        world_start(w, i);
+        (void)world_run_until(w, w->time.now_ns + prng_below(&w->fault_prng, NS_PER_SEC), NULL);
+        world_start_server(w, i);
     }
-    wait_converged(w, setup_ns, "setting up");
-    make_keyspaces(w);
-    wait_converged(w, setup_ns, "after creating keyspaces");
+    wait_for_convergence(w, setup_timeout_ns, "setting up");
+    create_keyspaces(w);
+    wait_for_convergence(w, setup_timeout_ns, "after creating keyspaces");
     /* A slow connection attempt delays a server's first command (pubsub/sync.c). The limits
      * on latency in a run without faults apply only to servers that have started. */
     if (w->schedule.n == 0 && !w->plan->is_swarm)
-        wait_clients(w, all_execute_commands, setup_ns, "a server does not finish its start");
+        wait_until_or_fail(w, all_servers_execute_commands, setup_timeout_ns,
+                           "a server does not finish its start");
 }
 
 static void run_fault_phase(struct world *w)
 {
-    clients_begin(w);
+    basic_clients_begin(w);
     session_clients_begin(w);
     shard_backup_client_begin(w);
     crdt_clients_begin(w);
@@ -164,138 +169,146 @@ static void run_fault_phase(struct world *w)
     workload_begin(w);
     reshard_operator_begin(w);
     feed_readers_begin(w);
-    (void)world_run(w, w->time.now_ns + NS_PER_SEC, NULL);
+    (void)world_run_until(w, w->time.now_ns + NS_PER_SEC, NULL);
     world_log(w, "==== faults begin");
-    faults_plan(w);
-    (void)world_run(w, w->faults_began_ns + w->plan->faults_ms * NS_PER_MS, NULL);
+    faults_schedule_all(w);
+    (void)world_run_until(w, w->faults_began_ns + w->plan->faults_ms * NS_PER_MS, NULL);
     outage_probes_finish(w);
-    world_heal(w);
+    world_end_faults(w);
 }
 
-static void wait_repaired(struct world *w)
+static void wait_for_repairs(struct world *w)
 {
-    if (world_run(w, w->time.now_ns + repair_ns, flipped_byte_all_repaired)) return;
-    if (flipped_byte_replace_stranded(w))
-        wait_clients(w, lost_disk_all_back, calm_ns,
-                     "the server of a stranded replica has not rejoined (RP5)");
-    wait_clients(w, flipped_byte_all_repaired, NS_PER_SEC,
-                 "after the time for repairs, a changed record is not replaced (RP5)");
+    if (world_run_until(w, w->time.now_ns + repair_timeout_ns, flipped_byte_all_repaired)) return;
+    if (flipped_byte_replace_stranded_server(w))
+        wait_until_or_fail(w, lost_disk_all_rejoined, quiet_period_timeout_ns,
+                           "the server of a stranded replica has not rejoined (RP5)");
+    wait_until_or_fail(w, flipped_byte_all_repaired, NS_PER_SEC,
+                       "after the time for repairs, a changed record is not replaced (RP5)");
 }
 
 static void run_quiet_period(struct world *w)
 {
-    wait_clients(w, lost_disk_all_back, calm_ns, "a server that lost its disk has not rejoined");
-    if (flipped_byte_is_planned(w->plan)) wait_repaired(w);
-    clients_probe(w);
-    wait_clients(w, clients_operator_done, calm_ns, "in the quiet period, a write is not accepted");
-    clients_stop(w);
+    wait_until_or_fail(w, lost_disk_all_rejoined, quiet_period_timeout_ns,
+                       "a server that lost its disk has not rejoined");
+    if (flipped_byte_is_planned(w->plan)) wait_for_repairs(w);
+    operator_queue_probe_writes(w);
+    wait_until_or_fail(w, operator_is_done, quiet_period_timeout_ns,
+                       "in the quiet period, a write is not accepted");
+    basic_clients_stop(w);
     multi_clients_finish(w);
-    wait_clients(w, clients_quiet, calm_ns, "in the quiet period, a client gets no reply");
-    wait_clients(w, reshard_operator_finished, repair_ns,
-                 "in the quiet period, a resharding does not finish (RS8)");
-    wait_clients(w, multi_clients_finished, calm_ns, "in the quiet period, a client gets no reply");
+    wait_until_or_fail(w, basic_clients_are_idle, quiet_period_timeout_ns,
+                       "in the quiet period, a client gets no reply");
+    wait_until_or_fail(w, reshard_operator_finished, repair_timeout_ns,
+                       "in the quiet period, a resharding does not finish (RS8)");
+    wait_until_or_fail(w, multi_clients_finished, quiet_period_timeout_ns,
+                       "in the quiet period, a client gets no reply");
     queue_clients_finish(w);
-    wait_clients(w, queue_clients_finished, calm_ns,
-                 "in the quiet period, a blocked client gets no job (Q4)");
+    wait_until_or_fail(w, queue_clients_finished, quiet_period_timeout_ns,
+                       "in the quiet period, a blocked client gets no job (Q4)");
     for (struct workload_run *run = w->workload_run; run != NULL; run = run->next) {
-        run->ends = true;
-        wait_clients(w, workload_finished, calm_ns, run->workload->stuck);
+        run->is_finishing = true;
+        wait_until_or_fail(w, workload_finished, quiet_period_timeout_ns,
+                           run->workload->timeout_message);
     }
     lock_clients_finish(w);
-    wait_clients(w, lock_clients_finished, calm_ns,
-                 "in the quiet period, the text that the lock protects cannot be read");
+    wait_until_or_fail(w, lock_clients_finished, quiet_period_timeout_ns,
+                       "in the quiet period, the text that the lock protects cannot be read");
     caching_clients_finish(w);
-    wait_clients(w, caching_clients_finished, calm_ns,
-                 "a write is lost although its keyspace event was sent (E2)");
+    wait_until_or_fail(w, caching_clients_finished, quiet_period_timeout_ns,
+                       "a write is lost although its keyspace event was sent (E2)");
     pubsub_clients_finish(w);
-    wait_clients(w, pubsub_clients_finished, calm_ns,
-                 "in the quiet period, a message does not reach every subscriber (H3)");
+    wait_until_or_fail(w, pubsub_clients_finished, quiet_period_timeout_ns,
+                       "in the quiet period, a message does not reach every subscriber (H3)");
     collection_clients_finish(w);
-    wait_clients(w, collection_clients_finished, calm_ns,
-                 "in the quiet period, a collection is not read, expired or swept (E3)");
+    wait_until_or_fail(w, collection_clients_finished, quiet_period_timeout_ns,
+                       "in the quiet period, a collection is not read, expired or swept (E3)");
     cross_shard_finish(w);
-    wait_clients(w, cross_shard_finished, calm_ns, "in the quiet period, a client gets no reply");
-    wait_clients(w, cross_shard_forgotten, settle_ns,
-                 "in the quiet period, a shard still has an open transaction (A4)");
+    wait_until_or_fail(w, cross_shard_finished, quiet_period_timeout_ns,
+                       "in the quiet period, a client gets no reply");
+    wait_until_or_fail(w, cross_shard_is_cleaned_up, txn_cleanup_timeout_ns,
+                       "in the quiet period, a shard still has an open transaction (A4)");
     shard_backup_client_finish(w);
     cluster_backup_client_finish(w);
-    wait_clients(w, shard_backup_client_finished, calm_ns,
-                 "in the quiet period, no backup succeeds");
-    wait_clients(w, cluster_backup_client_finished, calm_ns,
-                 "in the quiet period, no backup succeeds");
+    wait_until_or_fail(w, shard_backup_client_finished, quiet_period_timeout_ns,
+                       "in the quiet period, no backup succeeds");
+    wait_until_or_fail(w, cluster_backup_client_finished, quiet_period_timeout_ns,
+                       "in the quiet period, no backup succeeds");
     session_clients_finish(w);
-    wait_clients(w, session_clients_finished, calm_ns,
-                 "in the quiet period, a retried request gets no reply");
+    wait_until_or_fail(w, session_clients_finished, quiet_period_timeout_ns,
+                       "in the quiet period, a retried request gets no reply");
     /* Wait for the replicas to converge before the final reads, so that even reads under
      * READ any return the final values. */
-    wait_converged(w, calm_ns, "in the quiet period");
-    multi_feed_readers_catch_up(w, calm_ns);
-    clients_finish(w);
-    wait_clients(w, clients_finished, calm_ns, "in the quiet period, a key cannot be read");
-    feed_readers_catch_up(w, calm_ns);
-    wait_converged(w, calm_ns, "in the quiet period");
+    wait_for_convergence(w, quiet_period_timeout_ns, "in the quiet period");
+    multi_feed_readers_catch_up(w, quiet_period_timeout_ns);
+    basic_clients_begin_final_reads(w);
+    wait_until_or_fail(w, basic_clients_finished, quiet_period_timeout_ns,
+                       "in the quiet period, a key cannot be read");
+    feed_readers_catch_up(w, quiet_period_timeout_ns);
+    wait_for_convergence(w, quiet_period_timeout_ns, "in the quiet period");
 }
 
-static void end_all(struct world *w)
+static void kill_all_servers(struct world *w)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++)
-        world_kill(w, i, false);
+        world_kill_server(w, i, false);
 }
 
-static void run_phases(struct world *w, const struct run_options *order)
+static void run_phases(struct world *w, const struct run_options *options)
 {
-    distance_set_up(w, &order->distance);
-    memcpy(w->schedule.left_out, order->left_out, sizeof order->left_out);
-    set_up(w);
+    distance_set_up(w, &options->distance);
+    memcpy(w->schedule.is_omitted, options->is_fault_omitted, sizeof options->is_fault_omitted);
+    run_setup_phase(w);
     run_fault_phase(w);
     run_quiet_period(w);
-    checks_digests(w);
+    checks_compare_store_digests(w);
     reshard_check_pages(w);
     expiry_client_check(w);
-    clients_check(w);
-    rollback_check(w);
+    basic_clients_check_histories(w);
+    rollback_check_none_committed(w);
     session_clients_check(w);
-    sites_check(w);
+    sites_check_final_state(w);
     cross_shard_check(w);
 }
 
-_Noreturn void run_here(const struct run_options *order)
+_Noreturn void run_in_this_process(const struct run_options *options)
 {
     struct swarm swarm;
-    const struct plan *plan = swarm_resolve(order->plan, order->seed, &swarm);
-    struct world *w = world_new(plan, order->seed, order->salt, order->verbose);
+    const struct plan *plan = swarm_resolve_plan(options->plan, options->seed, &swarm);
+    struct world *w = world_new(plan, options->seed, options->salt, options->verbose);
     char choices[REPORT_TEXT_MAX] = "";
 
     if (plan->is_swarm) {
-        swarm_describe(order->seed, choices, sizeof choices);
+        swarm_describe_choices(options->seed, choices, sizeof choices);
         world_log(w, "%s", choices);
     }
-    w->mutant = order->mutant;
+    w->mutant = options->mutant;
     /* The limit is on processor time, so that a busy machine cannot fail a run. */
-    (void)setitimer(ITIMER_PROF, &(struct itimerval){.it_value.tv_sec = order->seconds_max}, NULL);
+    (void)setitimer(ITIMER_PROF, &(struct itimerval){.it_value.tv_sec = options->cpu_seconds_max},
+                    NULL);
     if (plan_is_scale(w->plan))
         scale_run(w);
     else
-        run_phases(w, order);
-    end_all(w);
+        run_phases(w, options);
+    kill_all_servers(w);
     distance_log_traffic(w);
 
-    w->report.verdict = REPORT_PASSED;
-    w->report.happened = w->time.happened;
+    w->report.result = REPORT_PASSED;
+    w->report.n_events = w->time.n_events;
     w->report.ended_ns = w->time.now_ns;
-    report_end(&w->report);
+    report_write_and_exit(&w->report);
 }
 
 /* ---- child processes ---- */
 
-struct child {
+struct child_run {
     pid_t pid; /* 0 if this entry is unused. */
-    int from;
-    uint32_t number;
-    struct run_options order;
+    int report_fd;
+    uint32_t run_index;
+    struct run_options options;
 };
 
-static void child_start(struct child *c)
+static void child_start(struct child_run *c)
 {
     int pipes[2];
 
@@ -315,25 +328,25 @@ static void child_start(struct child *c)
             (void)dup2(pipes[1], REPORT_FD);
             (void)close(pipes[1]);
         }
-        run_here(&c->order);
+        run_in_this_process(&c->options);
     }
     (void)close(pipes[1]);
-    c->from = pipes[0];
+    c->report_fd = pipes[0];
 }
 
 /* The parent reads the report only after the child has exited, so the whole report must
  * fit in the pipe's buffer. */
-static_assert(sizeof(struct report) < 60000, "a report must fit in a pipe");
+static_assert(sizeof(struct run_report) < 60000, "a report must fit in a pipe");
 
-static void read_report(struct child *c, int status, struct report *out)
+static void read_report(struct child_run *c, int status, struct run_report *out)
 {
-    const ssize_t got = read(c->from, out, sizeof *out);
+    const ssize_t got = read(c->report_fd, out, sizeof *out);
 
-    (void)close(c->from);
+    (void)close(c->report_fd);
     c->pid = 0;
     if (got == (ssize_t)sizeof *out) return;
     memset(out, 0, sizeof *out);
-    out->verdict = REPORT_FAILED;
+    out->result = REPORT_FAILED;
     if (WIFSIGNALED(status))
         snprintf(out->text, sizeof out->text, "killed by signal %d%s", WTERMSIG(status),
                  WTERMSIG(status) == SIGPROF ? ": the run exceeded its time limit" : "");
@@ -342,14 +355,14 @@ static void read_report(struct child *c, int status, struct report *out)
                  WEXITSTATUS(status));
 }
 
-static void child_end(struct child *c, int status, struct report *out)
+static void collect_child_report(struct child_run *c, int status, struct run_report *out)
 {
     read_report(c, status, out);
-    if (out->verdict == REPORT_FAILED && c->order.plan->is_swarm)
-        swarm_describe(c->order.seed, out->text, sizeof out->text);
+    if (out->result == REPORT_FAILED && c->options.plan->is_swarm)
+        swarm_describe_choices(c->options.seed, out->text, sizeof out->text);
 }
 
-static pid_t wait_for(pid_t pid, int *status)
+static pid_t wait_for_child(pid_t pid, int *status)
 {
     for (;;) {
         const pid_t ended = waitpid(pid, status, 0);
@@ -361,44 +374,44 @@ static pid_t wait_for(pid_t pid, int *status)
     }
 }
 
-void run_in_child(const struct run_options *order, struct report *out)
+void run_in_child(const struct run_options *options, struct run_report *out)
 {
-    struct child c = {.order = *order};
+    struct child_run c = {.options = *options};
     int status = 0;
 
     child_start(&c);
-    (void)wait_for(c.pid, &status);
-    child_end(&c, status, out);
+    (void)wait_for_child(c.pid, &status);
+    collect_child_report(&c, status, out);
 }
 
-void run_batch(const struct run_batch *batch)
+void run_batch_execute(const struct run_batch *batch)
 {
-    static_assert(JOBS_MAX * sizeof(struct child) < 1 << 20, "on the stack");
-    struct child children[JOBS_MAX] = {0};
-    const uint32_t jobs = batch->jobs < JOBS_MAX ? batch->jobs : JOBS_MAX;
-    uint32_t next = 0, running = 0;
-    bool on = true;
+    static_assert(JOBS_MAX * sizeof(struct child_run) < 1 << 20, "on the stack");
+    struct child_run children[JOBS_MAX] = {0};
+    const uint32_t jobs = batch->n_jobs < JOBS_MAX ? batch->n_jobs : JOBS_MAX;
+    uint32_t next = 0, n_running = 0;
+    bool continues = true;
 
-    while (running > 0 || (on && next < batch->n)) {
-        for (uint32_t i = 0; i < jobs && on && next < batch->n; i++) {
-            struct child *c = &children[i];
+    while (n_running > 0 || (continues && next < batch->n)) {
+        for (uint32_t i = 0; i < jobs && continues && next < batch->n; i++) {
+            struct child_run *c = &children[i];
             if (c->pid != 0) continue;
-            c->order = (struct run_options){0};
-            c->number = next++;
-            if (!batch->next(batch->ctx, c->number, &c->order)) continue;
+            c->options = (struct run_options){0};
+            c->run_index = next++;
+            if (!batch->next_run(batch->ctx, c->run_index, &c->options)) continue;
             child_start(c);
-            running++;
+            n_running++;
         }
-        if (running == 0) continue;
+        if (n_running == 0) continue;
         int status = 0;
-        const pid_t ended = wait_for(-1, &status);
+        const pid_t ended = wait_for_child(-1, &status);
         for (uint32_t i = 0; i < jobs; i++) {
-            struct child *c = &children[i];
+            struct child_run *c = &children[i];
             if (c->pid != ended) continue;
-            struct report report;
-            child_end(c, status, &report);
-            running--;
-            on = batch->done(batch->ctx, c->number, &c->order, &report) && on;
+            struct run_report report;
+            collect_child_report(c, status, &report);
+            n_running--;
+            continues = batch->on_done(batch->ctx, c->run_index, &c->options, &report) && continues;
         }
     }
 }
@@ -408,26 +421,26 @@ void run_batch(const struct run_batch *batch)
 /* Tries to omit ranges of faults from the schedule, starting with all faults and halving
  * the range length down to single faults. A range stays omitted if the run still fails
  * without it. */
-void run_shrink(struct run_options *order, struct report *report, uint32_t tries)
+void run_shrink_schedule(struct run_options *options, struct run_report *report, uint32_t tries)
 {
-    struct schedule schedule;
+    struct fault_schedule schedule;
 
-    schedule_draw(&schedule, order->plan, order->seed);
+    fault_schedule_generate(&schedule, options->plan, options->seed);
     for (uint32_t width = schedule.n; width > 0 && tries > 0;) {
         bool shrunk = false;
         for (uint32_t from = 0; from < schedule.n && tries > 0; from += width) {
-            struct run_options smaller = *order;
-            struct report r;
+            struct run_options smaller = *options;
+            struct run_report r;
             bool changed = false;
             for (uint32_t i = from; i < from + width && i < schedule.n; i++) {
-                changed = changed || !smaller.left_out[i];
-                smaller.left_out[i] = true;
+                changed = changed || !smaller.is_fault_omitted[i];
+                smaller.is_fault_omitted[i] = true;
             }
             if (!changed) continue;
             tries--;
             run_in_child(&smaller, &r);
-            if (r.verdict != REPORT_FAILED) continue;
-            *order = smaller;
+            if (r.result != REPORT_FAILED) continue;
+            *options = smaller;
             *report = r;
             shrunk = true;
         }

@@ -4,7 +4,7 @@
  *   setup         The servers start and join, and every shard gets its replicas.
  *   faults        Clients send requests while the fault schedule is injected.
  *   quiet period  All faults have ended, and every workload must make progress
- *                 again (`calm` in the code).
+ *                 again (`is_quiet_period` in the code).
  *   final checks  Every key is read once more. The checkers then verify the
  *                 histories, the replica states and the memberships. */
 #pragma once
@@ -19,31 +19,31 @@ struct run_options {
     bool verbose;
     enum mutant mutant;
     struct distance_options distance;
-    bool left_out[SCHEDULE_MAX];
+    bool is_fault_omitted[SCHEDULE_FAULTS_MAX];
     /* Limit in seconds of CPU time, after which the run fails. 0 means no limit. */
-    uint32_t seconds_max;
+    uint32_t cpu_seconds_max;
 };
 
 /* Executes the simulation run in this process, writes the result to the file descriptor
  * REPORT_FD, and exits. */
-_Noreturn void run_here(const struct run_options *order);
+_Noreturn void run_in_this_process(const struct run_options *options);
 /* Executes the run in a child process, waits for the child, and stores the report in
  * `out`. */
-void run_in_child(const struct run_options *order, struct report *out);
+void run_in_child(const struct run_options *options, struct run_report *out);
 
-/* A batch of `n` runs, of which `jobs` execute concurrently. next() fills in the options
- * of run `i`, or returns false to skip that run. done() is called when a run ends, and
+/* A batch of `n` runs, of which `n_jobs` execute concurrently. next_run() fills in the options
+ * of run `i`, or returns false to skip that run. on_done() is called when a run ends, and
  * returns false to stop the batch. */
 struct run_batch {
-    uint32_t n, jobs;
+    uint32_t n, n_jobs;
     void *ctx;
-    bool (*next)(void *ctx, uint32_t i, struct run_options *order);
-    bool (*done)(void *ctx, uint32_t i, const struct run_options *order,
-                 const struct report *report);
+    bool (*next_run)(void *ctx, uint32_t i, struct run_options *options);
+    bool (*on_done)(void *ctx, uint32_t i, const struct run_options *options,
+                    const struct run_report *report);
 };
-void run_batch(const struct run_batch *batch);
+void run_batch_execute(const struct run_batch *batch);
 
 /* Omits as many faults as possible while the run still fails, using at most `tries` runs.
- * Updates `order` to the smallest failing run found, and `report` to the report of that
+ * Updates `options` to the smallest failing run found, and `report` to the report of that
  * run. */
-void run_shrink(struct run_options *order, struct report *report, uint32_t tries);
+void run_shrink_schedule(struct run_options *options, struct run_report *report, uint32_t tries);

@@ -294,7 +294,7 @@ MUST_USE bool site_collection_emit(struct shard *s, const struct effect *e,
                                    const struct item *item);
 /* Flag in the first (type) byte of a collection effect's `meta`. The flag marks a removal
  * as background cleanup, such as that of expired data. Such a removal affects only the
- * versions that its writer had seen (`only_seen` in struct cell_write). */
+ * versions that its writer had seen (`removes_only_seen` in struct cell_write). */
 enum { SITE_META_ONLY_SEEN = 0x80 };
 /* Flag in the first (type) byte of a collection effect's `meta`, used once all servers
  * support feature level 4. With this flag, a REMOVE effect sets an element's expiry time

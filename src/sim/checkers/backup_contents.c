@@ -6,22 +6,22 @@
 
 void backup_contents_clear(struct backup_contents *c)
 {
-    if (c->rest.mem == NULL) c->rest = c->bytes = buf_new(&c->world->mem);
-    c->rest.len = c->bytes.len = 0;
-    c->n = c->before = 0;
+    if (c->unparsed.mem == NULL) c->unparsed = c->bytes = buf_new(&c->world->mem);
+    c->unparsed.len = c->bytes.len = 0;
+    c->n = c->n_earlier_keys = 0;
 }
 
-void backup_contents_begin(struct backup_contents *c, const struct parsed_reply *head)
+void backup_contents_begin_shard(struct backup_contents *c, const struct parsed_reply *head)
 {
-    c->told = -1;
-    for (uint32_t i = 0; i + 1 < head->n; i++)
-        if (head->parts[i].type == '$' && bytes_equal(head->parts[i].b, BYTES_OF("keys")))
-            c->told = head->parts[i + 1].n;
+    c->n_announced = -1;
+    for (uint32_t i = 0; i + 1 < head->n_parts; i++)
+        if (head->parts[i].type == '$' && bytes_equal(head->parts[i].text, BYTES_OF("keys")))
+            c->n_announced = head->parts[i + 1].n;
     c->reader = (struct backup_reader){0};
-    c->before = c->n;
+    c->n_earlier_keys = c->n;
 }
 
-static void take_record(struct backup_contents *c, const struct backup_record *r)
+static void add_backup_record(struct backup_contents *c, const struct backup_record *r)
 {
     if (r->kind == BACKUP_PIECE) {
         buf_put(&c->bytes, r->value.at, r->value.len);
@@ -40,36 +40,37 @@ static void take_record(struct backup_contents *c, const struct backup_record *r
     c->keys[c->n++] = (struct backup_contents_key){at, r->key.len, at + r->key.len, r->value.len};
 }
 
-void backup_contents_take(struct backup_contents *c, struct bytes piece)
+void backup_contents_add_piece(struct backup_contents *c, struct bytes piece)
 {
     struct backup_record record;
     size_t at = 0, used;
 
-    buf_put(&c->rest, piece.at, piece.len);
+    buf_put(&c->unparsed, piece.at, piece.len);
     for (;;) {
-        const struct bytes rest = {c->rest.at + at, c->rest.len - at};
+        const struct bytes rest = {c->unparsed.at + at, c->unparsed.len - at};
         const enum backup_result r = backup_read_record(&c->reader, rest, &record, &used);
         if (r == BACKUP_INCOMPLETE || (r == BACKUP_DONE && rest.len == 0)) break;
         if (r != BACKUP_OK) world_fail(c->world, "a backup is corrupt (B1)");
-        take_record(c, &record);
+        add_backup_record(c, &record);
         at += used;
     }
-    buf_remove_prefix(&c->rest, at);
+    buf_remove_prefix(&c->unparsed, at);
 }
 
-void backup_contents_end(struct backup_contents *c)
+void backup_contents_end_shard(struct backup_contents *c)
 {
     /* After an ADOPT, the announced number includes the old copies that a backup omits. */
-    const int64_t omitted = c->told - (c->n - c->before);
+    const int64_t omitted = c->n_announced - (c->n - c->n_earlier_keys);
 
     if (!c->reader.has_trailer || omitted < 0 ||
         (omitted > 0 && c->world->report.marks[MARK_adoptions] == 0))
         world_fail(c->world,
                    "a backup announced %" PRId64 " keys but ended normally after %" PRIu32 " (B1)",
-                   c->told, c->n - c->before);
+                   c->n_announced, c->n - c->n_earlier_keys);
 }
 
-bool backup_contents_value(const struct backup_contents *c, struct bytes key, struct bytes *value)
+bool backup_contents_find_value(const struct backup_contents *c, struct bytes key,
+                                struct bytes *value)
 {
     for (uint32_t i = 0; i < c->n; i++) {
         const struct backup_contents_key *k = &c->keys[i];

@@ -18,24 +18,25 @@ struct backup_contents_key {
 struct backup_contents {
     struct world *world;
     struct backup_reader reader;
-    struct buf rest; /* Received bytes that do not form a complete record yet. */
+    struct buf unparsed; /* Received bytes that do not form a complete record yet. */
     struct buf bytes;
     struct backup_contents_key *keys;
     uint32_t n, cap;
     /* Number of keys that BACKUP BEGIN announced for the shard that is being read. */
-    int64_t told;
-    uint32_t before; /* Number of keys collected from the backups of earlier shards. */
+    int64_t n_announced;
+    uint32_t n_earlier_keys; /* Number of keys collected from the backups of earlier shards. */
 };
 
 /* Discards all keys and values collected in `c`, so that `c` can receive a new backup. */
 void backup_contents_clear(struct backup_contents *c);
 /* Starts the next shard's backup. `head` is the reply to BACKUP BEGIN. */
-void backup_contents_begin(struct backup_contents *c, const struct parsed_reply *head);
+void backup_contents_begin_shard(struct backup_contents *c, const struct parsed_reply *head);
 /* Decodes `piece`, the bytes that one BACKUP NEXT returned, and adds the keys to `c`.
  * Fails the run if the bytes are corrupt. */
-void backup_contents_take(struct backup_contents *c, struct bytes piece);
+void backup_contents_add_piece(struct backup_contents *c, struct bytes piece);
 /* Fails the run unless the current shard's backup has a trailer and as many keys as
  * BACKUP BEGIN announced (rule B1 in the file header). */
-void backup_contents_end(struct backup_contents *c);
+void backup_contents_end_shard(struct backup_contents *c);
 /* Stores the key's value in `value`. Returns false if the backup lacks the key. */
-bool backup_contents_value(const struct backup_contents *c, struct bytes key, struct bytes *value);
+bool backup_contents_find_value(const struct backup_contents *c, struct bytes key,
+                                struct bytes *value);

@@ -48,37 +48,37 @@ struct checks *checks_new(struct world *w);
  * Call this after each event loop iteration of the machine. */
 void checks_after_iteration(struct world *w, uint32_t machine);
 /* Forgets the machine's server id and replicas, because the disk was replaced. */
-void checks_wiped(struct world *w, uint32_t machine);
+void checks_on_disk_wiped(struct world *w, uint32_t machine);
 /* Notes that `sennit recover` will run on the machine, which ends all groups of which the
  * machine has no replica. */
-void checks_recovery_begins(struct world *w, uint32_t machine);
+void checks_on_recovery_start(struct world *w, uint32_t machine);
 /* Resets the checker's per-process state for the machine, because a new server process
  * starts there. */
-void checks_incarnation_begins(struct world *w, uint32_t machine);
+void checks_on_process_start(struct world *w, uint32_t machine);
 /* Resets the checker's per-process state for the machine, because the server process
  * there has ended. */
-void checks_incarnation_ends(struct world *w, uint32_t machine);
+void checks_on_process_end(struct world *w, uint32_t machine);
 /* Inspects one line that a server has logged, and updates the coverage counters (marks,
  * see report.h) for events that are visible only in log lines. */
-void checks_log_line(struct world *w, uint32_t machine, const char *text);
+void checks_on_log_line(struct world *w, uint32_t machine, const char *text);
 
 /* Returns whether the cluster has converged: every group has a leader and every member
  * has caught up (invariant K6 in the file header). If not, writes the reason to `why`,
  * which may be NULL. */
-bool checks_converged(struct world *w, struct buf *why);
+bool checks_has_converged(struct world *w, struct buf *why);
 /* Returns whether every data shard has a leader, and no data shard has this machine as a
  * member. */
-bool checks_holds_nothing(struct world *w, uint32_t machine);
+bool checks_is_machine_drained(struct world *w, uint32_t machine);
 /* Returns whether every Raft group has a leader. */
-bool checks_led(struct world *w);
+bool checks_all_groups_have_leaders(struct world *w);
 /* Returns the newest epoch in which the group has had a leader. FAILOVER FORCE and
  * `sennit recover` each begin a new epoch. */
-uint32_t checks_epoch(const struct world *w, struct group_id group);
+uint32_t checks_newest_epoch(const struct world *w, struct group_id group);
 /* Checks that replicas with the same applied index hold the same state (invariant K5 in
  * the file header), by comparing hashes of their stores. */
-void checks_digests(struct world *w);
+void checks_compare_store_digests(struct world *w);
 /* Returns a hash of the store's keys and system items, and sets *keys to the number of keys. */
-uint64_t checks_digest_of(struct world *w, struct store *store, uint64_t *keys);
+uint64_t checks_store_digest(struct world *w, struct store *store, uint64_t *keys);
 /* Appends to `out` a status line for each server and each replica, for use in a failure
  * message. */
-void checks_describe(struct world *w, struct buf *out);
+void checks_describe_cluster(struct world *w, struct buf *out);

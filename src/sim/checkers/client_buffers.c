@@ -4,20 +4,21 @@
 
 #include "client/client.h"
 
-struct client_buffers_figures client_buffers_measure(const struct server *s)
+struct client_buffers_usage client_buffers_measure(const struct server *s)
 {
-    struct client_buffers_figures f = {.counted_bytes = s->route->memory.total_bytes -
-                                                        s->route->memory.input_bytes};
+    struct client_buffers_usage usage = {.reported_bytes = s->route->memory.total_bytes -
+                                                           s->route->memory.input_bytes};
     uint64_t largest = 0;
 
     for (const struct client *c = s->client->first; c != NULL; c = c->next) {
         uint64_t bytes = 0;
-        for (const struct pending_reply *a = c->client_ctx.first_reply; a != NULL; a = a->next)
-            bytes += pending_reply_len(a);
-        f.others_bytes += bytes;
+        for (const struct pending_reply *reply = c->client_ctx.first_reply; reply != NULL;
+             reply = reply->next)
+            bytes += pending_reply_len(reply);
+        usage.all_but_largest_bytes += bytes;
         if (bytes > largest) largest = bytes;
-        f.n_waiting += c->client_ctx.awaits_space;
+        usage.n_waiting += c->client_ctx.awaits_space;
     }
-    f.others_bytes -= largest;
-    return f;
+    usage.all_but_largest_bytes -= largest;
+    return usage;
 }

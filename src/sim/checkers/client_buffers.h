@@ -4,13 +4,13 @@
 
 #include "context/context.h"
 
-struct client_buffers_figures {
+struct client_buffers_usage {
     /* The pending replies of all clients except the one with the most. This sum does not
      * rely on the server's own total. */
-    uint64_t others_bytes;
-    uint64_t counted_bytes; /* The server's own total of replies and reserved space. */
-    uint32_t n_waiting;     /* The clients that wait for space for a reply. */
+    uint64_t all_but_largest_bytes;
+    uint64_t reported_bytes; /* The server's own total of replies and reserved space. */
+    uint32_t n_waiting;      /* The clients that wait for space for a reply. */
 };
 
 /* Visits all clients of the server and returns the figures. */
-struct client_buffers_figures client_buffers_measure(const struct server *s);
+struct client_buffers_usage client_buffers_measure(const struct server *s);

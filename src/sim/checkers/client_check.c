@@ -9,83 +9,87 @@
 #include "sim/faults/disaster.h"
 #include "sim/workloads/client_state.h"
 
-enum { CHECK_BUDGET = 400000 };
+enum { SEARCH_STATES_MAX = 400000 };
 
 /* ---- linearizability ---- */
 
-static void tell_history(struct world *w, const struct object *o, struct linear_op *ops, uint32_t n,
-                         uint32_t placed)
+static void fail_not_linearizable(struct world *w, const struct test_object *o,
+                                  struct linear_op *ops, uint32_t n, uint32_t n_placed)
 {
     struct buf text = buf_new(&w->mem);
 
     for (uint32_t i = 0; i < n; i++)
-        linear_describe(&text, &w->clients->values, &ops[i]);
+        linear_describe_op(&text, &w->clients->values, &ops[i]);
     world_fail(w, "the history of %s is not linearizable (at most %u of %u placed):\n%.*s", o->key,
-               placed, n, (int)(text.len < 5200 ? text.len : 5200), (const char *)text.at);
+               n_placed, n, (int)(text.len < 5200 ? text.len : 5200), (const char *)text.at);
 }
 
 /* Moves the start of each read back by `lag_ns`. A read may then return any value that
  * was current within MAXLAG before the read was sent. */
-static void let_reads_lag(struct linear_op *ops, uint32_t n, uint64_t lag_ns)
+static void backdate_reads(struct linear_op *ops, uint32_t n, uint64_t lag_ns)
 {
     for (uint32_t i = 0; i < n; i++)
-        if (ops[i].kind == LINEAR_READ) ops[i].call -= lag_ns;
+        if (ops[i].kind == LINEAR_READ) ops[i].invoked_ns -= lag_ns;
 }
 
-/* Checks the value that a MODE paxos backup holds for the key `o`. `copy` represents the
+/* Checks the value that a MODE paxos backup holds for the key `o`. `backup_read` represents the
  * backup as a read of that key, and is added to the key's recorded operations for a
  * linearizability check. The value must reflect every write that completed before the
  * backup began, and may reflect writes that overlapped the backup. */
-static void check_copy(struct world *w, struct object *o, const struct linear_op *copy)
+static void check_backup_value(struct world *w, struct test_object *o,
+                               const struct linear_op *backup_read)
 {
     struct linear_op *ops = mem_alloc(&w->mem, o->n_ops * sizeof *ops);
-    uint32_t n = 0, placed = 0;
+    uint32_t n = 0, n_placed = 0;
 
     for (uint32_t i = 0; i < o->n_ops; i++) {
         struct linear_op op = o->ops[i];
-        const bool told = o->states[i] == OP_TOLD && op.done < copy->call;
-        const bool reads = op.kind == LINEAR_READ || op.kind == LINEAR_TOUCH;
-        if (o->states[i] >= OP_DROPPED || op.call > copy->done || (reads && !told)) continue;
-        op.unknown = !told;
+        const bool is_complete = o->states[i] == OP_OK && op.completed_ns < backup_read->invoked_ns;
+        const bool reads = op.kind == LINEAR_READ || op.kind == LINEAR_EXISTS;
+        if (o->states[i] >= OP_FAILED || op.invoked_ns > backup_read->completed_ns ||
+            (reads && !is_complete))
+            continue;
+        op.is_unknown = !is_complete;
         ops[n++] = op;
     }
-    ops[n++] = *copy;
-    const enum linear_result r = linear_check(&w->clients->values, ops, n, 0, CHECK_BUDGET,
-                                              &placed);
-    if (r == LINEAR_NO) tell_history(w, o, ops, n, placed);
+    ops[n++] = *backup_read;
+    const enum linear_result r = linearizability_check(&w->clients->values, ops, n, 0,
+                                                       SEARCH_STATES_MAX, &n_placed);
+    if (r == LINEAR_INVALID) fail_not_linearizable(w, o, ops, n, n_placed);
     mem_free(&w->mem, ops, o->n_ops * sizeof *ops);
 }
 
-static void check_results(struct world *w, struct object *o)
+static void check_key_linearizable(struct world *w, struct test_object *o)
 {
     struct clients *cs = w->clients;
     struct linear_op *ops = mem_alloc(&w->mem, (o->n_ops + 1) * sizeof *ops);
-    uint32_t n = 0, placed = 0;
+    uint32_t n = 0, n_placed = 0;
 
     for (uint32_t i = 0; i < o->n_ops; i++) {
         const bool read = o->ops[i].kind == LINEAR_READ;
-        if (o->states[i] == OP_TOLD || (o->states[i] == OP_UNKNOWN && !read)) ops[n++] = o->ops[i];
+        if (o->states[i] == OP_OK || (o->states[i] == OP_UNKNOWN && !read)) ops[n++] = o->ops[i];
     }
-    enum linear_result r = linear_check(&cs->values, ops, n, 0, CHECK_BUDGET, &placed);
-    if (r == LINEAR_NO && w->plan->maxlag_ms > 0) {
+    enum linear_result r = linearizability_check(&cs->values, ops, n, 0, SEARCH_STATES_MAX,
+                                                 &n_placed);
+    if (r == LINEAR_INVALID && w->plan->maxlag_ms > 0) {
         w->report.marks[MARK_lagged]++;
-        let_reads_lag(ops, n, w->plan->maxlag_ms * NS_PER_MS);
-        r = linear_check(&cs->values, ops, n, 0, CHECK_BUDGET, &placed);
+        backdate_reads(ops, n, w->plan->maxlag_ms * NS_PER_MS);
+        r = linearizability_check(&cs->values, ops, n, 0, SEARCH_STATES_MAX, &n_placed);
     }
     switch (r) {
-    case LINEAR_YES: w->report.marks[MARK_histories]++; break;
+    case LINEAR_VALID: w->report.marks[MARK_histories]++; break;
     case LINEAR_UNDECIDED: w->report.marks[MARK_undecided]++; break;
-    case LINEAR_NO: tell_history(w, o, ops, n, placed); break;
+    case LINEAR_INVALID: fail_not_linearizable(w, o, ops, n, n_placed); break;
     }
     mem_free(&w->mem, ops, (o->n_ops + 1) * sizeof *ops);
     for (uint32_t i = 0; i < o->n_ops; i++)
-        if (o->states[i] == OP_COPIED) check_copy(w, o, &o->ops[i]);
+        if (o->states[i] == OP_BACKUP_READ) check_backup_value(w, o, &o->ops[i]);
 }
 
 /* ---- plans that may lose acknowledged writes ---- */
 
 /* Returns the number in the last field `name` before the offset `at` in the JSON lines. */
-static uint64_t number_before(struct bytes lines, size_t at, const char *name)
+static uint64_t parse_json_number_before(struct bytes lines, size_t at, const char *name)
 {
     uint64_t n = 0;
 
@@ -97,34 +101,34 @@ static uint64_t number_before(struct bytes lines, size_t at, const char *name)
 }
 
 /* The origin of a change in a rollback/ file. */
-struct saved_change {
+struct rollback_origin {
     struct group_id group;
     uint32_t epoch;
 };
 
 /* Returns whether any server has saved a write of `value` in its rollback/ directory. */
-static bool is_kept_aside(const struct world *w, struct bytes value, struct saved_change *out)
+static bool find_in_rollback(const struct world *w, struct bytes value, struct rollback_origin *out)
 {
-    const struct bytes all = buf_bytes(&w->rolled_back);
+    const struct bytes all = buf_bytes(&w->rollback_lines);
 
     for (size_t i = 0; value.len > 0 && i + value.len + 2 <= all.len; i++) {
         if (all.at[i] != '"' || all.at[i + 1 + value.len] != '"' ||
             memcmp(all.at + i + 1, value.at, value.len) != 0)
             continue;
-        out->group.v = (uint32_t)number_before(all, i, "\"shard\":");
-        out->epoch = (uint32_t)number_before(all, i, "\"epoch\":");
+        out->group.v = (uint32_t)parse_json_number_before(all, i, "\"shard\":");
+        out->epoch = (uint32_t)parse_json_number_before(all, i, "\"epoch\":");
         return true;
     }
     return false;
 }
 
 /* Returns the write whose value the last successful read returned, or NULL. */
-static const struct linear_op *last_write(const struct object *o)
+static const struct linear_op *find_final_write(const struct test_object *o)
 {
     uint32_t value = 0;
 
     for (uint32_t i = 0; i < o->n_ops; i++)
-        if (o->ops[i].kind == LINEAR_READ && o->states[i] == OP_TOLD) value = o->ops[i].out;
+        if (o->ops[i].kind == LINEAR_READ && o->states[i] == OP_OK) value = o->ops[i].result_value;
     for (uint32_t i = 0; i < o->n_ops; i++)
         if (o->ops[i].kind == LINEAR_WRITE && o->ops[i].a == value) return &o->ops[i];
     return NULL;
@@ -132,20 +136,20 @@ static const struct linear_op *last_write(const struct object *o)
 
 /* Returns whether the key is finally absent, and `write` or a write that may follow it has a
  * TTL. */
-static bool may_have_expired(const struct object *o, const struct linear_op *write)
+static bool may_have_expired(const struct test_object *o, const struct linear_op *write)
 {
     bool has_ttl = false, is_absent = false;
 
     for (uint32_t i = 0; i < o->n_ops; i++) {
         const struct linear_op *op = &o->ops[i];
-        if (op->kind == LINEAR_READ && o->states[i] == OP_TOLD) is_absent = op->out == 0;
-        has_ttl |= op->lapses && o->states[i] != OP_DROPPED &&
-                   (op->unknown || op->done >= write->call);
+        if (op->kind == LINEAR_READ && o->states[i] == OP_OK) is_absent = op->result_value == 0;
+        has_ttl |= op->has_ttl && o->states[i] != OP_FAILED &&
+                   (op->is_unknown || op->completed_ns >= write->invoked_ns);
     }
     return has_ttl && is_absent;
 }
 
-static bool answers_async(const struct clients *cs)
+static bool has_ack_async(const struct clients *cs)
 {
     return cs->policy != NULL && strstr(cs->policy, "ACK async") != NULL;
 }
@@ -154,86 +158,91 @@ static bool answers_async(const struct clients *cs)
  * have saved the write in its rollback/ directory, which holds discarded log entries. In
  * addition, either the keyspace has ACK async, or FAILOVER FORCE or `sennit recover` has
  * begun a new epoch (range of terms) since the write. */
-static bool was_given_up(struct world *w, struct bytes value)
+static bool is_loss_allowed(struct world *w, struct bytes value)
 {
-    struct saved_change saved;
+    struct rollback_origin saved;
 
-    if (!is_kept_aside(w, value, &saved)) return false;
+    if (!find_in_rollback(w, value, &saved)) return false;
     w->report.marks[MARK_answers_lost]++;
-    return answers_async(w->clients) || saved.epoch < checks_epoch(w, saved.group);
+    return has_ack_async(w->clients) || saved.epoch < checks_newest_epoch(w, saved.group);
 }
 
 /* Checks that a write that WAIT confirmed on a majority is not in any server's rollback/
  * directory, which holds discarded log entries. The check is skipped once any replica has
  * installed a snapshot. That replica cannot know which of its log entries the snapshot
  * contains, and so may also save writes in rollback/ that were not lost. */
-static void check_wait(struct world *w, const struct object *o, const struct linear_op *op)
+static void check_confirmed_write(struct world *w, const struct test_object *o,
+                                  const struct linear_op *op)
 {
     const struct bytes value = linear_value_bytes(&w->clients->values, op->a);
-    struct saved_change saved;
+    struct rollback_origin saved;
 
-    if (!op->held || w->report.marks[MARK_snapshots] > w->clients->snapshots_before) return;
-    if (is_kept_aside(w, value, &saved))
+    if (!op->is_wait_confirmed || w->report.marks[MARK_snapshots] > w->clients->snapshots_before)
+        return;
+    if (find_in_rollback(w, value, &saved))
         world_fail(w, "%s: WAIT confirmed SET %.*s on a majority, but the write is lost", o->key,
                    (int)value.len, (const char *)value.at);
 }
 
 /* Checks that a read returned the value of a write that a client had sent and that no
  * server rejected. The check passes even if that write was lost after the read. */
-static void check_sight(struct world *w, const struct object *o, const struct linear_op *read)
+static void check_read_has_write(struct world *w, const struct test_object *o,
+                                 const struct linear_op *read)
 {
     for (uint32_t i = 0; i < o->n_ops; i++) {
         const struct linear_op *op = &o->ops[i];
-        if (op->kind == LINEAR_WRITE && op->a == read->out && op->call <= read->done &&
-            o->states[i] != OP_DROPPED)
+        if (op->kind == LINEAR_WRITE && op->a == read->result_value &&
+            op->invoked_ns <= read->completed_ns && o->states[i] != OP_FAILED)
             return;
     }
-    const struct bytes value = linear_value_bytes(&w->clients->values, read->out);
+    const struct bytes value = linear_value_bytes(&w->clients->values, read->result_value);
     world_fail(w, "%s: a read at %.3f ms returned %.*s, which no write can have produced", o->key,
-               (double)read->call / 1e6, (int)value.len, (const char *)value.at);
+               (double)read->invoked_ns / 1e6, (int)value.len, (const char *)value.at);
 }
 
 /* Checks that each acknowledged write to the key `o` either took effect or was saved in a
  * server's rollback/ directory, which holds discarded log entries. A write counts as
  * having taken effect if the key's final value comes from that write, or from a
  * concurrent or later write. */
-static void check_lossy(struct world *w, const struct object *o)
+static void check_lossy_history(struct world *w, const struct test_object *o)
 {
-    const struct linear_op *last = last_write(o);
+    const struct linear_op *last = find_final_write(o);
 
     for (uint32_t i = 0; i < o->n_ops; i++) {
         const struct linear_op *op = &o->ops[i];
-        if (o->states[i] != OP_TOLD) continue;
-        if (op->kind == LINEAR_READ && op->out != 0) check_sight(w, o, op);
+        if (o->states[i] != OP_OK) continue;
+        if (op->kind == LINEAR_READ && op->result_value != 0) check_read_has_write(w, o, op);
         if (op->kind != LINEAR_WRITE) continue;
-        check_wait(w, o, op);
+        check_confirmed_write(w, o, op);
         const struct bytes value = linear_value_bytes(&w->clients->values, op->a);
         /* The loss of any acknowledged write is allowed once a server has logged that it
          * discarded writes without saving them in its rollback/ directory. */
-        const bool told = w->report.marks[MARK_untold] > 0;
-        const bool given_up = told || was_given_up(w, value) || disaster_lost(w, value, op->done);
-        if (last != NULL && (last->unknown || last->done >= op->call)) continue;
-        if (given_up || may_have_expired(o, op)) continue;
+        const bool has_unsaved_discards = w->report.marks[MARK_untold] > 0;
+        const bool may_be_lost = has_unsaved_discards || is_loss_allowed(w, value) ||
+                                 disaster_may_lose_write(w, value, op->completed_ns);
+        if (last != NULL && (last->is_unknown || last->completed_ns >= op->invoked_ns)) continue;
+        if (may_be_lost || may_have_expired(o, op)) continue;
         world_fail(w, "%s: SET %.*s at %.3f ms was acknowledged, is lost, and is not in rollback/",
-                   o->key, (int)value.len, (const char *)value.at, (double)op->call / 1e6);
+                   o->key, (int)value.len, (const char *)value.at, (double)op->invoked_ns / 1e6);
     }
     w->report.marks[MARK_histories]++;
 }
 
 /* Returns whether clients used the key `o` before `sennit recover` ran. The recovery may
  * have lost some writes to such a key. */
-static bool spans_disaster(const struct world *w, const struct object *o)
+static bool was_used_before_recovery(const struct world *w, const struct test_object *o)
 {
-    return w->recovered_ns > 0 && o->n_ops > 0 && o->ops[0].call < w->recovered_ns;
+    return w->recovered_ns > 0 && o->n_ops > 0 && o->ops[0].invoked_ns < w->recovered_ns;
 }
 
-void clients_check(struct world *w)
+void basic_clients_check_histories(struct world *w)
 {
     const struct clients *cs = w->clients;
-    const bool may_lose = cs->may_lose || answers_async(cs);
+    const bool may_lose = cs->may_have_lost_writes || has_ack_async(cs);
 
     for (uint32_t i = 0; i < cs->n_objects; i++) {
-        if (clients_are_lossy(cs)) check_lossy(w, cs->objects[i]);
-        if (!may_lose && !spans_disaster(w, cs->objects[i])) check_results(w, cs->objects[i]);
+        if (basic_clients_may_lose_writes(cs)) check_lossy_history(w, cs->objects[i]);
+        if (!may_lose && !was_used_before_recovery(w, cs->objects[i]))
+            check_key_linearizable(w, cs->objects[i]);
     }
 }

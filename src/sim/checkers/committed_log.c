@@ -11,11 +11,11 @@
 #include "sim/workloads/cross_shard.h"
 #include "sim/workloads/sessions.h"
 
-enum { ENTRY_BYTES = 64 };
+enum { ENTRY_OVERHEAD_BYTES = 64 };
 
 /* ---- epochs ---- */
 
-static struct access_history *history_of(struct group_check *g, uint32_t epoch)
+static struct access_history *find_epoch_log(struct group_check *g, uint32_t epoch)
 {
     for (uint32_t i = 0; i < g->n_epochs; i++)
         if (g->epochs[i].epoch == epoch) return &g->epochs[i];
@@ -29,7 +29,8 @@ const struct access_history *committed_log_newest(const struct group_check *g)
     return g->n_epochs > 0 ? &g->epochs[g->n_epochs - 1] : &none;
 }
 
-static struct committed *committed_at(struct world *w, struct access_history *h, uint64_t index)
+static struct committed_entry *committed_entry_at(struct world *w, struct access_history *h,
+                                                  uint64_t index)
 {
     if (index > h->cap) {
         uint64_t cap = h->cap > 0 ? h->cap * 2 : 256;
@@ -44,15 +45,15 @@ static struct committed *committed_at(struct world *w, struct access_history *h,
     return &h->entries[index - 1];
 }
 
-static bool is_longer(struct log_end a, struct log_end b)
+static bool is_more_up_to_date(struct log_end a, struct log_end b)
 {
     if (a.term.v != b.term.v) return a.term.v > b.term.v;
     return a.index.v > b.index.v;
 }
 
 /* Returns the last entry in this log that belongs to an epoch before `epoch`. */
-static struct log_end end_before(uint32_t epoch, const struct raft *raft,
-                                 const struct raft_info *info)
+static struct log_end last_entry_before_epoch(uint32_t epoch, const struct raft *raft,
+                                              const struct raft_info *info)
 {
     struct log_index at = info->last;
 
@@ -62,14 +63,15 @@ static struct log_end end_before(uint32_t epoch, const struct raft *raft,
 }
 
 /* Returns the recorded committed log of the older epoch (range of terms) from which
- * `epoch` continues, or NULL if there is none. `before` is the last log entry that the
+ * `epoch` continues, or NULL if there is none. `inherited_end` is the last log entry that the
  * first leader of `epoch` inherited from older epochs. The result is the newest recorded
  * epoch that is not newer than the epoch of that entry. */
-static const struct access_history *history_before(const struct group_check *g, uint32_t epoch,
-                                                   struct log_end before)
+static const struct access_history *find_parent_epoch_log(const struct group_check *g,
+                                                          uint32_t epoch,
+                                                          struct log_end inherited_end)
 {
     const struct access_history *found = NULL;
-    const uint32_t newest = term_epoch(before.term);
+    const uint32_t newest = term_epoch(inherited_end.term);
 
     for (uint32_t i = 0; i < g->n_epochs; i++)
         if (g->epochs[i].epoch < epoch && g->epochs[i].epoch <= newest) found = &g->epochs[i];
@@ -80,13 +82,13 @@ static const struct access_history *history_before(const struct group_check *g, 
  * a new leader. Copies the previous epoch's committed entries for as long as they match
  * the leader's log. The copy is made again for each new leader until the epoch commits an
  * entry of its own, because a leader may crash and return with a shorter log. */
-static void epoch_begins(struct world *w, uint32_t machine, struct group_check *g,
-                         const struct raft *raft, const struct raft_info *info)
+static void init_epoch_log(struct world *w, uint32_t machine, struct group_check *g,
+                           const struct raft *raft, const struct raft_info *info)
 {
     const uint32_t epoch = term_epoch(info->term);
-    struct access_history *h = history_of(g, epoch);
+    struct access_history *h = find_epoch_log(g, epoch);
 
-    if (h != NULL && h->own) return;
+    if (h != NULL && h->has_own_commit) return;
     if (h == NULL) {
         uint32_t at = g->n_epochs++;
         check(g->n_epochs <= EPOCHS_MAX);
@@ -95,28 +97,29 @@ static void epoch_begins(struct world *w, uint32_t machine, struct group_check *
         g->epochs[at] = (struct access_history){.epoch = epoch};
         h = &g->epochs[at];
     }
-    const struct log_end end = end_before(epoch, raft, info);
-    const struct access_history *before = history_before(g, epoch, end);
-    if (is_longer(end, h->before)) h->before = end;
+    const struct log_end end = last_entry_before_epoch(epoch, raft, info);
+    const struct access_history *parent = find_parent_epoch_log(g, epoch, end);
+    if (is_more_up_to_date(end, h->inherited_end)) h->inherited_end = end;
     h->n = 0;
-    for (uint64_t i = 1; before != NULL && i <= before->n && i <= info->last.v; i++) {
-        const struct committed *c = &before->entries[i - 1];
+    for (uint64_t i = 1; parent != NULL && i <= parent->n && i <= info->last.v; i++) {
+        const struct committed_entry *c = &parent->entries[i - 1];
         const struct term term = raft_term_at(raft, (struct log_index){i});
         if (i > info->base.v && c->term.v != term.v) break;
-        *committed_at(w, h, i) = *c;
+        *committed_entry_at(w, h, i) = *c;
         /* The base entry is the last entry that compaction has removed from the log.
          * `sennit recover` applies the whole log to the store, and gives the base entry a
          * term of the new epoch. Record the leader's term for that entry instead of the
          * original term. */
         if (i == info->base.v)
-            *committed_at(w, h, i) = (struct committed){.term = term, .in = c->in, .by = c->by};
+            *committed_entry_at(w, h, i) = (struct committed_entry){
+                .term = term, .commit_term = c->commit_term, .first_machine = c->first_machine};
     }
     if (epoch == 0 || g->group.v == 0) return;
     w->report.marks[MARK_epochs]++;
-    faults_moment(w, MOMENT_EPOCH, machine);
+    faults_fire_trigger(w, TRIGGER_NEW_EPOCH_LEADER, machine);
 }
 
-uint32_t checks_epoch(const struct world *w, struct group_id group)
+uint32_t checks_newest_epoch(const struct world *w, struct group_id group)
 {
     const struct checks *c = w->checks;
 
@@ -145,21 +148,21 @@ struct access_history *committed_log_for_entry(struct group_check *g, const stru
                                                const struct raft_info *info, uint64_t index)
 {
     const uint32_t epoch = term_epoch(info->term);
-    struct access_history *h = history_of(g, epoch);
+    struct access_history *h = find_epoch_log(g, epoch);
 
-    const bool brought_in = info->last.v == info->base.v;
-    if (term_epoch(info->last_term) < epoch && (info->leader.v == 0 || brought_in))
-        return history_of(g, term_epoch(info->last_term));
-    if (!r->seen || r->epoch == epoch) return h;
-    const struct term here = raft_term_at(raft, (struct log_index){index});
-    if (h != NULL && index <= h->n && h->entries[index - 1].term.v == here.v) return h;
-    struct access_history *before = history_of(g, r->epoch);
-    return before != NULL ? before : h;
+    const bool ends_at_snapshot = info->last.v == info->base.v;
+    if (term_epoch(info->last_term) < epoch && (info->leader.v == 0 || ends_at_snapshot))
+        return find_epoch_log(g, term_epoch(info->last_term));
+    if (!r->was_inspected || r->epoch == epoch) return h;
+    const struct term entry_term = raft_term_at(raft, (struct log_index){index});
+    if (h != NULL && index <= h->n && h->entries[index - 1].term.v == entry_term.v) return h;
+    struct access_history *previous = find_epoch_log(g, r->epoch);
+    return previous != NULL ? previous : h;
 }
 
 void committed_log_check_entry(struct world *w, uint32_t machine, const struct group_check *g,
-                               struct access_history *h, const struct raft *raft, struct term in,
-                               uint64_t index)
+                               struct access_history *h, const struct raft *raft,
+                               struct term commit_term, uint64_t index)
 {
     struct raft_entry e;
     const struct log_index at = {index};
@@ -173,19 +176,19 @@ void committed_log_check_entry(struct world *w, uint32_t machine, const struct g
         world_fail(w,
                    "group %" PRIu32 ", index %" PRIu64 ": s%u committed the entry in epoch %u, "
                    "which has had no leader (K2)",
-                   g->group.v, index, machine + 1, term_epoch(in));
-    struct committed *c = committed_at(w, h, index);
-    h->own = h->own || term_epoch(term) == h->epoch;
+                   g->group.v, index, machine + 1, term_epoch(commit_term));
+    struct committed_entry *c = committed_entry_at(w, h, index);
+    h->has_own_commit = h->has_own_commit || term_epoch(term) == h->epoch;
     if (raft_entry_at(raft, at, &e)) {
         hash = hash64_seed(e.payload, (uint64_t)e.kind) | 1;
-        c->bytes = e.payload.len + ENTRY_BYTES;
+        c->bytes = e.payload.len + ENTRY_OVERHEAD_BYTES;
     }
     if (c->term.v == 0) {
         if (hash != 0) reshard_check_entry(w, g->group, &e);
         if (hash == 0 || !reshard_entry_is_batch(e.payload))
-            session_clients_committed(w, hash == 0 ? NULL : &e);
-        cross_shard_committed(w, g->group, index, hash == 0 ? NULL : &e);
-        *c = (struct committed){term, in, hash, c->bytes, machine};
+            session_clients_on_commit(w, hash == 0 ? NULL : &e);
+        cross_shard_on_commit(w, g->group, index, hash == 0 ? NULL : &e);
+        *c = (struct committed_entry){term, commit_term, hash, c->bytes, machine};
         return;
     }
     if (c->term.v != term.v)
@@ -193,28 +196,28 @@ void committed_log_check_entry(struct world *w, uint32_t machine, const struct g
                    "group %" PRIu32 ", index %" PRIu64 ": s%u committed an entry of term %" PRIu64
                    ", "
                    "but s%u committed one of term %" PRIu64 " (K2)",
-                   g->group.v, index, machine + 1, term.v, c->by + 1, c->term.v);
+                   g->group.v, index, machine + 1, term.v, c->first_machine + 1, c->term.v);
     if (c->hash != 0 && hash != 0 && c->hash != hash)
         world_fail(w,
                    "group %" PRIu32 ", index %" PRIu64 ": s%u and s%u committed different "
                    "entries in term %" PRIu64 " (K2)",
-                   g->group.v, index, machine + 1, c->by + 1, term.v);
+                   g->group.v, index, machine + 1, c->first_machine + 1, term.v);
     if (c->hash == 0) c->hash = hash;
 }
 
 /* ---- K1 and K3: one leader per term, which has all committed entries ---- */
 
-static void check_complete(struct world *w, uint32_t machine, struct group_check *g,
-                           const struct raft *raft, const struct raft_info *info)
+static void check_leader_completeness(struct world *w, uint32_t machine, struct group_check *g,
+                                      const struct raft *raft, const struct raft_info *info)
 {
-    const struct access_history *h = history_of(g, term_epoch(info->term));
+    const struct access_history *h = find_epoch_log(g, term_epoch(info->term));
     uint64_t index = h->n;
 
     /* A leader must have only the entries that were committed in earlier terms. Skip
      * entries that were committed in the leader's term or later, even if they were
      * created earlier. Another leader with a higher term may have committed them before
      * this leader learned that it had won its election. */
-    while (index > 0 && h->entries[index - 1].in.v >= info->term.v)
+    while (index > 0 && h->entries[index - 1].commit_term.v >= info->term.v)
         index--;
     if (index == 0 || index < info->base.v) return;
     const struct term term = raft_term_at(raft, (struct log_index){index});
@@ -236,14 +239,14 @@ void committed_log_check_leader(struct world *w, uint32_t machine, struct group_
     else if ((uintptr_t)found != machine + 1)
         world_fail(w, "group %" PRIu32 ": s%u and s%u both lead term %" PRIu64 " (K1)", g->group.v,
                    machine + 1, (unsigned)(uintptr_t)found, info->term.v);
-    if (r->led.v == info->term.v) return;
-    r->led = info->term;
-    epoch_begins(w, machine, g, raft, info);
-    if (g->group.v != 0) faults_moment(w, MOMENT_LEADS, machine);
+    if (r->last_leader_term.v == info->term.v) return;
+    r->last_leader_term = info->term;
+    init_epoch_log(w, machine, g, raft, info);
+    if (g->group.v != 0) faults_fire_trigger(w, TRIGGER_LEADER_ELECTED, machine);
     w->report.marks[MARK_elections]++;
     world_log(w, "     s%u leads group %" PRIu32 " in term %" PRIu64 ", last %" PRIu64, machine + 1,
               g->group.v, info->term.v, info->last.v);
-    check_complete(w, machine, g, raft, info);
+    check_leader_completeness(w, machine, g, raft, info);
 }
 
 /* ---- K12: no stale entries from older epochs ---- */
@@ -253,16 +256,18 @@ void committed_log_check_leader(struct world *w, uint32_t machine, struct group_
  * only from that epoch's leader. The replica may still install a snapshot that was
  * already received, because a snapshot holds only committed entries and counts towards no
  * quorum. */
-void committed_log_check_fence(struct world *w, uint32_t machine, struct group_check *g,
-                               const struct replica_check *r, const struct raft_info *info)
+void committed_log_check_stale_epoch(struct world *w, uint32_t machine, struct group_check *g,
+                                     const struct replica_check *r, const struct raft_info *info)
 {
     const uint32_t epoch = term_epoch(info->term);
     const struct log_end last = {info->last_term, info->last};
-    const struct access_history *h = history_of(g, epoch);
+    const struct access_history *h = find_epoch_log(g, epoch);
 
-    if (!r->seen || r->epoch != epoch || term_epoch(last.term) >= epoch) return;
+    if (!r->was_inspected || r->epoch != epoch || term_epoch(last.term) >= epoch) return;
     if (last.index.v == info->base.v) return;
-    if (!is_longer(last, r->last) || (h != NULL && !is_longer(last, h->before))) return;
+    if (!is_more_up_to_date(last, r->last) ||
+        (h != NULL && !is_more_up_to_date(last, h->inherited_end)))
+        return;
     world_fail(w,
                "group %" PRIu32 ": s%u is in epoch %" PRIu32 " and accepted entry %" PRIu64 " of "
                "term %" PRIu64 ", which that epoch's first leader never had (K12)",
@@ -276,8 +281,8 @@ void committed_log_check_fence(struct world *w, uint32_t machine, struct group_c
  * replica can keep committing writes after FAILOVER FORCE has begun the newer epoch, and
  * those writes may be lost. The voters that had not reported when the leader of that epoch
  * was chosen count too, because they may have renewed the lease until a moment ago. */
-static bool may_lead_on(const struct world *w, struct group_id group, uint32_t n_reported,
-                        const struct raft_info *info)
+static bool can_keep_leading(const struct world *w, struct group_id group, uint32_t n_reported,
+                             const struct raft_info *info)
 {
     const struct raft_members *c = &info->config;
     const uint32_t needed = c->rules.commit_quorum > 0 ? c->rules.commit_quorum
@@ -285,8 +290,8 @@ static bool may_lead_on(const struct world *w, struct group_id group, uint32_t n
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < c->n_voters; i++) {
-        const struct machine *m = checks_machine_of(w, c->voters[i]);
-        const struct shard *s = m == NULL ? NULL : world_replica(m, group);
+        const struct machine *m = checks_machine_by_server_id(w, c->voters[i]);
+        const struct shard *s = m == NULL ? NULL : machine_find_replica(m, group);
         n += s == NULL || term_epoch(shard_term(s)) <= term_epoch(info->term);
     }
     return n >= needed || c->n_voters >= n_reported + needed;
@@ -296,10 +301,10 @@ void committed_log_check_leases(struct world *w, uint32_t machine, struct group_
                                 const struct raft_info *info)
 {
     const uint32_t epoch = term_epoch(info->term);
-    struct access_history *h = history_of(g, epoch);
+    struct access_history *h = find_epoch_log(g, epoch);
 
-    if (!info->ready || h == NULL || h->served) return;
-    h->served = true;
+    if (!info->ready || h == NULL || h->had_ready_leader) return;
+    h->had_ready_leader = true;
     const struct meta_shard *record = meta_shard(&w->machines[machine].process->server->meta,
                                                  g->group);
     const bool has_warned = record != NULL && record->epoch == epoch &&
@@ -308,14 +313,16 @@ void committed_log_check_leases(struct world *w, uint32_t machine, struct group_
     const uint32_t n_reported = has_warned ? record->failover_reports : META_REPLICAS_MAX;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
-        const struct shard *s = world_replica(m, g->group);
+        const struct shard *s = machine_find_replica(m, g->group);
         struct raft_info old;
         if (s == NULL) continue;
         old = shard_raft_status(s);
-        struct access_history *past = history_of(g, term_epoch(old.term));
+        struct access_history *past = find_epoch_log(g, term_epoch(old.term));
         if (past == NULL || past->epoch >= epoch) continue;
-        past->outlives = past->outlives || may_lead_on(w, g->group, n_reported, &old);
-        if (past->outlives || !raft_lease_valid(shard_raft(s), world_instant(m))) continue;
+        past->may_keep_leading = past->may_keep_leading ||
+                                 can_keep_leading(w, g->group, n_reported, &old);
+        if (past->may_keep_leading || !raft_lease_valid(shard_raft(s), machine_monotonic_time(m)))
+            continue;
         world_fail(w,
                    "group %" PRIu32 ": s%u leads epoch %" PRIu32
                    ", and s%u has a lease of epoch %" PRIu32 " (K13)",

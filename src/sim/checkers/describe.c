@@ -4,7 +4,7 @@
 
 #include "sim/checkers/checks_state.h"
 
-static void tell_replica(struct buf *out, const struct machine *m, const struct shard *s)
+static void describe_replica(struct buf *out, const struct machine *m, const struct shard *s)
 {
     static const char *const roles[] = {"follower", "pre-candidate", "candidate", "leader"};
     const struct raft_info i = shard_raft_status(s);
@@ -30,7 +30,7 @@ static void tell_replica(struct buf *out, const struct machine *m, const struct 
     buf_putf(out, "\n");
 }
 
-void checks_describe(struct world *w, struct buf *out)
+void checks_describe_cluster(struct world *w, struct buf *out)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
@@ -39,11 +39,11 @@ void checks_describe(struct world *w, struct buf *out)
             continue;
         }
         buf_putf(out, "  %s is server %" PRIu32 "%s\n", m->name,
-                 server_get_id(m->process->server).v, m->process->ready ? ", ready" : "");
+                 server_get_id(m->process->server).v, m->process->is_ready ? ", ready" : "");
         for (uint32_t k = 0;;) {
             const struct shard *s = server_next_replica(m->process->server, &k);
             if (s == NULL) break;
-            tell_replica(out, m, s);
+            describe_replica(out, m, s);
         }
     }
 }

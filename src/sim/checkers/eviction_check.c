@@ -18,36 +18,36 @@ enum {
     SHARDS_MAX = 256, /* This includes the former shards of reshardings. */
     BYTES_PER_KEY = 64,
     /* A wrong size or a missing key stays wrong, so the slow checks need not run often. */
-    RECOUNT_EVERY = 32,
-    COMPARE_EVERY = 128,
+    RECOUNT_INTERVAL_ENTRIES = 32,
+    COMPARE_INTERVAL_ITERATIONS = 128,
 };
 
 /* The keyspace options of a replica, which KEYSPACE ALTER changes during the run. */
-struct options {
-    uint64_t limit;
+struct eviction_options {
+    uint64_t limit_bytes;
     enum evict_policy policy;
 };
 
 /* What the checker knows about one log index. */
-struct logged {
+struct index_record {
     /* The term of the last leader that created an entry at this index, and that leader's
      * options. The term is 0 if the options changed in the same iteration. */
     struct term term;
-    struct options options;
-    uint64_t keys; /* The number of keys in the model after the committed entry. */
+    struct eviction_options options;
+    uint64_t n_keys; /* The number of keys in the model after the committed entry. */
 };
 
-struct model {
+struct shard_model {
     struct group_id group;
     /* A resharding has replaced the shard, although some servers may not know that yet. */
     bool is_retired;
     struct store *store;
     struct log_index applied;
-    struct shard_size size; /* The logged size. */
-    uint64_t bytes_before;  /* The logged size before the last command entry. */
-    struct buf log;         /* A struct logged for each log index. */
+    struct shard_size size;   /* The logged size. */
+    uint64_t bytes_before;    /* The logged size before the last command entry. */
+    struct buf index_records; /* A struct index_record for each log index. */
     struct {
-        struct options options;
+        struct eviction_options options;
         struct log_index last;
         uint32_t inspections;
     } replicas[PLAN_MACHINES_MAX]; /* Each replica at its previous inspection. */
@@ -56,7 +56,7 @@ struct model {
 struct eviction_check {
     struct world *world;
     struct eviction_listener listener;
-    struct model models[SHARDS_MAX];
+    struct shard_model models[SHARDS_MAX];
     uint32_t n_models;
 };
 
@@ -69,7 +69,7 @@ struct eviction_check *eviction_check_new(struct world *w, struct eviction_liste
     return c;
 }
 
-static struct model *model_of(struct eviction_check *c, struct group_id group)
+static struct shard_model *find_or_add_model(struct eviction_check *c, struct group_id group)
 {
     struct mem *mem = &c->world->mem;
     bool found;
@@ -79,20 +79,23 @@ static struct model *model_of(struct eviction_check *c, struct group_id group)
     check(c->n_models < SHARDS_MAX);
     const struct store_config config = {.kv = kv_memory_as_kv(kv_memory_new(mem)), .mem = mem};
     /* A new shard starts with an empty checkpoint at index 1. */
-    c->models[c->n_models] = (struct model){
-        .group = group, .store = store_open(&config, &found), .applied = {1}, .log = buf_new(mem)};
+    c->models[c->n_models] = (struct shard_model){.group = group,
+                                                  .store = store_open(&config, &found),
+                                                  .applied = {1},
+                                                  .index_records = buf_new(mem)};
     return &c->models[c->n_models++];
 }
 
-static struct logged *logged_at(struct model *model, struct log_index index)
+static struct index_record *index_record_at(struct shard_model *model, struct log_index index)
 {
-    while (model->log.len <= index.v * sizeof(struct logged))
-        buf_put(&model->log, &(struct logged){.keys = 0}, sizeof(struct logged));
-    return (struct logged *)(void *)model->log.at + index.v;
+    while (model->index_records.len <= index.v * sizeof(struct index_record))
+        buf_put(&model->index_records, &(struct index_record){.n_keys = 0},
+                sizeof(struct index_record));
+    return (struct index_record *)(void *)model->index_records.at + index.v;
 }
 
-static _Noreturn void fail(struct world *w, const struct model *model, const char *rule,
-                           const char *what, struct bytes key)
+static _Noreturn void fail_eviction_rule(struct world *w, const struct shard_model *model,
+                                         const char *rule, const char *what, struct bytes key)
 {
     world_fail(w, "group %" PRIu32 ", index %" PRIu64 ", size %" PRIu64 ": %.*s %s (%s)",
                model->group.v, model->applied.v, model->size.bytes, (int)key.len,
@@ -101,14 +104,14 @@ static _Noreturn void fail(struct world *w, const struct model *model, const cha
 
 /* ---- the model's items ---- */
 
-struct walk {
+struct item_iter {
     struct key_position at;
     uint32_t skip;
     struct bytes key;
     struct item item;
 };
 
-static bool walk_next(struct store *store, struct walk *x)
+static bool item_iter_next(struct store *store, struct item_iter *x)
 {
     const struct key_position from = x->at;
 
@@ -117,15 +120,15 @@ static bool walk_next(struct store *store, struct walk *x)
     return true;
 }
 
-static void recount(struct world *w, const struct model *model)
+static void check_logged_size(struct world *w, const struct shard_model *model)
 {
     uint64_t bytes = 0;
 
     if (!model->size.is_complete) return;
-    for (struct walk x = {.at = {0}}; walk_next(model->store, &x);)
+    for (struct item_iter x = {.at = {0}}; item_iter_next(model->store, &x);)
         bytes += BYTES_PER_KEY + x.key.len + x.item.value.len;
-    for (struct walk x = {.at = {(uint64_t)POSITION_PAGE << KEY_POSITION_BITS}};
-         walk_next(model->store, &x);)
+    for (struct item_iter x = {.at = {(uint64_t)POSITION_PAGE << KEY_POSITION_BITS}};
+         item_iter_next(model->store, &x);)
         bytes += x.item.value.len;
     w->report.marks[MARK_size_recounts]++;
     if (bytes != model->size.bytes)
@@ -137,7 +140,7 @@ static void recount(struct world *w, const struct model *model)
 
 /* Returns whether a transaction's record (shard/txn/txn.h) locks the key. The records of
  * this workload have one part and the narrow format. */
-static bool record_locks(struct bytes record, struct bytes key)
+static bool txn_record_locks_key(struct bytes record, struct bytes key)
 {
     struct cursor in = cursor_of(record);
     uint8_t format, state, n_groups;
@@ -156,12 +159,12 @@ static bool record_locks(struct bytes record, struct bytes key)
     return false;
 }
 
-static bool is_locked(const struct model *model, struct bytes key)
+static bool is_key_locked(const struct shard_model *model, struct bytes key)
 {
-    struct walk x = {.at = system_kind_start(SYSTEM_TXN)};
+    struct item_iter x = {.at = system_kind_start(SYSTEM_TXN)};
 
-    while (walk_next(model->store, &x) && x.key.at[0] == SYSTEM_TXN)
-        if (record_locks(x.item.value, key)) return true;
+    while (item_iter_next(model->store, &x) && x.key.at[0] == SYSTEM_TXN)
+        if (txn_record_locks_key(x.item.value, key)) return true;
     return false;
 }
 
@@ -169,35 +172,35 @@ static bool is_locked(const struct model *model, struct bytes key)
 
 /* Checks an eviction before it is applied, and subtracts the key from the size. `options`
  * is NULL if the leader's options are unknown. */
-static void check_eviction(struct eviction_check *c, struct model *model,
-                           const struct options *options, struct bytes key)
+static void check_eviction(struct eviction_check *c, struct shard_model *model,
+                           const struct eviction_options *options, struct bytes key)
 {
     struct world *w = c->world;
     struct bytes dead;
     struct item item;
 
     if (!store_find(model->store, key, &item))
-        fail(w, model, "EV3", "is evicted, but does not exist", key);
-    if (is_locked(model, key))
-        fail(w, model, "EV3", "is evicted, but a transaction has locked it", key);
+        fail_eviction_rule(w, model, "EV3", "is evicted, but does not exist", key);
+    if (is_key_locked(model, key))
+        fail_eviction_rule(w, model, "EV3", "is evicted, but a transaction has locked it", key);
     if (options != NULL && (options->policy == EVICT_NONE ||
                             (evict_is_volatile(options->policy) && item.expires_at_ms == 0)))
-        fail(w, model, "EV3", "is evicted, but the policy does not allow that", key);
-    if (options != NULL && (options->limit == 0 || model->size.bytes <= options->limit))
-        fail(w, model, "EV4", "is evicted, but the size is within the limit", key);
+        fail_eviction_rule(w, model, "EV3", "is evicted, but the policy does not allow that", key);
+    if (options != NULL && (options->limit_bytes == 0 || model->size.bytes <= options->limit_bytes))
+        fail_eviction_rule(w, model, "EV4", "is evicted, but the size is within the limit", key);
     if (store_find_deleted_tree(model->store, &dead))
-        fail(w, model, "EV4", "is evicted before all deleted pages are swept", key);
+        fail_eviction_rule(w, model, "EV4", "is evicted before all deleted pages are swept", key);
     model->size.bytes -= BYTES_PER_KEY + key.len + item.value.len;
     w->report.marks[MARK_evictions]++;
-    c->listener.evicted(c->listener.ctx, key);
+    c->listener.on_evicted(c->listener.ctx, key);
 }
 
-static bool is_system(const struct effect *e, uint8_t kind)
+static bool is_system_effect(const struct effect *e, uint8_t kind)
 {
     return (e->flags & EFFECT_SYSTEM) != 0 && e->kind != EFFECT_FREE_PAGES && e->key.at[0] == kind;
 }
 
-static void check_admission(struct world *w, const struct model *model, uint64_t limit,
+static void check_admission(struct world *w, const struct shard_model *model, uint64_t limit,
                             struct bytes payload)
 {
     struct cursor in = entry_effects_cursor(payload, NULL);
@@ -207,48 +210,49 @@ static void check_admission(struct world *w, const struct model *model, uint64_t
     if (limit == 0 || !model->size.is_complete) return;
     if (model->size.bytes * 100 <= limit * 105 || model->bytes_before * 100 <= limit * 105) return;
     while (effect_decode(&in, &e) == EFFECT_OK) {
-        if (is_system(&e, SYSTEM_TXN)) return;
+        if (is_system_effect(&e, SYSTEM_TXN)) return;
         if (e.kind == EFFECT_PUT && (e.flags & (EFFECT_CREATED | EFFECT_SYSTEM)) == EFFECT_CREATED)
             created = e.key;
     }
     /* The client of workloads/reshard_writer.h creates keys with RENAME, which may not wait. */
-    if (created.len > 0 && !reply_begins(created, "own:f"))
-        fail(w, model, "EV5", "is created above 105 % of the limit", created);
+    if (created.len > 0 && !reply_starts_with(created, "own:f"))
+        fail_eviction_rule(w, model, "EV5", "is created above 105 % of the limit", created);
 }
 
-static void stage(struct model *model, struct log_index index, const struct effect *e)
+static void stage_in_model(struct shard_model *model, struct log_index index,
+                           const struct effect *e)
 {
-    if (is_system(e, SYSTEM_SIZE))
+    if (is_system_effect(e, SYSTEM_SIZE))
         model->size = (struct shard_size){e->value.len > 0 ? load_u64le(e->value.at) : 0,
                                           e->value.len == sizeof(uint64_t)};
     store_stage(model->store, index, e);
 }
 
-static void apply_command(struct eviction_check *c, struct model *model,
-                          const struct raft_entry *entry)
+static void apply_entry_to_model(struct eviction_check *c, struct shard_model *model,
+                                 const struct raft_entry *entry)
 {
-    const struct logged *logged = logged_at(model, entry->index);
+    const struct index_record *logged = index_record_at(model, entry->index);
     /* The writes and evictions in a batch of a resharding were checked in its source. */
     const bool is_imported = reshard_entry_is_batch(entry->payload);
-    const struct options *options = logged->term.v == entry->term.v && !is_imported
-                                        ? &logged->options
-                                        : NULL;
+    const struct eviction_options *options = logged->term.v == entry->term.v && !is_imported
+                                                 ? &logged->options
+                                                 : NULL;
     struct cursor in = entry_effects_cursor(entry->payload, NULL);
     struct effect e;
 
-    if (options != NULL) check_admission(c->world, model, options->limit, entry->payload);
+    if (options != NULL) check_admission(c->world, model, options->limit_bytes, entry->payload);
     model->bytes_before = model->size.bytes;
     while (effect_decode(&in, &e) == EFFECT_OK) {
         if (e.kind == EFFECT_DELETE && (e.flags & EFFECT_EVICTED) != 0 && !is_imported)
             check_eviction(c, model, options, e.key);
-        stage(model, entry->index, &e);
+        stage_in_model(model, entry->index, &e);
     }
     store_commit(model->store, entry->index);
 }
 
 /* Starts the model after the entries that the replica has compacted before the clients
  * began. Those entries store no keys, but may store the shard's size. */
-static void skip_setup(struct model *model, struct shard *s)
+static void skip_setup_entries(struct shard_model *model, struct shard *s)
 {
     static const uint8_t size_key[] = {SYSTEM_SIZE};
     const struct bytes key = {size_key, sizeof size_key};
@@ -259,17 +263,17 @@ static void skip_setup(struct model *model, struct shard *s)
         return;
     model->applied = shard_applied_index(s);
     if (!store_find_system_item(store, key, &item)) return;
-    stage(model, item.changed_at_index,
-          &(struct effect){.kind = EFFECT_PUT,
-                           .flags = EFFECT_SYSTEM | EFFECT_CREATED,
-                           .type = item.type,
-                           .key = key,
-                           .value = item.value});
+    stage_in_model(model, item.changed_at_index,
+                   &(struct effect){.kind = EFFECT_PUT,
+                                    .flags = EFFECT_SYSTEM | EFFECT_CREATED,
+                                    .type = item.type,
+                                    .key = key,
+                                    .value = item.value});
     store_commit(model->store, item.changed_at_index);
 }
 
-static void follow_log(struct eviction_check *c, struct model *model, const struct shard *s,
-                       struct log_index commit)
+static void apply_committed_entries(struct eviction_check *c, struct shard_model *model,
+                                    const struct shard *s, struct log_index commit)
 {
     struct raft_entry entry;
 
@@ -278,33 +282,34 @@ static void follow_log(struct eviction_check *c, struct model *model, const stru
         if (!raft_entry_at(shard_raft(s), model->applied, &entry))
             world_fail(c->world, "the eviction checker has missed entry %" PRIu64,
                        model->applied.v);
-        if (entry.kind == RAFT_COMMAND) apply_command(c, model, &entry);
-        logged_at(model, model->applied)->keys = store_key_count(model->store);
-        if (model->applied.v % RECOUNT_EVERY == 0) recount(c->world, model);
+        if (entry.kind == RAFT_COMMAND) apply_entry_to_model(c, model, &entry);
+        index_record_at(model, model->applied)->n_keys = store_key_count(model->store);
+        if (model->applied.v % RECOUNT_INTERVAL_ENTRIES == 0) check_logged_size(c->world, model);
     }
 }
 
 /* ---- replicas ---- */
 
 /* Records the options under which a leader has created its new entries. */
-static void note_options(struct model *model, const struct machine *m, const struct shard *s,
-                         const struct raft_info *info)
+static void record_leader_options(struct shard_model *model, const struct machine *m,
+                                  const struct shard *s, const struct raft_info *info)
 {
-    const struct options now = {shard_data_limit(s), shard_evict_policy(s)};
-    const struct options before = model->replicas[m->index].options;
-    const bool is_certain = now.limit == before.limit && now.policy == before.policy;
+    const struct eviction_options now = {shard_data_limit(s), shard_evict_policy(s)};
+    const struct eviction_options before = model->replicas[m->index].options;
+    const bool is_certain = now.limit_bytes == before.limit_bytes && now.policy == before.policy;
 
     for (struct log_index i = {model->replicas[m->index].last.v + 1};
          info->role == RAFT_LEADER && i.v <= info->last.v; i.v++) {
         if (i.v <= model->applied.v || raft_term_at(shard_raft(s), i).v != info->term.v) continue;
-        logged_at(model, i)->term.v = is_certain ? info->term.v : 0;
-        logged_at(model, i)->options = now;
+        index_record_at(model, i)->term.v = is_certain ? info->term.v : 0;
+        index_record_at(model, i)->options = now;
     }
     model->replicas[m->index].options = now;
     model->replicas[m->index].last = info->last;
 }
 
-static void compare(struct world *w, struct model *model, const struct machine *m, struct shard *s)
+static void compare_replica_with_model(struct world *w, struct shard_model *model,
+                                       const struct machine *m, struct shard *s)
 {
     struct store *store = shard_store(s);
     const struct log_index applied = shard_applied_index(s);
@@ -315,24 +320,26 @@ static void compare(struct world *w, struct model *model, const struct machine *
     if (store_has_staged(store) || shard_has_partial_entry(s) ||
         store_partial_checkpoint_index(store, &term).v > applied.v)
         return;
-    const bool is_due = applied.v == model->applied.v &&
-                        ++model->replicas[m->index].inspections % COMPARE_EVERY == 0;
-    if (store_key_count(store) != logged_at(model, applied)->keys ||
-        (is_due && checks_digest_of(w, store, &keys) != checks_digest_of(w, model->store, &keys)))
+    const bool compares_digests =
+        applied.v == model->applied.v &&
+        ++model->replicas[m->index].inspections % COMPARE_INTERVAL_ITERATIONS == 0;
+    if (store_key_count(store) != index_record_at(model, applied)->n_keys ||
+        (compares_digests &&
+         checks_store_digest(w, store, &keys) != checks_store_digest(w, model->store, &keys)))
         world_fail(w,
                    "group %" PRIu32 ", index %" PRIu64 ": the data of %s differs from the "
                    "log, with %" PRIu64 " and %" PRIu64 " keys (EV1)",
                    model->group.v, applied.v, m->name, store_key_count(store),
-                   logged_at(model, applied)->keys);
+                   index_record_at(model, applied)->n_keys);
 }
 
-static void retire(struct eviction_check *c, struct group_id group)
+static void retire_model(struct eviction_check *c, struct group_id group)
 {
     for (uint32_t i = 0; i < c->n_models; i++)
         if (c->models[i].group.v == group.v) c->models[i].is_retired = true;
 }
 
-void eviction_check_inspect(struct eviction_check *c, const struct machine *m)
+void eviction_check_after_iteration(struct eviction_check *c, const struct machine *m)
 {
     const struct meta *meta = &m->process->server->meta;
     const struct meta_keyspace *own = meta_keyspace_by_name(meta, BYTES_OF("own"));
@@ -345,29 +352,30 @@ void eviction_check_inspect(struct eviction_check *c, const struct machine *m)
     for (uint32_t at = 0; (s = server_next_replica(m->process->server, &at)) != NULL;) {
         const struct meta_keyspace *k = keyspace_of_group(meta, shard_group(s));
         if (k != NULL && meta_is_former_shard(meta_shard(meta, shard_group(s))))
-            retire(c, shard_group(s));
+            retire_model(c, shard_group(s));
         if (k != own && (k != &meta->staging || !is_resharded)) continue;
-        struct model *model = model_of(c, shard_group(s));
+        struct shard_model *model = find_or_add_model(c, shard_group(s));
         if (model->is_retired) continue;
         const struct raft_info info = shard_raft_status(s);
-        skip_setup(model, s);
-        note_options(model, m, s, &info);
-        follow_log(c, model, s, info.commit);
-        compare(c->world, model, m, s);
+        skip_setup_entries(model, s);
+        record_leader_options(model, m, s, &info);
+        apply_committed_entries(c, model, s, info.commit);
+        compare_replica_with_model(c->world, model, m, s);
     }
 }
 
-bool eviction_check_is_within(struct eviction_check *c, uint64_t limit_bytes)
+bool eviction_check_is_within_limit(struct eviction_check *c, uint64_t limit_bytes)
 {
     const struct meta *meta = reshard_newest_meta(c->world);
     const struct meta_keyspace *own = meta_keyspace_by_name(meta, BYTES_OF("own"));
     uint64_t total = 0;
 
     for (uint32_t i = 0; i < own->policy.shards; i++) {
-        const struct model *model = model_of(c, meta_keyspace_shard_at(meta, own->id, i)->group);
+        const struct shard_model *model = find_or_add_model(
+            c, meta_keyspace_shard_at(meta, own->id, i)->group);
         total += model->size.bytes;
         if (!model->size.is_complete || total > limit_bytes) return false;
-        recount(c->world, model);
+        check_logged_size(c->world, model);
     }
     return true;
 }

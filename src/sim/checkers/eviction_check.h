@@ -6,7 +6,7 @@
  *    EV1  A replica holds the same data as the model at the same log index.
  *    EV2  The logged data size equals a recount of the model.
  *    EV3  Only eligible keys are evicted: none that a prepared transaction has locked, none
- *         without a TTL under a volatile policy, and none under the policy `none`.
+ *         without a TTL under a volatile policy, and none under the policy `NO_INDEX`.
  *    EV4  A key is evicted only while the size is above the limit, and no pages of deleted
  *         collections remain.
  *    EV5  No entry creates a key if the size was above 105 % of the limit both before and
@@ -20,14 +20,14 @@
 
 /* Called with `ctx` for each key whose eviction has been committed. */
 struct eviction_listener {
-    void (*evicted)(void *ctx, struct bytes key);
+    void (*on_evicted)(void *ctx, struct bytes key);
     void *ctx;
 };
 
 /* Returns a checker for the shards of the keyspace "own". */
 struct eviction_check *eviction_check_new(struct world *w, struct eviction_listener listener);
 /* Checks the machine's replicas. Call this after each of its event loop iterations. */
-void eviction_check_inspect(struct eviction_check *c, const struct machine *m);
+void eviction_check_after_iteration(struct eviction_check *c, const struct machine *m);
 /* Recounts all models, and returns whether the sizes are counted and their total is at most
  * `limit_bytes`. */
-bool eviction_check_is_within(struct eviction_check *c, uint64_t limit_bytes);
+bool eviction_check_is_within_limit(struct eviction_check *c, uint64_t limit_bytes);

@@ -8,7 +8,7 @@
  *         aborted transactions change no data.
  *    FD3  After each entry and each snapshot, the reader's map equals the shard's state at
  *         that id.
- *    FD4  A snapshot starts with `flush` and ends with `snapshot_end`. The ids between are
+ *    FD4  A snapshot starts with `flush_output` and ends with `snapshot_end`. The ids between are
  *         0-n and increase.
  *    FD5  Exactly the entries that commit a cross-shard transaction have the field `txn`.
  *    FD6  GONE, LOST, FUTURE and NOKEYSPACE each need a cause, and any other error is
@@ -40,5 +40,5 @@ void feed_check_entry(struct world *w, struct group_id group, struct feed_positi
                       const struct feed_reply_entry *e);
 /* Returns whether the map equals the store of the group's leader (FD7). If not, appends the
  * reason to `why`, which may be NULL. */
-bool feed_check_is_current(struct world *w, struct group_id group, const struct feed_position *p,
-                           struct buf *why);
+bool feed_check_is_caught_up(struct world *w, struct group_id group, const struct feed_position *p,
+                             struct buf *why);

@@ -10,21 +10,22 @@
 #include "sim/checkers/feed_check.h"
 
 /* The state of a stream's shard when a request was sent. The sets have a bit per machine. */
-struct feed_request {
+struct feed_request_state {
     struct group_id group;
     const struct feed_position *position;
-    const struct machine *asked;
+    const struct machine *machine;
     uint64_t sent_ns;
-    uint64_t last_process; /* A process with a higher number has started since. */
-    bool is_foreign;       /* `sennit recover` has made the stream's name invalid. */
+    uint64_t last_process_id; /* A process with a higher number has started since. */
+    bool is_foreign;          /* `sennit recover` has made the stream's name invalid. */
     uint32_t replicas;
     uint32_t sources;     /* The replicas that the asked server could get entries from. */
     bool has_older_epoch; /* A replica has not reached the epoch of the cursor. */
 };
 
 /* Records the state at the time of an XREAD of `stream` after `position`. */
-struct feed_request feed_request_begin(const struct machine *asked, struct bytes stream,
-                                       const struct feed_position *position);
+struct feed_request_state feed_request_capture_state(const struct machine *machine,
+                                                     struct bytes stream,
+                                                     const struct feed_position *position);
 /* Fails the run if the error has no cause. Returns true if the cursor has become useless, and
  * false if the request may be retried. */
-bool feed_check_error(struct world *w, const struct feed_request *q, struct bytes error);
+bool feed_check_error(struct world *w, const struct feed_request_state *q, struct bytes error);

@@ -24,8 +24,8 @@ static uint64_t entry_key(struct term term, struct log_index index)
 
 /* ---- recording ---- */
 
-static struct feed_log_entry *entry_of(const struct feed_log *log, const struct raft *raft,
-                                       struct log_index index)
+static struct feed_log_entry *find_replica_entry(const struct feed_log *log,
+                                                 const struct raft *raft, struct log_index index)
 {
     return hmap_find(&log->entries, entry_key(raft_term_at(raft, index), index));
 }
@@ -49,7 +49,7 @@ static void classify_effect(struct feed_log_entry *entry, const struct effect *e
         entry->has_changes = true;
 }
 
-static void classify(struct feed_log_entry *entry)
+static void classify_entry(struct feed_log_entry *entry)
 {
     struct cursor in = entry_effects_cursor(buf_bytes(&entry->payload), NULL);
     struct effect e, element;
@@ -69,7 +69,7 @@ static void classify(struct feed_log_entry *entry)
 
 /* Returns whether the payload is the final entry of a resharded source. That entry deletes the
  * source's keys, but a reader keeps them for the destinations. */
-static bool is_final(struct bytes payload)
+static bool is_final_reshard_entry(struct bytes payload)
 {
     struct cursor in = entry_effects_cursor(payload, NULL);
     struct effect e;
@@ -84,16 +84,16 @@ static void add_entry(struct feed_log *log, const struct raft *raft, struct log_
     struct raft_entry logged;
 
     e->log = log;
-    e->previous = entry_of(log, raft, (struct log_index){index.v - 1});
+    e->previous = find_replica_entry(log, raft, (struct log_index){index.v - 1});
     e->term = raft_term_at(raft, index);
     e->index = index;
     e->payload = buf_new(log->entries.mem);
     e->has_state = index.v == 1; /* A new shard has an empty checkpoint at index 1. */
     if (index.v > 1 && raft_entry_at(raft, index, &logged)) {
         e->has_state = e->previous != NULL && e->previous->has_state;
-        if (logged.kind == RAFT_COMMAND && !is_final(logged.payload))
+        if (logged.kind == RAFT_COMMAND && !is_final_reshard_entry(logged.payload))
             buf_put(&e->payload, logged.payload.at, logged.payload.len);
-        classify(e);
+        classify_entry(e);
     }
     (void)hmap_put(&log->entries, entry_key(e->term, index), e);
 }
@@ -108,11 +108,11 @@ void feed_log_record(struct world *w, struct feed_log **log, const struct raft *
         (*log)->entries = hmap_new(&w->mem);
         (*log)->map = feed_map_new(&w->mem);
     }
-    while (at.v > 0 && at.v >= info->base.v && entry_of(*log, raft, at) == NULL)
+    while (at.v > 0 && at.v >= info->base.v && find_replica_entry(*log, raft, at) == NULL)
         at.v--;
     while (at.v++ < info->last.v)
         add_entry(*log, raft, at);
-    for (struct feed_log_entry *e = entry_of(*log, raft, info->commit);
+    for (struct feed_log_entry *e = find_replica_entry(*log, raft, info->commit);
          e != NULL && !e->is_committed; e = e->previous)
         e->is_committed = true;
 }
@@ -157,7 +157,7 @@ bool feed_log_is_replaced(const struct world *w, struct group_id group,
 
 /* ---- states ---- */
 
-static void start_over(struct feed_log *log)
+static void reset_replay_store(struct feed_log *log)
 {
     struct mem *mem = log->entries.mem;
     bool found;
@@ -180,7 +180,7 @@ static void apply_entry(struct feed_log *log, const struct feed_log_entry *entry
     log->applied = entry;
 }
 
-static void reload_once(struct feed_log *log, struct hmap *loaded, struct bytes key)
+static void reload_key_once(struct feed_log *log, struct hmap *loaded, struct bytes key)
 {
     if (hmap_put(loaded, hash64(key), log) == NULL) feed_map_load_key(&log->map, log->store, key);
 }
@@ -195,14 +195,14 @@ static void reload_keys(struct feed_log *log, struct hmap *loaded,
     while (effect_decode(&in, &e) == EFFECT_OK) {
         const bool is_page = e.type == ITEM_PAGE || e.type == ITEM_EXTERNAL_VALUE;
         if (e.kind == EFFECT_FLUSH)
-            feed_map_load(&log->map, log->store);
+            feed_map_load_store(&log->map, log->store);
         else if ((e.flags & EFFECT_SYSTEM) == 0 && !is_page)
-            reload_once(log, loaded, e.key);
-        if (e.kind == EFFECT_RENAME) reload_once(log, loaded, e.value);
+            reload_key_once(log, loaded, e.key);
+        if (e.kind == EFFECT_RENAME) reload_key_once(log, loaded, e.value);
     }
 }
 
-const struct feed_map *feed_log_state(struct feed_log_entry *e)
+const struct feed_map *feed_log_state_after(struct feed_log_entry *e)
 {
     struct feed_log *log = e->log;
     struct buf path = buf_new(log->entries.mem);
@@ -210,7 +210,7 @@ const struct feed_map *feed_log_state(struct feed_log_entry *e)
     const bool continues = log->applied != NULL && feed_log_descends_from(e, log->applied);
 
     check(e->has_state);
-    if (!continues) start_over(log);
+    if (!continues) reset_replay_store(log);
     for (const void *at = e; at != log->applied;) {
         buf_put(&path, &at, sizeof at);
         at = ((const struct feed_log_entry *)at)->previous;
@@ -222,26 +222,26 @@ const struct feed_map *feed_log_state(struct feed_log_entry *e)
     /* Keys are loaded last, because a resharding copies a collection in several entries. */
     for (size_t i = 0; continues && i < n; i++)
         reload_keys(log, &loaded, entries[i]);
-    if (!continues) feed_map_load(&log->map, log->store);
+    if (!continues) feed_map_load_store(&log->map, log->store);
     hmap_free(&loaded);
     buf_free(&path);
     return &log->map;
 }
 
 /* Returns whether the state after the entry certainly equals the state before. */
-static bool keeps_state(const struct feed_log_entry *e)
+static bool leaves_state_unchanged(const struct feed_log_entry *e)
 {
     return e->previous != NULL && !e->has_changes && !e->has_stream_head &&
            !reshard_entry_is_batch(buf_bytes(&e->payload));
 }
 
-uint64_t feed_log_hash(struct feed_log_entry *e)
+uint64_t feed_log_state_hash(struct feed_log_entry *e)
 {
     struct feed_log_entry *source = e;
 
-    while (!source->has_hash && keeps_state(source))
+    while (!source->has_hash && leaves_state_unchanged(source))
         source = source->previous;
-    if (!source->has_hash) source->hash = feed_log_state(source)->hash;
+    if (!source->has_hash) source->hash = feed_log_state_after(source)->hash;
     source->has_hash = e->has_hash = true;
     e->hash = source->hash;
     return e->hash;

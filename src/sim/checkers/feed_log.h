@@ -47,6 +47,6 @@ bool feed_log_is_replaced(const struct world *w, struct group_id group,
                           const struct feed_log_entry *e);
 /* Returns the shard's data after an entry that has a state. The result is valid until the
  * next call for that shard. */
-const struct feed_map *feed_log_state(struct feed_log_entry *e);
-/* Returns the hash of feed_log_state(), which is remembered for each entry. */
-uint64_t feed_log_hash(struct feed_log_entry *e);
+const struct feed_map *feed_log_state_after(struct feed_log_entry *e);
+/* Returns the hash of feed_log_state_after(), which is remembered for each entry. */
+uint64_t feed_log_state_hash(struct feed_log_entry *e);

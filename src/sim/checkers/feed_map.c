@@ -23,7 +23,7 @@ static const char *const type_names[] = {
 
 /* ---- keys and elements ---- */
 
-static void *next_value(const struct hmap *map, uint64_t *at)
+static void *next_hmap_value(const struct hmap *map, uint64_t *at)
 {
     uint64_t key;
     void *value;
@@ -64,7 +64,7 @@ static void element_free(struct feed_element *e)
     mem_free(e->field.mem, e, sizeof *e);
 }
 
-static struct feed_element *element_take(struct feed_key *k, struct bytes field)
+static struct feed_element *detach_element(struct feed_key *k, struct bytes field)
 {
     struct feed_element *e = hmap_remove(&k->elements, hash64(field));
 
@@ -72,9 +72,9 @@ static struct feed_element *element_take(struct feed_key *k, struct bytes field)
     return e;
 }
 
-static void element_put(struct feed_key *k, struct feed_element *e)
+static void insert_element(struct feed_key *k, struct feed_element *e)
 {
-    element_free(element_take(k, buf_bytes(&e->field)));
+    element_free(detach_element(k, buf_bytes(&e->field)));
     (void)hmap_put(&k->elements, hash64(buf_bytes(&e->field)), e);
     k->content_hash += element_hash(e);
 }
@@ -95,7 +95,7 @@ static void key_free(struct feed_key *k)
     struct feed_element *e;
 
     if (k == NULL) return;
-    for (uint64_t at = 0; (e = next_value(&k->elements, &at)) != NULL;)
+    for (uint64_t at = 0; (e = next_hmap_value(&k->elements, &at)) != NULL;)
         element_free(e);
     hmap_free(&k->elements);
     buf_free(&k->name);
@@ -103,7 +103,7 @@ static void key_free(struct feed_key *k)
     mem_free(k->name.mem, k, sizeof *k);
 }
 
-static struct feed_key *key_take(struct feed_map *map, struct bytes name)
+static struct feed_key *detach_key(struct feed_map *map, struct bytes name)
 {
     struct feed_key *k = hmap_remove(&map->keys, hash64(name));
 
@@ -111,9 +111,9 @@ static struct feed_key *key_take(struct feed_map *map, struct bytes name)
     return k;
 }
 
-static void key_put(struct feed_map *map, struct feed_key *k)
+static void insert_key(struct feed_map *map, struct feed_key *k)
 {
-    key_free(key_take(map, buf_bytes(&k->name)));
+    key_free(detach_key(map, buf_bytes(&k->name)));
     if (k->type == ITEM_STRING) k->content_hash = hash64(buf_bytes(&k->value));
     (void)hmap_put(&map->keys, hash64(buf_bytes(&k->name)), k);
     map->hash += key_hash(k);
@@ -128,7 +128,7 @@ void feed_map_clear(struct feed_map *map)
 {
     struct feed_key *k;
 
-    for (uint64_t at = 0; (k = next_value(&map->keys, &at)) != NULL;)
+    for (uint64_t at = 0; (k = next_hmap_value(&map->keys, &at)) != NULL;)
         key_free(k);
     hmap_free(&map->keys);
     map->hash = 0;
@@ -141,25 +141,25 @@ static struct feed_key *key_copy(const struct feed_key *k)
 
     copy->expire_at_ms = k->expire_at_ms;
     buf_put(&copy->value, k->value.at, k->value.len);
-    for (uint64_t at = 0; (e = next_value(&k->elements, &at)) != NULL;) {
-        struct feed_element *twin = element_new(k->name.mem);
-        buf_put(&twin->field, e->field.at, e->field.len);
-        buf_put(&twin->value, e->value.at, e->value.len);
-        twin->score = e->score;
-        twin->expire_at_ms = e->expire_at_ms;
-        element_put(copy, twin);
+    for (uint64_t at = 0; (e = next_hmap_value(&k->elements, &at)) != NULL;) {
+        struct feed_element *element_copy = element_new(k->name.mem);
+        buf_put(&element_copy->field, e->field.at, e->field.len);
+        buf_put(&element_copy->value, e->value.at, e->value.len);
+        element_copy->score = e->score;
+        element_copy->expire_at_ms = e->expire_at_ms;
+        insert_element(copy, element_copy);
     }
     return copy;
 }
 
-void feed_map_copy(struct feed_map *map, const struct feed_map *from, uint16_t slot_first,
-                   uint16_t slot_last)
+void feed_map_copy_slots(struct feed_map *map, const struct feed_map *from, uint16_t slot_first,
+                         uint16_t slot_last)
 {
     const struct feed_key *k;
 
-    for (uint64_t at = 0; (k = next_value(&from->keys, &at)) != NULL;) {
+    for (uint64_t at = 0; (k = next_hmap_value(&from->keys, &at)) != NULL;) {
         const uint16_t slot = key_slot(buf_bytes(&k->name));
-        if (slot >= slot_first && slot <= slot_last) key_put(map, key_copy(k));
+        if (slot >= slot_first && slot <= slot_last) insert_key(map, key_copy(k));
     }
 }
 
@@ -208,7 +208,7 @@ static void read_stream_value(struct bytes change, struct buf *out)
     buf_free(&text);
 }
 
-static void put_element(struct feed_key *k, struct bytes change)
+static void apply_element_put(struct feed_key *k, struct bytes change)
 {
     struct feed_element *e = element_new(k->name.mem);
 
@@ -225,10 +225,10 @@ static void put_element(struct feed_key *k, struct bytes change)
     else if (k->type != ITEM_SET)
         check(json_get_bytes(change, "value", &e->value));
     e->expire_at_ms = json_get_int(change, "expire_at_ms", 0);
-    element_put(k, e);
+    insert_element(k, e);
 }
 
-static void put_string(struct feed_key *k, struct bytes change)
+static void apply_string_put(struct feed_key *k, struct bytes change)
 {
     const int64_t offset = json_get_int(change, "offset", -1);
     struct buf part = buf_new(k->name.mem);
@@ -247,10 +247,10 @@ static void put_string(struct feed_key *k, struct bytes change)
 
 static const char *apply_put(struct feed_map *map, struct bytes name, struct bytes change)
 {
-    struct feed_key *k = key_take(map, name);
+    struct feed_key *k = detach_key(map, name);
     enum item_type type = ITEM_STRING;
 
-    while (type_names[type] == NULL || !json_get_is(change, "type", type_names[type]))
+    while (type_names[type] == NULL || !json_member_equals(change, "type", type_names[type]))
         check(++type <= ITEM_STREAM);
     if (k != NULL && k->type != type) {
         key_free(k);
@@ -258,14 +258,14 @@ static const char *apply_put(struct feed_map *map, struct bytes name, struct byt
         k = NULL;
     }
     if (k == NULL) k = key_new(map->keys.mem, name, type);
-    (type == ITEM_STRING ? put_string : put_element)(k, change);
-    key_put(map, k);
+    (type == ITEM_STRING ? apply_string_put : apply_element_put)(k, change);
+    insert_key(map, k);
     return NULL;
 }
 
 /* Reads a bound of remove_range as an element. Returns NULL if the bound is null. */
-static struct feed_element *read_bound(const struct feed_key *k, struct bytes change,
-                                       const char *name)
+static struct feed_element *read_range_bound(const struct feed_key *k, struct bytes change,
+                                             const char *name)
 {
     struct feed_element *bound = element_new(k->name.mem);
     const struct bytes value = json_get(change, name);
@@ -280,7 +280,7 @@ static struct feed_element *read_bound(const struct feed_key *k, struct bytes ch
     return NULL;
 }
 
-static bool is_before(const struct feed_element *a, const struct feed_element *b)
+static bool element_sorts_before(const struct feed_element *a, const struct feed_element *b)
 {
     if (a->score < b->score || a->score > b->score) return a->score < b->score;
     return bytes_compare(buf_bytes(&a->field), buf_bytes(&b->field)) < 0;
@@ -288,17 +288,18 @@ static bool is_before(const struct feed_element *a, const struct feed_element *b
 
 static void remove_range(struct feed_key *k, struct bytes change)
 {
-    struct feed_element *from = read_bound(k, change, "from"), *to = read_bound(k, change, "to"),
-                        *e;
+    struct feed_element *from = read_range_bound(k, change, "from"),
+                        *to = read_range_bound(k, change, "to"), *e;
     struct hmap old = k->elements;
 
     k->elements = hmap_new(old.mem);
     k->content_hash = 0;
-    for (uint64_t at = 0; (e = next_value(&old, &at)) != NULL;) {
-        if ((from == NULL || !is_before(e, from)) && (to == NULL || is_before(e, to)))
+    for (uint64_t at = 0; (e = next_hmap_value(&old, &at)) != NULL;) {
+        if ((from == NULL || !element_sorts_before(e, from)) &&
+            (to == NULL || element_sorts_before(e, to)))
             element_free(e);
         else
-            element_put(k, e);
+            insert_element(k, e);
     }
     hmap_free(&old);
     element_free(from);
@@ -309,21 +310,21 @@ static void remove_range(struct feed_key *k, struct bytes change)
 static const char *edit_key(struct feed_key *k, struct bytes change, struct buf *field)
 {
     const bool has_field = read_field(k, change, "field", field);
-    struct feed_element *e = has_field ? element_take(k, buf_bytes(field)) : NULL;
+    struct feed_element *e = has_field ? detach_element(k, buf_bytes(field)) : NULL;
 
-    if (json_get_is(change, "op", "remove")) {
+    if (json_member_equals(change, "op", "remove")) {
         element_free(e);
-    } else if (json_get_is(change, "op", "remove_range")) {
+    } else if (json_member_equals(change, "op", "remove_range")) {
         remove_range(k, change);
-    } else if (json_get_is(change, "op", "rename")) {
+    } else if (json_member_equals(change, "op", "rename")) {
         check(json_get_bytes(change, "to", &k->name));
-    } else if (!json_get_is(change, "op", "expire")) {
+    } else if (!json_member_equals(change, "op", "expire")) {
         return "the op is unknown";
     } else if (!has_field) {
         k->expire_at_ms = json_get_int(change, "expire_at_ms", -1);
     } else if (e != NULL) {
         e->expire_at_ms = json_get_int(change, "expire_at_ms", -1);
-        element_put(k, e);
+        insert_element(k, e);
     } else {
         return "the field does not exist";
     }
@@ -333,27 +334,28 @@ static const char *edit_key(struct feed_key *k, struct bytes change, struct buf 
 static const char *apply_to_key(struct feed_map *map, struct bytes change, struct buf *scratch)
 {
     if (!json_get_bytes(change, "key", scratch)) return "the change has no key";
-    if (json_get_is(change, "op", "put")) return apply_put(map, buf_bytes(scratch), change);
+    if (json_member_equals(change, "op", "put")) return apply_put(map, buf_bytes(scratch), change);
 
-    struct feed_key *k = key_take(map, buf_bytes(scratch));
-    if (json_get_is(change, "op", "delete")) {
+    struct feed_key *k = detach_key(map, buf_bytes(scratch));
+    if (json_member_equals(change, "op", "delete")) {
         key_free(k);
         return NULL;
     }
-    if (k == NULL) return json_get_is(change, "op", "remove") ? NULL : "the key does not exist";
+    if (k == NULL)
+        return json_member_equals(change, "op", "remove") ? NULL : "the key does not exist";
     const char *problem = edit_key(k, change, scratch);
-    key_put(map, k);
+    insert_key(map, k);
     return problem;
 }
 
-const char *feed_map_apply(struct feed_map *map, struct bytes change)
+const char *feed_map_apply_change(struct feed_map *map, struct bytes change)
 {
     struct buf scratch = buf_new(map->keys.mem);
     const char *problem = NULL;
 
-    if (json_get_is(change, "op", "flush"))
+    if (json_member_equals(change, "op", "flush"))
         feed_map_clear(map);
-    else if (!json_get_is(change, "op", "snapshot_end"))
+    else if (!json_member_equals(change, "op", "snapshot_end"))
         problem = apply_to_key(map, change, &scratch);
     buf_free(&scratch);
     return problem;
@@ -361,14 +363,14 @@ const char *feed_map_apply(struct feed_map *map, struct bytes change)
 
 /* ---- loading from a store ---- */
 
-struct stored {
+struct stored_collection {
     struct store *store;
     struct collection collection;
 };
 
 static struct bytes find_page(void *ctx, uint64_t number)
 {
-    const struct stored *s = ctx;
+    const struct stored_collection *s = ctx;
 
     return store_get_page(s->store, s->collection.id, number);
 }
@@ -391,8 +393,8 @@ static void load_stream_entry(const struct collection *c, struct stream_id id,
 }
 
 /* Returns a new element that has only the value of an element of the tree. */
-static struct feed_element *load_value(const struct stored *s, const struct tree_element *from,
-                                       struct mem *mem)
+static struct feed_element *load_value(const struct stored_collection *s,
+                                       const struct tree_element *from, struct mem *mem)
 {
     struct feed_element *e = element_new(mem);
 
@@ -403,7 +405,7 @@ static struct feed_element *load_value(const struct stored *s, const struct tree
     return e;
 }
 
-static void load_stream(struct feed_key *k, const struct stored *s)
+static void load_stream(struct feed_key *k, const struct stored_collection *s)
 {
     struct stream_walk walk;
 
@@ -411,12 +413,12 @@ static void load_stream(struct feed_key *k, const struct stored *s)
     while (stream_walk_next(&walk)) {
         struct feed_element *e = load_value(s, &walk.element, k->name.mem);
         load_stream_entry(&s->collection, walk.key.id, e);
-        element_put(k, e);
+        insert_element(k, e);
     }
     stream_walk_end(&walk);
 }
 
-static void load_elements(struct feed_key *k, const struct stored *s)
+static void load_elements(struct feed_key *k, const struct stored_collection *s)
 {
     const enum tree_part part = k->type == ITEM_ZSET   ? PART_SCORES
                                 : k->type == ITEM_LIST ? PART_LIST
@@ -435,14 +437,14 @@ static void load_elements(struct feed_key *k, const struct stored *s)
         }
         if (part == PART_SCORES) e->score = tree_key_score(at.key);
         if (k->type == ITEM_HASH) e->expire_at_ms = field_ttl_expiry_ms(&s->collection, at.key);
-        element_put(k, e);
+        insert_element(k, e);
     }
     tree_iter_close(&walk);
 }
 
 static void load_tree(struct feed_key *k, struct store *store, const struct item *item)
 {
-    struct stored s = {.store = store};
+    struct stored_collection s = {.store = store};
     const struct tree_pages pages = {.find = find_page, .ctx = &s};
 
     collection_open(&s.collection, item->value, &pages, k->name.mem);
@@ -466,7 +468,7 @@ void feed_map_load_item(struct feed_map *map, struct store *store, struct bytes 
         store_read_value(store, name, 0, item->value.len, &k->value);
     else
         buf_put(&k->value, item->value.at, item->value.len);
-    key_put(map, k);
+    insert_key(map, k);
 }
 
 void feed_map_load_key(struct feed_map *map, struct store *store, struct bytes name)
@@ -476,26 +478,26 @@ void feed_map_load_key(struct feed_map *map, struct store *store, struct bytes n
     if (store_find(store, name, &item) && item.type != ITEM_TOMBSTONE)
         feed_map_load_item(map, store, name, &item);
     else
-        key_free(key_take(map, name));
+        key_free(detach_key(map, name));
 }
 
-void feed_map_load(struct feed_map *map, struct store *store)
+void feed_map_load_store(struct feed_map *map, struct store *store)
 {
-    struct key_position from = {0}, place;
+    struct key_position from = {0}, position;
     struct bytes name;
     struct item item;
 
     feed_map_clear(map);
-    for (uint32_t skip = 0; store_next_key(store, from, skip, &place, &name, &item);) {
+    for (uint32_t skip = 0; store_next_key(store, from, skip, &position, &name, &item);) {
         feed_map_load_item(map, store, name, &item);
-        skip = place.v == from.v ? skip + 1 : 1;
-        from = place;
+        skip = position.v == from.v ? skip + 1 : 1;
+        from = position;
     }
 }
 
 /* ---- describing a difference ---- */
 
-static int shown(const struct buf *text)
+static int shown_length(const struct buf *text)
 {
     return text->len < SHOWN_BYTES ? (int)text->len : SHOWN_BYTES;
 }
@@ -511,13 +513,14 @@ static void describe_key(const struct feed_key *k, const struct feed_key *other,
     }
     buf_putf(out, "a %s of size %" PRIu64 " with expiry time %" PRId64, type_names[k->type],
              k->value.len + k->elements.count, k->expire_at_ms);
-    if (k->value.len > 0) buf_putf(out, ", '%.*s'", shown(&k->value), k->value.at);
-    for (uint64_t at = 0; other != NULL && (e = next_value(&k->elements, &at)) != NULL;) {
-        const struct feed_element *twin = hmap_find(&other->elements, hash64(buf_bytes(&e->field)));
-        if (twin != NULL && element_hash(twin) == element_hash(e)) continue;
-        buf_putf(out, ", field '%.*s' (score %g, expiry time %" PRId64 ")", shown(&e->field),
+    if (k->value.len > 0) buf_putf(out, ", '%.*s'", shown_length(&k->value), k->value.at);
+    for (uint64_t at = 0; other != NULL && (e = next_hmap_value(&k->elements, &at)) != NULL;) {
+        const struct feed_element *counterpart = hmap_find(&other->elements,
+                                                           hash64(buf_bytes(&e->field)));
+        if (counterpart != NULL && element_hash(counterpart) == element_hash(e)) continue;
+        buf_putf(out, ", field '%.*s' (score %g, expiry time %" PRId64 ")", shown_length(&e->field),
                  e->field.at, e->score, e->expire_at_ms);
-        if (e->value.len > 0) buf_putf(out, " = '%.*s'", shown(&e->value), e->value.at);
+        if (e->value.len > 0) buf_putf(out, " = '%.*s'", shown_length(&e->value), e->value.at);
         return;
     }
 }
@@ -528,9 +531,9 @@ static const struct feed_key *find_difference(const struct feed_map *map,
 {
     const struct feed_key *k;
 
-    for (uint64_t at = 0; (k = next_value(&map->keys, &at)) != NULL;) {
-        const struct feed_key *twin = hmap_find(&other->keys, hash64(buf_bytes(&k->name)));
-        if (twin == NULL || key_hash(twin) != key_hash(k)) break;
+    for (uint64_t at = 0; (k = next_hmap_value(&map->keys, &at)) != NULL;) {
+        const struct feed_key *counterpart = hmap_find(&other->keys, hash64(buf_bytes(&k->name)));
+        if (counterpart == NULL || key_hash(counterpart) != key_hash(k)) break;
     }
     return k;
 }
@@ -545,7 +548,7 @@ void feed_map_describe_difference(const struct feed_map *map, const struct feed_
     const uint64_t id = hash64(buf_bytes(&k->name));
     const struct feed_key *actual = hmap_find(&map->keys, id),
                           *wanted = hmap_find(&expected->keys, id);
-    buf_putf(out, "the key '%.*s' is ", shown(&k->name), k->name.at);
+    buf_putf(out, "the key '%.*s' is ", shown_length(&k->name), k->name.at);
     describe_key(actual, wanted, out);
     buf_putf(out, ", but must be ");
     describe_key(wanted, actual, out);

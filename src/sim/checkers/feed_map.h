@@ -37,17 +37,17 @@ struct feed_map feed_map_new(struct mem *mem);
 void feed_map_clear(struct feed_map *map);
 /* Applies one change, a JSON object. Returns NULL, or the reason why the change does not fit
  * the map. Removing something that is absent is allowed. */
-MUST_USE const char *feed_map_apply(struct feed_map *map, struct bytes change);
+MUST_USE const char *feed_map_apply_change(struct feed_map *map, struct bytes change);
 /* Copies the keys of `from` that are in the given hash slots. */
-void feed_map_copy(struct feed_map *map, const struct feed_map *from, uint16_t slot_first,
-                   uint16_t slot_last);
+void feed_map_copy_slots(struct feed_map *map, const struct feed_map *from, uint16_t slot_first,
+                         uint16_t slot_last);
 /* Replaces a key with `item`, whose pages and large value are in `store`. */
 void feed_map_load_item(struct feed_map *map, struct store *store, struct bytes name,
                         const struct item *item);
 /* Replaces a key with its state in the store of a shard of MODE raft or primary. */
 void feed_map_load_key(struct feed_map *map, struct store *store, struct bytes name);
 /* Replaces all keys with those of the store of a shard of MODE raft or primary. */
-void feed_map_load(struct feed_map *map, struct store *store);
+void feed_map_load_store(struct feed_map *map, struct store *store);
 /* Appends a description of a key that differs between the two maps. */
 void feed_map_describe_difference(const struct feed_map *map, const struct feed_map *expected,
                                   struct buf *out);

@@ -11,12 +11,12 @@
 
 void linear_values_init(struct linear_values *v, struct mem *mem)
 {
-    *v = (struct linear_values){.mem = mem, .store = buf_new(mem), .by_hash = hmap_new(mem)};
+    *v = (struct linear_values){.mem = mem, .bytes = buf_new(mem), .by_hash = hmap_new(mem)};
 }
 
 void linear_values_free(struct linear_values *v)
 {
-    buf_free(&v->store);
+    buf_free(&v->bytes);
     mem_free(v->mem, v->starts, v->cap * sizeof *v->starts);
     hmap_free(&v->by_hash);
     *v = (struct linear_values){0};
@@ -27,7 +27,7 @@ struct bytes linear_value_bytes(const struct linear_values *v, uint32_t value)
     if (value == 0) return (struct bytes){0};
     check(value < v->count);
     const uint64_t from = v->starts[value - 1];
-    return (struct bytes){v->store.at + from, v->starts[value] - from};
+    return (struct bytes){v->bytes.at + from, v->starts[value] - from};
 }
 
 static void values_grow(struct linear_values *v)
@@ -41,7 +41,7 @@ static void values_grow(struct linear_values *v)
     v->count = 1;
 }
 
-uint32_t linear_value(struct linear_values *v, struct bytes bytes)
+uint32_t linear_intern_value(struct linear_values *v, struct bytes bytes)
 {
     uint64_t hash = hash64(bytes);
 
@@ -54,121 +54,125 @@ uint32_t linear_value(struct linear_values *v, struct bytes bytes)
     }
     if (v->count == v->cap) values_grow(v);
     const uint32_t value = v->count++;
-    buf_put(&v->store, bytes.at, bytes.len);
-    v->starts[value] = v->store.len;
+    buf_put(&v->bytes, bytes.at, bytes.len);
+    v->starts[value] = v->bytes.len;
     (void)hmap_put(&v->by_hash, hash, (void *)(uintptr_t)value);
     return value;
 }
 
-uint32_t linear_value_of_int(struct linear_values *v, int64_t n)
+uint32_t linear_intern_int(struct linear_values *v, int64_t n)
 {
     char text[I64_TEXT_MAX];
     const size_t len = format_i64(text, n);
 
-    return linear_value(v, (struct bytes){(const uint8_t *)text, len});
+    return linear_intern_value(v, (struct bytes){(const uint8_t *)text, len});
 }
 
 /* ---- the sequential model ---- */
 
-struct state {
-    /* Id of the key's value from linear_value(), or 0 if the key is absent. */
+struct register_state {
+    /* Id of the key's value from linear_intern_value(), or 0 if the key is absent. */
     uint32_t value;
-    bool lapses; /* The value has a TTL, and may vanish at any time. */
+    bool has_ttl; /* The value has a TTL, and may vanish at any time. */
 };
 
-static uint32_t appended(struct linear_values *v, uint32_t value, uint32_t tail)
+static uint32_t concat_values(struct linear_values *v, uint32_t value, uint32_t tail)
 {
-    struct buf whole = buf_new(v->mem);
+    struct buf joined = buf_new(v->mem);
     const struct bytes head = linear_value_bytes(v, value);
     const struct bytes more = linear_value_bytes(v, tail);
 
-    buf_put(&whole, head.at, head.len);
-    buf_put(&whole, more.at, more.len);
-    const uint32_t out = linear_value(v, buf_bytes(&whole));
-    buf_free(&whole);
+    buf_put(&joined, head.at, head.len);
+    buf_put(&joined, more.at, more.len);
+    const uint32_t out = linear_intern_value(v, buf_bytes(&joined));
+    buf_free(&joined);
     return out;
 }
 
-static bool transferred(struct linear_values *v, const struct linear_op *op, uint32_t value,
-                        uint32_t *out)
+static bool compute_transfer(struct linear_values *v, const struct linear_op *op, uint32_t value,
+                             uint32_t *out)
 {
     int64_t balances[LINEAR_ACCOUNTS];
     const struct bytes b = linear_value_bytes(v, value);
 
     if (b.len != sizeof balances) return false;
     memcpy(balances, b.at, sizeof balances);
-    balances[op->from] -= op->n;
-    balances[op->to] += op->n;
-    *out = linear_value(v, (struct bytes){(const uint8_t *)balances, sizeof balances});
+    balances[op->from] -= op->amount;
+    balances[op->to] += op->amount;
+    *out = linear_intern_value(v, (struct bytes){(const uint8_t *)balances, sizeof balances});
     return true;
 }
 
-static bool wrote(struct state *s, uint32_t value, bool lapses)
+static bool apply_write(struct register_state *s, uint32_t value, bool has_ttl)
 {
-    *s = (struct state){value, lapses};
+    *s = (struct register_state){value, has_ttl};
     return true;
 }
 
-static bool added(struct linear_values *v, const struct linear_op *op, struct state *s)
+static bool apply_add(struct linear_values *v, const struct linear_op *op, struct register_state *s)
 {
     int64_t before = 0;
 
     if (s->value != 0 && !parse_i64(linear_value_bytes(v, s->value), &before)) return false;
-    if (!op->unknown && op->number != before + op->n) return false;
-    s->value = linear_value_of_int(v, before + op->n);
+    if (!op->is_unknown && op->result_int != before + op->amount) return false;
+    s->value = linear_intern_int(v, before + op->amount);
     return true;
 }
 
-static bool append_done(struct linear_values *v, const struct linear_op *op, struct state *s)
+static bool apply_append(struct linear_values *v, const struct linear_op *op,
+                         struct register_state *s)
 {
-    const uint32_t whole = appended(v, s->value, op->a);
+    const uint32_t joined = concat_values(v, s->value, op->a);
 
-    if (!op->unknown && op->number != (int64_t)linear_value_bytes(v, whole).len) return false;
-    s->value = whole;
+    if (!op->is_unknown && op->result_int != (int64_t)linear_value_bytes(v, joined).len)
+        return false;
+    s->value = joined;
     return true;
 }
 
-/* Applies the conditional write `op` to state `s`: sets the key to `value` if `holds` is
- * true. Returns false if the reply that the client recorded contradicts `holds`. An
+/* Applies the conditional write `op` to state `s`: sets the key to `value` if `is_condition_met` is
+ * true. Returns false if the reply that the client recorded contradicts `is_condition_met`. An
  * operation without a known outcome contradicts nothing. */
-static bool conditional(const struct linear_op *op, struct state *s, bool holds, uint32_t value)
+static bool apply_conditional_write(const struct linear_op *op, struct register_state *s,
+                                    bool is_condition_met, uint32_t value)
 {
-    if (!op->unknown && op->yes != holds) return false;
-    if (holds) return wrote(s, value, op->lapses);
+    if (!op->is_unknown && op->result_flag != is_condition_met) return false;
+    if (is_condition_met) return apply_write(s, value, op->has_ttl);
     return true;
 }
 
 /* Returns whether `op` can run next in state `s` with the recorded result. If so, updates
  * `s`. */
-static bool apply(struct linear_values *v, const struct linear_op *op, struct state *s)
+static bool apply_op(struct linear_values *v, const struct linear_op *op, struct register_state *s)
 {
-    const bool known = !op->unknown;
+    const bool known = !op->is_unknown;
 
     switch (op->kind) {
-    case LINEAR_READ: return op->out == s->value;
-    case LINEAR_WRITE: return wrote(s, op->a, op->lapses);
-    case LINEAR_WRITE_NEW: return conditional(op, s, s->value == 0, op->a);
-    case LINEAR_WRITE_EQUAL: return conditional(op, s, s->value != 0 && s->value == op->a, op->b);
+    case LINEAR_READ: return op->result_value == s->value;
+    case LINEAR_WRITE: return apply_write(s, op->a, op->has_ttl);
+    case LINEAR_WRITE_IF_ABSENT: return apply_conditional_write(op, s, s->value == 0, op->a);
+    case LINEAR_COMPARE_AND_SET:
+        return apply_conditional_write(op, s, s->value != 0 && s->value == op->a, op->b);
     case LINEAR_WRITE_WATCHED:
         /* An EXEC that WATCH aborted is consistent with any value of the key, because the
          * watched value may have changed and then changed back. */
-        if (known && !op->yes) return true;
+        if (known && !op->result_flag) return true;
         if (s->value != op->a) return false;
-        return wrote(s, op->b, false);
+        return apply_write(s, op->b, false);
     case LINEAR_SWAP:
-        if (known && op->out != s->value) return false;
-        return wrote(s, op->a, false);
-    case LINEAR_APPEND: return append_done(v, op, s);
-    case LINEAR_ADD: return added(v, op, s);
+        if (known && op->result_value != s->value) return false;
+        return apply_write(s, op->a, false);
+    case LINEAR_APPEND: return apply_append(v, op, s);
+    case LINEAR_ADD: return apply_add(v, op, s);
     case LINEAR_REMOVE:
-        if (known && op->yes != (s->value != 0)) return false;
-        return wrote(s, 0, false);
-    case LINEAR_TOUCH: return !known || op->yes == (s->value != 0);
+        if (known && op->result_flag != (s->value != 0)) return false;
+        return apply_write(s, 0, false);
+    case LINEAR_EXISTS: return !known || op->result_flag == (s->value != 0);
     case LINEAR_TRANSFER: {
         uint32_t after;
-        if (!transferred(v, op, s->value, &after)) return false;
-        if (known && op->out != after) return false;
-        return wrote(s, after, false);
+        if (!compute_transfer(v, op, s->value, &after)) return false;
+        if (known && op->result_value != after) return false;
+        return apply_write(s, after, false);
     }
     }
     check(false);
@@ -177,114 +181,114 @@ static bool apply(struct linear_values *v, const struct linear_op *op, struct st
 
 /* ---- the set of search states already visited ---- */
 
-struct seen {
+struct visited_set {
     struct mem *mem;
-    struct hash128 *cells; /* An open-addressing hash table. All-zero cells are free. */
+    struct hash128 *hashes; /* An open-addressing hash table. All-zero cells are free. */
     uint64_t count, cap;
 };
 
 /* Adds a hash to the set. Returns true if the hash is new. */
-static bool seen_add(struct seen *seen, struct hash128 h);
+static bool visited_add(struct visited_set *visited, struct hash128 h);
 
-static void seen_grow(struct seen *seen)
+static void visited_grow(struct visited_set *visited)
 {
-    const struct seen old = *seen;
+    const struct visited_set old = *visited;
 
-    seen->cap = old.cap > 0 ? old.cap * 2 : 1024;
-    seen->count = 0;
-    seen->cells = mem_alloc_zeroed(seen->mem, seen->cap * sizeof *seen->cells);
+    visited->cap = old.cap > 0 ? old.cap * 2 : 1024;
+    visited->count = 0;
+    visited->hashes = mem_alloc_zeroed(visited->mem, visited->cap * sizeof *visited->hashes);
     for (uint64_t i = 0; i < old.cap; i++)
-        if ((old.cells[i].lo | old.cells[i].hi) != 0) (void)seen_add(seen, old.cells[i]);
-    mem_free(seen->mem, old.cells, old.cap * sizeof *old.cells);
+        if ((old.hashes[i].lo | old.hashes[i].hi) != 0) (void)visited_add(visited, old.hashes[i]);
+    mem_free(visited->mem, old.hashes, old.cap * sizeof *old.hashes);
 }
 
-static bool seen_add(struct seen *seen, struct hash128 h)
+static bool visited_add(struct visited_set *visited, struct hash128 h)
 {
-    if (seen->count * 2 >= seen->cap) seen_grow(seen);
+    if (visited->count * 2 >= visited->cap) visited_grow(visited);
     if ((h.lo | h.hi) == 0) h.lo = 1;
-    uint64_t at = h.lo & (seen->cap - 1);
-    for (;; at = (at + 1) & (seen->cap - 1)) {
-        const struct hash128 cell = seen->cells[at];
+    uint64_t at = h.lo & (visited->cap - 1);
+    for (;; at = (at + 1) & (visited->cap - 1)) {
+        const struct hash128 cell = visited->hashes[at];
         if (cell.lo == h.lo && cell.hi == h.hi) return false;
         if ((cell.lo | cell.hi) == 0) break;
     }
-    seen->cells[at] = h;
-    seen->count++;
+    visited->hashes[at] = h;
+    visited->count++;
     return true;
 }
 
 /* ---- the search ---- */
 
-static const uint32_t none = UINT32_MAX; /* An array index that refers to no element. */
+static const uint32_t NO_INDEX = UINT32_MAX; /* An array index that refers to no element. */
 
 /* An event in the recorded history of client operations: the start (call) or the end
  * (reply) of an operation whose outcome is known. */
-struct moment {
-    uint64_t at;
+struct history_event {
+    uint64_t at_ns;
     uint32_t op;
-    bool is_done;
+    bool is_reply;
 };
 
-struct search {
+struct linear_search {
     struct linear_values *values;
     const struct linear_op *ops;
     uint32_t n;
     struct mem *mem;
 
     /* Calls and replies of operations with known outcomes, sorted by time. They form a
-     * doubly linked list whose head has the index n_moments. */
-    struct moment *moments;
-    uint32_t n_moments;
-    /* The links of the doubly linked list of `moments`, as array indexes. Each array has
-     * n_moments + 1 elements, the last of which is the list head. */
+     * doubly linked list whose head has the index n_events. */
+    struct history_event *events;
+    uint32_t n_events;
+    /* The links of the doubly linked list of `events`, as array indexes. Each array has
+     * n_events + 1 elements, the last of which is the list head. */
     uint32_t *next, *previous;
     /* For each operation, the index of the operation's reply event in the array
-     * `moments`. */
-    uint32_t *answer;
+     * `events`. */
+    uint32_t *reply_event;
     /* Operations with unknown outcomes, sorted by call time. */
-    uint32_t *unknown;
-    uint32_t n_unknown;
+    uint32_t *unknown_ops;
+    uint32_t n_unknown_ops;
     /* For each operation, whether the search has added the operation to the sequential
      * order being built. */
-    bool *placed;
+    bool *is_placed;
     /* For each operation, the index of the previous operation on the same connection
-     * whose outcome is known, or `none`. */
-    uint32_t *asked_before;
+     * whose outcome is known, or `NO_INDEX`. */
+    uint32_t *previous_on_conn;
 
-    struct step {
-        /* Index of the operation's call in `moments`, or `none` if the operation's
+    struct search_step {
+        /* Index of the operation's call in `events`, or `NO_INDEX` if the operation's
          * outcome is unknown. */
-        uint32_t moment;
+        uint32_t call_event;
         /* If the operation's outcome is unknown, the operation's index in search.unknown,
          * the array of such operations. */
-        uint32_t unknown;
+        uint32_t unknown_index;
         /* 1 if the search assumes that the key's TTL expired just before this operation,
          * otherwise 0. The search tries both cases. */
-        uint8_t variant;
-        struct state before;
-        struct hash128 set_before;
+        uint8_t assumes_expiry;
+        struct register_state state_before;
+        struct hash128 placed_hash_before;
     } * steps;
-    uint32_t n_steps, longest;
-    /* A random 128-bit id for each operation. `set` is the XOR of the ids of the
+    uint32_t n_steps, longest_order;
+    /* A random 128-bit id for each operation. `placed_hash` is the XOR of the ids of the
      * operations in the order built so far, and so identifies that set of operations. */
-    struct hash128 *names;
-    struct state state;
-    struct hash128 set;
-    struct seen seen;
+    struct hash128 *op_ids;
+    struct register_state state;
+    struct hash128 placed_hash;
+    struct visited_set visited;
 };
 
-static int moment_order(const struct moment *a, const struct moment *b)
+static int compare_events(const struct history_event *a, const struct history_event *b)
 {
-    if (a->at != b->at) return a->at < b->at ? -1 : 1;
+    if (a->at_ns != b->at_ns) return a->at_ns < b->at_ns ? -1 : 1;
     /* At equal times, calls sort before replies, so that the operations count as
      * overlapping. */
-    return (int)a->is_done - (int)b->is_done;
+    return (int)a->is_reply - (int)b->is_reply;
 }
 
 /* Sorts by time with a stable bottom-up merge sort. */
-static void moments_sort(struct mem *mem, struct moment *at, uint32_t n)
+static void sort_events(struct mem *mem, struct history_event *at, uint32_t n)
 {
-    struct moment *spare = mem_alloc(mem, n * sizeof *spare);
+    struct history_event *scratch = mem_alloc(mem, n * sizeof *scratch);
 
     for (uint32_t width = 1; width < n; width *= 2) {
         for (uint32_t lo = 0; lo < n; lo += 2 * width) {
@@ -292,108 +296,109 @@ static void moments_sort(struct mem *mem, struct moment *at, uint32_t n)
             const uint32_t hi = lo + 2 * width < n ? lo + 2 * width : n;
             uint32_t a = lo, b = mid;
             for (uint32_t i = lo; i < hi; i++) {
-                const bool left = a < mid && (b >= hi || moment_order(&at[a], &at[b]) <= 0);
-                spare[i] = left ? at[a++] : at[b++];
+                const bool left = a < mid && (b >= hi || compare_events(&at[a], &at[b]) <= 0);
+                scratch[i] = left ? at[a++] : at[b++];
             }
         }
-        memcpy(at, spare, n * sizeof *at);
+        memcpy(at, scratch, n * sizeof *at);
     }
-    mem_free(mem, spare, n * sizeof *spare);
+    mem_free(mem, scratch, n * sizeof *scratch);
 }
 
-static void search_list(struct search *s)
+static void build_event_list(struct linear_search *s)
 {
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < s->n; i++) {
-        if (s->ops[i].unknown) {
-            s->unknown[s->n_unknown++] = i;
+        if (s->ops[i].is_unknown) {
+            s->unknown_ops[s->n_unknown_ops++] = i;
             continue;
         }
-        s->moments[n++] = (struct moment){s->ops[i].call, i, false};
-        s->moments[n++] = (struct moment){s->ops[i].done, i, true};
+        s->events[n++] = (struct history_event){s->ops[i].invoked_ns, i, false};
+        s->events[n++] = (struct history_event){s->ops[i].completed_ns, i, true};
     }
-    s->n_moments = n;
-    if (n > 0) moments_sort(s->mem, s->moments, n);
+    s->n_events = n;
+    if (n > 0) sort_events(s->mem, s->events, n);
     for (uint32_t i = 0; i <= n; i++) {
         s->next[i] = i == n ? 0 : i + 1;
         s->previous[i] = i == 0 ? n : i - 1;
-        if (i < n && s->moments[i].is_done) s->answer[s->moments[i].op] = i;
+        if (i < n && s->events[i].is_reply) s->reply_event[s->events[i].op] = i;
     }
 }
 
-static bool is_before(const struct linear_op *ops, uint32_t a, uint32_t b)
+static bool was_sent_before(const struct linear_op *ops, uint32_t a, uint32_t b)
 {
-    return ops[a].asked != ops[b].asked ? ops[a].asked < ops[b].asked : a < b;
+    return ops[a].send_seq != ops[b].send_seq ? ops[a].send_seq < ops[b].send_seq : a < b;
 }
 
-/* Fills in `asked_before`, which links each operation to the previous operation of the
- * same connection. The operations of a connection are ordered by their `asked` field, and
+/* Fills in `previous_on_conn`, which links each operation to the previous operation of the
+ * same connection. The operations of a connection are ordered by their `send_seq` field, and
  * by call time if those fields are equal. */
-static void search_order(struct search *s)
+static void link_ops_of_connections(struct linear_search *s)
 {
     for (uint32_t i = 0; i < s->n; i++) {
-        uint32_t *before = &s->asked_before[i];
-        *before = none;
-        if (s->ops[i].unknown || s->ops[i].conn == 0) continue;
+        uint32_t *before = &s->previous_on_conn[i];
+        *before = NO_INDEX;
+        if (s->ops[i].is_unknown || s->ops[i].conn == 0) continue;
         for (uint32_t k = 0; k < s->n; k++) {
-            if (s->ops[k].unknown || s->ops[k].conn != s->ops[i].conn) continue;
-            if (is_before(s->ops, k, i) && (*before == none || is_before(s->ops, *before, k)))
+            if (s->ops[k].is_unknown || s->ops[k].conn != s->ops[i].conn) continue;
+            if (was_sent_before(s->ops, k, i) &&
+                (*before == NO_INDEX || was_sent_before(s->ops, *before, k)))
                 *before = k;
         }
     }
 }
 
-static void search_open(struct search *s, struct linear_values *values, const struct linear_op *ops,
-                        uint32_t n, uint32_t initial)
+static void search_init(struct linear_search *s, struct linear_values *values,
+                        const struct linear_op *ops, uint32_t n, uint32_t initial)
 {
     struct mem *mem = values->mem;
     struct prng prng = prng_seed(n);
 
-    *s = (struct search){.values = values,
-                         .ops = ops,
-                         .n = n,
-                         .mem = mem,
-                         .state = {initial, false},
-                         .seen.mem = mem};
-    s->moments = mem_alloc(mem, (2 * n + 1) * sizeof *s->moments);
+    *s = (struct linear_search){.values = values,
+                                .ops = ops,
+                                .n = n,
+                                .mem = mem,
+                                .state = {initial, false},
+                                .visited.mem = mem};
+    s->events = mem_alloc(mem, (2 * n + 1) * sizeof *s->events);
     s->next = mem_alloc(mem, (2 * n + 1) * sizeof *s->next);
     s->previous = mem_alloc(mem, (2 * n + 1) * sizeof *s->previous);
-    s->answer = mem_alloc(mem, (n + 1) * sizeof *s->answer);
-    s->unknown = mem_alloc(mem, (n + 1) * sizeof *s->unknown);
-    s->placed = mem_alloc_zeroed(mem, (n + 1) * sizeof *s->placed);
-    s->asked_before = mem_alloc(mem, (n + 1) * sizeof *s->asked_before);
+    s->reply_event = mem_alloc(mem, (n + 1) * sizeof *s->reply_event);
+    s->unknown_ops = mem_alloc(mem, (n + 1) * sizeof *s->unknown_ops);
+    s->is_placed = mem_alloc_zeroed(mem, (n + 1) * sizeof *s->is_placed);
+    s->previous_on_conn = mem_alloc(mem, (n + 1) * sizeof *s->previous_on_conn);
     s->steps = mem_alloc(mem, (n + 1) * sizeof *s->steps);
-    s->names = mem_alloc(mem, (n + 1) * sizeof *s->names);
+    s->op_ids = mem_alloc(mem, (n + 1) * sizeof *s->op_ids);
     for (uint32_t i = 0; i < n; i++)
-        s->names[i] = (struct hash128){prng_next(&prng), prng_next(&prng)};
-    search_list(s);
-    search_order(s);
+        s->op_ids[i] = (struct hash128){prng_next(&prng), prng_next(&prng)};
+    build_event_list(s);
+    link_ops_of_connections(s);
 }
 
-static void search_close(struct search *s)
+static void search_free(struct linear_search *s)
 {
     const uint32_t n = s->n;
 
-    mem_free(s->mem, s->moments, (2 * n + 1) * sizeof *s->moments);
+    mem_free(s->mem, s->events, (2 * n + 1) * sizeof *s->events);
     mem_free(s->mem, s->next, (2 * n + 1) * sizeof *s->next);
     mem_free(s->mem, s->previous, (2 * n + 1) * sizeof *s->previous);
-    mem_free(s->mem, s->answer, (n + 1) * sizeof *s->answer);
-    mem_free(s->mem, s->unknown, (n + 1) * sizeof *s->unknown);
-    mem_free(s->mem, s->placed, (n + 1) * sizeof *s->placed);
-    mem_free(s->mem, s->asked_before, (n + 1) * sizeof *s->asked_before);
+    mem_free(s->mem, s->reply_event, (n + 1) * sizeof *s->reply_event);
+    mem_free(s->mem, s->unknown_ops, (n + 1) * sizeof *s->unknown_ops);
+    mem_free(s->mem, s->is_placed, (n + 1) * sizeof *s->is_placed);
+    mem_free(s->mem, s->previous_on_conn, (n + 1) * sizeof *s->previous_on_conn);
     mem_free(s->mem, s->steps, (n + 1) * sizeof *s->steps);
-    mem_free(s->mem, s->names, (n + 1) * sizeof *s->names);
-    mem_free(s->mem, s->seen.cells, s->seen.cap * sizeof *s->seen.cells);
+    mem_free(s->mem, s->op_ids, (n + 1) * sizeof *s->op_ids);
+    mem_free(s->mem, s->visited.hashes, s->visited.cap * sizeof *s->visited.hashes);
 }
 
-static void unlink_moment(struct search *s, uint32_t m)
+static void unlink_event(struct linear_search *s, uint32_t m)
 {
     s->next[s->previous[m]] = s->next[m];
     s->previous[s->next[m]] = s->previous[m];
 }
 
-static void relink_moment(struct search *s, uint32_t m)
+static void relink_event(struct linear_search *s, uint32_t m)
 {
     s->next[s->previous[m]] = m;
     s->previous[s->next[m]] = m;
@@ -401,158 +406,163 @@ static void relink_moment(struct search *s, uint32_t m)
 
 /* The operation that the search will try next to append to the sequential order. */
 struct candidate {
-    bool known;
-    /* Identifies the operation. If the operation's outcome is `known`, this is the index
-     * of its call in search.moments. Otherwise this is an index in search.unknown. */
+    bool is_known;
+    /* Identifies the operation. If the operation's outcome is `is_known`, this is the index
+     * of its call in search.events. Otherwise this is an index in search.unknown. */
     uint32_t at;
-    uint8_t variant;
+    uint8_t assumes_expiry;
 };
 
 /* Tries to append the operation `c` to the sequential order being built. Returns false if
  * the operation's recorded result is impossible there, or if the search has already
  * visited the resulting set of operations with the same key state. */
-static bool place(struct search *s, const struct candidate *c)
+static bool try_place_op(struct linear_search *s, const struct candidate *c)
 {
-    const uint32_t op = c->known ? s->moments[c->at].op : s->unknown[c->at];
-    const uint32_t before = s->asked_before[op];
-    struct state after = s->state;
+    const uint32_t op = c->is_known ? s->events[c->at].op : s->unknown_ops[c->at];
+    const uint32_t before = s->previous_on_conn[op];
+    struct register_state after = s->state;
 
-    if (before != none && !s->placed[before]) return false;
-    if (c->variant == 1) {
-        if (!after.lapses) return false;
-        after = (struct state){0};
+    if (before != NO_INDEX && !s->is_placed[before]) return false;
+    if (c->assumes_expiry == 1) {
+        if (!after.has_ttl) return false;
+        after = (struct register_state){0};
     }
-    if (!apply(s->values, &s->ops[op], &after)) return false;
+    if (!apply_op(s->values, &s->ops[op], &after)) return false;
 
-    const struct hash128 set = {s->set.lo ^ s->names[op].lo, s->set.hi ^ s->names[op].hi};
-    const uint64_t salt = (((uint64_t)after.value << 1) | after.lapses) *
+    const struct hash128 set = {s->placed_hash.lo ^ s->op_ids[op].lo,
+                                s->placed_hash.hi ^ s->op_ids[op].hi};
+    const uint64_t salt = (((uint64_t)after.value << 1) | after.has_ttl) *
                           UINT64_C(0x9e3779b97f4a7c15);
     const struct hash128 at = {set.lo ^ salt, set.hi + salt};
-    if (!seen_add(&s->seen, at)) return false;
+    if (!visited_add(&s->visited, at)) return false;
 
-    s->steps[s->n_steps++] = (struct step){.moment = c->known ? c->at : none,
-                                           .unknown = c->known ? none : c->at,
-                                           .variant = c->variant,
-                                           .before = s->state,
-                                           .set_before = s->set};
+    s->steps[s->n_steps++] = (struct search_step){.call_event = c->is_known ? c->at : NO_INDEX,
+                                                  .unknown_index = c->is_known ? NO_INDEX : c->at,
+                                                  .assumes_expiry = c->assumes_expiry,
+                                                  .state_before = s->state,
+                                                  .placed_hash_before = s->placed_hash};
     s->state = after;
-    s->set = set;
-    s->placed[op] = true;
-    if (c->known) {
-        unlink_moment(s, c->at);
-        unlink_moment(s, s->answer[op]);
+    s->placed_hash = set;
+    s->is_placed[op] = true;
+    if (c->is_known) {
+        unlink_event(s, c->at);
+        unlink_event(s, s->reply_event[op]);
     }
-    if (s->n_steps > s->longest) s->longest = s->n_steps;
+    if (s->n_steps > s->longest_order) s->longest_order = s->n_steps;
     return true;
 }
 
 /* Backtracks by removing the last operation from the sequential order being built, and
  * stores that operation in `c`. Returns false if the order is empty. */
-static bool take_back(struct search *s, struct candidate *c)
+static bool backtrack(struct linear_search *s, struct candidate *c)
 {
     if (s->n_steps == 0) return false;
-    const struct step *step = &s->steps[--s->n_steps];
-    const bool known = step->moment != none;
-    const uint32_t op = known ? s->moments[step->moment].op : s->unknown[step->unknown];
+    const struct search_step *step = &s->steps[--s->n_steps];
+    const bool known = step->call_event != NO_INDEX;
+    const uint32_t op = known ? s->events[step->call_event].op
+                              : s->unknown_ops[step->unknown_index];
 
-    s->state = step->before;
-    s->set = step->set_before;
-    s->placed[op] = false;
+    s->state = step->state_before;
+    s->placed_hash = step->placed_hash_before;
+    s->is_placed[op] = false;
     if (known) {
-        relink_moment(s, s->answer[op]);
-        relink_moment(s, step->moment);
+        relink_event(s, s->reply_event[op]);
+        relink_event(s, step->call_event);
     }
-    *c = (struct candidate){known, known ? step->moment : step->unknown, step->variant};
+    *c = (struct candidate){known, known ? step->call_event : step->unknown_index,
+                            step->assumes_expiry};
     return true;
 }
 
 /* Moves `c` to the next choice of which operation to append to the sequential order being
  * built. Each operation is tried twice: first with the key's current value, and then
  * assuming that the key expired just before the operation. Always returns true. */
-static bool advance(const struct search *s, struct candidate *c)
+static bool next_candidate(const struct linear_search *s, struct candidate *c)
 {
-    if (c->variant == 0) {
-        c->variant = 1;
+    if (c->assumes_expiry == 0) {
+        c->assumes_expiry = 1;
         return true;
     }
-    c->variant = 0;
-    c->at = c->known ? s->next[c->at] : c->at + 1;
+    c->assumes_expiry = 0;
+    c->at = c->is_known ? s->next[c->at] : c->at + 1;
     return true;
 }
 
 /* Moves `c` forward, if needed, to an operation that may come next in the sequential
- * order. Such an operation must have started by `first_reply`, the earliest reply time
+ * order. Such an operation must have started by `first_reply_ns`, the earliest reply time
  * among the operations not yet ordered. Operations with known outcomes are tried first.
  * Returns false if no such operation is left. */
-static bool settle(const struct search *s, struct candidate *c, uint64_t first_reply)
+static bool find_eligible_candidate(const struct linear_search *s, struct candidate *c,
+                                    uint64_t first_reply_ns)
 {
-    if (c->known) {
-        if (c->at != s->n_moments && !s->moments[c->at].is_done) return true;
+    if (c->is_known) {
+        if (c->at != s->n_events && !s->events[c->at].is_reply) return true;
         *c = (struct candidate){false, 0, 0};
     }
-    while (c->at < s->n_unknown && s->placed[s->unknown[c->at]]) {
+    while (c->at < s->n_unknown_ops && s->is_placed[s->unknown_ops[c->at]]) {
         c->at++;
-        c->variant = 0;
+        c->assumes_expiry = 0;
     }
-    return c->at < s->n_unknown && s->ops[s->unknown[c->at]].call <= first_reply;
+    return c->at < s->n_unknown_ops && s->ops[s->unknown_ops[c->at]].invoked_ns <= first_reply_ns;
 }
 
-static uint64_t first_reply(const struct search *s)
+static uint64_t earliest_unplaced_reply_ns(const struct linear_search *s)
 {
-    uint32_t m = s->next[s->n_moments];
+    uint32_t m = s->next[s->n_events];
 
-    while (m != s->n_moments && !s->moments[m].is_done)
+    while (m != s->n_events && !s->events[m].is_reply)
         m = s->next[m];
-    return m == s->n_moments ? UINT64_MAX : s->moments[m].at;
+    return m == s->n_events ? UINT64_MAX : s->events[m].at_ns;
 }
 
-static enum linear_result search_run(struct search *s, uint64_t budget)
+static enum linear_result search_run(struct linear_search *s, uint64_t budget)
 {
-    const uint32_t head = s->n_moments;
+    const uint32_t head = s->n_events;
     struct candidate c = {true, s->next[head], 0};
-    uint64_t limit = first_reply(s);
+    uint64_t limit = earliest_unplaced_reply_ns(s);
 
     while (s->next[head] != head) {
-        if (s->seen.count >= budget) return LINEAR_UNDECIDED;
-        if (!settle(s, &c, limit)) {
-            if (!take_back(s, &c)) return LINEAR_NO;
-            limit = first_reply(s);
-            (void)advance(s, &c);
+        if (s->visited.count >= budget) return LINEAR_UNDECIDED;
+        if (!find_eligible_candidate(s, &c, limit)) {
+            if (!backtrack(s, &c)) return LINEAR_INVALID;
+            limit = earliest_unplaced_reply_ns(s);
+            (void)next_candidate(s, &c);
             continue;
         }
-        if (!place(s, &c)) {
-            (void)advance(s, &c);
+        if (!try_place_op(s, &c)) {
+            (void)next_candidate(s, &c);
             continue;
         }
         c = (struct candidate){true, s->next[head], 0};
-        limit = first_reply(s);
+        limit = earliest_unplaced_reply_ns(s);
     }
-    return LINEAR_YES;
+    return LINEAR_VALID;
 }
 
-enum linear_result linear_check(struct linear_values *values, struct linear_op *ops, uint32_t n,
-                                uint32_t initial, uint64_t budget, uint32_t *stuck_at)
+enum linear_result linearizability_check(struct linear_values *values, struct linear_op *ops,
+                                         uint32_t n, uint32_t initial, uint64_t budget,
+                                         uint32_t *longest_order)
 {
-    struct search s;
+    struct linear_search s;
 
     /* Insertion sort is fast here, because histories are nearly sorted. */
     for (uint32_t i = 1; i < n; i++) {
         const struct linear_op op = ops[i];
         uint32_t at = i;
-        for (; at > 0 && ops[at - 1].call > op.call; at--)
+        for (; at > 0 && ops[at - 1].invoked_ns > op.invoked_ns; at--)
             ops[at] = ops[at - 1];
         ops[at] = op;
     }
-    search_open(&s, values, ops, n, initial);
+    search_init(&s, values, ops, n, initial);
     const enum linear_result result = search_run(&s, budget);
-    if (stuck_at != NULL) *stuck_at = s.longest;
-    search_close(&s);
+    if (longest_order != NULL) *longest_order = s.longest_order;
+    search_free(&s);
     return result;
 }
 
 /* ---- printing ---- */
 
-static void tell_value(struct buf *out, const struct linear_values *v, uint32_t value)
+static void format_value(struct buf *out, const struct linear_values *v, uint32_t value)
 {
     const struct bytes b = linear_value_bytes(v, value);
 
@@ -571,61 +581,62 @@ static void tell_value(struct buf *out, const struct linear_values *v, uint32_t 
              b.len > 24 ? "..." : "");
 }
 
-static const char *kind_name(enum linear_kind kind)
+static const char *kind_name(enum linear_op_kind kind)
 {
     switch (kind) {
     case LINEAR_READ: return "read";
     case LINEAR_WRITE: return "write";
-    case LINEAR_WRITE_NEW: return "write if absent";
-    case LINEAR_WRITE_EQUAL: return "write if equal";
+    case LINEAR_WRITE_IF_ABSENT: return "write if absent";
+    case LINEAR_COMPARE_AND_SET: return "write if equal";
     case LINEAR_WRITE_WATCHED: return "write if unchanged";
     case LINEAR_SWAP: return "swap";
     case LINEAR_APPEND: return "append";
     case LINEAR_ADD: return "add";
     case LINEAR_REMOVE: return "remove";
-    case LINEAR_TOUCH: return "touch";
+    case LINEAR_EXISTS: return "touch";
     case LINEAR_TRANSFER: return "transfer";
     }
     check(false);
     return "";
 }
 
-static void log_reply(struct buf *out, const struct linear_values *v, const struct linear_op *op)
+static void format_op_result(struct buf *out, const struct linear_values *v,
+                             const struct linear_op *op)
 {
     switch (op->kind) {
     case LINEAR_READ:
     case LINEAR_SWAP:
-    case LINEAR_TRANSFER: tell_value(out, v, op->out); break;
+    case LINEAR_TRANSFER: format_value(out, v, op->result_value); break;
     case LINEAR_APPEND:
-    case LINEAR_ADD: buf_putf(out, "%" PRId64, op->number); break;
+    case LINEAR_ADD: buf_putf(out, "%" PRId64, op->result_int); break;
     case LINEAR_WRITE: buf_putf(out, "ok"); break;
-    case LINEAR_WRITE_NEW:
-    case LINEAR_WRITE_EQUAL:
+    case LINEAR_WRITE_IF_ABSENT:
+    case LINEAR_COMPARE_AND_SET:
     case LINEAR_WRITE_WATCHED:
     case LINEAR_REMOVE:
-    case LINEAR_TOUCH: buf_putf(out, "%s", op->yes ? "yes" : "no"); break;
+    case LINEAR_EXISTS: buf_putf(out, "%s", op->result_flag ? "yes" : "no"); break;
     }
 }
 
-void linear_describe(struct buf *out, const struct linear_values *values,
-                     const struct linear_op *op)
+void linear_describe_op(struct buf *out, const struct linear_values *values,
+                        const struct linear_op *op)
 {
-    buf_putf(out, "%10.3f ", (double)op->call / 1e6);
-    if (op->unknown)
+    buf_putf(out, "%10.3f ", (double)op->invoked_ns / 1e6);
+    if (op->is_unknown)
         buf_putf(out, "%10s", "?");
     else
-        buf_putf(out, "%10.3f", (double)op->done / 1e6);
+        buf_putf(out, "%10.3f", (double)op->completed_ns / 1e6);
     buf_putf(out, " ms  client %-2" PRIu32 " %s", op->client, kind_name(op->kind));
     if (op->a != 0) buf_putf(out, " ");
-    if (op->a != 0) tell_value(out, values, op->a);
+    if (op->a != 0) format_value(out, values, op->a);
     if (op->b != 0) buf_putf(out, " -> ");
-    if (op->b != 0) tell_value(out, values, op->b);
-    if (op->n != 0) buf_putf(out, " %" PRId64, op->n);
+    if (op->b != 0) format_value(out, values, op->b);
+    if (op->amount != 0) buf_putf(out, " %" PRId64, op->amount);
     if (op->kind == LINEAR_TRANSFER) buf_putf(out, " from %u to %u", op->from, op->to);
     buf_putf(out, ": ");
-    if (op->unknown)
+    if (op->is_unknown)
         buf_putf(out, "unknown");
     else
-        log_reply(out, values, op);
+        format_op_result(out, values, op);
     buf_putf(out, "\n");
 }

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Checks whether a history of operations on one object is linearizable.
  *
- * linear_check() searches for an order in which a single server could have executed the
+ * linearizability_check() searches for an order in which a single server could have executed the
  * operations, each at some time between call and reply. An operation with an unknown
  * outcome may have happened at any time after the call, or never. The caller omits
  * operations that certainly did not happen. Operations of one connection with known
@@ -26,8 +26,8 @@
  * means that the key is absent. */
 struct linear_values {
     struct mem *mem;
-    struct buf store;
-    /* Offsets in `store`. The value with id i is the bytes from starts[i - 1] up to, but
+    struct buf bytes;
+    /* Offsets in `bytes`. The value with id i is the bytes from starts[i - 1] up to, but
      * excluding, starts[i]. */
     uint64_t *starts;
     uint32_t count, cap;
@@ -40,9 +40,9 @@ void linear_values_init(struct linear_values *v, struct mem *mem);
 void linear_values_free(struct linear_values *v);
 /* Returns the id of a byte string. A string that is not yet in the table is copied and
  * gets a new id. */
-uint32_t linear_value(struct linear_values *v, struct bytes bytes);
-/* Returns the id of the decimal text of `n`, as linear_value() does. */
-uint32_t linear_value_of_int(struct linear_values *v, int64_t n);
+uint32_t linear_intern_value(struct linear_values *v, struct bytes bytes);
+/* Returns the id of the decimal text of `n`, as linear_intern_value() does. */
+uint32_t linear_intern_int(struct linear_values *v, int64_t n);
 /* Returns the bytes of the value with the id `value`. The bytes stay valid until another
  * value is added to the table. */
 struct bytes linear_value_bytes(const struct linear_values *v, uint32_t value);
@@ -52,69 +52,70 @@ struct bytes linear_value_bytes(const struct linear_values *v, uint32_t value);
 enum { LINEAR_ACCOUNTS = 4 };
 
 /* The kinds of operations. The comments refer to the fields of struct linear_op. */
-enum linear_kind {
-    /* Reads the key. The operation's field `out` identifies the value that was read. */
+enum linear_op_kind {
+    /* Reads the key. The operation's field `result_value` identifies the value that was read. */
     LINEAR_READ = 1,
     /* Sets the key to the value that the operation's field `a` identifies. */
     LINEAR_WRITE,
-    LINEAR_WRITE_NEW,   /* Writes `a` if the key is absent. `yes` is set on success. */
-    LINEAR_WRITE_EQUAL, /* Writes `b` if the value is `a`. `yes` is set on success. */
-    /* Writes `b` in a transaction under WATCH. If `yes` is set, EXEC succeeded and the
+    LINEAR_WRITE_IF_ABSENT, /* Writes `a` if the key is absent. `result_flag` is set on success. */
+    LINEAR_COMPARE_AND_SET, /* Writes `b` if the value is `a`. `result_flag` is set on success. */
+    /* Writes `b` in a transaction under WATCH. If `result_flag` is set, EXEC succeeded and the
      * old value must have been `a`. Otherwise EXEC aborted, which is valid for any old
      * value. */
     LINEAR_WRITE_WATCHED,
-    /* Sets the key to the value `a`. The operation's field `out` identifies the old
+    /* Sets the key to the value `a`. The operation's field `result_value` identifies the old
      * value. */
     LINEAR_SWAP,
-    /* Appends the value `a` to the key. The operation's field `number` holds the new
+    /* Appends the value `a` to the key. The operation's field `result_int` holds the new
      * length. */
     LINEAR_APPEND,
-    /* Increments the key by `n`. The operation's field `number` holds the new value. */
+    /* Increments the key by `amount`. The operation's field `result_int` holds the new value. */
     LINEAR_ADD,
-    LINEAR_REMOVE, /* Deletes the key. `yes` is set if the key existed. */
-    /* Tests whether the key exists, and changes nothing. The operation's field `yes` is
+    LINEAR_REMOVE, /* Deletes the key. `result_flag` is set if the key existed. */
+    /* Tests whether the key exists, and changes nothing. The operation's field `result_flag` is
      * set if the key existed. */
-    LINEAR_TOUCH,
-    /* Moves `n` from account `from` to account `to`, and returns all new balances in
-     * `out`. */
+    LINEAR_EXISTS,
+    /* Moves `amount` from account `from` to account `to`, and returns all new balances in
+     * `result_value`. */
     LINEAR_TRANSFER,
 };
 
 struct linear_op {
     /* Virtual times of the request and the reply. Equal times count as overlapping. */
-    uint64_t call, done;
-    bool unknown; /* The outcome is unknown, and `done` is ignored. */
-    enum linear_kind kind;
-    bool lapses; /* The write sets a TTL, so the value may vanish at any time. */
+    uint64_t invoked_ns, completed_ns;
+    bool is_unknown; /* The outcome is unknown, and `completed_ns` is ignored. */
+    enum linear_op_kind kind;
+    bool has_ttl; /* The write sets a TTL, so the value may vanish at any time. */
     uint32_t a, b;
-    int64_t n;
+    int64_t amount;
     uint8_t from, to;
-    uint32_t out; /* Id of the returned value, from linear_value(). */
+    uint32_t result_value; /* Id of the returned value, from linear_intern_value(). */
     /* The reply of a conditional write, delete or existence test: whether the write
-     * succeeded or the key existed. See enum linear_kind. */
-    bool yes;
-    int64_t number;
+     * succeeded or the key existed. See enum linear_op_kind. */
+    bool result_flag;
+    int64_t result_int;
     /* WAIT confirmed that a majority of the replicas has this write, so the write must
-     * never be lost. Only client_check.c checks this field, not linear_check(). */
-    bool held;
+     * never be lost. Only client_check.c checks this field, not linearizability_check(). */
+    bool is_wait_confirmed;
     uint32_t client; /* Index of the client. Used only for printing. */
     /* Identifies the connection, whose operations must take effect in the order sent. 0
      * disables that requirement. */
     uint64_t conn;
     /* Position of the operation in the connection's send order. Pipelined operations need
-     * this field, because they can have the same `call` time. If 0, `call` determines the
-     * order. */
-    uint32_t asked;
+     * this field, because they can have the same `invoked_ns` time. If 0, `invoked_ns` determines
+     * the order. */
+    uint32_t send_seq;
 };
 
-enum linear_result { LINEAR_YES = 1, LINEAR_NO, LINEAR_UNDECIDED };
+enum linear_result { LINEAR_VALID = 1, LINEAR_INVALID, LINEAR_UNDECIDED };
 
 /* Sorts the `n` operations in `ops` by call time and returns whether they are
  * linearizable. Returns LINEAR_UNDECIDED after visiting `budget` search states without a
- * result. `initial` is the id of the value before the first operation. `stuck_at`, if not
+ * result. `initial` is the id of the value before the first operation. `longest_order`, if not
  * NULL, receives the length of the longest valid order found. */
-enum linear_result linear_check(struct linear_values *values, struct linear_op *ops, uint32_t n,
-                                uint32_t initial, uint64_t budget, uint32_t *stuck_at);
+enum linear_result linearizability_check(struct linear_values *values, struct linear_op *ops,
+                                         uint32_t n, uint32_t initial, uint64_t budget,
+                                         uint32_t *longest_order);
 /* Appends a line that describes the operation. */
-void linear_describe(struct buf *out, const struct linear_values *values,
-                     const struct linear_op *op);
+void linear_describe_op(struct buf *out, const struct linear_values *values,
+                        const struct linear_op *op);

@@ -11,7 +11,7 @@
 #include "sim/workloads/json_reader.h"
 #include "sim/workloads/workload.h"
 
-enum { STATES = 64 };
+enum { STATES_MAX = 64 };
 
 /* The keys that a site showed at the time `at`. */
 struct site_state {
@@ -22,7 +22,7 @@ struct site_state {
 
 struct multi_feed_check {
     struct wall_time latest;
-    struct site_state states[STATES]; /* A ring of the last `current` entries. */
+    struct site_state states[STATES_MAX]; /* A ring of the last `current` entries. */
     uint64_t n_states;
 };
 
@@ -33,23 +33,23 @@ struct multi_feed_copy multi_feed_copy_new(struct mem *mem)
     return (struct multi_feed_copy){feed_map_new(mem), hmap_new(mem)};
 }
 
-void multi_feed_copy_set(struct multi_feed_copy *to, const struct multi_feed_copy *from)
+void multi_feed_copy_assign(struct multi_feed_copy *to, const struct multi_feed_copy *from)
 {
     uint64_t key;
     void *time;
 
     feed_map_clear(&to->map);
-    feed_map_copy(&to->map, &from->map, 0, SLOTS - 1);
+    feed_map_copy_slots(&to->map, &from->map, 0, SLOTS - 1);
     hmap_free(&to->rereads);
     for (uint64_t at = 0; hmap_next(&from->rereads, &at, &key, &time);)
         (void)hmap_put(&to->rereads, key, time);
 }
 
-static void note_reread(struct multi_feed_copy *copy, struct bytes change, struct buf *key)
+static void record_reread_time(struct multi_feed_copy *copy, struct bytes change, struct buf *key)
 {
     const int64_t reread_at_ms = json_get_int(change, "reread_at_ms", 0);
 
-    if (json_get_is(change, "op", "flush")) hmap_free(&copy->rereads);
+    if (json_member_equals(change, "op", "flush")) hmap_free(&copy->rereads);
     if (!json_get_bytes(change, "key", key) || json_get(change, "field").len > 0 ||
         json_get(change, "field_base64").len > 0)
         return;
@@ -65,44 +65,44 @@ void multi_feed_copy_apply(struct multi_feed_copy *copy, struct bytes changes)
     struct bytes change;
 
     for (struct cursor in = json_children(changes); json_next(&in, NULL, &change);) {
-        note_reread(copy, change, &key);
-        if (feed_map_apply(&copy->map, change) == NULL) continue;
+        record_reread_time(copy, change, &key);
+        if (feed_map_apply_change(&copy->map, change) == NULL) continue;
         /* The map has dropped a key of another type, which this put replaces. */
-        if (json_get_is(change, "op", "put"))
-            check(feed_map_apply(&copy->map, change) == NULL);
+        if (json_member_equals(change, "op", "put"))
+            check(feed_map_apply_change(&copy->map, change) == NULL);
         else
-            check(json_get_is(change, "op", "expire"));
+            check(json_member_equals(change, "op", "expire"));
     }
     buf_free(&key);
 }
 
 /* ---- the state of a site ---- */
 
-static struct multi_feed_check *check_of(struct world *w)
+static struct multi_feed_check *get_or_create_checker(struct world *w)
 {
     if (w->multi_feed_check == NULL) {
         w->multi_feed_check = mem_alloc_zeroed(&w->mem, sizeof *w->multi_feed_check);
-        for (uint32_t i = 0; i < STATES; i++)
+        for (uint32_t i = 0; i < STATES_MAX; i++)
             w->multi_feed_check->states[i].map = feed_map_new(&w->mem);
     }
     return w->multi_feed_check;
 }
 
 /* Reads the keys as commands would see them at the time state->at. */
-static void load_state(struct site_state *state, struct shard *s)
+static void load_site_state(struct site_state *state, struct shard *s)
 {
-    struct key_position from = {0}, place;
+    struct key_position from = {0}, position;
     struct bytes key;
     struct item item;
 
     feed_map_clear(&state->map);
     evaluation_flush_shared_entry(s);
     site_begin_entry(s, state->at);
-    for (uint32_t skip = 0; store_next_key(s->store, from, skip, &place, &key, &item);) {
+    for (uint32_t skip = 0; store_next_key(s->store, from, skip, &position, &key, &item);) {
         site_resolve_value(s, key, &item);
         feed_map_load_item(&state->map, s->store, key, &item);
-        skip = place.v == from.v ? skip + 1 : 1;
-        from = place;
+        skip = position.v == from.v ? skip + 1 : 1;
+        from = position;
     }
 }
 
@@ -116,25 +116,25 @@ static bool may_have_corrupt_records(const struct world *w)
              workload == &workload_sole_copy));
 }
 
-void multi_feed_check_record(void *world, struct shard *site, const struct site_feed_entry *entry,
-                             struct wall_time now)
+void multi_feed_check_record_state(void *world, struct shard *site,
+                                   const struct site_feed_entry *entry, struct wall_time now)
 {
     struct world *w = world;
-    struct multi_feed_check *c = check_of(w);
+    struct multi_feed_check *c = get_or_create_checker(w);
 
     if (now.ms > c->latest.ms) c->latest = now;
     /* The checker must not be the first to read a corrupt record. */
     if (!entry->is_current || may_have_corrupt_records(w)) return;
-    struct site_state *state = &c->states[c->n_states++ % STATES];
+    struct site_state *state = &c->states[c->n_states++ % STATES_MAX];
     state->id_hash = hash64(buf_bytes(&entry->id));
     state->at = c->latest;
-    load_state(state, site);
+    load_site_state(state, site);
 }
 
 /* ---- comparing ---- */
 
-static const struct feed_key *find_visible(const struct feed_map *map, uint64_t hash,
-                                           struct wall_time at)
+static const struct feed_key *find_visible_key(const struct feed_map *map, uint64_t hash,
+                                               struct wall_time at)
 {
     const struct feed_key *k = hmap_find(&map->keys, hash);
 
@@ -142,12 +142,12 @@ static const struct feed_key *find_visible(const struct feed_map *map, uint64_t 
     return k->type == ITEM_STRING || k->elements.count > 0 ? k : NULL;
 }
 
-static bool is_same(const struct multi_feed_copy *copy, const struct site_state *state,
-                    uint64_t hash)
+static bool is_key_equal(const struct multi_feed_copy *copy, const struct site_state *state,
+                         uint64_t hash)
 {
     const int64_t reread_at_ms = (int64_t)(uintptr_t)hmap_find(&copy->rereads, hash);
-    const struct feed_key *a = find_visible(&copy->map, hash, state->at),
-                          *b = find_visible(&state->map, hash, state->at);
+    const struct feed_key *a = find_visible_key(&copy->map, hash, state->at),
+                          *b = find_visible_key(&state->map, hash, state->at);
 
     if (reread_at_ms != 0 && reread_at_ms < state->at.ms) return true;
     if (a == NULL || b == NULL) return a == b;
@@ -170,8 +170,8 @@ static _Noreturn void fail_at_key(struct world *w, const struct feed_map *const 
                (int)why.len, why.at);
 }
 
-static void compare(struct world *w, const struct multi_feed_copy *copy,
-                    const struct site_state *state, const char *rule)
+static void compare_copy_with_site(struct world *w, const struct multi_feed_copy *copy,
+                                   const struct site_state *state, const char *rule)
 {
     const struct feed_map *const maps[] = {&copy->map, &state->map};
     uint64_t hash;
@@ -179,18 +179,18 @@ static void compare(struct world *w, const struct multi_feed_copy *copy,
 
     for (uint32_t i = 0; i < 2; i++)
         for (uint64_t at = 0; hmap_next(&maps[i]->keys, &at, &hash, &key);)
-            if (!is_same(copy, state, hash)) fail_at_key(w, maps, hash, rule);
+            if (!is_key_equal(copy, state, hash)) fail_at_key(w, maps, hash, rule);
 }
 
 /* The state of an entry that a stalled reader receives late may no longer be known. */
 void multi_feed_check_current(struct world *w, const struct multi_feed_copy *copy, struct bytes id)
 {
-    const struct multi_feed_check *c = check_of(w);
+    const struct multi_feed_check *c = get_or_create_checker(w);
 
-    for (uint64_t age = 1; age <= STATES && age <= c->n_states; age++) {
-        const struct site_state *state = &c->states[(c->n_states - age) % STATES];
+    for (uint64_t age = 1; age <= STATES_MAX && age <= c->n_states; age++) {
+        const struct site_state *state = &c->states[(c->n_states - age) % STATES_MAX];
         if (state->id_hash != hash64(id)) continue;
-        compare(w, copy, state, "FM1");
+        compare_copy_with_site(w, copy, state, "FM1");
         w->report.marks[MARK_multi_feed_current]++;
         return;
     }
@@ -213,14 +213,14 @@ static bool may_have_lost_site(const struct world *w)
 {
     for (uint32_t i = 0; i < w->schedule.n; i++) {
         const enum fault_kind kind = w->schedule.faults[i].kind;
-        if (!w->schedule.left_out[i] &&
-            (kind == FAULT_LOST || kind == FAULT_COPY || kind == FAULT_EMPTY_DISK ||
-             kind == FAULT_SERVER || kind == FAULT_OUTCAST || kind == FAULT_REPLICAS ||
-             kind == FAULT_DISASTER))
+        if (!w->schedule.is_omitted[i] &&
+            (kind == FAULT_LOST_DISK || kind == FAULT_RESTORED_DISK || kind == FAULT_EMPTY_DISK ||
+             kind == FAULT_MEMBERSHIP || kind == FAULT_ISOLATE_AND_REMOVE ||
+             kind == FAULT_SET_REPLICAS || kind == FAULT_DISASTER))
             return true;
     }
     for (uint32_t i = 0; i < w->plan->machines; i++)
-        if (w->machines[i].damaged) return true;
+        if (w->machines[i].is_disk_corrupt) return true;
     return flipped_byte_is_planned(w->plan) || has_removed_server(w);
 }
 
@@ -240,28 +240,28 @@ static bool may_have_short_logs(struct world *w)
 
 bool multi_feed_check_error(struct world *w, struct bytes reply)
 {
-    const bool is_gone = reply_begins(reply, "-GONE");
-    const bool is_lost = reply_begins(reply, "-LOST") || reply_begins(reply, "-FUTURE");
+    const bool is_cursor_expired = reply_starts_with(reply, "-GONE");
+    const bool is_lost = reply_starts_with(reply, "-LOST") || reply_starts_with(reply, "-FUTURE");
 
-    if (reply_begins(reply, "-ERR") ||
-        ((is_lost || (is_gone && !may_have_short_logs(w))) && !may_have_lost_site(w)))
+    if (reply_starts_with(reply, "-ERR") ||
+        ((is_lost || (is_cursor_expired && !may_have_short_logs(w))) && !may_have_lost_site(w)))
         world_fail(w, "no fault explains a reply of the MODE multi feed (FM2): %.*s",
                    (int)reply.len, reply.at);
-    w->report.marks[MARK_multi_feed_gaps] += is_gone || is_lost;
-    return is_gone || is_lost;
+    w->report.marks[MARK_multi_feed_gaps] += is_cursor_expired || is_lost;
+    return is_cursor_expired || is_lost;
 }
 
 /* ---- the end of a run ---- */
 
-static struct shard *site_on(const struct machine *m, const struct meta_shard *shard)
+static struct shard *find_member_site(const struct machine *m, const struct meta_shard *shard)
 {
-    if (m->process == NULL || m->outcast ||
+    if (m->process == NULL || m->is_excluded ||
         !meta_shard_has_member(shard, m->process->server->identity.server))
         return NULL;
-    return world_replica(m, shard->group);
+    return machine_find_replica(m, shard->group);
 }
 
-static bool has_vector(const struct shard *s, const struct version_vector *v)
+static bool has_exact_vector(const struct shard *s, const struct version_vector *v)
 {
     const struct version_vector *own = causal_logged_vector(s->site->causal);
 
@@ -275,21 +275,22 @@ bool multi_feed_check_final(struct world *w, struct group_id group,
     const struct meta *meta = reshard_newest_meta(w);
     const struct meta_shard *shard = meta == NULL ? NULL : meta_shard(meta, group);
     struct site_feed_cursor cursor = site_feed_cursor_new(&w->mem);
-    struct site_state state = {.at = check_of(w)->latest, .map = feed_map_new(&w->mem)};
+    struct site_state state = {.at = get_or_create_checker(w)->latest,
+                               .map = feed_map_new(&w->mem)};
     bool is_final = shard != NULL;
 
     check(site_feed_cursor_parse(id, group, &cursor));
     for (uint32_t i = 0; is_final && i < w->plan->machines; i++) {
-        const struct shard *s = site_on(&w->machines[i], shard);
+        const struct shard *s = find_member_site(&w->machines[i], shard);
         if (s == NULL) continue;
-        is_final = has_vector(s, &cursor.done);
+        is_final = has_exact_vector(s, &cursor.done);
         if (s->wall.ms > state.at.ms) state.at = s->wall;
     }
     for (uint32_t i = 0; is_final && i < w->plan->machines; i++) {
-        struct shard *s = site_on(&w->machines[i], shard);
+        struct shard *s = find_member_site(&w->machines[i], shard);
         if (s == NULL || shard_is_corrupt(s)) continue;
-        load_state(&state, s);
-        compare(w, copy, &state, "FM3");
+        load_site_state(&state, s);
+        compare_copy_with_site(w, copy, &state, "FM3");
     }
     feed_map_clear(&state.map);
     site_feed_cursor_free(&cursor);

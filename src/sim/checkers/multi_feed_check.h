@@ -24,14 +24,14 @@ struct multi_feed_copy {
 /* Returns an empty copy. */
 struct multi_feed_copy multi_feed_copy_new(struct mem *mem);
 /* Replaces the contents of `to` with those of `from`. */
-void multi_feed_copy_set(struct multi_feed_copy *to, const struct multi_feed_copy *from);
+void multi_feed_copy_assign(struct multi_feed_copy *to, const struct multi_feed_copy *from);
 /* Applies the JSON array `changes`. */
 void multi_feed_copy_apply(struct multi_feed_copy *copy, struct bytes changes);
 
 /* Records the state of the site that has just built `entry`. This implements
  * server_config.on_multi_feed. */
-void multi_feed_check_record(void *world, struct shard *site, const struct site_feed_entry *entry,
-                             struct wall_time now);
+void multi_feed_check_record_state(void *world, struct shard *site,
+                                   const struct site_feed_entry *entry, struct wall_time now);
 /* Checks FM1 for the entry with this id. */
 void multi_feed_check_current(struct world *w, const struct multi_feed_copy *copy, struct bytes id);
 /* Checks FM2 for an error reply. Returns whether the reader must start again from 0. */

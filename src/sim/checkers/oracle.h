@@ -15,11 +15,11 @@
  * therefore slow, but does not share that code's bugs. The model follows the same rules
  * as tests/model/multi/oracle.py.
  *
- *     entry = oracle_tell(o, &write);              record an entry
- *     oracle_deed(o, &deed, now_ms);               record each of its deeds
- *     oracle_item(o, key, &seen, now_ms, &item);   compute a key's value at a site
+ *     entry = oracle_record_entry(o, &write);              record an entry
+ *     oracle_record_change(o, &deed, now_ms);               record each of its deeds
+ *     oracle_compute_item(o, key, &seen, now_ms, &item);   compute a key's value at a site
  *
- * A key can have at most ORACLE_DEEDS_MAX deeds, so clients must switch to a new key
+ * A key can have at most ORACLE_CHANGES_MAX deeds, so clients must switch to a new key
  * before reaching that limit. The model frees nothing, and values passed in must stay
  * valid until the process ends. */
 #pragma once
@@ -27,34 +27,34 @@
 #include "base/mem.h"
 #include "crdt/cell.h"
 
-enum { ORACLE_WRITERS_MAX = 256, ORACLE_DEEDS_MAX = 192 };
+enum { ORACLE_WRITERS_MAX = 256, ORACLE_CHANGES_MAX = 192 };
 
 /* A version vector: the number of writes seen from each writer (one incarnation of a
- * replica). oracle_writer() returns a writer's index. */
-struct sight {
+ * replica). oracle_writer_index() returns a writer's index. */
+struct oracle_vector {
     uint16_t n[ORACLE_WRITERS_MAX];
 };
 
 /* Describes one log entry (a command or an EXEC) of a MODE multi replica. */
 struct oracle_write {
     /* The replica incarnation (writer) that created the entry, as an index from
-     * oracle_writer(). */
+     * oracle_writer_index(). */
     uint32_t writer;
-    uint32_t n, last; /* Sequence numbers of the entry's first and last change. */
+    uint32_t first_seq, last_seq; /* Sequence numbers of the entry's first and last change. */
     int64_t time_us;
     /* The writes that the replica had seen when it created this entry. */
-    const struct sight *past;
+    const struct oracle_vector *dependencies;
 };
 
-enum deed_kind { DEED_PUT = 1, DEED_REMOVE, DEED_ADD, DEED_DEADLINE };
+enum oracle_change_kind { ORACLE_PUT = 1, ORACLE_REMOVE, ORACLE_ADD, ORACLE_SET_EXPIRY };
 
-struct deed {
-    enum deed_kind kind;
+struct oracle_change {
+    enum oracle_change_kind kind;
     uint32_t key;
-    struct bytes value; /* For DEED_PUT (a SET), the written value. */
-    int64_t amount;     /* For DEED_ADD (an increment), the amount added. */
+    struct bytes value; /* For ORACLE_PUT (a SET), the written value. */
+    int64_t amount;     /* For ORACLE_ADD (an increment), the amount added. */
     /* The last millisecond in which the key exists, or 0 for no TTL. */
-    int64_t deadline_ms;
+    int64_t expires_at_ms;
     /* The versions that a VSET or VDEL replaces. If NULL, the write or deletion replaces
      * all versions that the writing replica had seen. */
     const struct dot *context;
@@ -70,14 +70,14 @@ struct deed {
 /* A key as clients see it. */
 struct oracle_item {
     /* The key's concurrent values (siblings), in timestamp order. */
-    struct bytes values[ORACLE_DEEDS_MAX];
+    struct bytes values[ORACLE_CHANGES_MAX];
     uint32_t n;
     /* At least one increment of the key is in effect. `sum` is the total of those
      * increments. */
-    bool counts;
+    bool has_increments;
     int64_t sum;
     /* Latest expiry time among the key's values and increments, or 0 for no TTL. */
-    int64_t deadline_ms;
+    int64_t expires_at_ms;
 };
 
 struct oracle;
@@ -87,36 +87,36 @@ struct oracle;
 struct oracle *oracle_new(struct mem *mem, bool lww);
 /* Returns the index of the writer (one incarnation of a replica) with the id `writer`. An
  * unknown id is added to the table. */
-uint32_t oracle_writer(struct oracle *o, uint64_t writer);
+uint32_t oracle_writer_index(struct oracle *o, uint64_t writer);
 /* Returns the id of the writer with this index. */
 uint64_t oracle_writer_id(const struct oracle *o, uint32_t writer);
 /* Records a new log entry in the model, and returns the number that identifies the entry
- * in later calls. Record the entry's changes with oracle_deed(). */
-uint32_t oracle_tell(struct oracle *o, const struct oracle_write *write);
-/* Records one change to a key as part of the entry that oracle_tell() recorded last.
+ * in later calls. Record the entry's changes with oracle_record_change(). */
+uint32_t oracle_record_entry(struct oracle *o, const struct oracle_write *write);
+/* Records one change to a key as part of the entry that oracle_record_entry() recorded last.
  * Returns false if the change sets the TTL of a key that does not exist. */
-bool oracle_deed(struct oracle *o, const struct deed *deed, int64_t now_ms);
+bool oracle_record_change(struct oracle *o, const struct oracle_change *change, int64_t now_ms);
 /* Checks the most recently recorded change, which must be an increment. Each writer's
  * increments are grouped into runs (rows), and an increment that begins a new row may
  * discard the writer's older rows. Returns whether this increment discarded a row whose
  * expiry time is `from_ms` or later, although the limit on kept rows was not reached. */
-bool oracle_dropped_row(const struct oracle *o, int64_t from_ms);
+bool oracle_has_dropped_live_row(const struct oracle *o, int64_t from_ms);
 /* Returns whether `entry` has a later timestamp than `other`. If the timestamps are
  * equal, the entry with the lower writer id counts as later. */
 bool oracle_is_later(const struct oracle *o, uint32_t entry, uint32_t other);
 /* Marks a recorded log entry as lost or not lost. An entry is lost if no replica has the
  * entry any more. The replica that created a lost entry may reuse the entry's sequence
  * numbers. */
-void oracle_lose(struct oracle *o, uint32_t entry, bool lost);
+void oracle_set_lost(struct oracle *o, uint32_t entry, bool lost);
 /* Returns whether the entry is marked as lost. */
 bool oracle_is_lost(const struct oracle *o, uint32_t entry);
 /* Returns the recorded description of the entry with this number. */
-const struct oracle_write *oracle_write(const struct oracle *o, uint32_t entry);
+const struct oracle_write *oracle_get_entry(const struct oracle *o, uint32_t entry);
 /* Returns whether the version vector `seen` includes the entry, and the entry is not
  * lost. */
-bool oracle_sees(const struct oracle *o, const struct sight *seen, uint32_t entry);
+bool oracle_has_seen(const struct oracle *o, const struct oracle_vector *seen, uint32_t entry);
 
 /* Computes in `out` the value that `key` must have at time `now_ms`, on a replica with
  * the version vector `seen`. Returns false if the key must not exist there. */
-bool oracle_item(const struct oracle *o, uint32_t key, const struct sight *seen, int64_t now_ms,
-                 struct oracle_item *out);
+bool oracle_compute_item(const struct oracle *o, uint32_t key, const struct oracle_vector *seen,
+                         int64_t now_ms, struct oracle_item *out);

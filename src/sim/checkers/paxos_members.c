@@ -6,7 +6,7 @@
 #include "shard/paxos/acceptor.h"
 #include "sim/checkers/checks_state.h"
 
-enum { LOOK_MS = 20, SLOTS_MAX = 64 };
+enum { CHECK_INTERVAL_MS = 20, SLOTS_MAX = 64 };
 
 struct members_check {
     struct world *world;
@@ -14,7 +14,7 @@ struct members_check {
      * majority has had. */
     struct watched_slot {
         uint32_t number;
-        struct ballot held;
+        struct ballot majority_ballot;
     } slots[SLOTS_MAX];
     uint32_t n_slots;
     uint64_t epoch; /* The version of the newest member list that was checked. */
@@ -23,24 +23,24 @@ struct members_check {
 /* Returns the machine's MODE paxos replica of the shard that has `key`, or NULL. */
 static struct shard *acceptor_of_key(const struct machine *m, struct bytes key)
 {
-    if (m->process == NULL || !m->process->ready) return NULL;
+    if (m->process == NULL || !m->process->is_ready) return NULL;
     const struct meta_shard *record = meta_shard_for_key(&m->process->server->meta, 0, key);
-    struct shard *s = record != NULL ? world_replica(m, record->group) : NULL;
+    struct shard *s = record != NULL ? machine_find_replica(m, record->group) : NULL;
 
     return s != NULL && shard_is_acceptor(s) ? s : NULL;
 }
 
 /* Returns the machine's replica of the keyspace "own", which has one shard, or NULL. */
-static struct shard *acceptor_of(const struct machine *m)
+static struct shard *own_keyspace_acceptor(const struct machine *m)
 {
     return acceptor_of_key(m, BYTES_OF("own:"));
 }
 
 /* Returns the replica of server `id`, or NULL if the replica cannot be inspected now. */
-static const struct paxos *member(const struct world *w, struct server_id id)
+static const struct paxos *find_member_core(const struct world *w, struct server_id id)
 {
     for (const struct machine *m = w->machines; m < w->machines + w->plan->machines; m++) {
-        const struct shard *s = acceptor_of(m);
+        const struct shard *s = own_keyspace_acceptor(m);
         if (s != NULL && s->is_ready && server_get_id(m->process->server).v == id.v)
             return s->acceptor->core;
     }
@@ -65,8 +65,8 @@ static void watch_new_slots(struct members_check *c, struct shard *s)
 }
 
 /* Returns how many of the `n` members are known to have (or else known to lack) `ballot`. */
-static uint32_t count(const struct paxos *const *members, uint32_t n, uint32_t slot,
-                      struct ballot ballot, bool have)
+static uint32_t count_members_by_ballot(const struct paxos *const *members, uint32_t n,
+                                        uint32_t slot, struct ballot ballot, bool have)
 {
     uint32_t found = 0;
 
@@ -76,22 +76,23 @@ static uint32_t count(const struct paxos *const *members, uint32_t n, uint32_t s
     return found;
 }
 
-static void check_slot(struct world *w, struct watched_slot *slot,
-                       const struct paxos *const *members, uint32_t n)
+static void check_majority_has_ballot(struct world *w, struct watched_slot *slot,
+                                      const struct paxos *const *members, uint32_t n)
 {
-    if (2 * (n - count(members, n, slot->number, slot->held, false)) <= n)
+    if (2 * (n - count_members_by_ballot(members, n, slot->number, slot->majority_ballot, false)) <=
+        n)
         world_fail(w, "no majority of the new members has the write to hash slot %u (M1)",
                    slot->number);
     for (uint32_t i = 0; i < n; i++) {
         if (members[i] == NULL) continue;
         const struct ballot ballot = paxos_durable_ballot(members[i], slot->number);
-        if (ballot_compare(ballot, slot->held) > 0 &&
-            2 * count(members, n, slot->number, ballot, true) > n)
-            slot->held = ballot;
+        if (ballot_compare(ballot, slot->majority_ballot) > 0 &&
+            2 * count_members_by_ballot(members, n, slot->number, ballot, true) > n)
+            slot->majority_ballot = ballot;
     }
 }
 
-static void on_look(void *ctx, uint64_t unused, uint64_t unused_too)
+static void on_check_timer(void *ctx, uint64_t unused, uint64_t unused_too)
 {
     struct members_check *c = ctx;
     struct world *w = c->world;
@@ -101,9 +102,10 @@ static void on_look(void *ctx, uint64_t unused, uint64_t unused_too)
 
     (void)unused;
     (void)unused_too;
-    timeline_at(&w->time, w->time.now_ns + LOOK_MS * NS_PER_MS, on_look, c, 0, 0);
+    timeline_schedule(&w->time, w->time.now_ns + CHECK_INTERVAL_MS * NS_PER_MS, on_check_timer, c,
+                      0, 0);
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        struct shard *s = acceptor_of(&w->machines[i]);
+        struct shard *s = own_keyspace_acceptor(&w->machines[i]);
         if (s != NULL && (newest == NULL ||
                           paxos_epoch(s->acceptor->core) > paxos_epoch(newest->acceptor->core)))
             newest = s;
@@ -114,9 +116,9 @@ static void on_look(void *ctx, uint64_t unused, uint64_t unused_too)
     c->epoch = paxos_epoch(newest->acceptor->core);
     watch_new_slots(c, newest);
     for (uint32_t i = 0; i < n; i++)
-        members[i] = member(w, ids[i]);
+        members[i] = find_member_core(w, ids[i]);
     for (uint32_t i = 0; i < c->n_slots; i++)
-        check_slot(w, &c->slots[i], members, n);
+        check_majority_has_ballot(w, &c->slots[i], members, n);
 }
 
 void paxos_members_check_begin(struct world *w)
@@ -126,7 +128,7 @@ void paxos_members_check_begin(struct world *w)
     if (policy == NULL || strcmp(policy, "MODE paxos") != 0) return;
     struct members_check *c = mem_alloc_zeroed(&w->mem, sizeof *c);
     c->world = w;
-    on_look(c, 0, 0);
+    on_check_timer(c, 0, 0);
 }
 
 void paxos_members_check_switch(struct world *w, uint32_t machine)

@@ -9,11 +9,11 @@
 
 /* ---- K7: an idle replica has a leader ---- */
 
-static bool leads_in(const struct world *w, struct server_id id, struct group_id group,
-                     struct term term)
+static bool is_leader_in_term(const struct world *w, struct server_id id, struct group_id group,
+                              struct term term)
 {
-    const struct machine *m = checks_machine_of(w, id);
-    const struct shard *s = m == NULL ? NULL : world_replica(m, group);
+    const struct machine *m = checks_machine_by_server_id(w, id);
+    const struct shard *s = m == NULL ? NULL : machine_find_replica(m, group);
 
     if (s == NULL) return false;
     const struct raft_info info = shard_raft_status(s);
@@ -27,7 +27,7 @@ static bool leads_in(const struct world *w, struct server_id id, struct group_id
 static bool is_deposed(const struct world *w, struct group_id group, struct term term)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        const struct shard *s = world_replica(&w->machines[i], group);
+        const struct shard *s = machine_find_replica(&w->machines[i], group);
         if (s == NULL || shard_term(s).v <= term.v) continue;
         const struct raft_info info = shard_raft_status(s);
         if (info.role == RAFT_LEADER && term_epoch(info.term) == term_epoch(term)) return true;
@@ -39,21 +39,21 @@ static bool is_deposed(const struct world *w, struct group_id group, struct term
  * still has a leader (invariant K7 in checks.h, scenario R115). Fails the run if the
  * replica relies on a deposed or dead leader for much longer than an election timeout.
  * This includes an idle leader that has itself been deposed. */
-void replica_check_idle(struct world *w, uint32_t machine, struct group_id group,
-                        struct replica_check *r, const struct raft_info *info)
+void replica_check_idle_has_leader(struct world *w, uint32_t machine, struct group_id group,
+                                   struct replica_check *r, const struct raft_info *info)
 {
     /* Across regions, the election timeout is up to this many round trips longer. */
-    enum { ORPHAN_MS = 2500, ORPHAN_ROUND_TRIPS = 8 };
+    enum { LEADERLESS_MAX_MS = 2500, LEADERLESS_ROUND_TRIPS = 8 };
 
     if (!info->is_idle ||
         (info->role == RAFT_LEADER ? !is_deposed(w, group, info->term)
-                                   : leads_in(w, info->leader, group, info->term))) {
-        r->orphan_ns = 0;
+                                   : is_leader_in_term(w, info->leader, group, info->term))) {
+        r->leaderless_since_ns = 0;
         return;
     }
-    if (r->orphan_ns == 0) r->orphan_ns = w->time.now_ns;
-    if (w->time.now_ns >
-        r->orphan_ns + ORPHAN_MS * NS_PER_MS + ORPHAN_ROUND_TRIPS * distance_rtt_ns(w))
+    if (r->leaderless_since_ns == 0) r->leaderless_since_ns = w->time.now_ns;
+    if (w->time.now_ns > r->leaderless_since_ns + LEADERLESS_MAX_MS * NS_PER_MS +
+                             LEADERLESS_ROUND_TRIPS * distance_rtt_ns(w))
         world_fail(w,
                    "group %" PRIu32 ": s%u is idle, but server %" PRIu32 " no longer leads term "
                    "%" PRIu64 " (K7)",
@@ -62,21 +62,27 @@ void replica_check_idle(struct world *w, uint32_t machine, struct group_id group
 
 /* ---- K9: reads lag by at most MAXLAG ---- */
 
-void replica_note_commit(const struct world *w, struct group_check *g)
+void replica_record_commit_time(const struct world *w, struct group_check *g)
 {
-    const uint64_t known = g->n_recent > 0 ? g->recent[(g->n_recent - 1) % RECENT_MAX].index : 0;
+    const uint64_t known =
+        g->n_recent_commits > 0
+            ? g->recent_commits[(g->n_recent_commits - 1) % RECENT_COMMITS_MAX].index
+            : 0;
 
     const uint64_t n = committed_log_newest(g)->n;
     if (w->plan->maxlag_ms == 0 || n == known) return;
-    g->recent[g->n_recent++ % RECENT_MAX] = (struct moment_of_commit){w->time.now_ns, n};
+    g->recent_commits[g->n_recent_commits++ % RECENT_COMMITS_MAX] = (struct commit_time){
+        w->time.now_ns, n};
 }
 
-static uint64_t committed_by(const struct group_check *g, uint64_t time_ns)
+static uint64_t commit_index_at_time(const struct group_check *g, uint64_t time_ns)
 {
-    const uint64_t n = g->n_recent < RECENT_MAX ? g->n_recent : RECENT_MAX;
+    const uint64_t n = g->n_recent_commits < RECENT_COMMITS_MAX ? g->n_recent_commits
+                                                                : RECENT_COMMITS_MAX;
 
     for (uint64_t i = 1; i <= n; i++) {
-        const struct moment_of_commit *c = &g->recent[(g->n_recent - i) % RECENT_MAX];
+        const struct commit_time *c =
+            &g->recent_commits[(g->n_recent_commits - i) % RECENT_COMMITS_MAX];
         if (c->at_ns <= time_ns) return c->index;
     }
     return 0;
@@ -92,8 +98,8 @@ void replica_check_lag(struct world *w, uint32_t machine, const struct group_che
     const struct machine *m = &w->machines[machine];
 
     if (lag_ns == 0 || w->time.now_ns < lag_ns) return;
-    if (!shard_is_within_lag(s, world_instant(m), lag_ns)) return;
-    const uint64_t committed = committed_by(g, w->time.now_ns - lag_ns);
+    if (!shard_is_within_lag(s, machine_monotonic_time(m), lag_ns)) return;
+    const uint64_t committed = commit_index_at_time(g, w->time.now_ns - lag_ns);
     if (shard_applied_index(s).v < committed)
         world_fail(w,
                    "group %" PRIu32 ": s%u considers itself within MAXLAG, but has applied "
@@ -107,40 +113,40 @@ void replica_check_lag(struct world *w, uint32_t machine, const struct group_che
 
 /* A safety margin for the check that leaders send no unnecessary snapshots (invariant K10
  * in checks.h). A follower must catch up from the log if the follower lacks fewer than
- * wal_keep_bytes / KEEP_PART / (number of Raft groups) bytes of log. The margin is needed
+ * wal_keep_bytes / KEEP_BYTES_DIVISOR / (number of Raft groups) bytes of log. The margin is needed
  * because the server estimates a log's size from the average entry, and because all
  * groups and other records share the WAL files. */
-enum { KEEP_PART = 2 };
+enum { KEEP_BYTES_DIVISOR = 2 };
 
-/* Stores in `bytes` how much of the leader's log follows index `held`. Returns false if
+/* Stores in `bytes` how much of the leader's log follows index `match`. Returns false if
  * the size of some entry is unknown. */
-static bool lacks_bytes(const struct group_check *g, const struct raft_info *leader,
-                        struct log_index held, uint64_t *bytes)
+static bool count_missing_bytes(const struct group_check *g, const struct raft_info *leader,
+                                struct log_index match, uint64_t *bytes)
 {
     const struct access_history *h = committed_log_newest(g);
 
     *bytes = leader->uncommitted_bytes;
-    for (uint64_t i = held.v; i < h->n; i++) {
+    for (uint64_t i = match.v; i < h->n; i++) {
         if (h->entries[i].bytes == 0) return false;
         *bytes += h->entries[i].bytes;
     }
     return true;
 }
 
-static void check_snapshot(struct world *w, uint32_t machine, const struct group_check *g,
-                           const struct raft_info *leader, struct log_index held,
-                           const struct machine *to)
+static void check_snapshot_is_needed(struct world *w, uint32_t machine, const struct group_check *g,
+                                     const struct raft_info *leader, struct log_index match,
+                                     const struct machine *to)
 {
-    const uint64_t keeps = w->machines[machine].limits.wal_keep_bytes;
+    const uint64_t keep_bytes = w->machines[machine].limits.wal_keep_bytes;
     uint64_t bytes;
 
-    if (held.v == 0 || !lacks_bytes(g, leader, held, &bytes)) return;
-    if (bytes >= keeps / KEEP_PART / w->checks->n_groups) return;
+    if (match.v == 0 || !count_missing_bytes(g, leader, match, &bytes)) return;
+    if (bytes >= keep_bytes / KEEP_BYTES_DIVISOR / w->checks->n_groups) return;
     world_fail(w,
                "group %" PRIu32 ": s%u sends a snapshot to %s, which is responsive, has "
                "index %" PRIu64 ", and lacks only %" PRIu64 " bytes of a log that keeps "
                "%" PRIu64 " (K10)",
-               g->group.v, machine + 1, to->name, held.v, bytes, keeps);
+               g->group.v, machine + 1, to->name, match.v, bytes, keep_bytes);
 }
 
 void replica_check_snapshots(struct world *w, uint32_t machine, const struct group_check *g,
@@ -151,39 +157,40 @@ void replica_check_snapshots(struct world *w, uint32_t machine, const struct gro
     const struct wal *wal = m->process->server->wal;
     struct raft_peer_status peer;
 
-    if (wal != NULL && wal_is_short_of_space(wal)) r->lost = info->applied;
-    if (r->wal_read_errors != m->wal_read_errors) r->lost = info->applied;
-    r->wal_read_errors = m->wal_read_errors;
-    if (info->role != RAFT_LEADER) memset(r->held, 0, sizeof r->held);
+    if (wal != NULL && wal_is_short_of_space(wal)) r->maybe_lost_index = info->applied;
+    if (r->n_wal_read_errors != m->n_wal_read_errors) r->maybe_lost_index = info->applied;
+    r->n_wal_read_errors = m->n_wal_read_errors;
+    if (info->role != RAFT_LEADER) memset(r->follower_match, 0, sizeof r->follower_match);
     for (uint32_t i = 0; raft_get_peer_status(raft, i, &peer); i++) {
-        const struct machine *to = checks_machine_of(w, peer.id);
+        const struct machine *to = checks_machine_by_server_id(w, peer.id);
         if (to == NULL) continue;
-        struct log_index *held = &r->held[to->index];
-        const bool sound = peer.active && !peer.needs_repair;
-        if (sound && peer.snapshotting && held->v >= r->lost.v)
-            check_snapshot(w, machine, g, info, *held, to);
-        *held = peer.match;
-        if (!sound || peer.snapshotting || peer.match.v < info->base.v) held->v = 0;
+        struct log_index *match = &r->follower_match[to->index];
+        const bool is_healthy = peer.active && !peer.needs_repair;
+        if (is_healthy && peer.snapshotting && match->v >= r->maybe_lost_index.v)
+            check_snapshot_is_needed(w, machine, g, info, *match, to);
+        *match = peer.match;
+        if (!is_healthy || peer.snapshotting || peer.match.v < info->base.v) match->v = 0;
     }
 }
 
 /* ---- K14: reads do not go back in time after a restart ---- */
 
-void replica_check_shown(struct world *w, uint32_t machine, struct replica_check *r,
-                         const struct shard *s, const struct raft_info *info)
+void replica_check_reads_after_restart(struct world *w, uint32_t machine, struct replica_check *r,
+                                       const struct shard *s, const struct raft_info *info)
 {
-    const struct log_index upto = info->applied.v < info->durable.v ? info->applied : info->durable;
+    const struct log_index durable_applied = info->applied.v < info->durable.v ? info->applied
+                                                                               : info->durable;
     struct raft_entry e;
 
-    if (info->rebooted || r->epoch != term_epoch(info->term)) r->shown.v = 0;
-    if (info->applied.v < r->shown.v && shard_has_reapplied_log(s))
+    if (info->rebooted || r->epoch != term_epoch(info->term)) r->durable_applied.v = 0;
+    if (info->applied.v < r->durable_applied.v && shard_has_reapplied_log(s))
         world_fail(w,
                    "group %" PRIu32 ": s%u would serve reads at index %" PRIu64 ", but had "
                    "applied %" PRIu64 " before its restart (K14)",
-                   shard_group(s).v, machine + 1, info->applied.v, r->shown.v);
-    for (uint64_t i = upto.v; i > r->shown.v; i--) {
+                   shard_group(s).v, machine + 1, info->applied.v, r->durable_applied.v);
+    for (uint64_t i = durable_applied.v; i > r->durable_applied.v; i--) {
         if (!raft_entry_at(shard_raft(s), (struct log_index){i}, &e)) return;
-        if (e.kind == RAFT_COMMAND) r->shown.v = i;
+        if (e.kind == RAFT_COMMAND) r->durable_applied.v = i;
     }
 }
 
@@ -192,7 +199,7 @@ void replica_check_shown(struct world *w, uint32_t machine, struct replica_check
 /* Returns whether the shard's store holds the value that the last change (effect) in the
  * log entry wrote, so that readers see that change. Returns true without checking unless
  * that change writes a value to a client's key. */
-static bool is_shown(struct shard *s, const struct raft_entry *entry)
+static bool is_entry_visible(struct shard *s, const struct raft_entry *entry)
 {
     struct cursor in = entry_effects_cursor(entry->payload, NULL);
     struct effect e, last = {0};
@@ -207,18 +214,18 @@ static bool is_shown(struct shard *s, const struct raft_entry *entry)
            (last.field.len > 0 || bytes_equal(item.value, last.value));
 }
 
-void replica_check_ahead(struct world *w, uint32_t machine, struct shard *s)
+void replica_check_uncommitted_reads(struct world *w, uint32_t machine, struct shard *s)
 {
-    const struct log_index shown = shard_visible_index(s);
+    const struct log_index visible = shard_visible_index(s);
     struct raft_entry e;
 
-    if (shown.v == shard_applied_index(s).v) return;
+    if (visible.v == shard_applied_index(s).v) return;
     w->report.marks[MARK_ahead]++;
-    if (!raft_entry_at(shard_raft(s), shown, &e) || !is_shown(s, &e))
+    if (!raft_entry_at(shard_raft(s), visible, &e) || !is_entry_visible(s, &e))
         world_fail(w,
                    "group %" PRIu32 ": the data that s%u shows differs from its log entry "
                    "%" PRIu64 " (K15)",
-                   shard_group(s).v, machine + 1, shown.v);
+                   shard_group(s).v, machine + 1, visible.v);
 }
 
 /* ---- K18: a new voter has an entry of the leader's epoch ---- */
@@ -230,7 +237,7 @@ void replica_check_promotions(struct world *w, uint32_t machine, struct group_id
     const struct raft_members *c = &info->config;
     struct raft_peer_status peer;
 
-    if (!info->joint || r->joint || raft_term_at(raft, info->config_index).v != info->term.v)
+    if (!info->joint || r->is_joint || raft_term_at(raft, info->config_index).v != info->term.v)
         return;
     for (uint32_t i = 0; i < c->n_voters; i++) {
         bool is_new = true;

@@ -19,7 +19,7 @@
 enum { SHARDS_MAX = 16 };
 
 /* The state of the most advanced replica of a source or destination during a round. */
-struct observation {
+struct replica_observation {
     struct reshard_content content;
     struct term term;
     struct log_index applied; /* 0 if no replica has been seen. */
@@ -34,14 +34,14 @@ struct observation {
 struct shard_check {
     bool is_importing; /* The shard is a destination that has not reached a cutover. */
     /* For a destination after its cutover: the index of the last END, else 0. */
-    struct log_index end;
+    struct log_index last_end_index;
     bool is_audited; /* The destination's pages were checked after its cutover. */
-    struct observation seen;
-    struct buf departures; /* A struct departure for each cutover of this source. */
+    struct replica_observation observation;
+    struct buf moves; /* A struct key_move for each cutover of this source. */
 };
 
 /* The keys that have left a source at one cutover. */
-struct departure {
+struct key_move {
     struct meta_text prefix; /* Empty if all keys have left. */
     uint32_t keyspace;       /* The keyspace that has the keys now. */
     struct term term;        /* The source's term and applied index at the cutover. */
@@ -74,14 +74,14 @@ static struct bytes text_bytes(const struct meta_text *text)
     return (struct bytes){(const uint8_t *)text->at, text->len};
 }
 
-static struct departure *departure_at(const struct shard_check *shard, size_t i)
+static struct key_move *key_move_at(const struct shard_check *shard, size_t i)
 {
-    struct departure *all = (void *)shard->departures.at;
+    struct key_move *all = (void *)shard->moves.at;
 
-    return i < shard->departures.len / sizeof *all ? &all[i] : NULL;
+    return i < shard->moves.len / sizeof *all ? &all[i] : NULL;
 }
 
-static bool list_has(const struct shard_list *list, const struct shard_check *shard)
+static bool shard_list_contains(const struct shard_list *list, const struct shard_check *shard)
 {
     for (uint32_t i = 0; i < list->n; i++)
         if (list->at[i] == shard) return true;
@@ -90,7 +90,7 @@ static bool list_has(const struct shard_list *list, const struct shard_check *sh
 
 struct reshard_check *reshard_check_new(struct world *w)
 {
-    if (!plan_reshards(w->plan)) return NULL;
+    if (!plan_has_resharding(w->plan)) return NULL;
 
     struct reshard_check *c = mem_alloc_zeroed(&w->mem, sizeof *c);
     c->world = w;
@@ -100,7 +100,8 @@ struct reshard_check *reshard_check_new(struct world *w)
 
 /* ---- the cutover ---- */
 
-static void check_synced(const struct reshard_check *c, const struct observation *seen)
+static void check_marker_synced(const struct reshard_check *c,
+                                const struct replica_observation *seen)
 {
     struct world *w = c->world;
     uint32_t n = 0;
@@ -122,50 +123,50 @@ static void check_cutover(struct reshard_check *c)
     const struct reshard_content *sources[SHARDS_MAX], *destinations[SHARDS_MAX];
 
     for (uint32_t i = 0; i < c->sources.n; i++) {
-        const struct observation *seen = &c->sources.at[i]->seen;
-        check_synced(c, seen);
+        const struct replica_observation *seen = &c->sources.at[i]->observation;
+        check_marker_synced(c, seen);
         if (seen->n_prepared > 0 && c->prefix.len == 0)
             world_fail(c->world, "at the cutover, group %u has a prepared transaction (RS4)",
                        seen->content.group.v);
         sources[i] = &seen->content;
     }
     for (uint32_t i = 0; i < c->destinations.n; i++) {
-        check_synced(c, &c->destinations.at[i]->seen);
-        destinations[i] = &c->destinations.at[i]->seen.content;
+        check_marker_synced(c, &c->destinations.at[i]->observation);
+        destinations[i] = &c->destinations.at[i]->observation.content;
     }
     reshard_content_compare(c->world, (struct reshard_contents){sources, c->sources.n},
                             (struct reshard_contents){destinations, c->destinations.n},
                             c->has_locks);
 }
 
-static void cut_over(struct reshard_check *c)
+static void handle_cutover(struct reshard_check *c)
 {
     uint64_t *marks = c->world->report.marks;
 
     check_cutover(c);
     for (uint32_t i = 0; i < c->sources.n; i++) {
         struct shard_check *source = c->sources.at[i];
-        const struct departure d = {.prefix = c->prefix,
-                                    .keyspace = c->record.keyspace,
-                                    .term = source->seen.term,
-                                    .index = source->seen.applied};
-        buf_put(&source->departures, &d, sizeof d);
+        const struct key_move d = {.prefix = c->prefix,
+                                   .keyspace = c->record.keyspace,
+                                   .term = source->observation.term,
+                                   .index = source->observation.applied};
+        buf_put(&source->moves, &d, sizeof d);
     }
     for (uint32_t i = 0; i < c->destinations.n; i++) {
         c->destinations.at[i]->is_importing = false;
-        c->destinations.at[i]->end = c->destinations.at[i]->seen.marker;
+        c->destinations.at[i]->last_end_index = c->destinations.at[i]->observation.marker;
     }
     marks[MARK_cutovers]++;
     marks[c->prefix.len > 0                  ? MARK_adoptions
           : c->destinations.n > c->sources.n ? MARK_splits
                                              : MARK_merges]++;
-    reshard_step_reached(c->world, STEP_CUTOVER);
+    reshard_faults_on_step(c->world, STEP_CUTOVER);
 }
 
 /* ---- following the metadata ---- */
 
-static void list_shards(struct reshard_check *c, const struct meta *meta, uint32_t keyspace,
-                        struct shard_list *list)
+static void collect_keyspace_shards(struct reshard_check *c, const struct meta *meta,
+                                    uint32_t keyspace, struct shard_list *list)
 {
     struct mem *mem = &c->world->mem;
     const struct meta_shard *record;
@@ -174,11 +175,11 @@ static void list_shards(struct reshard_check *c, const struct meta *meta, uint32
         struct shard_check *shard = hmap_find(&c->shards, record->group.v);
         if (shard == NULL) {
             shard = mem_alloc_zeroed(mem, sizeof *shard);
-            shard->seen.content = reshard_content_new(mem, record);
-            shard->departures = buf_new(mem);
+            shard->observation.content = reshard_content_new(mem, record);
+            shard->moves = buf_new(mem);
             (void)hmap_put(&c->shards, record->group.v, shard);
         }
-        shard->seen = (struct observation){.content = shard->seen.content};
+        shard->observation = (struct replica_observation){.content = shard->observation.content};
         shard->is_importing = list == &c->destinations;
         check(list->n < SHARDS_MAX);
         list->at[list->n++] = shard;
@@ -189,13 +190,13 @@ static void begin_attempt(struct reshard_check *c, const struct meta *meta)
 {
     const struct bytes prefix = meta_reshard_adopted_prefix(meta);
 
-    list_shards(c, meta, meta->reshard.source, &c->sources);
-    list_shards(c, meta, meta->reshard.staging, &c->destinations);
+    collect_keyspace_shards(c, meta, meta->reshard.source, &c->sources);
+    collect_keyspace_shards(c, meta, meta->reshard.staging, &c->destinations);
     c->prefix.len = (uint8_t)prefix.len;
     if (prefix.len > 0) memcpy(c->prefix.at, prefix.at, prefix.len);
     c->has_locks = meta->planned.policy.mode == MODE_RAFT;
     c->world->report.marks[MARK_attempts_restarted] += meta->reshard.attempt > 1;
-    reshard_step_reached(c->world, STEP_BEGIN);
+    reshard_faults_on_step(c->world, STEP_BEGIN);
 }
 
 static void follow_metadata(struct reshard_check *c, const struct meta *meta)
@@ -210,20 +211,20 @@ static void follow_metadata(struct reshard_check *c, const struct meta *meta)
     world_log(c->world, "==== resharding of keyspace %u: %s, attempt %u, round %" PRIu64,
               now.keyspace, reshard_phase_name(now.phase), now.attempt, now.round);
     if (meta_reshard_is_copying(meta) && !is_same) begin_attempt(c, meta);
-    if (now.phase == RESHARD_SEALING) reshard_step_reached(c->world, STEP_CAUGHT_UP);
-    if (now.phase == RESHARD_CLEANING) cut_over(c);
+    if (now.phase == RESHARD_SEALING) reshard_faults_on_step(c->world, STEP_CAUGHT_UP);
+    if (now.phase == RESHARD_CLEANING) handle_cutover(c);
     marks[MARK_rounds_abandoned] += is_same && now.phase == RESHARD_COPYING;
     marks[MARK_cancellations] += was_copying && now.phase == RESHARD_IDLE;
 }
 
 /* Ends the departures whose adopted keyspace no longer exists. */
-static void follow_drops(struct reshard_check *c, const struct meta *meta)
+static void end_moves_of_dropped_keyspaces(struct reshard_check *c, const struct meta *meta)
 {
-    struct departure *d;
+    struct key_move *d;
 
     for (uint32_t group = 1; group < meta->cluster.next_group_id; group++) {
         const struct shard_check *shard = hmap_find(&c->shards, group);
-        for (size_t i = 0; shard != NULL && (d = departure_at(shard, i)) != NULL; i++)
+        for (size_t i = 0; shard != NULL && (d = key_move_at(shard, i)) != NULL; i++)
             d->has_ended = d->prefix.len > 0 && meta_keyspace(meta, d->keyspace) == NULL;
     }
 }
@@ -232,8 +233,8 @@ static void follow_drops(struct reshard_check *c, const struct meta *meta)
 
 /* Returns whether the replica accepts the command `name`, SET or GET, on a key with this
  * prefix. The SET is not executed. */
-static bool accepts(const struct machine *m, struct shard *s, const char *name,
-                    const struct meta_text *prefix)
+static bool accepts_command(const struct machine *m, struct shard *s, const char *name,
+                            const struct meta_text *prefix)
 {
     char key[META_NAME_MAX + 8];
 
@@ -247,7 +248,7 @@ static bool accepts(const struct machine *m, struct shard *s, const char *name,
                                     .args = &args,
                                     .n_args = &n_args,
                                     .n_commands = 1,
-                                    .now = world_wall(m),
+                                    .now = machine_wall_time(m),
                                     .read = READ_ANY};
     if (writes) return shard_check_can_run(s, &q) == SHARD_ACCEPTED;
 
@@ -258,12 +259,13 @@ static bool accepts(const struct machine *m, struct shard *s, const char *name,
 }
 
 /* Checks the rules RS1 and RS7 on the leader of a former source. */
-static void check_departure(const struct machine *m, struct shard *s, struct departure *d)
+static void check_moved_keys(const struct machine *m, struct shard *s, struct key_move *d)
 {
     const struct bytes prefix = text_bytes(&d->prefix);
     struct bytes key;
 
-    if (d->is_verified || shard_term(s).v < d->term.v || !accepts(m, s, "SET", &d->prefix)) return;
+    if (d->is_verified || shard_term(s).v < d->term.v || !accepts_command(m, s, "SET", &d->prefix))
+        return;
     if (!d->has_ended)
         world_fail(m->world, "group %u: %s accepts writes for keys that have moved (RS1)",
                    shard_group(s).v, m->name);
@@ -275,8 +277,8 @@ static void check_departure(const struct machine *m, struct shard *s, struct dep
 }
 
 /* Returns the round of a source's seal, or the oldest round among a destination's ENDs. */
-static uint64_t round_of(const struct reshard_check *c, struct shard *s,
-                         const struct reshard_content *own)
+static uint64_t sealing_round_of(const struct reshard_check *c, struct shard *s,
+                                 const struct reshard_content *own)
 {
     struct shard_seal seal;
     uint64_t round = UINT64_MAX;
@@ -284,15 +286,15 @@ static uint64_t round_of(const struct reshard_check *c, struct shard *s,
     if (!group_range_has(c->record.destinations, own->group))
         return shard_reshard_find_seal(s, &seal) ? seal.round : 0;
     for (uint32_t i = 0; i < c->sources.n; i++) {
-        const struct reshard_content *source = &c->sources.at[i]->seen.content;
+        const struct reshard_content *source = &c->sources.at[i]->observation.content;
         const uint64_t ended = shard_reshard_last_end_round(s, source->group);
         if (reshard_content_overlaps(source, own) && ended < round) round = ended;
     }
     return round;
 }
 
-static void observe(struct reshard_check *c, const struct machine *m, struct shard *s,
-                    struct observation *seen)
+static void observe_replica(struct reshard_check *c, const struct machine *m, struct shard *s,
+                            struct replica_observation *seen)
 {
     const struct raft_info info = shard_raft_status(s);
     const uint32_t epoch = term_epoch(raft_term_at(shard_raft(s), info.applied));
@@ -300,7 +302,8 @@ static void observe(struct reshard_check *c, const struct machine *m, struct sha
 
     /* The log indexes of different epochs cannot be compared. A replica that a forced
      * failover has replaced may have applied more entries than the new leader. */
-    if (epoch > seen->epoch) *seen = (struct observation){.content = seen->content, .epoch = epoch};
+    if (epoch > seen->epoch)
+        *seen = (struct replica_observation){.content = seen->content, .epoch = epoch};
     if (term_epoch(info.last_term) < seen->epoch) return;
     /* With DURABILITY memory, info.durable also advances without a sync. */
     if (wal_durable_lsn(m->process->server->wal).v != c->wal_synced[m->index].v &&
@@ -311,8 +314,8 @@ static void observe(struct reshard_check *c, const struct machine *m, struct sha
         return;
     seen->applied = info.applied;
     seen->term = info.term;
-    seen->marker = reshard_last_marker(s);
-    seen->round = round_of(c, s, &seen->content);
+    seen->marker = reshard_last_marker_index(s);
+    seen->round = sealing_round_of(c, s, &seen->content);
     seen->n_voters = info.config.n_voters;
     (void)shard_txn_count(s, &seen->n_prepared);
     reshard_content_read(&seen->content, s, text_bytes(&c->prefix));
@@ -321,29 +324,30 @@ static void observe(struct reshard_check *c, const struct machine *m, struct sha
 static void check_replica(struct reshard_check *c, const struct machine *m, struct shard *s)
 {
     struct shard_check *shard = hmap_find(&c->shards, shard_group(s).v);
-    struct departure *d;
+    struct key_move *d;
 
     if (shard == NULL) return;
     /* A server routes no request to a shard that its metadata does not have. */
     if (!shard->is_importing && reshard_is_importing(c->world, s) &&
         meta_shard(&m->process->server->meta, shard_group(s)) != NULL) {
         c->world->report.marks[MARK_late_destinations]++;
-        if (accepts(m, s, "GET", &c->prefix))
+        if (accepts_command(m, s, "GET", &c->prefix))
             world_fail(c->world,
                        "group %u: %s serves reads at index %" PRIu64
                        ", but the last END is at %" PRIu64 " (RS3)",
-                       shard_group(s).v, m->name, shard_visible_index(s).v, shard->end.v);
+                       shard_group(s).v, m->name, shard_visible_index(s).v,
+                       shard->last_end_index.v);
     }
-    if (shard->end.v != 0 && !shard->is_audited && shard_is_ready_leader(s) &&
-        shard_applied_index(s).v >= shard->end.v && !shard_has_partial_entry(s)) {
+    if (shard->last_end_index.v != 0 && !shard->is_audited && shard_is_ready_leader(s) &&
+        shard_applied_index(s).v >= shard->last_end_index.v && !shard_has_partial_entry(s)) {
         shard->is_audited = true;
         trees_audit_replica(m, s);
     }
-    for (size_t i = 0; shard_is_ready_leader(s) && (d = departure_at(shard, i)) != NULL; i++)
-        check_departure(m, s, d);
+    for (size_t i = 0; shard_is_ready_leader(s) && (d = key_move_at(shard, i)) != NULL; i++)
+        check_moved_keys(m, s, d);
     if (c->record.phase == RESHARD_SEALING &&
-        (list_has(&c->sources, shard) || list_has(&c->destinations, shard)))
-        observe(c, m, s, &shard->seen);
+        (shard_list_contains(&c->sources, shard) || shard_list_contains(&c->destinations, shard)))
+        observe_replica(c, m, s, &shard->observation);
 }
 
 /* Starts again from the metadata that `sennit recover` has left, which may be older than
@@ -359,27 +363,27 @@ static void follow_recovery(struct reshard_check *c, const struct machine *m)
         world_fail(c->world, "sennit recover did not cancel the resharding (RS1)");
 }
 
-void reshard_check_iteration(struct world *w, const struct machine *m)
+void reshard_check_after_iteration(struct world *w, const struct machine *m)
 {
     struct reshard_check *c = w->reshard_check;
     struct shard *s;
 
-    if (c == NULL || (s = world_replica(m, (struct group_id){META_GROUP})) == NULL) return;
-    if (m->recovering || m->outcast || !m->process->server->wal_open) return;
+    if (c == NULL || (s = machine_find_replica(m, (struct group_id){META_GROUP})) == NULL) return;
+    if (m->runs_recover || m->is_excluded || !m->process->server->wal_open) return;
     if (c->recovered_ns != w->recovered_ns) follow_recovery(c, m);
     if (shard_applied_index(s).v > c->meta_index.v) {
         c->meta_index = shard_applied_index(s);
         follow_metadata(c, &m->process->server->meta);
-        follow_drops(c, &m->process->server->meta);
+        end_moves_of_dropped_keyspaces(c, &m->process->server->meta);
     }
     for (uint32_t at = 0; (s = server_next_replica(m->process->server, &at)) != NULL;)
         check_replica(c, m, s);
     c->wal_synced[m->index] = wal_durable_lsn(m->process->server->wal);
-    reshard_faults_inspect(m, &c->record);
+    reshard_faults_detect_step(m, &c->record);
 }
 
 /* Returns whether the entry is a new leader's first batch for an unfinished copy. */
-static bool resumes_a_copy(struct bytes payload)
+static bool is_resumed_copy_batch(struct bytes payload)
 {
     struct cursor in = entry_effects_cursor(payload, NULL);
     struct stream_record record;
@@ -395,12 +399,12 @@ void reshard_check_entry(struct world *w, struct group_id group, const struct ra
 {
     const struct reshard_check *c = w->reshard_check;
     const struct shard_check *shard = c == NULL ? NULL : hmap_find(&c->shards, group.v);
-    const struct departure *d;
+    const struct key_move *d;
     struct effect effect;
 
     if (shard == NULL || e->kind != RAFT_COMMAND) return;
-    w->report.marks[MARK_copies_resumed] += resumes_a_copy(e->payload);
-    for (size_t i = 0; (d = departure_at(shard, i)) != NULL; i++) {
+    w->report.marks[MARK_copies_resumed] += is_resumed_copy_batch(e->payload);
+    for (size_t i = 0; (d = key_move_at(shard, i)) != NULL; i++) {
         struct cursor in = entry_effects_cursor(e->payload, NULL);
         bool is_final = false;
         /* A partitioned leader keeps committing after a forced failover has replaced it.
@@ -411,14 +415,14 @@ void reshard_check_entry(struct world *w, struct group_id group, const struct ra
                                                       : is_final && effect.kind == EFFECT_FLUSH;
             is_final = (effect.flags & EFFECT_SYSTEM) != 0 && effect.key.at[0] == SYSTEM_RESHARD;
             if ((effect.flags & EFFECT_SYSTEM) == 0 && !is_cleanup &&
-                reshard_key_moves(effect.key, text_bytes(&d->prefix)))
+                reshard_key_has_prefix(effect.key, text_bytes(&d->prefix)))
                 world_fail(w, "group %u commits a change of '%.*s' after the cutover (RS1)",
                            group.v, (int)effect.key.len, (const char *)effect.key.at);
         }
     }
 }
 
-void reshard_check_error(struct world *w, struct bytes text)
+void reshard_check_client_error(struct world *w, struct bytes text)
 {
     if (w->reshard_check != NULL && w->schedule.n == 0 && !w->plan->is_swarm)
         world_fail(w, "a client received an error without any fault: %.*s (RS6)", (int)text.len,
@@ -427,7 +431,7 @@ void reshard_check_error(struct world *w, struct bytes text)
 
 /* ---- the quiet period ---- */
 
-static bool is_clean(const struct machine *m, struct buf *why)
+static bool has_no_reshard_leftovers(const struct machine *m, struct buf *why)
 {
     const struct meta *meta = &m->process->server->meta;
     struct bytes key;
@@ -461,7 +465,7 @@ bool reshard_check_is_clean(struct world *w, struct buf *why)
 
     for (uint32_t i = 0; clean && w->reshard_check != NULL && i < w->plan->machines; i++)
         if (w->machines[i].process != NULL)
-            clean = is_clean(&w->machines[i], why != NULL ? why : &unused);
+            clean = has_no_reshard_leftovers(&w->machines[i], why != NULL ? why : &unused);
     buf_free(&unused);
     return clean;
 }
@@ -470,7 +474,7 @@ void reshard_check_pages(struct world *w)
 {
     struct hmap states = hmap_new(&w->mem);
 
-    if (w->reshard_check != NULL) (void)trees_audit(w, &states, BYTES_OF("absent"));
+    if (w->reshard_check != NULL) (void)trees_audit_cluster(w, &states, BYTES_OF("absent"));
     hmap_free(&states);
 }
 
@@ -480,21 +484,21 @@ bool reshard_holds_copy(const struct world *w, struct group_id group, struct byt
 {
     const struct reshard_check *c = w->reshard_check;
     const struct shard_check *shard = c == NULL ? NULL : hmap_find(&c->shards, group.v);
-    const struct departure *d;
+    const struct key_move *d;
 
     if (shard == NULL) return false;
-    for (size_t i = 0; (d = departure_at(shard, i)) != NULL; i++)
-        if (!d->has_ended && reshard_key_moves(key, text_bytes(&d->prefix))) return true;
+    for (size_t i = 0; (d = key_move_at(shard, i)) != NULL; i++)
+        if (!d->has_ended && reshard_key_has_prefix(key, text_bytes(&d->prefix))) return true;
     return shard->is_importing;
 }
 
-bool reshard_has_replaced(const struct world *w, struct group_id group)
+bool reshard_has_replaced_shard(const struct world *w, struct group_id group)
 {
     const struct reshard_check *c = w->reshard_check;
     const struct shard_check *shard = c == NULL ? NULL : hmap_find(&c->shards, group.v);
-    const struct departure *d;
+    const struct key_move *d;
 
-    for (size_t i = 0; shard != NULL && (d = departure_at(shard, i)) != NULL; i++)
+    for (size_t i = 0; shard != NULL && (d = key_move_at(shard, i)) != NULL; i++)
         if (d->prefix.len == 0) return true;
     return false;
 }
@@ -505,8 +509,9 @@ bool reshard_is_importing(const struct world *w, const struct shard *s)
     const struct shard_check *shard = c == NULL ? NULL : hmap_find(&c->shards, shard_group(s).v);
 
     /* A forced failover after the cutover may have discarded END. */
-    return shard != NULL && (shard->is_importing || (shard_visible_index(s).v < shard->end.v &&
-                                                     term_epoch(shard_term(s)) == 0));
+    return shard != NULL &&
+           (shard->is_importing ||
+            (shard_visible_index(s).v < shard->last_end_index.v && term_epoch(shard_term(s)) == 0));
 }
 
 const struct meta *reshard_newest_meta(const struct world *w)
@@ -516,8 +521,8 @@ const struct meta *reshard_newest_meta(const struct world *w)
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
-        const struct shard *s = world_replica(m, (struct group_id){META_GROUP});
-        if (s == NULL || shard_applied_index(s).v <= applied || m->outcast ||
+        const struct shard *s = machine_find_replica(m, (struct group_id){META_GROUP});
+        if (s == NULL || shard_applied_index(s).v <= applied || m->is_excluded ||
             !m->process->server->meta.has_cluster)
             continue;
         applied = shard_applied_index(s).v;

@@ -33,11 +33,11 @@
 struct reshard_check *reshard_check_new(struct world *w);
 /* Follows the machine's metadata, and checks its replicas. Call this after each event loop
  * iteration, before the other checkers. */
-void reshard_check_iteration(struct world *w, const struct machine *m);
+void reshard_check_after_iteration(struct world *w, const struct machine *m);
 /* Checks a newly committed entry (RS1). */
 void reshard_check_entry(struct world *w, struct group_id group, const struct raft_entry *e);
 /* Reports that a client has received this error, which fails a run without faults (RS6). */
-void reshard_check_error(struct world *w, struct bytes text);
+void reshard_check_client_error(struct world *w, struct bytes text);
 /* Returns whether no resharding is running and nothing remains of earlier ones (RS8). If
  * not, appends the reason to `why`, which may be NULL. */
 bool reshard_check_is_clean(struct world *w, struct buf *why);
@@ -48,7 +48,7 @@ void reshard_check_pages(struct world *w);
  * or as a source after it. Clients have not caused the changes of such a key. */
 bool reshard_holds_copy(const struct world *w, struct group_id group, struct bytes key);
 /* Returns whether any server has applied a cutover that moved all keys out of the shard. */
-bool reshard_has_replaced(const struct world *w, struct group_id group);
+bool reshard_has_replaced_shard(const struct world *w, struct group_id group);
 /* Returns whether the replica is a destination that lacks an END of the final round. Its
  * collections may be incomplete. */
 bool reshard_is_importing(const struct world *w, const struct shard *s);

@@ -10,21 +10,21 @@
 #include "shard/reshard/reshard.h"
 
 /* The summary of one key, lock or request id. */
-struct summary {
+struct item_summary {
     uint64_t name_hash, value_hash;
     int64_t expiry_ms;
     uint16_t slot;
     char name[30]; /* The beginning of the name, for failure messages. */
 };
 
-struct walk {
+struct item_iter {
     struct key_position at;
     uint32_t skip;
     struct bytes key;
     struct item item;
 };
 
-static bool walk_next(struct shard *s, struct walk *x)
+static bool item_iter_next(struct shard *s, struct item_iter *x)
 {
     const struct key_position from = x->at;
 
@@ -33,7 +33,7 @@ static bool walk_next(struct shard *s, struct walk *x)
     return true;
 }
 
-bool reshard_key_moves(struct bytes key, struct bytes prefix)
+bool reshard_key_has_prefix(struct bytes key, struct bytes prefix)
 {
     struct bytes name;
 
@@ -43,35 +43,36 @@ bool reshard_key_moves(struct bytes key, struct bytes prefix)
 bool reshard_find_old_key(struct shard *s, struct bytes prefix, struct log_index index,
                           struct bytes *key)
 {
-    for (struct walk x = {.at = {0}}; walk_next(s, &x);) {
+    for (struct item_iter x = {.at = {0}}; item_iter_next(s, &x);) {
         *key = x.key;
-        if (x.item.changed_at_index.v <= index.v && reshard_key_moves(x.key, prefix)) return true;
+        if (x.item.changed_at_index.v <= index.v && reshard_key_has_prefix(x.key, prefix))
+            return true;
     }
     return false;
 }
 
 bool reshard_find_stray_key(struct shard *s, const struct meta *meta, struct bytes *key)
 {
-    for (struct walk x = {.at = {0}}; walk_next(s, &x);) {
+    for (struct item_iter x = {.at = {0}}; item_iter_next(s, &x);) {
         *key = x.key;
         if (!meta_group_owns_key(meta, shard_group(s), x.key)) return true;
     }
     return false;
 }
 
-struct log_index reshard_last_marker(struct shard *s)
+struct log_index reshard_last_marker_index(struct shard *s)
 {
-    struct walk x = {.at = system_kind_start(SYSTEM_RESHARD)};
+    struct item_iter x = {.at = system_kind_start(SYSTEM_RESHARD)};
     struct log_index last = {0};
 
-    while (walk_next(s, &x) && x.key.at[0] == SYSTEM_RESHARD)
+    while (item_iter_next(s, &x) && x.key.at[0] == SYSTEM_RESHARD)
         if (x.item.changed_at_index.v > last.v) last = x.item.changed_at_index;
     return last;
 }
 
 /* ---- reading a replica ---- */
 
-struct reader {
+struct content_reader {
     struct shard *shard;
     struct reshard_content *content;
     struct tree_id id; /* The tree that is being read. */
@@ -81,13 +82,13 @@ struct reader {
 
 static struct bytes find_page(void *ctx, uint64_t number)
 {
-    const struct reader *r = ctx;
+    const struct content_reader *r = ctx;
 
     return store_get_page(shard_store(r->shard), r->id, number);
 }
 
 /* Returns a hash of a collection's elements, which does not depend on its tree id. */
-static uint64_t hash_collection(struct reader *r, const struct item *item)
+static uint64_t hash_collection(struct content_reader *r, const struct item *item)
 {
     const struct tree_pages pages = {.find = find_page, .ctx = r};
     struct collection c;
@@ -99,7 +100,7 @@ static uint64_t hash_collection(struct reader *r, const struct item *item)
     /* A shard numbers its own trees by log index, and imported trees from nth = 2^31. */
     if (hmap_put(&r->ids, c.id.entry << 32 | c.id.nth, r) != NULL ||
         (c.id.nth <= INT32_MAX && c.id.entry > shard_raft_status(r->shard).last.v + 1))
-        r->content->has_foreign_tree = true;
+        r->content->has_conflicting_tree_id = true;
     uint64_t hash = hash64_seed(c.head, c.ttls.count + (uint64_t)c.ttls.first_expiry_ms);
     for (tree_seek_rank(&walk, &c.tree, 0); tree_next(&walk, &e);) {
         r->value.len = 0;
@@ -112,7 +113,7 @@ static uint64_t hash_collection(struct reader *r, const struct item *item)
     return hash;
 }
 
-static uint64_t hash_value(struct reader *r, struct bytes key, const struct item *item)
+static uint64_t hash_value(struct content_reader *r, struct bytes key, const struct item *item)
 {
     if (item_is_tree_type(item->type)) return hash_collection(r, item) + item->type;
     if (item->value.at != NULL || item->value.len == 0) return hash64(item->value);
@@ -121,11 +122,11 @@ static uint64_t hash_value(struct reader *r, struct bytes key, const struct item
     return hash64(buf_bytes(&r->value));
 }
 
-static struct summary *add_summary(struct buf *list, struct bytes name)
+static struct item_summary *add_summary(struct buf *list, struct bytes name)
 {
-    struct summary *s = (void *)buf_extend(list, sizeof *s);
+    struct item_summary *s = (void *)buf_extend(list, sizeof *s);
 
-    *s = (struct summary){.name_hash = hash64(name), .slot = key_slot(name)};
+    *s = (struct item_summary){.name_hash = hash64(name), .slot = key_slot(name)};
     snprintf(s->name, sizeof s->name, "%.*s", (int)name.len, (const char *)name.at);
     return s;
 }
@@ -133,15 +134,16 @@ static struct summary *add_summary(struct buf *list, struct bytes name)
 /* Adds a system item to the summary. In the value of a lock and of the last fencing token,
  * the token follows one format byte. The source of an ADOPT keeps serving its other keys, so
  * the request ids and tokens from after its seal need not move. */
-static void read_system_item(struct reshard_content *c, const struct walk *x, struct bytes prefix,
-                             struct log_index sealed)
+static void read_system_item(struct reshard_content *c, const struct item_iter *x,
+                             struct bytes prefix, struct log_index sealed)
 {
     const struct bytes name = {x->key.at + 1, x->key.len - 1};
     const bool moves = prefix.len == 0 || x->item.changed_at_index.v < sealed.v;
 
     if (x->key.at[0] == SYSTEM_DEDUP && moves) (void)add_summary(&c->requests, name);
-    if (x->key.at[0] == SYSTEM_FENCING_TOKEN && moves) c->token = load_u64le(x->item.value.at + 1);
-    if (x->key.at[0] == SYSTEM_LOCK && reshard_key_moves(name, prefix))
+    if (x->key.at[0] == SYSTEM_FENCING_TOKEN && moves)
+        c->fencing_token = load_u64le(x->item.value.at + 1);
+    if (x->key.at[0] == SYSTEM_LOCK && reshard_key_has_prefix(name, prefix))
         add_summary(&c->locks, name)->value_hash = load_u64le(x->item.value.at + 1);
 }
 
@@ -157,20 +159,20 @@ struct reshard_content reshard_content_new(struct mem *mem, const struct meta_sh
 
 void reshard_content_read(struct reshard_content *c, struct shard *s, struct bytes prefix)
 {
-    struct reader r = {
+    struct content_reader r = {
         .shard = s, .content = c, .ids = hmap_new(c->keys.mem), .value = buf_new(c->keys.mem)};
     struct shard_seal seal;
 
     if (!shard_reshard_find_seal(s, &seal)) seal.index.v = UINT64_MAX;
-    c->keys.len = c->locks.len = c->requests.len = c->token = 0;
-    c->has_foreign_tree = false;
-    for (struct walk x = {.at = {0}}; walk_next(s, &x);) {
-        if (!reshard_key_moves(x.key, prefix)) continue;
-        struct summary *key = add_summary(&c->keys, x.key);
+    c->keys.len = c->locks.len = c->requests.len = c->fencing_token = 0;
+    c->has_conflicting_tree_id = false;
+    for (struct item_iter x = {.at = {0}}; item_iter_next(s, &x);) {
+        if (!reshard_key_has_prefix(x.key, prefix)) continue;
+        struct item_summary *key = add_summary(&c->keys, x.key);
         key->expiry_ms = x.item.expires_at_ms;
         key->value_hash = hash_value(&r, x.key, &x.item);
     }
-    for (struct walk x = {.at = system_kind_start(0)}; walk_next(s, &x);)
+    for (struct item_iter x = {.at = system_kind_start(0)}; item_iter_next(s, &x);)
         read_system_item(c, &x, prefix, seal.index);
     hmap_free(&r.ids);
     buf_free(&r.value);
@@ -178,23 +180,25 @@ void reshard_content_read(struct reshard_content *c, struct shard *s, struct byt
 
 /* ---- comparing ---- */
 
-static const struct summary *summary_at(const struct buf *list, size_t i)
+static const struct item_summary *summary_at(const struct buf *list, size_t i)
 {
-    const struct summary *all = (const void *)list->at;
+    const struct item_summary *all = (const void *)list->at;
 
     return i < list->len / sizeof *all ? &all[i] : NULL;
 }
 
-static const struct summary *summary_like(const struct buf *list, const struct summary *like)
+static const struct item_summary *find_summary_by_name(const struct buf *list,
+                                                       const struct item_summary *wanted)
 {
-    const struct summary *s;
+    const struct item_summary *s;
 
     for (size_t i = 0; (s = summary_at(list, i)) != NULL; i++)
-        if (s->name_hash == like->name_hash) return s;
+        if (s->name_hash == wanted->name_hash) return s;
     return NULL;
 }
 
-static const struct reshard_content *owner_of(struct reshard_contents shards, uint16_t slot)
+static const struct reshard_content *shard_owning_slot(struct reshard_contents shards,
+                                                       uint16_t slot)
 {
     uint32_t i = 0;
 
@@ -204,14 +208,15 @@ static const struct reshard_content *owner_of(struct reshard_contents shards, ui
 }
 
 /* Checks that `others` hold each key of `shard`, or with `locks` each of its locks. */
-static void check_included(struct world *w, const struct reshard_content *shard,
-                           struct reshard_contents others, bool locks)
+static void check_items_included(struct world *w, const struct reshard_content *shard,
+                                 struct reshard_contents others, bool locks)
 {
-    const struct summary *s;
+    const struct item_summary *s;
 
     for (size_t i = 0; (s = summary_at(locks ? &shard->locks : &shard->keys, i)); i++) {
-        const struct reshard_content *other = owner_of(others, s->slot);
-        const struct summary *copy = summary_like(locks ? &other->locks : &other->keys, s);
+        const struct reshard_content *other = shard_owning_slot(others, s->slot);
+        const struct item_summary *copy = find_summary_by_name(locks ? &other->locks : &other->keys,
+                                                               s);
         const char *problem = NULL;
         if (s->slot < shard->slot_first || s->slot > shard->slot_last)
             problem = "is in the wrong shard, and is compared with";
@@ -229,37 +234,38 @@ static void check_included(struct world *w, const struct reshard_content *shard,
 }
 
 /* Checks that a destination has the request ids and the last fencing token of a source. */
-static void check_inherited(struct world *w, const struct reshard_content *source,
-                            const struct reshard_content *destination, bool has_locks)
+static void check_ids_and_token_inherited(struct world *w, const struct reshard_content *source,
+                                          const struct reshard_content *destination, bool has_locks)
 {
-    const struct summary *s;
+    const struct item_summary *s;
 
     if (!reshard_content_overlaps(source, destination)) return;
     for (size_t i = 0; (s = summary_at(&source->requests, i)) != NULL; i++)
-        if (summary_like(&destination->requests, s) == NULL)
+        if (find_summary_by_name(&destination->requests, s) == NULL)
             world_fail(w, "at the cutover, group %u lacks the request id %s of group %u (RS5)",
                        destination->group.v, s->name, source->group.v);
-    if (has_locks && destination->token < source->token)
+    if (has_locks && destination->fencing_token < source->fencing_token)
         world_fail(w,
                    "at the cutover, the last fencing token is %" PRIu64 " in group %u, but %" PRIu64
                    " in its source %u (RS5)",
-                   destination->token, destination->group.v, source->token, source->group.v);
+                   destination->fencing_token, destination->group.v, source->fencing_token,
+                   source->group.v);
 }
 
 void reshard_content_compare(struct world *w, struct reshard_contents sources,
                              struct reshard_contents destinations, bool has_locks)
 {
     for (uint32_t i = 0; i < destinations.n; i++) {
-        if (destinations.at[i]->has_foreign_tree)
+        if (destinations.at[i]->has_conflicting_tree_id)
             world_fail(w, "at the cutover, a tree id in group %u is not unique (RS2)",
                        destinations.at[i]->group.v);
-        check_included(w, destinations.at[i], sources, false);
-        if (has_locks) check_included(w, destinations.at[i], sources, true);
+        check_items_included(w, destinations.at[i], sources, false);
+        if (has_locks) check_items_included(w, destinations.at[i], sources, true);
     }
     for (uint32_t i = 0; i < sources.n; i++) {
-        check_included(w, sources.at[i], destinations, false);
-        if (has_locks) check_included(w, sources.at[i], destinations, true);
+        check_items_included(w, sources.at[i], destinations, false);
+        if (has_locks) check_items_included(w, sources.at[i], destinations, true);
         for (uint32_t k = 0; k < destinations.n; k++)
-            check_inherited(w, sources.at[i], destinations.at[k], has_locks);
+            check_ids_and_token_inherited(w, sources.at[i], destinations.at[k], has_locks);
     }
 }

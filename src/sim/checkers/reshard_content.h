@@ -11,9 +11,9 @@ struct reshard_content {
     uint16_t slot_first, slot_last;
     /* Arrays of hashes of the keys, of the held locks and of the request ids. */
     struct buf keys, locks, requests;
-    uint64_t token; /* The last fencing token, or 0. */
+    uint64_t fencing_token; /* The last fencing token, or 0. */
     /* A collection has the tree id of another one, or an id that a future one may get. */
-    bool has_foreign_tree;
+    bool has_conflicting_tree_id;
 };
 
 /* An array of the contents of several shards. */
@@ -31,7 +31,7 @@ static inline bool reshard_content_overlaps(const struct reshard_content *a,
 
 /* Returns whether `key` has the keyspace prefix `prefix`. An empty prefix matches every
  * key. */
-bool reshard_key_moves(struct bytes key, struct bytes prefix);
+bool reshard_key_has_prefix(struct bytes key, struct bytes prefix);
 /* Returns an empty summary of the shard. */
 struct reshard_content reshard_content_new(struct mem *mem, const struct meta_shard *shard);
 /* Replaces the summary with that of the replica's keys and locks that match `prefix`,
@@ -49,4 +49,4 @@ bool reshard_find_old_key(struct shard *s, struct bytes prefix, struct log_index
  * none. */
 bool reshard_find_stray_key(struct shard *s, const struct meta *meta, struct bytes *key);
 /* Returns the index of the last change to the replica's seal or END records, or 0. */
-struct log_index reshard_last_marker(struct shard *s);
+struct log_index reshard_last_marker_index(struct shard *s);

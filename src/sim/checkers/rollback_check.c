@@ -7,15 +7,15 @@
 #include "controller/controller.h"
 #include "sim/checkers/checks_state.h"
 
-struct listed {
+struct discarded_entry {
     struct term term;
     struct log_index index;
     struct group_id group;
     uint32_t machine, epoch;
 };
 
-void rollback_check_note(struct world *w, uint32_t machine, struct group_id group,
-                         struct cursor entries)
+void rollback_check_record_discarded(struct world *w, uint32_t machine, struct group_id group,
+                                     struct cursor entries)
 {
     const struct group_state *gs = server_group_state_find(w->machines[machine].process->server,
                                                            group);
@@ -27,35 +27,36 @@ void rollback_check_note(struct world *w, uint32_t machine, struct group_id grou
     const uint32_t own = term_epoch(shard_term(gs->shard));
     const uint32_t epoch = own > gs->controller->retire_epoch ? own : gs->controller->retire_epoch;
     while (rollback_decode_entry(&entries, &e)) {
-        const struct listed listed = {e.term, e.index, group, machine, epoch};
-        if (e.is_lost) buf_put(all, &listed, sizeof listed);
+        const struct discarded_entry discarded = {e.term, e.index, group, machine, epoch};
+        if (e.is_lost) buf_put(all, &discarded, sizeof discarded);
     }
 }
 
-static bool is_committed(const struct group_check *g, const struct listed *l)
+static bool is_committed(const struct group_check *g, const struct discarded_entry *discarded)
 {
     for (uint32_t i = 0; i < g->n_epochs; i++) {
         const struct access_history *h = &g->epochs[i];
-        if (h->epoch == l->epoch && l->index.v <= h->n)
-            return h->entries[l->index.v - 1].term.v == l->term.v;
+        if (h->epoch == discarded->epoch && discarded->index.v <= h->n)
+            return h->entries[discarded->index.v - 1].term.v == discarded->term.v;
     }
     return false;
 }
 
-void rollback_check(struct world *w)
+void rollback_check_none_committed(struct world *w)
 {
     const struct checks *c = w->checks;
-    struct listed l;
+    struct discarded_entry discarded;
 
-    for (size_t at = 0; at < c->discarded.len; at += sizeof l) {
-        memcpy(&l, c->discarded.at + at, sizeof l);
+    for (size_t at = 0; at < c->discarded.len; at += sizeof discarded) {
+        memcpy(&discarded, c->discarded.at + at, sizeof discarded);
         for (uint32_t i = 0; i < c->n_groups; i++) {
             const struct group_check *g = &c->groups[i];
-            if (g->group.v != l.group.v || g->is_lost || !is_committed(g, &l)) continue;
+            if (g->group.v != discarded.group.v || g->is_lost || !is_committed(g, &discarded))
+                continue;
             world_fail(w,
                        "group %" PRIu32 ": s%" PRIu32 " lists entry %" PRIu64
                        " as discarded in rollback/, but the entry is committed (K19)",
-                       l.group.v, l.machine + 1, l.index.v);
+                       discarded.group.v, discarded.machine + 1, discarded.index.v);
         }
     }
 }

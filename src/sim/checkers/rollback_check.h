@@ -9,7 +9,7 @@
 #include "sim/world/world.h"
 
 /* Records the `entries` of a SERVER_ROLLBACK action that are listed as discarded. */
-void rollback_check_note(struct world *w, uint32_t machine, struct group_id group,
-                         struct cursor entries);
+void rollback_check_record_discarded(struct world *w, uint32_t machine, struct group_id group,
+                                     struct cursor entries);
 /* Checks rule K19 at the end of a run. */
-void rollback_check(struct world *w);
+void rollback_check_none_committed(struct world *w);

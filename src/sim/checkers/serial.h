@@ -15,8 +15,8 @@
 #include "base/mem.h"
 
 struct serial_txn {
-    /* Times of the request and the reply. `done` is UINT64_MAX without a reply. */
-    uint64_t call, done;
+    /* Times of the request and the reply. `completed_ns` is UINT64_MAX without a reply. */
+    uint64_t invoked_ns, completed_ns;
 };
 
 struct serial_access {
@@ -25,12 +25,12 @@ struct serial_access {
     uint32_t version;
     /* The transaction wrote this version of the key instead of reading it. Each version
      * except 0 must have exactly one such access. */
-    bool writes;
+    bool is_write;
 };
 
 /* Returns 0 if the history is strictly serializable. Otherwise returns the length of a
- * dependency cycle, and stores at most `max` of the cycle's transactions in `circle`, in
+ * dependency cycle, and stores at most `max` of the cycle's transactions in `cycle_txns`, in
  * order. Sorts `accesses`. */
-uint32_t serial_check(struct mem *mem, const struct serial_txn *txns, uint32_t n,
-                      struct serial_access *accesses, uint32_t n_accesses, uint32_t *circle,
-                      uint32_t max);
+uint32_t serializability_check(struct mem *mem, const struct serial_txn *txns, uint32_t n,
+                               struct serial_access *accesses, uint32_t n_accesses,
+                               uint32_t *cycle_txns, uint32_t max);

@@ -43,48 +43,48 @@
 #include "sim/checkers/oracle.h"
 #include "sim/world/world.h"
 
-enum ask_kind {
-    ASK_SET = 1,
-    ASK_APPEND,
-    ASK_ADD,
-    ASK_REMOVE,
-    ASK_DEADLINE,
-    ASK_PERSIST,
-    /* A SETRANGE at the high offset ASK_FAR_AT, which makes the key's value large.
+enum site_op_kind {
+    SITE_OP_SET = 1,
+    SITE_OP_APPEND,
+    SITE_OP_ADD,
+    SITE_OP_REMOVE,
+    SITE_OP_EXPIRE,
+    SITE_OP_PERSIST,
+    /* A SETRANGE at the high offset SITE_SETRANGE_OFFSET, which makes the key's value large.
      * Clients send at most one such write per key. */
-    ASK_FAR,
+    SITE_OP_SETRANGE,
 };
 
-enum ask_end {
-    ASK_OPEN = 0,
-    ASK_DONE,
-    ASK_UNKNOWN,
-    ASK_REFUSED, /* The write was rejected or changed nothing. */
+enum site_op_outcome {
+    SITE_OP_PENDING = 0,
+    SITE_OP_OK,
+    SITE_OP_UNKNOWN,
+    SITE_OP_FAILED, /* The write was rejected or changed nothing. */
 };
 
-/* Each client write (struct ask) has a unique number n, starting at 1. The written value
+/* Each client write (struct site_op) has a unique number n, starting at 1. The written value
  * contains n, so the checker can find the write in the logs. The key's name determines
  * whether the key holds text or an integer:
  *
- *   text     SET and APPEND write "n.", such as "17.". The SETRANGE of ASK_FAR
- *            writes ".n." at offset ASK_FAR_AT.
- *   integer  SET writes n * ASK_SETS, and INCRBY adds n. */
-#define ASK_SETS INT64_C(1000000)
-enum { ASK_ANY = PLAN_MACHINES_MAX, ASK_FAR_AT = 1200000 };
-struct ask {
-    enum ask_kind kind;
+ *   text     SET and APPEND write "n.", such as "17.". The SETRANGE of SITE_OP_SETRANGE
+ *            writes ".n." at offset SITE_SETRANGE_OFFSET.
+ *   integer  SET writes n * SITE_SET_MULTIPLIER, and INCRBY adds n. */
+#define SITE_SET_MULTIPLIER INT64_C(1000000)
+enum { SITE_ANY_MACHINE = PLAN_MACHINES_MAX, SITE_SETRANGE_OFFSET = 1200000 };
+struct site_op {
+    enum site_op_kind kind;
     char key[24];
-    /* The machine that got the request, or ASK_ANY if that machine may forward the
+    /* The machine that got the request, or SITE_ANY_MACHINE if that machine may forward the
      * request to another replica. */
     uint32_t machine;
-    int64_t deadline_ms; /* The expiry time that the write sets, or 0. */
-    bool by_context;     /* The command is VSET or VDEL. */
+    int64_t expires_at_ms; /* The expiry time that the write sets, or 0. */
+    bool has_context;      /* The command is VSET or VDEL. */
     struct dot *context;
     uint32_t n_context;
     /* Identifies the EXEC that contains this write, by the unique number of that EXEC's
      * first write. 0 outside an EXEC. */
-    uint32_t exec;
-    enum ask_end end;
+    uint32_t exec_id;
+    enum site_op_outcome outcome;
     /* 1 + the write's entry number in the reference model (oracle.h), or 0 if no replica
      * has logged the write. */
     uint32_t entry;
@@ -96,7 +96,7 @@ struct ask {
 enum { SITES_SCORE_STEP = 7 };
 
 /* Creates the MODE multi checker. Returns NULL unless the test plan has the flag
- * PLAN_SITES. */
+ * PLAN_MULTI. */
 struct sites *sites_new(struct world *w);
 /* Checks a shard after an event loop iteration. Returns true for MODE multi and MODE
  * paxos shards, to which the Raft invariants of checks.h do not apply. */
@@ -110,53 +110,53 @@ void sites_after_job(struct world *w, uint32_t machine);
 void sites_check_rollback(struct world *w, uint32_t machine, struct group_id group,
                           struct cursor entries);
 /* Records that the machine has lost its disk. */
-void sites_wiped(struct world *w, uint32_t machine);
+void sites_on_disk_wiped(struct world *w, uint32_t machine);
 /* Records that the machine's disk was restored from an older image. */
-void sites_put_back(struct world *w, uint32_t machine);
+void sites_on_disk_restored(struct world *w, uint32_t machine);
 /* Records that the machine is being removed from the cluster, so that writes that only
  * this machine has may be lost. */
-void sites_give_up(struct world *w, uint32_t machine);
+void sites_on_server_removal(struct world *w, uint32_t machine);
 
 /* Returns whether `session` includes a write whose loss a disk fault explains. */
-bool sites_has_lost_write(const struct world *w, const struct sight *session);
+bool sites_session_has_lost_write(const struct world *w, const struct oracle_vector *session);
 
 /* Records a write that a client is about to send. Returns the write's unique number,
  * which the client must include in the written value. */
-uint32_t sites_ask(struct world *w, const struct ask *ask);
+uint32_t sites_invoke_op(struct world *w, const struct site_op *op);
 /* Records the outcome of the client write with this number. Checks that an acknowledged
  * write is in a replica's log, and that a rejected write is not (rule Y4 in the file
  * header). */
-void sites_end(struct world *w, uint32_t number, enum ask_end end);
+void sites_complete_op(struct world *w, uint32_t number, enum site_op_outcome outcome);
 /* Returns the machine's replica of the MODE multi shard, or NULL. */
-struct shard *sites_replica(const struct world *w, uint32_t machine);
+struct shard *sites_find_replica(const struct world *w, uint32_t machine);
 /* Returns whether the checker would be able to match this write with a log entry. Most
  * writes contain a unique number. A DEL or PERSIST does not, and so is ambiguous while a
  * similar write to the same key is outstanding. */
-bool sites_can_tell(const struct world *w, const struct ask *ask);
+bool sites_can_identify_op(const struct world *w, const struct site_op *op);
 /* Decodes `text`, the causal context that VGET returned, into out->context. The context
  * lists the key's versions as (writer, sequence number) pairs. */
-void sites_context(struct world *w, struct bytes text, struct ask *out);
+void sites_decode_context(struct world *w, struct bytes text, struct site_op *out);
 
-/* Records that a client session has seen the write with this `number` from sites_ask().
+/* Records that a client session has seen the write with this `number` from sites_invoke_op().
  * Adds that write, and all writes that it depends on, to the session's version vector
  * `session`. */
-void sites_note(const struct world *w, struct sight *session, uint32_t number);
+void sites_session_add_op(const struct world *w, struct oracle_vector *session, uint32_t number);
 /* Records that a client session has read `value`. Adds the write that produced the value
  * to the session's version vector `session`. */
-void sites_note_value(struct world *w, struct sight *session, struct bytes value);
-/* Checks that `machine`, which has replied to a request sent at `asked_ns`, has every
+void sites_session_add_read(struct world *w, struct oracle_vector *session, struct bytes value);
+/* Checks that `machine`, which has replied to a request sent at `sent_ns`, has every
  * write in the client session's version vector `session` (rule Y7 in the file header). */
-void sites_check_session(struct world *w, const struct sight *session, uint32_t machine,
-                         uint64_t asked_ns);
+void sites_check_session(struct world *w, const struct oracle_vector *session, uint32_t machine,
+                         uint64_t sent_ns);
 /* Checks that at least `n` replicas other than `machine` have received the client write
  * with this number, as WAIT reported (rule Y8 in the file header). */
 void sites_check_wait(struct world *w, uint32_t number, uint32_t machine, int64_t n);
 
 /* Returns whether all MODE multi replicas have the same writes and no tombstones (rule
  * Y10 in the file header). If not, writes the reason to `why`, which may be NULL. */
-bool sites_converged(struct world *w, struct buf *why);
+bool sites_have_converged(struct world *w, struct buf *why);
 /* Checks at the end of a run that every MODE multi replica has the expected value for
  * every key, and has every acknowledged write. */
-void sites_check(struct world *w);
+void sites_check_final_state(struct world *w);
 /* Appends a status line for each MODE multi replica to `out`. */
 void sites_describe(struct world *w, struct buf *out);

@@ -18,24 +18,24 @@ static bool is_healthy_now(const struct world *w)
     return stalls_plan_is_healthy(w->plan) && w->workload_run != NULL;
 }
 
-void stalls_charged(struct machine *m)
+void stalls_check_apply_budget(struct machine *m)
 {
-    struct process *l = m->process;
-    const struct shard_work_budget *work = server_work_counters(l->server);
-    const uint64_t applied = work->applied - l->checked.applied;
-    const uint64_t emitted = work->emitted - l->checked.emitted;
+    struct process *proc = m->process;
+    const struct shard_work_budget *work = server_work_counters(proc->server);
+    const uint64_t applied = work->applied - proc->checked_work.applied;
+    const uint64_t emitted = work->emitted - proc->checked_work.emitted;
 
     if (applied == 0) return;
-    l->checked = *work;
+    proc->checked_work = *work;
     /* A server that starts may first have to complete an interrupted checkpoint. */
-    if (l->ready && applied > 2 * (work->apply_max + emitted))
+    if (proc->is_ready && applied > 2 * (work->apply_max + emitted))
         world_fail(m->world,
                    "%s applied %" PRIu64 " units of work in one iteration, with a budget "
                    "of %" PRIu64 " (ST2)",
                    m->name, applied, work->apply_max);
 }
 
-void stalls_log_line(struct machine *m, const char *text)
+void stalls_check_log_line(struct machine *m, const char *text)
 {
     if (is_healthy_now(m->world) &&
         (strstr(text, "unreachable") != NULL || strstr(text, "lost the connection") != NULL ||
@@ -45,18 +45,18 @@ void stalls_log_line(struct machine *m, const char *text)
 
 /* Returns from when on every server has read the machine's busy notices. A server counts
  * busy-timeout from the first notice that it reads, which a pause delays. */
-static uint64_t noticed_ns(const struct machine *m)
+static uint64_t busy_noticed_since_ns(const struct machine *m)
 {
     const struct world *w = m->world;
     uint64_t since_ns = m->process->busy_since_ns;
 
     for (uint32_t i = 0; i < w->schedule.n; i++) {
         const struct fault *f = &w->schedule.faults[i];
-        const uint64_t began_ns = w->faults_began_ns + f->at_ns;
-        if (f->kind == FAULT_PAUSE && !w->schedule.left_out[i] &&
+        const uint64_t began_ns = w->faults_began_ns + f->start_ns;
+        if (f->kind == FAULT_PAUSE && !w->schedule.is_omitted[i] &&
             began_ns <= since_ns + 2 * BUSY_NOTICE_MS * NS_PER_MS + distance_rtt_ns(w) &&
-            began_ns + f->lasts_ns > since_ns)
-            since_ns = began_ns + f->lasts_ns;
+            began_ns + f->duration_ns > since_ns)
+            since_ns = began_ns + f->duration_ns;
     }
     return since_ns;
 }
@@ -64,18 +64,19 @@ static uint64_t noticed_ns(const struct machine *m)
 /* Returns whether the machine is paused, or busy for longer than busy-timeout. */
 static bool is_hung(const struct machine *m)
 {
-    return m->paused > 0 ||
-           (work_is_busy(m) && m->world->time.now_ns > noticed_ns(m) + m->limits.busy_timeout_ns);
+    return m->n_pause_faults > 0 ||
+           (work_is_busy(m) &&
+            m->world->time.now_ns > busy_noticed_since_ns(m) + m->limits.busy_timeout_ns);
 }
 
 static bool is_idle(const struct machine *m)
 {
-    return m->process != NULL && m->process->ready && m->paused == 0 &&
+    return m->process != NULL && m->process->is_ready && m->n_pause_faults == 0 &&
            m->process->busy_until_ns - m->process->busy_since_ns < BUSY_NOTICE_MS * NS_PER_MS;
 }
 
 /* Returns the only machine that is hung while all others are idle, or NULL. */
-static const struct machine *hung_alone(const struct world *w)
+static const struct machine *find_only_hung_machine(const struct world *w)
 {
     const struct machine *hung = NULL;
 
@@ -88,15 +89,16 @@ static const struct machine *hung_alone(const struct world *w)
     return hung;
 }
 
-static void check_checkpoint(struct machine *m, struct shard *s)
+static void check_no_checkpoint_in_entry(struct machine *m, struct shard *s)
 {
-    struct log_index *unfrozen = &m->process->unfrozen[shard_group(s).v % WORK_GROUPS_MAX];
+    struct log_index *unfrozen =
+        &m->process->unfrozen_partial_entry[shard_group(s).v % WORK_GROUPS_MAX];
     const bool is_frozen = store_has_frozen_memtable(shard_store(s));
-    const uint64_t within = shard_has_partial_entry(s) ? shard_applied_index(s).v + 1 : 0;
+    const uint64_t partial_index = shard_has_partial_entry(s) ? shard_applied_index(s).v + 1 : 0;
 
-    if (within != 0 && is_frozen && unfrozen->v == within)
+    if (partial_index != 0 && is_frozen && unfrozen->v == partial_index)
         world_fail(m->world, "%s begins a checkpoint within an entry (ST4)", m->name);
-    unfrozen->v = is_frozen ? 0 : within;
+    unfrozen->v = is_frozen ? 0 : partial_index;
 }
 
 void stalls_after_iteration(struct machine *m)
@@ -104,15 +106,15 @@ void stalls_after_iteration(struct machine *m)
     struct world *w = m->world;
 
     if (w->plan->work_us == 0) return;
-    const struct machine *hung = hung_alone(w);
-    if (hung == NULL || hung != w->hung) w->hung_since_ns = w->time.now_ns;
-    w->hung = hung;
+    const struct machine *hung = find_only_hung_machine(w);
+    if (hung == NULL || hung != w->hung_machine) w->hung_since_ns = w->time.now_ns;
+    w->hung_machine = hung;
     const bool is_overdue = w->time.now_ns > w->hung_since_ns + REPLACED_WITHIN_MS * NS_PER_MS;
     w->report.marks[MARK_hung] += is_overdue;
     uint32_t at = 0;
     for (struct shard *s; (s = server_next_replica(m->process->server, &at)) != NULL;) {
         const struct raft_info info = shard_raft_status(s);
-        check_checkpoint(m, s);
+        check_no_checkpoint_in_entry(m, s);
         w->report.marks[MARK_apply_steps] += shard_has_partial_entry(s);
         if (is_healthy_now(w) && info.role == RAFT_PRECANDIDATE)
             world_fail(w, "%s starts an election of shard %u in a healthy cluster (ST1)", m->name,

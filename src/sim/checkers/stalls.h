@@ -16,8 +16,8 @@
 /* Returns whether nothing in the plan may cause an election or an error. */
 bool stalls_plan_is_healthy(const struct plan *plan);
 /* Checks ST2, after the machine was charged for work. */
-void stalls_charged(struct machine *m);
+void stalls_check_apply_budget(struct machine *m);
 /* Checks ST1, ST3 and ST4 after an iteration of the machine. */
 void stalls_after_iteration(struct machine *m);
 /* Checks ST1 for a line of the machine's log. */
-void stalls_log_line(struct machine *m, const char *text);
+void stalls_check_log_line(struct machine *m, const char *text);

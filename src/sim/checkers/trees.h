@@ -19,6 +19,6 @@
  * to every call; the map keeps hashes for comparing replicas. Returns true if every
  * replica has freed the pages of all deleted collections, and no replica still waits for
  * the expiry of the key `expiring_key`. */
-bool trees_audit(struct world *w, struct hmap *states, struct bytes expiring_key);
+bool trees_audit_cluster(struct world *w, struct hmap *states, struct bytes expiring_key);
 /* Checks the rules E4, E5 and E7 on one replica. */
 void trees_audit_replica(const struct machine *m, struct shard *s);

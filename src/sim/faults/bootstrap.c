@@ -9,7 +9,7 @@
 
 enum {
     /* How long the operator waits for a forming cluster that has lost a disk. */
-    START_OVER_MS = 8000,
+    WIPE_ALL_DELAY_MS = 8000,
     /* The servers of EMPTY_MAJORITY stay off until the survivor has stopped leading. */
     MAJORITY_OFF_MS = 3000,
     ADDRESS_BYTES = 24,
@@ -22,15 +22,15 @@ struct bootstrap_machine {
     bool was_empty;     /* The server has run without an identity on this disk. */
     bool must_not_join; /* Rule I5 applies to the server. */
     /* The real disk, while EMPTY_MAJORITY has replaced it with an empty one. */
-    struct disk disk;
-    struct kv_memory *kv;
+    struct disk saved_disk;
+    struct kv_memory *saved_kv;
 };
 
 struct bootstrap_run {
     struct prng prng;
-    char list[PLAN_MACHINES_MAX * ADDRESS_BYTES];
-    uint32_t n_listed, n_addresses;
-    bool init_was_sent, formed;
+    char join_list[PLAN_MACHINES_MAX * ADDRESS_BYTES];
+    uint32_t n_listed, n_new_addresses;
+    bool init_was_sent, is_formed;
     struct cluster_id cluster; /* The newest cluster. */
     uint64_t used_ids;         /* Bit mask of the server ids in that cluster. */
     uint64_t next_wipe_ns;
@@ -39,12 +39,12 @@ struct bootstrap_run {
 
 /* ---- configuration and init jobs ---- */
 
-static void host_name(uint32_t machine, char out[ADDRESS_BYTES])
+static void format_host_name(uint32_t machine, char out[ADDRESS_BYTES])
 {
     snprintf(out, ADDRESS_BYTES, "db%u.test:16379", machine + 1);
 }
 
-static void on_init(void *ctx, uint64_t unused, uint64_t unused_too)
+static void on_init_job_timer(void *ctx, uint64_t unused, uint64_t unused_too)
 {
     struct world *w = ctx;
     struct bootstrap_run *run = w->bootstrap;
@@ -53,49 +53,49 @@ static void on_init(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)unused_too;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         struct machine *m = &w->machines[i];
-        if (m->process == NULL || m->paused > 0 || prng_chance(&run->prng, 400)) continue;
+        if (m->process == NULL || m->n_pause_faults > 0 || prng_chance(&run->prng, 400)) continue;
         world_log(w, "---- SERVER INIT on %s", m->name);
         run->init_was_sent = true;
-        server_set_time(m->process->server, world_instant(m), world_wall(m));
+        server_set_time(m->process->server, machine_monotonic_time(m), machine_wall_time(m));
         bootstrap_request_init(m->process->server);
-        world_wake(m);
+        world_schedule_iteration(m);
     }
-    timeline_at(&w->time, w->time.now_ns + prng_range(&run->prng, NS_PER_MS, 2 * NS_PER_SEC),
-                on_init, w, 0, 0);
+    timeline_schedule(&w->time, w->time.now_ns + prng_range(&run->prng, NS_PER_MS, 2 * NS_PER_SEC),
+                      on_init_job_timer, w, 0, 0);
 }
 
-void bootstrap_run_begin(struct world *w)
+void bootstrap_start_init_jobs(struct world *w)
 {
     if (w->plan->start == START_WITH_FOUNDER) return;
     struct bootstrap_run *run = w->bootstrap = mem_alloc_zeroed(&w->mem, sizeof *run);
-    run->prng = prng_for(w->seed, PRNG_CLIENTS + 900);
-    run->n_listed = w->plan->machines - ((w->plan->traits & PLAN_FOUND) != 0);
+    run->prng = prng_for_stream(w->seed, PRNG_CLIENTS + 900);
+    run->n_listed = w->plan->machines - ((w->plan->traits & PLAN_SPARE_MACHINE) != 0);
     for (uint32_t i = 0; i < run->n_listed; i++) {
-        char *end = run->list + strlen(run->list);
+        char *end = run->join_list + strlen(run->join_list);
         if (i > 0) *end++ = ',';
-        host_name(i, end);
+        format_host_name(i, end);
     }
-    timeline_at(&w->time, prng_below(&run->prng, 5 * NS_PER_SEC), on_init, w, 0, 0);
+    timeline_schedule(&w->time, prng_below(&run->prng, 5 * NS_PER_SEC), on_init_job_timer, w, 0, 0);
 }
 
-void bootstrap_configure(const struct world *w, struct server_config *config)
+void bootstrap_add_join_config(const struct world *w, struct server_config *config)
 {
     if (w->bootstrap == NULL) return;
-    config->join = bytes_of_str(w->bootstrap->list);
+    config->join = bytes_of_str(w->bootstrap->join_list);
     config->limits.replace_lost = 1;
 }
 
-uint32_t bootstrap_resolve(const struct world *w, const char *address)
+uint32_t bootstrap_resolve_host(const struct world *w, const char *address)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         char name[ADDRESS_BYTES];
-        host_name(i, name);
+        format_host_name(i, name);
         if (strcmp(name, address) == 0) return i;
     }
     return UINT32_MAX;
 }
 
-void bootstrap_wiped(struct world *w, uint32_t machine)
+void bootstrap_on_disk_wiped(struct world *w, uint32_t machine)
 {
     struct machine *m = &w->machines[machine];
 
@@ -106,36 +106,36 @@ void bootstrap_wiped(struct world *w, uint32_t machine)
     b->was_empty = false;
     if (w->seed / 2 % 2 == 0)
         snprintf(m->peer_address, sizeof m->peer_address, "10.1.0.%u:16379",
-                 ++w->bootstrap->n_addresses % 256);
+                 ++w->bootstrap->n_new_addresses % 256);
 }
 
-bool bootstrap_has_formed(const struct world *w)
+bool bootstrap_is_cluster_formed(const struct world *w)
 {
-    return w->bootstrap == NULL || w->bootstrap->formed;
+    return w->bootstrap == NULL || w->bootstrap->is_formed;
 }
 
 /* ---- faults ---- */
 
 static void start_if_down(struct world *w, struct machine *m)
 {
-    if (m->process == NULL && m->power && m->started) world_start(w, m->index);
+    if (m->process == NULL && m->has_power && m->was_started) world_start_server(w, m->index);
 }
 
 /* A forming cluster cannot survive the loss of its founder's disk. As the manual says,
  * the operator then empties all disks. The linearizability check proves that this loses
  * no acknowledged write. */
-static void on_start_over(void *ctx, uint64_t unused, uint64_t unused_too)
+static void on_wipe_all_disks_timer(void *ctx, uint64_t unused, uint64_t unused_too)
 {
     struct world *w = ctx;
 
     (void)unused;
     (void)unused_too;
-    if (w->bootstrap->formed) return;
+    if (w->bootstrap->is_formed) return;
     world_log(w, "---- the operator empties all disks");
     w->report.marks[MARK_start_overs]++;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        world_kill(w, i, false);
-        world_wipe(w, i);
+        world_kill_server(w, i, false);
+        world_wipe_disk(w, i);
         start_if_down(w, &w->machines[i]);
     }
 }
@@ -144,14 +144,14 @@ static bool wipe_before_forming(struct world *w, struct machine *m)
 {
     struct bootstrap_run *run = w->bootstrap;
 
-    if (run->formed || w->time.now_ns <= run->next_wipe_ns) return false;
+    if (run->is_formed || w->time.now_ns <= run->next_wipe_ns) return false;
     const struct server_id id = run->machines[m->index].id;
-    if (id.v != 0) run->next_wipe_ns = w->time.now_ns + START_OVER_MS * NS_PER_MS;
-    if (id.v == 1) timeline_at(&w->time, run->next_wipe_ns, on_start_over, w, 0, 0);
+    if (id.v != 0) run->next_wipe_ns = w->time.now_ns + WIPE_ALL_DELAY_MS * NS_PER_MS;
+    if (id.v == 1) timeline_schedule(&w->time, run->next_wipe_ns, on_wipe_all_disks_timer, w, 0, 0);
     w->report.marks[MARK_forming_wipes] += id.v != 0;
-    if (id.v != 0) m->lost_id = id;
-    world_kill(w, m->index, false);
-    world_wipe(w, m->index);
+    if (id.v != 0) m->lost_server_id = id;
+    world_kill_server(w, m->index, false);
+    world_wipe_disk(w, m->index);
     return true;
 }
 
@@ -161,73 +161,74 @@ static void on_power_returns(void *ctx, uint64_t machine, uint64_t unused)
     struct machine *m = &w->machines[machine];
 
     (void)unused;
-    m->away--;
-    m->power = true;
+    m->n_power_off_faults--;
+    m->has_power = true;
     start_if_down(w, m);
 }
 
-static void take_disk(struct world *w, struct machine *m)
+static void swap_in_empty_disk(struct world *w, struct machine *m)
 {
     struct bootstrap_machine *b = &w->bootstrap->machines[m->index];
 
-    world_kill(w, m->index, true);
-    b->disk = m->disk;
-    b->kv = m->kv;
+    world_kill_server(w, m->index, true);
+    b->saved_disk = m->disk;
+    b->saved_kv = m->kv;
     b->must_not_join = true;
     disk_init(&m->disk, &w->mem);
     m->kv = kv_memory_new(&w->mem);
-    world_wipe(w, m->index);
-    m->away++;
-    timeline_at(&w->time, w->time.now_ns + MAJORITY_OFF_MS * NS_PER_MS, on_power_returns, w,
-                m->index, 0);
+    world_wipe_disk(w, m->index);
+    m->n_power_off_faults++;
+    timeline_schedule(&w->time, w->time.now_ns + MAJORITY_OFF_MS * NS_PER_MS, on_power_returns, w,
+                      m->index, 0);
 }
 
-static void return_disk(struct world *w, struct machine *m)
+static void swap_back_saved_disk(struct world *w, struct machine *m)
 {
     struct bootstrap_machine *b = &w->bootstrap->machines[m->index];
 
-    world_kill(w, m->index, false);
-    world_wipe(w, m->index);
+    world_kill_server(w, m->index, false);
+    world_wipe_disk(w, m->index);
     disk_free(&m->disk);
     kv_memory_free(m->kv);
-    m->disk = b->disk;
-    m->kv = b->kv;
+    m->disk = b->saved_disk;
+    m->kv = b->saved_kv;
     b->must_not_join = false;
     start_if_down(w, m);
 }
 
 /* Starts or stops a server with the name of `m` and an empty disk on the spare
  * machine. */
-static void run_twin(struct world *w, const struct machine *m, bool runs)
+static void set_duplicate_server_running(struct world *w, const struct machine *m, bool should_run)
 {
     struct machine *spare = &w->machines[w->plan->machines - 1];
 
-    w->bootstrap->machines[spare->index].must_not_join = runs;
-    spare->removed = !runs;
-    spare->started = spare->wanted = runs;
-    if (!runs) {
-        world_kill(w, spare->index, false);
+    w->bootstrap->machines[spare->index].must_not_join = should_run;
+    spare->is_removed = !should_run;
+    spare->was_started = spare->should_restart = should_run;
+    if (!should_run) {
+        world_kill_server(w, spare->index, false);
         return;
     }
     memcpy(spare->name, m->name, sizeof spare->name);
     start_if_down(w, spare);
 }
 
-bool bootstrap_fault_begin(struct world *w, const struct fault *f, struct machine *m)
+bool empty_disk_fault_begin(struct world *w, const struct fault *f, struct machine *m)
 {
-    if (f->n == EMPTY_BEFORE_FORMING) return wipe_before_forming(w, m);
-    if (f->n == EMPTY_TWIN) run_twin(w, &w->machines[m->index % w->bootstrap->n_listed], true);
-    for (uint32_t i = 0; i < w->plan->machines && f->n == EMPTY_MAJORITY; i++)
-        if (i != m->index) take_disk(w, &w->machines[i]);
+    if (f->param == EMPTY_BEFORE_FORMING) return wipe_before_forming(w, m);
+    if (f->param == EMPTY_DUPLICATE_NAME)
+        set_duplicate_server_running(w, &w->machines[m->index % w->bootstrap->n_listed], true);
+    for (uint32_t i = 0; i < w->plan->machines && f->param == EMPTY_MAJORITY; i++)
+        if (i != m->index) swap_in_empty_disk(w, &w->machines[i]);
     return true;
 }
 
-void bootstrap_fault_end(struct world *w, const struct fault *f, struct machine *m)
+void empty_disk_fault_end(struct world *w, const struct fault *f, struct machine *m)
 {
-    if (f->n == EMPTY_BEFORE_FORMING) start_if_down(w, m);
-    if (f->n == EMPTY_TWIN) run_twin(w, m, false);
-    for (uint32_t i = 0; i < w->plan->machines && f->n == EMPTY_MAJORITY; i++)
-        if (i != m->index) return_disk(w, &w->machines[i]);
+    if (f->param == EMPTY_BEFORE_FORMING) start_if_down(w, m);
+    if (f->param == EMPTY_DUPLICATE_NAME) set_duplicate_server_running(w, m, false);
+    for (uint32_t i = 0; i < w->plan->machines && f->param == EMPTY_MAJORITY; i++)
+        if (i != m->index) swap_back_saved_disk(w, &w->machines[i]);
 }
 
 /* ---- the checker ---- */
@@ -239,12 +240,12 @@ static void check_new_cluster(struct world *w, uint32_t machine, struct cluster_
 
     if (!run->init_was_sent)
         world_fail(w, "s%u has created a cluster without SERVER INIT (I2)", machine + 1);
-    if (run->formed)
+    if (run->is_formed)
         world_fail(w, "s%u is in a second cluster, after the first has served (I1)", machine + 1);
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         if (run->machines[i].cluster.v != 0)
             world_fail(w, "s%u and s%u are in different clusters (I1)", machine + 1, i + 1);
-        w->machines[i].lost_id.v = 0;
+        w->machines[i].lost_server_id.v = 0;
     }
     w->report.marks[MARK_inits]++;
     run->cluster = id;
@@ -269,7 +270,7 @@ static void check_new_identity(struct world *w, uint32_t machine, const struct s
     b->id = s->identity.server;
 }
 
-void bootstrap_check(struct world *w, uint32_t machine)
+void bootstrap_check_rules(struct world *w, uint32_t machine)
 {
     struct bootstrap_run *run = w->bootstrap;
     const struct server *s = w->machines[machine].process->server;
@@ -284,8 +285,8 @@ void bootstrap_check(struct world *w, uint32_t machine)
         return;
     }
     if (b->id.v == 0) check_new_identity(w, machine, s);
-    if (run->formed || s->phase != PHASE_RUNNING || s->bootstrap_wait_reason != NULL) return;
-    run->formed = true;
+    if (run->is_formed || s->phase != PHASE_RUNNING || s->bootstrap_wait_reason != NULL) return;
+    run->is_formed = true;
     if ((uint32_t)__builtin_popcountll(run->used_ids) < run->n_listed)
         world_fail(w, "s%u serves clients before all listed servers have joined (I3)", machine + 1);
 }

@@ -21,19 +21,19 @@
 
 /* Starts the init jobs, if the plan uses a --join list. Call this before any server
  * starts. */
-void bootstrap_run_begin(struct world *w);
+void bootstrap_start_init_jobs(struct world *w);
 /* Adds the --join list and --replace-lost to `config`, if the plan uses them. */
-void bootstrap_configure(const struct world *w, struct server_config *config);
+void bootstrap_add_join_config(const struct world *w, struct server_config *config);
 /* Returns the machine with the host name and port `address`, or UINT32_MAX. */
-uint32_t bootstrap_resolve(const struct world *w, const char *address);
+uint32_t bootstrap_resolve_host(const struct world *w, const char *address);
 /* Records that the machine has a new, empty disk. */
-void bootstrap_wiped(struct world *w, uint32_t machine);
+void bootstrap_on_disk_wiped(struct world *w, uint32_t machine);
 /* Returns whether the cluster has started to serve clients. Always true in plans without
  * a --join list. */
-bool bootstrap_has_formed(const struct world *w);
+bool bootstrap_is_cluster_formed(const struct world *w);
 /* Begins a FAULT_EMPTY_DISK on `m`. Returns whether the fault must be ended later. */
-bool bootstrap_fault_begin(struct world *w, const struct fault *f, struct machine *m);
+bool empty_disk_fault_begin(struct world *w, const struct fault *f, struct machine *m);
 /* Ends a FAULT_EMPTY_DISK. */
-void bootstrap_fault_end(struct world *w, const struct fault *f, struct machine *m);
+void empty_disk_fault_end(struct world *w, const struct fault *f, struct machine *m);
 /* Checks the rules I1 to I5 after an event loop iteration of the machine's server. */
-void bootstrap_check(struct world *w, uint32_t machine);
+void bootstrap_check_rules(struct world *w, uint32_t machine);

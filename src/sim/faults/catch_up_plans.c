@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The plans for the cost of a differential snapshot. See workloads/catch_up.c. The plans
- * with PLAN_SNAPSHOTS test such snapshots under faults. */
+ * with PLAN_SHORT_LOGS test such snapshots under faults. */
 #include "sim/workloads/workload.h"
 
-#define CATCH_UP                                                                                   \
-    .machines = 3, .shards = 1, .net_us_low = 100, .net_us_high = 100, .sync_us_low = 100,         \
-    .sync_us_high = 2000, .faults_ms = 40000, .regions = "aab",                                    \
+#define CATCH_UP_FIELDS                                                                            \
+    .machines = 3, .shards = 1, .net_min_us = 100, .net_max_us = 100, .sync_min_us = 100,          \
+    .sync_max_us = 2000, .faults_ms = 40000, .regions = "aab",                                     \
     .link = {.rtt_ms = 250, .mbit = 10}, .workload = &workload_catch_up,                           \
     .marks = {MARK_snapshots}, .n_marks = 1
 
@@ -16,14 +16,14 @@ static const struct plan plans[] = {
         .about = "a distant replica that the log no longer covers receives only the "
                  "difference",
         .no_feed_reader = "the plan measures traffic",
-        CATCH_UP, .traits = PLAN_ANY_POLICY | PLAN_SNAPSHOTS,
+        CATCH_UP_FIELDS, .traits = PLAN_ANY_POLICY | PLAN_SHORT_LOGS,
         .policies = {"MODE raft", "MODE primary ACK 1"},
     },
     {
         .name = "multi-catch-up",
         .about = "a distant MODE multi replica receives only the difference",
         .no_feed_reader = "the plan measures traffic",
-        CATCH_UP, .traits = PLAN_SNAPSHOTS,
+        CATCH_UP_FIELDS, .traits = PLAN_SHORT_LOGS,
         .policies = {"MODE multi", "MODE multi CONFLICT crdt"},
     },
 };

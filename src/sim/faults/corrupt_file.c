@@ -7,18 +7,19 @@
 #include "store/disk/engine_copy.h"
 #include "store/disk/record.h"
 
-enum { STEP_BYTES = 2000, RANGE_RECORDS_MAX = 20 };
+enum { COPY_STEP_BYTES = 2000, RANGE_RECORDS_MAX = 20 };
 
-/* Returns the number of data records, and sets *key to the one with the number `wanted`. */
-static uint64_t find_record(struct kv kv, uint64_t wanted, struct engine_key *key)
+/* Returns the number of data records, and sets *key to the one with the number `wanted_index`. */
+static uint64_t count_and_find_record(struct kv kv, uint64_t wanted_index, struct engine_key *key)
 {
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
-    struct bytes at, value;
+    struct bytes current_key, value;
     uint64_t n = 0;
 
-    for (bool more = kv.ops->seek(reader, BYTES_OF("D"), &at, &value); more;
-         more = kv.ops->next(reader, &at, &value))
-        if (!kv_is_control_key(at) && n++ <= wanted) engine_key_set(key, at);
+    for (bool more = kv.ops->seek(reader, BYTES_OF("D"), &current_key, &value); more;
+         more = kv.ops->next(reader, &current_key, &value))
+        if (!kv_is_control_key(current_key) && n++ <= wanted_index)
+            engine_key_set(key, current_key);
     kv.ops->reader_close(kv.engine, reader);
     return n;
 }
@@ -29,35 +30,35 @@ void corrupt_file_inject(struct world *w, struct machine *m)
     struct engine_key from, to;
 
     if (kv_memory_has_corrupt_range(m->kv)) return;
-    const uint64_t n = find_record(kv, 0, &from);
+    const uint64_t n = count_and_find_record(kv, 0, &from);
     if (n == 0) return;
-    const uint64_t first = prng_below(&w->faults, n);
-    (void)find_record(kv, first, &from);
-    (void)find_record(kv, first + prng_below(&w->faults, RANGE_RECORDS_MAX), &to);
+    const uint64_t first = prng_below(&w->fault_prng, n);
+    (void)count_and_find_record(kv, first, &from);
+    (void)count_and_find_record(kv, first + prng_below(&w->fault_prng, RANGE_RECORDS_MAX), &to);
     kv_memory_corrupt_range(m->kv, engine_key_bytes(&from), engine_key_bytes(&to));
     world_log(w, "%s: the records from %c%u to %c%u become unreadable", m->name, from.at[0],
               load_u32be(from.at + 1), to.at[0], load_u32be(to.at + 1));
-    flipped_byte_await_repair(m);
+    flipped_byte_track_repair(m);
 }
 
-static int run_job(void *engine, struct kv_job *job)
+static int run_engine_job(void *engine, struct kv_job *job)
 {
     return kv_memory_run_job(engine, job, 0);
 }
 
-static struct engine_copy copy_to_new_engine(struct world *w, const struct machine *m)
+static struct engine_copy prepare_copy_to_new_engine(struct world *w, const struct machine *m)
 {
     return (struct engine_copy){.from = kv_memory_as_kv(m->kv),
                                 .to = kv_memory_as_kv(kv_memory_new(&w->mem)),
-                                .run = run_job,
+                                .run = run_engine_job,
                                 .mem = &w->mem,
-                                .step_bytes = STEP_BYTES};
+                                .step_bytes = COPY_STEP_BYTES};
 }
 
 void corrupt_file_salvage(struct world *w, struct machine *m)
 {
     if (!kv_memory_as_kv(m->kv).ops->status(m->kv).has_corrupt_file) return;
-    struct engine_copy copy = copy_to_new_engine(w, m);
+    struct engine_copy copy = prepare_copy_to_new_engine(w, m);
 
     check(engine_copy_run(&copy) == 0);
     kv_memory_free(m->kv);
@@ -69,9 +70,9 @@ void corrupt_file_lose_store(struct world *w, struct machine *m)
 {
     struct bytes key, identity;
 
-    if (m->process == NULL || !m->process->ready) return;
-    world_kill(w, m->index, false);
-    struct engine_copy copy = copy_to_new_engine(w, m);
+    if (m->process == NULL || !m->process->is_ready) return;
+    world_kill_server(w, m->index, false);
+    struct engine_copy copy = prepare_copy_to_new_engine(w, m);
     struct kv_reader *reader = copy.from.ops->reader_open(m->kv);
     check(copy.from.ops->seek_in(reader, BYTES_OF("I"), 1, &key, &identity));
     const bool has_checksums = copy.from.ops->last_check(reader) != KV_UNCHECKED;
@@ -79,7 +80,7 @@ void corrupt_file_lose_store(struct world *w, struct machine *m)
     copy.from.ops->reader_close(m->kv, reader);
     kv_memory_free(m->kv);
     m->kv = copy.to.engine;
-    m->damaged = true;
+    m->is_disk_corrupt = true;
     world_log(w, "%s loses its store", m->name);
-    flipped_byte_await_repair(m);
+    flipped_byte_track_repair(m);
 }

@@ -3,7 +3,7 @@
  * of RocksDB would. FAULT_LOST_STORE destroys the whole store, but not the log. At the next
  * start, the simulator repairs the engine as src/host/engine/store_dir.c does.
  *
- * The plans have PLAN_ONE_VICTIM, and rule RP5 of flipped_byte.h applies. */
+ * The plans have PLAN_CORRUPT_ONE, and rule RP5 of flipped_byte.h applies. */
 #pragma once
 
 #include "sim/world/world.h"

@@ -10,36 +10,36 @@
 
 /* ---- losing the majority ---- */
 
-static uint32_t some_survivor(struct world *w)
+static uint32_t choose_survivor(struct world *w)
 {
-    const uint32_t from = (uint32_t)prng_below(&w->faults, DISASTER_MEMBERS);
+    const uint32_t from = (uint32_t)prng_below(&w->fault_prng, DISASTER_MEMBERS);
 
     for (uint32_t i = 0; i < DISASTER_MEMBERS; i++) {
         const uint32_t at = (from + i) % DISASTER_MEMBERS;
-        if (w->machines[at].process != NULL && w->machines[at].process->ready) return at;
+        if (w->machines[at].process != NULL && w->machines[at].process->is_ready) return at;
     }
     return from;
 }
 
-static void on_lost(void *ctx, uint64_t cut_mask, uint64_t unused)
+static void on_majority_lost(void *ctx, uint64_t cut_mask, uint64_t unused)
 {
     struct world *w = ctx;
 
     (void)unused;
-    /* Writes that are acknowledged until `lost_ns` may be lost in the recovery. Add a
+    /* Writes that are acknowledged until `loss_window_end_ns` may be lost in the recovery. Add a
      * second, because replies from the destroyed servers may still be in transit. */
-    w->lost_ns = w->time.now_ns + NS_PER_SEC;
+    w->loss_window_end_ns = w->time.now_ns + NS_PER_SEC;
     for (uint32_t i = 0; i < DISASTER_MEMBERS; i++) {
         struct machine *m = &w->machines[i];
         if (i == w->survivor) continue;
         if ((cut_mask >> i & 1) != 0) {
-            net_mend(&w->net, i, w->survivor);
-            net_mend(&w->net, w->survivor, i);
+            net_heal_link(&w->net, i, w->survivor);
+            net_heal_link(&w->net, w->survivor, i);
         }
-        m->away++;
-        m->removed = true;
-        m->started = m->wanted = false;
-        world_kill(w, i, true);
+        m->n_power_off_faults++;
+        m->is_removed = true;
+        m->was_started = m->should_restart = false;
+        world_kill_server(w, i, true);
     }
 }
 
@@ -47,62 +47,64 @@ static void on_lost(void *ctx, uint64_t cut_mask, uint64_t unused)
  * servers are lost. The survivor then lacks the last writes that the other servers
  * acknowledged. A third of the runs that change keyspaces instead cut only the survivor's
  * link to the meta leader, so that the survivor's shards are ahead of its metadata. */
-void disaster_begins(struct world *w, uint64_t number)
+void disaster_begin(struct world *w, uint64_t fault_index)
 {
     enum { BEFORE_RELAY_MS = 400 };
-    const bool cuts = prng_below(&w->faults, 2) != 0;
-    const uint64_t delay_ns = prng_range(&w->faults, 100 * NS_PER_MS, 4500 * NS_PER_MS);
-    const int leader = world_leader(w, (struct group_id){META_GROUP});
-    uint64_t wait_ns = cuts ? delay_ns : 0;
+    const bool should_partition = prng_below(&w->fault_prng, 2) != 0;
+    const uint64_t delay_ns = prng_range(&w->fault_prng, 100 * NS_PER_MS, 4500 * NS_PER_MS);
+    const int leader = world_find_leader(w, (struct group_id){META_GROUP});
+    uint64_t wait_ns = should_partition ? delay_ns : 0;
 
-    /* Writes that are acknowledged from `cut_ns` on may be lost in the recovery. Include
-     * the last 6 s, because an earlier fault may already have partitioned the server that
+    /* Writes that are acknowledged from `loss_window_start_ns` on may be lost in the recovery.
+     * Include the last 6 s, because an earlier fault may already have partitioned the server that
      * will survive. */
-    w->cut_ns = w->time.now_ns > 6 * NS_PER_SEC ? w->time.now_ns - 6 * NS_PER_SEC : 0;
-    w->survivor = some_survivor(w);
-    w->old_returning = (uint32_t)w->schedule.faults[number].n;
-    uint64_t cut_mask = cuts ? (1u << DISASTER_MEMBERS) - 1 : 0;
-    const bool changes_metadata = plan_reshards(w->plan) || (w->plan->traits & PLAN_KEYSPACES) != 0;
+    w->loss_window_start_ns = w->time.now_ns > 6 * NS_PER_SEC ? w->time.now_ns - 6 * NS_PER_SEC : 0;
+    w->survivor = choose_survivor(w);
+    w->n_old_disks_returning = (uint32_t)w->schedule.faults[fault_index].param;
+    uint64_t cut_mask = should_partition ? (1u << DISASTER_MEMBERS) - 1 : 0;
+    const bool changes_metadata = plan_has_resharding(w->plan) ||
+                                  (w->plan->traits & PLAN_KEYSPACES) != 0;
     if (changes_metadata && w->seed % 3 == 2 && leader >= 0) {
         cut_mask = UINT64_C(1) << leader;
         wait_ns = BEFORE_RELAY_MS * NS_PER_MS;
     }
     for (uint32_t i = 0; i < DISASTER_MEMBERS; i++) {
         if (i == w->survivor || (cut_mask >> i & 1) == 0) continue;
-        net_cut(&w->net, i, w->survivor);
-        net_cut(&w->net, w->survivor, i);
+        net_cut_link(&w->net, i, w->survivor);
+        net_cut_link(&w->net, w->survivor, i);
     }
-    timeline_at(&w->time, w->time.now_ns + wait_ns, on_lost, w, cut_mask, 0);
+    timeline_schedule(&w->time, w->time.now_ns + wait_ns, on_majority_lost, w, cut_mask, 0);
 }
 
 /* ---- recording the surviving data ---- */
 
-static bool may_be_told(const struct shard *s)
+static bool is_durable_non_leader(const struct shard *s)
 {
     const struct raft_info info = shard_raft_status(s);
     return info.role != RAFT_LEADER && info.durable.v == info.last.v;
 }
 
-static void note_shard(struct world *w, struct shard *s)
+static void record_surviving_values(struct world *w, struct shard *s)
 {
     struct store *store = shard_store(s);
-    struct key_position from = {0}, place;
+    struct key_position from = {0}, position;
     struct raft_entry e;
     struct bytes key;
     struct item item;
-    uint64_t keys = 0;
+    uint64_t n_keys = 0;
 
-    for (uint32_t skip = 0; store_next_key(store, from, skip, &place, &key, &item); keys++) {
-        if (item.value.at != NULL) buf_put(&w->survived, item.value.at, item.value.len);
-        if (item.value.at == NULL) store_read_value(store, key, 0, item.value.len, &w->survived);
-        buf_put_u8(&w->survived, 0);
-        skip = keys > 0 && place.v == from.v ? skip + 1 : 1;
-        from = place;
+    for (uint32_t skip = 0; store_next_key(store, from, skip, &position, &key, &item); n_keys++) {
+        if (item.value.at != NULL) buf_put(&w->surviving_values, item.value.at, item.value.len);
+        if (item.value.at == NULL)
+            store_read_value(store, key, 0, item.value.len, &w->surviving_values);
+        buf_put_u8(&w->surviving_values, 0);
+        skip = n_keys > 0 && position.v == from.v ? skip + 1 : 1;
+        from = position;
     }
     const struct raft_info info = shard_raft_status(s);
     for (uint64_t i = info.applied.v + 1; i <= info.durable.v; i++)
         if (raft_entry_at(shard_raft(s), (struct log_index){i}, &e))
-            buf_put(&w->survived, e.payload.at, e.payload.len);
+            buf_put(&w->surviving_values, e.payload.at, e.payload.len);
 }
 
 /* Returns whether the replica's log has the final entry, which deletes all keys after a
@@ -127,7 +129,7 @@ static bool has_final_entry(struct shard *s)
 }
 
 /* Returns the round of the cutover after which `source` deletes its keys, or 0. */
-static uint64_t cleanup_round(const struct meta *meta, struct shard *source)
+static uint64_t find_cleanup_round(const struct meta *meta, struct shard *source)
 {
     const struct bytes prefix = meta_reshard_adopted_prefix(meta);
     struct shard_closed_prefix closed;
@@ -142,10 +144,11 @@ static uint64_t cleanup_round(const struct meta *meta, struct shard *source)
 
 /* Iterates over the destinations that have received the keys which `source` deletes,
  * although the machine's metadata has no cutover. */
-static struct shard *next_destination(const struct machine *m, struct shard *source, uint32_t *at)
+static struct shard *next_uncommitted_destination(const struct machine *m, struct shard *source,
+                                                  uint32_t *at)
 {
     const struct meta *meta = &m->process->server->meta;
-    const uint64_t round = cleanup_round(meta, source);
+    const uint64_t round = find_cleanup_round(meta, source);
     struct shard *s;
 
     while (round != 0 && (s = server_next_replica(m->process->server, at)) != NULL)
@@ -157,19 +160,19 @@ static struct shard *next_destination(const struct machine *m, struct shard *sou
 
 /* Records the destinations of the cutovers that the survivor's metadata lacks. Returns the
  * keyspace of such a cutover, or 0 if there is none. */
-static uint32_t note_missed_cutover(struct world *w, const struct machine *m)
+static uint32_t record_missed_cutover(struct world *w, const struct machine *m)
 {
     const struct meta *meta = &m->process->server->meta;
     uint32_t keyspace = 0;
 
     for (uint32_t i = 0; i < meta->n_shards; i++) {
         const struct meta_shard *record = meta->shards[i];
-        struct shard *s = world_replica(m, record->group);
+        struct shard *s = machine_find_replica(m, record->group);
         if (s == NULL || meta_reshard_is_staged(meta, record) || !has_final_entry(s)) continue;
         world_log(w, "     %s lacks the cutover of group %u", m->name, record->group.v);
         struct shard *destination;
-        for (uint32_t at = 0; (destination = next_destination(m, s, &at)) != NULL;)
-            note_shard(w, destination);
+        for (uint32_t at = 0; (destination = next_uncommitted_destination(m, s, &at)) != NULL;)
+            record_surviving_values(w, destination);
         keyspace = record->keyspace;
     }
     return keyspace;
@@ -178,31 +181,31 @@ static uint32_t note_missed_cutover(struct world *w, const struct machine *m)
 /* Records the data that the recovery must keep. That excludes dropped shards, and the
  * destinations of a resharding that has not cut over. If the survivor lacks a replica,
  * `sennit recover` reports that the whole shard is lost, including its old writes. */
-static bool note_survived(struct world *w, const struct machine *m)
+static bool try_record_surviving_data(struct world *w, const struct machine *m)
 {
     const struct meta *meta = &m->process->server->meta;
     struct shard *s;
 
     for (uint32_t i = 0; (s = server_next_replica(m->process->server, &i)) != NULL;)
-        if (!may_be_told(s)) return false;
-    const uint32_t moved = note_missed_cutover(w, m);
+        if (!is_durable_non_leader(s)) return false;
+    const uint32_t moved_keyspace = record_missed_cutover(w, m);
     for (uint32_t i = 0; i < meta->n_shards; i++) {
         const struct meta_shard *record = meta->shards[i];
         if (record->group.v == META_GROUP || meta_reshard_is_staged(meta, record)) continue;
-        s = world_replica(m, record->group);
-        if (s != NULL && shard_raft_status(s).last.v > 0 && record->keyspace != moved)
-            note_shard(w, s);
+        s = machine_find_replica(m, record->group);
+        if (s != NULL && shard_raft_status(s).last.v > 0 && record->keyspace != moved_keyspace)
+            record_surviving_values(w, s);
         else
-            w->cut_ns = 0;
+            w->loss_window_start_ns = 0;
     }
     return true;
 }
 
-bool disaster_lost(struct world *w, struct bytes value, uint64_t answered_ns)
+bool disaster_may_lose_write(struct world *w, struct bytes value, uint64_t acked_ns)
 {
-    const struct bytes all = buf_bytes(&w->survived);
+    const struct bytes all = buf_bytes(&w->surviving_values);
 
-    if (answered_ns > w->lost_ns || answered_ns < w->cut_ns) return false;
+    if (acked_ns > w->loss_window_end_ns || acked_ns < w->loss_window_start_ns) return false;
     for (size_t i = 0; value.len > 0 && i + value.len <= all.len; i++)
         if (memcmp(all.at + i, value.at, value.len) == 0) return false;
     w->report.marks[MARK_gone]++;
@@ -211,110 +214,111 @@ bool disaster_lost(struct world *w, struct bytes value, uint64_t answered_ns)
 
 /* ---- sennit recover ---- */
 
-static void on_again(void *ctx, uint64_t machine, uint64_t unused)
+static void on_restart_survivor(void *ctx, uint64_t machine, uint64_t unused)
 {
     struct world *w = ctx;
     struct machine *m = &w->machines[machine];
 
     (void)unused;
     if (m->process != NULL) return;
-    m->power = true;
-    world_start(w, m->index);
+    m->has_power = true;
+    world_start_server(w, m->index);
 }
 
-static void on_interrupted(void *ctx, uint64_t machine, uint64_t power)
+static void on_interrupt_recovery(void *ctx, uint64_t machine, uint64_t cuts_power)
 {
     struct world *w = ctx;
     struct machine *m = &w->machines[machine];
 
-    if (!m->recovering || m->process == NULL) return;
+    if (!m->runs_recover || m->process == NULL) return;
     w->report.marks[MARK_interrupted]++;
-    world_kill(w, m->index, power != 0);
-    timeline_at(&w->time, w->time.now_ns + NS_PER_SEC, on_again, w, machine, 0);
+    world_kill_server(w, m->index, cuts_power != 0);
+    timeline_schedule(&w->time, w->time.now_ns + NS_PER_SEC, on_restart_survivor, w, machine, 0);
 }
 
-static void on_recovery(void *ctx, uint64_t unused, uint64_t unused_too)
+static void on_retry_recovery(void *ctx, uint64_t unused, uint64_t unused_too)
 {
     (void)unused;
     (void)unused_too;
-    disaster_recovers(ctx);
+    disaster_start_recovery(ctx);
 }
 
-void disaster_recovers(struct world *w)
+void disaster_start_recovery(struct world *w)
 {
     struct machine *m = &w->machines[w->survivor];
 
-    if (m->process == NULL || !m->process->ready || !note_survived(w, m)) {
-        timeline_at(&w->time, w->time.now_ns + 200 * NS_PER_MS, on_recovery, w, 0, 0);
+    if (m->process == NULL || !m->process->is_ready || !try_record_surviving_data(w, m)) {
+        timeline_schedule(&w->time, w->time.now_ns + 200 * NS_PER_MS, on_retry_recovery, w, 0, 0);
         return;
     }
-    checks_recovery_begins(w, m->index);
-    world_kill(w, m->index, false);
-    m->recovering = true;
-    world_start(w, m->index);
-    if (prng_chance(&w->faults, 600))
-        timeline_at(&w->time, w->time.now_ns + prng_below(&w->faults, 60 * NS_PER_MS),
-                    on_interrupted, w, m->index, prng_below(&w->faults, 2));
+    checks_on_recovery_start(w, m->index);
+    world_kill_server(w, m->index, false);
+    m->runs_recover = true;
+    world_start_server(w, m->index);
+    if (prng_chance(&w->fault_prng, 600))
+        timeline_schedule(&w->time, w->time.now_ns + prng_below(&w->fault_prng, 60 * NS_PER_MS),
+                          on_interrupt_recovery, w, m->index, prng_below(&w->fault_prng, 2));
 }
 
 /* ---- after the recovery ---- */
 
-static void on_new_machine(void *ctx, uint64_t machine, uint64_t unused)
+static void on_start_empty_machine(void *ctx, uint64_t machine, uint64_t unused)
 {
     struct world *w = ctx;
     struct machine *m = &w->machines[machine];
 
     (void)unused;
-    if (m->started) return;
-    if (m->away > 0) world_wipe(w, m->index);
-    m->away = 0;
-    m->removed = false;
-    m->power = true;
-    world_start(w, m->index);
+    if (m->was_started) return;
+    if (m->n_power_off_faults > 0) world_wipe_disk(w, m->index);
+    m->n_power_off_faults = 0;
+    m->is_removed = false;
+    m->has_power = true;
+    world_start_server(w, m->index);
 }
 
 /* Restarts one of the lost machines with its disk from before `sennit recover`. The
  * restart is postponed until the recovered server is running. Otherwise the old servers
  * could form a majority and continue the old cluster, without learning of the
  * recovery. */
-static void on_old_machine(void *ctx, uint64_t machine, uint64_t unused)
+static void on_restart_lost_machine(void *ctx, uint64_t machine, uint64_t unused)
 {
     struct world *w = ctx;
     struct machine *m = &w->machines[machine];
-    const struct process *there = w->machines[w->survivor].process;
+    const struct process *survivor = w->machines[w->survivor].process;
 
     (void)unused;
-    if (there == NULL || !there->ready) {
-        timeline_at(&w->time, w->time.now_ns + 200 * NS_PER_MS, on_old_machine, w, machine, 0);
+    if (survivor == NULL || !survivor->is_ready) {
+        timeline_schedule(&w->time, w->time.now_ns + 200 * NS_PER_MS, on_restart_lost_machine, w,
+                          machine, 0);
         return;
     }
-    m->away = 0;
-    m->outcast = m->power = true;
-    world_start(w, m->index);
+    m->n_power_off_faults = 0;
+    m->is_excluded = m->has_power = true;
+    world_start_server(w, m->index);
 }
 
-static void goes_on(struct world *w, struct machine *m)
+static void schedule_joins_after_recovery(struct world *w, struct machine *m)
 {
-    m->recovering = false;
+    m->runs_recover = false;
     w->recovered_ns = w->time.now_ns;
     w->report.marks[MARK_recovered]++;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        const uint64_t soon = w->time.now_ns + prng_below(&w->faults, 3 * NS_PER_SEC);
-        const bool old = i < DISASTER_MEMBERS && w->old_returning > 0;
+        const uint64_t start_ns = w->time.now_ns + prng_below(&w->fault_prng, 3 * NS_PER_SEC);
+        const bool has_old_disk = i < DISASTER_MEMBERS && w->n_old_disks_returning > 0;
         if (i == w->survivor) continue;
-        timeline_at(&w->time, old ? soon + 3 * NS_PER_SEC : soon,
-                    old ? on_old_machine : on_new_machine, w, i, 0);
-        if (old) w->old_returning--;
+        timeline_schedule(&w->time, has_old_disk ? start_ns + 3 * NS_PER_SEC : start_ns,
+                          has_old_disk ? on_restart_lost_machine : on_start_empty_machine, w, i, 0);
+        if (has_old_disk) w->n_old_disks_returning--;
     }
 }
 
-static void check_destinations_kept(struct machine *m)
+static void check_no_destination_dropped(struct machine *m)
 {
     struct shard *source;
 
     for (uint32_t i = 0; (source = server_next_replica(m->process->server, &i)) != NULL;) {
         uint32_t at = 0;
-        if (next_destination(m, source, &at) != NULL)
+        if (next_uncommitted_destination(m, source, &at) != NULL)
             world_fail(m->world, "sennit recover drops the only copy of the keys of group %u",
                        shard_group(source).v);
     }
@@ -327,10 +331,10 @@ static void check_closed_prefixes(struct machine *m)
     struct shard *s;
 
     for (uint32_t i = 0; (s = server_next_replica(server, &i)) != NULL;) {
-        struct key_position place = {0};
+        struct key_position position = {0};
         struct shard_closed_prefix closed;
         struct bytes name;
-        for (uint32_t skip = 0; shard_next_closed_prefix(s, &place, &skip, &name, &closed);)
+        for (uint32_t skip = 0; shard_next_closed_prefix(s, &position, &skip, &name, &closed);)
             if (closed.keyspace >= server->meta.cluster.next_keyspace_id)
                 world_fail(m->world, "after sennit recover, the prefix '%.*s' stays closed",
                            (int)name.len, (const char *)name.at);
@@ -340,36 +344,36 @@ static void check_closed_prefixes(struct machine *m)
 /* Handles the exit of `sennit recover` by removing the WAL files, oldest first. In
  * production src/host performs this last step, so the simulator has to imitate it.
  * Sometimes the removal is interrupted, and `sennit recover` runs again. */
-static void recovery_ended(struct machine *m, int code, const char *why)
+static void handle_recovery_exit(struct machine *m, int code, const char *reason)
 {
     static struct wal_file files[DISK_FILES_MAX];
     struct world *w = m->world;
-    const uint32_t n = disk_list(&m->disk, files, DISK_FILES_MAX);
-    const bool whole = prng_chance(&w->faults, 700);
-    const uint32_t upto = whole ? n : (uint32_t)prng_below(&w->faults, n + 1);
+    const uint32_t n = disk_list_files(&m->disk, files, DISK_FILES_MAX);
+    const bool removes_all = prng_chance(&w->fault_prng, 700);
+    const uint32_t n_to_remove = removes_all ? n : (uint32_t)prng_below(&w->fault_prng, n + 1);
 
-    if (code != 0) world_fail(w, "recovery of %s exited with code %d: %s", m->name, code, why);
-    check_destinations_kept(m);
+    if (code != 0) world_fail(w, "recovery of %s exited with code %d: %s", m->name, code, reason);
+    check_no_destination_dropped(m);
     check_closed_prefixes(m);
-    world_kill(w, m->index, false);
-    for (uint32_t i = 0; i < upto; i++)
+    world_kill_server(w, m->index, false);
+    for (uint32_t i = 0; i < n_to_remove; i++)
         (void)disk_remove(&m->disk, files[i].file);
-    if (upto == n) {
-        disk_sync_folder(&m->disk);
-        goes_on(w, m);
+    if (n_to_remove == n) {
+        disk_sync_directory(&m->disk);
+        schedule_joins_after_recovery(w, m);
     }
-    timeline_at(&w->time, w->time.now_ns + NS_PER_SEC, on_again, w, m->index, 0);
+    timeline_schedule(&w->time, w->time.now_ns + NS_PER_SEC, on_restart_survivor, w, m->index, 0);
 }
 
-bool disaster_exit(struct machine *m, int code, const char *why)
+bool disaster_handle_exit(struct machine *m, int code, const char *reason)
 {
-    if (m->recovering) {
-        recovery_ended(m, code, why);
+    if (m->runs_recover) {
+        handle_recovery_exit(m, code, reason);
         return true;
     }
-    if (!m->outcast || strstr(why, "recovered without this server") == NULL) return false;
+    if (!m->is_excluded || strstr(reason, "recovered without this server") == NULL) return false;
     m->world->report.marks[MARK_outcasts]++;
-    m->started = m->wanted = false;
-    world_kill(m->world, m->index, false);
+    m->was_started = m->should_restart = false;
+    world_kill_server(m->world, m->index, false);
     return true;
 }

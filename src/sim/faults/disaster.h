@@ -19,15 +19,15 @@ enum {
 };
 
 /* Chooses the one machine that survives, and schedules the permanent loss of the other
- * machines. `number` is the fault's index in the fault schedule. */
-void disaster_begins(struct world *w, uint64_t number);
+ * machines. `fault_index` is the fault's index in the fault schedule. */
+void disaster_begin(struct world *w, uint64_t fault_index);
 /* Starts `sennit recover` on the surviving machine. The start is postponed until the
  * simulator can record which values that machine holds. */
-void disaster_recovers(struct world *w);
+void disaster_start_recovery(struct world *w);
 /* Handles the exit of a server process if the recovery explains the exit, and returns
  * true in that case. Either `sennit recover` has finished, or an old server has learned
  * that the cluster was recovered without that server. */
-bool disaster_exit(struct machine *m, int code, const char *why);
+bool disaster_handle_exit(struct machine *m, int code, const char *reason);
 /* Returns whether `value` was acknowledged just before the majority was lost and never
  * reached the survivor. The operator accepts such a loss by running `sennit recover`. */
-bool disaster_lost(struct world *w, struct bytes value, uint64_t answered_ns);
+bool disaster_may_lose_write(struct world *w, struct bytes value, uint64_t acked_ns);

@@ -13,14 +13,14 @@
 
 #include "wal/wal.h"
 
-enum errno_place {
-    /* The values from PLACE_LOG up to PLACE_ENGINE stand for WAL operations. Each kind of
+enum write_site {
+    /* The values from WRITE_SITE_WAL up to WRITE_SITE_ENGINE stand for WAL operations. Each kind of
      * WAL operation has two values, for foreground and background execution. See
-     * errnos_place(). */
-    PLACE_LOG = 0,
-    PLACE_ENGINE = 2 * WAL_OP_KINDS,
-    PLACE_ROLLBACK,
-    PLACE_END,
+     * write_site_of_wal_op(). */
+    WRITE_SITE_WAL = 0,
+    WRITE_SITE_ENGINE = 2 * WAL_OP_KINDS,
+    WRITE_SITE_ROLLBACK,
+    WRITE_SITE_COUNT,
 };
 
 struct machine;
@@ -28,15 +28,15 @@ struct fault;
 
 /* Makes one kind of disk write on the machine fail with one errno. The seed and the fault
  * `f` determine the kind of write and the errno. */
-void errnos_begin(struct machine *m, const struct fault *f);
-/* Ends the failure that errnos_begin() started for this fault. */
-void errnos_end(struct machine *m, const struct fault *f);
-/* Returns the enum errno_place value (kind of write) for a WAL operation. */
-enum errno_place errnos_place(const struct wal_op *op);
-/* Returns the errno with which a write of kind `place` fails on the machine, or 0 if the
+void errno_fault_begin(struct machine *m, const struct fault *f);
+/* Ends the failure that errno_fault_begin() started for this fault. */
+void errno_fault_end(struct machine *m, const struct fault *f);
+/* Returns the enum write_site value (kind of write) for a WAL operation. */
+enum write_site write_site_of_wal_op(const struct wal_op *op);
+/* Returns the errno with which a write of kind `site` fails on the machine, or 0 if the
  * write succeeds. Fails the run if the server keeps writing long after a permanent
  * error. */
-int errnos_at(struct machine *m, enum errno_place place);
-/* Returns whether the server is expected to exit after a write of kind `place` fails with
+int errno_fault_for_write(struct machine *m, enum write_site site);
+/* Returns whether the server is expected to exit after a write of kind `site` fails with
  * `error`. */
-bool errnos_ends_server(const struct machine *m, enum errno_place place, int error);
+bool errno_fault_is_fatal(const struct machine *m, enum write_site site, int error);

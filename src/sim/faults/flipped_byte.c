@@ -11,34 +11,35 @@
 #include "sim/workloads/workload.h"
 #include "store/disk/record.h"
 
-enum { LOOK_MS = 100 };
+enum { POLL_INTERVAL_MS = 100 };
 
-struct census {
-    uint32_t valid, changed;
-    struct engine_key chosen; /* The key of the valid record with the requested number. */
+struct record_counts {
+    uint32_t n_valid, n_corrupt;
+    struct engine_key wanted_key; /* The key of the valid record with the requested number. */
 };
 
 bool flipped_byte_is_planned(const struct plan *plan)
 {
     for (uint32_t i = 0; i < PLAN_FAULTS_MAX; i++)
-        if (plan->faults[i].kind == FAULT_FLIP_STORED ||
+        if (plan->faults[i].kind == FAULT_CORRUPT_RECORD ||
             plan->faults[i].kind == FAULT_CORRUPT_FILE || plan->faults[i].kind == FAULT_LOST_STORE)
             return true;
     return false;
 }
 
-bool flipped_byte_explains(const struct world *w, struct bytes text)
+bool flipped_byte_explains_backup_error(const struct world *w, struct bytes text)
 {
-    return flipped_byte_is_planned(w->plan) && (reply_begins(text, "TRYAGAIN a stored record") ||
-                                                reply_begins(text, "CORRUPT a stored record"));
+    return flipped_byte_is_planned(w->plan) &&
+           (reply_starts_with(text, "TRYAGAIN a stored record") ||
+            reply_starts_with(text, "CORRUPT a stored record"));
 }
 
 /* Counts the records that hold the data of the machine's shards. */
-static struct census count_records(const struct machine *m, uint64_t wanted)
+static struct record_counts count_records(const struct machine *m, uint64_t wanted_index)
 {
     const struct kv kv = kv_memory_as_kv(m->kv);
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
-    struct census c = {0};
+    struct record_counts c = {0};
     struct bytes key, value;
 
     for (bool more = kv.ops->seek(reader, BYTES_OF("D"), &key, &value); more;
@@ -46,9 +47,9 @@ static struct census count_records(const struct machine *m, uint64_t wanted)
         const enum kv_check_result result = kv.ops->last_check(reader);
         if (key.at[0] != 'D' && key.at[0] != 'P' && key.at[0] != 'T') continue;
         if (result != KV_VALID)
-            c.changed += result != KV_UNCHECKED;
-        else if (c.valid++ == wanted)
-            engine_key_set(&c.chosen, key);
+            c.n_corrupt += result != KV_UNCHECKED;
+        else if (c.n_valid++ == wanted_index)
+            engine_key_set(&c.wanted_key, key);
     }
     kv.ops->reader_close(kv.engine, reader);
     return c;
@@ -58,14 +59,14 @@ static bool is_repaired(const struct machine *m)
 {
     struct shard *s;
 
-    if (m->process == NULL || !m->process->ready || kv_memory_has_corrupt_range(m->kv))
+    if (m->process == NULL || !m->process->is_ready || kv_memory_has_corrupt_range(m->kv))
         return false;
     for (uint32_t at = 0; (s = server_next_replica(m->process->server, &at)) != NULL;)
         if (shard_is_corrupt(s)) return false;
-    return count_records(m, 0).changed == 0;
+    return count_records(m, 0).n_corrupt == 0;
 }
 
-static void on_look(void *ctx, uint64_t unused, uint64_t unused_too)
+static void on_repair_poll_timer(void *ctx, uint64_t unused, uint64_t unused_too)
 {
     struct machine *m = ctx;
     struct timeline *time = &m->world->time;
@@ -74,39 +75,40 @@ static void on_look(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)unused_too;
     m->has_flipped_byte = !is_repaired(m);
     if (m->has_flipped_byte)
-        timeline_at(time, time->now_ns + LOOK_MS * NS_PER_MS, on_look, m, 0, 0);
+        timeline_schedule(time, time->now_ns + POLL_INTERVAL_MS * NS_PER_MS, on_repair_poll_timer,
+                          m, 0, 0);
 }
 
-void flipped_byte_await_repair(struct machine *m)
+void flipped_byte_track_repair(struct machine *m)
 {
     m->world->report.marks[MARK_flips]++;
-    if (!m->has_flipped_byte) on_look(m, 0, 0);
+    if (!m->has_flipped_byte) on_repair_poll_timer(m, 0, 0);
 }
 
 void flipped_byte_inject(struct world *w, struct machine *m, uint32_t n)
 {
-    for (uint32_t valid = count_records(m, 0).valid; n > 0 && valid > 0; n--, valid--) {
-        const struct census c = count_records(m, prng_below(&w->faults, valid));
+    for (uint32_t n_valid = count_records(m, 0).n_valid; n > 0 && n_valid > 0; n--, n_valid--) {
+        const struct record_counts c = count_records(m, prng_below(&w->fault_prng, n_valid));
         size_t len;
-        uint8_t *stored = kv_memory_raw_record(m->kv, engine_key_bytes(&c.chosen), &len);
+        uint8_t *stored = kv_memory_raw_record(m->kv, engine_key_bytes(&c.wanted_key), &len);
 
         check(stored != NULL);
-        const size_t at = prng_below(&w->faults, len);
-        stored[at] ^= (uint8_t)prng_range(&w->faults, 1, UINT8_MAX);
+        const size_t at = prng_below(&w->fault_prng, len);
+        stored[at] ^= (uint8_t)prng_range(&w->fault_prng, 1, UINT8_MAX);
         w->report.marks[MARK_flips]++;
         world_log(w, "%s: byte %zu of a '%c' record of %zu bytes changes", m->name, at,
-                  c.chosen.at[0], len);
+                  c.wanted_key.at[0], len);
     }
-    if (!m->has_flipped_byte) on_look(m, 0, 0);
+    if (!m->has_flipped_byte) on_repair_poll_timer(m, 0, 0);
 }
 
 /* Returns whether the replica `s` has writes that each other replica lacks. */
-static bool has_sole_copy(struct world *w, const struct shard *s)
+static bool has_unreplicated_writes(struct world *w, const struct shard *s)
 {
     const struct version_vector *own = causal_durable_vector(s->site->causal);
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        const struct shard *other = world_replica(&w->machines[i], shard_group(s));
+        const struct shard *other = machine_find_replica(&w->machines[i], shard_group(s));
         if (other != NULL && other != s &&
             version_vector_covers(causal_logged_vector(other->site->causal), own))
             return false;
@@ -114,23 +116,23 @@ static bool has_sole_copy(struct world *w, const struct shard *s)
     return true;
 }
 
-static bool reports_stranded(struct world *w, const struct machine *m)
+static bool reports_stranded_replica(struct world *w, const struct machine *m)
 {
-    const struct shard *s = world_replica(m, world_first_group(w));
+    const struct shard *s = machine_find_replica(m, world_group_under_test(w));
     const char *problem = s == NULL ? NULL : shard_describe_problem(s);
 
     if (problem == NULL || strstr(problem, INTEGRITY_STRANDED) == NULL) return false;
-    if (!has_sole_copy(w, s))
+    if (!has_unreplicated_writes(w, s))
         world_fail(w, "%s reports writes that no other replica has, but has none (RP5)", m->name);
     return true;
 }
 
-bool flipped_byte_replace_stranded(struct world *w)
+bool flipped_byte_replace_stranded_server(struct world *w)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        if (!reports_stranded(w, &w->machines[i])) continue;
+        if (!reports_stranded_replica(w, &w->machines[i])) continue;
         world_log(w, "the operator replaces %s, whose replica is stranded", w->machines[i].name);
-        lost_disk_replace(w, &w->machines[i]);
+        lost_disk_wipe_and_rejoin(w, &w->machines[i]);
         return true;
     }
     return false;
@@ -139,6 +141,6 @@ bool flipped_byte_replace_stranded(struct world *w)
 bool flipped_byte_all_repaired(struct world *w)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++)
-        if (w->machines[i].has_flipped_byte && !w->machines[i].removed) return false;
+        if (w->machines[i].has_flipped_byte && !w->machines[i].is_removed) return false;
     return true;
 }

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* FAULT_FLIP_STORED changes one byte of a record in a machine's storage engine. The record
+/* FAULT_CORRUPT_RECORD changes one byte of a record in a machine's storage engine. The record
  * is a key, a page, a piece, a system item or an expiry entry of any shard, including the
- * meta shard. The plans have PLAN_ONE_VICTIM, so a healthy replica always exists. Their
+ * meta shard. The plans have PLAN_CORRUPT_ONE, so a healthy replica always exists. Their
  * ordinary checkers find wrong replies, lost writes and replicas that differ.
  *
  *    RP5  Without any command from an operator, every changed record is found and
@@ -16,14 +16,14 @@
  * clients may get the error CORRUPT. */
 bool flipped_byte_is_planned(const struct plan *plan);
 /* Returns whether the error `text` of BACKUP reports a record that the plan may have changed. */
-bool flipped_byte_explains(const struct world *w, struct bytes text);
+bool flipped_byte_explains_backup_error(const struct world *w, struct bytes text);
 /* Marks the machine as corrupt until its replicas are repaired. */
-void flipped_byte_await_repair(struct machine *m);
+void flipped_byte_track_repair(struct machine *m);
 /* Changes one byte in each of `n` random records of the machine. */
 void flipped_byte_inject(struct world *w, struct machine *m, uint32_t n);
 /* Replaces the server that reports a stranded replica, and returns whether there is one.
  * Fails the run if another replica has all writes of that replica. Call this when the time for
  * automatic repairs is over. */
-bool flipped_byte_replace_stranded(struct world *w);
+bool flipped_byte_replace_stranded_server(struct world *w);
 /* Returns whether all changed records have been replaced (RP5). */
 bool flipped_byte_all_repaired(struct world *w);

@@ -3,8 +3,8 @@
 #include "sim/workloads/workload.h"
 
 #define BURST                                                                                      \
-    .machines = 3, .shards = 1, .net_us_low = 100, .net_us_high = 100, .sync_us_low = 100,         \
-    .sync_us_high = 2000, .workload = &workload_slow_link, .log_cache_bytes = 64 << 20,            \
+    .machines = 3, .shards = 1, .net_min_us = 100, .net_max_us = 100, .sync_min_us = 100,          \
+    .sync_max_us = 2000, .workload = &workload_slow_link, .log_cache_bytes = 64 << 20,             \
     .log_bytes_checkpoint = 1 << 20, .marks = {MARK_bulk_writes}, .n_marks = 1
 
 /* clang-format off */
@@ -44,9 +44,9 @@ static const struct plan plans[] = {
         .about = "backpressure does not hold back a burst on a fast link of 250 ms",
         .no_feed_reader = "the plan measures throughput",
         BURST, .faults_ms = 10000, .regions = "abc", .link = {.rtt_ms = 250},
-        .traits = PLAN_LONG_LOGS | PLAN_LARGE, .policies = {"MODE raft"},
+        .traits = PLAN_LONG_LOGS | PLAN_LARGE_VALUES, .policies = {"MODE raft"},
     },
 };
 /* clang-format on */
 
-const struct plan_table link_plans = PLAN_TABLE(plans);
+const struct plan_table slow_link_plans = PLAN_TABLE(plans);

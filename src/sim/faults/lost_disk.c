@@ -6,60 +6,62 @@
 #include "sim/faults/bootstrap.h"
 #include "sim/workloads/client.h"
 
-enum { LOOK_MS = 200 };
+enum { POLL_INTERVAL_MS = 200 };
 
-static void on_look(void *ctx, uint64_t number, uint64_t unused);
+static void on_lost_disk_poll_timer(void *ctx, uint64_t fault_index, uint64_t unused);
 
-static void look_later(struct world *w, uint64_t number)
+static void schedule_lost_disk_poll(struct world *w, uint64_t fault_index)
 {
-    timeline_at(&w->time, w->time.now_ns + LOOK_MS * NS_PER_MS, on_look, w, number, 0);
+    timeline_schedule(&w->time, w->time.now_ns + POLL_INTERVAL_MS * NS_PER_MS,
+                      on_lost_disk_poll_timer, w, fault_index, 0);
 }
 
 /* ---- deciding whether a disk may be lost now ---- */
 
-static bool was_lost(const struct world *w, struct server_id id)
+static bool has_lost_disk(const struct world *w, struct server_id id)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++)
-        if (w->machines[i].lost_id.v == id.v) return true;
+        if (w->machines[i].lost_server_id.v == id.v) return true;
     return false;
 }
 
-static bool is_whole(struct world *w, struct group_id group)
+static bool raft_group_tolerates_loss(struct world *w, struct group_id group)
 {
-    const int leader = world_leader(w, group);
+    const int leader = world_find_leader(w, group);
 
     if (leader < 0) return false;
-    const struct raft_info info = shard_raft_status(world_replica(&w->machines[leader], group));
+    const struct raft_info info = shard_raft_status(
+        machine_find_replica(&w->machines[leader], group));
     if (!info.ready || info.joint || !info.config_committed) return false;
     for (uint32_t i = 0; i < info.config.n_voters; i++)
-        if (was_lost(w, info.config.voters[i])) return false;
+        if (has_lost_disk(w, info.config.voters[i])) return false;
     return info.config.n_voters >= 3;
 }
 
 /* Returns whether this MODE paxos shard has at least three members, none of which has
  * lost its disk, as far as this replica knows. */
-static bool is_agreed(const struct world *w, const struct shard *s)
+static bool paxos_shard_tolerates_loss(const struct world *w, const struct shard *s)
 {
     struct server_id ids[PAXOS_MEMBERS_MAX];
     const uint32_t n = shard_get_paxos_members(s, ids);
 
     for (uint32_t i = 0; i < n; i++)
-        if (was_lost(w, ids[i])) return false;
+        if (has_lost_disk(w, ids[i])) return false;
     return n >= 3;
 }
 
-static bool one_may_go(struct world *w)
+static bool can_lose_one_disk(struct world *w)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        const struct process *l = w->machines[i].process;
-        if (l == NULL || !l->ready) continue;
+        const struct process *process = w->machines[i].process;
+        if (process == NULL || !process->is_ready) continue;
         const struct shard *s;
-        for (uint32_t k = 0; (s = server_next_replica(l->server, &k)) != NULL;) {
-            if (shard_is_acceptor(s) && !is_agreed(w, s)) return false;
+        for (uint32_t k = 0; (s = server_next_replica(process->server, &k)) != NULL;) {
+            if (shard_is_acceptor(s) && !paxos_shard_tolerates_loss(w, s)) return false;
             /* Skip MODE multi shards, which need no majority. A lost disk there loses
              * only the writes that no other replica has. */
             if (shard_is_leaderless(s)) continue;
-            if (!is_whole(w, shard_group(s))) return false;
+            if (!raft_group_tolerates_loss(w, shard_group(s))) return false;
         }
     }
     return true;
@@ -67,63 +69,63 @@ static bool one_may_go(struct world *w)
 
 /* ---- restarting with an empty disk ---- */
 
-static void on_again(void *ctx, uint64_t number, uint64_t machine)
+static void on_restart_with_empty_disk(void *ctx, uint64_t fault_index, uint64_t machine)
 {
     struct world *w = ctx;
     struct machine *m = &w->machines[machine];
 
-    (void)number;
-    m->power = true;
-    if (m->process == NULL) world_start(w, m->index);
+    (void)fault_index;
+    m->has_power = true;
+    if (m->process == NULL) world_start_server(w, m->index);
 }
 
-/* ---- starting the lost disk on a spare machine (PLAN_FOUND) ---- */
+/* ---- starting the lost disk on a spare machine (PLAN_SPARE_MACHINE) ---- */
 
-uint32_t lost_disk_members(struct world *w)
+uint32_t lost_disk_reserve_spare(struct world *w)
 {
     const uint32_t n = w->plan->machines;
 
-    if ((w->plan->traits & PLAN_FOUND) == 0) return n;
+    if ((w->plan->traits & PLAN_SPARE_MACHINE) == 0) return n;
     /* Reserve the last machine as a spare. That machine stays off until the test starts
      * it with a disk that another machine has lost. */
-    w->machines[n - 1].removed = true;
+    w->machines[n - 1].is_removed = true;
     return n - 1;
 }
 
-static struct machine *finder(struct world *w)
+static struct machine *unused_spare_machine(struct world *w)
 {
     struct machine *m = &w->machines[w->plan->machines - 1];
 
-    return (w->plan->traits & PLAN_FOUND) != 0 && m->removed ? m : NULL;
+    return (w->plan->traits & PLAN_SPARE_MACHINE) != 0 && m->is_removed ? m : NULL;
 }
 
 /* Moves the disk of machine `from` to the spare machine `to`, and gives `to` the same
  * server name. This simulates a disk that was believed lost and is later started
  * again. */
-static void keep_old_disk(struct world *w, uint64_t number, struct machine *from,
-                          struct machine *to)
+static void move_disk_to_spare(struct world *w, uint64_t fault_index, struct machine *from,
+                               struct machine *to)
 {
     const struct disk disk = from->disk;
     struct kv_memory *kv = from->kv;
 
-    world_wipe(w, to->index);
+    world_wipe_disk(w, to->index);
     from->disk = to->disk;
     from->kv = to->kv;
     to->disk = disk;
     to->kv = kv;
     memcpy(to->name, from->name, sizeof to->name);
-    to->lost_number = number + 1;
+    to->lost_disk_fault = fault_index + 1;
 }
 
-static void on_found(void *ctx, uint64_t machine, uint64_t lost_number)
+static void on_start_old_disk_timer(void *ctx, uint64_t machine, uint64_t lost_disk_fault)
 {
     struct world *w = ctx;
     struct machine *m = &w->machines[machine];
 
-    if (w->calm || !m->removed || m->lost_number != lost_number) return;
-    m->removed = false;
-    m->removal_asked = m->power = true;
-    world_start(w, m->index);
+    if (w->is_quiet_period || !m->is_removed || m->lost_disk_fault != lost_disk_fault) return;
+    m->is_removed = false;
+    m->is_removal_requested = m->has_power = true;
+    world_start_server(w, m->index);
 }
 
 /* Makes a running member the machine that new servers contact, in place of `lost`. The
@@ -133,98 +135,104 @@ static void replace_founder(struct world *w, const struct machine *lost)
     w->founder = lost->index == 0;
     for (uint32_t i = w->plan->machines; i-- > 0;) {
         const struct machine *m = &w->machines[i];
-        if (m != lost && m->process != NULL && m->process->ready && !m->removal_asked)
+        if (m != lost && m->process != NULL && m->process->is_ready && !m->is_removal_requested)
             w->founder = i;
     }
 }
 
-static void give_up_server(struct world *w, struct machine *m)
+static void kill_and_mark_server_lost(struct world *w, struct machine *m)
 {
-    m->lost_id = server_get_id(m->process->server);
-    w->disks_lost++;
+    m->lost_server_id = server_get_id(m->process->server);
+    w->n_disks_lost++;
     w->report.marks[MARK_power_cuts]++;
-    world_kill(w, m->index, true);
-    if (w->founder == m->index || w->machines[w->founder].removal_asked) replace_founder(w, m);
+    world_kill_server(w, m->index, true);
+    if (w->founder == m->index || w->machines[w->founder].is_removal_requested)
+        replace_founder(w, m);
 }
 
-static void lose(struct world *w, uint64_t number, struct machine *m)
+static void lose_disk(struct world *w, uint64_t fault_index, struct machine *m)
 {
-    const struct fault *f = &w->schedule.faults[number];
+    const struct fault *f = &w->schedule.faults[fault_index];
 
-    give_up_server(w, m);
-    if (finder(w) != NULL) keep_old_disk(w, number, m, finder(w));
-    world_wipe(w, m->index);
-    timeline_at(&w->time, w->time.now_ns + f->lasts_ns, on_again, w, number, m->index);
+    kill_and_mark_server_lost(w, m);
+    if (unused_spare_machine(w) != NULL)
+        move_disk_to_spare(w, fault_index, m, unused_spare_machine(w));
+    world_wipe_disk(w, m->index);
+    timeline_schedule(&w->time, w->time.now_ns + f->duration_ns, on_restart_with_empty_disk, w,
+                      fault_index, m->index);
 }
 
-/* A timer callback that drives the lost-disk fault with this `number`. Waits until the
+/* A timer callback that drives the lost-disk fault with this `fault_index`. Waits until the
  * cluster can tolerate the loss of a disk, and then wipes the disk. Afterwards, sends
  * SERVER REPLACE from time to time until the restarted server is ready, unless the
  * servers have --replace-lost. */
-static void on_look(void *ctx, uint64_t number, uint64_t unused)
+static void on_lost_disk_poll_timer(void *ctx, uint64_t fault_index, uint64_t unused)
 {
     struct world *w = ctx;
-    struct fault *f = &w->schedule.faults[number];
+    struct fault *f = &w->schedule.faults[fault_index];
     struct machine *m = &w->machines[f->a];
-    const bool is_there = m->process != NULL && m->process->ready;
+    const bool is_ready = m->process != NULL && m->process->is_ready;
 
     (void)unused;
     if (f->b == 0) {
-        if (w->calm) return;
-        f->b = is_there && bootstrap_has_formed(w) && one_may_go(w);
-        if (f->b != 0) lose(w, number, m);
-    } else if (is_there) {
+        if (w->is_quiet_period) return;
+        f->b = is_ready && bootstrap_is_cluster_formed(w) && can_lose_one_disk(w);
+        if (f->b != 0) lose_disk(w, fault_index, m);
+    } else if (is_ready) {
         w->report.marks[MARK_renewed]++;
-        w->disks_lost--;
-        if (finder(w) != NULL && finder(w)->lost_number == number + 1)
-            timeline_at(&w->time, w->time.now_ns + prng_below(&w->faults, 2 * NS_PER_SEC), on_found,
-                        w, finder(w)->index, number + 1);
+        w->n_disks_lost--;
+        if (unused_spare_machine(w) != NULL &&
+            unused_spare_machine(w)->lost_disk_fault == fault_index + 1)
+            timeline_schedule(&w->time, w->time.now_ns + prng_below(&w->fault_prng, 2 * NS_PER_SEC),
+                              on_start_old_disk_timer, w, unused_spare_machine(w)->index,
+                              fault_index + 1);
         return;
-    } else if (w->bootstrap == NULL && prng_chance(&w->faults, 150)) {
-        clients_server(w, META_COMMAND_RENEW, f->a, 0);
+    } else if (w->bootstrap == NULL && prng_chance(&w->fault_prng, 150)) {
+        operator_queue_server_command(w, MEMBER_REJOIN, f->a, 0);
     }
-    look_later(w, number);
+    schedule_lost_disk_poll(w, fault_index);
 }
 
-void lost_disk_begin(struct world *w, uint64_t number)
+void lost_disk_begin(struct world *w, uint64_t fault_index)
 {
-    struct fault *f = &w->schedule.faults[number];
+    struct fault *f = &w->schedule.faults[fault_index];
 
-    if (f->a == MACHINE_LEADER) {
-        const int leader = world_leader(w, world_first_group(w));
+    if (f->a == TARGET_LEADER) {
+        const int leader = world_find_leader(w, world_group_under_test(w));
         f->a = leader < 0 ? 0 : (uint32_t)leader;
     }
-    if ((w->plan->traits & PLAN_FOUND) != 0) f->a %= w->plan->machines - 1;
-    /* This fault uses the field `b` as a flag, which on_look() sets once the disk is
-     * lost. */
+    if ((w->plan->traits & PLAN_SPARE_MACHINE) != 0) f->a %= w->plan->machines - 1;
+    /* This fault uses the field `b` as a flag, which on_lost_disk_poll_timer() sets once the disk
+     * is lost. */
     f->b = 0;
-    on_look(w, number, 0);
+    on_lost_disk_poll_timer(w, fault_index, 0);
 }
 
 /* Sends SERVER REPLACE every second until the machine's server is ready. */
-static void on_replace(void *ctx, uint64_t machine, uint64_t unused)
+static void on_server_replace_timer(void *ctx, uint64_t machine, uint64_t unused)
 {
     struct world *w = ctx;
     const struct process *process = w->machines[machine].process;
 
     (void)unused;
-    if (process != NULL && process->ready) {
-        w->disks_lost--;
+    if (process != NULL && process->is_ready) {
+        w->n_disks_lost--;
         return;
     }
-    clients_server(w, META_COMMAND_RENEW, (uint32_t)machine, 0);
-    timeline_at(&w->time, w->time.now_ns + NS_PER_SEC, on_replace, w, machine, 0);
+    operator_queue_server_command(w, MEMBER_REJOIN, (uint32_t)machine, 0);
+    timeline_schedule(&w->time, w->time.now_ns + NS_PER_SEC, on_server_replace_timer, w, machine,
+                      0);
 }
 
-void lost_disk_replace(struct world *w, struct machine *m)
+void lost_disk_wipe_and_rejoin(struct world *w, struct machine *m)
 {
-    give_up_server(w, m);
-    world_wipe(w, m->index);
-    on_again(w, 0, m->index);
-    on_replace(w, m->index, 0);
+    kill_and_mark_server_lost(w, m);
+    world_wipe_disk(w, m->index);
+    on_restart_with_empty_disk(w, 0, m->index);
+    on_server_replace_timer(w, m->index, 0);
 }
 
-bool lost_disk_all_back(struct world *w)
+bool lost_disk_all_rejoined(struct world *w)
 {
-    return w->disks_lost == 0;
+    return w->n_disks_lost == 0;
 }

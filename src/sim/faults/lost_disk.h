@@ -6,7 +6,7 @@
  * operator sends SERVER REPLACE, before or after the restart, and then becomes a member
  * again.
  *
- * With PLAN_FOUND, the old disk is started on a spare machine once the new server is a
+ * With PLAN_SPARE_MACHINE, the old disk is started on a spare machine once the new server is a
  * member. The old server may take part for as long as it is still a member too, and must
  * then exit.
  *
@@ -17,15 +17,15 @@
 
 #include "sim/world/world.h"
 
-/* Begins the fault with index `number` in the schedule. The disk is lost as soon as the
+/* Begins the fault with index `fault_index` in the schedule. The disk is lost as soon as the
  * cluster can tolerate that. */
-void lost_disk_begin(struct world *w, uint64_t number);
+void lost_disk_begin(struct world *w, uint64_t fault_index);
 /* Restarts the machine's running server with an empty disk and lets it rejoin, as an
  * operator would. */
-void lost_disk_replace(struct world *w, struct machine *m);
+void lost_disk_wipe_and_rejoin(struct world *w, struct machine *m);
 /* Returns whether every server that lost its disk is ready again. */
-bool lost_disk_all_back(struct world *w);
-/* Returns the number of machines that run a server from the start. With PLAN_FOUND, also
+bool lost_disk_all_rejoined(struct world *w);
+/* Returns the number of machines that run a server from the start. With PLAN_SPARE_MACHINE, also
  * reserves the last machine as a spare, which later starts a server from another
  * machine's lost disk. */
-uint32_t lost_disk_members(struct world *w);
+uint32_t lost_disk_reserve_spare(struct world *w);

@@ -3,7 +3,7 @@
 #include "sim/faults/plan.h"
 #include "sim/workloads/workload.h"
 
-#define LATENCIES .net_us_low = 100, .net_us_high = 1000, .sync_us_low = 100, .sync_us_high = 2000
+#define LATENCIES .net_min_us = 100, .net_max_us = 1000, .sync_min_us = 100, .sync_max_us = 2000
 #define CONTENDED .shards = 1, .marks = {MARK_overlapped}, .n_marks = 1, LATENCIES
 
 /* clang-format off */
@@ -32,7 +32,7 @@ static const struct plan plans[] = {
         .name = "paxos-stalls",
         .about = "the owner of a contended hash slot or its links stall, and it is preempted",
         .machines = 3, .faults_ms = 5000, .workload = &workload_paxos_stalls, CONTENDED,
-        .faults = {{FAULT_PAUSE, 3, 5, 120, 300, 0, 0}, {FAULT_CUT, 12, 18, 120, 300, 0, 0}},
+        .faults = {{FAULT_PAUSE, 3, 5, 120, 300, 0, 0}, {FAULT_PARTITION_ONEWAY, 12, 18, 120, 300, 0, 0}},
         .policies = {"MODE paxos"},
     },
     {
@@ -63,4 +63,4 @@ static const struct plan plans[] = {
     },
 };
 /* clang-format on */
-const struct plan_table paxos_plans = PLAN_TABLE(plans);
+const struct plan_table paxos_contention_plans = PLAN_TABLE(plans);

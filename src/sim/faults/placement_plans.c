@@ -5,8 +5,8 @@
 #include "sim/workloads/workload.h"
 
 #define COMMON                                                                                     \
-    .shards = 1, .workload = &workload_regions, .net_us_low = 100, .net_us_high = 6000,            \
-    .sync_us_low = 100, .sync_us_high = 5000
+    .shards = 1, .workload = &workload_regions, .net_min_us = 100, .net_max_us = 6000,             \
+    .sync_min_us = 100, .sync_max_us = 5000
 
 /* clang-format off */
 static const struct plan plans[] = {
@@ -15,9 +15,9 @@ static const struct plan plans[] = {
         .about = "REGIONS changes and servers are drained, under load and faults",
         .machines = 7, .regions = "aaabbcd", .faults_ms = 6000, COMMON,
         .faults = {
-            {FAULT_ALTER, 2, 5, 0, 0, 0, 4}, {FAULT_KILL, 0, 3, 50, 3000, 0, 0},
-            {FAULT_CUT_BOTH, 0, 2, 200, 3000, 0, 0},
-            {FAULT_SERVER, 0, 2, 0, 0, META_COMMAND_DRAIN, META_COMMAND_ACTIVATE},
+            {FAULT_ALTER_KEYSPACE, 2, 5, 0, 0, 0, 4}, {FAULT_KILL, 0, 3, 50, 3000, 0, 0},
+            {FAULT_PARTITION, 0, 2, 200, 3000, 0, 0},
+            {FAULT_MEMBERSHIP, 0, 2, 0, 0, MEMBER_DRAIN, MEMBER_ACTIVATE},
             {FAULT_REGION, 0, 2, 0, 0, REGION_FAILOVER, REGION_FAILOVER},
         },
         .marks = {MARK_answered, MARK_config_changes},
@@ -34,8 +34,8 @@ static const struct plan plans[] = {
         .machines = 6, .regions = "aaabbd", .faults_ms = 4000, .traits = PLAN_ANY_POLICY,
         COMMON,
         .faults = {
-            {FAULT_ALTER, 1, 4, 0, 0, 0, 2}, {FAULT_KILL, 0, 2, 50, 2000, 0, 0},
-            {FAULT_CUT_BOTH, 0, 1, 200, 2000, 0, 0},
+            {FAULT_ALTER_KEYSPACE, 1, 4, 0, 0, 0, 2}, {FAULT_KILL, 0, 2, 50, 2000, 0, 0},
+            {FAULT_PARTITION, 0, 1, 200, 2000, 0, 0},
         },
         .marks = {MARK_answered},
         .n_marks = 1,
@@ -46,10 +46,10 @@ static const struct plan plans[] = {
         .name = "region-multi",
         .about = "REGIONS of a MODE multi keyspace changes under load and faults",
         .machines = 5, .regions = "aabbd", .faults_ms = 4000,
-        .traits = PLAN_SITES | PLAN_ANY_POLICY, COMMON,
+        .traits = PLAN_MULTI | PLAN_ANY_POLICY, COMMON,
         .faults = {
-            {FAULT_ALTER, 1, 4, 0, 0, 0, 2}, {FAULT_KILL, 0, 2, 50, 2000, 0, 0},
-            {FAULT_CUT_BOTH, 0, 1, 200, 2000, 0, 0},
+            {FAULT_ALTER_KEYSPACE, 1, 4, 0, 0, 0, 2}, {FAULT_KILL, 0, 2, 50, 2000, 0, 0},
+            {FAULT_PARTITION, 0, 1, 200, 2000, 0, 0},
         },
         .marks = {MARK_answered},
         .n_marks = 1,
@@ -63,7 +63,7 @@ static const struct plan plans[] = {
         .machines = 6, .regions = "aaabcc", .faults_ms = 2000, .traits = PLAN_ANY_POLICY,
         COMMON,
         .faults = {
-            {FAULT_REGION, 1, 1, 11000, 12000, REGION_LOST, REGION_CUT},
+            {FAULT_REGION, 1, 1, 11000, 12000, REGION_LOST, REGION_PARTITION},
             {FAULT_KILL, 0, 1, 50, 3000, 0, 0},
         },
         .marks = {MARK_answered, MARK_elections},
@@ -78,7 +78,7 @@ static const struct plan plans[] = {
         .machines = 7, .regions = "aaabbbc", .faults_ms = 2000,
         .traits = PLAN_LOSSY | PLAN_ANY_POLICY | PLAN_LONG_LOGS, COMMON,
         .faults = {
-            {FAULT_REGION, 1, 1, 11000, 12000, REGION_LOST_FORCE, REGION_CUT_FORCE},
+            {FAULT_REGION, 1, 1, 11000, 12000, REGION_LOST_FORCE, REGION_PARTITION_FORCE},
             {FAULT_KILL, 0, 1, 50, 3000, 0, 0},
         },
         .marks = {MARK_answered, MARK_epochs, MARK_forced_loss},

@@ -16,11 +16,11 @@ extern const struct plan_table multi_plans;
 extern const struct plan_table txn_plans;
 extern const struct plan_table bootstrap_plans;
 extern const struct plan_table catch_up_plans;
-extern const struct plan_table paxos_plans;
+extern const struct plan_table paxos_contention_plans;
 extern const struct plan_table eviction_plans;
-extern const struct plan_table link_plans;
+extern const struct plan_table slow_link_plans;
 extern const struct plan_table placement_plans;
-extern const struct plan_table far_plans;
+extern const struct plan_table high_latency_plans;
 extern const struct plan_table region_plans;
 extern const struct plan_table repair_plans;
 extern const struct plan_table checksum_plans;
@@ -32,12 +32,13 @@ extern const struct plan_table feed_plans;
 extern const struct plan_table swarm_plans;
 
 static const struct plan_table *const tables[] = {
-    &raft_plans,      &storage_plans, &cluster_plans,     &primary_plans,   &collection_plans,
-    &client_plans,    &load_plans,    &paxos_fault_plans, &multi_plans,     &txn_plans,
-    &bootstrap_plans, &paxos_plans,   &link_plans,        &placement_plans, &region_plans,
-    &far_plans,       &repair_plans,  &checksum_plans,    &catch_up_plans,  &eviction_plans,
-    &mirror_plans,    &reshard_plans, &restore_plans,     &scale_plans,     &feed_plans,
-    &swarm_plans,
+    &raft_plans,       &storage_plans,   &cluster_plans,   &primary_plans,
+    &collection_plans, &client_plans,    &load_plans,      &paxos_fault_plans,
+    &multi_plans,      &txn_plans,       &bootstrap_plans, &paxos_contention_plans,
+    &slow_link_plans,  &placement_plans, &region_plans,    &high_latency_plans,
+    &repair_plans,     &checksum_plans,  &catch_up_plans,  &eviction_plans,
+    &mirror_plans,     &reshard_plans,   &restore_plans,   &scale_plans,
+    &feed_plans,       &swarm_plans,
 };
 
 uint32_t plan_count(void)
@@ -59,30 +60,31 @@ const struct plan *plan_at(uint32_t index)
     return &(*table)->plans[index];
 }
 
-const struct workload *plan_workload(const struct plan *plan, uint32_t index)
+const struct workload *plan_workload_at(const struct plan *plan, uint32_t index)
 {
     if (index == 0) return plan->workload;
-    return index <= PLAN_MORE_WORKLOADS_MAX ? plan->more_workloads[index - 1] : NULL;
+    return index <= PLAN_EXTRA_WORKLOADS_MAX ? plan->extra_workloads[index - 1] : NULL;
 }
 
 bool plan_reserves_keyspace(const struct plan *plan)
 {
     const struct workload *workload;
 
-    for (uint32_t i = 0; (workload = plan_workload(plan, i)) != NULL; i++)
-        if (workload->open_loop || workload->owns_keyspace) return true;
+    for (uint32_t i = 0; (workload = plan_workload_at(plan, i)) != NULL; i++)
+        if (workload->is_open_loop || workload->owns_keyspace) return true;
     return plan->collection_clients;
 }
 
 bool plan_has_feed_reader(const struct plan *plan, uint64_t seed)
 {
-    const uint64_t base = seed % DISTANT_SEEDS;
+    const uint64_t base = seed % DISTANT_SEEDS_FIRST;
 
     if (plan_is_scale(plan) || plan->no_feed_reader != NULL) return false;
-    return plan->feed_reader || (base >= FEED_SEEDS_FIRST && base < FEED_SEEDS_FIRST + FEED_SEEDS);
+    return plan->feed_reader ||
+           (base >= FEED_SEEDS_FIRST && base < FEED_SEEDS_FIRST + FEED_SEEDS_COUNT);
 }
 
-const struct plan *plan_named(const char *name)
+const struct plan *plan_find_by_name(const char *name)
 {
     for (uint32_t i = 0; i < plan_count(); i++)
         if (strcmp(plan_at(i)->name, name) == 0) return plan_at(i);

@@ -17,43 +17,43 @@ enum {
     PLAN_SCALE_MACHINES_MAX = 512, /* The limit for scale plans (scale/scale.h). */
     PLAN_LINKS_MAX = 3,
     PLAN_FAULTS_MAX = 16,
-    SCHEDULE_MAX = 160,
+    SCHEDULE_FAULTS_MAX = 160,
     PLAN_MARKS_MAX = 10,
     PLAN_POLICIES_MAX = 6,
-    PLAN_MORE_WORKLOADS_MAX = 3,
+    PLAN_EXTRA_WORKLOADS_MAX = 3,
 };
 /* A special machine index in struct fault. The fault then hits the machine that leads the
- * shard under test (world_first_group()) when the fault begins. */
-enum { MACHINE_LEADER = 100 };
+ * shard under test (world_group_under_test()) when the fault begins. */
+enum { TARGET_LEADER = 100 };
 
-/* The kinds of faults. `a`, `b`, `n` and `lasts_ns` are fields of struct fault. Unless
- * stated otherwise, a fault affects machine `a` and ends after `lasts_ns`. */
+/* The kinds of faults. `a`, `b`, `n` and `duration_ns` are fields of struct fault. Unless
+ * stated otherwise, a fault affects machine `a` and ends after `duration_ns`. */
 enum fault_kind {
     /* Kills the server process. If the fault's parameter n is 1, the fault is skipped
      * while the server from an earlier kill with n = 1 is still down or reconnecting. */
     FAULT_KILL = 1,
-    FAULT_POWER, /* Cuts the machine's power. */
-    FAULT_POWER_ALL,
+    FAULT_POWER_LOSS, /* Cuts the machine's power. */
+    FAULT_POWER_LOSS_ALL,
     /* Holds back traffic from the machines in mask `a` to those in mask `b`. */
-    FAULT_CUT,
+    FAULT_PARTITION_ONEWAY,
     /* Holds back traffic in both directions between the machines in bit masks `a` and
      * `b`. */
-    FAULT_CUT_BOTH,
-    FAULT_CUT_CLIENTS, /* Partitions the machine from all clients. */
+    FAULT_PARTITION,
+    FAULT_PARTITION_CLIENTS, /* Partitions the machine from all clients. */
     /* Partitions a leader from its followers only, and slows the leader's clock. */
-    FAULT_DEPOSE,
-    FAULT_BREAK,      /* Breaks every connection of the machine. */
-    FAULT_SLOW_LINKS, /* Makes the machine's links n times slower. */
-    FAULT_FRAMES,     /* Drops, duplicates and reorders Raft frames between servers. */
-    FAULT_DISK_SLOW,  /* Makes the disk n times slower. */
+    FAULT_STALE_LEADER,
+    FAULT_DISCONNECT,    /* Breaks every connection of the machine. */
+    FAULT_SLOW_LINKS,    /* Makes the machine's links n times slower. */
+    FAULT_LOSSY_NETWORK, /* Drops, duplicates and reorders Raft frames between servers. */
+    FAULT_DISK_SLOW,     /* Makes the disk n times slower. */
     FAULT_DISK_STALL,
     FAULT_DISK_FULL,
-    FAULT_ERRNO,      /* Makes one kind of disk write fail with an errno. See errnos.h. */
-    FAULT_SYNC_ERROR, /* Makes the machine's next WAL sync fail. */
-    FAULT_FLIP,       /* Flips n bits in the WAL and kills the process. */
-    FAULT_FLIP_LIVE,  /* Flips n bits in the WAL while the process keeps running. */
-    FAULT_CLOCK_RATE, /* Makes the monotonic clock drift by n parts per million. */
-    FAULT_WALL_JUMP,  /* Moves the wall clock by n milliseconds. */
+    FAULT_ERRNO,            /* Makes one kind of disk write fail with an errno. See errnos.h. */
+    FAULT_SYNC_ERROR,       /* Makes the machine's next WAL sync fail. */
+    FAULT_WAL_BITFLIP,      /* Flips n bits in the WAL and kills the process. */
+    FAULT_WAL_BITFLIP_LIVE, /* Flips n bits in the WAL while the process keeps running. */
+    FAULT_CLOCK_DRIFT,      /* Makes the monotonic clock drift by n parts per million. */
+    FAULT_CLOCK_JUMP,       /* Moves the wall clock by n milliseconds. */
     /* Pauses the server process. If the plan gives the fault's parameter n as 1, the
      * fault always hits the leader. */
     FAULT_PAUSE,
@@ -61,65 +61,65 @@ enum fault_kind {
     FAULT_FAILOVER, /* Transfers leadership to the machine. */
     /* Transfers leadership to the machine, and cuts all links from other servers to the
      * old leader as soon as the transfer begins. */
-    FAULT_DEAF_AT_FAILOVER,
+    FAULT_PARTITION_AT_FAILOVER,
     /* Sets the replica count (option REPLICAS) of the keyspaces to the fault's parameter
      * n. */
-    FAULT_REPLICAS,
+    FAULT_SET_REPLICAS,
     /* Sends KEYSPACE ALTER, to give the keyspace under test the options in
      * plan.policies[n]. */
-    FAULT_ALTER,
-    FAULT_START, /* Starts the machine for the first time. */
+    FAULT_ALTER_KEYSPACE,
+    FAULT_FIRST_START, /* Starts the machine for the first time. */
     /* Kills the next leader just after the election or, if n is 1, at the leader's first
      * commit. */
     FAULT_KILL_NEW_LEADER,
     /* Kills the coordinator of the next cross-shard transaction at a random step or, if n
      * is not 0, when a shard has prepared its part. */
-    FAULT_KILL_ASKED,
+    FAULT_KILL_COORDINATOR,
     /* Pauses the server that coordinates the next cross-shard transaction, at a random
      * step of two-phase commit. If the fault's parameter n is not 0, the fault instead
      * waits for the retry of an aborted transaction, which prepares one shard at a time.
      * The pause then begins after the first shard has prepared, and leadership is
      * transferred twice during the pause. */
-    FAULT_PAUSE_ASKED,
+    FAULT_PAUSE_COORDINATOR,
     /* Kills the next server that installs a snapshot, just after the installation. */
-    FAULT_KILL_INSTALLED,
+    FAULT_KILL_AFTER_SNAPSHOT,
     /* Kills the next server that has written part of a checkpoint. If n is 1, cuts the
      * power instead. */
-    FAULT_KILL_HALVED,
-    FAULT_SHORTEN, /* Kills the process and truncates a WAL file. */
-    FAULT_SPOIL,   /* Makes n sectors of the WAL unreadable and restarts the process. */
+    FAULT_KILL_IN_CHECKPOINT,
+    FAULT_WAL_TRUNCATE, /* Kills the process and truncates a WAL file. */
+    FAULT_BAD_SECTORS,  /* Makes n sectors of the WAL unreadable and restarts the process. */
     /* Makes n sectors of the WAL unreadable while the server process keeps running. */
-    FAULT_SPOIL_LIVE,
+    FAULT_BAD_SECTORS_LIVE,
     FAULT_ENGINE_ERROR, /* Makes the next commit of the storage engine fail. */
     FAULT_WRONG_SECRET, /* Restarts the server with the wrong cluster secret. */
     /* Partitions the machines in bit mask `a` from those in `b`, as soon as the next Raft
      * membership change enters joint consensus. */
-    FAULT_CUT_AT_JOINT,
+    FAULT_PARTITION_AT_JOINT,
     /* Sends a SERVER subcommand, such as DRAIN or REMOVE, for the server on machine `a`.
-     * The fault's parameter n is an enum server_meta_command. For SERVER REPLACE, `b` is
+     * The fault's parameter n is an enum member_command. For SERVER REPLACE, `b` is
      * the machine that replaces `a`. */
-    FAULT_SERVER,
+    FAULT_MEMBERSHIP,
     /* Upgrades the server. If n is 1, the server is downgraded when the fault ends. */
     FAULT_UPGRADE,
-    FAULT_AWAY, /* Turns the machine off for so long that the server may be replaced. */
+    FAULT_LONG_OUTAGE, /* Turns the machine off for so long that the server may be replaced. */
     /* Destroys all machines but one, and then runs `sennit recover` on the survivor. n of
      * the destroyed machines later return with their old disks. See disaster.h. */
     FAULT_DISASTER,
     /* Kills or partitions the leader, and sends FAILOVER FORCE during that outage. The
-     * fault's parameter n is an enum force_trouble, which selects the kind of outage. */
-    FAULT_FORCE,
-    FAULT_LOST, /* Loses the machine's disk. See lost_disk.h. */
+     * fault's parameter n is an enum leader_outage, which selects the kind of outage. */
+    FAULT_FORCE_FAILOVER,
+    FAULT_LOST_DISK, /* Loses the machine's disk. See lost_disk.h. */
     /* Saves an image of the last machine's disk and restores the image later. See
      * restored_disk.h. */
-    FAULT_COPY,
+    FAULT_RESTORED_DISK,
     /* Partitions the server from all others and sends SERVER REMOVE. */
-    FAULT_OUTCAST,
-    /* Runs servers with empty disks. The fault's parameter n is an enum empty_disk. */
+    FAULT_ISOLATE_AND_REMOVE,
+    /* Runs servers with empty disks. The fault's parameter n is an enum empty_disk_variant. */
     FAULT_EMPTY_DISK,
-    FAULT_REGION,       /* Hits the machine's whole region. See region_outage.h. */
-    FAULT_FLIP_STORED,  /* Changes a byte in n stored records. See flipped_byte.h. */
-    FAULT_CORRUPT_FILE, /* Makes a range of records unreadable. See corrupt_file.h. */
-    FAULT_LOST_STORE,   /* Destroys the storage engine, but not the log. */
+    FAULT_REGION,         /* Hits the machine's whole region. See region_outage.h. */
+    FAULT_CORRUPT_RECORD, /* Changes a byte in n stored records. See flipped_byte.h. */
+    FAULT_CORRUPT_FILE,   /* Makes a range of records unreadable. See corrupt_file.h. */
+    FAULT_LOST_STORE,     /* Destroys the storage engine, but not the log. */
     /* Waits until a resharding reaches the step `b` (enum reshard_step), and then performs
      * the action n (enum reshard_action). See reshard_faults.h. */
     FAULT_RESHARD,
@@ -128,14 +128,14 @@ enum fault_kind {
 
 /* The steps of a resharding, at which FAULT_RESHARD strikes. */
 enum reshard_step {
-    STEP_BEGIN = 0, /* The meta shard has committed a new attempt. */
-    STEP_COPY,      /* A destination has received its first batch. */
-    STEP_CAUGHT_UP, /* The meta shard has committed a new sealing round. */
-    STEP_SEALED,    /* A source has logged its seal. */
-    STEP_END_SENT,  /* A destination has logged an END. */
-    STEP_REPORTED,  /* The meta leader has logged the cutover. */
-    STEP_CUTOVER,   /* The cutover is committed. */
-    STEP_CLEANUP,   /* The old copies are being deleted. */
+    STEP_BEGIN = 0,      /* The meta shard has committed a new attempt. */
+    STEP_COPY,           /* A destination has received its first batch. */
+    STEP_CAUGHT_UP,      /* The meta shard has committed a new sealing round. */
+    STEP_SEALED,         /* A source has logged its seal. */
+    STEP_END_LOGGED,     /* A destination has logged an END. */
+    STEP_CUTOVER_LOGGED, /* The meta leader has logged the cutover. */
+    STEP_CUTOVER,        /* The cutover is committed. */
+    STEP_CLEANUP,        /* The old copies are being deleted. */
     STEP_COUNT,
 };
 
@@ -143,17 +143,17 @@ enum reshard_step {
  * or of the meta shard. */
 enum reshard_action {
     ACTION_KILL = 1,
-    ACTION_POWER,
-    ACTION_POWER_ALL,
-    ACTION_BREAK,
+    ACTION_POWER_LOSS,
+    ACTION_POWER_LOSS_ALL,
+    ACTION_DISCONNECT,
     ACTION_CUT_LINK, /* Holds back the victim's traffic to one other machine. */
     ACTION_ISOLATE,
     /* Isolates every machine except two with replicas of a source. In a cluster of five,
      * the source then has its majority, but the meta shard does not. */
     ACTION_NO_META_MAJORITY,
     ACTION_PAUSE,
-    ACTION_STALL,
-    ACTION_TRANSFER,
+    ACTION_DISK_STALL,
+    ACTION_FAILOVER,
     /* Holds back the traffic from a destination's leader to a source's leader, which then
      * resends batches. */
     ACTION_CUT_REPLIES,
@@ -161,7 +161,7 @@ enum reshard_action {
      * commit. */
     ACTION_CUT_FOLLOWERS,
     ACTION_DISK_FULL,
-    ACTION_FORCE,
+    ACTION_FORCE_FAILOVER,
     ACTION_DISASTER,
     ACTION_CANCEL,
     ACTION_FLUSH,
@@ -173,19 +173,19 @@ enum reshard_action {
 enum region_outage {
     REGION_FAILOVER = 1, /* No outage, but a planned failover to the region. */
     REGION_LOST,         /* The region's machines lose power. */
-    REGION_CUT,          /* The region is partitioned from the other regions. */
+    REGION_PARTITION,    /* The region is partitioned from the other regions. */
     REGION_LOST_FORCE,
-    REGION_CUT_FORCE,
+    REGION_PARTITION_FORCE,
 };
 
 /* The variants of FAULT_EMPTY_DISK. See bootstrap.h. */
-enum empty_disk {
+enum empty_disk_variant {
     /* The machine loses its disk, unless the cluster already serves clients. */
     EMPTY_BEFORE_FORMING = 1,
     /* All other machines run with empty disks, and get their disks back afterwards. */
     EMPTY_MAJORITY,
-    /* The spare machine (PLAN_FOUND) runs a server with the machine's name. */
-    EMPTY_TWIN,
+    /* The spare machine (PLAN_SPARE_MACHINE) runs a server with the machine's name. */
+    EMPTY_DUPLICATE_NAME,
 };
 
 /* How the cluster is created. */
@@ -193,75 +193,75 @@ enum plan_start {
     START_WITH_FOUNDER = 0, /* One server starts without --join, and the others join it. */
     START_INIT,             /* All servers have the same --join list and wait for SERVER INIT. */
     /* Like START_INIT, but the faults and the clients start before the cluster exists.
-     * FAULT_START starts all machines but the first. */
+     * FAULT_FIRST_START starts all machines but the first. */
     START_INIT_DURING_FAULTS,
 };
 
 /* The SERVER commands that the operator sends. RENEW is SERVER REPLACE for a server that
  * returns under the same name. */
-enum server_meta_command {
-    META_COMMAND_DRAIN = 1,
-    META_COMMAND_ACTIVATE,
-    META_COMMAND_REMOVE,
-    META_COMMAND_REPLACE,
-    META_COMMAND_RENEW
+enum member_command {
+    MEMBER_DRAIN = 1,
+    MEMBER_ACTIVATE,
+    MEMBER_REMOVE,
+    MEMBER_REPLACE,
+    MEMBER_REJOIN
 };
 
 /* The outage that makes the operator send FAILOVER FORCE for the plan's keyspace. The
  * outage hits the leader and, for the _TWO kinds, one more replica. */
-enum force_trouble {
-    TROUBLE_NONE = 0, /* No outage. */
-    TROUBLE_KILLED,
+enum leader_outage {
+    OUTAGE_NONE = 0, /* No outage. */
+    OUTAGE_KILL,
     /* The leader is partitioned from all other machines, but not from clients. */
-    TROUBLE_CUT,
+    OUTAGE_ISOLATE,
     /* The leader is partitioned only from the keyspace's other replicas. */
-    TROUBLE_PEERS,
-    TROUBLE_KILLED_TWO,
+    OUTAGE_CUT_FOLLOWERS,
+    OUTAGE_KILL_TWO,
     /* Two replicas are partitioned from the rest, but still reach each other. */
-    TROUBLE_CUT_TWO,
-    /* The leader is partitioned from all other machines, as in TROUBLE_CUT. When FAILOVER
+    OUTAGE_ISOLATE_TWO,
+    /* The leader is partitioned from all other machines, as in OUTAGE_ISOLATE. When FAILOVER
      * FORCE has elected a new leader, one replica moves to the old leader's side of the
      * partition before receiving the new leader's messages. */
-    TROUBLE_RETURNS,
+    OUTAGE_SWITCH_SIDES,
     /* There is no outage until FAILOVER FORCE makes another replica learn of the new
      * epoch (range of terms). At that moment, before the old leader learns of the epoch,
      * the old leader is partitioned from all machines and its connections are broken. */
-    TROUBLE_LATE,
+    OUTAGE_AT_NEW_EPOCH,
 };
 
 struct fault {
     enum fault_kind kind;
-    uint64_t at_ns; /* Start time, relative to the start of the fault phase. */
-    uint64_t lasts_ns;
+    uint64_t start_ns; /* Start time, relative to the start of the fault phase. */
+    uint64_t duration_ns;
     uint32_t a, b;
-    int64_t n;
+    int64_t param;
 };
 
 /* One kind of fault in a plan. The tables list these fields in order, without names: kind,
  * minimum and maximum count, minimum and maximum duration, and minimum and maximum n. */
 struct plan_fault {
     enum fault_kind kind;
-    uint32_t few, many; /* Minimum and maximum number of these faults in one run. */
-    uint32_t short_ms, long_ms;
-    int64_t low, high; /* Range from which the fault's parameter n is drawn. */
+    uint32_t count_min, count_max; /* Minimum and maximum number of these faults in one run. */
+    uint32_t duration_min_ms, duration_max_ms;
+    int64_t param_min, param_max; /* Range from which the fault's parameter n is drawn. */
 };
 
 enum plan_trait {
     /* Disk corruption hits only one machine, so a majority stays intact. */
-    PLAN_ONE_VICTIM = 1 << 0,
-    PLAN_SNAPSHOTS = 1 << 1, /* Logs are so short that followers need snapshots. */
-    PLAN_LARGE = 1 << 2,     /* Values are up to a few MB long. */
+    PLAN_CORRUPT_ONE = 1 << 0,
+    PLAN_SHORT_LOGS = 1 << 1,   /* Logs are so short that followers need snapshots. */
+    PLAN_LARGE_VALUES = 1 << 2, /* Values are up to a few MB long. */
     PLAN_TRANSACTIONS = 1 << 3,
-    PLAN_DEADLINES = 1 << 4,
+    PLAN_TTLS = 1 << 4,
     /* Adds a keyspace with READ lease. Clock drift stays within the lease's limit. */
     PLAN_LEASE = 1 << 5,
-    /* The cluster starts as one server, and FAULT_START adds the others. */
+    /* The cluster starts as one server, and FAULT_FIRST_START adds the others. */
     PLAN_START_ALONE = 1 << 6,
-    PLAN_WILD_CLOCKS = 1 << 7, /* Wall clocks start up to an hour off. */
+    PLAN_CLOCK_SKEW = 1 << 7, /* Wall clocks start up to an hour off. */
     /* Clients write values of about half the maximum size of a Raft append message. */
-    PLAN_MIDDLING = 1 << 8,
+    PLAN_MEDIUM_VALUES = 1 << 8,
     /* Power cuts hit only one machine, so a majority keeps all unsynced writes. */
-    PLAN_POWER_VICTIM = 1 << 9,
+    PLAN_POWER_LOSS_ONE = 1 << 9,
     /* A failover may lose acknowledged writes. The servers must then save each lost write
      * in their rollback/ directory. */
     PLAN_LOSSY = 1 << 10,
@@ -281,31 +281,31 @@ enum plan_trait {
     PLAN_LONG_LOGS = 1 << 17,
     /* The cluster automatically replaces a server that has been down for a few
      * seconds. */
-    PLAN_REPLACES = 1 << 18,
+    PLAN_AUTO_REPLACE = 1 << 18,
     /* Tests `sennit recover`. The cluster starts with three machines and loses two
      * permanently. See disaster.h. */
-    PLAN_RECOVERS = 1 << 19,
+    PLAN_DISASTER = 1 << 19,
     PLAN_PIPELINES = 1 << 20, /* Clients pipeline several commands for the same key. */
     /* During setup, one server is down from about the time when the keyspaces are created
      * until every shard has a leader. */
-    PLAN_BEGIN_SHORT = 1 << 21,
+    PLAN_DOWN_IN_SETUP = 1 << 21,
     /* Adds a backup client. See shard_backup.h and cluster_backup.h. */
     PLAN_BACKUPS = 1 << 22,
     /* Checkpoints are frequent, and each is written in several parts. */
-    PLAN_HALVES = 1 << 23,
+    PLAN_CHECKPOINTS = 1 << 23,
     /* Adds a client at each server that times the replies. See outage_probe.h. */
     PLAN_OUTAGE_PROBES = 1 << 28,
     /* The last machine is a spare. After another machine's disk is lost, the spare starts
      * a server from that old disk. See lost_disk.h. */
-    PLAN_FOUND = 1 << 24,
+    PLAN_SPARE_MACHINE = 1 << 24,
     PLAN_WRONG_CLOCK = 1 << 25, /* One wall clock is wrong by hours. See expiry.h. */
     /* The plan's keyspace is MODE multi. See multi_master.h and sites.h. */
-    PLAN_SITES = 1 << 26,
+    PLAN_MULTI = 1 << 26,
     PLAN_LOCKS = 1 << 27, /* Adds clients that compete for a lock. See locks.h. */
     /* Transactions span several shards. See cross_shard.h. */
     PLAN_CROSS_SHARD = 1 << 29,
     /* Cross-shard transactions also write to a keyspace that is created and dropped. */
-    PLAN_STRAYS = 1 << 30,
+    PLAN_DROPPED_KEYSPACE = 1 << 30,
 };
 
 struct workload;
@@ -325,7 +325,7 @@ struct plan_reshard {
     const char *keyspaces[PLAN_RESHARD_KEYSPACES_MAX];
     /* The options of KEYSPACE CREATE ... ADOPT, or NULL for MODE raft. */
     const char *adopt_options;
-    uint32_t steps; /* A bit for each step of FAULT_RESHARD, or 0 for all. */
+    uint32_t step_mask; /* A bit for each step of FAULT_RESHARD, or 0 for all. */
     /* The servers' transfer-rate, or 0 for a random one. A low rate prolongs the copy. */
     uint32_t transfer_bytes_per_s;
     bool may_flush_default; /* No checked client uses the keyspace `default`. */
@@ -343,8 +343,8 @@ struct plan {
     bool caching_clients;
     bool pubsub_clients; /* Adds publishers and subscribers. See pubsub.h. */
     /* Range of the network delay. If both are equal, the delay never varies. */
-    uint32_t net_us_low, net_us_high;
-    uint32_t sync_us_low, sync_us_high;
+    uint32_t net_min_us, net_max_us;
+    uint32_t sync_min_us, sync_max_us;
     /* One letter for each machine's region: a is "eu", b is "us", c is "ap" and d is "sa".
      * If NULL, a run with distance draws the regions. */
     const char *regions;
@@ -357,9 +357,9 @@ struct plan {
     /* The clients that write MODE multi collections (`crdt_clients`) also send PFADD,
      * SETBIT and ZADD GT, whose concurrent results are merged. These clients also set
      * TTLs more often. */
-    bool merges;
+    bool crdt_merges;
     /* Feature level of the servers before FAULT_UPGRADE. 0 means META_FEATURE_LEVEL_MAX. */
-    uint32_t first_feature;
+    uint32_t initial_level;
     struct plan_fault faults[PLAN_FAULTS_MAX];
     /* The coverage counters (marks, see report.h) that must be above 0 for at least one
      * seed of this plan. */
@@ -372,7 +372,7 @@ struct plan {
     /* MAXLAG of the plan's keyspace. 0 means that reads must not be stale. */
     uint32_t maxlag_ms;
     /* The run fails if a client waits longer for a reply. 0 means no limit. */
-    uint32_t reply_ms;
+    uint32_t reply_max_ms;
     /* Size of WAL segments, whose files are then reused as early as possible. If 0, the
      * seed chooses the size. */
     uint32_t segment_bytes;
@@ -407,8 +407,8 @@ struct plan {
     bool contended_reads;         /* One client of the workload in contention.c only reads. */
     uint32_t client_memory_bytes; /* maxmemory-clients, or 0 for the default. */
     struct plan_reshard reshard;
-    bool feed_reader; /* All seeds have a reader of the change feed. */
-    bool entry_times; /* Log entries have times even in runs without such a reader. */
+    bool feed_reader;        /* All seeds have a reader of the change feed. */
+    bool timestamps_entries; /* Log entries have times even in runs without such a reader. */
     /* The least number of keys in a part of a checkpoint. A workload that keeps creating
      * keys needs checkpoints that write them faster, and one part takes about 10 ms. */
     uint32_t part_keys_min;
@@ -423,7 +423,7 @@ struct plan {
     } scale;
     const struct workload *workload; /* An additional workload (workload.h), or NULL. */
     /* Further workloads that run concurrently with `workload`. Unused elements are NULL. */
-    const struct workload *more_workloads[PLAN_MORE_WORKLOADS_MAX];
+    const struct workload *extra_workloads[PLAN_EXTRA_WORKLOADS_MAX];
 };
 
 /* The plans of one file. Each table is listed in plan.c. */
@@ -437,20 +437,20 @@ struct plan_table {
     }
 
 /* Returns the bit mask of all machines of the plan. */
-static inline uint32_t plan_all_machines(const struct plan *plan)
+static inline uint32_t plan_all_machines_mask(const struct plan *plan)
 {
     return (uint32_t)((UINT64_C(1) << plan->machines) - 1);
 }
 
 /* Returns whether an operator reshards keyspaces during the plan's runs. */
-static inline bool plan_reshards(const struct plan *plan)
+static inline bool plan_has_resharding(const struct plan *plan)
 {
     return plan->reshard.keyspaces[0] != NULL;
 }
 
 /* Returns whether the plan has no faults and a known load. Only then do the rules apply that
  * forbid any error or delay. */
-static inline bool plan_is_undisturbed(const struct plan *plan)
+static inline bool plan_is_fault_free(const struct plan *plan)
 {
     return plan->faults[0].kind == 0 && !plan->is_swarm;
 }
@@ -463,7 +463,7 @@ static inline bool plan_is_scale(const struct plan *plan)
 
 /* The seeds that add a reader of the change feed to a plan, with and without the offset for
  * distance (world/distance.h). A reader changes a run, so the other seeds have none. */
-enum { FEED_SEEDS_FIRST = 500000, FEED_SEEDS = 100000 };
+enum { FEED_SEEDS_FIRST = 500000, FEED_SEEDS_COUNT = 100000 };
 /* Returns whether the run has a reader of the change feed. */
 bool plan_has_feed_reader(const struct plan *plan, uint64_t seed);
 
@@ -472,23 +472,23 @@ uint32_t plan_count(void);
 /* Returns the plan with this index, which must be below plan_count(). */
 const struct plan *plan_at(uint32_t index);
 /* Returns the plan with this name, or NULL. */
-const struct plan *plan_named(const char *name);
+const struct plan *plan_find_by_name(const char *name);
 /* Returns the plan's workload with this index, or NULL if the plan has no more. */
-const struct workload *plan_workload(const struct plan *plan, uint32_t index);
+const struct workload *plan_workload_at(const struct plan *plan, uint32_t index);
 /* Returns whether the keyspace under test ("own") is reserved for the collection clients
  * or for a workload, so that the basic clients (client.h) must not use that
  * keyspace. */
 bool plan_reserves_keyspace(const struct plan *plan);
 
-struct schedule {
-    struct fault faults[SCHEDULE_MAX]; /* Sorted by start time. */
-    bool left_out[SCHEDULE_MAX];
+struct fault_schedule {
+    struct fault faults[SCHEDULE_FAULTS_MAX]; /* Sorted by start time. */
+    bool is_omitted[SCHEDULE_FAULTS_MAX];
     uint32_t n;
 };
 
 /* Each part of the simulator has a separate random number stream, so that omitting a
  * fault does not shift the random numbers of the other parts. */
-enum prng_concern {
+enum prng_stream {
     PRNG_SCHEDULE = 1,
     PRNG_LIMITS,
     PRNG_NET,
@@ -500,12 +500,13 @@ enum prng_concern {
     PRNG_CLIENTS,
 };
 /* Returns the random number stream of a seed for one part of the simulator. */
-struct prng prng_for(uint64_t seed, uint64_t concern);
+struct prng prng_for_stream(uint64_t seed, uint64_t stream);
 
-/* Returns the only machine that faults hit under PLAN_ONE_VICTIM, PLAN_POWER_VICTIM and
+/* Returns the only machine that faults hit under PLAN_CORRUPT_ONE, PLAN_POWER_LOSS_ONE and
  * PLAN_WRONG_CLOCK. */
-uint32_t plan_victim(const struct plan *plan, uint64_t seed);
+uint32_t plan_victim_machine(const struct plan *plan, uint64_t seed);
 /* Fills `schedule` with the faults that the seed draws from the plan. */
-void schedule_draw(struct schedule *schedule, const struct plan *plan, uint64_t seed);
-/* Appends a line that describes the fault with index `number`. */
-void fault_describe(struct buf *out, uint32_t number, const struct fault *f);
+void fault_schedule_generate(struct fault_schedule *schedule, const struct plan *plan,
+                             uint64_t seed);
+/* Appends a line that describes the fault with index `fault_index`. */
+void fault_describe(struct buf *out, uint32_t fault_index, const struct fault *f);

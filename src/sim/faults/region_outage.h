@@ -5,9 +5,9 @@
 
 #include "sim/world/world.h"
 
-/* Begins the fault with index `number`, which hits the region of `m`. */
-void region_outage_begin(struct world *w, uint64_t number, const struct machine *m);
+/* Begins the fault with index `fault_index`, which hits the region of `m`. */
+void region_outage_begin(struct world *w, uint64_t fault_index, const struct machine *m);
 /* Ends the outage, and starts the region's machines again. */
 void region_outage_end(struct world *w, const struct fault *f);
-/* Returns the region to which the operator forces a failover if `lost` is lost. */
-const char *region_outage_successor(const char *lost);
+/* Returns the region to which the operator forces a failover if `lost_region` is lost. */
+const char *region_outage_failover_target(const char *lost_region);

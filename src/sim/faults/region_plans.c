@@ -3,7 +3,7 @@
 #include "sim/faults/plan.h"
 #include "sim/workloads/workload.h"
 
-#define LATENCIES .net_us_low = 100, .net_us_high = 1000, .sync_us_low = 100, .sync_us_high = 3000
+#define LATENCIES .net_min_us = 100, .net_max_us = 1000, .sync_min_us = 100, .sync_max_us = 3000
 
 /* A cluster without faults on three continents, with the rules O1 to O3 of open_loop.c. */
 #define HEALTHY                                                                                    \
@@ -58,7 +58,7 @@ static const struct plan plans[] = {
         .machines = 6, .regions = "ababab", .link = {.rtt_ms = 250, .mbit = 100}, .shards = 1, .faults_ms = 2000,
         .workload = &workload_multi_relay, .traits = PLAN_LONG_LOGS, LATENCIES,
         .log_bytes_checkpoint = 1 << 20,
-        .faults = {{FAULT_AWAY, 1, 1, 7000, 8000, 0, 0}, {FAULT_DISK_STALL, 1, 1, 7000, 8000, 0, 0}},
+        .faults = {{FAULT_LONG_OUTAGE, 1, 1, 7000, 8000, 0, 0}, {FAULT_DISK_STALL, 1, 1, 7000, 8000, 0, 0}},
         .marks = {MARK_restarts, MARK_stalls},
         .n_marks = 2,
         .policies = {"MODE multi REGIONS eu:3,us:3"},
@@ -68,11 +68,11 @@ static const struct plan plans[] = {
         .about = "MODE multi with relays in three regions: partitions, kills, power cuts, "
                  "hung disks and short logs",
         .machines = 6, .regions = "aabbbc", .shards = 1, .faults_ms = 15000,
-        .traits = PLAN_SITES | PLAN_ANY_POLICY | PLAN_SNAPSHOTS, LATENCIES,
+        .traits = PLAN_MULTI | PLAN_ANY_POLICY | PLAN_SHORT_LOGS, LATENCIES,
         .faults = {
-            {FAULT_CUT, 1, 4, 200, 6000, 0, 0}, {FAULT_CUT_BOTH, 1, 4, 200, 9000, 0, 0},
-            {FAULT_BREAK, 0, 3, 0, 0, 0, 0}, {FAULT_KILL, 1, 4, 50, 8000, 0, 0},
-            {FAULT_POWER, 0, 3, 50, 4000, 0, 0}, {FAULT_PAUSE, 0, 2, 200, 5000, 0, 0},
+            {FAULT_PARTITION_ONEWAY, 1, 4, 200, 6000, 0, 0}, {FAULT_PARTITION, 1, 4, 200, 9000, 0, 0},
+            {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0}, {FAULT_KILL, 1, 4, 50, 8000, 0, 0},
+            {FAULT_POWER_LOSS, 0, 3, 50, 4000, 0, 0}, {FAULT_PAUSE, 0, 2, 200, 5000, 0, 0},
             {FAULT_DISK_STALL, 0, 2, 500, 4000, 0, 0}, {FAULT_DISK_FULL, 0, 1, 1000, 4000, 0, 0},
         },
         .marks = {MARK_answered, MARK_links_cut, MARK_kills, MARK_clashes, MARK_states},
@@ -85,8 +85,8 @@ static const struct plan plans[] = {
         .name = "multi-32",
         .about = "MODE multi with 32 sites in four regions: a partition and a kill",
         .machines = 32, .regions = "abcdabcdabcdabcdabcdabcdabcdabcd", .shards = 1,
-        .faults_ms = 2000, .traits = PLAN_SITES | PLAN_ANY_POLICY, LATENCIES,
-        .faults = {{FAULT_CUT_BOTH, 1, 1, 200, 1000, 0, 0}, {FAULT_KILL, 1, 1, 50, 1000, 0, 0}},
+        .faults_ms = 2000, .traits = PLAN_MULTI | PLAN_ANY_POLICY, LATENCIES,
+        .faults = {{FAULT_PARTITION, 1, 1, 200, 1000, 0, 0}, {FAULT_KILL, 1, 1, 50, 1000, 0, 0}},
         .marks = {MARK_answered, MARK_clashes},
         .n_marks = 2,
         .policies = {"MODE multi CONFLICT crdt REGIONS eu:8,us:8,ap:8,sa:8",

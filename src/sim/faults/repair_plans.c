@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The plans in which stored records are damaged and repaired. In the repair-* plans, the
  * workloads of repairs.c do the damage and send KEYSPACE CHECK. The flips-* plans run the
- * ordinary clients under FAULT_FLIP_STORED (flipped_byte.h). plan.h describes the fields. */
+ * ordinary clients under FAULT_CORRUPT_RECORD (flipped_byte.h). plan.h describes the fields. */
 #include "sim/faults/plan.h"
 #include "sim/workloads/workload.h"
 
@@ -9,47 +9,47 @@
 #define CLUSTER                                                                          \
     .machines = 3, .shards = 1, .faults_ms = 8000,                                       \
     .traits = PLAN_ANY_POLICY | PLAN_LONG_LOGS,                                          \
-    .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,    \
+    .net_min_us = 100, .net_max_us = 6000, .sync_min_us = 100, .sync_max_us = 5000,    \
     .faults = {                                                                          \
-        {FAULT_KILL, 1, 4, 10, 800, 0, 0}, {FAULT_POWER, 0, 2, 10, 800, 0, 0},           \
-        {FAULT_CUT_BOTH, 0, 2, 100, 2500, 0, 0}, {FAULT_BREAK, 0, 2, 0, 0, 0, 0},        \
+        {FAULT_KILL, 1, 4, 10, 800, 0, 0}, {FAULT_POWER_LOSS, 0, 2, 10, 800, 0, 0},           \
+        {FAULT_PARTITION, 0, 2, 100, 2500, 0, 0}, {FAULT_DISCONNECT, 0, 2, 0, 0, 0, 0},        \
     }
-#define REPAIRS .marks = {MARK_data_repairs, MARK_data_checks}, .n_marks = 2
-#define FLIPS(more_traits)                                                               \
+#define REPAIR_MARKS .marks = {MARK_data_repairs, MARK_data_checks}, .n_marks = 2
+#define RECORD_FLIPS(more_traits)                                                               \
     .machines = 3, .shards = 1, .faults_ms = 8000,                                       \
-    .traits = PLAN_ANY_POLICY | PLAN_ONE_VICTIM | PLAN_HALVES | (more_traits),           \
-    .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,    \
+    .traits = PLAN_ANY_POLICY | PLAN_CORRUPT_ONE | PLAN_CHECKPOINTS | (more_traits),           \
+    .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 4000,    \
     .faults = {                                                                          \
-        {FAULT_FLIP_STORED, 2, 5, 0, 0, 1, 6}, {FAULT_KILL, 0, 3, 10, 800, 0, 0},        \
-        {FAULT_POWER, 0, 1, 10, 800, 0, 0}, {FAULT_CUT_BOTH, 0, 2, 100, 2500, 0, 0},     \
+        {FAULT_CORRUPT_RECORD, 2, 5, 0, 0, 1, 6}, {FAULT_KILL, 0, 3, 10, 800, 0, 0},        \
+        {FAULT_POWER_LOSS, 0, 1, 10, 800, 0, 0}, {FAULT_PARTITION, 0, 2, 100, 2500, 0, 0},     \
     },                                                                                   \
     .marks = {MARK_flips}, .n_marks = 1
-#define ENGINE_FAULT(kind, most, more_traits)                                            \
+#define ENGINE_FAULT(kind, max, more_traits)                                            \
     .machines = 3, .shards = 1, .faults_ms = 8000,                                       \
-    .traits = PLAN_ANY_POLICY | PLAN_ONE_VICTIM | (more_traits),                         \
-    .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,    \
+    .traits = PLAN_ANY_POLICY | PLAN_CORRUPT_ONE | (more_traits),                         \
+    .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 4000,    \
     .faults = {                                                                          \
-        {kind, 1, most, 10, 800, 0, 0}, {FAULT_KILL, 0, 2, 10, 800, 0, 0},                  \
-        {FAULT_POWER, 0, 1, 10, 800, 0, 0}, {FAULT_CUT_BOTH, 0, 2, 100, 2500, 0, 0},     \
+        {kind, 1, max, 10, 800, 0, 0}, {FAULT_KILL, 0, 2, 10, 800, 0, 0},                  \
+        {FAULT_POWER_LOSS, 0, 1, 10, 800, 0, 0}, {FAULT_PARTITION, 0, 2, 100, 2500, 0, 0},     \
     },                                                                                   \
     .marks = {MARK_flips}, .n_marks = 1
 #define WAL_FLIPS(more_traits)                                                           \
     .machines = 3, .shards = 1, .faults_ms = 10000,                                      \
-    .traits = PLAN_ANY_POLICY | PLAN_ONE_VICTIM | (more_traits),                         \
-    .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,    \
+    .traits = PLAN_ANY_POLICY | PLAN_CORRUPT_ONE | (more_traits),                         \
+    .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 4000,    \
     .faults = {                                                                          \
-        {FAULT_FLIP, 1, 3, 100, 1500, 2, 8}, {FAULT_SHORTEN, 0, 1, 100, 1500, 0, 0},     \
-        {FAULT_KILL, 0, 3, 10, 1500, 0, 0}, {FAULT_CUT_BOTH, 0, 3, 100, 2500, 0, 0},     \
+        {FAULT_WAL_BITFLIP, 1, 3, 100, 1500, 2, 8}, {FAULT_WAL_TRUNCATE, 0, 1, 100, 1500, 0, 0},     \
+        {FAULT_KILL, 0, 3, 10, 1500, 0, 0}, {FAULT_PARTITION, 0, 3, 100, 2500, 0, 0},     \
     },                                                                                   \
     .marks = {MARK_flips}, .n_marks = 1
 #define WAL_FLIPS_AND_DRAINS(more_traits)                                                \
     .machines = 4, .shards = 1, .faults_ms = 8000,                                       \
-    .traits = PLAN_ONE_VICTIM | PLAN_HALVES | (more_traits),                             \
-    .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000,    \
+    .traits = PLAN_CORRUPT_ONE | PLAN_CHECKPOINTS | (more_traits),                             \
+    .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 4000,    \
     .faults = {                                                                          \
-        {FAULT_FLIP, 1, 3, 100, 1500, 2, 8}, {FAULT_FLIP_LIVE, 1, 4, 0, 0, 2, 8},        \
-        {FAULT_KILL_HALVED, 2, 6, 50, 500, 0, 0},                                        \
-        {FAULT_SERVER, 2, 4, 0, 0, META_COMMAND_DRAIN, META_COMMAND_ACTIVATE},           \
+        {FAULT_WAL_BITFLIP, 1, 3, 100, 1500, 2, 8}, {FAULT_WAL_BITFLIP_LIVE, 1, 4, 0, 0, 2, 8},        \
+        {FAULT_KILL_IN_CHECKPOINT, 2, 6, 50, 500, 0, 0},                                        \
+        {FAULT_MEMBERSHIP, 2, 4, 0, 0, MEMBER_DRAIN, MEMBER_ACTIVATE},           \
     },                                                                                   \
     .marks = {MARK_flips, MARK_server_orders}, .n_marks = 2
 
@@ -58,35 +58,35 @@ static const struct plan plans[] = {
         .name = "repair-diverged",
         .about = "a replica has a wrong value with a valid checksum",
         .no_feed_reader = "the leader may hold the wrong value",
-        CLUSTER, REPAIRS, .workload = &workload_divergence,
+        CLUSTER, REPAIR_MARKS, .workload = &workload_divergence,
         .policies = {"MODE raft READ any", "MODE primary ACK 1",
                      "MODE primary ACK all FAILOVER manual"},
     },
     {
         .name = "repair-raft",
         .about = "a stored byte changes in MODE raft and MODE primary",
-        CLUSTER, REPAIRS, .workload = &workload_corruption,
+        CLUSTER, REPAIR_MARKS, .workload = &workload_corruption,
         .policies = {"MODE raft", "MODE primary ACK 1",
                      "MODE primary ACK all FAILOVER manual"},
     },
     {
         .name = "repair-multi",
         .about = "a stored byte changes in MODE multi, and there is no spare server",
-        CLUSTER, REPAIRS, .workload = &workload_corruption,
+        CLUSTER, REPAIR_MARKS, .workload = &workload_corruption,
         .policies = {"MODE multi CONFLICT lww", "MODE multi CONFLICT crdt"},
     },
     {
         .name = "repair-paxos",
         .about = "a stored byte changes in MODE paxos, and there is no spare server",
-        CLUSTER, REPAIRS, .workload = &workload_corruption,
+        CLUSTER, REPAIR_MARKS, .workload = &workload_corruption,
         .policies = {"MODE paxos"},
     },
     {
         .name = "repair-pair",
         .about = "a MODE paxos replica halts while a rebuild leaves only two members",
         .machines = 3, .shards = 1, .faults_ms = 4000, .traits = PLAN_LONG_LOGS,
-        .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
-        .faults = {{FAULT_KILL, 0, 2, 10, 800, 0, 0}, {FAULT_BREAK, 0, 2, 0, 0, 0, 0}},
+        .net_min_us = 100, .net_max_us = 6000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {{FAULT_KILL, 0, 2, 10, 800, 0, 0}, {FAULT_DISCONNECT, 0, 2, 0, 0, 0, 0}},
         .workload = &workload_halted_member,
         .marks = {MARK_halted_members, MARK_data_repairs}, .n_marks = 2,
         .policies = {"MODE paxos"},
@@ -104,7 +104,7 @@ static const struct plan plans[] = {
         .about = "only the corrupt MODE multi replica has an acknowledged write",
         .machines = 3, .shards = 1, .faults_ms = 8000,
         .traits = PLAN_ANY_POLICY | PLAN_LONG_LOGS,
-        .net_us_low = 100, .net_us_high = 6000, .sync_us_low = 100, .sync_us_high = 5000,
+        .net_min_us = 100, .net_max_us = 6000, .sync_min_us = 100, .sync_max_us = 5000,
         .workload = &workload_sole_copy,
         .marks = {MARK_sole_copies}, .n_marks = 1,
         .policies = {"MODE multi CONFLICT lww", "MODE multi CONFLICT crdt"},
@@ -121,38 +121,38 @@ static const struct plan plans[] = {
         .name = "repair-survivor",
         .about = "REPLICAS is lowered to 1, and the remaining replica has a corrupt record",
         .no_feed_reader = "a snapshot would find the corrupt record first",
-        CLUSTER, REPAIRS, .workload = &workload_survivor,
+        CLUSTER, REPAIR_MARKS, .workload = &workload_survivor,
         .policies = {"MODE raft", "MODE primary ACK all FAILOVER manual",
                      "MODE multi CONFLICT lww", "MODE paxos"},
     },
     {
         .name = "flips-raft",
         .about = "random stored bytes change in MODE raft, MODE primary and the meta shard",
-        FLIPS(PLAN_TRANSACTIONS | PLAN_SNAPSHOTS),
+        RECORD_FLIPS(PLAN_TRANSACTIONS | PLAN_SHORT_LOGS),
         .policies = {"MODE raft", "MODE primary ACK 1 READ lease"},
     },
     {
         .name = "flips-trees",
         .about = "random stored bytes change in the pages of collections",
-        FLIPS(PLAN_SNAPSHOTS), .collection_clients = true,
+        RECORD_FLIPS(PLAN_SHORT_LOGS), .collection_clients = true,
         .policies = {"MODE raft", "MODE primary ACK 1 READ any"},
     },
     {
         .name = "flips-paxos-trees",
         .about = "random stored bytes change in the pages of collections in MODE paxos",
-        FLIPS(0), .collection_clients = true,
+        RECORD_FLIPS(0), .collection_clients = true,
         .policies = {"MODE paxos"},
     },
     {
         .name = "flips-paxos",
         .about = "random stored bytes change in MODE paxos",
-        FLIPS(PLAN_TRANSACTIONS),
+        RECORD_FLIPS(PLAN_TRANSACTIONS),
         .policies = {"MODE paxos"},
     },
     {
         .name = "flips-multi",
         .about = "random stored bytes change in MODE multi",
-        FLIPS(PLAN_SITES | PLAN_SNAPSHOTS), .crdt_clients = true,
+        RECORD_FLIPS(PLAN_MULTI | PLAN_SHORT_LOGS), .crdt_clients = true,
         .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
     },
     {
@@ -176,7 +176,7 @@ static const struct plan plans[] = {
     {
         .name = "corrupt-file-multi",
         .about = "a range of the storage engine becomes unreadable in MODE multi",
-        ENGINE_FAULT(FAULT_CORRUPT_FILE, 4, PLAN_SITES), .crdt_clients = true,
+        ENGINE_FAULT(FAULT_CORRUPT_FILE, 4, PLAN_MULTI), .crdt_clients = true,
         .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
     },
     {
@@ -188,7 +188,7 @@ static const struct plan plans[] = {
     {
         .name = "lost-store-multi",
         .about = "a server loses its storage engine in MODE multi",
-        ENGINE_FAULT(FAULT_LOST_STORE, 2, PLAN_SITES), .crdt_clients = true,
+        ENGINE_FAULT(FAULT_LOST_STORE, 2, PLAN_MULTI), .crdt_clients = true,
         .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
     },
     {
@@ -200,7 +200,7 @@ static const struct plan plans[] = {
     {
         .name = "wal-flips-multi",
         .about = "bits are flipped in the WAL of one MODE multi server, which catches up",
-        WAL_FLIPS(PLAN_SITES),
+        WAL_FLIPS(PLAN_MULTI),
         .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
     },
     {
@@ -212,7 +212,7 @@ static const struct plan plans[] = {
     {
         .name = "wal-drain-multi",
         .about = "bits are flipped in a WAL while MODE multi servers are drained",
-        WAL_FLIPS_AND_DRAINS(PLAN_SITES | PLAN_SNAPSHOTS),
+        WAL_FLIPS_AND_DRAINS(PLAN_MULTI | PLAN_SHORT_LOGS),
         .policies = {"MODE multi CONFLICT crdt"},
     },
 };

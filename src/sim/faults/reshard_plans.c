@@ -5,23 +5,23 @@
 #include "sim/workloads/workload.h"
 
 /* clang-format off */
-#define LAN .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 4000
+#define LAN .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 4000
 /* Crashes, partitions, pauses and leader transfers at the steps of a resharding. */
-#define OUTAGES(few, many) {FAULT_RESHARD, few, many, 50, 2000, ACTION_KILL, ACTION_TRANSFER}
-#define ACTIONS(action, few, many) {FAULT_RESHARD, few, many, 100, 2000, action, action}
-#define ROUND_STEPS (1u << STEP_CAUGHT_UP | 1u << STEP_SEALED | 1u << STEP_END_SENT | \
-                     1u << STEP_REPORTED)
+#define OUTAGES(min, max) {FAULT_RESHARD, min, max, 50, 2000, ACTION_KILL, ACTION_FAILOVER}
+#define ACTIONS(action, min, max) {FAULT_RESHARD, min, max, 100, 2000, action, action}
+#define ROUND_STEPS (1u << STEP_CAUGHT_UP | 1u << STEP_SEALED | 1u << STEP_END_LOGGED | \
+                     1u << STEP_CUTOVER_LOGGED)
 
 static const struct plan plans[] = {
     {
         .name = "reshard",
         .about = "keyspaces get more and fewer shards under pipelines, with a fault at each step",
         .machines = 3, .shards = 1, .faults_ms = 8000, LAN,
-        .traits = PLAN_PIPELINES | PLAN_TRANSACTIONS | PLAN_DEADLINES | PLAN_ANY_POLICY,
+        .traits = PLAN_PIPELINES | PLAN_TRANSACTIONS | PLAN_TTLS | PLAN_ANY_POLICY,
         .reshard = {.keyspaces = {"own", "own", "default"}, .may_flush_default = true},
         .faults = {
             OUTAGES(4, 8), ACTIONS(ACTION_CANCEL, 0, 1), ACTIONS(ACTION_FLUSH, 0, 2),
-            {FAULT_KILL, 0, 1, 50, 1000, 0, 0}, {FAULT_BREAK, 0, 2, 0, 0, 0, 0},
+            {FAULT_KILL, 0, 1, 50, 1000, 0, 0}, {FAULT_DISCONNECT, 0, 2, 0, 0, 0, 0},
         },
         .marks = {MARK_splits, MARK_merges, MARK_faults_at_begin, MARK_faults_at_copy,
                   MARK_faults_at_caught_up, MARK_faults_at_seal, MARK_faults_at_end,
@@ -33,9 +33,9 @@ static const struct plan plans[] = {
     {
         .name = "reshard-calm",
         .about = "pipelines and transactions get no error during reshardings without faults",
-        .machines = 3, .shards = 1, .faults_ms = 3000, LAN, .reply_ms = 1000,
+        .machines = 3, .shards = 1, .faults_ms = 3000, LAN, .reply_max_ms = 1000,
         .traits = PLAN_PIPELINES | PLAN_TRANSACTIONS | PLAN_CROSS_SHARD,
-        .first_feature = META_FEATURE_LEVEL_MAX, .log_cache_bytes = 1 << 20,
+        .initial_level = META_FEATURE_LEVEL_MAX, .log_cache_bytes = 1 << 20,
         .reshard = {.keyspaces = {"default", "own"}},
         .marks = {MARK_splits, MARK_merges, MARK_adoptions, MARK_serial},
         .n_marks = 4,
@@ -43,11 +43,11 @@ static const struct plan plans[] = {
     {
         .name = "reshard-resume",
         .about = "the leaders of the sources change, stop and crash during a slow copy",
-        .machines = 3, .shards = 1, .faults_ms = 10000, LAN, .first_feature = META_FEATURE_LEVEL_MAX,
+        .machines = 3, .shards = 1, .faults_ms = 10000, LAN, .initial_level = META_FEATURE_LEVEL_MAX,
         .reshard = {.keyspaces = {"own"}, .transfer_bytes_per_s = 4 << 10},
         .faults = {
             {FAULT_FAILOVER, 16, 24, 0, 0, 0, 0}, {FAULT_STOP, 1, 2, 50, 500, 0, 0},
-            {FAULT_KILL, 0, 1, 50, 500, 0, 0}, ACTIONS(ACTION_TRANSFER, 2, 4),
+            {FAULT_KILL, 0, 1, 50, 500, 0, 0}, ACTIONS(ACTION_FAILOVER, 2, 4),
         },
         .marks = {MARK_cutovers, MARK_copies_resumed},
         .n_marks = 2,
@@ -62,7 +62,7 @@ static const struct plan plans[] = {
         .reshard = {.keyspaces = {"fill", "fill", "default"}},
         .faults = {
             OUTAGES(3, 7), ACTIONS(ACTION_CANCEL, 1, 2), ACTIONS(ACTION_DISK_FULL, 0, 1),
-            {FAULT_CUT, 0, 1, 200, 2000, 0, 0},
+            {FAULT_PARTITION_ONEWAY, 0, 1, 200, 2000, 0, 0},
         },
         .marks = {MARK_adoptions, MARK_prefixes_reopened, MARK_keyspaces_dropped,
                   MARK_cancellations},
@@ -73,9 +73,9 @@ static const struct plan plans[] = {
         .about = "all servers lose power just after the cutover of an adoption, and restart "
                  "with older metadata",
         .machines = 3, .shards = 1, .faults_ms = 8000, LAN, .traits = PLAN_KEYSPACES,
-        .first_feature = META_FEATURE_LEVEL_MAX,
-        .reshard = {.keyspaces = {"fill"}, .steps = 1u << STEP_CLEANUP},
-        .faults = {ACTIONS(ACTION_POWER_ALL, 4, 6)},
+        .initial_level = META_FEATURE_LEVEL_MAX,
+        .reshard = {.keyspaces = {"fill"}, .step_mask = 1u << STEP_CLEANUP},
+        .faults = {ACTIONS(ACTION_POWER_LOSS_ALL, 4, 6)},
         .marks = {MARK_adoptions},
         .n_marks = 1,
     },
@@ -84,10 +84,10 @@ static const struct plan plans[] = {
         .about = "sealing rounds on five servers fail and are repeated, in keyspaces that "
                  "acknowledge writes before a sync",
         .machines = 5, .shards = 1, .faults_ms = 8000, LAN, .traits = PLAN_LOSSY,
-        .reshard = {.keyspaces = {"own", "fill"}, .steps = ROUND_STEPS,
+        .reshard = {.keyspaces = {"own", "fill"}, .step_mask = ROUND_STEPS,
                     .adopt_options = "MODE primary ACK async DURABILITY memory READ any"},
         .faults = {
-            {FAULT_RESHARD, 5, 9, 1000, 2000, ACTION_CUT_LINK, ACTION_STALL},
+            {FAULT_RESHARD, 5, 9, 1000, 2000, ACTION_CUT_LINK, ACTION_DISK_STALL},
             ACTIONS(ACTION_KILL, 0, 2), ACTIONS(ACTION_FLUSH, 1, 3),
         },
         .marks = {MARK_cutovers, MARK_rounds_abandoned, MARK_late_destinations},
@@ -98,7 +98,7 @@ static const struct plan plans[] = {
         .name = "reshard-sessions",
         .about = "retried requests, and sessions that change servers, during reshardings",
         .machines = 4, .shards = 1, .faults_ms = 8000, LAN, .traits = PLAN_SESSIONS,
-        .reshard = {.keyspaces = {"default", "any", "loose"}, .steps = ROUND_STEPS},
+        .reshard = {.keyspaces = {"default", "any", "loose"}, .step_mask = ROUND_STEPS},
         .faults = {
             OUTAGES(1, 3), {FAULT_RESHARD, 2, 3, 3000, 5000, ACTION_ISOLATE, ACTION_ISOLATE},
         },
@@ -120,7 +120,7 @@ static const struct plan plans[] = {
         .name = "reshard-links",
         .about = "the leaders of sources receive late replies, repeat batches and miss rounds",
         .machines = 5, .shards = 1, .faults_ms = 10000, LAN, .is_long = true,
-        .reshard = {.keyspaces = {"own"}, .steps = 1u << STEP_COPY | 1u << STEP_CAUGHT_UP | 1u << STEP_SEALED},
+        .reshard = {.keyspaces = {"own"}, .step_mask = 1u << STEP_COPY | 1u << STEP_CAUGHT_UP | 1u << STEP_SEALED},
         .faults = {
             {FAULT_RESHARD, 8, 12, 300, 1800, ACTION_CUT_REPLIES, ACTION_CUT_REPLIES},
             {FAULT_RESHARD, 4, 8, 100, 500, ACTION_CUT_FOLLOWERS, ACTION_CUT_FOLLOWERS},
@@ -134,10 +134,10 @@ static const struct plan plans[] = {
         .about = "cross-shard transactions during reshardings, with coordinators that fail",
         .machines = 3, .shards = 1, .faults_ms = 10000, LAN, .is_long = true,
         .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
-        .first_feature = META_FEATURE_LEVEL_MAX, .log_cache_bytes = 1 << 20, .reshard = {.keyspaces = {"own"}},
+        .initial_level = META_FEATURE_LEVEL_MAX, .log_cache_bytes = 1 << 20, .reshard = {.keyspaces = {"own"}},
         .faults = {
-            OUTAGES(2, 6), {FAULT_KILL_ASKED, 1, 4, 50, 1500, 0, 1},
-            {FAULT_PAUSE_ASKED, 0, 2, 500, 2000, 0, 0}, ACTIONS(ACTION_CANCEL, 0, 1),
+            OUTAGES(2, 6), {FAULT_KILL_COORDINATOR, 1, 4, 50, 1500, 0, 1},
+            {FAULT_PAUSE_COORDINATOR, 0, 2, 500, 2000, 0, 0}, ACTIONS(ACTION_CANCEL, 0, 1),
         },
         .marks = {MARK_cutovers, MARK_transactions, MARK_moments, MARK_serial},
         .n_marks = 4,
@@ -148,9 +148,9 @@ static const struct plan plans[] = {
         .about = "backups of all shards, and cross-shard transactions, during reshardings",
         .machines = 3, .shards = 1, .faults_ms = 10000, LAN, .is_long = true,
         .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_BACKUPS,
-        .first_feature = META_FEATURE_LEVEL_MAX, .log_cache_bytes = 1 << 20,
+        .initial_level = META_FEATURE_LEVEL_MAX, .log_cache_bytes = 1 << 20,
         .reshard = {.keyspaces = {"own", "default"}},
-        .faults = {OUTAGES(1, 4), {FAULT_KILL_ASKED, 0, 2, 50, 1500, 0, 1}},
+        .faults = {OUTAGES(1, 4), {FAULT_KILL_COORDINATOR, 0, 2, 50, 1500, 0, 1}},
         .marks = {MARK_cutovers, MARK_adoptions, MARK_copies, MARK_serial},
         .n_marks = 4,
     },
@@ -158,11 +158,11 @@ static const struct plan plans[] = {
         .name = "reshard-trees",
         .about = "collections and scripts during reshardings, with short logs and snapshots",
         .machines = 3, .shards = 1, .faults_ms = 10000, LAN, .is_long = true,
-        .collection_clients = true, .traits = PLAN_SNAPSHOTS | PLAN_HALVES,
+        .collection_clients = true, .traits = PLAN_SHORT_LOGS | PLAN_CHECKPOINTS,
         .reshard = {.keyspaces = {"own", "default"}},
         .faults = {
-            OUTAGES(2, 6), {FAULT_KILL_HALVED, 0, 2, 20, 500, 0, 1},
-            {FAULT_CUT_BOTH, 0, 2, 500, 3000, 0, 0},
+            OUTAGES(2, 6), {FAULT_KILL_IN_CHECKPOINT, 0, 2, 20, 500, 0, 1},
+            {FAULT_PARTITION, 0, 2, 500, 3000, 0, 0},
         },
         .marks = {MARK_cutovers, MARK_adoptions, MARK_collected, MARK_snapshots},
         .n_marks = 4,
@@ -191,7 +191,7 @@ static const struct plan plans[] = {
         .about = "clients compete for a lock during reshardings, while wall clocks jump",
         .machines = 3, .shards = 1, .faults_ms = 12000, LAN, .is_long = true,
         .traits = PLAN_LOCKS, .reshard = {.keyspaces = {"default"}},
-        .faults = {OUTAGES(1, 5), {FAULT_WALL_JUMP, 0, 3, 0, 0, -2000, 2000}},
+        .faults = {OUTAGES(1, 5), {FAULT_CLOCK_JUMP, 0, 3, 0, 0, -2000, 2000}},
         .marks = {MARK_cutovers, MARK_locked, MARK_fenced},
         .n_marks = 3,
     },
@@ -199,8 +199,8 @@ static const struct plan plans[] = {
         .name = "reshard-expiry",
         .about = "TTLs during reshardings, while one wall clock is wrong by hours",
         .machines = 3, .shards = 1, .faults_ms = 15000, LAN, .is_long = true,
-        .traits = PLAN_WRONG_CLOCK | PLAN_DEADLINES, .reshard = {.keyspaces = {"default"}},
-        .faults = {OUTAGES(1, 4), {FAULT_WALL_JUMP, 1, 3, 0, 0, -18000000, 18000000}},
+        .traits = PLAN_WRONG_CLOCK | PLAN_TTLS, .reshard = {.keyspaces = {"default"}},
+        .faults = {OUTAGES(1, 4), {FAULT_CLOCK_JUMP, 1, 3, 0, 0, -18000000, 18000000}},
         .marks = {MARK_cutovers, MARK_minded, MARK_lapsed},
         .n_marks = 3,
     },
@@ -250,7 +250,7 @@ static const struct plan plans[] = {
         .about = "FAILOVER FORCE at each step of a resharding",
         .machines = 5, .shards = 1, .faults_ms = 15000, LAN, .is_long = true,
         .traits = PLAN_LOSSY | PLAN_ANY_POLICY | PLAN_LONG_LOGS, .reshard = {.keyspaces = {"own"}},
-        .faults = {{FAULT_RESHARD, 1, 3, 3000, 6000, ACTION_FORCE, ACTION_FORCE}, OUTAGES(0, 2)},
+        .faults = {{FAULT_RESHARD, 1, 3, 3000, 6000, ACTION_FORCE_FAILOVER, ACTION_FORCE_FAILOVER}, OUTAGES(0, 2)},
         .marks = {MARK_cutovers, MARK_epochs, MARK_attempts_restarted},
         .n_marks = 3,
         .policies = {"MODE primary ACK 1 READ lease", "MODE raft READ lease",
@@ -261,7 +261,7 @@ static const struct plan plans[] = {
         .about = "two of three machines are lost at a step of a resharding, and the third is "
                  "recovered",
         .machines = 5, .shards = 1, .faults_ms = 15000, LAN, .is_long = true,
-        .traits = PLAN_LOSSY | PLAN_RECOVERS, .reshard = {.keyspaces = {"default", "fill"}},
+        .traits = PLAN_LOSSY | PLAN_DISASTER, .reshard = {.keyspaces = {"default", "fill"}},
         .faults = {{FAULT_RESHARD, 1, 1, 5000, 8000, ACTION_DISASTER, ACTION_DISASTER}},
         .marks = {MARK_cutovers, MARK_recovered},
         .n_marks = 2,
@@ -273,9 +273,9 @@ static const struct plan plans[] = {
         .machines = 5, .shards = 1, .faults_ms = 15000, LAN, .is_long = true,
         .traits = PLAN_TRANSACTIONS, .reshard = {.keyspaces = {"default", "fill"}},
         .faults = {
-            {FAULT_SERVER, 2, 5, 0, 0, META_COMMAND_DRAIN, META_COMMAND_ACTIVATE},
-            {FAULT_SERVER, 0, 1, 0, 0, META_COMMAND_REMOVE, META_COMMAND_REPLACE},
-            ACTIONS(ACTION_DISK_FULL, 1, 3), OUTAGES(0, 3), {FAULT_FRAMES, 0, 1, 1000, 4000, 0, 0},
+            {FAULT_MEMBERSHIP, 2, 5, 0, 0, MEMBER_DRAIN, MEMBER_ACTIVATE},
+            {FAULT_MEMBERSHIP, 0, 1, 0, 0, MEMBER_REMOVE, MEMBER_REPLACE},
+            ACTIONS(ACTION_DISK_FULL, 1, 3), OUTAGES(0, 3), {FAULT_LOSSY_NETWORK, 0, 1, 1000, 4000, 0, 0},
         },
         .marks = {MARK_cutovers, MARK_server_orders, MARK_cancellations},
         .n_marks = 3,

@@ -7,42 +7,43 @@
 #include "sim/checkers/sites.h"
 #include "store/disk/checksum.h"
 
-struct disk_copy {
+struct disk_image {
     struct disk disk;
     struct kv_memory *kv;
 };
 
 /* ---- copying ---- */
 
-static void copy_files(struct world *w, const struct disk *from, struct disk *to)
+static void copy_wal_files(struct world *w, const struct disk *from, struct disk *to)
 {
     struct wal_file *files = mem_alloc(&w->mem, DISK_FILES_MAX * sizeof *files);
-    const uint32_t n = disk_list(from, files, DISK_FILES_MAX);
+    const uint32_t n = disk_list_files(from, files, DISK_FILES_MAX);
 
     disk_init(to, &w->mem);
     for (uint32_t i = 0; i < n; i++) {
         const struct wal_file *f = &files[i];
-        uint8_t *all = mem_alloc(&w->mem, f->length + 1);
-        uint64_t got = 0;
+        uint8_t *contents = mem_alloc(&w->mem, f->length + 1);
+        uint64_t n_read = 0;
         /* Plans with this fault have no unreadable sectors, so the read succeeds. */
-        int error = disk_read((struct disk *)(uintptr_t)from, f->file, 0, all, f->length, &got);
+        int error = disk_read((struct disk *)(uintptr_t)from, f->file, 0, contents, f->length,
+                              &n_read);
         if (error == 0) error = disk_create(to, f->file, f->length);
-        if (error == 0) error = disk_write(to, f->file, 0, (struct bytes){all, got});
+        if (error == 0) error = disk_write(to, f->file, 0, (struct bytes){contents, n_read});
         if (error == 0) error = disk_sync(to, f->file, UINT64_MAX);
         check(error == 0);
-        mem_free(&w->mem, all, f->length + 1);
+        mem_free(&w->mem, contents, f->length + 1);
     }
     mem_free(&w->mem, files, DISK_FILES_MAX * sizeof *files);
 }
 
-struct engine_copy {
+struct engine_copy_job {
     struct kv_job job;
     struct kv from;
 };
 
-static int copy_keys(struct kv_job *job, struct kv_txn *txn)
+static int copy_engine_records(struct kv_job *job, struct kv_txn *txn)
 {
-    const struct kv *from = &((struct engine_copy *)(void *)job)->from;
+    const struct kv *from = &((struct engine_copy_job *)(void *)job)->from;
     struct kv_reader *reader = from->ops->reader_open(from->engine);
     struct bytes key, value;
     int error = 0;
@@ -56,7 +57,7 @@ static int copy_keys(struct kv_job *job, struct kv_txn *txn)
 
 /* ---- saving and restoring ---- */
 
-static bool votes(const struct machine *m)
+static bool is_raft_voter(const struct machine *m)
 {
     for (uint32_t i = 0;;) {
         const struct shard *s = server_next_replica(m->process->server, &i);
@@ -68,51 +69,52 @@ static bool votes(const struct machine *m)
     }
 }
 
-void restored_disk_save(struct machine *m)
+void disk_image_save(struct machine *m)
 {
     struct world *w = m->world;
 
-    if (m->copy != NULL || m->process == NULL || !m->process->ready || votes(m)) return;
-    world_kill(w, m->index, false);
-    struct disk_copy *c = m->copy = mem_alloc(&w->mem, sizeof *c);
-    copy_files(w, &m->disk, &c->disk);
-    c->kv = kv_memory_new(&w->mem);
-    const struct kv to = kv_memory_as_kv(c->kv);
-    struct engine_copy copy = {{.run = copy_keys, .writes = true, .ops = to.ops},
-                               kv_memory_as_kv(m->kv)};
-    const int error = kv_memory_run_job(c->kv, &copy.job, 0);
+    if (m->disk_image != NULL || m->process == NULL || !m->process->is_ready || is_raft_voter(m))
+        return;
+    world_kill_server(w, m->index, false);
+    struct disk_image *image = m->disk_image = mem_alloc(&w->mem, sizeof *image);
+    copy_wal_files(w, &m->disk, &image->disk);
+    image->kv = kv_memory_new(&w->mem);
+    const struct kv to = kv_memory_as_kv(image->kv);
+    struct engine_copy_job copy = {{.run = copy_engine_records, .writes = true, .ops = to.ops},
+                                   kv_memory_as_kv(m->kv)};
+    const int error = kv_memory_run_job(image->kv, &copy.job, 0);
     check(error == 0);
-    world_start(w, m->index);
+    world_start_server(w, m->index);
 }
 
-void restored_disk_drop(struct machine *m)
+void disk_image_free(struct machine *m)
 {
-    if (m->copy == NULL) return;
-    disk_free(&m->copy->disk);
-    kv_memory_free(m->copy->kv);
-    mem_free(&m->world->mem, m->copy, sizeof *m->copy);
-    m->copy = NULL;
+    if (m->disk_image == NULL) return;
+    disk_free(&m->disk_image->disk);
+    kv_memory_free(m->disk_image->kv);
+    mem_free(&m->world->mem, m->disk_image, sizeof *m->disk_image);
+    m->disk_image = NULL;
 }
 
-void restored_disk_restore(struct machine *m)
+void disk_image_restore(struct machine *m)
 {
     struct world *w = m->world;
-    struct disk_copy *c = m->copy;
+    struct disk_image *image = m->disk_image;
 
-    if (c == NULL) return;
-    if (m->process == NULL || !m->process->ready || votes(m)) {
-        restored_disk_drop(m);
+    if (image == NULL) return;
+    if (m->process == NULL || !m->process->is_ready || is_raft_voter(m)) {
+        disk_image_free(m);
         return;
     }
-    world_kill(w, m->index, false);
-    checks_wiped(w, m->index);
-    sites_put_back(w, m->index);
+    world_kill_server(w, m->index, false);
+    checks_on_disk_wiped(w, m->index);
+    sites_on_disk_restored(w, m->index);
     disk_free(&m->disk);
     kv_memory_free(m->kv);
-    m->disk = c->disk;
-    m->kv = c->kv;
-    m->copy = NULL;
-    mem_free(&w->mem, c, sizeof *c);
+    m->disk = image->disk;
+    m->kv = image->kv;
+    m->disk_image = NULL;
+    mem_free(&w->mem, image, sizeof *image);
     w->report.marks[MARK_put_back_disks]++;
-    world_start(w, m->index);
+    world_start_server(w, m->index);
 }

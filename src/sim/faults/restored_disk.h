@@ -14,9 +14,9 @@
 /* Saves an image of the machine's disk, and restarts the server. Does nothing if an image
  * exists already, if the server is not ready, or if the server is a voter in a shard that
  * is not MODE multi. */
-void restored_disk_save(struct machine *m);
+void disk_image_save(struct machine *m);
 /* Restarts the machine from the saved disk image. Discards the image instead if the
  * server is not ready, or is a voter in a shard that is not MODE multi. */
-void restored_disk_restore(struct machine *m);
+void disk_image_restore(struct machine *m);
 /* Frees the saved image, if there is one. */
-void restored_disk_drop(struct machine *m);
+void disk_image_free(struct machine *m);

@@ -10,7 +10,7 @@
         .about = #machines_ " servers and " #shards_ " shards in " #zones_ " zones: "    \
                  "idle traffic, a rolling restart, a lost server and a lost zone",       \
         .machines = machines_, .shards = 1, .scale = {zones_, shards_},                  \
-        .net_us_low = 100, .net_us_high = 300, .sync_us_low = 500, .sync_us_high = 2000, \
+        .net_min_us = 100, .net_max_us = 300, .sync_min_us = 500, .sync_max_us = 2000, \
         .measures_speed = true, .workload = &workload_scale,                             \
     }
 

@@ -5,9 +5,9 @@
 #include "sim/workloads/workload.h"
 
 /* The fourth server has no replica of some shards, and forwards their requests. */
-#define ONE_DISK(fault, clients)                                                                   \
-    .machines = 4, .shards = 1, .faults_ms = 20000, .traits = PLAN_ANY_POLICY, .net_us_low = 100,  \
-    .net_us_high = 1000, .sync_us_low = 100, .sync_us_high = 3000, .segment_bytes = 64 << 10,      \
+#define ONE_BAD_DISK(fault, clients)                                                               \
+    .machines = 4, .shards = 1, .faults_ms = 20000, .traits = PLAN_ANY_POLICY, .net_min_us = 100,  \
+    .net_max_us = 1000, .sync_min_us = 100, .sync_max_us = 3000, .segment_bytes = 64 << 10,        \
     .workload = &(clients), .faults = {{fault, 1, 1, 12000, 16000, 0, 0}},                         \
     .marks = {MARK_disk_failovers}, .n_marks = 1
 
@@ -17,10 +17,10 @@ static const struct plan plans[] = {
         .name = "alone",
         .about = "one server: kills, power cuts, a slow disk",
         .machines = 1, .shards = 1, .faults_ms = 20000, .traits = PLAN_TRANSACTIONS,
-        .net_us_low = 50, .net_us_high = 500, .sync_us_low = 100, .sync_us_high = 3000,
+        .net_min_us = 50, .net_max_us = 500, .sync_min_us = 100, .sync_max_us = 3000,
         .faults = {
-            {FAULT_KILL, 1, 5, 50, 2000, 0, 0}, {FAULT_POWER, 2, 8, 100, 3000, 0, 0},
-            {FAULT_DISK_SLOW, 0, 2, 500, 3000, 5, 50}, {FAULT_BREAK, 0, 3, 0, 0, 0, 0},
+            {FAULT_KILL, 1, 5, 50, 2000, 0, 0}, {FAULT_POWER_LOSS, 2, 8, 100, 3000, 0, 0},
+            {FAULT_DISK_SLOW, 0, 2, 500, 3000, 5, 50}, {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0},
             {FAULT_STOP, 0, 2, 100, 1000, 0, 0}, {FAULT_SYNC_ERROR, 0, 1, 100, 1000, 0, 0},
         },
         .marks = {MARK_answered, MARK_power_cuts, MARK_writes_lost, MARK_writes_torn,
@@ -32,8 +32,8 @@ static const struct plan plans[] = {
         .about = "one server with small, quickly reused WAL files: frequent kills and "
                  "power cuts",
         .machines = 1, .shards = 1, .faults_ms = 30000,
-        .net_us_low = 50, .net_us_high = 500, .sync_us_low = 100, .sync_us_high = 3000,
-        .faults = {{FAULT_KILL, 10, 30, 20, 300, 0, 0}, {FAULT_POWER, 20, 50, 20, 300, 0, 0}},
+        .net_min_us = 50, .net_max_us = 500, .sync_min_us = 100, .sync_max_us = 3000,
+        .faults = {{FAULT_KILL, 10, 30, 20, 300, 0, 0}, {FAULT_POWER_LOSS, 20, 50, 20, 300, 0, 0}},
         .marks = {MARK_answered, MARK_power_cuts, MARK_kills, MARK_leftovers, MARK_torn_tails},
         .n_marks = 5,
         .segment_bytes = 4096,
@@ -42,11 +42,11 @@ static const struct plan plans[] = {
         .name = "halves",
         .about = "kills and power cuts while a checkpoint is half written",
         .machines = 3, .shards = 1, .faults_ms = 30000,
-        .traits = PLAN_HALVES | PLAN_TRANSACTIONS | PLAN_DEADLINES,
-        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
+        .traits = PLAN_CHECKPOINTS | PLAN_TRANSACTIONS | PLAN_TTLS,
+        .net_min_us = 100, .net_max_us = 3000, .sync_min_us = 100, .sync_max_us = 5000,
         .faults = {
-            {FAULT_KILL_HALVED, 8, 20, 50, 3000, 0, 1}, {FAULT_CUT, 0, 4, 200, 3000, 0, 0},
-            {FAULT_POWER_ALL, 0, 2, 0, 0, 0, 0},
+            {FAULT_KILL_IN_CHECKPOINT, 8, 20, 50, 3000, 0, 1}, {FAULT_PARTITION_ONEWAY, 0, 4, 200, 3000, 0, 0},
+            {FAULT_POWER_LOSS_ALL, 0, 2, 0, 0, 0, 0},
         },
         .marks = {MARK_answered, MARK_moments, MARK_kills, MARK_power_cuts, MARK_halves},
         .n_marks = 5,
@@ -56,10 +56,10 @@ static const struct plan plans[] = {
         .about = "writes under DURABILITY memory are followed by WAITAOF, and all "
                  "machines lose power",
         .machines = 3, .shards = 1, .faults_ms = 20000, .workload = &workload_synced_writes,
-        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
+        .net_min_us = 100, .net_max_us = 3000, .sync_min_us = 100, .sync_max_us = 5000,
         .faults = {
-            {FAULT_POWER_ALL, 8, 12, 50, 300, 0, 0}, {FAULT_KILL, 0, 3, 50, 1000, 0, 0},
-            {FAULT_BREAK, 0, 3, 0, 0, 0, 0},
+            {FAULT_POWER_LOSS_ALL, 8, 12, 50, 300, 0, 0}, {FAULT_KILL, 0, 3, 50, 1000, 0, 0},
+            {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0},
         },
         .marks = {MARK_held, MARK_power_cuts},
         .n_marks = 2,
@@ -69,10 +69,10 @@ static const struct plan plans[] = {
         .about = "power cuts of one machine and of all: unsynced writes are lost or "
                  "torn",
         .machines = 3, .shards = 1, .faults_ms = 25000,
-        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 500, .sync_us_high = 20000,
+        .net_min_us = 100, .net_max_us = 3000, .sync_min_us = 500, .sync_max_us = 20000,
         .faults = {
-            {FAULT_POWER, 3, 12, 50, 4000, 0, 0}, {FAULT_POWER_ALL, 1, 4, 100, 2000, 0, 0},
-            {FAULT_KILL, 0, 4, 50, 1000, 0, 0}, {FAULT_CUT, 0, 3, 200, 3000, 0, 0},
+            {FAULT_POWER_LOSS, 3, 12, 50, 4000, 0, 0}, {FAULT_POWER_LOSS_ALL, 1, 4, 100, 2000, 0, 0},
+            {FAULT_KILL, 0, 4, 50, 1000, 0, 0}, {FAULT_PARTITION_ONEWAY, 0, 3, 200, 3000, 0, 0},
         },
         .marks = {MARK_power_cuts, MARK_writes_lost, MARK_writes_torn, MARK_torn_tails},
         .n_marks = 4,
@@ -81,11 +81,11 @@ static const struct plan plans[] = {
         .name = "damage",
         .about = "bits are flipped in the WAL of one server of three, which is then "
                  "repaired",
-        .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_ONE_VICTIM,
-        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
+        .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_CORRUPT_ONE,
+        .net_min_us = 100, .net_max_us = 3000, .sync_min_us = 100, .sync_max_us = 3000,
         .faults = {
-            {FAULT_FLIP, 1, 4, 100, 3000, 1, 5}, {FAULT_FLIP_LIVE, 0, 2, 0, 0, 1, 3},
-            {FAULT_KILL, 0, 3, 50, 2000, 0, 0}, {FAULT_CUT, 0, 2, 200, 2000, 0, 0},
+            {FAULT_WAL_BITFLIP, 1, 4, 100, 3000, 1, 5}, {FAULT_WAL_BITFLIP_LIVE, 0, 2, 0, 0, 1, 3},
+            {FAULT_KILL, 0, 3, 50, 2000, 0, 0}, {FAULT_PARTITION_ONEWAY, 0, 2, 200, 2000, 0, 0},
         },
         .marks = {MARK_flips, MARK_doubtful, MARK_repaired},
         .n_marks = 3,
@@ -95,12 +95,12 @@ static const struct plan plans[] = {
         .about = "one server of three has unreadable sectors, truncated WAL files and "
                  "failing storage engine commits",
         .machines = 3, .shards = 1, .faults_ms = 25000,
-        .traits = PLAN_ONE_VICTIM | PLAN_SNAPSHOTS,
-        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
+        .traits = PLAN_CORRUPT_ONE | PLAN_SHORT_LOGS,
+        .net_min_us = 100, .net_max_us = 3000, .sync_min_us = 100, .sync_max_us = 3000,
         .faults = {
-            {FAULT_SHORTEN, 0, 3, 100, 2000, 0, 0}, {FAULT_SPOIL, 0, 3, 100, 4000, 1, 3},
-            {FAULT_SPOIL_LIVE, 0, 3, 1000, 6000, 1, 6}, {FAULT_ENGINE_ERROR, 0, 2, 0, 0, 0, 0},
-            {FAULT_KILL, 0, 3, 50, 3000, 0, 0}, {FAULT_CUT_BOTH, 0, 3, 200, 3000, 0, 0},
+            {FAULT_WAL_TRUNCATE, 0, 3, 100, 2000, 0, 0}, {FAULT_BAD_SECTORS, 0, 3, 100, 4000, 1, 3},
+            {FAULT_BAD_SECTORS_LIVE, 0, 3, 1000, 6000, 1, 6}, {FAULT_ENGINE_ERROR, 0, 2, 0, 0, 0, 0},
+            {FAULT_KILL, 0, 3, 50, 3000, 0, 0}, {FAULT_PARTITION, 0, 3, 200, 3000, 0, 0},
         },
         .marks = {MARK_shortened, MARK_read_errors, MARK_engine_errors, MARK_doubtful,
                   MARK_repaired},
@@ -111,11 +111,11 @@ static const struct plan plans[] = {
         .about = "the WAL of one server of three is corrupted repeatedly, also during "
                  "checkpoints",
         .machines = 3, .shards = 1, .faults_ms = 30000,
-        .traits = PLAN_ONE_VICTIM | PLAN_HALVES | PLAN_TRANSACTIONS,
-        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 5000,
+        .traits = PLAN_CORRUPT_ONE | PLAN_CHECKPOINTS | PLAN_TRANSACTIONS,
+        .net_min_us = 100, .net_max_us = 3000, .sync_min_us = 100, .sync_max_us = 5000,
         .faults = {
-            {FAULT_SHORTEN, 2, 6, 100, 3000, 0, 0}, {FAULT_FLIP, 2, 5, 100, 3000, 1, 3},
-            {FAULT_KILL_HALVED, 4, 12, 50, 3000, 0, 1}, {FAULT_CUT, 0, 4, 200, 3000, 0, 0},
+            {FAULT_WAL_TRUNCATE, 2, 6, 100, 3000, 0, 0}, {FAULT_WAL_BITFLIP, 2, 5, 100, 3000, 1, 3},
+            {FAULT_KILL_IN_CHECKPOINT, 4, 12, 50, 3000, 0, 1}, {FAULT_PARTITION_ONEWAY, 0, 4, 200, 3000, 0, 0},
         },
         .marks = {MARK_shortened, MARK_flips, MARK_halves, MARK_doubtful, MARK_repaired},
         .n_marks = 5,
@@ -124,7 +124,7 @@ static const struct plan plans[] = {
         .name = "slow-disks",
         .about = "disks are slow, stall or fail a sync",
         .machines = 3, .shards = 1, .faults_ms = 30000,
-        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 200, .sync_us_high = 30000,
+        .net_min_us = 100, .net_max_us = 3000, .sync_min_us = 200, .sync_max_us = 30000,
         .faults = {
             {FAULT_DISK_STALL, 1, 4, 2000, 12000, 0, 0},
             {FAULT_DISK_SLOW, 1, 4, 1000, 8000, 5, 60},
@@ -136,8 +136,8 @@ static const struct plan plans[] = {
     {
         .name = "full-disks",
         .about = "disks fill up and are freed again",
-        .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_SNAPSHOTS,
-        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
+        .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_SHORT_LOGS,
+        .net_min_us = 100, .net_max_us = 3000, .sync_min_us = 100, .sync_max_us = 3000,
         .faults = {
             {FAULT_DISK_FULL, 2, 8, 1000, 8000, 0, 0}, {FAULT_KILL, 0, 3, 50, 2000, 0, 0},
         },
@@ -147,27 +147,27 @@ static const struct plan plans[] = {
     {
         .name = "one-full-disk",
         .about = "one full disk fails no request in MODE raft and primary",
-        ONE_DISK(FAULT_DISK_FULL, workload_failed_disk),
+        ONE_BAD_DISK(FAULT_DISK_FULL, workload_failed_disk),
         .policies = {"MODE raft SHARDS 4", "MODE raft SHARDS 4 READ any",
                      "MODE primary ACK 1 SHARDS 4", "MODE primary ACK async SHARDS 4"},
     },
     {
         .name = "one-full-disk-leaderless",
         .about = "one full disk fails no request in MODE multi and paxos",
-        ONE_DISK(FAULT_DISK_FULL, workload_failed_disk_leaderless),
+        ONE_BAD_DISK(FAULT_DISK_FULL, workload_failed_disk_leaderless),
         .policies = {"MODE multi SHARDS 4", "MODE paxos SHARDS 4"},
     },
     {
         .name = "one-hung-disk",
         .about = "leadership leaves a hung disk in MODE raft and primary",
-        ONE_DISK(FAULT_DISK_STALL, workload_failed_disk),
+        ONE_BAD_DISK(FAULT_DISK_STALL, workload_failed_disk),
         .policies = {"MODE raft SHARDS 4", "MODE raft SHARDS 4 READ any",
                      "MODE primary ACK 1 SHARDS 4", "MODE primary ACK async SHARDS 4"},
     },
     {
         .name = "one-hung-disk-leaderless",
         .about = "clients leave a hung disk in MODE multi and paxos",
-        ONE_DISK(FAULT_DISK_STALL, workload_failed_disk_leaderless),
+        ONE_BAD_DISK(FAULT_DISK_STALL, workload_failed_disk_leaderless),
         .policies = {"MODE multi SHARDS 4", "MODE paxos SHARDS 4"},
     },
     {
@@ -175,9 +175,9 @@ static const struct plan plans[] = {
         .about = "one server: each errno is injected at each write site, with power "
                  "cuts",
         .machines = 1, .shards = 1, .faults_ms = 25000, .traits = PLAN_TRANSACTIONS,
-        .net_us_low = 50, .net_us_high = 500, .sync_us_low = 100, .sync_us_high = 3000,
+        .net_min_us = 50, .net_max_us = 500, .sync_min_us = 100, .sync_max_us = 3000,
         .faults = {
-            {FAULT_ERRNO, 6, 6, 200, 4000, 0, 0}, {FAULT_POWER, 4, 12, 50, 1000, 0, 0},
+            {FAULT_ERRNO, 6, 6, 200, 4000, 0, 0}, {FAULT_POWER_LOSS, 4, 12, 50, 1000, 0, 0},
             {FAULT_KILL, 0, 3, 50, 1000, 0, 0},
         },
         .marks = {MARK_answered, MARK_writes_lacked, MARK_writes_broken, MARK_power_cuts},
@@ -187,11 +187,11 @@ static const struct plan plans[] = {
         .name = "three-errnos",
         .about = "three servers: each errno is injected at each write site, with "
                  "snapshots",
-        .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_SNAPSHOTS,
-        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 100, .sync_us_high = 3000,
+        .machines = 3, .shards = 1, .faults_ms = 25000, .traits = PLAN_SHORT_LOGS,
+        .net_min_us = 100, .net_max_us = 3000, .sync_min_us = 100, .sync_max_us = 3000,
         .faults = {
             {FAULT_ERRNO, 6, 6, 500, 4000, 0, 0}, {FAULT_KILL, 0, 3, 50, 2000, 0, 0},
-            {FAULT_POWER, 0, 4, 50, 2000, 0, 0}, {FAULT_CUT, 0, 2, 200, 3000, 0, 0},
+            {FAULT_POWER_LOSS, 0, 4, 50, 2000, 0, 0}, {FAULT_PARTITION_ONEWAY, 0, 2, 200, 3000, 0, 0},
         },
         .marks = {MARK_answered, MARK_writes_lacked, MARK_writes_broken, MARK_exits},
         .n_marks = 4,
@@ -199,11 +199,11 @@ static const struct plan plans[] = {
     {
         .name = "large",
         .about = "values of up to a few MB, sent in pieces",
-        .machines = 3, .shards = 1, .faults_ms = 15000, .traits = PLAN_LARGE,
-        .net_us_low = 100, .net_us_high = 3000, .sync_us_low = 200, .sync_us_high = 5000,
+        .machines = 3, .shards = 1, .faults_ms = 15000, .traits = PLAN_LARGE_VALUES,
+        .net_min_us = 100, .net_max_us = 3000, .sync_min_us = 200, .sync_max_us = 5000,
         .faults = {
-            {FAULT_KILL, 0, 4, 100, 3000, 0, 0}, {FAULT_CUT, 0, 3, 200, 3000, 0, 0},
-            {FAULT_BREAK, 1, 5, 0, 0, 0, 0}, {FAULT_POWER, 0, 2, 100, 2000, 0, 0},
+            {FAULT_KILL, 0, 4, 100, 3000, 0, 0}, {FAULT_PARTITION_ONEWAY, 0, 3, 200, 3000, 0, 0},
+            {FAULT_DISCONNECT, 1, 5, 0, 0, 0, 0}, {FAULT_POWER_LOSS, 0, 2, 100, 2000, 0, 0},
         },
         .marks = {MARK_answered, MARK_streams_broken},
         .n_marks = 2,
@@ -212,11 +212,11 @@ static const struct plan plans[] = {
         .name = "overwrites",
         .about = "five servers, large entries, slow links: partitioned and killed "
                  "leaders leave uncommitted entries of old terms",
-        .machines = 5, .shards = 1, .faults_ms = 25000, .traits = PLAN_MIDDLING,
-        .net_us_low = 1000, .net_us_high = 40000, .sync_us_low = 200, .sync_us_high = 5000,
+        .machines = 5, .shards = 1, .faults_ms = 25000, .traits = PLAN_MEDIUM_VALUES,
+        .net_min_us = 1000, .net_max_us = 40000, .sync_min_us = 200, .sync_max_us = 5000,
         .faults = {
-            {FAULT_KILL, 4, 12, 50, 3000, 0, 0}, {FAULT_CUT_BOTH, 4, 12, 300, 4000, 0, 0},
-            {FAULT_CUT, 0, 6, 300, 4000, 0, 0}, {FAULT_SLOW_LINKS, 0, 4, 500, 4000, 2, 10},
+            {FAULT_KILL, 4, 12, 50, 3000, 0, 0}, {FAULT_PARTITION, 4, 12, 300, 4000, 0, 0},
+            {FAULT_PARTITION_ONEWAY, 0, 6, 300, 4000, 0, 0}, {FAULT_SLOW_LINKS, 0, 4, 500, 4000, 2, 10},
         },
         .marks = {MARK_answered, MARK_elections},
         .n_marks = 2,
@@ -225,12 +225,12 @@ static const struct plan plans[] = {
         .name = "backups",
         .about = "backups while clients write: crashes, partitions and pauses",
         .machines = 3, .shards = 1, .faults_ms = 25000,
-        .traits = PLAN_BACKUPS | PLAN_TRANSACTIONS | PLAN_MIDDLING,
-        .net_us_low = 100, .net_us_high = 4000, .sync_us_low = 100, .sync_us_high = 5000,
+        .traits = PLAN_BACKUPS | PLAN_TRANSACTIONS | PLAN_MEDIUM_VALUES,
+        .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 5000,
         .faults = {
-            {FAULT_KILL, 1, 5, 50, 3000, 0, 0}, {FAULT_CUT_BOTH, 1, 5, 300, 4000, 0, 0},
-            {FAULT_PAUSE, 1, 4, 500, 5000, 1, 1}, {FAULT_POWER, 0, 3, 50, 3000, 0, 0},
-            {FAULT_FAILOVER, 0, 3, 0, 0, 0, 0}, {FAULT_BREAK, 0, 3, 0, 0, 0, 0},
+            {FAULT_KILL, 1, 5, 50, 3000, 0, 0}, {FAULT_PARTITION, 1, 5, 300, 4000, 0, 0},
+            {FAULT_PAUSE, 1, 4, 500, 5000, 1, 1}, {FAULT_POWER_LOSS, 0, 3, 50, 3000, 0, 0},
+            {FAULT_FAILOVER, 0, 3, 0, 0, 0, 0}, {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0},
         },
         .marks = {MARK_answered, MARK_transactions, MARK_elections, MARK_copies,
                   MARK_copies_ended},

@@ -43,7 +43,7 @@ static bool has_name_or_tag(const struct swarm_choice *choice, struct bytes word
     return bytes_equal(bytes_of_str(choice->name), word);
 }
 
-static bool is_listed(const struct swarm_choice *choice, const char *list)
+static bool is_choice_in_list(const struct swarm_choice *choice, const char *list)
 {
     for (struct bytes word; (word = next_word(&list)).len > 0;)
         if (has_name_or_tag(choice, word)) return true;
@@ -53,11 +53,11 @@ static bool is_listed(const struct swarm_choice *choice, const char *list)
 static bool has_chosen_any(const struct swarm *s, const char *list)
 {
     for (uint32_t i = 0; i < s->n_choices; i++)
-        if (is_listed(s->choices[i], list)) return true;
+        if (is_choice_in_list(s->choices[i], list)) return true;
     return false;
 }
 
-static bool is_defined(struct bytes word)
+static bool is_known_name_or_tag(struct bytes word)
 {
     for (const struct swarm_table *t = swarm_tables; t->n > 0; t++)
         for (uint32_t i = 0; i < t->n; i++)
@@ -65,34 +65,34 @@ static bool is_defined(struct bytes word)
     return false;
 }
 
-static void verify_list(const char *list)
+static void check_words_are_known(const char *list)
 {
     for (struct bytes word; (word = next_word(&list)).len > 0;)
-        check(is_defined(word));
+        check(is_known_name_or_tag(word));
 }
 
 /* Checks that no list has a misspelled word, which would silently exclude a choice. */
-static void verify_tables(void)
+static void check_swarm_tables(void)
 {
     for (const struct swarm_table *t = swarm_tables; t->n > 0; t++)
         for (uint32_t i = 0; i < t->n; i++)
-            verify_list(t->choices[i].needs);
+            check_words_are_known(t->choices[i].requires_any);
     for (const struct swarm_conflict *c = swarm_conflicts; c->a != NULL; c++) {
-        verify_list(c->a);
-        verify_list(c->b);
+        check_words_are_known(c->a);
+        check_words_are_known(c->b);
     }
 }
 
 /* ---- choosing ---- */
 
-static bool fits(const struct swarm *s, const struct swarm_choice *choice)
+static bool can_add_choice(const struct swarm *s, const struct swarm_choice *choice)
 {
-    if (choice->needs != NULL && !has_chosen_any(s, choice->needs)) return false;
+    if (choice->requires_any != NULL && !has_chosen_any(s, choice->requires_any)) return false;
     if (choice->fault.kind != 0 && s->n_faults == PLAN_FAULTS_MAX) return false;
-    if (choice->workload != NULL && s->n_workloads > PLAN_MORE_WORKLOADS_MAX) return false;
+    if (choice->workload != NULL && s->n_workloads > PLAN_EXTRA_WORKLOADS_MAX) return false;
     for (const struct swarm_conflict *c = swarm_conflicts; c->a != NULL; c++)
-        if ((is_listed(choice, c->a) && has_chosen_any(s, c->b)) ||
-            (is_listed(choice, c->b) && has_chosen_any(s, c->a)))
+        if ((is_choice_in_list(choice, c->a) && has_chosen_any(s, c->b)) ||
+            (is_choice_in_list(choice, c->b) && has_chosen_any(s, c->a)))
             return false;
     return true;
 }
@@ -102,11 +102,11 @@ static void add_workload(struct swarm *s, const struct workload *workload)
     if (s->n_workloads == 0)
         s->plan.workload = workload;
     else
-        s->plan.more_workloads[s->n_workloads - 1] = workload;
+        s->plan.extra_workloads[s->n_workloads - 1] = workload;
     s->n_workloads++;
 }
 
-static void add_options(struct swarm *s, const char *options)
+static void add_keyspace_options(struct swarm *s, const char *options)
 {
     const size_t len = strlen(s->options);
 
@@ -115,13 +115,13 @@ static void add_options(struct swarm *s, const char *options)
     s->plan.policies[0] = s->options;
 }
 
-static void choose(struct swarm *s, const struct swarm_choice *choice)
+static void apply_choice(struct swarm *s, const struct swarm_choice *choice)
 {
     check(s->n_choices < SWARM_CHOICES_MAX);
     s->choices[s->n_choices++] = choice;
     s->plan.traits |= choice->traits;
-    if (choice->flag != 0) *((bool *)&s->plan + choice->flag) = true;
-    if (choice->options != NULL) add_options(s, choice->options);
+    if (choice->flag_offset != 0) *((bool *)&s->plan + choice->flag_offset) = true;
+    if (choice->options != NULL) add_keyspace_options(s, choice->options);
     if (choice->workload != NULL) add_workload(s, choice->workload);
     if (choice->fault.kind != 0) s->plan.faults[s->n_faults++] = choice->fault;
     if (choice->apply != NULL) choice->apply(&s->plan);
@@ -129,76 +129,76 @@ static void choose(struct swarm *s, const struct swarm_choice *choice)
 
 /* Returns a random number stream that depends only on the seed and the name. A new row in a
  * table therefore changes few of the seeds that do not choose the row. */
-static struct prng prng_named(uint64_t seed, const char *name)
+static struct prng prng_for_name(uint64_t seed, const char *name)
 {
-    return prng_for(seed, hash64(bytes_of_str(name)));
+    return prng_for_stream(seed, hash64(bytes_of_str(name)));
 }
 
-static void choose_one(struct swarm *s, const struct swarm_table *t, uint64_t seed)
+static void choose_exactly_one(struct swarm *s, const struct swarm_table *t, uint64_t seed)
 {
-    struct prng p = prng_named(seed, t->choices[0].name);
+    struct prng p = prng_for_name(seed, t->choices[0].name);
     const struct swarm_choice *choice;
 
     do {
-        uint64_t dice = prng_below(&p, 100);
-        for (choice = t->choices; dice >= choice->percent; choice++) {
+        uint64_t roll = prng_below(&p, 100);
+        for (choice = t->choices; roll >= choice->percent; choice++) {
             check(choice + 1 < t->choices + t->n);
-            dice -= choice->percent;
+            roll -= choice->percent;
         }
-    } while (!fits(s, choice));
-    choose(s, choice);
+    } while (!can_add_choice(s, choice));
+    apply_choice(s, choice);
 }
 
 /* Takes the choices that the seed wants in a random order, so that each side of a conflict
  * wins in some seeds. */
-static void choose_some(struct swarm *s, const struct swarm_table *t, uint64_t seed)
+static void choose_random_subset(struct swarm *s, const struct swarm_table *t, uint64_t seed)
 {
     enum { RANKS = 16 };
-    const uint32_t before = s->n_choices;
+    const uint32_t n_before = s->n_choices;
 
     for (uint64_t rank = 0; rank < RANKS; rank++) {
-        for (uint32_t i = 0; i < t->n && s->n_choices - before < t->most; i++) {
+        for (uint32_t i = 0; i < t->n && s->n_choices - n_before < t->choices_max; i++) {
             const struct swarm_choice *choice = &t->choices[i];
-            struct prng p = prng_named(seed, choice->name);
+            struct prng p = prng_for_name(seed, choice->name);
             if (prng_below(&p, 100) < choice->percent && prng_below(&p, RANKS) == rank &&
-                fits(s, choice))
-                choose(s, choice);
+                can_add_choice(s, choice))
+                apply_choice(s, choice);
         }
     }
 }
 
-static void draw(struct swarm *s, uint64_t seed)
+static void generate_swarm_plan(struct swarm *s, uint64_t seed)
 {
-    struct prng p = prng_named(seed, plans[0].name);
+    struct prng p = prng_for_name(seed, plans[0].name);
 
-    verify_tables();
+    check_swarm_tables();
     *s = (struct swarm){.plan = {.name = plans[0].name, .is_swarm = true, .shards = 1}};
     s->plan.faults_ms = (uint32_t)prng_range(&p, FAULTS_MIN_MS, FAULTS_MAX_MS);
-    s->plan.net_us_low = s->plan.sync_us_low = 100;
-    s->plan.net_us_high = 2000u << prng_below(&p, 4);
-    s->plan.sync_us_high = 2000u << prng_below(&p, 4);
+    s->plan.net_min_us = s->plan.sync_min_us = 100;
+    s->plan.net_max_us = 2000u << prng_below(&p, 4);
+    s->plan.sync_max_us = 2000u << prng_below(&p, 4);
     for (const struct swarm_table *t = swarm_tables; t->n > 0; t++) {
-        if (t->most == 1)
-            choose_one(s, t, seed);
+        if (t->choices_max == 1)
+            choose_exactly_one(s, t, seed);
         else
-            choose_some(s, t, seed);
+            choose_random_subset(s, t, seed);
     }
     if (!s->plan.feed_reader) s->plan.no_feed_reader = "the seed has not chosen one";
 }
 
-const struct plan *swarm_resolve(const struct plan *plan, uint64_t seed, struct swarm *swarm)
+const struct plan *swarm_resolve_plan(const struct plan *plan, uint64_t seed, struct swarm *swarm)
 {
     if (!plan->is_swarm) return plan;
-    draw(swarm, seed);
+    generate_swarm_plan(swarm, seed);
     return &swarm->plan;
 }
 
-void swarm_describe(uint64_t seed, char *text, size_t size)
+void swarm_describe_choices(uint64_t seed, char *text, size_t size)
 {
     char line[LINE_BYTES];
     struct swarm s;
 
-    draw(&s, seed);
+    generate_swarm_plan(&s, seed);
     size_t len = (size_t)snprintf(line, sizeof line, "%sthe seed chose:", text[0] != 0 ? "\n" : "");
     for (uint32_t i = 0; i < s.n_choices; i++) {
         len += (size_t)snprintf(line + len, sizeof line - len, " %s", s.choices[i]->name);

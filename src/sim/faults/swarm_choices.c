@@ -27,73 +27,73 @@
 
 /* ---- changes that have no column ---- */
 
-static void one_server(struct plan *plan)
+static void use_one_server(struct plan *plan)
 {
     plan->machines = 1;
 }
 
-static void three_servers(struct plan *plan)
+static void use_three_servers(struct plan *plan)
 {
     plan->machines = 3;
 }
 
-static void four_servers(struct plan *plan)
+static void use_four_servers(struct plan *plan)
 {
     plan->machines = 4;
 }
 
-static void five_servers(struct plan *plan)
+static void use_five_servers(struct plan *plan)
 {
     plan->machines = 5;
 }
 
-static void two_regions(struct plan *plan)
+static void use_two_regions(struct plan *plan)
 {
     plan->machines = 5;
     plan->regions = "aaabb";
 }
 
-static void three_regions(struct plan *plan)
+static void use_three_regions(struct plan *plan)
 {
     plan->machines = 5;
     plan->regions = "aabbc";
 }
 
-static void limit_lag(struct plan *plan)
+static void set_maxlag(struct plan *plan)
 {
     plan->maxlag_ms = 1000;
 }
 
-static void add_wide_keyspace(struct plan *plan)
+static void add_sharded_keyspace(struct plan *plan)
 {
     plan->shards = 3;
 }
 
-static void use_tiny_segments(struct plan *plan)
+static void use_tiny_wal_segments(struct plan *plan)
 {
     plan->segment_bytes = 8192;
 }
 
-static void use_tiny_budget(struct plan *plan)
+static void use_tiny_multi_budget(struct plan *plan)
 {
     plan->multi_work_max = 4;
 }
 
-static void start_at_level_4(struct plan *plan)
+static void start_at_feature_level_4(struct plan *plan)
 {
-    plan->first_feature = 4;
+    plan->initial_level = 4;
 }
 
 /* Some checkers read each committed entry from a log in memory. */
-static void cache_whole_log(struct plan *plan)
+static void cache_entire_log(struct plan *plan)
 {
     plan->log_cache_bytes = 1 << 20;
 }
 
 static void prepare_cross_shard(struct plan *plan)
 {
-    cache_whole_log(plan);
-    if (plan->first_feature == 0) plan->first_feature = META_FEATURE_LEVEL_MAX;
+    cache_entire_log(plan);
+    if (plan->initial_level == 0) plan->initial_level = META_FEATURE_LEVEL_MAX;
 }
 
 static void forbid_flushes(struct plan *plan)
@@ -108,22 +108,22 @@ static void allow_flushes(struct plan *plan)
 
 static void prepare_restores(struct plan *plan)
 {
-    plan->entry_times = true;
+    plan->timestamps_entries = true;
     plan->part_keys_min = 16;
 }
 
-static void reshard_own(struct plan *plan)
+static void reshard_own_keyspace(struct plan *plan)
 {
     plan->reshard.keyspaces[0] = "own";
 }
 
-static void reshard_default(struct plan *plan)
+static void reshard_default_keyspace(struct plan *plan)
 {
     plan->reshard.keyspaces[0] = "default";
     plan->reshard.keyspaces[1] = "fill";
 }
 
-static void add_policies(struct plan *plan)
+static void add_alter_policies(struct plan *plan)
 {
     plan->policies[1] = "MODE raft READ lease";
     plan->policies[3] = "MODE primary ACK all READ lease";
@@ -131,22 +131,22 @@ static void add_policies(struct plan *plan)
     plan->policies[2] = plan->machines > 1 ? "MODE primary ACK 1 READ lease" : plan->policies[3];
 }
 
-static void prolong_for_operations(struct plan *plan)
+static void prepare_planned_operations(struct plan *plan)
 {
     plan->faults_ms = 16000;
     plan->measures_speed = true;
 }
 
 /* clang-format off */
-#define FLAG(field) .flag = offsetof(struct plan, field)
+#define FLAG(field) .flag_offset = offsetof(struct plan, field)
 
 static const struct swarm_choice clusters[] = {
-    {"one-server",     4, .apply = one_server},
-    {"three-servers", 46, .apply = three_servers},
-    {"four-servers",  20, "spare", .apply = four_servers},
-    {"five-servers",  16, "spare", .apply = five_servers},
-    {"two-regions",    7, "spare regions", .apply = two_regions},
-    {"three-regions",  7, "spare regions", .apply = three_regions},
+    {"one-server",     4, .apply = use_one_server},
+    {"three-servers", 46, .apply = use_three_servers},
+    {"four-servers",  20, "spare", .apply = use_four_servers},
+    {"five-servers",  16, "spare", .apply = use_five_servers},
+    {"two-regions",    7, "spare regions", .apply = use_two_regions},
+    {"three-regions",  7, "spare regions", .apply = use_three_regions},
 };
 
 static const struct swarm_choice modes[] = {
@@ -157,17 +157,17 @@ static const struct swarm_choice modes[] = {
     {"primary-all",     3, "primary leader lease", .options = "MODE primary ACK all READ lease"},
     {"primary-manual",  3, "primary leader lease",
      .options = "MODE primary FAILOVER manual READ lease"},
-    {"primary-memory",  3, "primary leader lease", .traits = PLAN_POWER_VICTIM,
+    {"primary-memory",  3, "primary leader lease", .traits = PLAN_POWER_LOSS_ONE,
      .options = "MODE primary ACK 1 DURABILITY memory READ lease"},
     {"primary-lag",     3, "primary leader", .options = "MODE primary ACK 1 READ any",
-     .apply = limit_lag},
+     .apply = set_maxlag},
     {"primary-async",   8, "primary leader lossy", .traits = PLAN_LOSSY,
      .options = "MODE primary ACK async READ any"},
-    {"multi-crdt",      7, "multi", .traits = PLAN_SITES, .options = "MODE multi CONFLICT crdt"},
-    {"multi-lww",       4, "multi", .traits = PLAN_SITES, .options = "MODE multi CONFLICT lww"},
-    {"multi-siblings",  3, "multi", .traits = PLAN_SITES,
+    {"multi-crdt",      7, "multi", .traits = PLAN_MULTI, .options = "MODE multi CONFLICT crdt"},
+    {"multi-lww",       4, "multi", .traits = PLAN_MULTI, .options = "MODE multi CONFLICT lww"},
+    {"multi-siblings",  3, "multi", .traits = PLAN_MULTI,
      .options = "MODE multi CONFLICT siblings"},
-    {"multi-memory",    3, "multi", .traits = PLAN_SITES,
+    {"multi-memory",    3, "multi", .traits = PLAN_MULTI,
      .options = "MODE multi CONFLICT crdt DURABILITY memory"},
     {"paxos",          15, .options = "MODE paxos"},
 };
@@ -175,32 +175,32 @@ static const struct swarm_choice modes[] = {
 /* The settings, and the events that shape a whole run. */
 static const struct swarm_choice settings[] = {
     {"shards",         40, "sharded", "leader", .options = "SHARDS 3"},
-    {"wide-keyspace",  12, "sharded", .apply = add_wide_keyspace},
+    {"wide-keyspace",  12, "sharded", .apply = add_sharded_keyspace},
     {"lease-keyspace",  8, "sharded lease", .traits = PLAN_LEASE},
     {"survive-zone",   60, "placed", "two-regions", .options = "REGIONS eu:3,us:2",
      .workload = &workload_regions},
     {"survive-region", 80, "placed", "three-regions",
      .options = "REGIONS eu:2,us:2,ap:1 SURVIVE region", .workload = &workload_regions},
-    {"short-logs",     35, .traits = PLAN_SNAPSHOTS},
+    {"short-logs",     35, .traits = PLAN_SHORT_LOGS},
     {"long-logs",      25, .traits = PLAN_LONG_LOGS},
-    {"checkpoints",    25, .traits = PLAN_HALVES},
-    {"tiny-segments",   8, .apply = use_tiny_segments},
+    {"checkpoints",    25, .traits = PLAN_CHECKPOINTS},
+    {"tiny-segments",   8, .apply = use_tiny_wal_segments},
     {"single-entries",  8, .traits = PLAN_SINGLE_ENTRIES},
-    {"tiny-budget",    25, NULL, "multi", .apply = use_tiny_budget},
+    {"tiny-budget",    25, NULL, "multi", .apply = use_tiny_multi_budget},
     {"secret",         12, .traits = PLAN_SECRET},
-    {"wild-clocks",     5, .traits = PLAN_WILD_CLOCKS},
-    {"auto-replace",   15, NULL, "spare", .traits = PLAN_REPLACES},
+    {"wild-clocks",     5, .traits = PLAN_CLOCK_SKEW},
+    {"auto-replace",   15, NULL, "spare", .traits = PLAN_AUTO_REPLACE},
     {"feed",           30, FLAG(feed_reader)},
-    {"reshard-own",    20, "reshard sharded", "leader", .apply = reshard_own},
-    {"reshard-default", 12, "reshard sharded", .apply = reshard_default},
+    {"reshard-own",    20, "reshard sharded", "leader", .apply = reshard_own_keyspace},
+    {"reshard-default", 12, "reshard sharded", .apply = reshard_default_keyspace},
     {"growth",         30, NULL, "five-servers", .traits = PLAN_START_ALONE,
-     .fault = {FAULT_START, 4, 4, 0, 0, 0, 0}},
+     .fault = {FAULT_FIRST_START, 4, 4, 0, 0, 0, 0}},
     {"upgrade",         6, .fault = {FAULT_UPGRADE, 5, 7, 200, 1000, 0, 0},
-     .apply = start_at_level_4},
+     .apply = start_at_feature_level_4},
     {"force",          12, "lossy", "leader", .traits = PLAN_LOSSY,
-     .fault = {FAULT_FORCE, 1, 2, 2000, 6000, TROUBLE_NONE, TROUBLE_LATE}},
+     .fault = {FAULT_FORCE_FAILOVER, 1, 2, 2000, 6000, OUTAGE_NONE, OUTAGE_AT_NEW_EPOCH}},
     {"planned-operations", 15, "side-multi leaves", "five-servers",
-     .workload = &workload_planned_operations, .apply = prolong_for_operations},
+     .workload = &workload_planned_operations, .apply = prepare_planned_operations},
 };
 
 static const struct swarm_choice workloads[] = {
@@ -212,13 +212,13 @@ static const struct swarm_choice workloads[] = {
     {"caching",        10, "own-keys", "leader paxos", FLAG(caching_clients)},
     {"eviction",       25, "owner own-keys", "leader",
      .options = "EVICT lru MAXMEMORY 24000", .workload = &workload_eviction,
-     .apply = cache_whole_log},
+     .apply = cache_entire_log},
     {"restores",       45, "owner own-keys", "long-logs",
      .workload = &workload_point_in_time, .apply = prepare_restores},
     {"multi-types",    60, NULL, "multi", FLAG(crdt_clients)},
     {"retries",        12, "own-keys", .traits = PLAN_SESSIONS},
     {"watches",         8, "own-keys", "leader", .traits = PLAN_WATCHERS,
-     .apply = cache_whole_log},
+     .apply = cache_entire_log},
     {"locks",          15, .traits = PLAN_LOCKS},
     {"queues",         12, "own-keys", FLAG(queue_clients)},
     {"pubsub",          8, FLAG(pubsub_clients)},
@@ -232,7 +232,7 @@ static const struct swarm_choice workloads[] = {
     {"mirror-feed",     8, "numbered", .workload = &workload_mirror_feed},
     {"mirror",          8, .workload = &workload_mirror},
     {"publish-order",   4, .workload = &workload_publish_order},
-    {"multi-counters",  6, "side-multi", .workload = &workload_counters},
+    {"multi-counters",  6, "side-multi", .workload = &workload_multi_counters},
     {"multi-synced",    3, "side-multi", .workload = &workload_synced_writes},
     {"multi-ttls",     20, "side-multi", "long-logs", .workload = &workload_ttl_extension},
     {"scans",          15, "own-keys", "reshard", .workload = &workload_reshard_scans},
@@ -244,53 +244,53 @@ static const struct swarm_choice workloads[] = {
 static const struct swarm_choice variants[] = {
     {"bank",           45, .traits = PLAN_TRANSACTIONS},
     {"pipelines",      20, .traits = PLAN_PIPELINES},
-    {"ttls",           30, .traits = PLAN_DEADLINES},
-    {"large-values",    4, .traits = PLAN_MIDDLING},
+    {"ttls",           30, .traits = PLAN_TTLS},
+    {"large-values",    4, .traits = PLAN_MEDIUM_VALUES},
     {"shard-backups",  35, .traits = PLAN_BACKUPS},
     {"cluster-backups", 50, NULL, "cross-shard", .traits = PLAN_BACKUPS},
-    {"dropped-keys",   20, NULL, "cross-shard", .traits = PLAN_STRAYS},
+    {"dropped-keys",   20, NULL, "cross-shard", .traits = PLAN_DROPPED_KEYSPACE},
     {"long-strings",   20, NULL, "collections", FLAG(long_strings)},
     {"small-hashes",   15, NULL, "collections", FLAG(small_hashes)},
     {"flushes",        70, NULL, "collections", .apply = allow_flushes},
-    {"merge-rules",    50, NULL, "multi-types", FLAG(merges)},
+    {"merge-rules",    50, NULL, "multi-types", FLAG(crdt_merges)},
 };
 
 static const struct swarm_choice faults[] = {
     {"kill",           45, "fault", .fault = {FAULT_KILL, 1, 4, 50, 2500, 0, 0}},
-    {"power-cut",      25, "fault", .fault = {FAULT_POWER, 1, 3, 10, 2000, 0, 0}},
-    {"power-cut-all",   8, "fault power", .fault = {FAULT_POWER_ALL, 1, 2, 50, 1000, 0, 0}},
+    {"power-cut",      25, "fault", .fault = {FAULT_POWER_LOSS, 1, 3, 10, 2000, 0, 0}},
+    {"power-cut-all",   8, "fault power", .fault = {FAULT_POWER_LOSS_ALL, 1, 2, 50, 1000, 0, 0}},
     {"stop",           12, "fault", .fault = {FAULT_STOP, 1, 2, 100, 1000, 0, 0}},
     {"pause",          15, "fault", .fault = {FAULT_PAUSE, 1, 2, 200, 4000, 0, 1}},
     {"kill-new-leader", 8, "fault", .fault = {FAULT_KILL_NEW_LEADER, 1, 4, 50, 2000, 0, 1}},
     {"kill-installed", 20, "fault", "short-logs",
-     .fault = {FAULT_KILL_INSTALLED, 1, 3, 50, 500, 0, 0}},
+     .fault = {FAULT_KILL_AFTER_SNAPSHOT, 1, 3, 50, 500, 0, 0}},
     {"kill-checkpoint", 40, "fault power", "checkpoints",
-     .fault = {FAULT_KILL_HALVED, 2, 5, 20, 500, 0, 1}},
+     .fault = {FAULT_KILL_IN_CHECKPOINT, 2, 5, 20, 500, 0, 1}},
     {"kill-coordinator", 40, "fault", "cross-shard restores",
-     .fault = {FAULT_KILL_ASKED, 1, 4, 50, 1500, 0, 1}},
+     .fault = {FAULT_KILL_COORDINATOR, 1, 4, 50, 1500, 0, 1}},
     {"pause-coordinator", 20, "fault", "cross-shard",
-     .fault = {FAULT_PAUSE_ASKED, 1, 2, 500, 3000, 0, 1}},
+     .fault = {FAULT_PAUSE_COORDINATOR, 1, 2, 500, 3000, 0, 1}},
     {"long-outage",    70, "fault power", "auto-replace",
-     .fault = {FAULT_AWAY, 1, 1, 7000, 12000, 0, 0}},
+     .fault = {FAULT_LONG_OUTAGE, 1, 1, 7000, 12000, 0, 0}},
 
-    {"cut",            25, "fault network", .fault = {FAULT_CUT, 1, 4, 200, 3000, 0, 0}},
-    {"partition",      35, "fault network", .fault = {FAULT_CUT_BOTH, 1, 3, 200, 5000, 0, 0}},
-    {"cut-clients",     8, "fault", .fault = {FAULT_CUT_CLIENTS, 1, 2, 200, 3000, 0, 0}},
-    {"break",          25, "fault", .fault = {FAULT_BREAK, 1, 6, 0, 0, 0, 0}},
+    {"cut",            25, "fault network", .fault = {FAULT_PARTITION_ONEWAY, 1, 4, 200, 3000, 0, 0}},
+    {"partition",      35, "fault network", .fault = {FAULT_PARTITION, 1, 3, 200, 5000, 0, 0}},
+    {"cut-clients",     8, "fault", .fault = {FAULT_PARTITION_CLIENTS, 1, 2, 200, 3000, 0, 0}},
+    {"break",          25, "fault", .fault = {FAULT_DISCONNECT, 1, 6, 0, 0, 0, 0}},
     {"slow-links",     10, "fault", .fault = {FAULT_SLOW_LINKS, 1, 2, 500, 3000, 2, 20}},
-    {"frames",         10, "fault", .fault = {FAULT_FRAMES, 1, 2, 1000, 4000, 0, 0}},
+    {"frames",         10, "fault", .fault = {FAULT_LOSSY_NETWORK, 1, 2, 1000, 4000, 0, 0}},
     {"region-outage",  40, "fault power", "regions",
-     .fault = {FAULT_REGION, 1, 1, 2000, 6000, REGION_LOST, REGION_CUT}},
+     .fault = {FAULT_REGION, 1, 1, 2000, 6000, REGION_LOST, REGION_PARTITION}},
     {"wrong-secret",   30, "fault", "secret", .fault = {FAULT_WRONG_SECRET, 1, 2, 500, 3000, 0, 0}},
 
-    {"drift",           8, "fault", .fault = {FAULT_CLOCK_RATE, 1, 4, 1000, 5000, -200, 200}},
+    {"drift",           8, "fault", .fault = {FAULT_CLOCK_DRIFT, 1, 4, 1000, 5000, -200, 200}},
     {"clock-rate",     12, "fault clock-error",
-     .fault = {FAULT_CLOCK_RATE, 1, 4, 1000, 4000, -300000, 300000}},
+     .fault = {FAULT_CLOCK_DRIFT, 1, 4, 1000, 4000, -300000, 300000}},
     {"depose",         10, "fault clock-error network",
-     .fault = {FAULT_DEPOSE, 1, 2, 1500, 2500, 0, 0}},
-    {"clock-step",     12, "fault", .fault = {FAULT_WALL_JUMP, 1, 3, 0, 0, -2000, 2000}},
+     .fault = {FAULT_STALE_LEADER, 1, 2, 1500, 2500, 0, 0}},
+    {"clock-step",     12, "fault", .fault = {FAULT_CLOCK_JUMP, 1, 3, 0, 0, -2000, 2000}},
     {"clock-jump",     60, "fault", "expiry wild-clocks",
-     .fault = {FAULT_WALL_JUMP, 1, 3, 0, 0, -3600000, 3600000}},
+     .fault = {FAULT_CLOCK_JUMP, 1, 3, 0, 0, -3600000, 3600000}},
 
     {"slow-disk",      10, "fault", .fault = {FAULT_DISK_SLOW, 1, 2, 500, 3000, 3, 30}},
     {"hung-disk",      10, "fault", .fault = {FAULT_DISK_STALL, 1, 2, 500, 4000, 0, 0}},
@@ -298,35 +298,35 @@ static const struct swarm_choice faults[] = {
     {"write-errors",    6, "fault", .fault = {FAULT_ERRNO, 1, 3, 200, 2000, 0, 0}},
     {"sync-error",      5, "fault", .fault = {FAULT_SYNC_ERROR, 1, 1, 0, 0, 0, 0}},
     {"engine-error",    4, "fault", .fault = {FAULT_ENGINE_ERROR, 1, 1, 0, 0, 0, 0}},
-    {"wal-flips",       7, "fault corruption", .traits = PLAN_ONE_VICTIM,
-     .fault = {FAULT_FLIP, 1, 2, 100, 1500, 1, 5}},
-    {"wal-flips-live",  3, "fault corruption", .traits = PLAN_ONE_VICTIM,
-     .fault = {FAULT_FLIP_LIVE, 1, 2, 0, 0, 1, 5}},
-    {"wal-truncated",   3, "fault corruption", .traits = PLAN_ONE_VICTIM,
-     .fault = {FAULT_SHORTEN, 1, 1, 100, 1500, 0, 0}},
-    {"wal-unreadable",  3, "fault corruption", .traits = PLAN_ONE_VICTIM,
-     .fault = {FAULT_SPOIL_LIVE, 1, 2, 1000, 4000, 1, 4}},
-    {"stored-flips",   30, "fault corruption", "checkpoints", .traits = PLAN_ONE_VICTIM,
-     .fault = {FAULT_FLIP_STORED, 1, 3, 0, 0, 1, 4}},
-    {"lost-disk",      10, "fault power", .fault = {FAULT_LOST, 1, 1, 50, 2000, 0, 0}},
+    {"wal-flips",       7, "fault corruption", .traits = PLAN_CORRUPT_ONE,
+     .fault = {FAULT_WAL_BITFLIP, 1, 2, 100, 1500, 1, 5}},
+    {"wal-flips-live",  3, "fault corruption", .traits = PLAN_CORRUPT_ONE,
+     .fault = {FAULT_WAL_BITFLIP_LIVE, 1, 2, 0, 0, 1, 5}},
+    {"wal-truncated",   3, "fault corruption", .traits = PLAN_CORRUPT_ONE,
+     .fault = {FAULT_WAL_TRUNCATE, 1, 1, 100, 1500, 0, 0}},
+    {"wal-unreadable",  3, "fault corruption", .traits = PLAN_CORRUPT_ONE,
+     .fault = {FAULT_BAD_SECTORS_LIVE, 1, 2, 1000, 4000, 1, 4}},
+    {"stored-flips",   30, "fault corruption", "checkpoints", .traits = PLAN_CORRUPT_ONE,
+     .fault = {FAULT_CORRUPT_RECORD, 1, 3, 0, 0, 1, 4}},
+    {"lost-disk",      10, "fault power", .fault = {FAULT_LOST_DISK, 1, 1, 50, 2000, 0, 0}},
 
     {"failover",       25, "fault", .fault = {FAULT_FAILOVER, 1, 4, 0, 0, 0, 0}},
-    {"failover-cut",    6, "fault", .fault = {FAULT_DEAF_AT_FAILOVER, 1, 3, 300, 1500, 0, 0}},
-    {"alter",          20, "fault lease", "leader", .fault = {FAULT_ALTER, 1, 4, 0, 0, 1, 3},
-     .apply = add_policies},
-    {"replicas",       15, "fault", "spare", .fault = {FAULT_REPLICAS, 1, 3, 0, 0, 1, 5}},
+    {"failover-cut",    6, "fault", .fault = {FAULT_PARTITION_AT_FAILOVER, 1, 3, 300, 1500, 0, 0}},
+    {"alter",          20, "fault lease", "leader", .fault = {FAULT_ALTER_KEYSPACE, 1, 4, 0, 0, 1, 3},
+     .apply = add_alter_policies},
+    {"replicas",       15, "fault", "spare", .fault = {FAULT_SET_REPLICAS, 1, 3, 0, 0, 1, 5}},
     {"drain",          30, "fault", "spare",
-     .fault = {FAULT_SERVER, 1, 4, 0, 0, META_COMMAND_DRAIN, META_COMMAND_ACTIVATE}},
+     .fault = {FAULT_MEMBERSHIP, 1, 4, 0, 0, MEMBER_DRAIN, MEMBER_ACTIVATE}},
     {"remove",         15, "fault leaves", "spare",
-     .fault = {FAULT_SERVER, 1, 1, 0, 0, META_COMMAND_REMOVE, META_COMMAND_REPLACE}},
-    {"cut-at-joint",   15, "fault", "spare", .fault = {FAULT_CUT_AT_JOINT, 1, 2, 1000, 4000, 0, 0}},
+     .fault = {FAULT_MEMBERSHIP, 1, 1, 0, 0, MEMBER_REMOVE, MEMBER_REPLACE}},
+    {"cut-at-joint",   15, "fault", "spare", .fault = {FAULT_PARTITION_AT_JOINT, 1, 2, 1000, 4000, 0, 0}},
     {"reshard-outages", 60, "fault power network", "reshard",
      .fault = {FAULT_RESHARD, 1, 4, 50, 2000, ACTION_KILL, ACTION_DISK_FULL}},
     {"reshard-cancel", 25, "fault", "reshard",
      .fault = {FAULT_RESHARD, 1, 2, 0, 0, ACTION_CANCEL, ACTION_FLUSH}},
 };
 
-#define TABLE(choices, most) {choices, sizeof(choices) / sizeof *(choices), most}
+#define TABLE(choices, max) {choices, sizeof(choices) / sizeof *(choices), max}
 
 const struct swarm_table swarm_tables[] = {
     TABLE(clusters, 1), TABLE(modes, 1),     TABLE(settings, 10), TABLE(workloads, 3),

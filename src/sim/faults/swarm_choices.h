@@ -7,15 +7,15 @@
 
 #include "sim/faults/plan.h"
 
-/* One thing that a seed may choose. The fields after `needs` are added to the run's plan. */
+/* One thing that a seed may choose. The fields after `requires_any` are added to the run's plan. */
 struct swarm_choice {
     const char *name;
     uint32_t percent; /* The chance that a seed wants the choice. */
     const char *tags;
     /* A list of which the seed must have chosen at least one in an earlier table, or NULL. */
-    const char *needs;
+    const char *requires_any;
     uint32_t traits;
-    size_t flag;         /* The offset of a bool in struct plan that becomes true, or 0. */
+    size_t flag_offset;  /* The offset of a bool in struct plan that becomes true, or 0. */
     const char *options; /* Options of the keyspace "own". */
     const struct workload *workload;
     struct plan_fault fault;
@@ -27,12 +27,12 @@ struct swarm_table {
     uint32_t n;
     /* The seed takes at most this many choices. If 1, the seed takes exactly one, and the
      * chances must add up to 100. */
-    uint32_t most;
+    uint32_t choices_max;
 };
 
 /* No choice of the list `a` can be in a run with a choice of the list `b`. */
 struct swarm_conflict {
-    const char *a, *b, *why;
+    const char *a, *b, *reason;
 };
 
 /* The tables in the order of drawing. A table without choices ends the array. */

@@ -8,13 +8,13 @@
 enum {
     GROUPS_MAX = 1 << 15,
     /* A follower may lack this many entries, because clients keep writing. */
-    LAG_ENTRIES = 2,
+    LAG_ENTRIES_MAX = 2,
 };
 
 struct shard_census {
     struct shard *leader; /* The leader with the highest term, or NULL. */
     struct raft_info info;
-    uint32_t caught_up; /* The running voters that follow that leader, including itself. */
+    uint32_t n_caught_up; /* The running voters that follow that leader, including itself. */
 };
 
 struct census {
@@ -24,9 +24,9 @@ struct census {
     uint32_t n_shards;
 };
 
-typedef void visit_fn(struct census *c, const struct machine *m, struct shard *replica);
+typedef void replica_visitor(struct census *c, const struct machine *m, struct shard *replica);
 
-static void visit_replicas(struct census *c, visit_fn *visit)
+static void visit_replicas(struct census *c, replica_visitor *visit)
 {
     for (uint32_t i = 0; i < c->world->plan->machines; i++) {
         const struct machine *m = &c->world->machines[i];
@@ -37,7 +37,7 @@ static void visit_replicas(struct census *c, visit_fn *visit)
     }
 }
 
-static void note_leader(struct census *c, const struct machine *m, struct shard *replica)
+static void record_leader(struct census *c, const struct machine *m, struct shard *replica)
 {
     struct shard_census *shard = &c->shards[shard_group(replica).v];
     const struct raft_info info = shard_raft_status(replica);
@@ -49,21 +49,21 @@ static void note_leader(struct census *c, const struct machine *m, struct shard 
     *shard = (struct shard_census){.leader = replica, .info = info};
 }
 
-static void note_voter(struct census *c, const struct machine *m, struct shard *replica)
+static void count_caught_up_voter(struct census *c, const struct machine *m, struct shard *replica)
 {
     struct shard_census *shard = &c->shards[shard_group(replica).v];
     const struct raft_info info = shard_raft_status(replica);
 
-    shard->caught_up += shard->leader != NULL && info.term.v == shard->info.term.v &&
-                        info.leader.v != 0 && !info.needs_repair &&
-                        info.applied.v + LAG_ENTRIES >= shard->info.commit.v &&
-                        raft_members_has_voter(&shard->info.config,
-                                               server_get_id(m->process->server));
+    shard->n_caught_up += shard->leader != NULL && info.term.v == shard->info.term.v &&
+                          info.leader.v != 0 && !info.needs_repair &&
+                          info.applied.v + LAG_ENTRIES_MAX >= shard->info.commit.v &&
+                          raft_members_has_voter(&shard->info.config,
+                                                 server_get_id(m->process->server));
 }
 
 struct machine *census_meta_leader(struct world *w)
 {
-    const int leader = world_leader(w, (struct group_id){META_GROUP});
+    const int leader = world_find_leader(w, (struct group_id){META_GROUP});
 
     return leader < 0 ? NULL : &w->machines[leader];
 }
@@ -74,14 +74,14 @@ static struct census census_new(struct world *w)
     struct census c = {.world = w};
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        const struct process *l = w->machines[i].process;
-        if (l != NULL && (c.meta == NULL || l->server->meta.n_shards > c.meta->n_shards))
-            c.meta = &l->server->meta;
+        const struct process *proc = w->machines[i].process;
+        if (proc != NULL && (c.meta == NULL || proc->server->meta.n_shards > c.meta->n_shards))
+            c.meta = &proc->server->meta;
     }
     check(c.meta != NULL && c.meta->n_shards < GROUPS_MAX);
     c.n_shards = c.meta->n_shards;
     c.shards = mem_alloc_zeroed(&w->mem, (c.n_shards + 1) * sizeof *c.shards);
-    visit_replicas(&c, note_leader);
+    visit_replicas(&c, record_leader);
     return c;
 }
 
@@ -90,7 +90,7 @@ static void census_free(struct census *c)
     mem_free(&c->world->mem, c->shards, (c->n_shards + 1) * sizeof *c->shards);
 }
 
-uint32_t census_unwritable(struct world *w)
+uint32_t census_count_unwritable_shards(struct world *w)
 {
     struct census c = census_new(w);
     uint32_t n = 0;
@@ -101,35 +101,35 @@ uint32_t census_unwritable(struct world *w)
     return n;
 }
 
-static const char *flaw_of_shards(struct world *w)
+static const char *find_shard_problem(struct world *w)
 {
     struct census c = census_new(w);
-    const char *flaw = NULL;
+    const char *problem = NULL;
 
-    visit_replicas(&c, note_voter);
-    for (uint32_t i = 0; i < c.n_shards && flaw == NULL; i++) {
+    visit_replicas(&c, count_caught_up_voter);
+    for (uint32_t i = 0; i < c.n_shards && problem == NULL; i++) {
         const struct shard_census *shard = &c.shards[i];
         const uint32_t wanted = i == META_GROUP ? 5 : 3;
         if (shard->leader == NULL || !shard->info.ready)
-            flaw = "a shard is not writable";
+            problem = "a shard is not writable";
         else if (shard->info.joint || shard->info.config.n_voters != wanted)
-            flaw = "a shard does not have its number of voters";
-        else if (shard->caught_up != wanted)
-            flaw = "a voter is down or has not caught up";
+            problem = "a shard does not have its number of voters";
+        else if (shard->n_caught_up != wanted)
+            problem = "a voter is down or has not caught up";
     }
     census_free(&c);
-    return flaw;
+    return problem;
 }
 
-static const char *flaw_of_metadata(struct world *w, const struct server *leader)
+static const char *find_metadata_problem(struct world *w, const struct server *leader)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        const struct process *l = w->machines[i].process;
-        if (l == NULL) continue;
-        if (!l->ready || l->stopping) return "a server is not ready";
-        if (reconcile_meta_applied_index(l->server).v + LAG_ENTRIES <
+        const struct process *proc = w->machines[i].process;
+        if (proc == NULL) continue;
+        if (!proc->is_ready || proc->is_stopping) return "a server is not ready";
+        if (reconcile_meta_applied_index(proc->server).v + LAG_ENTRIES_MAX <
                 reconcile_meta_applied_index(leader).v ||
-            l->server->meta.n_shards != leader->meta.n_shards)
+            proc->server->meta.n_shards != leader->meta.n_shards)
             return "a server has old metadata";
     }
     for (uint32_t i = 0; i < leader->meta.n_shards; i++)
@@ -137,7 +137,7 @@ static const char *flaw_of_metadata(struct world *w, const struct server *leader
     return server_has_keyspace_change(leader) ? "a keyspace is being created" : NULL;
 }
 
-static bool are_connected(const struct world *w)
+static bool are_all_servers_connected(const struct world *w)
 {
     struct server_id ids[PLAN_SCALE_MACHINES_MAX];
     uint32_t n = 0;
@@ -146,33 +146,35 @@ static bool are_connected(const struct world *w)
         if (w->machines[i].process != NULL)
             ids[n++] = server_get_id(w->machines[i].process->server);
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        const struct process *l = w->machines[i].process;
-        for (uint32_t k = 0; l != NULL && k < n; k++)
-            if (ids[k].v != server_get_id(l->server).v && !peer_is_reachable(l->server, ids[k]))
+        const struct process *proc = w->machines[i].process;
+        for (uint32_t k = 0; proc != NULL && k < n; k++)
+            if (ids[k].v != server_get_id(proc->server).v &&
+                !peer_is_reachable(proc->server, ids[k]))
                 return false;
     }
     return true;
 }
 
-const char *census_flaw(struct world *w)
+const char *census_find_problem(struct world *w)
 {
     const struct machine *leader = census_meta_leader(w);
 
     if (leader == NULL) return "the meta shard has no leader";
-    const char *flaw = flaw_of_metadata(w, leader->process->server);
-    if (flaw == NULL) flaw = flaw_of_shards(w);
-    return flaw != NULL || are_connected(w) ? flaw : "two servers are not connected";
+    const char *problem = find_metadata_problem(w, leader->process->server);
+    if (problem == NULL) problem = find_shard_problem(w);
+    return problem != NULL || are_all_servers_connected(w) ? problem
+                                                           : "two servers are not connected";
 }
 
-bool census_is_idle(struct world *w)
+bool census_is_cluster_idle(struct world *w)
 {
     const struct machine *leader = census_meta_leader(w);
 
     if (leader == NULL || !leader->process->server->controller->planner.is_idle) return false;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        const struct process *l = w->machines[i].process;
+        const struct process *proc = w->machines[i].process;
         uint32_t at = 0;
-        for (struct shard *s; l != NULL && (s = server_next_replica(l->server, &at)) != NULL;)
+        for (struct shard *s; proc != NULL && (s = server_next_replica(proc->server, &at)) != NULL;)
             if (!shard_raft_status(s).is_idle) return false;
     }
     return true;
@@ -186,13 +188,13 @@ static void compare_with_leader(struct census *c, const struct machine *m, struc
     if (replica == shard->leader || shard_applied_index(replica).v != shard->info.applied.v ||
         !raft_members_has_voter(&shard->info.config, server_get_id(m->process->server)))
         return;
-    if (checks_digest_of(c->world, shard_store(replica), &keys) !=
-        checks_digest_of(c->world, shard_store(shard->leader), &keys))
+    if (checks_store_digest(c->world, shard_store(replica), &keys) !=
+        checks_store_digest(c->world, shard_store(shard->leader), &keys))
         world_fail(c->world, "%s differs from the leader of shard %u (SC2)", m->name,
                    shard_group(replica).v);
 }
 
-static bool shares_zone(const struct meta *meta, const struct raft_members *config)
+static bool has_two_voters_in_one_zone(const struct meta *meta, const struct raft_members *config)
 {
     for (uint32_t i = 0; i < config->n_voters; i++)
         for (uint32_t k = 0; k < i; k++)
@@ -202,12 +204,12 @@ static bool shares_zone(const struct meta *meta, const struct raft_members *conf
     return false;
 }
 
-void census_verify(struct world *w)
+void census_verify_replicas(struct world *w)
 {
     struct census c = census_new(w);
 
     for (uint32_t i = META_GROUP + 1; i < c.n_shards; i++)
-        if (shares_zone(c.meta, &c.shards[i].info.config))
+        if (has_two_voters_in_one_zone(c.meta, &c.shards[i].info.config))
             world_fail(w, "two voters of shard %u are in one zone (SC2)", i);
     visit_replicas(&c, compare_with_leader);
     census_free(&c);

@@ -13,12 +13,12 @@
 #include "sim/world/world.h"
 
 /* Returns the number of shards that are not writable. Checks SC1. */
-uint32_t census_unwritable(struct world *w);
+uint32_t census_count_unwritable_shards(struct world *w);
 /* Returns NULL if the cluster is whole, or else the reason why it is not. */
-const char *census_flaw(struct world *w);
+const char *census_find_problem(struct world *w);
 /* Returns whether every replica is idle, and the planner has nothing left to do. */
-bool census_is_idle(struct world *w);
+bool census_is_cluster_idle(struct world *w);
 /* Returns the machine of the meta leader, or NULL. */
 struct machine *census_meta_leader(struct world *w);
 /* Checks SC2 and the servers' own invariants. The cluster must be whole. */
-void census_verify(struct world *w);
+void census_verify_replicas(struct world *w);

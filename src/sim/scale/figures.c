@@ -7,47 +7,47 @@
 
 #include "sim/ci.h"
 
-static const struct figure_row {
+static const struct figure_spec {
     const char *text;
     uint64_t constant, per_server, per_1000_shards;
-} rows[FIGURE_END] = {
+} figure_specs[FIGURE_END] = {
 #define FIGURE(name, text, constant, per_server, per_1000_shards)                                  \
     {text, constant, per_server, per_1000_shards},
     SCALE_FIGURES
 #undef FIGURE
 };
 
-static void verify(const struct figures *f, enum figure figure)
+static void check_figure_limit(const struct figures *f, enum figure figure)
 {
     const struct plan *plan = f->world->plan;
-    const struct figure_row *row = &rows[figure];
-    const uint64_t limit = row->constant + row->per_server * plan->machines +
-                           row->per_1000_shards * plan->scale.shards / 1000;
+    const struct figure_spec *spec = &figure_specs[figure];
+    const uint64_t limit = spec->constant + spec->per_server * plan->machines +
+                           spec->per_1000_shards * plan->scale.shards / 1000;
 
     if (f->values[figure] > limit)
-        world_fail(f->world, "%s: %" PRIu64 ", but the limit is %" PRIu64 " (SC4)", row->text,
+        world_fail(f->world, "%s: %" PRIu64 ", but the limit is %" PRIu64 " (SC4)", spec->text,
                    f->values[figure], limit);
 }
 
 void figure_record(struct figures *f, enum figure figure, uint64_t value)
 {
     struct world *w = f->world;
-    const char *name = rows[figure].text;
+    const char *name = figure_specs[figure].text;
     char *text = w->report.text;
     const size_t len = strlen(text);
 
     f->values[figure] = value;
     snprintf(text + len, sizeof w->report.text - len, "%10" PRIu64 "  %s\n", value, name);
     world_log(w, "==== %s: %" PRIu64, name, value);
-    if (!ci_is_long(w->plan))
-        verify(f, figure);
+    if (!ci_plan_is_long(w->plan))
+        check_figure_limit(f, figure);
     else if (!w->verbose) /* A long run shows its progress. */
         fprintf(stderr, "%s at %.1f s: %s: %" PRIu64 "\n", w->plan->name,
                 (double)w->time.now_ns / 1e9, name, value);
 }
 
-void figures_verify(const struct figures *f)
+void figures_check_limits(const struct figures *f)
 {
     for (uint32_t i = 0; i < FIGURE_END; i++)
-        verify(f, (enum figure)i);
+        check_figure_limit(f, (enum figure)i);
 }

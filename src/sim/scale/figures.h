@@ -54,4 +54,4 @@ struct figures {
  * long, also checks SC4. */
 void figure_record(struct figures *f, enum figure figure, uint64_t value);
 /* Checks SC4 for all figures. This happens last, so that a long run yields all its figures. */
-void figures_verify(const struct figures *f);
+void figures_check_limits(const struct figures *f);

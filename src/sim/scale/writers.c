@@ -11,19 +11,19 @@ enum {
     BUILT_IN_SHARDS = 2, /* The meta shard and that of the keyspace default. */
 };
 
-struct writer {
+struct counter_writer {
     /* The lowest value of each counter, and the increments with an unknown outcome. */
-    struct counter {
-        int64_t least, unknown;
+    struct expected_counter {
+        int64_t min_value, n_unknown;
     } counters[COUNTERS];
-    enum writers_job asked; /* The job of the request that was last sent. */
-    uint32_t at;            /* The counter of that request. */
-    uint32_t created, read_back;
+    enum writers_job pending_job; /* The job of the request that was last sent. */
+    uint32_t pending_counter;     /* The counter of that request. */
+    uint32_t n_created, n_read_back;
 };
 
 struct scale_writers {
     enum writers_job job;
-    struct writer all[WORKLOAD_CLIENTS];
+    struct counter_writer writers[WORKLOAD_CLIENTS];
 };
 
 static uint32_t shards_to_create(const struct world *w)
@@ -31,91 +31,94 @@ static uint32_t shards_to_create(const struct world *w)
     return w->plan->scale.shards - BUILT_IN_SHARDS;
 }
 
-static uint32_t keyspaces(const struct world *w)
+static uint32_t count_keyspaces(const struct world *w)
 {
     return (shards_to_create(w) + POLICY_SHARDS_MAX - 1) / POLICY_SHARDS_MAX;
 }
 
-static uint32_t next_keyspace(const struct scale_writers *all, uint32_t client)
+static uint32_t next_keyspace(const struct scale_writers *state, uint32_t client)
 {
-    return all->all[client].created * WORKLOAD_CLIENTS + client;
+    return state->writers[client].n_created * WORKLOAD_CLIENTS + client;
 }
 
-static void ask_create(struct workload_client *m, uint32_t keyspace)
+static void send_keyspace_create(struct workload_client *client, uint32_t keyspace)
 {
-    const uint32_t left = shards_to_create(m->run->world) - keyspace * POLICY_SHARDS_MAX;
+    const uint32_t left = shards_to_create(client->run->world) - keyspace * POLICY_SHARDS_MAX;
 
-    workload_send(m, "KEYSPACE CREATE k%u MODE raft SHARDS %u", keyspace,
+    workload_send(client, "KEYSPACE CREATE k%u MODE raft SHARDS %u", keyspace,
                   left < POLICY_SHARDS_MAX ? left : POLICY_SHARDS_MAX);
 }
 
-static void ask(struct workload_client *m)
+static void send_next_request(struct workload_client *client)
 {
-    struct scale_writers *all = m->run->state;
-    struct writer *me = &all->all[m->number];
-    const struct world *w = m->run->world;
-    const bool writes = all->job == WRITERS_WRITE;
+    struct scale_writers *state = client->run->state;
+    struct counter_writer *writer = &state->writers[client->index];
+    const struct world *w = client->run->world;
+    const bool writes = state->job == WRITERS_WRITE;
 
-    me->asked = all->job;
-    me->at = writes ? (uint32_t)prng_below(&m->prng, COUNTERS) : me->read_back;
-    if (all->job == WRITERS_CREATE && next_keyspace(all, m->number) < keyspaces(w))
-        ask_create(m, next_keyspace(all, m->number));
-    else if (writes || (all->job == WRITERS_READ_BACK && me->read_back < COUNTERS))
-        workload_send(m, "%s k%u:%u-%u", writes ? "INCR" : "GET", me->at % keyspaces(w), m->number,
-                      me->at);
+    writer->pending_job = state->job;
+    writer->pending_counter = writes ? (uint32_t)prng_below(&client->prng, COUNTERS)
+                                     : writer->n_read_back;
+    if (state->job == WRITERS_CREATE && next_keyspace(state, client->index) < count_keyspaces(w))
+        send_keyspace_create(client, next_keyspace(state, client->index));
+    else if (writes || (state->job == WRITERS_READ_BACK && writer->n_read_back < COUNTERS))
+        workload_send(client, "%s k%u:%u-%u", writes ? "INCR" : "GET",
+                      writer->pending_counter % count_keyspaces(w), client->index,
+                      writer->pending_counter);
 }
 
 /* Checks that `value` is the counter's lowest value plus some unknown increments. */
-static void check_value(struct workload_client *m, struct counter *c, int64_t value)
+static void check_counter_value(struct workload_client *client, struct expected_counter *c,
+                                int64_t value)
 {
-    if (value < c->least || value > c->least + c->unknown)
-        world_fail(m->run->world,
+    if (value < c->min_value || value > c->min_value + c->n_unknown)
+        world_fail(client->run->world,
                    "client %u read %" PRId64 " from a counter with %" PRId64 " certain and %" PRId64
                    " uncertain increments (SC3)",
-                   m->number, value, c->least, c->unknown);
-    c->unknown -= value - c->least;
-    c->least = value;
+                   client->index, value, c->min_value, c->n_unknown);
+    c->n_unknown -= value - c->min_value;
+    c->min_value = value;
 }
 
-static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
 {
-    struct scale_writers *all = m->run->state;
-    struct writer *me = &all->all[m->number];
+    struct scale_writers *state = client->run->state;
+    struct counter_writer *writer = &state->writers[client->index];
 
-    if (me->asked == WRITERS_CREATE) {
-        me->created += fate == FATE_DONE;
+    if (writer->pending_job == WRITERS_CREATE) {
+        writer->n_created += outcome == OUTCOME_OK;
         return;
     }
-    struct counter *c = &me->counters[me->at];
-    if (me->asked == WRITERS_WRITE) {
-        c->least += fate == FATE_DONE;
-        c->unknown += fate == FATE_OPEN;
+    struct expected_counter *c = &writer->counters[writer->pending_counter];
+    if (writer->pending_job == WRITERS_WRITE) {
+        c->min_value += outcome == OUTCOME_OK;
+        c->n_unknown += outcome == OUTCOME_UNKNOWN;
     }
-    if (fate != FATE_DONE) return;
-    m->run->world->report.marks[MARK_answered]++;
-    me->read_back += me->asked == WRITERS_READ_BACK;
-    check_value(m, c, workload_counter_value(reply));
+    if (outcome != OUTCOME_OK) return;
+    client->run->world->report.marks[MARK_answered]++;
+    writer->n_read_back += writer->pending_job == WRITERS_READ_BACK;
+    check_counter_value(client, c, workload_parse_counter(reply));
 }
 
-void writers_assign(struct world *w, enum writers_job job)
+void writers_set_job(struct world *w, enum writers_job job)
 {
     ((struct scale_writers *)w->workload_run->state)->job = job;
 }
 
 bool writers_are_done(const struct world *w)
 {
-    const struct scale_writers *all = w->workload_run->state;
+    const struct scale_writers *state = w->workload_run->state;
 
     for (uint32_t i = 0; i < WORKLOAD_CLIENTS; i++)
-        if (all->job == WRITERS_CREATE ? next_keyspace(all, i) < keyspaces(w)
-                                       : all->all[i].read_back < COUNTERS)
+        if (state->job == WRITERS_CREATE ? next_keyspace(state, i) < count_keyspaces(w)
+                                         : state->writers[i].n_read_back < COUNTERS)
             return false;
     return true;
 }
 
 const struct workload workload_scale = {
     .state_bytes = sizeof(struct scale_writers),
-    .ask = ask,
-    .told = told,
-    .pause_ms = 20,
+    .send_request = send_next_request,
+    .on_reply = on_reply,
+    .pause_ms_max = 20,
 };

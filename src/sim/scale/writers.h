@@ -7,9 +7,9 @@
 
 #include "sim/world/world.h"
 
-enum writers_job { WRITERS_REST = 0, WRITERS_CREATE, WRITERS_WRITE, WRITERS_READ_BACK };
+enum writers_job { WRITERS_IDLE = 0, WRITERS_CREATE, WRITERS_WRITE, WRITERS_READ_BACK };
 
 /* Gives the clients a job. They keep at it until they get another one. */
-void writers_assign(struct world *w, enum writers_job job);
+void writers_set_job(struct world *w, enum writers_job job);
 /* Returns whether all keyspaces were created, or all counters were read back. */
 bool writers_are_done(const struct world *w);

@@ -14,22 +14,22 @@ struct archiver_record {
     enum {
         ARCHIVED_SNAPSHOT = 1,
         ARCHIVED_ENTRY,
-        ARCHIVED_SOURCE, /* The shard `entry.shard` has the successor `number`. */
-        ARCHIVED_LIMIT,  /* The shard `entry.shard` has the limit `number`. */
+        ARCHIVED_SUCCESSOR, /* The shard `entry.shard` has the successor `number`. */
+        ARCHIVED_LIMIT,     /* The shard `entry.shard` has the limit `number`. */
         ARCHIVED_HORIZON,
     } kind;
     struct cut_entry entry; /* For a horizon, `time_ms` is the end of the span. */
     uint64_t number;
-    size_t effects_at, effects_len; /* A range of archiver.effects. */
+    size_t effects_offset, effects_len; /* A range of archiver.effects. */
 };
 
 struct archiver_stream {
     struct archiver *archiver;
-    struct caller_permissions caller;
+    struct caller_permissions conn;
     uint32_t shard;
     char name[ARCHIVER_TEXT_MAX], id[ARCHIVER_TEXT_MAX];
     uint32_t n_sources; /* The sources that have not finished. */
-    bool waits, asked_info, is_finished;
+    bool is_waiting, sent_xinfo, is_finished;
     uint64_t next_ns;
 };
 

@@ -2,68 +2,68 @@
 /* Implements the client connection that caller.h describes. */
 #include "sim/workloads/caller.h"
 
-enum { PATIENCE_MS = 15000, DIAL_MS = 3000 };
+enum { REPLY_TIMEOUT_MS = 15000, CONNECT_TIMEOUT_MS = 3000 };
 
-void caller_ask(struct caller_permissions *c, const char *text)
+void sim_conn_send(struct caller_permissions *c, const char *text)
 {
     const size_t sent = net_send(&c->world->net, c->stream, 0, bytes_of_str(text));
 
     /* net_send() must accept the whole request, because requests are smaller than the
      * simulated TCP send window. */
     check(sent == strlen(text));
-    c->asked_ns = c->world->time.now_ns;
+    c->sent_ns = c->world->time.now_ns;
 }
 
-void caller_give_up(struct caller_permissions *c)
+void sim_conn_disconnect(struct caller_permissions *c)
 {
-    c->gone(c->ctx);
+    c->on_disconnect(c->ctx);
     c->in.len = 0;
-    if (c->stream != NULL && c->up) net_close(&c->world->net, c->stream, 0);
+    if (c->stream != NULL && c->is_connected) net_close(&c->world->net, c->stream, 0);
     c->stream = NULL;
-    c->up = c->stalls = false;
+    c->is_connected = c->is_reading_paused = false;
 }
 
-void caller_next(struct caller_permissions *c)
+void sim_conn_select_next_server(struct caller_permissions *c)
 {
     c->target = (c->target + 1) % c->world->plan->machines;
 }
 
-static void take_replies(struct caller_permissions *c)
+static void deliver_raw_replies(struct caller_permissions *c)
 {
     while (c->in.len > 0) {
         struct cursor in = cursor_of(buf_bytes(&c->in));
         struct bytes reply;
 
         if (!reply_read_any(&in, &reply)) return;
-        c->replied(c->ctx, reply);
+        c->on_raw_reply(c->ctx, reply);
         if (c->stream != NULL) buf_remove_prefix(&c->in, reply.len);
     }
 }
 
-static void take_bytes(struct caller_permissions *c)
+static void read_replies(struct caller_permissions *c)
 {
     struct parsed_reply a;
-    struct buf *arrived = net_readable(c->stream, 0);
+    struct buf *arrived = net_receive_buffer(c->stream, 0);
 
     buf_put(&c->in, arrived->at, arrived->len);
-    net_took(&c->world->net, c->stream, 0, arrived->len);
-    if (c->replied != NULL) {
-        take_replies(c);
+    net_consume_received(&c->world->net, c->stream, 0, arrived->len);
+    if (c->on_raw_reply != NULL) {
+        deliver_raw_replies(c);
         return;
     }
-    while (c->stream != NULL && parse_reply(buf_bytes(&c->in), &a) == PARSED_WHOLE) {
-        c->answered(c->ctx, &a);
-        if (c->stream != NULL) buf_remove_prefix(&c->in, a.used);
+    while (c->stream != NULL && parse_reply(buf_bytes(&c->in), &a) == PARSED_COMPLETE) {
+        c->on_parsed_reply(c->ctx, &a);
+        if (c->stream != NULL) buf_remove_prefix(&c->in, a.used_bytes);
     }
 }
 
-void caller_resume(struct caller_permissions *c)
+void sim_conn_resume_reading(struct caller_permissions *c)
 {
-    c->stalls = false;
-    take_bytes(c);
+    c->is_reading_paused = false;
+    read_replies(c);
 }
 
-void caller_stream(struct caller_permissions *c, struct net_stream *s, enum input_kind kind)
+void sim_conn_on_net_event(struct caller_permissions *c, struct net_stream *s, enum input_kind kind)
 {
     /* The event is for an old connection, which the client abandoned while connecting. */
     if (c->stream != s) {
@@ -71,17 +71,17 @@ void caller_stream(struct caller_permissions *c, struct net_stream *s, enum inpu
         return;
     }
     switch (kind) {
-    case INPUT_OPEN: c->up = true; break;
+    case INPUT_OPEN: c->is_connected = true; break;
     case INPUT_READ:
-        if (!c->stalls) take_bytes(c);
+        if (!c->is_reading_paused) read_replies(c);
         break;
     case INPUT_CLOSED:
-        take_bytes(c);
-        caller_give_up(c);
+        read_replies(c);
+        sim_conn_disconnect(c);
         break;
     case INPUT_DIAL_FAILED:
-        caller_next(c);
-        caller_give_up(c);
+        sim_conn_select_next_server(c);
+        sim_conn_disconnect(c);
         break;
     case INPUT_WRITABLE: break;
     case INPUT_WAL_DONE:
@@ -91,7 +91,7 @@ void caller_stream(struct caller_permissions *c, struct net_stream *s, enum inpu
     }
 }
 
-void caller_attach(struct caller_permissions *c, struct world *w)
+void sim_conn_init(struct caller_permissions *c, struct world *w)
 {
     *c = (struct caller_permissions){.world = w,
                                      .node = ATTACHED_NODE,
@@ -99,18 +99,20 @@ void caller_attach(struct caller_permissions *c, struct world *w)
                                      .in = buf_new(&w->mem)};
 }
 
-bool caller_tick(struct caller_permissions *c, bool waits)
+bool sim_conn_ensure_connected(struct caller_permissions *c, bool is_waiting)
 {
     struct world *w = c->world;
-    const uint64_t most_ns = (c->up ? PATIENCE_MS : DIAL_MS) * NS_PER_MS;
+    const uint64_t timeout_ns = (c->is_connected ? REPLY_TIMEOUT_MS : CONNECT_TIMEOUT_MS) *
+                                NS_PER_MS;
 
-    if (c->stream != NULL && (!c->up || waits) && w->time.now_ns > c->asked_ns + most_ns) {
-        caller_next(c);
-        caller_give_up(c);
+    if (c->stream != NULL && (!c->is_connected || is_waiting) &&
+        w->time.now_ns > c->sent_ns + timeout_ns) {
+        sim_conn_select_next_server(c);
+        sim_conn_disconnect(c);
     }
-    if (c->stream != NULL) return c->up;
-    c->asked_ns = w->time.now_ns;
-    c->stream = net_dial(&w->net, c->node, 0, (struct conn_id){++c->conns}, c->target, false);
+    if (c->stream != NULL) return c->is_connected;
+    c->sent_ns = w->time.now_ns;
+    c->stream = net_dial(&w->net, c->node, 0, (struct conn_id){++c->n_conns}, c->target, false);
     c->stream->caller = c;
     return false;
 }

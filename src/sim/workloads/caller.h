@@ -13,38 +13,39 @@ struct caller_permissions {
     struct world *world;
     uint32_t node;
     struct net_stream *stream; /* NULL if not connected. */
-    bool up;
-    bool stalls; /* The client reads nothing until caller_resume(). */
-    uint32_t target, conns;
+    bool is_connected;
+    bool is_reading_paused; /* The client reads nothing until sim_conn_resume_reading(). */
+    uint32_t target, n_conns;
     struct buf in;
-    uint64_t asked_ns;
-    /* `answered` is called for each reply. `gone` is called when the connection ends,
-     * even if no reply was outstanding. */
-    void (*answered)(void *ctx, const struct parsed_reply *a);
-    void (*gone)(void *ctx);
-    /* An alternative to the callback `answered`, which gets a parsed reply of limited
-     * size. If `replied` is not NULL, each reply is instead passed to `replied` as raw
+    uint64_t sent_ns;
+    /* `on_parsed_reply` is called for each reply. `on_disconnect` is called when the connection
+     * ends, even if no reply was outstanding. */
+    void (*on_parsed_reply)(void *ctx, const struct parsed_reply *parsed);
+    void (*on_disconnect)(void *ctx);
+    /* An alternative to the callback `on_parsed_reply`, which gets a parsed reply of limited
+     * size. If `on_raw_reply` is not NULL, each reply is instead passed to `on_raw_reply` as raw
      * bytes, and may have any length. */
-    void (*replied)(void *ctx, struct bytes reply);
+    void (*on_raw_reply)(void *ctx, struct bytes reply);
     void *ctx;
 };
 
 /* Initializes `c` as a connection to the next server in turn. A run may have any number of
  * them. The client must then set the callbacks. */
-void caller_attach(struct caller_permissions *c, struct world *w);
+void sim_conn_init(struct caller_permissions *c, struct world *w);
 /* Handles a network event on the stream `s`. */
-void caller_stream(struct caller_permissions *c, struct net_stream *s, enum input_kind kind);
+void sim_conn_on_net_event(struct caller_permissions *c, struct net_stream *s,
+                           enum input_kind kind);
 /* Reconnects if the connection is closed or has timed out. The workload must call this
- * function regularly, with `waits` set if the client is waiting for a reply. Returns
+ * function regularly, with `is_waiting` set if the client is waiting for a reply. Returns
  * whether the connection is open. */
-bool caller_tick(struct caller_permissions *c, bool waits);
+bool sim_conn_ensure_connected(struct caller_permissions *c, bool is_waiting);
 /* Sends `text`, which holds one or more complete commands. */
-void caller_ask(struct caller_permissions *c, const char *text);
+void sim_conn_send(struct caller_permissions *c, const char *text);
 /* Ends a stall, and reads what has arrived meanwhile. */
-void caller_resume(struct caller_permissions *c);
-/* Closes the connection and calls the `gone` callback. */
-void caller_give_up(struct caller_permissions *c);
+void sim_conn_resume_reading(struct caller_permissions *c);
+/* Closes the connection and calls the `on_disconnect` callback. */
+void sim_conn_disconnect(struct caller_permissions *c);
 /* Makes the next connection go to the next server. */
-void caller_next(struct caller_permissions *c);
+void sim_conn_select_next_server(struct caller_permissions *c);
 
 #endif

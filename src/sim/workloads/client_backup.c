@@ -7,49 +7,51 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-static struct parsed_part part_of_copy(const struct backup_contents *copy, const char *key)
+static struct parsed_part read_key_from_backup(const struct backup_contents *backup,
+                                               const char *key)
 {
     struct parsed_part p = {.type = '$'};
 
-    if (!backup_contents_value(copy, bytes_of_str(key), &p.b)) p.type = '_';
+    if (!backup_contents_find_value(backup, bytes_of_str(key), &p.text)) p.type = '_';
     return p;
 }
 
-static uint32_t value_in_copy(struct clients *cs, const struct object *o,
-                              const struct backup_contents *copy)
+static uint32_t value_id_in_backup(struct clients *cs, const struct test_object *o,
+                                   const struct backup_contents *backup)
 {
     struct parsed_part parts[LINEAR_ACCOUNTS];
     char key[48];
 
     if (o->kind != OBJECT_BANK) {
-        parts[0] = part_of_copy(copy, o->key);
-        return client_value_of_part(cs, o, &parts[0]);
+        parts[0] = read_key_from_backup(backup, o->key);
+        return history_value_id_of_reply(cs, o, &parts[0]);
     }
     for (uint32_t i = 0; i < LINEAR_ACCOUNTS; i++) {
         snprintf(key, sizeof key, "%s%" PRIu32, o->key, i);
-        parts[i] = part_of_copy(copy, key);
+        parts[i] = read_key_from_backup(backup, key);
     }
-    return client_bank_from_reply(cs, o, parts);
+    return bank_value_id_of_reply(cs, o, parts);
 }
 
-static bool has_no_leader(const struct clients *cs)
+static bool is_paxos_policy(const struct clients *cs)
 {
     return cs->policy != NULL && strcmp(cs->policy, "MODE paxos") == 0;
 }
 
-void clients_record_backup(struct world *w, const struct backup_contents *copy, uint64_t from_ns,
-                           uint64_t until_ns)
+void basic_clients_record_backup(struct world *w, const struct backup_contents *backup,
+                                 uint64_t from_ns, uint64_t until_ns)
 {
     struct clients *cs = w->clients;
 
     for (uint32_t i = 0; i < cs->n_objects; i++) {
-        struct object *o = cs->objects[i];
-        if (o->n_ops == 0 || o->ops[0].call > until_ns) continue;
-        const struct linear_op op = {
-            .kind = LINEAR_READ, .client = cs->n + 1, .out = value_in_copy(cs, o, copy)};
-        const uint32_t at = client_op_add(cs, o, &op);
-        o->ops[at].call = from_ns;
-        o->ops[at].done = until_ns;
-        o->states[at] = has_no_leader(cs) ? OP_COPIED : OP_TOLD;
+        struct test_object *o = cs->objects[i];
+        if (o->n_ops == 0 || o->ops[0].invoked_ns > until_ns) continue;
+        const struct linear_op op = {.kind = LINEAR_READ,
+                                     .client = cs->n_clients + 1,
+                                     .result_value = value_id_in_backup(cs, o, backup)};
+        const uint32_t at = history_invoke_op(cs, o, &op);
+        o->ops[at].invoked_ns = from_ns;
+        o->ops[at].completed_ns = until_ns;
+        o->states[at] = is_paxos_policy(cs) ? OP_BACKUP_READ : OP_OK;
     }
 }

@@ -17,97 +17,98 @@
 enum { GROUPS_MAX = 16 };
 
 /* The connection to one server. */
-struct one {
+struct backup_conn {
     struct cluster_backup_client *all;
-    struct caller_permissions caller;
-    bool waits;
+    struct caller_permissions conn;
+    bool is_waiting;
     /* The Raft groups that this server leads and has listed in the reply to BACKUP
      * HOLD. */
     uint32_t groups[GROUPS_MAX];
-    uint32_t n;
+    uint32_t n_groups;
 };
 
 struct cluster_backup_client {
     struct world *world;
     struct prng prng;
-    struct one list[PLAN_MACHINES_MAX];
-    enum { RESTS = 0, HOLDS, FIXES, TAKES } phase;
+    struct backup_conn list[PLAN_MACHINES_MAX];
+    enum { BACKUP_IDLE = 0, BACKUP_HOLDING, BACKUP_FIXING, BACKUP_DOWNLOADING } phase;
     uint32_t n_waiting;
     uint32_t n_groups;       /* The number of shards that the attempt needs. */
     uint64_t adoption_round; /* The last ADOPT when those shards were listed. */
     /* While the backups are downloaded (phase TAKES): the current server, and the index
      * of that server's next Raft group. */
     uint32_t server, group;
-    bool failed; /* The current attempt to back up all shards has failed. */
-    bool finishing, finished;
-    uint64_t begun_ns;
-    struct backup_contents copy;
+    bool has_failed; /* The current attempt to back up all shards has failed. */
+    bool is_finishing, is_finished;
+    uint64_t began_ns;
+    struct backup_contents contents;
 };
 
 /* ---- requests ---- */
 
-static void ask(struct one *c, const char *text)
+static void send_command(struct backup_conn *c, const char *text)
 {
-    c->waits = true;
+    c->is_waiting = true;
     c->all->n_waiting++;
-    caller_ask(&c->caller, text);
+    sim_conn_send(&c->conn, text);
 }
 
 /* BACKUP HOLD skips the leaderless modes. Rule B6 holds only within one database. */
-static bool is_backed_up(const struct meta *meta, const struct meta_shard *shard)
+static bool should_back_up_shard(const struct meta *meta, const struct meta_shard *shard)
 {
     if (shard->group.v == META_GROUP || meta_reshard_is_staged(meta, shard)) return false;
     return !meta_shard_is_leaderless(meta, shard) && meta_group_database(meta, shard->group) == 0;
 }
 
-static void hold(struct cluster_backup_client *h)
+static void send_backup_hold(struct cluster_backup_client *client)
 {
-    const struct meta *meta = reshard_newest_meta(h->world);
-    struct buf text = buf_new(&h->world->mem);
+    const struct meta *meta = reshard_newest_meta(client->world);
+    struct buf text = buf_new(&client->world->mem);
 
     if (meta == NULL) return;
     buf_putf(&text, "BACKUP HOLD");
-    h->n_groups = 0;
-    h->adoption_round = cutover_adoption_round(meta);
+    client->n_groups = 0;
+    client->adoption_round = cutover_adoption_round(meta);
     for (uint32_t i = 0; i < meta->n_shards; i++) {
         const struct meta_shard *shard = meta->shards[i];
-        if (!is_backed_up(meta, shard)) continue;
+        if (!should_back_up_shard(meta, shard)) continue;
         buf_putf(&text, " %" PRIu32, shard->group.v);
-        h->n_groups++;
+        client->n_groups++;
     }
     buf_putf(&text, "\r\n");
     buf_put_u8(&text, 0);
-    h->begun_ns = h->world->time.now_ns;
-    h->phase = HOLDS;
-    for (uint32_t i = 0; i < h->world->plan->machines; i++) {
-        h->list[i].n = 0;
-        if (h->list[i].caller.up) ask(&h->list[i], (const char *)text.at);
+    client->began_ns = client->world->time.now_ns;
+    client->phase = BACKUP_HOLDING;
+    for (uint32_t i = 0; i < client->world->plan->machines; i++) {
+        client->list[i].n_groups = 0;
+        if (client->list[i].conn.is_connected)
+            send_command(&client->list[i], (const char *)text.at);
     }
     buf_free(&text);
 }
 
-static void fix(struct cluster_backup_client *h)
+static void send_backup_fix(struct cluster_backup_client *client)
 {
     uint32_t n = 0;
 
-    for (uint32_t i = 0; i < h->world->plan->machines; i++)
-        n += h->list[i].n;
-    h->failed = h->failed || n < h->n_groups;
-    if (h->failed) return;
-    h->phase = FIXES;
-    for (uint32_t i = 0; i < h->world->plan->machines; i++)
-        if (h->list[i].n > 0) ask(&h->list[i], "BACKUP FIX\r\n");
+    for (uint32_t i = 0; i < client->world->plan->machines; i++)
+        n += client->list[i].n_groups;
+    client->has_failed = client->has_failed || n < client->n_groups;
+    if (client->has_failed) return;
+    client->phase = BACKUP_FIXING;
+    for (uint32_t i = 0; i < client->world->plan->machines; i++)
+        if (client->list[i].n_groups > 0) send_command(&client->list[i], "BACKUP FIX\r\n");
 }
 
 /* Checks rule B6 for the keys of the shard that has just been read. */
-static void check_unique(const struct backup_contents *c)
+static void check_keys_unique(const struct backup_contents *c)
 {
     struct bytes first;
 
-    for (uint32_t i = c->before; i < c->n; i++) {
+    for (uint32_t i = c->n_earlier_keys; i < c->n; i++) {
         const struct bytes key = {c->bytes.at + c->keys[i].key_at, c->keys[i].key_len};
-        check(backup_contents_value(c, key, &first));
-        if (first.at < c->bytes.at + c->keys[c->before].key_at)
+        check(backup_contents_find_value(c, key, &first));
+        if (first.at < c->bytes.at + c->keys[c->n_earlier_keys].key_at)
             world_fail(c->world, "the backups of two shards have the key %.*s (B6)", (int)key.len,
                        (const char *)key.at);
     }
@@ -115,146 +116,152 @@ static void check_unique(const struct backup_contents *c)
 
 /* Starts the backup of the next shard, or records the whole backup if no shard is
  * left. */
-static void take(struct cluster_backup_client *h)
+static void download_next_shard(struct cluster_backup_client *client)
 {
     char text[40];
 
-    while (h->server < h->world->plan->machines && h->group == h->list[h->server].n) {
-        h->server++;
-        h->group = 0;
+    while (client->server < client->world->plan->machines &&
+           client->group == client->list[client->server].n_groups) {
+        client->server++;
+        client->group = 0;
     }
-    if (h->server < h->world->plan->machines) {
-        struct one *c = &h->list[h->server];
-        snprintf(text, sizeof text, "BACKUP BEGIN %" PRIu32 "\r\n", c->groups[h->group++]);
-        h->copy.told = -1;
-        ask(c, text);
+    if (client->server < client->world->plan->machines) {
+        struct backup_conn *c = &client->list[client->server];
+        snprintf(text, sizeof text, "BACKUP BEGIN %" PRIu32 "\r\n", c->groups[client->group++]);
+        client->contents.n_announced = -1;
+        send_command(c, text);
         return;
     }
-    cross_shard_record_backup(h->world, &h->copy, h->begun_ns);
-    h->world->report.marks[MARK_copies]++;
-    h->finished = h->finishing;
-    h->phase = RESTS;
+    cross_shard_record_backup(client->world, &client->contents, client->began_ns);
+    client->world->report.marks[MARK_copies]++;
+    client->is_finished = client->is_finishing;
+    client->phase = BACKUP_IDLE;
 }
 
 /* ---- replies ---- */
 
-static void refused(struct one *c, struct bytes text)
+static void handle_error_reply(struct backup_conn *c, struct bytes text)
 {
-    static const char *const may_be[] = {"NOLEADER ", "NOQUORUM ", "UNCERTAIN ",
-                                         "FULL ",     "TXNABORT ", "ERR nothing is held"};
+    static const char *const allowed_errors[] = {"NOLEADER ", "NOQUORUM ", "UNCERTAIN ",
+                                                 "FULL ",     "TXNABORT ", "ERR nothing is held"};
     struct world *w = c->all->world;
     /* BACKUP HOLD fails if a resharding has replaced one of the shards. */
-    bool known = plan_reshards(w->plan) && reply_begins(text, "TRYAGAIN ");
+    bool is_expected = plan_has_resharding(w->plan) && reply_starts_with(text, "TRYAGAIN ");
 
-    known = known || flipped_byte_explains(w, text);
+    is_expected = is_expected || flipped_byte_explains_backup_error(w, text);
     /* In a swarm, keyspaces are created and dropped meanwhile. `sennit backup` retries. */
-    known = known || (w->plan->is_swarm && reply_begins(text, "ERR no such shard;"));
-    for (uint32_t i = 0; i < sizeof may_be / sizeof *may_be; i++)
-        known = known || (text.len > strlen(may_be[i]) &&
-                          memcmp(text.at, may_be[i], strlen(may_be[i])) == 0);
-    world_log(w, "     cluster backup client at s%u: %.*s", c->caller.target + 1, (int)text.len,
+    is_expected = is_expected ||
+                  (w->plan->is_swarm && reply_starts_with(text, "ERR no such shard;"));
+    for (uint32_t i = 0; i < sizeof allowed_errors / sizeof *allowed_errors; i++)
+        is_expected = is_expected ||
+                      (text.len > strlen(allowed_errors[i]) &&
+                       memcmp(text.at, allowed_errors[i], strlen(allowed_errors[i])) == 0);
+    world_log(w, "     cluster backup client at s%u: %.*s", c->conn.target + 1, (int)text.len,
               (const char *)text.at);
-    if (!known)
+    if (!is_expected)
         world_fail(w, "the cluster backup client received an unexpected error: %.*s",
                    (int)(text.len < 200 ? text.len : 200), (const char *)text.at);
-    c->all->failed = true;
+    c->all->has_failed = true;
 }
 
 /* Returns whether the server knows an ADOPT whose shards the attempt lacks. `sennit backup`
  * finds that out with KEYSPACE LIST after BACKUP BEGIN, and then starts again. */
-static bool is_outdated(const struct one *c)
+static bool is_shard_list_outdated(const struct backup_conn *c)
 {
-    const struct process *p = c->all->world->machines[c->caller.target].process;
+    const struct process *p = c->all->world->machines[c->conn.target].process;
 
     return p != NULL && cutover_adoption_round(&p->server->meta) > c->all->adoption_round;
 }
 
-static void take_piece(struct cluster_backup_client *h, struct one *c, const struct parsed_reply *a)
+static void handle_download_reply(struct cluster_backup_client *client, struct backup_conn *c,
+                                  const struct parsed_reply *reply)
 {
-    const struct parsed_part *p = &a->parts[0];
+    const struct parsed_part *p = &reply->parts[0];
 
-    if (p->type == '*' && is_outdated(c)) {
-        world_log(h->world, "     the cluster backup client starts again after an ADOPT");
-        h->failed = true;
+    if (p->type == '*' && is_shard_list_outdated(c)) {
+        world_log(client->world, "     the cluster backup client starts again after an ADOPT");
+        client->has_failed = true;
         return;
     }
     if (p->type == '*') {
-        backup_contents_begin(&h->copy, a);
+        backup_contents_begin_shard(&client->contents, reply);
     } else if (p->type == '$') {
-        backup_contents_take(&h->copy, p->b);
+        backup_contents_add_piece(&client->contents, p->text);
     } else {
-        backup_contents_end(&h->copy);
-        check_unique(&h->copy);
-        take(h);
+        backup_contents_end_shard(&client->contents);
+        check_keys_unique(&client->contents);
+        download_next_shard(client);
         return;
     }
-    ask(c, "BACKUP NEXT\r\n");
+    send_command(c, "BACKUP NEXT\r\n");
 }
 
-static void handle_reply(void *ctx, const struct parsed_reply *a)
+static void handle_reply(void *ctx, const struct parsed_reply *reply)
 {
-    struct one *c = ctx;
-    struct cluster_backup_client *h = c->all;
+    struct backup_conn *c = ctx;
+    struct cluster_backup_client *client = c->all;
 
-    if (!c->waits) world_fail(h->world, "a reply arrived without a request");
-    c->waits = false;
-    h->n_waiting--;
-    if (a->parts[0].type == '-') refused(c, a->parts[0].b);
-    if (h->failed) return;
-    if (h->phase == TAKES) {
-        take_piece(h, c, a);
+    if (!c->is_waiting) world_fail(client->world, "a reply arrived without a request");
+    c->is_waiting = false;
+    client->n_waiting--;
+    if (reply->parts[0].type == '-') handle_error_reply(c, reply->parts[0].text);
+    if (client->has_failed) return;
+    if (client->phase == BACKUP_DOWNLOADING) {
+        handle_download_reply(client, c, reply);
         return;
     }
-    for (uint32_t i = 1; i < a->n && h->phase == HOLDS; i++)
-        c->groups[c->n++] = (uint32_t)a->parts[i].n;
-    if (h->n_waiting > 0) return;
-    if (h->phase == HOLDS) {
-        fix(h);
+    for (uint32_t i = 1; i < reply->n_parts && client->phase == BACKUP_HOLDING; i++)
+        c->groups[c->n_groups++] = (uint32_t)reply->parts[i].n;
+    if (client->n_waiting > 0) return;
+    if (client->phase == BACKUP_HOLDING) {
+        send_backup_fix(client);
         return;
     }
-    h->phase = TAKES;
-    h->server = h->group = 0;
-    backup_contents_clear(&h->copy);
-    take(h);
+    client->phase = BACKUP_DOWNLOADING;
+    client->server = client->group = 0;
+    backup_contents_clear(&client->contents);
+    download_next_shard(client);
 }
 
-static void lose_reply(void *ctx)
+static void on_disconnect(void *ctx)
 {
-    struct one *c = ctx;
-    struct cluster_backup_client *h = c->all;
+    struct backup_conn *c = ctx;
+    struct cluster_backup_client *client = c->all;
 
-    h->n_waiting -= c->waits;
-    c->waits = false;
-    h->failed = h->failed || h->phase != RESTS;
+    client->n_waiting -= c->is_waiting;
+    c->is_waiting = false;
+    client->has_failed = client->has_failed || client->phase != BACKUP_IDLE;
 }
 
 /* ---- connections and timers ---- */
 
-static void begin_anew(struct cluster_backup_client *h)
+static void reset_backup_attempt(struct cluster_backup_client *client)
 {
-    for (uint32_t i = 0; i < h->world->plan->machines; i++)
-        caller_give_up(&h->list[i].caller);
-    h->phase = RESTS;
-    h->failed = false;
+    for (uint32_t i = 0; i < client->world->plan->machines; i++)
+        sim_conn_disconnect(&client->list[i].conn);
+    client->phase = BACKUP_IDLE;
+    client->has_failed = false;
 }
 
 static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
 {
     struct world *w = ctx;
-    struct cluster_backup_client *h = w->cluster_backup_client;
+    struct cluster_backup_client *client = w->cluster_backup_client;
     bool any = false;
 
     (void)unused;
     (void)unused_too;
-    if (h->failed) begin_anew(h);
+    if (client->has_failed) reset_backup_attempt(client);
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        if (w->machines[i].removed && h->list[i].caller.stream == NULL) continue;
-        h->list[i].caller.target = i;
-        any = caller_tick(&h->list[i].caller, h->list[i].waits) || any;
+        if (w->machines[i].is_removed && client->list[i].conn.stream == NULL) continue;
+        client->list[i].conn.target = i;
+        any = sim_conn_ensure_connected(&client->list[i].conn, client->list[i].is_waiting) || any;
     }
-    if (any && h->phase == RESTS && !h->finished && !h->failed) hold(h);
-    timeline_at(&w->time, w->time.now_ns + prng_range(&h->prng, 5 * NS_PER_MS, NS_PER_SEC), on_tick,
-                w, 0, 0);
+    if (any && client->phase == BACKUP_IDLE && !client->is_finished && !client->has_failed)
+        send_backup_hold(client);
+    timeline_schedule(&w->time,
+                      w->time.now_ns + prng_range(&client->prng, 5 * NS_PER_MS, NS_PER_SEC),
+                      on_tick, w, 0, 0);
 }
 
 struct cluster_backup_client *cluster_backup_client_new(struct world *w)
@@ -262,18 +269,18 @@ struct cluster_backup_client *cluster_backup_client_new(struct world *w)
     if ((w->plan->traits & PLAN_BACKUPS) == 0 || (w->plan->traits & PLAN_CROSS_SHARD) == 0)
         return NULL;
 
-    struct cluster_backup_client *h = mem_alloc_zeroed(&w->mem, sizeof *h);
-    h->world = h->copy.world = w;
-    h->prng = prng_for(w->seed, PRNG_CLIENTS + 300);
+    struct cluster_backup_client *client = mem_alloc_zeroed(&w->mem, sizeof *client);
+    client->world = client->contents.world = w;
+    client->prng = prng_for_stream(w->seed, PRNG_CLIENTS + 300);
     for (uint32_t i = 0; i < PLAN_MACHINES_MAX; i++)
-        h->list[i] = (struct one){.all = h,
-                                  .caller = {.world = w,
-                                             .node = BACKUP_NODE,
-                                             .in = buf_new(&w->mem),
-                                             .answered = handle_reply,
-                                             .gone = lose_reply,
-                                             .ctx = &h->list[i]}};
-    return h;
+        client->list[i] = (struct backup_conn){.all = client,
+                                               .conn = {.world = w,
+                                                        .node = BACKUP_NODE,
+                                                        .in = buf_new(&w->mem),
+                                                        .on_parsed_reply = handle_reply,
+                                                        .on_disconnect = on_disconnect,
+                                                        .ctx = &client->list[i]}};
+    return client;
 }
 
 void cluster_backup_client_begin(struct world *w)
@@ -286,10 +293,10 @@ void cluster_backup_client_begin(struct world *w)
 void cluster_backup_client_finish(struct world *w)
 {
     if (w->cluster_backup_client == NULL) return;
-    w->cluster_backup_client->failed = w->cluster_backup_client->finishing = true;
+    w->cluster_backup_client->has_failed = w->cluster_backup_client->is_finishing = true;
 }
 
 bool cluster_backup_client_finished(struct world *w)
 {
-    return w->cluster_backup_client == NULL || w->cluster_backup_client->finished;
+    return w->cluster_backup_client == NULL || w->cluster_backup_client->is_finished;
 }

@@ -13,86 +13,87 @@
 
 enum { WRITERS = 2 };
 
-struct reader {
+struct counter_reader {
     /* The highest value of each counter that this connection has read. */
-    int64_t seen[WRITERS];
+    int64_t highest_seen[WRITERS];
     uint32_t connection;
     uint32_t counter; /* Index of the counter that the pending request uses. */
-    bool increments;
-    /* `finishing` means that the client's current request was sent after all faults
-     * ended. `finished` means that such a request has succeeded, so this client is
+    bool is_increment;
+    /* `is_final_request` means that the client's current request was sent after all faults
+     * ended. `is_finished` means that such a request has succeeded, so this client is
      * done. */
-    bool finishing, finished;
+    bool is_final_request, is_finished;
 };
 
-struct readers {
-    struct reader list[WORKLOAD_CLIENTS];
-    bool created;
+struct counter_readers {
+    struct counter_reader list[WORKLOAD_CLIENTS];
+    bool is_keyspace_created;
     uint32_t n_finished;
 };
 
-static void ask(struct workload_client *m)
+static void send_next_request(struct workload_client *client)
 {
-    struct readers *all = m->run->state;
-    struct reader *r = &all->list[m->number];
-    const uint64_t dice = prng_below(&m->prng, 10);
+    struct counter_readers *all = client->run->state;
+    struct counter_reader *r = &all->list[client->index];
+    const uint64_t roll = prng_below(&client->prng, 10);
 
-    if (!all->created) {
-        if (m->number == 0)
-            workload_send(m, "KEYSPACE CREATE m MODE multi CONFLICT crdt REPLICAS 3");
+    if (!all->is_keyspace_created) {
+        if (client->index == 0)
+            workload_send(client, "KEYSPACE CREATE m MODE multi CONFLICT crdt REPLICAS 3");
         return;
     }
-    if (r->finished) return;
-    if (r->connection != m->caller.conns) *r = (struct reader){.connection = m->caller.conns};
-    r->finishing = m->run->ends;
-    r->increments = dice < 2 && m->number < WRITERS;
-    r->counter = r->increments ? m->number : (uint32_t)prng_below(&m->prng, WRITERS);
-    if (r->increments)
-        workload_send(m, "INCR m:%u", r->counter);
-    else if (dice == 2)
-        workload_send(m, "EVAL \"return redis.call('GET', KEYS[1])\" 1 m:%u", r->counter);
+    if (r->is_finished) return;
+    if (r->connection != client->conn.n_conns)
+        *r = (struct counter_reader){.connection = client->conn.n_conns};
+    r->is_final_request = client->run->is_finishing;
+    r->is_increment = roll < 2 && client->index < WRITERS;
+    r->counter = r->is_increment ? client->index : (uint32_t)prng_below(&client->prng, WRITERS);
+    if (r->is_increment)
+        workload_send(client, "INCR m:%u", r->counter);
+    else if (roll == 2)
+        workload_send(client, "EVAL \"return redis.call('GET', KEYS[1])\" 1 m:%u", r->counter);
     else
-        workload_send(m, "GET m:%u", r->counter);
+        workload_send(client, "GET m:%u", r->counter);
 }
 
-static int64_t value_of(struct bytes reply)
+static int64_t parse_counter_reply(struct bytes reply)
 {
     struct cursor in = cursor_of(reply);
     struct bytes text;
     int64_t n;
 
-    if (reply_begins(reply, "$-1")) return 0;
+    if (reply_starts_with(reply, "$-1")) return 0;
     check(reply_read_int(reply, &n) || (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
     return n;
 }
 
-static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
 {
-    struct readers *all = m->run->state;
-    struct reader *r = &all->list[m->number];
-    struct world *w = m->run->world;
+    struct counter_readers *all = client->run->state;
+    struct counter_reader *r = &all->list[client->index];
+    struct world *w = client->run->world;
 
-    if (!all->created) {
-        all->created = fate == FATE_DONE;
+    if (!all->is_keyspace_created) {
+        all->is_keyspace_created = outcome == OUTCOME_OK;
         return;
     }
-    w->report.marks[MARK_stale] += reply_begins(reply, "-STALE");
-    if (reply_begins(reply, "-LOST")) memset(r->seen, 0, sizeof r->seen);
-    if (fate != FATE_DONE) return;
-    const int64_t value = value_of(reply);
-    if (value < r->seen[r->counter] + r->increments)
+    w->report.marks[MARK_stale] += reply_starts_with(reply, "-STALE");
+    if (reply_starts_with(reply, "-LOST")) memset(r->highest_seen, 0, sizeof r->highest_seen);
+    if (outcome != OUTCOME_OK) return;
+    const int64_t value = parse_counter_reply(reply);
+    if (value < r->highest_seen[r->counter] + r->is_increment)
         world_fail(w, "client %u got %d for counter %u after %d on the same connection (CR1)",
-                   m->number, (int)value, r->counter, (int)r->seen[r->counter]);
-    r->seen[r->counter] = value;
-    r->finished = r->finishing;
-    all->n_finished += r->finished;
-    m->run->done = all->n_finished == WORKLOAD_CLIENTS;
+                   client->index, (int)value, r->counter, (int)r->highest_seen[r->counter]);
+    r->highest_seen[r->counter] = value;
+    r->is_finished = r->is_final_request;
+    all->n_finished += r->is_finished;
+    client->run->is_done = all->n_finished == WORKLOAD_CLIENTS;
 }
 
-const struct workload workload_counters = {
-    .state_bytes = sizeof(struct readers),
-    .ask = ask,
-    .told = told,
-    .pause_ms = 40,
-    .stuck = "a connection cannot read its counters although all faults have ended",
+const struct workload workload_multi_counters = {
+    .state_bytes = sizeof(struct counter_readers),
+    .send_request = send_next_request,
+    .on_reply = on_reply,
+    .pause_ms_max = 40,
+    .timeout_message = "a connection cannot read its counters although all faults have ended",
 };

@@ -2,8 +2,8 @@
 /* The state of the cross-shard transaction workload, shared by cross_shard.c and
  * cross_shard_check.c.
  *
- * A struct deed is one transaction, and `form` is the kind of command that the
- * transaction uses. A struct touch is one transaction's access to one key. Each
+ * A struct recorded_txn is one transaction, and `form` is the kind of command that the
+ * transaction uses. A struct key_access is one transaction's access to one key. Each
  * transaction writes its own number followed by a dot, which the code calls the
  * transaction's `word`. */
 #pragma once
@@ -14,15 +14,15 @@
 enum {
     /* Number of clients. Their node numbers in the simulated network start at
      * WORKLOAD_NODE. */
-    CALLERS = WORKLOAD_CLIENTS_MAX,
-    PLACES = 6, /* Number of keys that the transactions share at any one time. */
+    N_TXN_CLIENTS = WORKLOAD_CLIENTS_MAX,
+    N_ACTIVE_KEYS = 6, /* Number of keys that the transactions share at any one time. */
     /* After this many writes to a key, the clients switch to a new key. */
     WRITES_PER_KEY = 40,
-    TOUCHED_MAX = 4,
+    TXN_ACCESSES_MAX = 4,
     NO_KEY = INT32_MAX,
 };
 
-enum form {
+enum txn_form {
     FORM_EXEC = 1,
     FORM_MGET,
     FORM_MSET,
@@ -39,138 +39,143 @@ enum form {
     FORM_KEYSPACE,
     /* A pseudo-transaction that stands for the expiry of a key. No client sends this
      * form. */
-    FORM_END,
-    FORMS
+    FORM_EXPIRY,
+    N_FORMS
 };
-enum deed_state { DEED_OPEN = 0, DEED_DONE, DEED_REFUSED, DEED_UNKNOWN };
+enum txn_outcome {
+    TXN_OUTCOME_PENDING = 0,
+    TXN_OUTCOME_OK,
+    TXN_OUTCOME_FAILED,
+    TXN_OUTCOME_UNKNOWN
+};
 
 /* The access of one transaction to one key. If the transaction both reads and writes the
  * key, the read comes first. */
-struct touch {
+struct key_access {
     uint32_t key;
     bool reads, writes;
     bool deletes; /* The transaction deletes the key before the write. */
     /* The transaction writes the key through a Lua script instead of a plain command. */
-    bool calls;
+    bool uses_script;
     /* The index of the key whose old value forms the start of the written value. That is
      * the same key for APPEND, and the source key for RENAME and COPY. NO_KEY if the
      * written value contains no old value, as with SET. */
-    uint32_t under;
-    uint64_t read;   /* Hash of the value that was read, or 0 if the key was absent. */
-    uint64_t length; /* The length that APPEND returned, or 0 if unknown. */
+    uint32_t base_key;
+    uint64_t read_hash; /* Hash of the value that was read, or 0 if the key was absent. */
+    uint64_t length;    /* The length that APPEND returned, or 0 if unknown. */
     /* Position of this write among all committed writes to the key, starting at 1. 0 if
      * no Raft log contains this write. */
     uint32_t version;
 };
 
-struct deed {
-    enum form form;
-    enum deed_state state;
+struct recorded_txn {
+    enum txn_form form;
+    enum txn_outcome outcome;
     /* This EXEC follows WATCH and MGET, and the MGET did the transaction's reads. */
-    bool watched;
+    bool follows_watch;
     /* The transaction is a single command, such as MSET, that the client wraps in MULTI
      * and EXEC. */
     bool in_multi;
     /* FORM_RENAME or FORM_COPY if this EXEC renames or copies its first key to its second
      * key. Otherwise 0. */
-    enum form moves;
+    enum txn_form move_form;
     /* The TTL that the transaction sets on its first key, or on the source key of a
      * RENAME or COPY. 0 for no TTL. */
-    uint32_t lives_ms;
+    uint32_t ttl_ms;
     /* The source key of a RENAME or COPY may have expired or never been set, so a "no
      * such key" error is allowed. */
-    bool lacks;
+    bool source_may_be_absent;
     /* MSETNX, RENAMENX or COPY did nothing, because a destination key existed. */
-    bool declined;
+    bool destination_existed;
     /* The transaction also writes to the keyspace "stray", which the test repeatedly
      * creates and drops. */
-    bool strays;
-    /* Number of this transaction's committed writes that the array `of` does not
+    bool writes_stray;
+    /* Number of this transaction's committed writes that the array `accesses` does not
      * describe. There are two such writes: the deletion of a RENAME's source key, and a
      * write to the keyspace "stray", which the test repeatedly creates and drops. */
-    uint32_t besides;
-    uint32_t client, n;
-    uint64_t call, done;
-    struct touch of[TOUCHED_MAX];
+    uint32_t n_other_writes;
+    uint32_t client, n_accesses;
+    uint64_t invoked_ns, completed_ns;
+    struct key_access accesses[TXN_ACCESSES_MAX];
 };
 
-struct version {
+struct key_version {
     uint64_t index; /* The group id and the log index of the write. */
     /* A tie-breaker for sorting the key's versions (written values) that have the same
      * log index. */
-    uint32_t nth;
-    uint32_t deed;
-    /* `hash` is the hash of the value. `before` is the hash of the value without the text
+    uint32_t tie_breaker;
+    uint32_t txn;
+    /* `hash` is the hash of the value. `prefix_hash` is the hash of the value without the text
      * that this write appended. A hash of 0 means absent or empty. */
-    uint64_t hash, before;
+    uint64_t hash, prefix_hash;
     uint64_t length;
 };
 
-struct key {
-    uint32_t asked, n, cap;
-    bool ended; /* The key has expired at least once. */
-    struct version *versions;
+struct key_history {
+    uint32_t n_writes_sent, n_versions, versions_cap;
+    bool has_expired; /* The key has expired at least once. */
+    struct key_version *versions;
 };
 
 /* A backup of all shards. */
-struct backup {
-    uint64_t begun;
+struct recorded_backup {
+    uint64_t began_ns;
     /* Number of elements in `hashes`, one for each key created before the backup
      * ended. */
-    uint32_t n;
+    uint32_t n_hashes;
     uint64_t *hashes; /* Hash of each key's value, or 0 if the backup lacks the key. */
 };
 
-struct one {
-    struct cross_shard *all;
+struct txn_client {
+    struct cross_shard_workload *all;
     uint32_t index;
     struct prng prng;
-    struct caller_permissions caller;
-    uint32_t answers_left; /* Number of outstanding replies. */
-    uint32_t deed;
+    struct caller_permissions conn;
+    uint32_t replies_left; /* Number of outstanding replies. */
+    uint32_t txn;
     /* The client's last request was a WATCH, so the client's next request is an EXEC. */
-    bool watches;
+    bool is_watching;
 };
 
 /* The two-phase commit attempts that one machine coordinates. */
-struct tries {
+struct coordinator_attempts {
     /* Number of the newest two-phase commit attempt that any shard has prepared. */
-    uint64_t newest;
-    /* The two-phase commit attempt with the number `newest` was aborted, so the
+    uint64_t newest_prepared;
+    /* The two-phase commit attempt with the number `newest_prepared` was aborted, so the
      * coordinator's next attempt is a retry. */
-    bool again;
+    bool is_retry_next;
 };
 
-struct cross_shard {
+struct cross_shard_workload {
     struct world *world;
-    struct one list[CALLERS];
-    struct deed *deeds;
-    uint32_t n_deeds, deeds_cap;
-    struct key *keys;
+    struct txn_client list[N_TXN_CLIENTS];
+    struct recorded_txn *txns;
+    uint32_t n_txns, txns_cap;
+    struct key_history *keys;
     uint32_t n_keys, keys_cap;
-    uint32_t places[PLACES];
-    struct tries tries[PLAN_MACHINES_MAX];
-    struct backup *backups;
+    uint32_t active_keys[N_ACTIVE_KEYS];
+    struct coordinator_attempts attempts[PLAN_MACHINES_MAX];
+    struct recorded_backup *backups;
     uint32_t n_backups, backups_cap;
-    bool asking;
+    bool is_sending;
     /* A server evicted a committed log entry from memory before this workload could read
      * the entry. The recorded history is incomplete and cannot be checked. */
-    bool gaps;
+    bool has_gaps;
 };
 
 /* Makes room for one more element in the array `old`, which has `n` elements of `size`
  * bytes and the capacity `*cap`. Returns the array, which may have moved, and updates
  * `*cap`. */
-void *cross_shard_more(struct mem *mem, void *old, uint32_t n, uint32_t *cap, size_t size);
+void *cross_shard_grow_array(struct mem *mem, void *old, uint32_t n, uint32_t *cap, size_t size);
 
 /* Returns whether this kind of command writes only to keys that do not exist yet. */
-static inline bool form_is_new(enum form f)
+static inline bool form_needs_absent_keys(enum txn_form f)
 {
     return f == FORM_MSETNX || f == FORM_RENAMENX || f == FORM_COPY;
 }
 
 /* Returns whether this kind of command renames or copies a key. */
-static inline bool form_moves(enum form f)
+static inline bool form_is_rename_or_copy(enum txn_form f)
 {
     return f == FORM_RENAME || f == FORM_RENAMENX || f == FORM_COPY;
 }

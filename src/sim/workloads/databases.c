@@ -14,39 +14,39 @@
 #include "sim/workloads/workload.h"
 
 enum {
-    SIDES = 2,
+    DBS_PER_CLIENT = 2,
     /* A client stops writing after this many writes with an unknown outcome. Each such
      * write can double the number of database states that the checker must consider. */
-    OPEN_MAX = 8,
+    UNKNOWN_WRITES_MAX = 8,
 };
 
-enum chore_kind { CHORE_SELECT = 1, CHORE_GET, CHORE_SET, CHORE_MOVE, CHORE_FLUSH };
+enum db_op_kind { DB_OP_SELECT = 1, DB_OP_GET, DB_OP_SET, DB_OP_MOVE, DB_OP_FLUSH };
 
-struct chore {
-    enum chore_kind kind;
-    uint32_t side; /* Which of the client's two databases the command uses. */
+struct db_op {
+    enum db_op_kind kind;
+    uint32_t db; /* Which of the client's two databases the command uses. */
     int64_t value;
 };
 
 /* One possible state of a client's databases. */
-struct possible {
-    int64_t values[SIDES]; /* The key's value in each database, or 0 if absent. */
+struct possible_state {
+    int64_t values[DBS_PER_CLIENT]; /* The key's value in each database, or 0 if absent. */
     /* Which of the client's writes with an unknown outcome have taken effect in this
-     * state. Bit i stands for database_client.open[i]. */
-    uint32_t spent;
+     * state. Bit i stands for database_client.unknown_writes[i]. */
+    uint32_t applied_unknown;
 };
 
 struct database_client {
-    struct chore chore, open[OPEN_MAX];
-    uint32_t n_open;
-    struct buf cases; /* All states that fit the replies so far (struct possible). */
-    uint32_t side;
-    /* The connection on which the client has sent SELECT for the database `side`, or 0. A
+    struct db_op op, unknown_writes[UNKNOWN_WRITES_MAX];
+    uint32_t n_unknown_writes;
+    struct buf states; /* All states that fit the replies so far (struct possible_state). */
+    uint32_t db;
+    /* The connection on which the client has sent SELECT for the database `db`, or 0. A
      * client numbers its connections from 1, and must send SELECT again on each. */
-    uint32_t selected_on;
+    uint32_t selected_on_conn;
     /* How many of the client's two databases have been read since the faults ended. */
-    uint32_t last_reads;
-    bool is_last; /* The pending command is one of the reads at the end of the run. */
+    uint32_t n_final_reads;
+    bool is_final_read; /* The pending command is one of the reads at the end of the run. */
 };
 
 struct database_clients {
@@ -59,16 +59,16 @@ struct database_clients {
 
 /* Applies command `c` to the modelled state `p`, and returns the expected reply as a
  * number. An OK reply and a null reply are both returned as 0. */
-static int64_t apply(struct possible *p, const struct chore *c)
+static int64_t apply_op_to_state(struct possible_state *p, const struct db_op *c)
 {
-    int64_t *here = &p->values[c->side], *there = &p->values[1 - c->side];
+    int64_t *here = &p->values[c->db], *there = &p->values[1 - c->db];
 
     switch (c->kind) {
-    case CHORE_SELECT: break;
-    case CHORE_GET: return *here;
-    case CHORE_SET: *here = c->value; break;
-    case CHORE_FLUSH: *here = 0; break;
-    case CHORE_MOVE:
+    case DB_OP_SELECT: break;
+    case DB_OP_GET: return *here;
+    case DB_OP_SET: *here = c->value; break;
+    case DB_OP_FLUSH: *here = 0; break;
+    case DB_OP_MOVE:
         if (*here == 0 || *there != 0) break;
         *there = *here;
         *here = 0;
@@ -77,135 +77,139 @@ static int64_t apply(struct possible *p, const struct chore *c)
     return 0;
 }
 
-static size_t count_of(const struct buf *cases)
+static size_t count_states(const struct buf *states)
 {
-    return cases->len / sizeof(struct possible);
+    return states->len / sizeof(struct possible_state);
 }
 
-static struct possible case_at(const struct buf *cases, size_t i)
+static struct possible_state state_at(const struct buf *states, size_t i)
 {
-    return ((const struct possible *)(const void *)cases->at)[i];
+    return ((const struct possible_state *)(const void *)states->at)[i];
 }
 
 /* Adds `p` to the list of states that the client's databases may be in. `p` is redundant,
  * and is not added, if a listed state has the same values and has applied only a subset
  * of p's writes of unknown outcome. The listed state can still apply the remaining writes
  * later, or never, so it explains every future reply that `p` explains. */
-static void add_case(struct buf *cases, struct possible p)
+static void add_possible_state(struct buf *states, struct possible_state p)
 {
-    for (size_t i = 0; i < count_of(cases); i++) {
-        const struct possible other = case_at(cases, i);
-        if (memcmp(other.values, p.values, sizeof p.values) == 0 && (other.spent & ~p.spent) == 0)
+    for (size_t i = 0; i < count_states(states); i++) {
+        const struct possible_state other = state_at(states, i);
+        if (memcmp(other.values, p.values, sizeof p.values) == 0 &&
+            (other.applied_unknown & ~p.applied_unknown) == 0)
             return;
     }
-    buf_put(cases, &p, sizeof p);
+    buf_put(states, &p, sizeof p);
 }
 
 /* Applies the client's pending command to every state that the databases may be in, and
  * keeps only the states that produce `reply`. Returns false if no state is left. */
-static bool explain(struct database_client *t, int64_t reply)
+static bool filter_states_by_reply(struct database_client *t, int64_t reply)
 {
-    struct buf kept = buf_new(t->cases.mem);
+    struct buf matching = buf_new(t->states.mem);
 
-    for (size_t i = 0; i < count_of(&t->cases); i++) {
-        struct possible now = case_at(&t->cases, i);
-        for (uint32_t k = 0; k < t->n_open; k++) {
-            struct possible later = now;
-            later.spent |= 1u << k;
-            (void)apply(&later, &t->open[k]);
-            if (later.spent != now.spent) add_case(&t->cases, later);
+    for (size_t i = 0; i < count_states(&t->states); i++) {
+        struct possible_state now = state_at(&t->states, i);
+        for (uint32_t k = 0; k < t->n_unknown_writes; k++) {
+            struct possible_state later = now;
+            later.applied_unknown |= 1u << k;
+            (void)apply_op_to_state(&later, &t->unknown_writes[k]);
+            if (later.applied_unknown != now.applied_unknown) add_possible_state(&t->states, later);
         }
-        if (apply(&now, &t->chore) == reply) add_case(&kept, now);
+        if (apply_op_to_state(&now, &t->op) == reply) add_possible_state(&matching, now);
     }
-    buf_free(&t->cases);
-    t->cases = kept;
-    return kept.len > 0;
+    buf_free(&t->states);
+    t->states = matching;
+    return matching.len > 0;
 }
 
 /* ---- the client ---- */
 
-static uint32_t database_of(const struct workload_client *m, uint32_t side)
+static uint32_t database_number(const struct workload_client *client, uint32_t db)
 {
-    return 1 + SIDES * m->number + side;
+    return 1 + DBS_PER_CLIENT * client->index + db;
 }
 
-static struct chore draw(struct workload_client *m, struct database_client *t)
+static struct db_op draw_op(struct workload_client *client, struct database_client *t)
 {
-    static const enum chore_kind kinds[] = {CHORE_SELECT, CHORE_SELECT, CHORE_GET,  CHORE_GET,
-                                            CHORE_SET,    CHORE_MOVE,   CHORE_MOVE, CHORE_FLUSH};
-    struct database_clients *all = m->run->state;
-    enum chore_kind kind = kinds[prng_below(&m->prng, sizeof kinds / sizeof *kinds)];
-    uint32_t side = kind == CHORE_SELECT ? 1 - t->side : t->side;
+    static const enum db_op_kind kinds[] = {DB_OP_SELECT, DB_OP_SELECT, DB_OP_GET,  DB_OP_GET,
+                                            DB_OP_SET,    DB_OP_MOVE,   DB_OP_MOVE, DB_OP_FLUSH};
+    struct database_clients *all = client->run->state;
+    enum db_op_kind kind = kinds[prng_below(&client->prng, sizeof kinds / sizeof *kinds)];
+    uint32_t db = kind == DB_OP_SELECT ? 1 - t->db : t->db;
 
-    t->is_last = m->run->ends;
-    if (t->is_last) side = t->last_reads;
-    if (t->is_last || t->n_open == OPEN_MAX) kind = CHORE_GET;
-    if (side != t->side || t->selected_on != m->caller.conns) kind = CHORE_SELECT;
-    return (struct chore){kind, side, ++all->n_values};
+    t->is_final_read = client->run->is_finishing;
+    if (t->is_final_read) db = t->n_final_reads;
+    if (t->is_final_read || t->n_unknown_writes == UNKNOWN_WRITES_MAX) kind = DB_OP_GET;
+    if (db != t->db || t->selected_on_conn != client->conn.n_conns) kind = DB_OP_SELECT;
+    return (struct db_op){kind, db, ++all->n_values};
 }
 
-static void ask(struct workload_client *m)
+static void send_next_request(struct workload_client *client)
 {
-    struct database_clients *all = m->run->state;
-    struct database_client *t = &all->list[m->number];
+    struct database_clients *all = client->run->state;
+    struct database_client *t = &all->list[client->index];
 
-    if (t->last_reads == SIDES) return;
-    const struct chore c = t->chore = draw(m, t);
+    if (t->n_final_reads == DBS_PER_CLIENT) return;
+    const struct db_op c = t->op = draw_op(client, t);
     switch (c.kind) {
-    case CHORE_SELECT: workload_send(m, "SELECT %u", database_of(m, c.side)); break;
-    case CHORE_GET: workload_send(m, "GET door"); break;
-    case CHORE_SET: workload_send(m, "SET door %d", (int)c.value); break;
-    case CHORE_MOVE: workload_send(m, "MOVE door %u", database_of(m, 1 - c.side)); break;
-    case CHORE_FLUSH: workload_send(m, "FLUSHDB"); break;
+    case DB_OP_SELECT: workload_send(client, "SELECT %u", database_number(client, c.db)); break;
+    case DB_OP_GET: workload_send(client, "GET door"); break;
+    case DB_OP_SET: workload_send(client, "SET door %d", (int)c.value); break;
+    case DB_OP_MOVE:
+        workload_send(client, "MOVE door %u", database_number(client, 1 - c.db));
+        break;
+    case DB_OP_FLUSH: workload_send(client, "FLUSHDB"); break;
     }
 }
 
-static int64_t number_of(struct bytes reply)
+static int64_t reply_as_number(struct bytes reply)
 {
     struct cursor in = cursor_of(reply);
     struct bytes text;
     int64_t n;
 
-    if (reply_begins(reply, "+OK") || reply_begins(reply, "$-1")) return 0;
+    if (reply_starts_with(reply, "+OK") || reply_starts_with(reply, "$-1")) return 0;
     check(reply_read_int(reply, &n) || (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
     return n;
 }
 
-static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
 {
-    struct database_clients *all = m->run->state;
-    struct database_client *t = &all->list[m->number];
-    struct world *w = m->run->world;
-    const struct chore *c = &t->chore;
+    struct database_clients *all = client->run->state;
+    struct database_client *t = &all->list[client->index];
+    struct world *w = client->run->world;
+    const struct db_op *c = &t->op;
 
-    if (fate == FATE_OPEN && c->kind >= CHORE_SET) t->open[t->n_open++] = *c;
-    if (fate != FATE_DONE) return;
-    const int64_t n = number_of(reply);
-    if (!explain(t, n))
+    if (outcome == OUTCOME_UNKNOWN && c->kind >= DB_OP_SET)
+        t->unknown_writes[t->n_unknown_writes++] = *c;
+    if (outcome != OUTCOME_OK) return;
+    const int64_t n = reply_as_number(reply);
+    if (!filter_states_by_reply(t, n))
         world_fail(w, "client %u received %d in database %u, which its writes do not explain (N1)",
-                   m->number, (int)n, database_of(m, c->side));
-    w->report.marks[MARK_moved] += c->kind == CHORE_MOVE && n == 1;
-    t->side = c->side;
-    t->selected_on = m->caller.conns;
-    if (t->is_last && c->kind == CHORE_GET && ++t->last_reads == SIDES)
-        m->run->done = ++all->n_finished == WORKLOAD_CLIENTS;
+                   client->index, (int)n, database_number(client, c->db));
+    w->report.marks[MARK_moved] += c->kind == DB_OP_MOVE && n == 1;
+    t->db = c->db;
+    t->selected_on_conn = client->conn.n_conns;
+    if (t->is_final_read && c->kind == DB_OP_GET && ++t->n_final_reads == DBS_PER_CLIENT)
+        client->run->is_done = ++all->n_finished == WORKLOAD_CLIENTS;
 }
 
-static void begin(struct workload_run *run)
+static void init_workload(struct workload_run *run)
 {
     struct database_clients *all = run->state;
 
     for (struct database_client *t = all->list; t < all->list + WORKLOAD_CLIENTS; t++) {
-        t->cases = buf_new(&run->world->mem);
-        add_case(&t->cases, (struct possible){0});
+        t->states = buf_new(&run->world->mem);
+        add_possible_state(&t->states, (struct possible_state){0});
     }
 }
 
 const struct workload workload_databases = {
     .state_bytes = sizeof(struct database_clients),
-    .begin = begin,
-    .ask = ask,
-    .told = told,
-    .pause_ms = 60,
-    .stuck = "in the quiet period, a database cannot be read",
+    .init = init_workload,
+    .send_request = send_next_request,
+    .on_reply = on_reply,
+    .pause_ms_max = 60,
+    .timeout_message = "in the quiet period, a database cannot be read",
 };

@@ -15,7 +15,7 @@
 
 enum { POLL_MS = 150, KEYS = 16 };
 
-static void check_unique(struct world *w, uint32_t machine, const struct event_log *log)
+static void check_events_unique(struct world *w, uint32_t machine, const struct event_log *log)
 {
     for (uint32_t i = 0; i < log->n; i++)
         for (uint32_t k = 0; k < i; k++)
@@ -26,7 +26,7 @@ static void check_unique(struct world *w, uint32_t machine, const struct event_l
 }
 
 /* Returns the origin's id of the last shared event from `origin` in `log`, or 0. */
-static uint64_t last_shared(const struct event_log *log, struct incarnation origin)
+static uint64_t last_shared_event_id(const struct event_log *log, struct incarnation origin)
 {
     for (uint32_t i = log->n; i-- > 0;)
         if (log->at[i]->origin.v == origin.v && cluster_event_type(log->at[i]->kind)->shared)
@@ -39,8 +39,8 @@ static bool has_all_events(const struct world *w, const struct event_log *log)
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         if (w->machines[i].process == NULL) return false;
         struct server *other = w->machines[i].process->server;
-        if (last_shared(log, other->incarnation) !=
-            last_shared(event_log_ensure(other), other->incarnation))
+        if (last_shared_event_id(log, other->incarnation) !=
+            last_shared_event_id(event_log_ensure(other), other->incarnation))
             return false;
     }
     return true;
@@ -53,7 +53,7 @@ static bool has_ack_all(const struct server *s)
     return own != NULL && own->policy.mode == MODE_PRIMARY && own->policy.ack == ACK_ALL;
 }
 
-static bool is_healthy(struct world *w, const struct server *s, struct bytes document)
+static bool status_reports_healthy(struct world *w, const struct server *s, struct bytes document)
 {
     struct buf summary = buf_new(&w->mem);
 
@@ -63,7 +63,8 @@ static bool is_healthy(struct world *w, const struct server *s, struct bytes doc
     const char *text = (const char *)summary.at;
     const bool healthy = strstr(text, "every keyspace is writable") != NULL ||
                          (has_ack_all(s) && strstr(text, "the ACK option requires all") != NULL);
-    if (!healthy && w->calm) world_log(w, "     server %u reports: %s", s->identity.server.v, text);
+    if (!healthy && w->is_quiet_period)
+        world_log(w, "     server %u reports: %s", s->identity.server.v, text);
     buf_free(&summary);
     return healthy;
 }
@@ -77,17 +78,17 @@ static bool poll_status(struct world *w, struct server *s)
     bool healthy = false;
 
     if (status_request_poll(s, request, &document))
-        healthy = is_healthy(w, s, buf_bytes(&document));
+        healthy = status_reports_healthy(w, s, buf_bytes(&document));
     status_request_free(s, request);
     buf_free(&document);
     return healthy;
 }
 
 struct event_logs_state {
-    uint32_t healthy; /* One bit for each machine that has met E3. */
+    uint32_t healthy_mask; /* One bit for each machine that has met E3. */
 };
 
-static void on_poll(void *ctx, uint64_t polls, uint64_t unused)
+static void on_poll_timer(void *ctx, uint64_t polls, uint64_t unused)
 {
     struct workload_run *run = ctx;
     struct event_logs_state *state = run->state;
@@ -98,38 +99,40 @@ static void on_poll(void *ctx, uint64_t polls, uint64_t unused)
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         if (w->machines[i].process == NULL) continue;
         struct server *s = w->machines[i].process->server;
-        check_unique(w, i, event_log_ensure(s));
+        check_events_unique(w, i, event_log_ensure(s));
         complete = complete && has_all_events(w, event_log_ensure(s));
         /* Most servers have no dashboard open, so that they run checks of their own. */
-        if ((run->ends || polls / 32 % w->plan->machines == i) && poll_status(w, s) && run->ends)
-            state->healthy |= 1u << i;
+        if ((run->is_finishing || polls / 32 % w->plan->machines == i) && poll_status(w, s) &&
+            run->is_finishing)
+            state->healthy_mask |= 1u << i;
     }
-    run->done = complete && state->healthy + 1 == 1u << w->plan->machines;
-    if (!run->done)
-        timeline_at(&w->time, w->time.now_ns + POLL_MS * NS_PER_MS, on_poll, run, polls + 1, 0);
+    run->is_done = complete && state->healthy_mask + 1 == 1u << w->plan->machines;
+    if (!run->is_done)
+        timeline_schedule(&w->time, w->time.now_ns + POLL_MS * NS_PER_MS, on_poll_timer, run,
+                          polls + 1, 0);
 }
 
-static void begin(struct workload_run *run)
+static void init_workload(struct workload_run *run)
 {
-    on_poll(run, 0, 0);
+    on_poll_timer(run, 0, 0);
 }
 
-static void ask(struct workload_client *m)
+static void send_next_request(struct workload_client *client)
 {
-    workload_send(m, "SET event%u 1", (uint32_t)prng_below(&m->prng, KEYS));
+    workload_send(client, "SET event%u 1", (uint32_t)prng_below(&client->prng, KEYS));
 }
 
-static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
 {
-    if (fate == FATE_DONE && !reply_begins(reply, "+OK"))
-        world_fail(m->run->world, "SET got an unexpected reply");
+    if (outcome == OUTCOME_OK && !reply_starts_with(reply, "+OK"))
+        world_fail(client->run->world, "SET got an unexpected reply");
 }
 
 const struct workload workload_event_logs = {
     .state_bytes = sizeof(struct event_logs_state),
-    .begin = begin,
-    .ask = ask,
-    .told = told,
-    .pause_ms = 1000,
-    .stuck = "a server lacks an event of another server (E2), or is not healthy (E3)",
+    .init = init_workload,
+    .send_request = send_next_request,
+    .on_reply = on_reply,
+    .pause_ms_max = 1000,
+    .timeout_message = "a server lacks an event of another server (E2), or is not healthy (E3)",
 };

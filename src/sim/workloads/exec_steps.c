@@ -19,11 +19,11 @@
 #include "resp/reply.h"
 #include "sim/workloads/workload.h"
 
-enum { KEYS_MAX = 2000, LIVE_MAX = 8, OPS_MAX = 14, TAGS = 4, ANY_TAG = TAGS };
+enum { KEYS_MAX = 2000, LIVE_KEYS_MAX = 8, OPS_MAX = 14, TAGS = 4, ANY_TAG = TAGS };
 
 /* The configuration of each client's numbered database. `policy` holds the options for
  * KEYSPACE CREATE. */
-static const struct database {
+static const struct database_config {
     const char *policy;
     /* The database's keys are spread over several shards or, in MODE paxos, several
      * independently replicated hash slots. */
@@ -31,10 +31,10 @@ static const struct database {
     bool is_paxos;
     /* The client sends FLUSHDB. Only some clients do, because after a FLUSHDB of unknown
      * outcome the checker must accept any missing key for the rest of the run. */
-    bool flushes;
+    bool sends_flushdb;
 } databases[WORKLOAD_CLIENTS] = {
-    {"MODE raft", .flushes = true},
-    {"MODE raft SHARDS 2", .is_split = true, .flushes = true},
+    {"MODE raft", .sends_flushdb = true},
+    {"MODE raft SHARDS 2", .is_split = true, .sends_flushdb = true},
     {"MODE raft SHARDS 3", .is_split = true},
     {"MODE primary ACK 1 READ lease SHARDS 2", .is_split = true},
     {"MODE paxos", .is_split = true, .is_paxos = true},
@@ -53,41 +53,48 @@ enum op_kind {
     OP_GETNAME,
 };
 
-struct op {
+struct exec_op {
     enum op_kind kind;
     /* The command's argument. For SET and DEL, this is the key's number. For KEYS and
      * SCAN, this is the index of the hash tag in the pattern, or ANY_TAG. For ECHO and
      * CLIENT SETNAME, this is a unique number. */
-    uint32_t n;
+    uint32_t arg;
 };
 
-enum key_state { KEY_ABSENT = 0, KEY_SET_OPEN, KEY_PRESENT };
+enum key_state { KEY_ABSENT = 0, KEY_SET_UNKNOWN, KEY_PRESENT };
 
 /* A key is named by its hash tag and its number, such as {b}17. */
-struct key {
+struct modeled_key {
     enum key_state state;
     uint32_t tag;
-    /* `del_sent` means that the client has sent a DEL of this key. `del_open` means that
+    /* `del_sent` means that the client has sent a DEL of this key. `del_unknown` means that
      * this DEL has an unknown outcome. */
-    bool del_sent, del_open;
+    bool del_sent, del_unknown;
 };
 
-enum request { CREATES = 0, SELECTS, WATCHES, SENDS_ONE, SENDS_SCRIPT, SENDS_MULTI };
-enum watch { WATCH_NONE = 0, WATCH_FAILED, WATCH_INTACT, WATCH_BROKEN };
+enum request {
+    REQUEST_CREATE = 0,
+    REQUEST_SELECT,
+    REQUEST_WATCH,
+    REQUEST_SINGLE,
+    REQUEST_SCRIPT,
+    REQUEST_MULTI
+};
+enum watch_state { WATCH_NONE = 0, WATCH_FAILED, WATCH_INTACT, WATCH_BROKEN };
 
 struct client_model {
-    const struct database *database;
-    struct key keys[KEYS_MAX];
+    const struct database_config *database;
+    struct modeled_key keys[KEYS_MAX];
     uint32_t n_keys, n_unique;
-    bool created, flush_open, finished;
+    bool is_keyspace_created, flush_unknown, is_finished;
     /* Forces the client's next request to be a Lua script instead of a random request. */
     bool script_follows;
 
     /* The pending request. */
     enum request request;
-    struct op ops[OPS_MAX];
+    struct exec_op ops[OPS_MAX];
     uint32_t n_ops;
-    uint32_t acks_due; /* Number of OK and QUEUED replies before the reply to EXEC. */
+    uint32_t acks_left; /* Number of OK and QUEUED replies before the reply to EXEC. */
     /* Index of the hash tag of the key that the pending script declares. In MODE paxos,
      * all keys of the request have this tag. */
     uint32_t tag;
@@ -95,8 +102,8 @@ struct client_model {
     /* The remaining fields describe the client's current connection. */
     /* Number of the connection on which SELECT has succeeded. The client sends SELECT
      * again on each new connection. */
-    uint32_t selected_on;
-    enum watch watch;
+    uint32_t selected_on_conn;
+    enum watch_state watch;
     uint32_t watched_key;
     int64_t name; /* The connection's name: 0 for none, and -1 if unknown. */
 };
@@ -106,19 +113,19 @@ struct client_models {
     uint32_t n_finished;
 };
 
-static struct client_model *model_of(const struct workload_client *m)
+static struct client_model *model_of_client(const struct workload_client *client)
 {
-    return &((struct client_models *)m->run->state)->list[m->number];
+    return &((struct client_models *)client->run->state)->list[client->index];
 }
 
-static bool is_write(const struct op *op)
+static bool is_write(const struct exec_op *op)
 {
     return op->kind <= OP_FLUSHDB;
 }
 
 /* ---- requests ---- */
 
-static uint32_t key_new(struct client_model *t, uint32_t tag)
+static uint32_t add_key(struct client_model *t, uint32_t tag)
 {
     t->keys[t->n_keys].tag = tag;
     return t->n_keys++;
@@ -126,35 +133,36 @@ static uint32_t key_new(struct client_model *t, uint32_t tag)
 
 /* Returns a SET of a new key. If the database already has enough keys, returns a DEL of
  * the oldest key instead. */
-static struct op draw_write(struct workload_client *m, struct client_model *t)
+static struct exec_op draw_write(struct workload_client *client, struct client_model *t)
 {
     const bool one_tag = t->database->is_paxos;
     uint32_t live = 0, oldest = 0;
 
     for (uint32_t i = 0; i < t->n_keys; i++) {
-        const struct key *k = &t->keys[i];
+        const struct modeled_key *k = &t->keys[i];
         if (k->state != KEY_PRESENT || k->del_sent || (one_tag && k->tag != t->tag)) continue;
         if (live++ == 0) oldest = i;
     }
-    if (live >= (one_tag ? LIVE_MAX / TAGS : LIVE_MAX)) {
+    if (live >= (one_tag ? LIVE_KEYS_MAX / TAGS : LIVE_KEYS_MAX)) {
         t->keys[oldest].del_sent = true;
-        return (struct op){OP_DEL, oldest};
+        return (struct exec_op){OP_DEL, oldest};
     }
-    const uint32_t tag = one_tag ? t->tag : (uint32_t)prng_below(&m->prng, TAGS);
-    return (struct op){OP_SET, key_new(t, tag)};
+    const uint32_t tag = one_tag ? t->tag : (uint32_t)prng_below(&client->prng, TAGS);
+    return (struct exec_op){OP_SET, add_key(t, tag)};
 }
 
-static struct op draw_op(struct workload_client *m, struct client_model *t)
+static struct exec_op draw_op(struct workload_client *client, struct client_model *t)
 {
-    if (prng_chance(&m->prng, 450)) return draw_write(m, t);
-    if (t->database->flushes && prng_chance(&m->prng, 50)) return (struct op){OP_FLUSHDB, 0};
-    const enum op_kind kind = (enum op_kind)prng_range(&m->prng, OP_DBSIZE, OP_GETNAME);
-    return (struct op){kind, kind <= OP_SCAN ? ANY_TAG : ++t->n_unique};
+    if (prng_chance(&client->prng, 450)) return draw_write(client, t);
+    if (t->database->sends_flushdb && prng_chance(&client->prng, 50))
+        return (struct exec_op){OP_FLUSHDB, 0};
+    const enum op_kind kind = (enum op_kind)prng_range(&client->prng, OP_DBSIZE, OP_GETNAME);
+    return (struct exec_op){kind, kind <= OP_SCAN ? ANY_TAG : ++t->n_unique};
 }
 
 /* Appends the command `op` to `out`, as an inline command or as Lua arguments. Each word
  * is enclosed in `quote`, and `separator` is put between the words. */
-static void put_op(struct buf *out, const struct client_model *t, const struct op *op,
+static void put_op(struct buf *out, const struct client_model *t, const struct exec_op *op,
                    const char *quote, const char *separator)
 {
     /* The lowercase letters stand for: k the key, p the pattern, n the unique number. */
@@ -174,9 +182,9 @@ static void put_op(struct buf *out, const struct client_model *t, const struct o
     buf_putf(out, "%s", quote);
     for (const char *c = templates[op->kind]; *c != 0; c++) {
         switch (*c) {
-        case 'k': buf_putf(out, "{%c}%u", 'a' + (int)t->keys[op->n].tag, op->n); break;
-        case 'p': buf_putf(out, op->n == ANY_TAG ? "*" : "{%c}*", 'a' + (int)op->n); break;
-        case 'n': buf_putf(out, "%u", op->n); break;
+        case 'k': buf_putf(out, "{%c}%u", 'a' + (int)t->keys[op->arg].tag, op->arg); break;
+        case 'p': buf_putf(out, op->arg == ANY_TAG ? "*" : "{%c}*", 'a' + (int)op->arg); break;
+        case 'n': buf_putf(out, "%u", op->arg); break;
         case ' ': buf_putf(out, "%s%s%s", quote, separator, quote); break;
         default: buf_put_u8(out, (uint8_t)*c);
         }
@@ -184,21 +192,21 @@ static void put_op(struct buf *out, const struct client_model *t, const struct o
     buf_putf(out, "%s", quote);
 }
 
-static void put_single(struct buf *out, struct client_model *t, struct op op)
+static void put_single(struct buf *out, struct client_model *t, struct exec_op op)
 {
-    t->request = SENDS_ONE;
+    t->request = REQUEST_SINGLE;
     t->ops[t->n_ops++] = op;
     put_op(out, t, &op, "", " ");
 }
 
-static void put_multi(struct buf *out, struct workload_client *m, struct client_model *t)
+static void put_multi(struct buf *out, struct workload_client *client, struct client_model *t)
 {
-    t->request = SENDS_MULTI;
-    t->n_ops = (uint32_t)prng_range(&m->prng, 2, OPS_MAX);
-    t->acks_due = 1 + t->n_ops;
+    t->request = REQUEST_MULTI;
+    t->n_ops = (uint32_t)prng_range(&client->prng, 2, OPS_MAX);
+    t->acks_left = 1 + t->n_ops;
     buf_putf(out, "MULTI\r\n");
-    for (struct op *op = t->ops; op < t->ops + t->n_ops; op++) {
-        *op = draw_op(m, t);
+    for (struct exec_op *op = t->ops; op < t->ops + t->n_ops; op++) {
+        *op = draw_op(client, t);
         /* Outside a script, one SCAN call may stop at the end of a shard and so omit
          * keys. Send DBSIZE instead if the database has several shards. */
         if (op->kind == OP_SCAN && t->database->is_split) op->kind = OP_DBSIZE;
@@ -210,17 +218,19 @@ static void put_multi(struct buf *out, struct workload_client *m, struct client_
 
 /* Appends a script that may set a key and then lists keys. The script returns an array of
  * the replies, like EXEC. */
-static void put_script(struct buf *out, struct workload_client *m, struct client_model *t)
+static void put_script(struct buf *out, struct workload_client *client, struct client_model *t)
 {
-    const enum op_kind kind = (enum op_kind)prng_range(&m->prng, OP_DBSIZE, OP_SCAN);
-    const uint32_t tag = prng_chance(&m->prng, 700) ? t->tag
-                                                    : (uint32_t)prng_range(&m->prng, 0, ANY_TAG);
+    const enum op_kind kind = (enum op_kind)prng_range(&client->prng, OP_DBSIZE, OP_SCAN);
+    const uint32_t tag = prng_chance(&client->prng, 700)
+                             ? t->tag
+                             : (uint32_t)prng_range(&client->prng, 0, ANY_TAG);
 
-    t->request = SENDS_SCRIPT;
-    if (prng_chance(&m->prng, 400)) t->ops[t->n_ops++] = (struct op){OP_SET, key_new(t, t->tag)};
-    t->ops[t->n_ops++] = (struct op){kind, kind == OP_DBSIZE ? ANY_TAG : tag};
+    t->request = REQUEST_SCRIPT;
+    if (prng_chance(&client->prng, 400))
+        t->ops[t->n_ops++] = (struct exec_op){OP_SET, add_key(t, t->tag)};
+    t->ops[t->n_ops++] = (struct exec_op){kind, kind == OP_DBSIZE ? ANY_TAG : tag};
     buf_putf(out, "%s \"return {", t->n_ops == 1 ? "EVAL_RO" : "EVAL");
-    for (const struct op *op = t->ops; op < t->ops + t->n_ops; op++) {
+    for (const struct exec_op *op = t->ops; op < t->ops + t->n_ops; op++) {
         buf_putf(out, "redis.pcall(");
         put_op(out, t, op, "'", ",");
         buf_putf(out, "),");
@@ -228,204 +238,211 @@ static void put_script(struct buf *out, struct workload_client *m, struct client
     buf_putf(out, "}\" 1 {%c}", 'a' + (int)t->tag);
 }
 
-static void put_request(struct buf *out, struct workload_client *m, struct client_model *t)
+static void put_next_request(struct buf *out, struct workload_client *client,
+                             struct client_model *t)
 {
-    const uint64_t dice = prng_below(&m->prng, 10);
+    const uint64_t roll = prng_below(&client->prng, 10);
 
-    if (t->watch == WATCH_NONE) t->tag = (uint32_t)prng_below(&m->prng, TAGS);
-    if (!t->created) {
-        t->request = CREATES;
-        buf_putf(out, "KEYSPACE CREATE x%u %s DATABASE %u", m->number, t->database->policy,
-                 m->number + 1);
-    } else if (t->selected_on != m->caller.conns) {
-        t->request = SELECTS;
-        buf_putf(out, "SELECT %u", m->number + 1);
-    } else if (m->run->ends || t->n_keys + OPS_MAX > KEYS_MAX) {
-        put_single(out, t, (struct op){OP_KEYS, ANY_TAG});
-    } else if (t->watch == WATCH_INTACT && dice < 5) {
-        put_single(out, t, (struct op){OP_SET, t->watched_key});
-    } else if (t->watch != WATCH_NONE || (dice < 7 && !t->script_follows)) {
-        put_multi(out, m, t);
-    } else if (dice < 8 || t->script_follows) {
-        put_script(out, m, t);
+    if (t->watch == WATCH_NONE) t->tag = (uint32_t)prng_below(&client->prng, TAGS);
+    if (!t->is_keyspace_created) {
+        t->request = REQUEST_CREATE;
+        buf_putf(out, "KEYSPACE CREATE x%u %s DATABASE %u", client->index, t->database->policy,
+                 client->index + 1);
+    } else if (t->selected_on_conn != client->conn.n_conns) {
+        t->request = REQUEST_SELECT;
+        buf_putf(out, "SELECT %u", client->index + 1);
+    } else if (client->run->is_finishing || t->n_keys + OPS_MAX > KEYS_MAX) {
+        put_single(out, t, (struct exec_op){OP_KEYS, ANY_TAG});
+    } else if (t->watch == WATCH_INTACT && roll < 5) {
+        put_single(out, t, (struct exec_op){OP_SET, t->watched_key});
+    } else if (t->watch != WATCH_NONE || (roll < 7 && !t->script_follows)) {
+        put_multi(out, client, t);
+    } else if (roll < 8 || t->script_follows) {
+        put_script(out, client, t);
     } else {
-        t->request = WATCHES;
-        t->watched_key = key_new(t, t->tag);
+        t->request = REQUEST_WATCH;
+        t->watched_key = add_key(t, t->tag);
         buf_putf(out, "WATCH {%c}%u", 'a' + (int)t->tag, t->watched_key);
     }
 }
 
-static void send_request(struct workload_client *m)
+static void send_request(struct workload_client *client)
 {
-    struct client_model *t = model_of(m);
-    struct buf text = buf_new(&m->run->world->mem);
+    struct client_model *t = model_of_client(client);
+    struct buf text = buf_new(&client->run->world->mem);
 
-    t->n_ops = t->acks_due = 0;
-    put_request(&text, m, t);
-    workload_send(m, "%.*s", (int)text.len, (const char *)text.at);
+    t->n_ops = t->acks_left = 0;
+    put_next_request(&text, client, t);
+    workload_send(client, "%.*s", (int)text.len, (const char *)text.at);
     buf_free(&text);
 }
 
-static void ask(struct workload_client *m)
+static void send_next_request(struct workload_client *client)
 {
-    const struct client_model *t = model_of(m);
+    const struct client_model *t = model_of_client(client);
 
-    if (t->finished) return;
+    if (t->is_finished) return;
     /* Sometimes move to another server, so that KEYS, SCAN and DBSIZE also run on servers
      * that may lack the client's latest writes. */
-    if (t->watch == WATCH_NONE && prng_chance(&m->prng, 50)) {
-        caller_next(&m->caller);
-        caller_give_up(&m->caller);
+    if (t->watch == WATCH_NONE && prng_chance(&client->prng, 50)) {
+        sim_conn_select_next_server(&client->conn);
+        sim_conn_disconnect(&client->conn);
     } else {
-        send_request(m);
+        send_request(client);
     }
 }
 
 /* ---- the reply to one command ---- */
 
-static void expect(const struct workload_client *m, bool holds, const char *failure)
+static void fail_unless(const struct workload_client *client, bool holds, const char *failure)
 {
-    if (!holds) world_fail(m->run->world, "workload client %u: %s", m->number, failure);
+    if (!holds) world_fail(client->run->world, "workload client %u: %s", client->index, failure);
 }
 
-static void expect_form(const struct workload_client *m, bool holds)
+static void expect_reply_format(const struct workload_client *client, bool holds)
 {
-    expect(m, holds, "a reply does not fit its command (XS1)");
+    fail_unless(client, holds, "a reply does not fit its command (XS1)");
 }
 
-static bool must_exist(const struct client_model *t, const struct key *k)
+static bool must_exist(const struct client_model *t, const struct modeled_key *k)
 {
-    return k->state == KEY_PRESENT && !k->del_open && !t->flush_open;
+    return k->state == KEY_PRESENT && !k->del_unknown && !t->flush_unknown;
 }
 
-static void check_count(const struct workload_client *m, struct bytes reply)
+static void check_dbsize_reply(const struct workload_client *client, struct bytes reply)
 {
-    const struct client_model *t = model_of(m);
-    int64_t n = 0, least = 0, most = 0;
+    const struct client_model *t = model_of_client(client);
+    int64_t n = 0, n_min = 0, n_max = 0;
 
-    expect_form(m, reply_read_int(reply, &n));
-    for (const struct key *k = t->keys; k < t->keys + t->n_keys; k++) {
-        least += must_exist(t, k);
-        most += k->state != KEY_ABSENT;
+    expect_reply_format(client, reply_read_int(reply, &n));
+    for (const struct modeled_key *k = t->keys; k < t->keys + t->n_keys; k++) {
+        n_min += must_exist(t, k);
+        n_max += k->state != KEY_ABSENT;
     }
-    if (n < least || n > most)
-        world_fail(m->run->world, "workload client %u counted %d keys, not %d to %d (XS4)",
-                   m->number, (int)n, (int)least, (int)most);
+    if (n < n_min || n > n_max)
+        world_fail(client->run->world, "workload client %u counted %d keys, not %d to %d (XS4)",
+                   client->index, (int)n, (int)n_min, (int)n_max);
 }
 
-static void check_list(const struct workload_client *m, const struct op *op, struct bytes reply)
+static void check_key_list(const struct workload_client *client, const struct exec_op *op,
+                           struct bytes reply)
 {
     enum { TAG_BYTES = 3 };
-    struct client_model *t = model_of(m);
+    struct client_model *t = model_of_client(client);
     struct cursor in = cursor_of(reply);
     bool shown[KEYS_MAX] = {false};
     struct bytes text = {0};
     int64_t n = 0, number = 0;
 
     if (op->kind == OP_SCAN)
-        expect_form(m, reply_read_header(&in, '*', &n) && reply_read_bulk(&in, &text) &&
-                           bytes_equal(text, BYTES_OF("0")));
-    expect_form(m, reply_read_header(&in, '*', &n));
+        expect_reply_format(client, reply_read_header(&in, '*', &n) &&
+                                        reply_read_bulk(&in, &text) &&
+                                        bytes_equal(text, BYTES_OF("0")));
+    expect_reply_format(client, reply_read_header(&in, '*', &n));
     while (n-- > 0) {
-        expect_form(m, reply_read_bulk(&in, &text) && text.len > TAG_BYTES);
+        expect_reply_format(client, reply_read_bulk(&in, &text) && text.len > TAG_BYTES);
         text = (struct bytes){text.at + TAG_BYTES, text.len - TAG_BYTES};
-        expect_form(m, parse_i64(text, &number) && number < t->n_keys && !shown[number]);
+        expect_reply_format(client,
+                            parse_i64(text, &number) && number < t->n_keys && !shown[number]);
         shown[number] = true;
     }
     for (uint32_t i = 0; i < t->n_keys; i++) {
-        struct key *k = &t->keys[i];
-        const bool matches = op->n == ANY_TAG || op->n == k->tag;
+        struct modeled_key *k = &t->keys[i];
+        const bool matches = op->arg == ANY_TAG || op->arg == k->tag;
         if (shown[i] ? !matches || k->state == KEY_ABSENT : matches && must_exist(t, k))
-            world_fail(m->run->world, "workload client %u got a list %s key %u (XS4)", m->number,
-                       shown[i] ? "with the unexpected" : "without", i);
+            world_fail(client->run->world, "workload client %u got a list %s key %u (XS4)",
+                       client->index, shown[i] ? "with the unexpected" : "without", i);
         if (shown[i]) k->state = KEY_PRESENT;
     }
-    m->run->world->report.marks[MARK_listed]++;
+    client->run->world->report.marks[MARK_listed]++;
 }
 
 /* Returns the number in a bulk string, or 0 for a null. */
-static int64_t number_of(const struct workload_client *m, struct bytes reply)
+static int64_t parse_bulk_number(const struct workload_client *client, struct bytes reply)
 {
     struct cursor in = cursor_of(reply);
     struct bytes text;
     int64_t n = 0;
 
-    expect_form(m,
-                reply_begins(reply, "$-1") || (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
+    expect_reply_format(client, reply_starts_with(reply, "$-1") ||
+                                    (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
     return n;
 }
 
 /* Checks the reply to the successful command `op`, and applies the command to the
  * client's model of its database. */
-static void op_done(const struct workload_client *m, const struct op *op, struct bytes reply)
+static void check_and_apply_op(const struct workload_client *client, const struct exec_op *op,
+                               struct bytes reply)
 {
-    struct client_model *t = model_of(m);
+    struct client_model *t = model_of_client(client);
     int64_t n = 0;
 
     if (op->kind == OP_SET || op->kind == OP_FLUSHDB || op->kind == OP_SETNAME)
-        expect_form(m, reply_begins(reply, "+OK"));
+        expect_reply_format(client, reply_starts_with(reply, "+OK"));
     switch (op->kind) {
-    case OP_SET: t->keys[op->n].state = KEY_PRESENT; break;
+    case OP_SET: t->keys[op->arg].state = KEY_PRESENT; break;
     case OP_DEL:
-        expect_form(m, reply_read_int(reply, &n) && n >= must_exist(t, &t->keys[op->n]));
-        t->keys[op->n].state = KEY_ABSENT;
+        expect_reply_format(client,
+                            reply_read_int(reply, &n) && n >= must_exist(t, &t->keys[op->arg]));
+        t->keys[op->arg].state = KEY_ABSENT;
         break;
     case OP_FLUSHDB:
-        for (struct key *k = t->keys; k < t->keys + t->n_keys; k++)
+        for (struct modeled_key *k = t->keys; k < t->keys + t->n_keys; k++)
             if (k->state == KEY_PRESENT) k->state = KEY_ABSENT;
         break;
-    case OP_DBSIZE: check_count(m, reply); break;
+    case OP_DBSIZE: check_dbsize_reply(client, reply); break;
     case OP_KEYS:
-    case OP_SCAN: check_list(m, op, reply); break;
-    case OP_ECHO: expect_form(m, number_of(m, reply) == op->n); break;
-    case OP_INFO: expect_form(m, memchr(reply.at, '#', reply.len) != NULL); break;
-    case OP_SETNAME: t->name = op->n; break;
+    case OP_SCAN: check_key_list(client, op, reply); break;
+    case OP_ECHO: expect_reply_format(client, parse_bulk_number(client, reply) == op->arg); break;
+    case OP_INFO: expect_reply_format(client, memchr(reply.at, '#', reply.len) != NULL); break;
+    case OP_SETNAME: t->name = op->arg; break;
     case OP_GETNAME:
-        n = number_of(m, reply);
-        expect(m, t->name < 0 || n == t->name,
-               "the name is not that of the last executed CLIENT SETNAME (XS2, XS3)");
+        n = parse_bulk_number(client, reply);
+        fail_unless(client, t->name < 0 || n == t->name,
+                    "the name is not that of the last executed CLIENT SETNAME (XS2, XS3)");
         break;
     }
 }
 
 /* Records that the outcome of a command is unknown. */
-static void op_open(struct client_model *t, const struct op *op)
+static void mark_op_unknown(struct client_model *t, const struct exec_op *op)
 {
-    if (op->kind == OP_SET) t->keys[op->n].state = KEY_SET_OPEN;
-    if (op->kind == OP_DEL) t->keys[op->n].del_open = true;
-    if (op->kind == OP_FLUSHDB) t->flush_open = true;
+    if (op->kind == OP_SET) t->keys[op->arg].state = KEY_SET_UNKNOWN;
+    if (op->kind == OP_DEL) t->keys[op->arg].del_unknown = true;
+    if (op->kind == OP_FLUSHDB) t->flush_unknown = true;
 }
 
 /* ---- the reply to a request ---- */
 
 /* Checks the array of replies to EXEC or to a script. */
-static void check_array(const struct workload_client *m, struct bytes replies)
+static void check_reply_array(const struct workload_client *client, struct bytes replies)
 {
-    struct client_model *t = model_of(m);
-    uint64_t *marks = m->run->world->report.marks;
+    struct client_model *t = model_of_client(client);
+    uint64_t *marks = client->run->world->report.marks;
     struct cursor in = cursor_of(replies);
     struct bytes reply = {0};
     bool write_failed = false;
     int64_t n;
 
-    expect_form(m, reply_read_header(&in, '*', &n) && n == t->n_ops);
-    for (const struct op *op = t->ops; op < t->ops + t->n_ops; op++) {
-        expect_form(m, reply_read_any(&in, &reply));
-        if (!reply_begins(reply, "-")) {
-            expect(m, !write_failed, "a command ran after a failed write (XS3)");
-            op_done(m, op, reply);
-        } else if (t->request == SENDS_SCRIPT && is_write(op)) {
-            expect_form(m, reply_begins(reply, "-FULL"));
-        } else if (t->request == SENDS_SCRIPT) {
-            expect_form(m, error_matches_reply(t->database->is_paxos ? ERROR_LUA_LIST_SLOT
-                                                                     : ERROR_LUA_LIST_APART,
-                                               reply));
-            expect(m, t->database->is_split && op->n != t->tag,
-                   "a script may not list keys that only its shard can contain (XS5)");
+    expect_reply_format(client, reply_read_header(&in, '*', &n) && n == t->n_ops);
+    for (const struct exec_op *op = t->ops; op < t->ops + t->n_ops; op++) {
+        expect_reply_format(client, reply_read_any(&in, &reply));
+        if (!reply_starts_with(reply, "-")) {
+            fail_unless(client, !write_failed, "a command ran after a failed write (XS3)");
+            check_and_apply_op(client, op, reply);
+        } else if (t->request == REQUEST_SCRIPT && is_write(op)) {
+            expect_reply_format(client, reply_starts_with(reply, "-FULL"));
+        } else if (t->request == REQUEST_SCRIPT) {
+            expect_reply_format(client,
+                                error_matches_reply(t->database->is_paxos ? ERROR_LUA_LIST_SLOT
+                                                                          : ERROR_LUA_LIST_APART,
+                                                    reply));
+            fail_unless(client, t->database->is_split && op->arg != t->tag,
+                        "a script may not list keys that only its shard can contain (XS5)");
             marks[MARK_lists_refused]++;
         } else {
-            expect_form(m, !reply_begins(reply, "-ERR"));
-            if (reply_begins(reply, "-UNCERTAIN")) op_open(t, op);
+            expect_reply_format(client, !reply_starts_with(reply, "-ERR"));
+            if (reply_starts_with(reply, "-UNCERTAIN")) mark_op_unknown(t, op);
             marks[MARK_skipped] += error_matches_reply(ERROR_EXEC_SKIPPED, reply);
             write_failed |= is_write(op);
         }
@@ -437,85 +454,88 @@ static void check_array(const struct workload_client *m, struct bytes replies)
  * splits a transaction into steps, and runs nothing after a failed write (rule XS3 in the
  * file header). With an UNCERTAIN reply, only the writes of the first step that writes
  * can therefore have been applied. */
-static void request_open(struct client_model *t, bool has_reply)
+static void mark_request_unknown(struct client_model *t, bool has_reply)
 {
     const bool stops = has_reply && t->database->is_split;
     bool wrote = false;
 
-    for (const struct op *op = t->ops; op < t->ops + t->n_ops; op++) {
+    for (const struct exec_op *op = t->ops; op < t->ops + t->n_ops; op++) {
         if (stops && wrote && op->kind >= OP_FLUSHDB && op->kind <= OP_SCAN) return;
-        op_open(t, op);
+        mark_op_unknown(t, op);
         if (stops && op->kind == OP_FLUSHDB) return;
         wrote |= is_write(op);
     }
 }
 
-static void multi_ended(const struct workload_client *m, enum fate fate, struct bytes reply)
+static void on_exec_reply(const struct workload_client *client, enum op_outcome outcome,
+                          struct bytes reply)
 {
-    struct client_model *t = model_of(m);
+    struct client_model *t = model_of_client(client);
 
-    if (fate != FATE_DONE) {
+    if (outcome != OUTCOME_OK) {
         /* The connection's name is now unknown, because a CLIENT SETNAME in the
          * transaction may have run before the failure. */
         t->name = -1;
-    } else if (reply_begins(reply, "*-1")) {
-        expect(m, t->watch != WATCH_NONE, "EXEC replied nil without WATCH (XS1)");
-        m->run->world->report.marks[MARK_watches_broken]++;
+    } else if (reply_starts_with(reply, "*-1")) {
+        fail_unless(client, t->watch != WATCH_NONE, "EXEC replied nil without WATCH (XS1)");
+        client->run->world->report.marks[MARK_watches_broken]++;
     } else {
-        expect(m, t->watch != WATCH_BROKEN, "EXEC ran after a watched key changed (XS2)");
-        check_array(m, reply);
+        fail_unless(client, t->watch != WATCH_BROKEN, "EXEC ran after a watched key changed (XS2)");
+        check_reply_array(client, reply);
     }
     t->watch = WATCH_NONE;
 }
 
-static void single_ended(const struct workload_client *m, enum fate fate, struct bytes reply)
+static void on_single_reply(const struct workload_client *client, enum op_outcome outcome,
+                            struct bytes reply)
 {
-    struct client_models *all = m->run->state;
-    struct client_model *t = model_of(m);
+    struct client_models *all = client->run->state;
+    struct client_model *t = model_of_client(client);
 
-    if (fate == FATE_DONE) op_done(m, t->ops, reply);
+    if (outcome == OUTCOME_OK) check_and_apply_op(client, t->ops, reply);
     if (t->ops->kind == OP_SET) {
-        t->watch = fate == FATE_DONE ? WATCH_BROKEN : WATCH_FAILED;
-    } else if (fate == FATE_DONE && m->run->ends) {
-        t->finished = true;
-        m->run->done = ++all->n_finished == WORKLOAD_CLIENTS;
+        t->watch = outcome == OUTCOME_OK ? WATCH_BROKEN : WATCH_FAILED;
+    } else if (outcome == OUTCOME_OK && client->run->is_finishing) {
+        t->is_finished = true;
+        client->run->is_done = ++all->n_finished == WORKLOAD_CLIENTS;
     }
 }
 
-static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
 {
-    struct client_model *t = model_of(m);
+    struct client_model *t = model_of_client(client);
 
-    if (t->acks_due > 0 && reply.len > 0) {
-        expect_form(m, reply_begins(reply, t->acks_due-- > t->n_ops ? "+OK" : "+QUEUED"));
-        m->waits = true;
+    if (t->acks_left > 0 && reply.len > 0) {
+        expect_reply_format(
+            client, reply_starts_with(reply, t->acks_left-- > t->n_ops ? "+OK" : "+QUEUED"));
+        client->is_waiting = true;
         return;
     }
-    if (fate == FATE_OPEN) request_open(t, reply.len > 0);
+    if (outcome == OUTCOME_UNKNOWN) mark_request_unknown(t, reply.len > 0);
     switch (t->request) {
-    case CREATES: t->created = fate == FATE_DONE; break;
-    case SELECTS:
-        if (fate == FATE_DONE) t->selected_on = m->caller.conns;
+    case REQUEST_CREATE: t->is_keyspace_created = outcome == OUTCOME_OK; break;
+    case REQUEST_SELECT:
+        if (outcome == OUTCOME_OK) t->selected_on_conn = client->conn.n_conns;
         t->watch = WATCH_NONE;
         t->name = 0;
         break;
-    case WATCHES: t->watch = fate == FATE_DONE ? WATCH_INTACT : WATCH_FAILED; break;
-    case SENDS_ONE: single_ended(m, fate, reply); break;
-    case SENDS_MULTI:
-        multi_ended(m, fate, reply);
+    case REQUEST_WATCH: t->watch = outcome == OUTCOME_OK ? WATCH_INTACT : WATCH_FAILED; break;
+    case REQUEST_SINGLE: on_single_reply(client, outcome, reply); break;
+    case REQUEST_MULTI:
+        on_exec_reply(client, outcome, reply);
         /* Often send a script immediately after a successful EXEC, while a shard may
          * still hold that transaction's locks on keys. */
-        t->script_follows = fate == FATE_DONE && prng_chance(&m->prng, 600);
-        if (t->script_follows) send_request(m);
+        t->script_follows = outcome == OUTCOME_OK && prng_chance(&client->prng, 600);
+        if (t->script_follows) send_request(client);
         t->script_follows = false;
         break;
-    case SENDS_SCRIPT:
-        if (fate == FATE_DONE) check_array(m, reply);
+    case REQUEST_SCRIPT:
+        if (outcome == OUTCOME_OK) check_reply_array(client, reply);
         break;
     }
 }
 
-static void begin(struct workload_run *run)
+static void init_workload(struct workload_run *run)
 {
     struct client_models *all = run->state;
 
@@ -525,9 +545,9 @@ static void begin(struct workload_run *run)
 
 const struct workload workload_exec_steps = {
     .state_bytes = sizeof(struct client_models),
-    .begin = begin,
-    .ask = ask,
-    .told = told,
-    .pause_ms = 80,
-    .stuck = "KEYS fails although all faults have ended",
+    .init = init_workload,
+    .send_request = send_next_request,
+    .on_reply = on_reply,
+    .pause_ms_max = 80,
+    .timeout_message = "KEYS fails although all faults have ended",
 };

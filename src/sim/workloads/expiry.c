@@ -8,127 +8,131 @@
 #include "sim/workloads/caller.h"
 
 enum {
-    MINDED_MAX = 12, /* Number of keys that are tracked at a time. */
+    TRACKED_KEYS_MAX = 12, /* Number of keys that are tracked at a time. */
     /* The maximum difference between clocks that the simulated servers tolerate. */
     SKEW_MS = 500,
-    SLEW = 100, /* The cluster's shared clock may run fast or slow by 1 part in SLEW. */
-    REMOVED_MS = 5000,
+    SLEW_DIVISOR = 100, /* The cluster's shared clock may run fast or slow by 1 part in SLEW. */
+    REMOVAL_LIMIT_MS = 5000,
 };
 
-struct minded {
+struct tracked_key {
     uint64_t number; /* The number in the key's name, or 0 if this entry is unused. */
-    int64_t lives_ms;
+    int64_t ttl_ms;
     /* The server executed the SET, and so started the TTL, between these two times. */
-    uint64_t from_ns, upto_ns;
+    uint64_t start_ns_min, start_ns_max;
     /* The key was set with an absolute expiry time (PXAT). The start of the TTL is then
-     * known exactly, so `from_ns` equals `upto_ns`. */
-    bool until;
+     * known exactly, so `start_ns_min` equals `start_ns_max`. */
+    bool uses_pxat;
 };
 
 struct expiry_client {
     struct world *world;
     struct prng prng;
-    struct caller_permissions caller;
-    enum { RESTS = 0, WRITES, READS } state;
-    struct minded keys[MINDED_MAX];
-    struct minded *at; /* The key of the pending request. */
+    struct caller_permissions conn;
+    enum { EXPIRY_IDLE = 0, EXPIRY_WRITING, EXPIRY_READING } state;
+    struct tracked_key keys[TRACKED_KEYS_MAX];
+    struct tracked_key *pending_key; /* The key of the pending request. */
     uint64_t n_written;
 };
 
 /* ---- checking ---- */
 
-static uint64_t tolerance_ns(const struct minded *k)
+static uint64_t clock_tolerance_ns(const struct tracked_key *k)
 {
-    return (uint64_t)(SKEW_MS + k->lives_ms / SLEW) * NS_PER_MS;
+    return (uint64_t)(SKEW_MS + k->ttl_ms / SLEW_DIVISOR) * NS_PER_MS;
 }
 
-static void check_read(struct expiry_client *m, bool there)
+static void check_expiry_time(struct expiry_client *client, bool exists)
 {
-    struct world *w = m->world;
-    struct minded *k = m->at;
-    const uint64_t lives_ns = (uint64_t)k->lives_ms * NS_PER_MS;
-    const uint64_t earliest_ns = k->from_ns + lives_ns - tolerance_ns(k);
-    const uint64_t latest_ns = k->upto_ns + lives_ns + tolerance_ns(k);
+    struct world *w = client->world;
+    struct tracked_key *k = client->pending_key;
+    const uint64_t ttl_ns = (uint64_t)k->ttl_ms * NS_PER_MS;
+    const uint64_t earliest_ns = k->start_ns_min + ttl_ns - clock_tolerance_ns(k);
+    const uint64_t latest_ns = k->start_ns_max + ttl_ns + clock_tolerance_ns(k);
 
-    if (!there && w->time.now_ns < earliest_ns)
+    if (!exists && w->time.now_ns < earliest_ns)
         world_fail(w,
                    "minded:%" PRIu64 ", with a TTL of %" PRId64 " ms, expired %" PRIu64
                    " ms too early (D1)",
-                   k->number, k->lives_ms, (earliest_ns - w->time.now_ns) / NS_PER_MS);
-    if (there && m->caller.asked_ns > latest_ns)
+                   k->number, k->ttl_ms, (earliest_ns - w->time.now_ns) / NS_PER_MS);
+    if (exists && client->conn.sent_ns > latest_ns)
         world_fail(w,
                    "minded:%" PRIu64 ", with a TTL of %" PRId64 " ms, is still readable %" PRIu64
                    " "
                    "ms too late (D2)",
-                   k->number, k->lives_ms, (m->caller.asked_ns - latest_ns) / NS_PER_MS);
-    w->report.marks[MARK_minded] += !there;
-    if (!there) k->number = 0;
+                   k->number, k->ttl_ms, (client->conn.sent_ns - latest_ns) / NS_PER_MS);
+    w->report.marks[MARK_minded] += !exists;
+    if (!exists) k->number = 0;
 }
 
 void expiry_client_check(struct world *w)
 {
-    const int64_t now_ms = world_unix(w).ms;
+    const int64_t now_ms = world_true_wall_time(w).ms;
 
     for (uint32_t i = 0; i < w->plan->machines && w->expiry_client != NULL; i++) {
-        const struct machine *m = &w->machines[i];
-        for (uint32_t k = 0; m->process != NULL;) {
-            struct shard *s = server_next_replica(m->process->server, &k);
+        const struct machine *client = &w->machines[i];
+        for (uint32_t k = 0; client->process != NULL;) {
+            struct shard *s = server_next_replica(client->process->server, &k);
             struct wall_time first;
             if (s == NULL) break;
-            if (world_leader(w, shard_group(s)) != (int)i) continue;
+            if (world_find_leader(w, shard_group(s)) != (int)i) continue;
             if (!store_next_expiry_time(shard_store(s), &first)) continue;
-            if (first.ms + SKEW_MS + REMOVED_MS < now_ms)
+            if (first.ms + SKEW_MS + REMOVAL_LIMIT_MS < now_ms)
                 world_fail(w,
                            "group %" PRIu32 ": leader %s holds a key that expired %" PRId64
                            " ms ago (D3)",
-                           shard_group(s).v, m->name, now_ms - first.ms);
+                           shard_group(s).v, client->name, now_ms - first.ms);
         }
     }
 }
 
 /* ---- requests ---- */
 
-static void ask_of(struct expiry_client *m, struct minded *k)
+static void send_set_or_get(struct expiry_client *client, struct tracked_key *k)
 {
-    const bool fresh = k->number == 0;
+    const bool is_new = k->number == 0;
     char text[100];
 
-    m->at = k;
-    m->state = fresh ? WRITES : READS;
-    if (!fresh) {
+    client->pending_key = k;
+    client->state = is_new ? EXPIRY_WRITING : EXPIRY_READING;
+    if (!is_new) {
         snprintf(text, sizeof text, "GET minded:%" PRIu64 "\r\n", k->number);
-        caller_ask(&m->caller, text);
+        sim_conn_send(&client->conn, text);
         return;
     }
-    k->number = ++m->n_written;
-    k->lives_ms = (int64_t)prng_range(&m->prng, 1000, 15000);
-    k->from_ns = m->world->time.now_ns;
-    k->until = prng_chance(&m->prng, 400);
+    k->number = ++client->n_written;
+    k->ttl_ms = (int64_t)prng_range(&client->prng, 1000, 15000);
+    k->start_ns_min = client->world->time.now_ns;
+    k->uses_pxat = prng_chance(&client->prng, 400);
     snprintf(text, sizeof text, "SET minded:%" PRIu64 " v %s %" PRId64 "\r\n", k->number,
-             k->until ? "PXAT" : "PX",
-             k->until ? world_unix(m->world).ms + k->lives_ms : k->lives_ms);
-    caller_ask(&m->caller, text);
+             k->uses_pxat ? "PXAT" : "PX",
+             k->uses_pxat ? world_true_wall_time(client->world).ms + k->ttl_ms : k->ttl_ms);
+    sim_conn_send(&client->conn, text);
 }
 
-static void handle_reply(void *ctx, const struct parsed_reply *a)
+static void handle_reply(void *ctx, const struct parsed_reply *reply)
 {
-    struct expiry_client *m = ctx;
-    const char type = a->parts[0].type;
+    struct expiry_client *client = ctx;
+    const char type = reply->parts[0].type;
 
-    if (m->state == RESTS) world_fail(m->world, "a reply arrived without a request");
-    if (m->state == WRITES && type != '+') m->at->number = 0;
-    if (m->state == WRITES) m->at->upto_ns = m->at->until ? m->at->from_ns : m->world->time.now_ns;
-    if (m->state == READS && type != '-') check_read(m, type != '_');
-    m->state = RESTS;
+    if (client->state == EXPIRY_IDLE)
+        world_fail(client->world, "a reply arrived without a request");
+    if (client->state == EXPIRY_WRITING && type != '+') client->pending_key->number = 0;
+    if (client->state == EXPIRY_WRITING)
+        client->pending_key->start_ns_max = client->pending_key->uses_pxat
+                                                ? client->pending_key->start_ns_min
+                                                : client->world->time.now_ns;
+    if (client->state == EXPIRY_READING && type != '-') check_expiry_time(client, type != '_');
+    client->state = EXPIRY_IDLE;
 }
 
-static void lose_reply(void *ctx)
+static void on_disconnect(void *ctx)
 {
-    struct expiry_client *m = ctx;
+    struct expiry_client *client = ctx;
 
     /* The reply to SET was lost, so the key may not exist. Stop tracking the key. */
-    if (m->state == WRITES) m->at->number = 0;
-    m->state = RESTS;
+    if (client->state == EXPIRY_WRITING) client->pending_key->number = 0;
+    client->state = EXPIRY_IDLE;
 }
 
 /* ---- connections and timers ---- */
@@ -136,30 +140,32 @@ static void lose_reply(void *ctx)
 static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
 {
     struct world *w = ctx;
-    struct expiry_client *m = w->expiry_client;
+    struct expiry_client *client = w->expiry_client;
 
     (void)unused;
     (void)unused_too;
-    if (caller_tick(&m->caller, m->state != RESTS) && m->state == RESTS)
-        ask_of(m, &m->keys[prng_below(&m->prng, MINDED_MAX)]);
-    timeline_at(&w->time, w->time.now_ns + prng_range(&m->prng, 5 * NS_PER_MS, 60 * NS_PER_MS),
-                on_tick, w, 0, 0);
+    if (sim_conn_ensure_connected(&client->conn, client->state != EXPIRY_IDLE) &&
+        client->state == EXPIRY_IDLE)
+        send_set_or_get(client, &client->keys[prng_below(&client->prng, TRACKED_KEYS_MAX)]);
+    timeline_schedule(&w->time,
+                      w->time.now_ns + prng_range(&client->prng, 5 * NS_PER_MS, 60 * NS_PER_MS),
+                      on_tick, w, 0, 0);
 }
 
 struct expiry_client *expiry_client_new(struct world *w)
 {
     if ((w->plan->traits & PLAN_WRONG_CLOCK) == 0) return NULL;
 
-    struct expiry_client *m = mem_alloc_zeroed(&w->mem, sizeof *m);
-    m->world = w;
-    m->prng = prng_for(w->seed, PRNG_CLIENTS + 300);
-    m->caller = (struct caller_permissions){.world = w,
-                                            .node = EXPIRY_NODE,
-                                            .in = buf_new(&w->mem),
-                                            .answered = handle_reply,
-                                            .gone = lose_reply,
-                                            .ctx = m};
-    return m;
+    struct expiry_client *client = mem_alloc_zeroed(&w->mem, sizeof *client);
+    client->world = w;
+    client->prng = prng_for_stream(w->seed, PRNG_CLIENTS + 300);
+    client->conn = (struct caller_permissions){.world = w,
+                                               .node = EXPIRY_NODE,
+                                               .in = buf_new(&w->mem),
+                                               .on_parsed_reply = handle_reply,
+                                               .on_disconnect = on_disconnect,
+                                               .ctx = client};
+    return client;
 }
 
 void expiry_client_begin(struct world *w)

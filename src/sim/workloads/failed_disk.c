@@ -17,18 +17,18 @@ enum { FAILOVER_MS = 5000, FAILOVER_ROUND_TRIPS = 8 };
 
 struct failed_disk_state {
     int64_t counter[WORKLOAD_CLIENTS];
-    bool asks_counter[WORKLOAD_CLIENTS];
+    bool is_counter_request[WORKLOAD_CLIENTS];
     uint64_t hung_ns; /* When the disk began to hang, or 0. */
     /* Since when each server has reported a failing disk, or 0. */
     uint64_t failing_ns[PLAN_MACHINES_MAX];
 };
 
-static uint64_t failover_ns(const struct world *w)
+static uint64_t failover_limit_ns(const struct world *w)
 {
     return FAILOVER_MS * NS_PER_MS + FAILOVER_ROUND_TRIPS * distance_rtt_ns(w);
 }
 
-static void inspect(struct workload_run *run, const struct machine *m)
+static void check_leadership_moved(struct workload_run *run, const struct machine *m)
 {
     struct world *w = run->world;
     struct failed_disk_state *state = run->state;
@@ -41,7 +41,7 @@ static void inspect(struct workload_run *run, const struct machine *m)
         *failing_ns = 0;
     else if (*failing_ns == 0)
         *failing_ns = w->time.now_ns;
-    if (*failing_ns == 0 || w->time.now_ns < *failing_ns + failover_ns(w)) return;
+    if (*failing_ns == 0 || w->time.now_ns < *failing_ns + failover_limit_ns(w)) return;
     w->report.marks[MARK_disk_failovers]++;
     for (uint32_t at = 0; (shard = server_next_replica(server, &at)) != NULL;)
         if (shard_is_ready_leader(shard) && shard_raft_status(shard).config.n_voters > 1)
@@ -49,53 +49,55 @@ static void inspect(struct workload_run *run, const struct machine *m)
                        shard_group(shard).v);
 }
 
-static void ask(struct workload_client *m)
+static void send_next_request(struct workload_client *client)
 {
-    struct failed_disk_state *state = m->run->state;
+    struct failed_disk_state *state = client->run->state;
 
-    if (m->run->ends) {
-        m->run->done = !workload_waits(m->run);
+    if (client->run->is_finishing) {
+        client->run->is_done = !workload_has_pending_requests(client->run);
         return;
     }
-    if (m->run->world->faults_began_ns == 0) return;
-    const uint64_t choice = prng_below(&m->prng, 100);
-    const bool has_leaders = m->run->workload == &workload_failed_disk;
-    state->asks_counter[m->number] = false;
-    if (m->number == 0 && choice < 3) {
-        workload_send(m, "SERVER ACTIVATE s1");
+    if (client->run->world->faults_began_ns == 0) return;
+    const uint64_t choice = prng_below(&client->prng, 100);
+    const bool has_leaders = client->run->workload == &workload_failed_disk;
+    state->is_counter_request[client->index] = false;
+    if (client->index == 0 && choice < 3) {
+        workload_send(client, "SERVER ACTIVATE s1");
     } else if (has_leaders && choice < 10) {
-        workload_send(m, "LOCK ACQUIRE disk-lock%u 200", m->number);
+        workload_send(client, "LOCK ACQUIRE disk-lock%u 200", client->index);
     } else if (has_leaders && choice < 25) {
-        workload_send(m, "MSET own:a%u 1 own:b%u 2 own:c%u 3", m->number, m->number, m->number);
+        workload_send(client, "MSET own:a%u 1 own:b%u 2 own:c%u 3", client->index, client->index,
+                      client->index);
     } else {
-        state->asks_counter[m->number] = true;
-        workload_send(m, "%s own:disk%u", choice < 70 ? "INCR" : "GET", m->number);
+        state->is_counter_request[client->index] = true;
+        workload_send(client, "%s own:disk%u", choice < 70 ? "INCR" : "GET", client->index);
     }
 }
 
-static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
 {
-    struct world *w = m->run->world;
-    struct failed_disk_state *state = m->run->state;
+    struct world *w = client->run->world;
+    struct failed_disk_state *state = client->run->state;
     const bool may_fail = state->hung_ns != 0 &&
-                          m->caller.asked_ns < state->hung_ns + failover_ns(w);
+                          client->conn.sent_ns < state->hung_ns + failover_limit_ns(w);
 
-    if (fate != FATE_DONE && !may_fail)
+    if (outcome != OUTCOME_OK && !may_fail)
         world_fail(w, "s%u fails a request although only one disk has failed (DK1): %.*s",
-                   m->caller.target + 1, (int)reply.len, (const char *)reply.at);
-    if (fate != FATE_DONE || !state->asks_counter[m->number]) return;
-    const int64_t value = workload_counter_value(reply);
-    if (value < state->counter[m->number])
-        world_fail(w, "the counter of client %u has decreased (DK3)", m->number);
-    state->counter[m->number] = value;
+                   client->conn.target + 1, (int)reply.len, (const char *)reply.at);
+    if (outcome != OUTCOME_OK || !state->is_counter_request[client->index]) return;
+    const int64_t value = workload_parse_counter(reply);
+    if (value < state->counter[client->index])
+        world_fail(w, "the counter of client %u has decreased (DK3)", client->index);
+    state->counter[client->index] = value;
 }
 
-#define FAILED_DISK                                                                                \
+#define FAILED_DISK_WORKLOAD                                                                       \
     {                                                                                              \
-        .state_bytes = sizeof(struct failed_disk_state), .ask = ask, .told = told,                 \
-        .inspect = inspect, .pause_ms = 100, .owns_keyspace = true,                                \
-        .stuck = "a client of the failed disk's workload got no reply"                             \
+        .state_bytes = sizeof(struct failed_disk_state), .send_request = send_next_request,        \
+        .on_reply = on_reply, .after_iteration = check_leadership_moved, .pause_ms_max = 100,      \
+        .owns_keyspace = true,                                                                     \
+        .timeout_message = "a client of the failed disk's workload got no reply"                   \
     }
 
-const struct workload workload_failed_disk = FAILED_DISK;
-const struct workload workload_failed_disk_leaderless = FAILED_DISK;
+const struct workload workload_failed_disk = FAILED_DISK_WORKLOAD;
+const struct workload workload_failed_disk_leaderless = FAILED_DISK_WORKLOAD;

@@ -10,7 +10,7 @@ enum {
     OUTSTANDING_MAX = PIPELINE_REQUESTS + 1,
     STREAM_GAP_US = 200,
     STREAM_REQUESTS = 4000,
-    ALTERNATING = 12,
+    N_ALTERNATING_REQUESTS = 12,
     /* The longest election timeout on a LAN, plus time for the election. */
     ELECTION_MS = 2300,
 };
@@ -22,253 +22,265 @@ struct sent_request {
 
 struct sender {
     struct sent_request queue[OUTSTANDING_MAX];
-    uint32_t n_sent, n_replied, increments;
+    uint32_t n_sent, n_replied, n_increments;
     uint32_t n_slow; /* The number of replies that took a round trip or more. */
     uint64_t slowest_ns;
 };
 
-struct state {
+struct wan_state {
     struct sender senders[WORKLOAD_CLIENTS];
-    bool started;
+    bool has_started;
     uint64_t leader_ran_ns; /* When the leader was last seen not to be paused. */
 };
 
-static struct sender *sender_of(const struct workload_client *m)
+static struct sender *sender_of_client(const struct workload_client *client)
 {
-    return &((struct state *)m->run->state)->senders[m->number];
+    return &((struct wan_state *)client->run->state)->senders[client->index];
 }
 
 /* ---- sending and receiving ---- */
 
 /* Returns whether the client may send. Each machine has one client, and the clients start
  * once leadership has reached the home region. */
-static bool may_send(struct workload_client *m)
+static bool may_send(struct workload_client *client)
 {
-    struct world *w = m->run->world;
-    struct state *state = m->run->state;
+    struct world *w = client->run->world;
+    struct wan_state *state = client->run->state;
 
-    if (!state->started) {
-        const int leader = world_leader(w, world_first_group(w));
-        state->started = leader >= 0 && w->plan->regions[leader] == w->plan->regions[0];
+    if (!state->has_started) {
+        const int leader = world_find_leader(w, world_group_under_test(w));
+        state->has_started = leader >= 0 && w->plan->regions[leader] == w->plan->regions[0];
     }
-    return state->started && m->number < w->plan->machines;
+    return state->has_started && client->index < w->plan->machines;
 }
 
-static void send_request(struct workload_client *m, bool writes)
+static void send_counter_request(struct workload_client *client, bool writes)
 {
-    struct sender *s = sender_of(m);
+    struct sender *s = sender_of_client(client);
 
     check(s->n_sent - s->n_replied < OUTSTANDING_MAX);
-    s->increments += writes;
-    s->queue[s->n_sent++ % OUTSTANDING_MAX] = (struct sent_request){m->run->world->time.now_ns,
-                                                                    s->increments};
-    workload_send(m, "%s own:%u", writes ? "INCR" : "GET", m->number);
+    s->n_increments += writes;
+    s->queue[s->n_sent++ % OUTSTANDING_MAX] = (struct sent_request){client->run->world->time.now_ns,
+                                                                    s->n_increments};
+    workload_send(client, "%s own:%u", writes ? "INCR" : "GET", client->index);
 }
 
 /* Ends the workload if its time is over and all replies have arrived. Returns whether the
  * time is over. */
-static bool has_ended(struct workload_client *m)
+static bool finish_if_time_is_over(struct workload_client *client)
 {
-    if (m->run->ends) m->run->done = !workload_waits(m->run);
-    return m->run->ends;
+    if (client->run->is_finishing)
+        client->run->is_done = !workload_has_pending_requests(client->run);
+    return client->run->is_finishing;
 }
 
-static bool read_counter(struct bytes reply, int64_t *value)
+static bool parse_counter_reply(struct bytes reply, int64_t *value)
 {
     struct cursor in = cursor_of(reply);
     struct bytes text;
 
     *value = 0;
-    return reply_begins(reply, "$-1") || reply_read_int(reply, value) ||
+    return reply_starts_with(reply, "$-1") || reply_read_int(reply, value) ||
            (reply_read_bulk(&in, &text) && parse_i64(text, value));
 }
 
 /* Checks a reply (T1), and returns how long the request took. */
-static uint64_t check_reply(struct workload_client *m, enum fate fate, struct bytes reply)
+static uint64_t check_reply(struct workload_client *client, enum op_outcome outcome,
+                            struct bytes reply)
 {
-    struct world *w = m->run->world;
-    struct sender *s = sender_of(m);
+    struct world *w = client->run->world;
+    struct sender *s = sender_of_client(client);
     const struct sent_request r = s->queue[s->n_replied++ % OUTSTANDING_MAX];
     const uint64_t took_ns = w->time.now_ns - r.sent_ns;
     int64_t value;
 
-    m->waits = s->n_replied < s->n_sent;
-    if (fate != FATE_DONE || !read_counter(reply, &value) || value != r.value)
-        world_fail(w, "distant client %u expected %u, but received '%.*s' (T1)", m->number, r.value,
-                   reply.len > 2 ? (int)reply.len - 2 : 0, (const char *)reply.at);
-    w->report.marks[MARK_overlapped] += m->waits;
+    client->is_waiting = s->n_replied < s->n_sent;
+    if (outcome != OUTCOME_OK || !parse_counter_reply(reply, &value) || value != r.value)
+        world_fail(w, "distant client %u expected %u, but received '%.*s' (T1)", client->index,
+                   r.value, reply.len > 2 ? (int)reply.len - 2 : 0, (const char *)reply.at);
+    w->report.marks[MARK_overlapped] += client->is_waiting;
     return took_ns;
 }
 
 /* ---- leadership transfers in the default keyspace ---- */
 
-static void transfers_ask(struct workload_client *m)
+static void transfers_send_request(struct workload_client *client)
 {
-    if (!has_ended(m) && prng_chance(&m->prng, 100)) send_request(m, true);
+    if (!finish_if_time_is_over(client) && prng_chance(&client->prng, 100))
+        send_counter_request(client, true);
 }
 
-static void transfers_told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void transfers_on_reply(struct workload_client *client, enum op_outcome outcome,
+                               struct bytes reply)
 {
-    (void)check_reply(m, fate, reply);
+    (void)check_reply(client, outcome, reply);
 }
 
-const struct workload workload_far_transfers = {
-    .state_bytes = sizeof(struct state),
-    .ask = transfers_ask,
-    .told = transfers_told,
-    .open_loop = true,
-    .stuck = "a distant client receives no reply",
+const struct workload workload_wan_transfers = {
+    .state_bytes = sizeof(struct wan_state),
+    .send_request = transfers_send_request,
+    .on_reply = transfers_on_reply,
+    .is_open_loop = true,
+    .timeout_message = "a distant client receives no reply",
 };
 
 /* ---- steady streams ---- */
 
 /* Sends the next request of the fast stream at the leader. */
-static void stream_tick(void *ctx, uint64_t unused, uint64_t unused_too)
+static void on_stream_tick(void *ctx, uint64_t unused, uint64_t unused_too)
 {
-    struct workload_client *m = ctx;
-    struct timeline *time = &m->run->world->time;
+    struct workload_client *client = ctx;
+    struct timeline *time = &client->run->world->time;
 
     (void)unused;
     (void)unused_too;
-    send_request(m, true);
-    if (sender_of(m)->n_sent < STREAM_REQUESTS)
-        timeline_at(time, time->now_ns + STREAM_GAP_US * UINT64_C(1000), stream_tick, m, 0, 0);
+    send_counter_request(client, true);
+    if (sender_of_client(client)->n_sent < STREAM_REQUESTS)
+        timeline_schedule(time, time->now_ns + STREAM_GAP_US * UINT64_C(1000), on_stream_tick,
+                          client, 0, 0);
 }
 
 /* Client 0 writes at the leader, client 1 writes remotely, and client 2 reads remotely. */
-static void stream_ask(struct workload_client *m)
+static void stream_send_request(struct workload_client *client)
 {
-    const uint32_t n_at_leader = sender_of(&m->run->clients[0])->n_sent;
+    const uint32_t n_at_leader = sender_of_client(&client->run->clients[0])->n_sent;
 
     if (n_at_leader == STREAM_REQUESTS) {
-        (void)has_ended(m);
-    } else if (may_send(m)) {
-        if (m->number > 0) send_request(m, m->number == 1);
-        if (m->number == 0 && n_at_leader == 0) stream_tick(m, 0, 0);
+        (void)finish_if_time_is_over(client);
+    } else if (may_send(client)) {
+        if (client->index > 0) send_counter_request(client, client->index == 1);
+        if (client->index == 0 && n_at_leader == 0) on_stream_tick(client, 0, 0);
     }
 }
 
-static void stream_told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void stream_on_reply(struct workload_client *client, enum op_outcome outcome,
+                            struct bytes reply)
 {
-    struct world *w = m->run->world;
-    struct sender *s = sender_of(m);
-    const uint64_t took_ns = check_reply(m, fate, reply);
-    const uint64_t tenths = m->number == 0 ? 13 : 24;
+    struct world *w = client->run->world;
+    struct sender *s = sender_of_client(client);
+    const uint64_t took_ns = check_reply(client, outcome, reply);
+    const uint64_t tenths = client->index == 0 ? 13 : 24;
 
     if (took_ns > s->slowest_ns) s->slowest_ns = took_ns;
-    if (!m->waits)
-        world_log(w, "     slowest reply of client %u: %u ms", m->number,
+    if (!client->is_waiting)
+        world_log(w, "     slowest reply of client %u: %u ms", client->index,
                   (unsigned)(s->slowest_ns / NS_PER_MS));
     if (took_ns > distance_rtt_ns(w) * tenths / 10)
-        world_fail(w, "distant client %u waited %u ms for a reply (T2)", m->number,
+        world_fail(w, "distant client %u waited %u ms for a reply (T2)", client->index,
                    (unsigned)(took_ns / NS_PER_MS));
 }
 
-const struct workload workload_far_stream = {
-    .state_bytes = sizeof(struct state),
-    .ask = stream_ask,
-    .told = stream_told,
-    .open_loop = true,
-    .stuck = "a stream of requests receives no reply",
+const struct workload workload_wan_stream = {
+    .state_bytes = sizeof(struct wan_state),
+    .send_request = stream_send_request,
+    .on_reply = stream_on_reply,
+    .is_open_loop = true,
+    .timeout_message = "a stream of requests receives no reply",
 };
 
 /* ---- pipelines ---- */
 
 /* Client 1 sends one request to find the leader, then a pipeline of writes or of reads. */
-static void pipeline_ask(struct workload_client *m)
+static void pipeline_send_request(struct workload_client *client)
 {
-    const struct sender *s = sender_of(m);
+    const struct sender *s = sender_of_client(client);
 
-    if (m->number != 1 || m->waits || !may_send(m)) return;
+    if (client->index != 1 || client->is_waiting || !may_send(client)) return;
     if (s->n_sent == 0)
-        send_request(m, true);
+        send_counter_request(client, true);
     else if (s->n_sent > 1)
-        (void)has_ended(m);
+        (void)finish_if_time_is_over(client);
     else
         for (uint32_t i = 0; i < PIPELINE_REQUESTS; i++)
-            send_request(m, m->run->world->seed % 2 == 1);
+            send_counter_request(client, client->run->world->seed % 2 == 1);
 }
 
-static void pipeline_told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void pipeline_on_reply(struct workload_client *client, enum op_outcome outcome,
+                              struct bytes reply)
 {
-    const uint64_t took_ns = check_reply(m, fate, reply);
+    const uint64_t took_ns = check_reply(client, outcome, reply);
 
-    if (sender_of(m)->n_replied == 1) return;
-    if (!m->waits)
-        world_log(m->run->world, "     the pipeline took %u ms", (unsigned)(took_ns / NS_PER_MS));
-    if (took_ns > rtt_timeout_ns(NS_PER_SEC, 4, distance_rtt_ns(m->run->world)))
-        world_fail(m->run->world, "a pipeline completed only %u requests in %u ms (T3)",
-                   sender_of(m)->n_replied - 1, (unsigned)(took_ns / NS_PER_MS));
+    if (sender_of_client(client)->n_replied == 1) return;
+    if (!client->is_waiting)
+        world_log(client->run->world, "     the pipeline took %u ms",
+                  (unsigned)(took_ns / NS_PER_MS));
+    if (took_ns > rtt_timeout_ns(NS_PER_SEC, 4, distance_rtt_ns(client->run->world)))
+        world_fail(client->run->world, "a pipeline completed only %u requests in %u ms (T3)",
+                   sender_of_client(client)->n_replied - 1, (unsigned)(took_ns / NS_PER_MS));
 }
 
-const struct workload workload_far_pipeline = {
-    .state_bytes = sizeof(struct state),
-    .ask = pipeline_ask,
-    .told = pipeline_told,
-    .open_loop = true,
-    .stuck = "a pipeline receives no reply",
+const struct workload workload_wan_pipeline = {
+    .state_bytes = sizeof(struct wan_state),
+    .send_request = pipeline_send_request,
+    .on_reply = pipeline_on_reply,
+    .is_open_loop = true,
+    .timeout_message = "a pipeline receives no reply",
 };
 
 /* ---- nearby replicas ---- */
 
 /* Each client first alternates between a write and a read, which the nearby replica must
  * refuse until it has the write. A steady stream of reads follows. */
-static void nearest_ask(struct workload_client *m)
+static void nearest_send_request(struct workload_client *client)
 {
-    const struct sender *s = sender_of(m);
+    const struct sender *s = sender_of_client(client);
 
-    if (!has_ended(m) && may_send(m) && (s->n_sent == 0 || s->n_sent >= ALTERNATING))
-        send_request(m, s->n_sent == 0);
+    if (!finish_if_time_is_over(client) && may_send(client) &&
+        (s->n_sent == 0 || s->n_sent >= N_ALTERNATING_REQUESTS))
+        send_counter_request(client, s->n_sent == 0);
 }
 
-static void nearest_told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void nearest_on_reply(struct workload_client *client, enum op_outcome outcome,
+                             struct bytes reply)
 {
-    struct world *w = m->run->world;
-    struct sender *s = sender_of(m);
+    struct world *w = client->run->world;
+    struct sender *s = sender_of_client(client);
 
-    const uint64_t took_ns = check_reply(m, fate, reply);
+    const uint64_t took_ns = check_reply(client, outcome, reply);
     s->n_slow += distance_rtt_ns(w) > 0 && took_ns >= distance_rtt_ns(w) / 2;
-    if (s->n_sent < ALTERNATING) send_request(m, s->n_sent % 2 == 0);
-    if (m->run->ends && s->n_slow > s->n_replied / 2)
+    if (s->n_sent < N_ALTERNATING_REQUESTS) send_counter_request(client, s->n_sent % 2 == 0);
+    if (client->run->is_finishing && s->n_slow > s->n_replied / 2)
         world_fail(w, "%u of %u reads of client %u left the client's region (T4)", s->n_slow,
-                   s->n_replied, m->number);
+                   s->n_replied, client->index);
 }
 
-const struct workload workload_far_nearest = {
-    .state_bytes = sizeof(struct state),
-    .ask = nearest_ask,
-    .told = nearest_told,
-    .open_loop = true,
-    .stuck = "a client of a server without a replica receives no reply",
+const struct workload workload_wan_nearest = {
+    .state_bytes = sizeof(struct wan_state),
+    .send_request = nearest_send_request,
+    .on_reply = nearest_on_reply,
+    .is_open_loop = true,
+    .timeout_message = "a client of a server without a replica receives no reply",
 };
 
 /* ---- remote learners ---- */
 
 /* The clients only keep the shard from becoming idle. */
-static void learner_ask(struct workload_client *m)
+static void learner_send_request(struct workload_client *client)
 {
-    struct world *w = m->run->world;
-    struct state *state = m->run->state;
-    const int leader = world_leader(w, world_first_group(w));
+    struct world *w = client->run->world;
+    struct wan_state *state = client->run->state;
+    const int leader = world_find_leader(w, world_group_under_test(w));
 
-    if (leader < 0 || w->machines[leader].paused == 0) state->leader_ran_ns = w->time.now_ns;
+    if (leader < 0 || w->machines[leader].n_pause_faults == 0)
+        state->leader_ran_ns = w->time.now_ns;
     if (w->time.now_ns > state->leader_ran_ns + ELECTION_MS * NS_PER_MS)
         world_fail(w, "nearby voters have not replaced a hung leader in %u ms (T5)", ELECTION_MS);
-    if (!has_ended(m) && !m->waits && prng_chance(&m->prng, 100))
-        workload_send(m, "INCR own:%u", m->number);
+    if (!finish_if_time_is_over(client) && !client->is_waiting && prng_chance(&client->prng, 100))
+        workload_send(client, "INCR own:%u", client->index);
 }
 
-static void learner_told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void learner_on_reply(struct workload_client *client, enum op_outcome outcome,
+                             struct bytes reply)
 {
-    (void)m;
-    (void)fate;
+    (void)client;
+    (void)outcome;
     (void)reply;
 }
 
-const struct workload workload_far_learner = {
-    .state_bytes = sizeof(struct state),
-    .ask = learner_ask,
-    .told = learner_told,
-    .open_loop = true,
-    .stuck = "a client receives no reply after the failover",
+const struct workload workload_wan_learner = {
+    .state_bytes = sizeof(struct wan_state),
+    .send_request = learner_send_request,
+    .on_reply = learner_on_reply,
+    .is_open_loop = true,
+    .timeout_message = "a client receives no reply after the failover",
 };

@@ -13,8 +13,8 @@
 
 #include "sim/workloads/workload.h"
 
-extern const struct workload workload_far_transfers; /* Checks T1. */
-extern const struct workload workload_far_stream;    /* Checks T1 and T2. */
-extern const struct workload workload_far_pipeline;  /* Checks T1 and T3. */
-extern const struct workload workload_far_nearest;   /* Checks T1 and T4. */
-extern const struct workload workload_far_learner;   /* Checks T5. */
+extern const struct workload workload_wan_transfers; /* Checks T1. */
+extern const struct workload workload_wan_stream;    /* Checks T1 and T2. */
+extern const struct workload workload_wan_pipeline;  /* Checks T1 and T3. */
+extern const struct workload workload_wan_nearest;   /* Checks T1 and T4. */
+extern const struct workload workload_wan_learner;   /* Checks T5. */

@@ -23,34 +23,34 @@ enum {
     DISCOVER_MS = 300,
 };
 
-struct stream {
-    struct stream *older; /* The next element of the reader's list. */
+struct followed_stream {
+    struct followed_stream *next_in_list; /* The next element of the reader's list. */
     char name[NAME_BYTES];
     struct group_id group;
-    struct feed_position at;
+    struct feed_position position;
     struct feed_position saved; /* An earlier position, if its kind is FEED_IN_LOG. */
-    struct buf next;            /* The field `next`. The stream has ended if this is set. */
-    bool is_current;            /* Rule FD7 is satisfied. */
+    struct buf successors;      /* The field `successors`. The stream has ended if this is set. */
+    bool is_caught_up;          /* Rule FD7 is satisfied. */
 };
 
-struct reader {
+struct sim_feed_reader {
     struct feed_readers *all;
     uint32_t number;
     struct prng prng;
-    struct caller_permissions caller;
+    struct caller_permissions conn;
     char keyspace[META_NAME_MAX + 1]; /* Empty if the reader is unused. */
-    struct stream *streams;
-    /* The stream of the latest XREAD. If `must_list` is set, its cursor was rejected. */
-    struct stream *asked;
-    struct feed_request request;
-    bool must_list; /* The next request is KEYSPACE FEED. */
-    bool waits;
+    struct followed_stream *streams;
+    /* The stream of the latest XREAD. If `must_list_streams` is set, its cursor was rejected. */
+    struct followed_stream *requested;
+    struct feed_request_state request;
+    bool must_list_streams; /* The next request is KEYSPACE FEED. */
+    bool is_waiting;
     uint64_t next_ns; /* The reader does nothing before this time. */
 };
 
 struct feed_readers {
     struct world *world;
-    struct reader readers[READERS_MAX];
+    struct sim_feed_reader readers[READERS_MAX];
     bool is_catching_up, has_stopped;
 };
 
@@ -68,102 +68,105 @@ static void position_copy(struct feed_position *to, const struct feed_position *
 {
     position_reset(to, from->kind, bytes_of_str(from->id));
     to->entry = from->entry;
-    feed_map_copy(&to->map, &from->map, 0, SLOTS - 1);
+    feed_map_copy_slots(&to->map, &from->map, 0, SLOTS - 1);
 }
 
-static struct stream *stream_named(const struct reader *r, struct bytes name)
+static struct followed_stream *find_stream_by_name(const struct sim_feed_reader *r,
+                                                   struct bytes name)
 {
-    struct stream *s = r->streams;
+    struct followed_stream *s = r->streams;
 
     while (s != NULL && !bytes_equal(name, bytes_of_str(s->name)))
-        s = s->older;
+        s = s->next_in_list;
     return s;
 }
 
-static struct stream *stream_add(struct reader *r, struct bytes name)
+static struct followed_stream *add_stream(struct sim_feed_reader *r, struct bytes name)
 {
     struct mem *mem = &r->all->world->mem;
-    struct stream *s = mem_alloc_zeroed(mem, sizeof *s);
+    struct followed_stream *s = mem_alloc_zeroed(mem, sizeof *s);
 
     check(name.len < sizeof s->name);
     memcpy(s->name, name.at, name.len);
-    s->group.v = feed_reply_group_of(name);
-    s->at.map = s->saved.map = feed_map_new(mem);
-    s->next = buf_new(mem);
-    position_reset(&s->at, FEED_AT_ZERO, BYTES_OF("0"));
-    s->older = r->streams;
+    s->group.v = feed_stream_group_id(name);
+    s->position.map = s->saved.map = feed_map_new(mem);
+    s->successors = buf_new(mem);
+    position_reset(&s->position, FEED_AT_ZERO, BYTES_OF("0"));
+    s->next_in_list = r->streams;
     r->streams = s;
     return s;
 }
 
-static void drop_streams(struct reader *r)
+static void drop_streams(struct sim_feed_reader *r)
 {
     while (r->streams != NULL) {
-        struct stream *s = r->streams;
-        r->streams = s->older;
-        feed_map_clear(&s->at.map);
+        struct followed_stream *s = r->streams;
+        r->streams = s->next_in_list;
+        feed_map_clear(&s->position.map);
         feed_map_clear(&s->saved.map);
-        buf_free(&s->next);
+        buf_free(&s->successors);
         mem_free(&r->all->world->mem, s, sizeof *s);
     }
-    r->asked = NULL;
+    r->requested = NULL;
 }
 
 /* Handles the reply to KEYSPACE FEED. If the stream whose cursor was rejected still exists,
  * only that stream starts again. */
-static void take_stream_names(struct reader *r, struct bytes reply)
+static void handle_stream_list(struct sim_feed_reader *r, struct bytes reply)
 {
     struct cursor in = cursor_of(reply);
     struct bytes name;
     int64_t n;
 
     check(reply_read_header(&in, '*', &n));
-    r->must_list = false;
-    for (struct cursor names = in; r->asked != NULL && reply_read_bulk(&names, &name);) {
-        if (stream_named(r, name) != r->asked) continue;
-        position_reset(&r->asked->at, FEED_AT_ZERO, BYTES_OF("0"));
+    r->must_list_streams = false;
+    for (struct cursor names = in; r->requested != NULL && reply_read_bulk(&names, &name);) {
+        if (find_stream_by_name(r, name) != r->requested) continue;
+        position_reset(&r->requested->position, FEED_AT_ZERO, BYTES_OF("0"));
         return;
     }
     drop_streams(r);
     while (reply_read_bulk(&in, &name))
-        (void)stream_add(r, name);
+        (void)add_stream(r, name);
 }
 
 /* Reads the next name in the list `after`. Returns that stream if it has ended, else NULL. */
-static const struct stream *ended_source(const struct reader *r, struct bytes quoted)
+static const struct followed_stream *find_ended_source(const struct sim_feed_reader *r,
+                                                       struct bytes quoted)
 {
-    const struct stream *s = stream_named(r, (struct bytes){quoted.at + 1, quoted.len - 2});
+    const struct followed_stream *s = find_stream_by_name(
+        r, (struct bytes){quoted.at + 1, quoted.len - 2});
 
-    return s != NULL && s->next.len > 0 ? s : NULL;
+    return s != NULL && s->successors.len > 0 ? s : NULL;
 }
 
-/* Starts a stream that `next` lists, if all of its sources have ended. The stream's map
+/* Starts a stream that `successors` lists, if all of its sources have ended. The stream's map
  * starts with the sources' keys in its hash slots. */
-static void start_successor(struct reader *r, struct bytes successor, struct buf *text)
+static void start_successor(struct sim_feed_reader *r, struct bytes successor, struct buf *text)
 {
     const struct cursor after = json_children(json_get(successor, "after"));
     struct bytes source;
 
     for (struct cursor in = after; json_next(&in, NULL, &source);)
-        if (ended_source(r, source) == NULL) return;
+        if (find_ended_source(r, source) == NULL) return;
     check(json_get_bytes(successor, "stream", text));
-    if (stream_named(r, buf_bytes(text)) != NULL) return;
-    struct stream *s = stream_add(r, buf_bytes(text));
+    if (find_stream_by_name(r, buf_bytes(text)) != NULL) return;
+    struct followed_stream *s = add_stream(r, buf_bytes(text));
     check(json_get_bytes(successor, "id", text));
-    position_reset(&s->at, FEED_AT_SUCCESSOR, buf_bytes(text));
+    position_reset(&s->position, FEED_AT_SUCCESSOR, buf_bytes(text));
     for (struct cursor in = after; json_next(&in, NULL, &source);)
-        feed_map_copy(&s->at.map, &ended_source(r, source)->at.map,
-                      (uint16_t)json_get_int(successor, "first_slot", 0),
-                      (uint16_t)json_get_int(successor, "last_slot", 0));
+        feed_map_copy_slots(&s->position.map, &find_ended_source(r, source)->position.map,
+                            (uint16_t)json_get_int(successor, "first_slot", 0),
+                            (uint16_t)json_get_int(successor, "last_slot", 0));
     r->all->world->report.marks[MARK_feed_successors]++;
 }
 
-static void end_stream(struct reader *r, struct stream *s, struct bytes next)
+static void end_stream(struct sim_feed_reader *r, struct followed_stream *s, struct bytes next)
 {
-    struct buf text = buf_new(s->next.mem);
+    struct buf text = buf_new(s->successors.mem);
     struct bytes successor;
 
-    buf_put(&s->next, next.at, next.len);
+    buf_put(&s->successors, next.at, next.len);
     for (struct cursor in = json_children(next); json_next(&in, NULL, &successor);)
         start_successor(r, successor, &text);
     buf_free(&text);
@@ -172,8 +175,8 @@ static void end_stream(struct reader *r, struct stream *s, struct bytes next)
 /* ---- replies ---- */
 
 /* Returns whether the stream's shard is still a shard of the reader's keyspace. The stream
- * of a replaced shard must be read up to its field `next`, even if no change is left. */
-static bool is_in_keyspace(const struct reader *r, const struct stream *s)
+ * of a replaced shard must be read up to its field `successors`, even if no change is left. */
+static bool is_in_keyspace(const struct sim_feed_reader *r, const struct followed_stream *s)
 {
     const struct meta *meta = reshard_newest_meta(r->all->world);
 
@@ -183,25 +186,26 @@ static bool is_in_keyspace(const struct reader *r, const struct stream *s)
     return k != NULL && shard != NULL && shard->keyspace == k->id;
 }
 
-static void take_entries(struct reader *r, struct stream *s, struct bytes reply)
+static void handle_xread_reply(struct sim_feed_reader *r, struct followed_stream *s,
+                               struct bytes reply)
 {
     struct feed_reply entries = feed_reply_open(reply);
     struct feed_reply_entry e;
 
-    check(entries.left == 0 || bytes_equal(entries.stream, bytes_of_str(s->name)));
-    while (feed_reply_next(&entries, &e)) {
-        check(s->next.len == 0);
+    check(entries.entries_left == 0 || bytes_equal(entries.stream, bytes_of_str(s->name)));
+    while (feed_reply_next_entry(&entries, &e)) {
+        check(s->successors.len == 0);
         /* A cursor at the last id of a source receives the entry with `next` again. */
-        if (e.next.len == 0 || s->at.kind != FEED_IN_LOG ||
-            !bytes_equal(e.id, bytes_of_str(s->at.id)))
-            feed_check_entry(r->all->world, s->group, &s->at, &e);
+        if (e.next.len == 0 || s->position.kind != FEED_IN_LOG ||
+            !bytes_equal(e.id, bytes_of_str(s->position.id)))
+            feed_check_entry(r->all->world, s->group, &s->position, &e);
         if (e.next.len > 0) end_stream(r, s, e.next);
     }
-    s->is_current = r->all->is_catching_up && s->next.len == 0 && is_in_keyspace(r, s) &&
-                    feed_check_is_current(r->all->world, s->group, &s->at, NULL);
+    s->is_caught_up = r->all->is_catching_up && s->successors.len == 0 && is_in_keyspace(r, s) &&
+                      feed_check_is_caught_up(r->all->world, s->group, &s->position, NULL);
 }
 
-static void log_reply(const struct reader *r, struct bytes reply)
+static void log_reply(const struct sim_feed_reader *r, struct bytes reply)
 {
     char text[SHOWN_BYTES + 1];
     size_t len = 0;
@@ -215,117 +219,117 @@ static void log_reply(const struct reader *r, struct bytes reply)
 
 static void on_reply(void *ctx, struct bytes reply)
 {
-    struct reader *r = ctx;
+    struct sim_feed_reader *r = ctx;
     struct world *w = r->all->world;
 
     log_reply(r, reply);
-    check(r->waits);
-    r->waits = false;
-    if (reply_begins(reply, "-")) {
-        r->must_list = r->must_list || feed_check_error(w, &r->request, reply);
+    check(r->is_waiting);
+    r->is_waiting = false;
+    if (reply_starts_with(reply, "-")) {
+        r->must_list_streams = r->must_list_streams || feed_check_error(w, &r->request, reply);
         r->next_ns = w->time.now_ns + prng_below(&r->prng, 300 * NS_PER_MS);
-    } else if (r->must_list) {
-        take_stream_names(r, reply);
+    } else if (r->must_list_streams) {
+        handle_stream_list(r, reply);
     } else {
-        take_entries(r, r->asked, reply);
+        handle_xread_reply(r, r->requested, reply);
     }
 }
 
 static void on_disconnect(void *ctx)
 {
-    ((struct reader *)ctx)->waits = false;
+    ((struct sim_feed_reader *)ctx)->is_waiting = false;
 }
 
 /* ---- requests ---- */
 
 /* Returns the next stream to read, or NULL if none needs a request. */
-static struct stream *next_stream(const struct reader *r)
+static struct followed_stream *next_stream(const struct sim_feed_reader *r)
 {
-    struct stream *after = r->asked == NULL ? NULL : r->asked->older;
+    struct followed_stream *after = r->requested == NULL ? NULL : r->requested->next_in_list;
 
-    for (struct stream *s = after; s != NULL; s = s->older)
-        if (s->next.len == 0 && !s->is_current) return s;
-    for (struct stream *s = r->streams; s != after; s = s->older)
-        if (s->next.len == 0 && !s->is_current) return s;
+    for (struct followed_stream *s = after; s != NULL; s = s->next_in_list)
+        if (s->successors.len == 0 && !s->is_caught_up) return s;
+    for (struct followed_stream *s = r->streams; s != after; s = s->next_in_list)
+        if (s->successors.len == 0 && !s->is_caught_up) return s;
     return NULL;
 }
 
 /* Sometimes saves the stream's position, returns to the saved one, or starts again. */
-static void move_cursor(struct reader *r, struct stream *s)
+static void maybe_move_cursor(struct sim_feed_reader *r, struct followed_stream *s)
 {
     struct world *w = r->all->world;
     const uint64_t draw = prng_below(&r->prng, 1000);
 
-    if (s->at.kind != FEED_IN_LOG) return;
+    if (s->position.kind != FEED_IN_LOG) return;
     if (draw < 30) {
-        position_copy(&s->saved, &s->at);
+        position_copy(&s->saved, &s->position);
     } else if (draw < 45 && s->saved.kind == FEED_IN_LOG) {
-        position_copy(&s->at, &s->saved);
+        position_copy(&s->position, &s->saved);
         w->report.marks[MARK_feed_rewinds]++;
     } else if (draw >= 992) {
-        position_reset(&s->at, FEED_AT_ZERO, BYTES_OF("0"));
-    } else if (draw >= 989 && (w->plan->traits & PLAN_RECOVERS) == 0) {
+        position_reset(&s->position, FEED_AT_ZERO, BYTES_OF("0"));
+    } else if (draw >= 989 && (w->plan->traits & PLAN_DISASTER) == 0) {
         /* The map will come from the checker, which lacks the state of a recovered shard. */
-        position_reset(&s->at, FEED_AT_NOW, BYTES_OF("$"));
+        position_reset(&s->position, FEED_AT_NOW, BYTES_OF("$"));
     }
 }
 
-static void send_request(struct reader *r)
+static void send_request(struct sim_feed_reader *r)
 {
     static const uint32_t counts[] = {1, 5, 100, 1000, 1000, 1000};
     struct world *w = r->all->world;
     char line[NAME_BYTES + 128], block[24] = "";
 
-    if (r->must_list) {
+    if (r->must_list_streams) {
         snprintf(line, sizeof line, "KEYSPACE FEED %s\r\n", r->keyspace);
     } else {
-        struct stream *s = next_stream(r);
+        struct followed_stream *s = next_stream(r);
         if (s == NULL) return;
-        r->asked = s;
-        if (!r->all->is_catching_up) move_cursor(r, s);
-        r->request = feed_request_begin(&w->machines[r->caller.target], bytes_of_str(s->name),
-                                        &s->at);
+        r->requested = s;
+        if (!r->all->is_catching_up) maybe_move_cursor(r, s);
+        r->request = feed_request_capture_state(&w->machines[r->conn.target], bytes_of_str(s->name),
+                                                &s->position);
         if (prng_chance(&r->prng, 600))
             snprintf(block, sizeof block, " BLOCK %u", (uint32_t)prng_range(&r->prng, 1, 500));
         snprintf(line, sizeof line, "XREAD COUNT %u%s STREAMS %s %s\r\n",
                  counts[prng_below(&r->prng, sizeof counts / sizeof *counts)], block, s->name,
-                 s->at.id);
+                 s->position.id);
     }
-    world_log(w, "     feed reader %u sends to s%u: %.*s", r->number, r->caller.target + 1,
+    world_log(w, "     feed reader %u sends to s%u: %.*s", r->number, r->conn.target + 1,
               (int)strlen(line) - 2, line);
-    caller_ask(&r->caller, line);
-    r->waits = true;
+    sim_conn_send(&r->conn, line);
+    r->is_waiting = true;
 }
 
 /* Sometimes abandons the connection, also during a request, or stops reading for seconds. */
-static void misbehave(struct reader *r)
+static void maybe_disconnect_or_stall(struct sim_feed_reader *r)
 {
     const struct world *w = r->all->world;
 
-    if (prng_chance(&r->prng, r->waits ? 5 : 30)) {
-        r->caller.target = (uint32_t)prng_below(&r->prng, w->plan->machines);
-        caller_give_up(&r->caller);
+    if (prng_chance(&r->prng, r->is_waiting ? 5 : 30)) {
+        r->conn.target = (uint32_t)prng_below(&r->prng, w->plan->machines);
+        sim_conn_disconnect(&r->conn);
     } else if (prng_chance(&r->prng, 4)) {
-        r->caller.stalls = true;
+        r->conn.is_reading_paused = true;
         r->next_ns = w->time.now_ns + prng_below(&r->prng, 5 * NS_PER_SEC);
     }
 }
 
 static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
 {
-    struct reader *r = ctx;
+    struct sim_feed_reader *r = ctx;
     struct world *w = r->all->world;
 
     (void)unused;
     (void)unused_too;
     if (r->all->has_stopped) return;
-    timeline_at(&w->time, w->time.now_ns + prng_range(&r->prng, NS_PER_MS, 100 * NS_PER_MS),
-                on_tick, r, 0, 0);
+    timeline_schedule(&w->time, w->time.now_ns + prng_range(&r->prng, NS_PER_MS, 100 * NS_PER_MS),
+                      on_tick, r, 0, 0);
     if (r->keyspace[0] == 0 || w->time.now_ns < r->next_ns) return;
-    if (r->caller.stalls) caller_resume(&r->caller);
-    if (!caller_tick(&r->caller, r->waits)) return;
-    if (!r->waits) send_request(r);
-    if (!r->all->is_catching_up) misbehave(r);
+    if (r->conn.is_reading_paused) sim_conn_resume_reading(&r->conn);
+    if (!sim_conn_ensure_connected(&r->conn, r->is_waiting)) return;
+    if (!r->is_waiting) send_request(r);
+    if (!r->all->is_catching_up) maybe_disconnect_or_stall(r);
 }
 
 /* ---- assigning readers to keyspaces ---- */
@@ -337,24 +341,24 @@ static bool has_feed(const struct meta *meta, const struct meta_keyspace *k)
            (k->policy.mode == MODE_RAFT || k->policy.mode == MODE_PRIMARY);
 }
 
-static void reader_start(struct feed_readers *all, struct reader *r, const char *keyspace)
+static void reader_start(struct feed_readers *all, struct sim_feed_reader *r, const char *keyspace)
 {
     snprintf(r->keyspace, sizeof r->keyspace, "%.*s", META_NAME_MAX, keyspace);
-    r->must_list = true;
+    r->must_list_streams = true;
     if (r->all != NULL) return;
     r->all = all;
     r->number = (uint32_t)(r - all->readers);
-    r->prng = prng_for(all->world->seed, PRNG_FEED + r->number);
-    caller_attach(&r->caller, all->world);
-    r->caller.replied = on_reply;
-    r->caller.gone = on_disconnect;
-    r->caller.ctx = r;
+    r->prng = prng_for_stream(all->world->seed, PRNG_FEED + r->number);
+    sim_conn_init(&r->conn, all->world);
+    r->conn.on_raw_reply = on_reply;
+    r->conn.on_disconnect = on_disconnect;
+    r->conn.ctx = r;
     on_tick(r, 0, 0);
 }
 
-static void reader_stop(struct reader *r)
+static void reader_stop(struct sim_feed_reader *r)
 {
-    caller_give_up(&r->caller);
+    sim_conn_disconnect(&r->conn);
     drop_streams(r);
     r->keyspace[0] = 0;
 }
@@ -374,7 +378,7 @@ static void assign_readers(struct feed_readers *all, const struct meta_keyspace 
 
 /* Starts readers for new keyspaces. Stops a reader once the servers have reported that its
  * keyspace is dropped. */
-static void discover(void *ctx, uint64_t unused, uint64_t unused_too)
+static void discover_keyspaces(void *ctx, uint64_t unused, uint64_t unused_too)
 {
     struct feed_readers *all = ctx;
     struct world *w = all->world;
@@ -383,10 +387,11 @@ static void discover(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)unused;
     (void)unused_too;
     if (all->has_stopped) return;
-    timeline_at(&w->time, w->time.now_ns + DISCOVER_MS * NS_PER_MS, discover, all, 0, 0);
+    timeline_schedule(&w->time, w->time.now_ns + DISCOVER_MS * NS_PER_MS, discover_keyspaces, all,
+                      0, 0);
     if (meta == NULL) return;
-    for (struct reader *r = all->readers; r < all->readers + READERS_MAX; r++)
-        if (r->keyspace[0] != 0 && r->must_list &&
+    for (struct sim_feed_reader *r = all->readers; r < all->readers + READERS_MAX; r++)
+        if (r->keyspace[0] != 0 && r->must_list_streams &&
             !has_feed(meta, meta_keyspace_by_name(meta, bytes_of_str(r->keyspace))))
             reader_stop(r);
     for (uint32_t i = 0; i < meta->n_keyspaces; i++)
@@ -398,57 +403,57 @@ void feed_readers_begin(struct world *w)
     if (!plan_has_feed_reader(w->plan, w->seed)) return;
     w->feed_readers = mem_alloc_zeroed(&w->mem, sizeof *w->feed_readers);
     w->feed_readers->world = w;
-    discover(w->feed_readers, 0, 0);
+    discover_keyspaces(w->feed_readers, 0, 0);
 }
 
 /* ---- the end of a run ---- */
 
 /* Returns whether the reader has caught up with every shard of its keyspace. */
-static bool is_current(const struct reader *r, const struct meta *meta)
+static bool is_reader_caught_up(const struct sim_feed_reader *r, const struct meta *meta)
 {
     const struct meta_keyspace *k = meta_keyspace_by_name(meta, bytes_of_str(r->keyspace));
     uint32_t n = 0;
 
-    if (k == NULL || r->must_list) return false;
-    for (const struct stream *s = r->streams; s != NULL; s = s->older)
-        n += s->is_current && is_in_keyspace(r, s);
+    if (k == NULL || r->must_list_streams) return false;
+    for (const struct followed_stream *s = r->streams; s != NULL; s = s->next_in_list)
+        n += s->is_caught_up && is_in_keyspace(r, s);
     return n == k->policy.shards;
 }
 
-static const struct reader *first_lagging(struct world *w)
+static const struct sim_feed_reader *find_lagging_reader(struct world *w)
 {
     const struct meta *meta = reshard_newest_meta(w);
 
     for (uint32_t i = 0; i < READERS_MAX; i++) {
-        const struct reader *r = &w->feed_readers->readers[i];
-        if (r->keyspace[0] != 0 && (meta == NULL || !is_current(r, meta))) return r;
+        const struct sim_feed_reader *r = &w->feed_readers->readers[i];
+        if (r->keyspace[0] != 0 && (meta == NULL || !is_reader_caught_up(r, meta))) return r;
     }
     return NULL;
 }
 
-static bool all_are_current(struct world *w)
+static bool all_readers_caught_up(struct world *w)
 {
-    return w->time.happened % 16 == 0 && first_lagging(w) == NULL;
+    return w->time.n_events % 16 == 0 && find_lagging_reader(w) == NULL;
 }
 
-static _Noreturn void fail_lagging(struct world *w, const struct reader *r)
+static _Noreturn void fail_on_lagging_reader(struct world *w, const struct sim_feed_reader *r)
 {
     struct buf why = buf_new(&w->mem);
 
-    for (const struct stream *s = r->streams; s != NULL; s = s->older) {
-        if (s->is_current || s->next.len > 0) continue;
-        buf_putf(&why, "\n%s at %s: ", s->name, s->at.id);
-        (void)feed_check_is_current(w, s->group, &s->at, &why);
+    for (const struct followed_stream *s = r->streams; s != NULL; s = s->next_in_list) {
+        if (s->is_caught_up || s->successors.len > 0) continue;
+        buf_putf(&why, "\n%s at %s: ", s->name, s->position.id);
+        (void)feed_check_is_caught_up(w, s->group, &s->position, &why);
     }
     buf_putf(&why, "\n");
-    checks_describe(w, &why);
+    checks_describe_cluster(w, &why);
     world_fail(w, "in the quiet period, feed reader %u of '%s' does not catch up (FD7)%.*s",
                r->number, r->keyspace, (int)why.len, why.at);
 }
 
 /* A server aborts a snapshot that is read too slowly. With the simulator's tiny chunks, a
  * distant reader of a large keyspace is always too slow. */
-static void enlarge_chunks(struct world *w)
+static void enlarge_snapshot_chunks(struct world *w)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         struct process *process = w->machines[i].process;
@@ -462,11 +467,11 @@ void feed_readers_catch_up(struct world *w, uint64_t limit_ns)
 
     if (all == NULL) return;
     all->is_catching_up = true;
-    if (!world_run(w, w->time.now_ns + limit_ns / 2, all_are_current)) {
-        enlarge_chunks(w);
-        if (!world_run(w, w->time.now_ns + limit_ns / 2, all_are_current) &&
-            first_lagging(w) != NULL)
-            fail_lagging(w, first_lagging(w));
+    if (!world_run_until(w, w->time.now_ns + limit_ns / 2, all_readers_caught_up)) {
+        enlarge_snapshot_chunks(w);
+        if (!world_run_until(w, w->time.now_ns + limit_ns / 2, all_readers_caught_up) &&
+            find_lagging_reader(w) != NULL)
+            fail_on_lagging_reader(w, find_lagging_reader(w));
     }
     all->has_stopped = true;
     for (uint32_t i = 0; i < READERS_MAX; i++)

@@ -4,7 +4,7 @@
 
 #include "resp/reply.h"
 
-static int64_t read_array(struct cursor *in)
+static int64_t read_array_header(struct cursor *in)
 {
     int64_t n;
 
@@ -17,13 +17,13 @@ struct feed_reply feed_reply_open(struct bytes reply)
     struct feed_reply r = {.in = cursor_of(reply)};
 
     if (bytes_equal(reply, BYTES_OF("*-1\r\n"))) return r;
-    check(read_array(&r.in) == 1);
-    check(read_array(&r.in) == 2 && reply_read_bulk(&r.in, &r.stream));
-    r.left = read_array(&r.in);
+    check(read_array_header(&r.in) == 1);
+    check(read_array_header(&r.in) == 2 && reply_read_bulk(&r.in, &r.stream));
+    r.entries_left = read_array_header(&r.in);
     return r;
 }
 
-static void set_field(struct feed_reply_entry *e, struct bytes name, struct bytes value)
+static void set_entry_field(struct feed_reply_entry *e, struct bytes name, struct bytes value)
 {
     if (bytes_equal(name, BYTES_OF("changes"))) e->changes = value;
     if (bytes_equal(name, BYTES_OF("effects"))) e->effects = value;
@@ -37,17 +37,17 @@ static void set_field(struct feed_reply_entry *e, struct bytes name, struct byte
     if (bytes_equal(name, BYTES_OF("current"))) e->is_current = true;
 }
 
-bool feed_reply_next(struct feed_reply *r, struct feed_reply_entry *out)
+bool feed_reply_next_entry(struct feed_reply *r, struct feed_reply_entry *out)
 {
     struct bytes name, value;
 
-    if (r->left == 0) return false;
-    r->left--;
+    if (r->entries_left == 0) return false;
+    r->entries_left--;
     *out = (struct feed_reply_entry){0};
-    check(read_array(&r->in) == 2 && reply_read_bulk(&r->in, &out->id));
-    for (int64_t n = read_array(&r->in); n > 0; n -= 2) {
+    check(read_array_header(&r->in) == 2 && reply_read_bulk(&r->in, &out->id));
+    for (int64_t n = read_array_header(&r->in); n > 0; n -= 2) {
         check(reply_read_bulk(&r->in, &name) && reply_read_bulk(&r->in, &value));
-        set_field(out, name, value);
+        set_entry_field(out, name, value);
     }
     return true;
 }
@@ -74,7 +74,7 @@ void feed_reply_split_id(struct bytes id, uint64_t *term, uint64_t *index)
     check(cursor_remaining(&in) == 0);
 }
 
-uint32_t feed_reply_group_of(struct bytes stream)
+uint32_t feed_stream_group_id(struct bytes stream)
 {
     struct cursor in = cursor_of(stream);
     const uint8_t *brace = memchr(stream.at, '}', stream.len);

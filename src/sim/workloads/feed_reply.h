@@ -3,7 +3,7 @@
  * fails a check(), and thus the run.
  *
  *      struct feed_reply entries = feed_reply_open(reply);
- *      while (feed_reply_next(&entries, &entry)) ... */
+ *      while (feed_reply_next_entry(&entries, &entry)) ... */
 #pragma once
 
 #include "base/bytes.h"
@@ -18,15 +18,15 @@ struct feed_reply_entry {
 
 struct feed_reply {
     struct bytes stream;
-    int64_t left; /* The number of unread entries. */
+    int64_t entries_left; /* The number of unread entries. */
     struct cursor in;
 };
 
 /* Starts reading a reply that is not an error. A null reply has no entries. */
 struct feed_reply feed_reply_open(struct bytes reply);
 /* Reads the next entry. Returns false at the end. */
-bool feed_reply_next(struct feed_reply *r, struct feed_reply_entry *out);
+bool feed_reply_next_entry(struct feed_reply *r, struct feed_reply_entry *out);
 /* Splits an id of MODE raft or primary into its term and index. */
 void feed_reply_split_id(struct bytes id, uint64_t *term, uint64_t *index);
 /* Returns the group id in the name of a stream. */
-uint32_t feed_reply_group_of(struct bytes stream);
+uint32_t feed_stream_group_id(struct bytes stream);

@@ -14,109 +14,111 @@ enum {
     LOAD_PAUSE_MS = 300,
 };
 
-struct version {
-    enum fate fate; /* The outcome of this version's FUNCTION LOAD. */
-    bool ran;
+struct library_version {
+    enum op_outcome outcome; /* The outcome of this version's FUNCTION LOAD. */
+    bool has_run;
 };
 
 struct function_clients {
-    /* An array of struct version, one for each FUNCTION LOAD. Element 0 is library
+    /* An array of struct library_version, one for each FUNCTION LOAD. Element 0 is library
      * version 1. */
     struct buf versions;
-    /* `newest` is the last library version sent with FUNCTION LOAD. `promised` is the
+    /* `newest` is the last library version sent with FUNCTION LOAD. `guaranteed` is the
      * last version that was acknowledged while all servers were reachable, so that later
      * FCALLs must not run an older version (rule F2 in the file header). 0 means none. */
-    int64_t newest, promised;
+    int64_t newest, guaranteed;
     /* For each client, the oldest library version that the pending FCALL may run. This is
-     * the value of `promised` when the client sent the FCALL. */
-    int64_t owed[WORKLOAD_CLIENTS];
+     * the value of `guaranteed` when the client sent the FCALL. */
+    int64_t version_min[WORKLOAD_CLIENTS];
     /* A FUNCTION LOAD has been acknowledged after the faults ended, so no further library
      * version is loaded. */
-    bool is_last;
+    bool is_last_loaded;
     /* One bit for each client that is done. Such a client has sent an FCALL after the
      * run's final FUNCTION LOAD, and has received a result. */
-    uint32_t finished;
+    uint32_t finished_mask;
 };
 
-static struct version *version_of(const struct function_clients *all, int64_t number)
+static struct library_version *get_version(const struct function_clients *all, int64_t number)
 {
-    return (struct version *)(void *)all->versions.at + number - 1;
+    return (struct library_version *)(void *)all->versions.at + number - 1;
 }
 
-static void load(struct workload_client *m)
+static void send_function_load(struct workload_client *client)
 {
-    struct function_clients *all = m->run->state;
+    struct function_clients *all = client->run->state;
 
-    buf_put(&all->versions, &(struct version){FATE_OPEN, false}, sizeof(struct version));
-    workload_send(m,
+    buf_put(&all->versions, &(struct library_version){OUTCOME_UNKNOWN, false},
+            sizeof(struct library_version));
+    workload_send(client,
                   "FUNCTION LOAD REPLACE \"#!lua name=shelf\\nredis.register_function{"
                   "function_name='version', flags={'no-writes'}, "
                   "callback=function() return %d end}\"",
                   (int)++all->newest);
 }
 
-static void loaded(struct workload_client *m, enum fate fate)
+static void on_load_reply(struct workload_client *client, enum op_outcome outcome)
 {
-    struct function_clients *all = m->run->state;
-    struct world *w = m->run->world;
-    struct version *v = version_of(all, all->newest);
+    struct function_clients *all = client->run->state;
+    struct world *w = client->run->world;
+    struct library_version *v = get_version(all, all->newest);
 
-    v->fate = fate;
-    if (fate == FATE_REFUSED && v->ran)
+    v->outcome = outcome;
+    if (outcome == OUTCOME_FAILED && v->has_run)
         world_fail(w, "version %d has run, but its FUNCTION LOAD was rejected (F1)",
                    (int)all->newest);
-    if (fate == FATE_DONE && workload_is_fault_free_since(w, m->caller.asked_ns)) {
-        all->promised = all->newest;
-        all->is_last = m->run->ends;
+    if (outcome == OUTCOME_OK && workload_is_fault_free_since(w, client->conn.sent_ns)) {
+        all->guaranteed = all->newest;
+        all->is_last_loaded = client->run->is_finishing;
     }
-    m->next_ns += prng_below(&m->prng, LOAD_PAUSE_MS * NS_PER_MS);
+    client->next_ns += prng_below(&client->prng, LOAD_PAUSE_MS * NS_PER_MS);
 }
 
-static void called(struct workload_client *m, struct bytes reply)
+static void check_fcall_reply(struct workload_client *client, struct bytes reply)
 {
-    struct function_clients *all = m->run->state;
-    struct world *w = m->run->world;
-    const int64_t owed = all->owed[m->number];
+    struct function_clients *all = client->run->state;
+    struct world *w = client->run->world;
+    const int64_t version_min = all->version_min[client->index];
     int64_t number;
 
     check(reply_read_int(reply, &number));
-    if (number < 1 || number > all->newest || version_of(all, number)->fate == FATE_REFUSED)
+    if (number < 1 || number > all->newest || get_version(all, number)->outcome == OUTCOME_FAILED)
         world_fail(w, "version %d runs, but was never loaded (F1)", (int)number);
-    if (number < owed && version_of(all, number)->fate == FATE_DONE)
+    if (number < version_min && get_version(all, number)->outcome == OUTCOME_OK)
         world_fail(w, "s%u runs version %d after version %d was guaranteed (F2)",
-                   m->caller.target + 1, (int)number, (int)owed);
-    version_of(all, number)->ran = true;
+                   client->conn.target + 1, (int)number, (int)version_min);
+    get_version(all, number)->has_run = true;
     w->report.marks[MARK_called]++;
-    if (all->is_last && owed == all->promised) all->finished |= 1u << m->number;
-    m->run->done = (all->finished | 1u << LOADER) == (1u << WORKLOAD_CLIENTS) - 1;
+    if (all->is_last_loaded && version_min == all->guaranteed)
+        all->finished_mask |= 1u << client->index;
+    client->run->is_done = (all->finished_mask | 1u << LOADER) == (1u << WORKLOAD_CLIENTS) - 1;
 }
 
-static void ask(struct workload_client *m)
+static void send_next_request(struct workload_client *client)
 {
     static const char *const calls[] = {"FCALL version 0", "FCALL version 1 shelf",
                                         "FCALL_RO version 0", "FCALL_RO version 1 shelf"};
-    struct function_clients *all = m->run->state;
+    struct function_clients *all = client->run->state;
 
-    if (m->number == LOADER && prng_chance(&m->prng, 200)) {
-        caller_next(&m->caller);
-        caller_give_up(&m->caller);
-    } else if (m->number == LOADER) {
-        if (!all->is_last) load(m);
-    } else if (all->promised > 0) {
-        all->owed[m->number] = all->promised;
-        workload_send(m, "%s", calls[prng_below(&m->prng, sizeof calls / sizeof *calls)]);
+    if (client->index == LOADER && prng_chance(&client->prng, 200)) {
+        sim_conn_select_next_server(&client->conn);
+        sim_conn_disconnect(&client->conn);
+    } else if (client->index == LOADER) {
+        if (!all->is_last_loaded) send_function_load(client);
+    } else if (all->guaranteed > 0) {
+        all->version_min[client->index] = all->guaranteed;
+        workload_send(client, "%s", calls[prng_below(&client->prng, sizeof calls / sizeof *calls)]);
     }
 }
 
-static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
 {
-    if (m->number == LOADER)
-        loaded(m, fate);
-    else if (fate == FATE_DONE)
-        called(m, reply);
+    if (client->index == LOADER)
+        on_load_reply(client, outcome);
+    else if (outcome == OUTCOME_OK)
+        check_fcall_reply(client, reply);
 }
 
-static void begin(struct workload_run *run)
+static void init_workload(struct workload_run *run)
 {
     struct function_clients *all = run->state;
 
@@ -125,9 +127,9 @@ static void begin(struct workload_run *run)
 
 const struct workload workload_functions = {
     .state_bytes = sizeof(struct function_clients),
-    .begin = begin,
-    .ask = ask,
-    .told = told,
-    .pause_ms = 40,
-    .stuck = "in the quiet period, FUNCTION LOAD or FCALL does not succeed",
+    .init = init_workload,
+    .send_request = send_next_request,
+    .on_reply = on_reply,
+    .pause_ms_max = 40,
+    .timeout_message = "in the quiet period, FUNCTION LOAD or FCALL does not succeed",
 };

@@ -15,87 +15,89 @@ enum {
     SHORTEST_MS = 500,
     LONGEST_MS = 7000,
     ENDLESS_MS = 15000,
-    REST_MS = 3000, /* Maximum pause between two scripts. */
+    SCRIPT_PAUSE_MS_MAX = 3000, /* Maximum pause between two scripts. */
 };
 
-struct heavy {
-    uint32_t scripts;
-    bool reads[WORKLOAD_CLIENTS];
+struct heavy_state {
+    uint32_t n_scripts;
+    bool is_reading[WORKLOAD_CLIENTS];
 };
 
 /* The script's first and last write store the same value. The list makes a replica differ
  * from the others if it applies a part of the script twice. */
-static void send_script(struct workload_client *m)
+static void send_long_script(struct workload_client *client)
 {
-    struct heavy *h = m->run->state;
-    const struct plan *plan = m->run->world->plan;
-    const bool is_endless = plan->endless_commands && h->scripts % 3 == 1;
-    const uint64_t ms = is_endless ? ENDLESS_MS : prng_range(&m->prng, SHORTEST_MS, LONGEST_MS);
+    struct heavy_state *h = client->run->state;
+    const struct plan *plan = client->run->world->plan;
+    const bool is_endless = plan->endless_commands && h->n_scripts % 3 == 1;
+    const uint64_t ms = is_endless ? ENDLESS_MS
+                                   : prng_range(&client->prng, SHORTEST_MS, LONGEST_MS);
 
-    m->sleeps = true;
-    workload_send(m,
+    client->may_block = true;
+    workload_send(client,
                   "EVAL \"redis.call('SET', KEYS[1], ARGV[1]) for i = 1, ARGV[2] / 2 do "
                   "redis.call('SET', KEYS[1] .. i, ARGV[1]) "
                   "redis.call('RPUSH', KEYS[3], i) end "
                   "redis.call('SET', KEYS[2], ARGV[1])\" 3 "
                   "own:{h}first own:{h}last own:{h}list %u %u",
-                  ++h->scripts, (unsigned)(ms * 1000 / plan->work_us));
+                  ++h->n_scripts, (unsigned)(ms * 1000 / plan->work_us));
 }
 
-static void ask(struct workload_client *m)
+static void send_next_request(struct workload_client *client)
 {
-    struct heavy *h = m->run->state;
+    struct heavy_state *h = client->run->state;
 
-    if (m->run->ends) {
-        m->run->done = !workload_waits(m->run);
+    if (client->run->is_finishing) {
+        client->run->is_done = !workload_has_pending_requests(client->run);
         return;
     }
-    if (m->number == 0) {
-        if (!m->run->world->calm) send_script(m);
+    if (client->index == 0) {
+        if (!client->run->world->is_quiet_period) send_long_script(client);
         return;
     }
-    m->sleeps = stalls_plan_is_healthy(m->run->world->plan);
-    h->reads[m->number] = prng_chance(&m->prng, 700);
-    if (h->reads[m->number])
-        workload_send(m, "MGET own:{h}first own:{h}last");
-    else if (prng_chance(&m->prng, 300))
-        workload_send(m, "MSET beside%u 1 lease:beside%u 1", m->number, m->number);
+    client->may_block = stalls_plan_is_healthy(client->run->world->plan);
+    h->is_reading[client->index] = prng_chance(&client->prng, 700);
+    if (h->is_reading[client->index])
+        workload_send(client, "MGET own:{h}first own:{h}last");
+    else if (prng_chance(&client->prng, 300))
+        workload_send(client, "MSET beside%u 1 lease:beside%u 1", client->index, client->index);
     else
-        workload_send(m, "INCR beside");
+        workload_send(client, "INCR beside");
 }
 
-static void check_read(struct workload_client *m, struct bytes reply)
+static void check_read_is_atomic(struct workload_client *client, struct bytes reply)
 {
     const struct bytes head = BYTES_OF("*2\r\n");
     const size_t half = (reply.len - head.len) / 2;
     const uint8_t *first = reply.at + head.len;
 
     if (reply.len != head.len + 2 * half || memcmp(first, first + half, half) != 0)
-        world_fail(m->run->world, "client %u read a part of a script's writes (HV2)", m->number);
+        world_fail(client->run->world, "client %u read a part of a script's writes (HV2)",
+                   client->index);
 }
 
-static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
 {
-    const struct heavy *h = m->run->state;
-    struct world *w = m->run->world;
+    const struct heavy_state *h = client->run->state;
+    struct world *w = client->run->world;
 
-    if (fate != FATE_DONE && stalls_plan_is_healthy(w->plan))
-        world_fail(w, "client %u got an error in a healthy cluster (HV1): %.*s", m->number,
+    if (outcome != OUTCOME_OK && stalls_plan_is_healthy(w->plan))
+        world_fail(w, "client %u got an error in a healthy cluster (HV1): %.*s", client->index,
                    (int)reply.len, (const char *)reply.at);
-    if (fate == FATE_DONE && h->reads[m->number]) check_read(m, reply);
-    if (m->number != 0) return;
-    m->next_ns += prng_below(&m->prng, REST_MS * NS_PER_MS);
+    if (outcome == OUTCOME_OK && h->is_reading[client->index]) check_read_is_atomic(client, reply);
+    if (client->index != 0) return;
+    client->next_ns += prng_below(&client->prng, SCRIPT_PAUSE_MS_MAX * NS_PER_MS);
     /* Without a reply the connection is already being closed. */
     if (reply.len == 0) return;
-    caller_next(&m->caller);
-    caller_give_up(&m->caller);
+    sim_conn_select_next_server(&client->conn);
+    sim_conn_disconnect(&client->conn);
 }
 
-const struct workload workload_heavy = {
-    .state_bytes = sizeof(struct heavy),
-    .ask = ask,
-    .told = told,
-    .pause_ms = 200,
+const struct workload workload_heavy_commands = {
+    .state_bytes = sizeof(struct heavy_state),
+    .send_request = send_next_request,
+    .on_reply = on_reply,
+    .pause_ms_max = 200,
     .owns_keyspace = true,
-    .stuck = "a client gets no reply although all faults have ended",
+    .timeout_message = "a client gets no reply although all faults have ended",
 };

@@ -5,7 +5,7 @@
 #include "base/text.h"
 
 /* Returns the slice without its first and last byte, which are quotes or brackets. */
-static struct bytes inside(struct bytes value, uint8_t first, uint8_t last)
+static struct bytes strip_delimiters(struct bytes value, uint8_t first, uint8_t last)
 {
     check(value.len >= 2 && value.at[0] == first && value.at[value.len - 1] == last);
     return (struct bytes){value.at + 1, value.len - 2};
@@ -15,11 +15,12 @@ struct cursor json_children(struct bytes container)
 {
     const bool is_array = container.len > 0 && container.at[0] == '[';
 
-    return cursor_of(is_array ? inside(container, '[', ']') : inside(container, '{', '}'));
+    return cursor_of(is_array ? strip_delimiters(container, '[', ']')
+                              : strip_delimiters(container, '{', '}'));
 }
 
 /* Returns the closing quote of the string whose opening quote is at `open`. */
-static const uint8_t *string_end(const uint8_t *open, const uint8_t *end)
+static const uint8_t *find_string_end(const uint8_t *open, const uint8_t *end)
 {
     for (const uint8_t *quote = open;;) {
         size_t slashes = 0;
@@ -38,7 +39,7 @@ static struct bytes read_value(struct cursor *in, uint8_t separator)
     int32_t depth = 0;
 
     for (; at < in->end && (depth > 0 || *at != separator); at++) {
-        if (*at == '"') at = string_end(at, in->end);
+        if (*at == '"') at = find_string_end(at, in->end);
         depth += (*at == '[' || *at == '{') - (*at == ']' || *at == '}');
     }
     check(depth == 0 && at > begin && at + 1 != in->end);
@@ -49,12 +50,12 @@ static struct bytes read_value(struct cursor *in, uint8_t separator)
 bool json_next(struct cursor *in, struct bytes *name, struct bytes *value)
 {
     if (cursor_remaining(in) == 0) return false;
-    if (name != NULL) *name = inside(read_value(in, ':'), '"', '"');
+    if (name != NULL) *name = strip_delimiters(read_value(in, ':'), '"', '"');
     *value = read_value(in, ',');
     return true;
 }
 
-static uint32_t index_in(const char *alphabet, uint8_t c)
+static uint32_t index_in_alphabet(const char *alphabet, uint8_t c)
 {
     const char *at = strchr(alphabet, c);
 
@@ -70,7 +71,7 @@ static void put_code_point(struct cursor *in, struct buf *out)
 
     check(get_bytes(in, 4, &digits));
     for (size_t i = 0; i < digits.len; i++)
-        code = code << 4 | index_in("0123456789abcdef", digits.at[i] | 0x20);
+        code = code << 4 | index_in_alphabet("0123456789abcdef", digits.at[i] | 0x20);
     check(code < 0xd800 || code > 0xdfff);
     if (code >= 0x800) {
         buf_put_u8(out, (uint8_t)(0xe0 | code >> 12));
@@ -84,7 +85,7 @@ static void put_code_point(struct cursor *in, struct buf *out)
 void json_unescape(struct bytes string, struct buf *out)
 {
     static const uint8_t unescaped[] = "\"\\/\b\f\n\r\t";
-    struct cursor in = cursor_of(inside(string, '"', '"'));
+    struct cursor in = cursor_of(strip_delimiters(string, '"', '"'));
     const uint8_t *slash;
     uint8_t c;
 
@@ -96,7 +97,7 @@ void json_unescape(struct bytes string, struct buf *out)
         if (c == 'u')
             put_code_point(&in, out);
         else
-            buf_put_u8(out, unescaped[index_in("\"\\/bfnrt", c)]);
+            buf_put_u8(out, unescaped[index_in_alphabet("\"\\/bfnrt", c)]);
     }
     buf_put(out, in.at, cursor_remaining(&in));
 }
@@ -105,12 +106,12 @@ static uint32_t base64_digit(uint8_t c)
 {
     if (c >= 'A' && c <= 'Z') return c - (uint32_t)'A';
     if (c >= 'a' && c <= 'z') return c - (uint32_t)'a' + 26;
-    return index_in("0123456789+/", c) + 52;
+    return index_in_alphabet("0123456789+/", c) + 52;
 }
 
 void json_decode_base64(struct bytes string, struct buf *out)
 {
-    const struct bytes text = inside(string, '"', '"');
+    const struct bytes text = strip_delimiters(string, '"', '"');
     uint32_t bits = 0, n_bits = 0;
 
     out->len = 0;
@@ -142,11 +143,11 @@ struct bytes json_get(struct bytes object, const char *name)
     return find_member(object, bytes_of_str(name), BYTES_OF(""));
 }
 
-bool json_get_is(struct bytes object, const char *name, const char *text)
+bool json_member_equals(struct bytes object, const char *name, const char *text)
 {
     const struct bytes value = json_get(object, name);
 
-    return value.len > 0 && bytes_equal(inside(value, '"', '"'), bytes_of_str(text));
+    return value.len > 0 && bytes_equal(strip_delimiters(value, '"', '"'), bytes_of_str(text));
 }
 
 int64_t json_get_int(struct bytes object, const char *name, int64_t absent)

@@ -25,7 +25,7 @@ void json_decode_base64(struct bytes string, struct buf *out);
 /* Returns the value of an object's member, or empty bytes if the member is absent. */
 struct bytes json_get(struct bytes object, const char *name);
 /* Returns whether the member is the string `text`, which must need no escapes. */
-bool json_get_is(struct bytes object, const char *name, const char *text);
+bool json_member_equals(struct bytes object, const char *name, const char *text);
 /* Returns the value of an integer member, or `absent`. */
 int64_t json_get_int(struct bytes object, const char *name, int64_t absent);
 /* Replaces the contents of `out` with the string member NAME or the decoded member

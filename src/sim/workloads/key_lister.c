@@ -15,25 +15,35 @@
 #include "resp/reply.h"
 #include "sim/workloads/workload.h"
 
-enum { KEYS_MAX = 4000, LIVE_MAX = 12 };
+enum { KEYS_MAX = 4000, LIVE_KEYS_MAX = 12 };
 
-enum action { SELECTS = 1, SETS, DELETES, FLUSHES, LISTS, SCANS, COUNTS, PICKS, WAITS };
+enum lister_action {
+    SEND_SELECT = 1,
+    SEND_SET,
+    SEND_DEL,
+    SEND_FLUSHDB,
+    SEND_KEYS,
+    SEND_SCAN,
+    SEND_DBSIZE,
+    SEND_RANDOMKEY,
+    SEND_WAIT
+};
 
 /* What the clients know about one key. `present_at` is when a reply showed that the key
  * exists, and `deleted_at` is when a reply confirmed the deletion. Both are values of the
- * logical clock `listers.step`, or 0 if there was no such reply. */
-struct key {
+ * logical clock `listers.logical_time`, or 0 if there was no such reply. */
+struct listed_key {
     uint64_t present_at, deleted_at;
-    bool may_be_deleted, refused;
+    bool may_be_deleted, set_failed;
     char name[24]; /* The key's name: a hash tag in braces, followed by a number. */
 };
 
 struct lister {
-    enum action action;
+    enum lister_action action;
     uint32_t key;
-    uint64_t asked_at;
+    uint64_t sent_at;
     /* Number of the connection on which the client has sent SELECT 1. */
-    uint32_t selected_on;
+    uint32_t selected_on_conn;
     /* The client may send WAIT next, because its previous command was a SET that may have
      * been applied. */
     bool may_wait;
@@ -41,18 +51,18 @@ struct lister {
 
 struct listers {
     struct lister list[WORKLOAD_CLIENTS];
-    struct key keys[KEYS_MAX];
+    struct listed_key keys[KEYS_MAX];
     uint32_t n_keys;
-    uint64_t step;    /* A counter that orders the requests and replies of all clients. */
-    uint32_t flushes; /* Number of FLUSHDB commands that may still be running. */
-    bool created;
+    uint64_t logical_time;      /* A counter that orders the requests and replies of all clients. */
+    uint32_t n_pending_flushes; /* Number of FLUSHDB commands that may still be running. */
+    bool is_keyspace_created;
 };
 
 /* ---- requests ---- */
 
 /* Returns how many keys are known to exist. Stores the index of the oldest such key in
  * `oldest`. */
-static uint32_t count_live(const struct listers *all, uint32_t *oldest)
+static uint32_t count_live_keys(const struct listers *all, uint32_t *oldest)
 {
     uint32_t n = 0;
 
@@ -61,87 +71,90 @@ static uint32_t count_live(const struct listers *all, uint32_t *oldest)
     return n;
 }
 
-static enum action draw(struct workload_client *m, struct listers *all, struct lister *l)
+static enum lister_action draw_action(struct workload_client *client, struct listers *all,
+                                      struct lister *l)
 {
-    static const enum action actions[] = {SETS, SETS, SETS, LISTS, LISTS, SCANS, COUNTS, PICKS};
-    const enum action action = actions[prng_below(&m->prng, sizeof actions / sizeof *actions)];
+    static const enum lister_action actions[] = {SEND_SET,  SEND_SET,  SEND_SET,    SEND_KEYS,
+                                                 SEND_KEYS, SEND_SCAN, SEND_DBSIZE, SEND_RANDOMKEY};
+    const enum lister_action action =
+        actions[prng_below(&client->prng, sizeof actions / sizeof *actions)];
 
-    if (l->selected_on != m->caller.conns) return SELECTS;
-    if (m->run->ends) return LISTS;
-    if (l->may_wait && prng_chance(&m->prng, 300)) return WAITS;
-    if (prng_chance(&m->prng, 1)) return FLUSHES;
-    if (action != SETS) return action;
-    if (count_live(all, &l->key) >= LIVE_MAX) return DELETES;
-    return all->n_keys < KEYS_MAX ? SETS : LISTS;
+    if (l->selected_on_conn != client->conn.n_conns) return SEND_SELECT;
+    if (client->run->is_finishing) return SEND_KEYS;
+    if (l->may_wait && prng_chance(&client->prng, 300)) return SEND_WAIT;
+    if (prng_chance(&client->prng, 1)) return SEND_FLUSHDB;
+    if (action != SEND_SET) return action;
+    if (count_live_keys(all, &l->key) >= LIVE_KEYS_MAX) return SEND_DEL;
+    return all->n_keys < KEYS_MAX ? SEND_SET : SEND_KEYS;
 }
 
 /* Names a new key and returns the key's index. Most keys of one client get the same hash
  * tag, and so the same hash slot. The client's server then becomes the Paxos owner of
  * that slot. During a partition, that server logs writes that no other server receives,
  * which is the case to test. */
-static uint32_t key_new(struct workload_client *m, struct listers *all)
+static uint32_t add_key(struct workload_client *client, struct listers *all)
 {
     const uint32_t number = all->n_keys++;
-    struct key *k = &all->keys[number];
+    struct listed_key *k = &all->keys[number];
 
-    snprintf(k->name, sizeof k->name, "{%u}%u", prng_chance(&m->prng, 750) ? m->number : number,
-             number);
-    k->may_be_deleted = all->flushes > 0;
+    snprintf(k->name, sizeof k->name, "{%u}%u",
+             prng_chance(&client->prng, 750) ? client->index : number, number);
+    k->may_be_deleted = all->n_pending_flushes > 0;
     return number;
 }
 
-static void ask(struct workload_client *m)
+static void send_next_request(struct workload_client *client)
 {
-    struct listers *all = m->run->state;
-    struct lister *l = &all->list[m->number];
+    struct listers *all = client->run->state;
+    struct lister *l = &all->list[client->index];
 
-    if (!all->created) {
-        if (m->number == 0) workload_send(m, "KEYSPACE CREATE p MODE paxos DATABASE 1");
+    if (!all->is_keyspace_created) {
+        if (client->index == 0) workload_send(client, "KEYSPACE CREATE p MODE paxos DATABASE 1");
         return;
     }
-    l->action = draw(m, all, l);
-    l->asked_at = ++all->step;
+    l->action = draw_action(client, all, l);
+    l->sent_at = ++all->logical_time;
     switch (l->action) {
-    case SELECTS: workload_send(m, "SELECT 1"); break;
-    case SETS:
-        l->key = key_new(m, all);
-        workload_send(m, "SET %s x", all->keys[l->key].name);
+    case SEND_SELECT: workload_send(client, "SELECT 1"); break;
+    case SEND_SET:
+        l->key = add_key(client, all);
+        workload_send(client, "SET %s x", all->keys[l->key].name);
         break;
-    case DELETES:
+    case SEND_DEL:
         all->keys[l->key].may_be_deleted = true;
-        workload_send(m, "DEL %s", all->keys[l->key].name);
+        workload_send(client, "DEL %s", all->keys[l->key].name);
         break;
-    case FLUSHES:
-        all->flushes++;
+    case SEND_FLUSHDB:
+        all->n_pending_flushes++;
         for (uint32_t i = 0; i < all->n_keys; i++)
             all->keys[i].may_be_deleted = true;
-        workload_send(m, "FLUSHDB");
+        workload_send(client, "FLUSHDB");
         break;
-    case LISTS: workload_send(m, "KEYS *"); break;
-    case SCANS: workload_send(m, "SCAN 0 COUNT %u", KEYS_MAX); break;
-    case COUNTS: workload_send(m, "DBSIZE"); break;
-    case PICKS: workload_send(m, "RANDOMKEY"); break;
-    case WAITS: workload_send(m, "WAIT 2 100"); break;
+    case SEND_KEYS: workload_send(client, "KEYS *"); break;
+    case SEND_SCAN: workload_send(client, "SCAN 0 COUNT %u", KEYS_MAX); break;
+    case SEND_DBSIZE: workload_send(client, "DBSIZE"); break;
+    case SEND_RANDOMKEY: workload_send(client, "RANDOMKEY"); break;
+    case SEND_WAIT: workload_send(client, "WAIT 2 100"); break;
     }
 }
 
 /* ---- checks ---- */
 
-static bool must_show(const struct key *k, const struct lister *l)
+static bool must_be_listed(const struct listed_key *k, const struct lister *l)
 {
-    return k->present_at != 0 && k->present_at < l->asked_at && !k->may_be_deleted;
+    return k->present_at != 0 && k->present_at < l->sent_at && !k->may_be_deleted;
 }
 
-static bool may_show(const struct key *k, const struct lister *l)
+static bool may_be_listed(const struct listed_key *k, const struct lister *l)
 {
-    return !k->refused && (k->deleted_at == 0 || k->deleted_at > l->asked_at);
+    return !k->set_failed && (k->deleted_at == 0 || k->deleted_at > l->sent_at);
 }
 
 /* Parses one key name from a reply, and returns the key's index in `listers.keys`. Fails
  * the run if the key should no longer exist. */
-static uint32_t check_shown(struct workload_client *m, struct cursor *in)
+static uint32_t check_listed_key(struct workload_client *client, struct cursor *in)
 {
-    struct listers *all = m->run->state;
+    struct listers *all = client->run->state;
     struct bytes name;
     int64_t n;
 
@@ -149,53 +162,55 @@ static uint32_t check_shown(struct workload_client *m, struct cursor *in)
     const uint8_t *digits = (const uint8_t *)memchr(name.at, '}', name.len) + 1;
     name = (struct bytes){digits, name.len - (size_t)(digits - name.at)};
     check(parse_i64(name, &n) && n < all->n_keys);
-    if (!may_show(&all->keys[n], &all->list[m->number]))
-        world_fail(m->run->world, "client %u got key %d, which was deleted (KL2)", m->number,
-                   (int)n);
-    if (all->keys[n].present_at == 0) all->keys[n].present_at = all->step;
+    if (!may_be_listed(&all->keys[n], &all->list[client->index]))
+        world_fail(client->run->world, "client %u got key %d, which was deleted (KL2)",
+                   client->index, (int)n);
+    if (all->keys[n].present_at == 0) all->keys[n].present_at = all->logical_time;
     return (uint32_t)n;
 }
 
-static void check_list(struct workload_client *m, struct bytes reply)
+static void check_key_list(struct workload_client *client, struct bytes reply)
 {
-    const struct listers *all = m->run->state;
-    const struct lister *l = &all->list[m->number];
+    const struct listers *all = client->run->state;
+    const struct lister *l = &all->list[client->index];
     struct cursor in = cursor_of(reply);
     bool shown[KEYS_MAX] = {false};
     struct bytes cursor;
     int64_t n;
 
-    if (l->action == SCANS) check(reply_read_header(&in, '*', &n) && reply_read_bulk(&in, &cursor));
+    if (l->action == SEND_SCAN)
+        check(reply_read_header(&in, '*', &n) && reply_read_bulk(&in, &cursor));
     check(reply_read_header(&in, '*', &n));
     while (n-- > 0)
-        shown[check_shown(m, &in)] = true;
+        shown[check_listed_key(client, &in)] = true;
     for (uint32_t i = 0; i < all->n_keys; i++)
-        if (!shown[i] && must_show(&all->keys[i], l))
-            world_fail(m->run->world, "client %u got a list without key %u (KL1)", m->number, i);
-    m->run->world->report.marks[MARK_listed]++;
+        if (!shown[i] && must_be_listed(&all->keys[i], l))
+            world_fail(client->run->world, "client %u got a list without key %u (KL1)",
+                       client->index, i);
+    client->run->world->report.marks[MARK_listed]++;
 }
 
-static void check_count(struct workload_client *m, int64_t n)
+static void check_key_count(struct workload_client *client, int64_t n)
 {
-    const struct listers *all = m->run->state;
-    int64_t least = 0, most = 0;
+    const struct listers *all = client->run->state;
+    int64_t n_min = 0, n_max = 0;
 
     for (uint32_t i = 0; i < all->n_keys; i++) {
-        least += must_show(&all->keys[i], &all->list[m->number]);
-        most += may_show(&all->keys[i], &all->list[m->number]);
+        n_min += must_be_listed(&all->keys[i], &all->list[client->index]);
+        n_max += may_be_listed(&all->keys[i], &all->list[client->index]);
     }
-    if (n < least || n > most)
-        world_fail(m->run->world, "client %u counted %d keys, not %d to %d (KL1, KL2)", m->number,
-                   (int)n, (int)least, (int)most);
+    if (n < n_min || n > n_max)
+        world_fail(client->run->world, "client %u counted %d keys, not %d to %d (KL1, KL2)",
+                   client->index, (int)n, (int)n_min, (int)n_max);
 }
 
 /* Checks that the `n` replicas that WAIT reported, plus the writing server, really have
  * the key (rule KL3 in the file header). A server that is down counts as having the key,
  * because that server may have crashed after confirming the write. */
-static void check_wait(struct workload_client *m, uint32_t key, int64_t n)
+static void check_wait_reply(struct workload_client *client, uint32_t key, int64_t n)
 {
-    const struct listers *all = m->run->state;
-    struct world *w = m->run->world;
+    const struct listers *all = client->run->state;
+    struct world *w = client->run->world;
     const struct bytes name = bytes_of_str(all->keys[key].name);
     const struct meta_shard *shard = NULL;
     int64_t holders = 0;
@@ -210,71 +225,71 @@ static void check_wait(struct workload_client *m, uint32_t key, int64_t n)
             holders++;
             continue;
         }
-        struct shard *replica = world_replica(&w->machines[i], shard->group);
+        struct shard *replica = machine_find_replica(&w->machines[i], shard->group);
         holders += replica != NULL && (!shard_is_ready_leader(replica) ||
                                        store_find(shard_store(replica), name, &item));
     }
     if (holders <= n)
         world_fail(w, "client %u got %d from WAIT, but only %d servers have key %u (KL3)",
-                   m->number, (int)n, (int)holders, key);
+                   client->index, (int)n, (int)holders, key);
 }
 
-static void note_flushed(struct listers *all, const struct lister *l)
+static void record_flushdb(struct listers *all, const struct lister *l)
 {
-    for (struct key *k = all->keys; k < all->keys + all->n_keys; k++)
-        if (k->present_at != 0 && k->present_at < l->asked_at && k->deleted_at == 0)
-            k->deleted_at = all->step;
+    for (struct listed_key *k = all->keys; k < all->keys + all->n_keys; k++)
+        if (k->present_at != 0 && k->present_at < l->sent_at && k->deleted_at == 0)
+            k->deleted_at = all->logical_time;
 }
 
-static void check_reply(struct workload_client *m, struct bytes reply)
+static void check_reply(struct workload_client *client, struct bytes reply)
 {
-    struct listers *all = m->run->state;
-    struct lister *l = &all->list[m->number];
-    struct key *k = &all->keys[l->key];
+    struct listers *all = client->run->state;
+    struct lister *l = &all->list[client->index];
+    struct listed_key *k = &all->keys[l->key];
     struct cursor in = cursor_of(reply);
     int64_t n = 0;
 
-    if (l->action == COUNTS || l->action == WAITS) check(reply_read_int(reply, &n));
+    if (l->action == SEND_DBSIZE || l->action == SEND_WAIT) check(reply_read_int(reply, &n));
     switch (l->action) {
-    case SELECTS: l->selected_on = m->caller.conns; break;
-    case SETS: k->present_at = all->step; break;
-    case DELETES: k->deleted_at = all->step; break;
-    case FLUSHES: note_flushed(all, l); break;
-    case LISTS:
-    case SCANS: check_list(m, reply); break;
-    case COUNTS: check_count(m, n); break;
-    case WAITS: check_wait(m, l->key, n); break;
-    case PICKS:
-        if (reply_begins(reply, "$-1"))
-            check_count(m, 0);
+    case SEND_SELECT: l->selected_on_conn = client->conn.n_conns; break;
+    case SEND_SET: k->present_at = all->logical_time; break;
+    case SEND_DEL: k->deleted_at = all->logical_time; break;
+    case SEND_FLUSHDB: record_flushdb(all, l); break;
+    case SEND_KEYS:
+    case SEND_SCAN: check_key_list(client, reply); break;
+    case SEND_DBSIZE: check_key_count(client, n); break;
+    case SEND_WAIT: check_wait_reply(client, l->key, n); break;
+    case SEND_RANDOMKEY:
+        if (reply_starts_with(reply, "$-1"))
+            check_key_count(client, 0);
         else
-            (void)check_shown(m, &in);
+            (void)check_listed_key(client, &in);
         break;
     }
 }
 
-static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
 {
-    struct listers *all = m->run->state;
-    struct lister *l = &all->list[m->number];
+    struct listers *all = client->run->state;
+    struct lister *l = &all->list[client->index];
 
-    if (!all->created) {
-        all->created = fate == FATE_DONE;
+    if (!all->is_keyspace_created) {
+        all->is_keyspace_created = outcome == OUTCOME_OK;
         return;
     }
-    all->step++;
-    l->may_wait = l->action == SETS && fate != FATE_REFUSED;
-    if (l->action == SETS) all->keys[l->key].refused = fate == FATE_REFUSED;
-    if (l->action == FLUSHES && fate != FATE_OPEN) all->flushes--;
-    if (fate != FATE_DONE) return;
-    check_reply(m, reply);
-    if (m->run->ends && l->action == LISTS) m->run->done = true;
+    all->logical_time++;
+    l->may_wait = l->action == SEND_SET && outcome != OUTCOME_FAILED;
+    if (l->action == SEND_SET) all->keys[l->key].set_failed = outcome == OUTCOME_FAILED;
+    if (l->action == SEND_FLUSHDB && outcome != OUTCOME_UNKNOWN) all->n_pending_flushes--;
+    if (outcome != OUTCOME_OK) return;
+    check_reply(client, reply);
+    if (client->run->is_finishing && l->action == SEND_KEYS) client->run->is_done = true;
 }
 
 const struct workload workload_key_lists = {
     .state_bytes = sizeof(struct listers),
-    .ask = ask,
-    .told = told,
-    .pause_ms = 150,
-    .stuck = "KEYS fails although all faults have ended",
+    .send_request = send_next_request,
+    .on_reply = on_reply,
+    .pause_ms_max = 150,
+    .timeout_message = "KEYS fails although all faults have ended",
 };

@@ -20,12 +20,12 @@
 #include "resp/reply.h"
 #include "sim/workloads/workload.h"
 
-enum role { IMPORT_A, IMPORT_B, OPERATOR, WRITER, OBSERVER };
+enum mirror_client_role { IMPORT_A, IMPORT_B, OPERATOR, WRITER, OBSERVER };
 enum { BATCH_REPLIES = 7, TEXT_MAX = 64 };
 
-struct import {
-    enum { SETS_UP, READS, APPLIES, VERIFIES } step;
-    uint32_t marked_on; /* The connection on which CLIENT IMPORT has succeeded. */
+struct importer {
+    enum { STEP_SET_UP, STEP_READ_POSITION, STEP_APPLY, STEP_VERIFY } step;
+    uint32_t import_conn; /* The connection on which CLIENT IMPORT has succeeded. */
     uint32_t replies_left;
     int64_t position;
     int64_t acknowledged; /* mirror_run.acknowledged when the request was sent. */
@@ -35,175 +35,188 @@ struct import {
 
 /* The times are 0 until the event has happened. */
 struct mirror_run {
-    struct import imports[2];
+    struct importer imports[2];
     bool is_created;
     int64_t acknowledged; /* The last batch that an import has seen succeed. */
-    uint64_t promotion_asked_ns, promoted_ns, written_ns;
+    uint64_t promotion_sent_ns, promoted_ns, written_ns;
     bool saw_written;
 };
 
-static bool was_asked_after(const struct workload_client *m, uint64_t ns)
+static bool was_sent_after(const struct workload_client *client, uint64_t ns)
 {
-    return ns != 0 && m->caller.asked_ns > ns;
+    return ns != 0 && client->conn.sent_ns > ns;
 }
 
 /* ---- the imports ---- */
 
-static void import_ask(struct workload_client *m, struct import *i)
+static void send_import_request(struct workload_client *client, struct importer *importer)
 {
-    const struct mirror_run *r = m->run->state;
+    const struct mirror_run *r = client->run->state;
     char old[TEXT_MAX] = "\"\"";
 
-    i->acknowledged = r->acknowledged;
-    if (i->has_ended && m->run->ends) i->step = VERIFIES;
-    if (i->marked_on != m->caller.conns) i->step = SETS_UP;
-    if (i->position > 0) snprintf(old, sizeof old, "%" PRId64, i->position);
-    i->replies_left = i->step == APPLIES ? BATCH_REPLIES : 1;
-    if (i->step == SETS_UP) workload_send(m, "CLIENT IMPORT ON");
-    if (i->step == READS) workload_send(m, "MIRROR POSITION mirror:{a}position");
-    if (i->step == VERIFIES) workload_send(m, "MGET mirror:{a} mirror:{b}kept");
-    if (i->step == APPLIES)
-        workload_send(m,
+    importer->acknowledged = r->acknowledged;
+    if (importer->has_ended && client->run->is_finishing) importer->step = STEP_VERIFY;
+    if (importer->import_conn != client->conn.n_conns) importer->step = STEP_SET_UP;
+    if (importer->position > 0) snprintf(old, sizeof old, "%" PRId64, importer->position);
+    importer->replies_left = importer->step == STEP_APPLY ? BATCH_REPLIES : 1;
+    if (importer->step == STEP_SET_UP) workload_send(client, "CLIENT IMPORT ON");
+    if (importer->step == STEP_READ_POSITION)
+        workload_send(client, "MIRROR POSITION mirror:{a}position");
+    if (importer->step == STEP_VERIFY) workload_send(client, "MGET mirror:{a} mirror:{b}kept");
+    if (importer->step == STEP_APPLY)
+        workload_send(client,
                       "MULTI\r\nMIRROR ADVANCE mirror:{a}position %s %" PRId64
                       "\r\nINCR mirror:{a}\r\nINCR mirror:{b}\r\nPEXPIREAT mirror:{b} "
                       "1\r\nINCR mirror:{b}kept\r\nEXEC",
-                      old, i->position + 1);
+                      old, importer->position + 1);
 }
 
-static void check_batch(struct workload_client *m, struct import *i, struct bytes reply)
+static void check_batch_reply(struct workload_client *client, struct importer *importer,
+                              struct bytes reply)
 {
-    struct mirror_run *r = m->run->state;
-    struct world *w = m->run->world;
+    struct mirror_run *r = client->run->state;
+    struct world *w = client->run->world;
     char expected[2 * TEXT_MAX];
 
-    i->position++;
-    if (i->position > r->acknowledged) r->acknowledged = i->position;
-    if (was_asked_after(m, r->promoted_ns))
-        world_fail(w, "batch %" PRId64 " was applied after the promotion (MR2)", i->position);
+    importer->position++;
+    if (importer->position > r->acknowledged) r->acknowledged = importer->position;
+    if (was_sent_after(client, r->promoted_ns))
+        world_fail(w, "batch %" PRId64 " was applied after the promotion (MR2)",
+                   importer->position);
     snprintf(expected, sizeof expected,
-             "*5\r\n+OK\r\n:%" PRId64 "\r\n:%" PRId64 "\r\n:1\r\n:%" PRId64 "\r\n", i->position,
-             i->position, i->position);
+             "*5\r\n+OK\r\n:%" PRId64 "\r\n:%" PRId64 "\r\n:1\r\n:%" PRId64 "\r\n",
+             importer->position, importer->position, importer->position);
     if (!bytes_equal(reply, bytes_of_str(expected)))
-        world_fail(w, "the counters of batch %" PRId64 " have other values (MR1)", i->position);
+        world_fail(w, "the counters of batch %" PRId64 " have other values (MR1)",
+                   importer->position);
 }
 
-static void check_position(struct workload_client *m, struct import *i, struct bytes reply)
+static void check_import_position(struct workload_client *client, struct importer *importer,
+                                  struct bytes reply)
 {
-    i->position = reply_begins(reply, "$0") ? 0 : workload_counter_value(reply);
-    if (i->position < i->acknowledged)
-        world_fail(m->run->world, "the acknowledged batch %" PRId64 " is lost (MR5)",
-                   i->acknowledged);
+    importer->position = reply_starts_with(reply, "$0") ? 0 : workload_parse_counter(reply);
+    if (importer->position < importer->acknowledged)
+        world_fail(client->run->world, "the acknowledged batch %" PRId64 " is lost (MR5)",
+                   importer->acknowledged);
 }
 
 /* Checks the reply to the MGET, whose two elements must be equal. */
-static void check_counters(struct workload_client *m, struct import *i, struct bytes reply)
+static void check_counters_equal(struct workload_client *client, struct importer *importer,
+                                 struct bytes reply)
 {
     const size_t head = strlen("*2\r\n"), len = (reply.len - head) / 2;
     const struct bytes first = {reply.at + head, len};
 
     if (bytes_equal(first, (struct bytes){first.at + len, reply.len - head - len}))
-        check_position(m, i, first);
+        check_import_position(client, importer, first);
     else
-        world_fail(m->run->world, "the counters differ after the promotion (MR5)");
-    i->has_verified = true;
+        world_fail(client->run->world, "the counters differ after the promotion (MR5)");
+    importer->has_verified = true;
 }
 
-static void import_told(struct workload_client *m, struct import *i, enum fate fate,
-                        struct bytes reply)
+static void on_import_reply(struct workload_client *client, struct importer *importer,
+                            enum op_outcome outcome, struct bytes reply)
 {
-    const struct mirror_run *r = m->run->state;
+    const struct mirror_run *r = client->run->state;
 
-    m->waits = reply.len > 0 && --i->replies_left > 0;
-    if (m->waits) return;
-    if (i->step == APPLIES && reply_begins(reply, "-ERR")) i->step = READS;
-    i->has_ended |= reply_begins(reply, "-READONLY") && was_asked_after(m, r->promoted_ns);
-    if (fate != FATE_DONE) return;
-    if (i->step == SETS_UP) i->marked_on = m->caller.conns;
-    if (i->step == READS) check_position(m, i, reply);
-    if (i->step == VERIFIES) check_counters(m, i, reply);
-    if (i->step == APPLIES) check_batch(m, i, reply);
-    i->step = APPLIES;
+    client->is_waiting = reply.len > 0 && --importer->replies_left > 0;
+    if (client->is_waiting) return;
+    if (importer->step == STEP_APPLY && reply_starts_with(reply, "-ERR"))
+        importer->step = STEP_READ_POSITION;
+    importer->has_ended |= reply_starts_with(reply, "-READONLY") &&
+                           was_sent_after(client, r->promoted_ns);
+    if (outcome != OUTCOME_OK) return;
+    if (importer->step == STEP_SET_UP) importer->import_conn = client->conn.n_conns;
+    if (importer->step == STEP_READ_POSITION) check_import_position(client, importer, reply);
+    if (importer->step == STEP_VERIFY) check_counters_equal(client, importer, reply);
+    if (importer->step == STEP_APPLY) check_batch_reply(client, importer, reply);
+    importer->step = STEP_APPLY;
 }
 
 /* ---- all clients ---- */
 
-static void operator_ask(struct workload_client *m, struct mirror_run *r)
+static void send_operator_request(struct workload_client *client, struct mirror_run *r)
 {
-    const struct world *w = m->run->world;
+    const struct world *w = client->run->world;
     const uint64_t after_ns = w->plan->faults_ms * NS_PER_MS / 8 * (3 + w->seed % 4);
 
-    if (!r->is_created && m->run->workload == &workload_async_mirror) {
-        workload_send(m, "KEYSPACE CREATE mirror MODE primary ACK async DURABILITY memory "
-                         "READ leader SHARDS 4 MIRROR yes");
+    if (!r->is_created && client->run->workload == &workload_async_mirror) {
+        workload_send(client, "KEYSPACE CREATE mirror MODE primary ACK async DURABILITY memory "
+                              "READ leader SHARDS 4 MIRROR yes");
     } else if (!r->is_created) {
-        workload_send(m, "KEYSPACE CREATE mirror MODE raft SHARDS %d MIRROR yes",
+        workload_send(client, "KEYSPACE CREATE mirror MODE raft SHARDS %d MIRROR yes",
                       w->seed % 3 == 0 ? 1 : 2);
     } else if (r->promoted_ns == 0 && w->faults_began_ns != 0 &&
                w->time.now_ns > w->faults_began_ns + after_ns) {
-        if (r->promotion_asked_ns == 0) r->promotion_asked_ns = w->time.now_ns;
-        workload_send(m, "KEYSPACE ALTER mirror MIRROR no");
+        if (r->promotion_sent_ns == 0) r->promotion_sent_ns = w->time.now_ns;
+        workload_send(client, "KEYSPACE ALTER mirror MIRROR no");
     }
 }
 
-static void ask(struct workload_client *m)
+static void send_next_request(struct workload_client *client)
 {
-    struct mirror_run *r = m->run->state;
+    struct mirror_run *r = client->run->state;
 
-    if (m->run->ends && r->saw_written && r->imports[0].has_verified && r->imports[1].has_verified)
-        m->run->done = true;
-    else if (m->number == OPERATOR)
-        operator_ask(m, r);
-    else if (r->is_created && m->number == WRITER)
-        workload_send(m, "SET mirror:client 1");
-    else if (r->is_created && m->number == OBSERVER)
-        workload_send(m, "MIRROR WRITTEN mirror");
+    if (client->run->is_finishing && r->saw_written && r->imports[0].has_verified &&
+        r->imports[1].has_verified)
+        client->run->is_done = true;
+    else if (client->index == OPERATOR)
+        send_operator_request(client, r);
+    else if (r->is_created && client->index == WRITER)
+        workload_send(client, "SET mirror:client 1");
+    else if (r->is_created && client->index == OBSERVER)
+        workload_send(client, "MIRROR WRITTEN mirror");
     else if (r->is_created)
-        import_ask(m, &r->imports[m->number]);
+        send_import_request(client, &r->imports[client->index]);
 }
 
-static void writer_told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void on_writer_reply(struct workload_client *client, enum op_outcome outcome,
+                            struct bytes reply)
 {
-    struct mirror_run *r = m->run->state;
-    struct world *w = m->run->world;
+    struct mirror_run *r = client->run->state;
+    struct world *w = client->run->world;
 
-    if (fate == FATE_DONE && r->promotion_asked_ns == 0)
+    if (outcome == OUTCOME_OK && r->promotion_sent_ns == 0)
         world_fail(w, "a client has written to the mirror (MR3)");
-    if (reply_begins(reply, "-READONLY") && was_asked_after(m, r->promoted_ns))
+    if (reply_starts_with(reply, "-READONLY") && was_sent_after(client, r->promoted_ns))
         world_fail(w, "a client got READONLY after the promotion (MR3)");
-    if (fate == FATE_DONE && r->written_ns == 0) r->written_ns = w->time.now_ns;
+    if (outcome == OUTCOME_OK && r->written_ns == 0) r->written_ns = w->time.now_ns;
 }
 
-static void observer_told(struct workload_client *m, int64_t shards)
+static void on_observer_reply(struct workload_client *client, int64_t shards)
 {
-    struct mirror_run *r = m->run->state;
+    struct mirror_run *r = client->run->state;
 
-    if (shards > 0 ? r->promotion_asked_ns == 0 : was_asked_after(m, r->written_ns))
-        world_fail(m->run->world, "MIRROR WRITTEN wrongly returns %" PRId64 " (MR4)", shards);
+    if (shards > 0 ? r->promotion_sent_ns == 0 : was_sent_after(client, r->written_ns))
+        world_fail(client->run->world, "MIRROR WRITTEN wrongly returns %" PRId64 " (MR4)", shards);
     r->saw_written |= shards > 0;
 }
 
-static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
 {
-    struct mirror_run *r = m->run->state;
+    struct mirror_run *r = client->run->state;
 
     /* A repeated KEYSPACE CREATE does not wait until the shards have started. */
-    if (reply_begins(reply, "-ERR") && !reply_begins(reply, "-ERR the import's stored position") &&
-        !reply_begins(reply, "-ERR keyspace 'mirror' has shards that have not started"))
-        world_fail(m->run->world, "workload client %u received an unexpected error: %.*s",
-                   m->number, (int)reply.len - 2, (const char *)reply.at);
-    if (m->number <= IMPORT_B) import_told(m, &r->imports[m->number], fate, reply);
-    if (m->number == WRITER) writer_told(m, fate, reply);
-    if (fate != FATE_DONE) return;
-    if (m->number == OBSERVER) observer_told(m, workload_counter_value(reply));
-    if (m->number != OPERATOR) return;
-    if (r->is_created) r->promoted_ns = m->run->world->time.now_ns;
+    if (reply_starts_with(reply, "-ERR") &&
+        !reply_starts_with(reply, "-ERR the import's stored position") &&
+        !reply_starts_with(reply, "-ERR keyspace 'mirror' has shards that have not started"))
+        world_fail(client->run->world, "workload client %u received an unexpected error: %.*s",
+                   client->index, (int)reply.len - 2, (const char *)reply.at);
+    if (client->index <= IMPORT_B)
+        on_import_reply(client, &r->imports[client->index], outcome, reply);
+    if (client->index == WRITER) on_writer_reply(client, outcome, reply);
+    if (outcome != OUTCOME_OK) return;
+    if (client->index == OBSERVER) on_observer_reply(client, workload_parse_counter(reply));
+    if (client->index != OPERATOR) return;
+    if (r->is_created) r->promoted_ns = client->run->world->time.now_ns;
     r->is_created = true;
 }
 
 #define MIRROR_WORKLOAD                                                                            \
     {                                                                                              \
-        .state_bytes = sizeof(struct mirror_run), .ask = ask, .told = told, .pause_ms = 30,        \
-        .expected_error = "-ERR", .stuck = "the mirror was not promoted, or accepts no writes",    \
+        .state_bytes = sizeof(struct mirror_run), .send_request = send_next_request,               \
+        .on_reply = on_reply, .pause_ms_max = 30, .expected_error = "-ERR",                        \
+        .timeout_message = "the mirror was not promoted, or accepts no writes",                    \
     }
 
 const struct workload workload_mirror = MIRROR_WORKLOAD;

@@ -33,8 +33,8 @@ enum {
     START_MS = 1000,
     /* A third site keeps sending entries for 3 s after the last request for missing ones.
      * The remaining time and the round trips allow the stalled site to catch up. */
-    REPEAT_MS = 5000,
-    REPEAT_ROUND_TRIPS = 4,
+    DUPLICATES_MS = 5000,
+    DUPLICATES_ROUND_TRIPS = 4,
 };
 
 enum request { REQUEST_ADD = 1, REQUEST_STRING, REQUEST_COUNT, REQUEST_FINAL_COUNT };
@@ -42,22 +42,23 @@ enum request { REQUEST_ADD = 1, REQUEST_STRING, REQUEST_COUNT, REQUEST_FINAL_COU
 struct backlog_client {
     enum request request;
     uint32_t set;
-    uint32_t complete; /* The number of sets that this client has found complete. */
+    uint32_t n_complete_sets; /* The number of sets that this client has found complete. */
 };
 
-struct backlog {
+struct backlog_state {
     struct backlog_client list[WORKLOAD_CLIENTS];
-    uint64_t starts_ns; /* 0 until the keyspace exists. */
+    uint64_t start_at_ns; /* 0 until the keyspace exists. */
     uint32_t n_adds;
     int64_t acknowledged[SETS]; /* The number of acknowledged members of each set. */
     uint32_t n_finished;
-    uint64_t allowed_repeats[PLAN_MACHINES_MAX]; /* The duplicates that MB3 has allowed. */
+    uint64_t allowed_duplicates[PLAN_MACHINES_MAX]; /* The duplicates that MB3 has allowed. */
 };
 
 /* Returns whether rule MB3 allows duplicates now. */
-static bool may_repeat(const struct world *w)
+static bool may_receive_duplicates(const struct world *w)
 {
-    const uint64_t after_ns = REPEAT_MS * NS_PER_MS + REPEAT_ROUND_TRIPS * distance_rtt_ns(w);
+    const uint64_t after_ns = DUPLICATES_MS * NS_PER_MS +
+                              DUPLICATES_ROUND_TRIPS * distance_rtt_ns(w);
 
     for (uint32_t i = 0; i < w->plan->machines && distance_rtt_ns(w) > 0; i++) {
         const uint64_t until_ns = w->machines[i].disk_stalled_until_ns;
@@ -66,7 +67,7 @@ static bool may_repeat(const struct world *w)
     return false;
 }
 
-static void check_server(struct world *w, struct backlog *all, const struct machine *m)
+static void check_server_budget(struct world *w, struct backlog_state *all, const struct machine *m)
 {
     const struct site_budget *b = &m->process->server->site_budget;
     const uint64_t step = (b->work_max + 1) / 2 + STEP_SLACK_UNITS;
@@ -80,8 +81,8 @@ static void check_server(struct world *w, struct backlog *all, const struct mach
         world_fail(
             w, "%s buffers %" PRIu64 " bytes, with %" PRIu32 " windows of %" PRIu64 " bytes (MB2)",
             m->name, b->buffered_bytes, b->n_links, b->window_bytes);
-    if (may_repeat(w)) all->allowed_repeats[m->index] = b->n_duplicates;
-    if (b->n_dropped > 0 || b->n_duplicates > all->allowed_repeats[m->index])
+    if (may_receive_duplicates(w)) all->allowed_duplicates[m->index] = b->n_duplicates;
+    if (b->n_dropped > 0 || b->n_duplicates > all->allowed_duplicates[m->index])
         world_fail(w,
                    "%s dropped %" PRIu64 " entries and received %" PRIu64
                    " twice, although no message was lost (MB3)",
@@ -90,7 +91,7 @@ static void check_server(struct world *w, struct backlog *all, const struct mach
     w->report.marks[MARK_split] += b->n_split > 0;
 }
 
-static void add_members(struct workload_client *m, uint32_t set, uint32_t number)
+static void send_sadd(struct workload_client *client, uint32_t set, uint32_t number)
 {
     char members[MEMBERS * 16];
     size_t len = 0;
@@ -98,45 +99,47 @@ static void add_members(struct workload_client *m, uint32_t set, uint32_t number
     for (uint32_t i = 0; i < MEMBERS; i++)
         len += (size_t)snprintf(members + len, sizeof members - len, " %" PRIu32,
                                 number * MEMBERS + i);
-    workload_send(m, "SADD m:set%" PRIu32 "%s", set, members);
+    workload_send(client, "SADD m:set%" PRIu32 "%s", set, members);
 }
 
-static void ask(struct workload_client *m)
+static void send_next_request(struct workload_client *client)
 {
-    struct backlog *all = m->run->state;
-    struct backlog_client *c = &all->list[m->number];
-    struct world *w = m->run->world;
-    const uint64_t dice = prng_below(&m->prng, 10);
+    struct backlog_state *all = client->run->state;
+    struct backlog_client *c = &all->list[client->index];
+    struct world *w = client->run->world;
+    const uint64_t roll = prng_below(&client->prng, 10);
 
-    if (all->starts_ns == 0 && m->number == 0)
-        workload_send(m, "KEYSPACE CREATE m MODE multi SHARDS 4");
-    if (all->starts_ns == 0 || w->time.now_ns < all->starts_ns || c->complete == SETS) return;
+    if (all->start_at_ns == 0 && client->index == 0)
+        workload_send(client, "KEYSPACE CREATE m MODE multi SHARDS 4");
+    if (all->start_at_ns == 0 || w->time.now_ns < all->start_at_ns || c->n_complete_sets == SETS)
+        return;
     for (uint32_t i = 0; i < w->plan->machines; i++)
-        if (w->machines[i].process != NULL) check_server(w, all, &w->machines[i]);
-    c->request = m->run->ends ? REQUEST_FINAL_COUNT
-                 : dice < 1   ? REQUEST_ADD
-                 : dice < 7   ? REQUEST_STRING
-                              : REQUEST_COUNT;
-    c->set = m->run->ends ? c->complete : (uint32_t)prng_below(&m->prng, SETS);
+        if (w->machines[i].process != NULL) check_server_budget(w, all, &w->machines[i]);
+    c->request = client->run->is_finishing ? REQUEST_FINAL_COUNT
+                 : roll < 1                ? REQUEST_ADD
+                 : roll < 7                ? REQUEST_STRING
+                                           : REQUEST_COUNT;
+    c->set = client->run->is_finishing ? c->n_complete_sets
+                                       : (uint32_t)prng_below(&client->prng, SETS);
     if (c->request == REQUEST_ADD)
-        add_members(m, c->set, all->n_adds++);
+        send_sadd(client, c->set, all->n_adds++);
     else if (c->request == REQUEST_STRING)
-        workload_send(m, "SETRANGE m:%" PRIu64 " %d x", prng_below(&m->prng, STRINGS),
+        workload_send(client, "SETRANGE m:%" PRIu64 " %d x", prng_below(&client->prng, STRINGS),
                       STRING_BYTES);
     else
-        workload_send(m, "SCARD m:set%" PRIu32, c->set);
+        workload_send(client, "SCARD m:set%" PRIu32, c->set);
 }
 
-static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
 {
-    struct backlog *all = m->run->state;
-    struct backlog_client *c = &all->list[m->number];
-    struct world *w = m->run->world;
+    struct backlog_state *all = client->run->state;
+    struct backlog_client *c = &all->list[client->index];
+    struct world *w = client->run->world;
     int64_t n;
 
-    if (fate != FATE_DONE) return;
-    if (all->starts_ns == 0) {
-        all->starts_ns = w->time.now_ns + START_MS * NS_PER_MS;
+    if (outcome != OUTCOME_OK) return;
+    if (all->start_at_ns == 0) {
+        all->start_at_ns = w->time.now_ns + START_MS * NS_PER_MS;
         return;
     }
     if (c->request == REQUEST_ADD) all->acknowledged[c->set] += MEMBERS;
@@ -144,16 +147,16 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
     check(reply_read_int(reply, &n));
     if (n % MEMBERS != 0)
         world_fail(w, "client %" PRIu32 " counted %" PRId64 " members, but each SADD adds %d (MB4)",
-                   m->number, n, MEMBERS);
+                   client->index, n, MEMBERS);
     if (c->request != REQUEST_FINAL_COUNT || n < all->acknowledged[c->set]) return;
-    all->n_finished += ++c->complete == SETS;
-    m->run->done = all->n_finished == WORKLOAD_CLIENTS;
+    all->n_finished += ++c->n_complete_sets == SETS;
+    client->run->is_done = all->n_finished == WORKLOAD_CLIENTS;
 }
 
 const struct workload workload_multi_backlog = {
-    .state_bytes = sizeof(struct backlog),
-    .ask = ask,
-    .told = told,
-    .pause_ms = 40,
-    .stuck = "a replica lacks acknowledged members although all faults have ended (MB5)",
+    .state_bytes = sizeof(struct backlog_state),
+    .send_request = send_next_request,
+    .on_reply = on_reply,
+    .pause_ms_max = 40,
+    .timeout_message = "a replica lacks acknowledged members although all faults have ended (MB5)",
 };

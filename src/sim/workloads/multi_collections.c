@@ -10,11 +10,11 @@
 enum {
     /* Number of keys in use: one each for hash, set, sorted set and list commands, and
      * one key that receives commands of every type. */
-    KINDS = 5,
+    N_KEY_KINDS = 5,
     /* The clients switch to new keys after this many requests, because the checker's work
      * grows with the number of writes per key. */
-    KEY_ASKS = 400,
-    NAMES = 8,
+    REQUESTS_PER_KEY = 400,
+    N_ELEMENT_NAMES = 8,
     /* The length in bytes of each hash field or set member is a multiple of this number.
      * The names are long so that a few elements fill one page of the stored
      * collection. */
@@ -23,15 +23,15 @@ enum {
 };
 
 struct crdt_client {
-    struct caller_permissions caller;
-    bool waits;
+    struct caller_permissions conn;
+    bool is_waiting;
 };
 
 struct crdt_clients {
     struct prng prng;
-    struct crdt_client at[PLAN_MACHINES_MAX];
+    struct crdt_client list[PLAN_MACHINES_MAX];
     struct buf line;
-    uint64_t asked;
+    uint64_t n_requests;
 };
 
 /* Command templates. Each lowercase letter is a placeholder:
@@ -42,7 +42,7 @@ struct crdt_clients {
  *    n  a number
  *    v  a large value
  *    s  the constant SITES_SCORE_STEP */
-static const char *const lines[KINDS][8] = {
+static const char *const command_templates[N_KEY_KINDS][8] = {
     {"HSET k m n", "HSET k m n m n", "HSET k m v", "HINCRBY k m n", "HINCRBY k m n",
      "HINCRBY k m n", "HDEL k m", "HDEL k m m m"},
     {"SADD k m", "SADD k m", "SADD k m m m", "SADD k m m", "SREM k m", "SREM k m m", "SPOP k",
@@ -55,7 +55,7 @@ static const char *const lines[KINDS][8] = {
      "RENAME k o"},
 };
 
-/* Additional command templates for tests that set plan->merges, which check the merging
+/* Additional command templates for tests that set plan->crdt_merges, which check the merging
  * of concurrent PFADD, SETBIT and ZADD GT. More placeholders:
  *
  *    r  the prefix of a key that sites_merges.c checks
@@ -63,24 +63,24 @@ static const char *const lines[KINDS][8] = {
  *    f  one of 5 bit offsets, so few that a bitmap's limited history of recent edits
  *       (crdt/edits.h) never has to drop an edit
  *    t  a short TTL */
-static const char *const merge_lines[] = {"PFADD r.s n n",  "SETBIT r.o b 1",  "SETBIT r.b f 0",
-                                          "SETBIT r.b f 1", "ZADD r.z GT n a", "PEXPIRE k t",
-                                          "PEXPIRE k t",    "PEXPIRE k 9000"};
+static const char *const merge_templates[] = {"PFADD r.s n n",  "SETBIT r.o b 1",  "SETBIT r.b f 0",
+                                              "SETBIT r.b f 1", "ZADD r.z GT n a", "PEXPIRE k t",
+                                              "PEXPIRE k t",    "PEXPIRE k 9000"};
 
 /* Additional templates for such tests with a small work budget, where a hash with a few
  * fields is large. They make a mass write (crdt/mass.h) race with increments. */
-static const char *const mass_lines[] = {"HINCRBY k a n", "HINCRBY k a n", "HINCRBY k a n",
-                                         "HSET k x n y n z n", "DEL k"};
+static const char *const bulk_write_templates[] = {"HINCRBY k a n", "HINCRBY k a n",
+                                                   "HINCRBY k a n", "HSET k x n y n z n", "DEL k"};
 
-static void put_word(struct crdt_clients *all, char letter, uint64_t kind)
+static void expand_placeholder(struct crdt_clients *all, char placeholder, uint64_t kind)
 {
-    const uint64_t n = prng_range(&all->prng, 1, 3000), round = all->asked / KEY_ASKS;
+    const uint64_t n = prng_range(&all->prng, 1, 3000), round = all->n_requests / REQUESTS_PER_KEY;
     struct buf *out = &all->line;
 
-    switch (letter) {
+    switch (placeholder) {
     case 'k': buf_putf(out, "own:c%" PRIu64 ".%" PRIu64, round, kind); break;
-    case 'o': buf_putf(out, "own:c%" PRIu64 ".%d", round, KINDS - 1); break;
-    case 'm': buf_putf(out, "%0*d", (int)(n % NAMES) * NAME_BYTES, 0); break;
+    case 'o': buf_putf(out, "own:c%" PRIu64 ".%d", round, N_KEY_KINDS - 1); break;
+    case 'm': buf_putf(out, "%0*d", (int)(n % N_ELEMENT_NAMES) * NAME_BYTES, 0); break;
     case 'n': buf_putf(out, "%" PRIu64, n); break;
     case 'v': buf_putf(out, "v%0*" PRIu64, LARGE_BYTES, n); break;
     case 's': buf_putf(out, "%d", SITES_SCORE_STEP); break;
@@ -88,21 +88,23 @@ static void put_word(struct crdt_clients *all, char letter, uint64_t kind)
     case 'b': buf_putf(out, "%" PRIu64, n % 200); break;
     case 'f': buf_putf(out, "%" PRIu64, n % 5 * 7); break;
     case 't': buf_putf(out, "%" PRIu64, n / 3 + 1); break;
-    default: buf_put_u8(out, (uint8_t)letter);
+    default: buf_put_u8(out, (uint8_t)placeholder);
     }
 }
 
-static void ask(struct crdt_clients *all, struct crdt_client *s)
+static void send_random_command(struct crdt_clients *all, struct crdt_client *s)
 {
     struct prng *prng = &all->prng;
-    const uint64_t type = prng_below(prng, KINDS - 1), how = prng_below(prng, 10);
-    const char *line = lines[how == 0 ? KINDS - 1 : type][prng_below(prng, 8)];
-    const bool merges = s->caller.world->plan->merges && prng_chance(prng, 400);
-    uint64_t kind = !merges && (how == 1 || how == 2) ? KINDS - 1 : type;
+    const uint64_t type = prng_below(prng, N_KEY_KINDS - 1), roll = prng_below(prng, 10);
+    const char *line = command_templates[roll == 0 ? N_KEY_KINDS - 1 : type][prng_below(prng, 8)];
+    const bool merges = s->conn.world->plan->crdt_merges && prng_chance(prng, 400);
+    uint64_t kind = !merges && (roll == 1 || roll == 2) ? N_KEY_KINDS - 1 : type;
 
-    if (merges) line = merge_lines[prng_below(prng, sizeof merge_lines / sizeof *merge_lines)];
-    if (merges && s->caller.world->plan->multi_work_max > 0 && prng_chance(prng, 400)) {
-        line = mass_lines[prng_below(prng, sizeof mass_lines / sizeof *mass_lines)];
+    if (merges)
+        line = merge_templates[prng_below(prng, sizeof merge_templates / sizeof *merge_templates)];
+    if (merges && s->conn.world->plan->multi_work_max > 0 && prng_chance(prng, 400)) {
+        line = bulk_write_templates[prng_below(prng, sizeof bulk_write_templates /
+                                                         sizeof *bulk_write_templates)];
         kind = 0;
     }
     all->line.len = 0;
@@ -110,41 +112,42 @@ static void ask(struct crdt_clients *all, struct crdt_client *s)
         if (before == '.')
             buf_put_u8(&all->line, (uint8_t)*line);
         else
-            put_word(all, *line, kind);
+            expand_placeholder(all, *line, kind);
     }
     buf_put(&all->line, "\r\n", sizeof "\r\n");
-    caller_ask(&s->caller, (const char *)all->line.at);
-    s->waits = true;
-    all->asked++;
+    sim_conn_send(&s->conn, (const char *)all->line.at);
+    s->is_waiting = true;
+    all->n_requests++;
 }
 
-static void on_gone(void *ctx)
+static void on_disconnect(void *ctx)
 {
     struct crdt_client *s = ctx;
 
-    s->waits = false;
+    s->is_waiting = false;
 }
 
-static void on_reply(void *ctx, const struct parsed_reply *a)
+static void on_reply(void *ctx, const struct parsed_reply *reply)
 {
     struct crdt_client *s = ctx;
 
-    s->caller.world->report.marks[MARK_scored] += a->parts[0].type != '-';
-    s->waits = false;
+    s->conn.world->report.marks[MARK_scored] += reply->parts[0].type != '-';
+    s->is_waiting = false;
 }
 
 static void on_tick(void *ctx, uint64_t machine, uint64_t unused)
 {
     struct world *w = ctx;
     struct crdt_clients *all = w->crdt_clients;
-    struct crdt_client *s = &all->at[machine];
+    struct crdt_client *s = &all->list[machine];
 
     (void)unused;
-    if (w->calm) return;
-    s->caller.target = (uint32_t)machine;
-    if (caller_tick(&s->caller, s->waits) && !s->waits) ask(all, s);
-    timeline_at(&w->time, w->time.now_ns + prng_range(&all->prng, NS_PER_MS, 120 * NS_PER_MS),
-                on_tick, w, machine, 0);
+    if (w->is_quiet_period) return;
+    s->conn.target = (uint32_t)machine;
+    if (sim_conn_ensure_connected(&s->conn, s->is_waiting) && !s->is_waiting)
+        send_random_command(all, s);
+    timeline_schedule(&w->time, w->time.now_ns + prng_range(&all->prng, NS_PER_MS, 120 * NS_PER_MS),
+                      on_tick, w, machine, 0);
 }
 
 /* All clients share one network node, so search for the client that uses the connection
@@ -154,15 +157,15 @@ struct crdt_clients *crdt_clients_new(struct world *w)
     if (!w->plan->crdt_clients) return NULL;
 
     struct crdt_clients *all = mem_alloc_zeroed(&w->mem, sizeof *all);
-    all->prng = prng_for(w->seed, PRNG_CLIENTS + 350);
+    all->prng = prng_for_stream(w->seed, PRNG_CLIENTS + 350);
     all->line = buf_new(&w->mem);
     for (uint32_t i = 0; i < w->plan->machines; i++)
-        all->at[i].caller = (struct caller_permissions){.world = w,
+        all->list[i].conn = (struct caller_permissions){.world = w,
                                                         .node = EXPIRY_NODE,
                                                         .in = buf_new(&w->mem),
-                                                        .answered = on_reply,
-                                                        .gone = on_gone,
-                                                        .ctx = &all->at[i]};
+                                                        .on_parsed_reply = on_reply,
+                                                        .on_disconnect = on_disconnect,
+                                                        .ctx = &all->list[i]};
     return all;
 }
 

@@ -11,7 +11,7 @@
 
 #include "sim/checkers/sites.h"
 
-/* Creates the clients. Returns NULL unless the test plan has the flag PLAN_SITES, which
+/* Creates the clients. Returns NULL unless the test plan has the flag PLAN_MULTI, which
  * selects the MODE multi checker. */
 struct multi_clients *multi_clients_new(struct world *w);
 /* Starts the clients, if the plan has them. */

@@ -30,51 +30,51 @@ enum {
     FAULTS_PAUSE_MS = 100, /* Runs with faults are longer, so their clients write less. */
 };
 
-struct writer {
+struct timed_writer {
     /* The write whose way to the other sites is being timed; dot.n is 0 if there is none. */
     struct dot dot;
     uint64_t written_ns;
-    uint64_t faulty_ns; /* When the machine was last seen not working. */
+    uint64_t not_working_ns; /* When the machine was last seen not working. */
     /* For each other machine, when that machine last lacked a failed site's write that this
      * machine had. */
     uint64_t blocked_ns[PLAN_MACHINES_MAX];
 };
 
 struct relay_run {
-    struct writer writers[PLAN_MACHINES_MAX];
-    bool awaits_replicas[WORKLOAD_CLIENTS];
+    struct timed_writer writers[PLAN_MACHINES_MAX];
+    bool sent_wait[WORKLOAD_CLIENTS];
     uint64_t link_bytes_before, value_bytes;
     uint64_t checked_ns;
 };
 
-static uint64_t link_bytes(const struct world *w)
+static uint64_t total_link_bytes(const struct world *w)
 {
     uint64_t bytes = 0;
 
     for (uint32_t from = 0; from < NET_REGIONS_MAX; from++)
         for (uint32_t to = 0; to < NET_REGIONS_MAX; to++)
-            bytes += w->net.links[from][to].bytes;
+            bytes += w->net.links[from][to].carried_bytes;
     return bytes;
 }
 
-static void begin(struct workload_run *run)
+static void init_workload(struct workload_run *run)
 {
     struct relay_run *r = run->state;
 
     check(run->world->plan->regions != NULL);
-    r->link_bytes_before = link_bytes(run->world);
+    r->link_bytes_before = total_link_bytes(run->world);
 }
 
 /* ---- checking ---- */
 
-static void check_copies(struct world *w, const struct relay_run *r)
+static void check_link_traffic(struct world *w, const struct relay_run *r)
 {
     uint64_t other_regions = 0;
 
-    for (int letter = 'b'; letter < 'a' + NET_REGIONS_MAX; letter++)
-        other_regions += strchr(w->plan->regions, letter) != NULL;
+    for (int region = 'b'; region < 'a' + NET_REGIONS_MAX; region++)
+        other_regions += strchr(w->plan->regions, region) != NULL;
     check(other_regions > 0);
-    const uint64_t percent = (link_bytes(w) - r->link_bytes_before) * 100 /
+    const uint64_t percent = (total_link_bytes(w) - r->link_bytes_before) * 100 /
                              (r->value_bytes * other_regions);
     for (uint32_t i = 0; i < w->plan->machines; i++)
         world_log(w, "%s received %" PRIu64 " entries twice", w->machines[i].name,
@@ -86,25 +86,25 @@ static void check_copies(struct world *w, const struct relay_run *r)
 
 /* Returns the replication core of the machine's site, or NULL if the machine is not
  * working. */
-static const struct causal *core_of(const struct machine *m, struct group_id group)
+static const struct causal *find_causal_core(const struct machine *m, struct group_id group)
 {
-    const struct shard *s = world_replica(m, group);
+    const struct shard *s = machine_find_replica(m, group);
 
-    if (s == NULL || s->site == NULL || !s->site->has_started || m->paused > 0 ||
+    if (s == NULL || s->site == NULL || !s->site->has_started || m->n_pause_faults > 0 ||
         m->disk_stalled_until_ns > m->world->time.now_ns)
         return NULL;
     return s->site->causal;
 }
 
-static uint64_t later(uint64_t a, uint64_t b)
+static uint64_t later_time(uint64_t a, uint64_t b)
 {
     return a > b ? a : b;
 }
 
 /* Returns whether machine `to` lacks a write that machine `from` has, and whose writer is not
  * working. Causal delivery then holds back the later writes of `from`. */
-static bool lacks_write_of_failed(const struct world *w, const struct causal *const *cores,
-                                  uint32_t from, uint32_t to)
+static bool misses_write_of_failed_site(const struct world *w, const struct causal *const *cores,
+                                        uint32_t from, uint32_t to)
 {
     const struct version_vector *has = causal_logged_vector(cores[from]);
 
@@ -121,10 +121,10 @@ static bool lacks_write_of_failed(const struct world *w, const struct causal *co
 }
 
 /* Returns true if the timed write of machine `from` has reached all working sites. */
-static bool has_arrived(struct world *w, struct relay_run *r, const struct causal *const *cores,
-                        uint32_t from)
+static bool has_reached_all_sites(struct world *w, struct relay_run *r,
+                                  const struct causal *const *cores, uint32_t from)
 {
-    struct writer *writer = &r->writers[from];
+    struct timed_writer *writer = &r->writers[from];
     const uint64_t limit_ns = w->schedule.n > 0
                                   ? FAULTS_LIMIT_MS * NS_PER_MS + 2 * distance_rtt_ns(w)
                                   : distance_rtt_ns(w) + SLACK_MS * NS_PER_MS;
@@ -134,9 +134,10 @@ static bool has_arrived(struct world *w, struct relay_run *r, const struct causa
         if (cores[i] == NULL ||
             version_vector_includes(causal_logged_vector(cores[i]), writer->dot))
             continue;
-        if (lacks_write_of_failed(w, cores, from, i)) writer->blocked_ns[i] = w->time.now_ns;
-        const uint64_t since_ns = later(later(writer->written_ns, writer->blocked_ns[i]),
-                                        later(writer->faulty_ns, r->writers[i].faulty_ns));
+        if (misses_write_of_failed_site(w, cores, from, i)) writer->blocked_ns[i] = w->time.now_ns;
+        const uint64_t since_ns = later_time(
+            later_time(writer->written_ns, writer->blocked_ns[i]),
+            later_time(writer->not_working_ns, r->writers[i].not_working_ns));
         if (w->time.now_ns > since_ns + limit_ns)
             world_fail(w, "a write of %s has not reached %s after %" PRIu64 " ms (RL2)",
                        w->machines[from].name, w->machines[i].name, limit_ns / NS_PER_MS);
@@ -146,25 +147,25 @@ static bool has_arrived(struct world *w, struct relay_run *r, const struct causa
 }
 
 /* Times one write of each site at a time. Returns true if no write is on its way. */
-static bool check_delays(struct world *w, struct relay_run *r)
+static bool check_replication_delays(struct world *w, struct relay_run *r)
 {
-    const struct group_id group = world_first_group(w);
+    const struct group_id group = world_group_under_test(w);
     const struct causal *cores[PLAN_MACHINES_MAX] = {0};
     bool is_idle = true;
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        cores[i] = core_of(&w->machines[i], group);
-        if (cores[i] == NULL) r->writers[i].faulty_ns = w->time.now_ns;
+        cores[i] = find_causal_core(&w->machines[i], group);
+        if (cores[i] == NULL) r->writers[i].not_working_ns = w->time.now_ns;
     }
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        struct writer *writer = &r->writers[i];
+        struct timed_writer *writer = &r->writers[i];
         if (cores[i] == NULL) continue;
-        if (has_arrived(w, r, cores, i)) {
+        if (has_reached_all_sites(w, r, cores, i)) {
             const uint64_t id = causal_last_own_dot(cores[i]).writer;
             writer->dot = (struct dot){id, version_vector_get(causal_durable_vector(cores[i]), id)};
             writer->written_ns = w->time.now_ns;
         }
-        is_idle = has_arrived(w, r, cores, i) && is_idle;
+        is_idle = has_reached_all_sites(w, r, cores, i) && is_idle;
     }
     return is_idle;
 }
@@ -172,48 +173,49 @@ static bool check_delays(struct world *w, struct relay_run *r)
 /* ---- the clients ---- */
 
 /* Sends a SET whose value is random, so that compression cannot hide a second copy. */
-static void send_write(struct workload_client *m)
+static void send_write(struct workload_client *client)
 {
     char line[VALUE_BYTES + 64];
     const size_t at = (size_t)snprintf(line, sizeof line, "SET own:%" PRIu32 ":%" PRIu64 " ",
-                                       m->number, prng_below(&m->prng, KEYS));
+                                       client->index, prng_below(&client->prng, KEYS));
 
     for (size_t i = 0; i < VALUE_BYTES; i++)
-        line[at + i] = (char)('a' + prng_below(&m->prng, 26));
+        line[at + i] = (char)('a' + prng_below(&client->prng, 26));
     memcpy(line + at + VALUE_BYTES, "\r\n", sizeof "\r\n");
-    caller_ask(&m->caller, line);
-    m->waits = true;
+    sim_conn_send(&client->conn, line);
+    client->is_waiting = true;
 }
 
-static void ask(struct workload_client *m)
+static void send_next_request(struct workload_client *client)
 {
-    struct relay_run *r = m->run->state;
-    struct world *w = m->run->world;
+    struct relay_run *r = client->run->state;
+    struct world *w = client->run->world;
 
     if (w->time.now_ns >= r->checked_ns + 10 * NS_PER_MS) {
         r->checked_ns = w->time.now_ns;
-        m->run->done = check_delays(w, r) && m->run->ends && !workload_waits(m->run);
-        if (m->run->done) check_copies(w, r);
+        client->run->is_done = check_replication_delays(w, r) && client->run->is_finishing &&
+                               !workload_has_pending_requests(client->run);
+        if (client->run->is_done) check_link_traffic(w, r);
     }
-    if (m->run->ends) return;
-    r->awaits_replicas[m->number] = w->schedule.n == 0 && w->faults_began_ns != 0 &&
-                                    prng_chance(&m->prng, 10);
-    if (r->awaits_replicas[m->number])
-        workload_send(m, "WAIT %" PRIu32 " %" PRIu64, w->plan->machines - 1,
+    if (client->run->is_finishing) return;
+    r->sent_wait[client->index] = w->schedule.n == 0 && w->faults_began_ns != 0 &&
+                                  prng_chance(&client->prng, 10);
+    if (r->sent_wait[client->index])
+        workload_send(client, "WAIT %" PRIu32 " %" PRIu64, w->plan->machines - 1,
                       2 * distance_rtt_ns(w) / NS_PER_MS + SLACK_MS);
     else
-        send_write(m);
+        send_write(client);
 }
 
-static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
 {
-    struct relay_run *r = m->run->state;
-    struct world *w = m->run->world;
+    struct relay_run *r = client->run->state;
+    struct world *w = client->run->world;
     int64_t n;
 
-    if (w->schedule.n > 0) m->next_ns += FAULTS_PAUSE_MS * NS_PER_MS;
-    if (!r->awaits_replicas[m->number]) {
-        r->value_bytes += fate != FATE_REFUSED ? VALUE_BYTES : 0;
+    if (w->schedule.n > 0) client->next_ns += FAULTS_PAUSE_MS * NS_PER_MS;
+    if (!r->sent_wait[client->index]) {
+        r->value_bytes += outcome != OUTCOME_FAILED ? VALUE_BYTES : 0;
         return;
     }
     if (!reply_read_int(reply, &n) || n < w->plan->machines - 1)
@@ -224,10 +226,10 @@ static void told(struct workload_client *m, enum fate fate, struct bytes reply)
 
 const struct workload workload_multi_relay = {
     .state_bytes = sizeof(struct relay_run),
-    .begin = begin,
-    .ask = ask,
-    .told = told,
-    .pause_ms = 20,
+    .init = init_workload,
+    .send_request = send_next_request,
+    .on_reply = on_reply,
+    .pause_ms_max = 20,
     .owns_keyspace = true,
-    .stuck = "a write has not reached every site although all faults have ended (RL2)",
+    .timeout_message = "a write has not reached every site although all faults have ended (RL2)",
 };

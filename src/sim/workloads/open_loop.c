@@ -45,35 +45,35 @@ static const uint32_t mixes[] = {
 enum reply_kind { REPLY_OTHER, REPLY_READ, REPLY_INCREMENT };
 
 /* A reply that a client is waiting for. */
-struct expected {
+struct expected_reply {
     enum reply_kind kind;
     uint32_t key;
     /* The highest counter value that the reply may contain. This is the number of
      * increments of the key that the client had sent, up to and including this
      * request. */
-    uint32_t most;
+    uint32_t value_max;
     uint64_t sent_ns;
 };
 
 struct sender {
     uint32_t tags[KEYS]; /* The hash tag of each counter. */
     uint32_t sent[KEYS], acknowledged[KEYS];
-    struct expected queue[OUTSTANDING_MAX];
-    uint32_t first, n;
+    struct expected_reply queue[OUTSTANDING_MAX];
+    uint32_t queue_head, queue_len;
 };
 
 /* ---- sending ---- */
 
-static struct sender *sender_of(const struct workload_client *m)
+static struct sender *sender_of_client(const struct workload_client *client)
 {
-    return (struct sender *)m->run->state + m->number;
+    return (struct sender *)client->run->state + client->index;
 }
 
 /* Chooses the hash tags of each client's keys. In a run without faults, no two clients
  * share a hash slot. In MODE paxos the ownership of a shared slot would move between
  * servers, and the latency limit (rule O1 in the file header) does not allow time for
  * that. In a run with faults, all clients use the same slots. */
-static void choose_tags(struct workload_run *run)
+static void choose_hash_tags(struct workload_run *run)
 {
     const bool shared = run->world->schedule.n > 0;
 
@@ -88,74 +88,80 @@ static void choose_tags(struct workload_run *run)
     }
 }
 
-static void expect(struct workload_client *m, enum reply_kind kind, uint32_t key)
+static void expect_reply(struct workload_client *client, enum reply_kind kind, uint32_t key)
 {
-    struct sender *s = sender_of(m);
+    struct sender *s = sender_of_client(client);
 
     s->sent[key] += kind == REPLY_INCREMENT;
-    s->queue[(s->first + s->n++) % OUTSTANDING_MAX] = (struct expected){kind, key, s->sent[key],
-                                                                        m->run->world->time.now_ns};
+    s->queue[(s->queue_head + s->queue_len++) % OUTSTANDING_MAX] = (struct expected_reply){
+        kind, key, s->sent[key], client->run->world->time.now_ns};
 }
 
-static enum operation draw_operation(struct workload_client *m)
+static enum operation draw_operation(struct workload_client *client)
 {
-    const uint64_t turn = m->run->world->seed + m->number;
-    const uint32_t mix = mixes[turn % (sizeof mixes / sizeof *mixes)];
+    const uint64_t mix_index = client->run->world->seed + client->index;
+    const uint32_t mix = mixes[mix_index % (sizeof mixes / sizeof *mixes)];
 
     for (;;) {
-        const uint64_t op = prng_below(&m->prng, OP_END);
+        const uint64_t op = prng_below(&client->prng, OP_END);
         if (mix & (1u << op)) return (enum operation)op;
     }
 }
 
-static void send_request(struct workload_client *m)
+static void send_request(struct workload_client *client)
 {
     enum { REPLIES_MAX = 3 };
-    const uint32_t id = m->number;
-    const uint32_t key = (uint32_t)prng_below(&m->prng,
-                                              prng_chance(&m->prng, 500) ? HOT_KEYS : KEYS);
-    const uint32_t tag = sender_of(m)->tags[key];
+    const uint32_t id = client->index;
+    const uint32_t key = (uint32_t)prng_below(&client->prng,
+                                              prng_chance(&client->prng, 500) ? HOT_KEYS : KEYS);
+    const uint32_t tag = sender_of_client(client)->tags[key];
 
-    if (m->run->ends) {
-        m->run->done = !workload_waits(m->run);
+    if (client->run->is_finishing) {
+        client->run->is_done = !workload_has_pending_requests(client->run);
         return;
     }
-    if (sender_of(m)->n + REPLIES_MAX > OUTSTANDING_MAX) return;
-    const enum operation op = draw_operation(m);
+    if (sender_of_client(client)->queue_len + REPLIES_MAX > OUTSTANDING_MAX) return;
+    const enum operation op = draw_operation(client);
     switch (op) {
-    case OP_INCR: workload_send(m, "INCR own:{%u}%u", tag, id); break;
-    case OP_GET: workload_send(m, "GET own:{%u}%u", tag, id); break;
+    case OP_INCR: workload_send(client, "INCR own:{%u}%u", tag, id); break;
+    case OP_GET: workload_send(client, "GET own:{%u}%u", tag, id); break;
     case OP_EXEC:
-        workload_send(m, "MULTI\r\nINCR own:{%u}%u\r\nEXEC", tag, id);
-        expect(m, REPLY_OTHER, key);
-        expect(m, REPLY_OTHER, key);
+        workload_send(client, "MULTI\r\nINCR own:{%u}%u\r\nEXEC", tag, id);
+        expect_reply(client, REPLY_OTHER, key);
+        expect_reply(client, REPLY_OTHER, key);
         break;
     case OP_EVAL:
-        workload_send(m, "EVAL \"return redis.call('INCR', KEYS[1])\" 1 own:{%u}%u", tag, id);
+        workload_send(client, "EVAL \"return redis.call('INCR', KEYS[1])\" 1 own:{%u}%u", tag, id);
         break;
-    case OP_NO_CHANGE: workload_send(m, "DEL own:{%u}%uabsent", tag, id); break;
-    case OP_PUBLISH: workload_send(m, "PUBLISH changes %u", key); break;
+    case OP_NO_CHANGE: workload_send(client, "DEL own:{%u}%uabsent", tag, id); break;
+    case OP_PUBLISH: workload_send(client, "PUBLISH changes %u", key); break;
     case OP_END: check(false);
     }
     const bool increments = op == OP_INCR || op == OP_EXEC || op == OP_EVAL;
-    expect(m, increments ? REPLY_INCREMENT : op == OP_GET ? REPLY_READ : REPLY_OTHER, key);
+    expect_reply(client,
+                 increments     ? REPLY_INCREMENT
+                 : op == OP_GET ? REPLY_READ
+                                : REPLY_OTHER,
+                 key);
 }
 
 /* ---- checking ---- */
 
-static void check_latency(struct workload_client *m, const struct expected *e, enum fate fate)
+static void check_latency(struct workload_client *client, const struct expected_reply *e,
+                          enum op_outcome outcome)
 {
-    struct world *w = m->run->world;
+    struct world *w = client->run->world;
     const uint64_t round_trip_us = workload_round_trip_ns(w) / 1000;
     const uint64_t took_us = (w->time.now_ns - e->sent_ns) / 1000;
 
-    if (fate != FATE_DONE)
-        world_fail(w, "a request of open-loop client %u failed without any fault (O1)", m->number);
+    if (outcome != OUTCOME_OK)
+        world_fail(w, "a request of open-loop client %u failed without any fault (O1)",
+                   client->index);
     if (took_us > ROUND_TRIPS_MAX * round_trip_us)
         world_fail(w,
                    "open-loop client %u waited %u ms for a reply, more than %u round "
                    "trips (O1)",
-                   m->number, (unsigned)(took_us / 1000), ROUND_TRIPS_MAX);
+                   client->index, (unsigned)(took_us / 1000), ROUND_TRIPS_MAX);
 }
 
 static void check_no_election(struct workload_run *run, const struct machine *m)
@@ -170,41 +176,42 @@ static void check_no_election(struct workload_run *run, const struct machine *m)
                        m->name, shard_group(shard).v);
 }
 
-static void check_value(struct workload_client *m, const struct expected *e, struct bytes reply)
+static void check_counter_value(struct workload_client *client, const struct expected_reply *e,
+                                struct bytes reply)
 {
-    struct sender *s = sender_of(m);
-    const int64_t value = workload_counter_value(reply);
+    struct sender *s = sender_of_client(client);
+    const int64_t value = workload_parse_counter(reply);
 
     s->acknowledged[e->key] += e->kind == REPLY_INCREMENT;
-    if (value < s->acknowledged[e->key] || value > e->most)
-        world_fail(m->run->world,
+    if (value < s->acknowledged[e->key] || value > e->value_max)
+        world_fail(client->run->world,
                    "open-loop client %u received %d for counter %u, but expected %u to "
                    "%u (O2)",
-                   m->number, (int)value, e->key, s->acknowledged[e->key], e->most);
+                   client->index, (int)value, e->key, s->acknowledged[e->key], e->value_max);
 }
 
-static void receive_reply(struct workload_client *m, enum fate fate, struct bytes reply)
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
 {
-    struct world *w = m->run->world;
-    struct sender *s = sender_of(m);
-    const struct expected e = s->queue[s->first];
+    struct world *w = client->run->world;
+    struct sender *s = sender_of_client(client);
+    const struct expected_reply e = s->queue[s->queue_head];
     const bool disconnected = reply.len == 0;
 
-    s->first = (s->first + 1) % OUTSTANDING_MAX;
-    s->n = disconnected ? 0 : s->n - 1;
-    m->waits = s->n > 0;
-    if (w->schedule.n == 0) check_latency(m, &e, fate);
-    if (fate != FATE_DONE || e.kind == REPLY_OTHER) return;
-    check_value(m, &e, reply);
-    w->report.marks[MARK_overlapped] += m->waits;
+    s->queue_head = (s->queue_head + 1) % OUTSTANDING_MAX;
+    s->queue_len = disconnected ? 0 : s->queue_len - 1;
+    client->is_waiting = s->queue_len > 0;
+    if (w->schedule.n == 0) check_latency(client, &e, outcome);
+    if (outcome != OUTCOME_OK || e.kind == REPLY_OTHER) return;
+    check_counter_value(client, &e, reply);
+    w->report.marks[MARK_overlapped] += client->is_waiting;
 }
 
 const struct workload workload_open_loop = {
     .state_bytes = WORKLOAD_CLIENTS * sizeof(struct sender),
-    .begin = choose_tags,
-    .ask = send_request,
-    .told = receive_reply,
-    .inspect = check_no_election,
-    .open_loop = true,
-    .stuck = "an open-loop client receives no reply after the faults have ended",
+    .init = choose_hash_tags,
+    .send_request = send_request,
+    .on_reply = on_reply,
+    .after_iteration = check_no_election,
+    .is_open_loop = true,
+    .timeout_message = "an open-loop client receives no reply after the faults have ended",
 };

@@ -19,7 +19,7 @@
  * NULL if the test plan does not use them. */
 struct outage_probes *outage_probes_new(struct world *w);
 /* Handles a network event on the connection of one probing client. */
-void outage_probes_stream(struct world *w, struct net_stream *s, enum input_kind kind);
+void outage_probes_on_net_event(struct world *w, struct net_stream *s, enum input_kind kind);
 /* Starts the probing clients, if the test plan has them. */
 void outage_probes_begin(struct world *w);
 /* Stops sending requests and checking replies. */

@@ -6,50 +6,51 @@
  *   PS1  A sweep discards no write, so no client receives TRYAGAIN. */
 #include "sim/workloads/workload.h"
 
-enum { PIPELINE_WRITES = 4, CHANGE_MS = 400 };
+enum { PIPELINE_WRITES = 4, CHANGE_INTERVAL_MS = 400 };
 
 struct sweep_clients {
-    uint32_t replies_due[WORKLOAD_CLIENTS];
+    uint32_t replies_left[WORKLOAD_CLIENTS];
     uint32_t n_changes;
 };
 
-static void send_request(struct workload_client *m)
+static void send_request(struct workload_client *client)
 {
-    struct sweep_clients *all = m->run->state;
+    struct sweep_clients *all = client->run->state;
 
-    if (m->number == 0) {
-        if (!m->run->world->calm)
-            workload_send(m, "KEYSPACE ALTER own REPLICAS %d", all->n_changes++ % 2 == 0 ? 5 : 3);
+    if (client->index == 0) {
+        if (!client->run->world->is_quiet_period)
+            workload_send(client, "KEYSPACE ALTER own REPLICAS %d",
+                          all->n_changes++ % 2 == 0 ? 5 : 3);
         return;
     }
-    struct buf text = buf_new(&m->run->world->mem);
+    struct buf text = buf_new(&client->run->world->mem);
     for (uint32_t i = 0; i < PIPELINE_WRITES; i++)
-        buf_putf(&text, "%sSET own:{%u}%u x", i > 0 ? "\r\n" : "", m->number, i);
-    all->replies_due[m->number] = PIPELINE_WRITES;
-    workload_send(m, "%.*s", (int)text.len, (const char *)text.at);
+        buf_putf(&text, "%sSET own:{%u}%u x", i > 0 ? "\r\n" : "", client->index, i);
+    all->replies_left[client->index] = PIPELINE_WRITES;
+    workload_send(client, "%.*s", (int)text.len, (const char *)text.at);
     buf_free(&text);
 }
 
-static void check_reply(struct workload_client *m, enum fate fate, struct bytes reply)
+static void check_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
 {
-    struct sweep_clients *all = m->run->state;
+    struct sweep_clients *all = client->run->state;
 
-    if (m->number == 0) {
-        m->next_ns = m->run->world->time.now_ns + CHANGE_MS * NS_PER_MS;
+    if (client->index == 0) {
+        client->next_ns = client->run->world->time.now_ns + CHANGE_INTERVAL_MS * NS_PER_MS;
         return;
     }
-    if (reply_begins(reply, "-TRYAGAIN"))
-        world_fail(m->run->world, "client %u received %.*s (PS1)", m->number, (int)reply.len - 2,
-                   (const char *)reply.at);
-    m->waits = --all->replies_due[m->number] > 0 && reply.len > 0;
-    m->run->done |= m->run->ends && fate == FATE_DONE;
+    if (reply_starts_with(reply, "-TRYAGAIN"))
+        world_fail(client->run->world, "client %u received %.*s (PS1)", client->index,
+                   (int)reply.len - 2, (const char *)reply.at);
+    client->is_waiting = --all->replies_left[client->index] > 0 && reply.len > 0;
+    client->run->is_done |= client->run->is_finishing && outcome == OUTCOME_OK;
 }
 
 const struct workload workload_paxos_sweeps = {
     .state_bytes = sizeof(struct sweep_clients),
-    .ask = send_request,
-    .told = check_reply,
-    .pause_ms = 20,
+    .send_request = send_request,
+    .on_reply = check_reply,
+    .pause_ms_max = 20,
     .owns_keyspace = true,
-    .stuck = "no write succeeds although all faults have ended",
+    .timeout_message = "no write succeeds although all faults have ended",
 };

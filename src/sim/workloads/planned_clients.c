@@ -27,36 +27,36 @@ enum {
     PIPELINE_MAX = 4,
     REPLIES_MAX = 3 * PIPELINE_MAX,
     /* The time within which an event must arrive after its write was acknowledged. */
-    EVENT_MS = 3000,
+    EVENT_LIMIT_MS = 3000,
     /* After a server has left or returned, clients send quickly for this long. */
-    EAGER_MS = 1000,
+    BURST_MS = 1000,
 };
 
 static const char *const keyspaces[] = {"raft", "primary", "multi", "paxos"};
 
 /* A write or PUBLISH. Its number is the end of the key's name, or the message. */
-struct write {
+struct tracked_write {
     uint64_t sent_ns, acknowledged_ns;
     uint32_t machine;
-    uint32_t received; /* A bit for each machine whose subscriber has the event. */
+    uint32_t received_mask; /* A bit for each machine whose subscriber has the event. */
 };
 
 struct expected_reply {
-    const char *start; /* The reply must begin with this text. */
-    uint32_t write;    /* The number of the write that the reply acknowledges, or 0. */
+    const char *prefix; /* The reply must begin with this text. */
+    uint32_t write;     /* The number of the write that the reply acknowledges, or 0. */
 };
 
 struct planned_client {
     struct planned_clients *all;
     uint32_t machine;
     enum role role;
-    struct caller_permissions caller;
+    struct caller_permissions conn;
     struct prng prng;
     struct expected_reply expected[REPLIES_MAX];
     uint32_t n_expected, n_replies;
     int64_t token;          /* The fencing token of the lock that the client holds, or 0. */
     uint64_t subscribed_ns; /* When the subscriptions were confirmed, or 0. */
-    bool has_asked;         /* The client has sent something on this connection. */
+    bool has_sent;          /* The client has sent something on this connection. */
     /* The departing server has failed a request, so the later replies are unpredictable. */
     bool has_failed;
 };
@@ -65,40 +65,41 @@ struct planned_clients {
     struct world *world;
     struct planned_client clients[MACHINES_MAX][ROLE_END];
     bool is_leaving[MACHINES_MAX];
-    struct buf writes; /* An array of struct write, whose first element is unused. */
+    struct buf writes; /* An array of struct tracked_write, whose first element is unused. */
     struct buf text;   /* The commands that are being assembled. */
-    uint64_t eager_until_ns;
+    uint64_t burst_until_ns;
     bool is_finishing; /* The clients send no more requests. */
     uint64_t replied_ns;
 };
 
 static uint32_t count_writes(const struct planned_clients *all)
 {
-    return (uint32_t)(all->writes.len / sizeof(struct write));
+    return (uint32_t)(all->writes.len / sizeof(struct tracked_write));
 }
 
-static struct write *write_at(const struct planned_clients *all, uint32_t number)
+static struct tracked_write *write_at(const struct planned_clients *all, uint32_t number)
 {
     check(number < count_writes(all));
-    return (struct write *)(void *)all->writes.at + number;
+    return (struct tracked_write *)(void *)all->writes.at + number;
 }
 
 /* ---- requests ---- */
 
-static void expect(struct planned_client *c, const char *start)
+static void expect_reply(struct planned_client *c, const char *prefix)
 {
     check(c->n_expected < REPLIES_MAX);
-    c->expected[c->n_expected++] = (struct expected_reply){.start = start};
+    c->expected[c->n_expected++] = (struct expected_reply){.prefix = prefix};
 }
 
 /* Expects the reply to a new write, and returns the write's number. */
-static uint32_t expect_write(struct planned_client *c, const char *start)
+static uint32_t expect_write(struct planned_client *c, const char *prefix)
 {
-    const struct write write = {.sent_ns = c->all->world->time.now_ns, .machine = c->machine};
+    const struct tracked_write write = {.sent_ns = c->all->world->time.now_ns,
+                                        .machine = c->machine};
     const uint32_t number = count_writes(c->all);
 
     buf_put(&c->all->writes, &write, sizeof write);
-    expect(c, start);
+    expect_reply(c, prefix);
     c->expected[c->n_expected - 1].write = number;
     return number;
 }
@@ -113,11 +114,11 @@ static void put_pipeline(struct planned_client *c, struct buf *out)
         buf_putf(out, "SET %s:{%u}#%u x\r\n", keyspace, c->machine, number);
         if (prng_chance(&c->prng, 500)) continue;
         buf_putf(out, "GET %s:{%u}#%u\r\n", keyspace, c->machine, number);
-        expect(c, "$1\r\nx");
+        expect_reply(c, "$1\r\nx");
     }
 }
 
-static void put_other(struct planned_client *c, struct buf *out)
+static void put_other_command(struct planned_client *c, struct buf *out)
 {
     const char *keyspace = keyspaces[prng_below(&c->prng, ROLE_TRANSACTIONS)];
 
@@ -127,17 +128,17 @@ static void put_other(struct planned_client *c, struct buf *out)
     case 1:
         buf_putf(out, "SET %s:{w%u}#%u x\r\nWAIT 1 0\r\n", keyspace, c->machine,
                  expect_write(c, "+OK"));
-        expect(c, ":");
+        expect_reply(c, ":");
         break;
     case 2:
         buf_putf(out, "EVAL \"return redis.call('SET', KEYS[1], 1)\" 1 raft:#%u\r\n",
                  expect_write(c, "+OK"));
         break;
-    default: buf_putf(out, "DBSIZE\r\n"); expect(c, ":");
+    default: buf_putf(out, "DBSIZE\r\n"); expect_reply(c, ":");
     }
 }
 
-static void put_request(struct planned_client *c, struct buf *out)
+static void put_role_request(struct planned_client *c, struct buf *out)
 {
     /* MODE multi has no blocking commands. */
     const char *queue = keyspaces[c->machine == ROLE_MULTI ? 0 : c->machine % ROLE_TRANSACTIONS];
@@ -155,24 +156,24 @@ static void put_request(struct planned_client *c, struct buf *out)
             buf_putf(out, "LOCK RELEASE raft:lock %" PRId64 "\r\n", c->token);
         else
             buf_putf(out, "LOCK ACQUIRE raft:lock 2000 WAIT 100000\r\n");
-        expect(c, ":");
+        expect_reply(c, ":");
         break;
     case ROLE_PUSH:
         buf_putf(out, "RPUSH %s:{q%u} x\r\n", queue, c->machine);
-        expect(c, ":");
+        expect_reply(c, ":");
         break;
     case ROLE_POP:
         buf_putf(out, "BLPOP %s:{q%u} 1\r\n", queue, c->machine);
-        expect(c, "*");
+        expect_reply(c, "*");
         break;
-    case ROLE_OTHER: put_other(c, out); break;
+    case ROLE_OTHER: put_other_command(c, out); break;
     case ROLE_SUBSCRIBER:
-        if (c->has_asked) break;
+        if (c->has_sent) break;
         buf_putf(out, "CONFIG SET notify-keyspace-events E$\r\n"
                       "SUBSCRIBE plan __keyevent@0__:set\r\n");
-        expect(c, "+OK");
-        expect(c, "*3\r\n$9\r\nsubscribe");
-        expect(c, "*3\r\n$9\r\nsubscribe");
+        expect_reply(c, "+OK");
+        expect_reply(c, "*3\r\n$9\r\nsubscribe");
+        expect_reply(c, "*3\r\n$9\r\nsubscribe");
         break;
     case ROLE_END: check(false);
     }
@@ -183,13 +184,13 @@ static void send_request(struct planned_client *c)
     struct buf *text = &c->all->text;
 
     text->len = c->n_expected = c->n_replies = 0;
-    put_request(c, text);
+    put_role_request(c, text);
     if (text->len == 0) return;
     buf_put_u8(text, 0);
     world_log(c->all->world, "     planned client %d sends to s%u: %s", (int)c->role,
               c->machine + 1, (const char *)text->at);
-    c->has_asked = true;
-    caller_ask(&c->caller, (const char *)text->at);
+    c->has_sent = true;
+    sim_conn_send(&c->conn, (const char *)text->at);
 }
 
 static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
@@ -199,22 +200,24 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     struct world *w = all->world;
     const struct process *p = w->machines[c->machine].process;
     /* A MODE paxos write should be pending whenever the shard's members change. */
-    const bool is_eager = w->time.now_ns < all->eager_until_ns || c->role == ROLE_PAXOS;
+    const bool is_bursting = w->time.now_ns < all->burst_until_ns || c->role == ROLE_PAXOS;
 
     (void)unused;
     (void)unused_too;
     if (all->is_finishing) return;
-    c->caller.target = c->machine;
-    if (p != NULL && p->ready && caller_tick(&c->caller, false) && c->n_replies == c->n_expected)
+    c->conn.target = c->machine;
+    if (p != NULL && p->is_ready && sim_conn_ensure_connected(&c->conn, false) &&
+        c->n_replies == c->n_expected)
         send_request(c);
-    timeline_at(&w->time, w->time.now_ns + prng_range(&c->prng, 1, is_eager ? 60 : 400) * NS_PER_MS,
-                on_tick, c, 0, 0);
+    timeline_schedule(&w->time,
+                      w->time.now_ns + prng_range(&c->prng, 1, is_bursting ? 60 : 400) * NS_PER_MS,
+                      on_tick, c, 0, 0);
 }
 
 /* ---- replies ---- */
 
 /* Records a message that a subscriber has received. Keys of other workloads have no '#'. */
-static void take_message(struct planned_client *c, struct bytes reply)
+static void record_message(struct planned_client *c, struct bytes reply)
 {
     const uint8_t *mark = memchr(reply.at, '#', reply.len);
     int64_t number;
@@ -222,7 +225,7 @@ static void take_message(struct planned_client *c, struct bytes reply)
     if (mark == NULL) return;
     const struct bytes digits = {mark + 1, (size_t)(reply.at + reply.len - mark) - 3};
     check(parse_i64(digits, &number));
-    write_at(c->all, (uint32_t)number)->received |= 1u << c->machine;
+    write_at(c->all, (uint32_t)number)->received_mask |= 1u << c->machine;
     c->all->world->report.marks[MARK_heard]++;
 }
 
@@ -231,14 +234,14 @@ static void on_reply(void *ctx, struct bytes reply)
     struct planned_client *c = ctx;
     struct world *w = c->all->world;
 
-    if (reply_begins(reply, "*3\r\n$7\r\nmessage")) {
-        take_message(c, reply);
+    if (reply_starts_with(reply, "*3\r\n$7\r\nmessage")) {
+        record_message(c, reply);
         return;
     }
     check(c->n_replies < c->n_expected);
     const struct expected_reply *expected = &c->expected[c->n_replies++];
     c->all->replied_ns = w->time.now_ns;
-    if (!reply_begins(reply, expected->start)) {
+    if (!reply_starts_with(reply, expected->prefix)) {
         c->has_failed |= reply.at[0] == '-';
         if (c->all->is_leaving[c->machine] && c->has_failed) return;
         world_fail(w, "planned client %d of s%u received %.*s (%s)", (int)c->role, c->machine + 1,
@@ -252,32 +255,32 @@ static void on_reply(void *ctx, struct bytes reply)
     }
     if (c->role != ROLE_LOCK) return;
     w->report.marks[MARK_locked] += c->token == 0;
-    c->token = c->token == 0 ? workload_counter_value(reply) : 0;
+    c->token = c->token == 0 ? workload_parse_counter(reply) : 0;
 }
 
-static void on_gone(void *ctx)
+static void on_disconnect(void *ctx)
 {
     struct planned_client *c = ctx;
 
-    if (c->has_asked && !c->all->is_leaving[c->machine])
+    if (c->has_sent && !c->all->is_leaving[c->machine])
         world_fail(c->all->world, "planned client %d of s%u lost its connection (PL1)",
                    (int)c->role, c->machine + 1);
     c->has_failed = c->all->is_leaving[c->machine];
     c->n_replies = c->n_expected;
-    c->has_asked = false;
+    c->has_sent = false;
 }
 
 /* Checks PL3 for the subscriber of a machine, whose subscription ends now. */
-static void check_events(struct planned_clients *all, uint32_t machine)
+static void check_no_missed_events(struct planned_clients *all, uint32_t machine)
 {
     struct planned_client *c = &all->clients[machine][ROLE_SUBSCRIBER];
     struct world *w = all->world;
 
     for (uint32_t i = 1; c->subscribed_ns != 0 && i < count_writes(all); i++) {
-        const struct write *write = write_at(all, i);
+        const struct tracked_write *write = write_at(all, i);
         if (write->sent_ns > c->subscribed_ns && write->acknowledged_ns != 0 &&
-            write->acknowledged_ns + EVENT_MS * NS_PER_MS < w->time.now_ns &&
-            (write->received & 1u << machine) == 0)
+            write->acknowledged_ns + EVENT_LIMIT_MS * NS_PER_MS < w->time.now_ns &&
+            (write->received_mask & 1u << machine) == 0)
             world_fail(w,
                        "the subscriber of s%u missed write #%u, which s%u acknowledged at "
                        "%.3f s (PL3)",
@@ -296,37 +299,37 @@ struct planned_clients *planned_clients_new(struct world *w)
     all->world = w;
     all->writes = buf_new(&w->mem);
     all->text = buf_new(&w->mem);
-    buf_put(&all->writes, &(struct write){0}, sizeof(struct write));
+    buf_put(&all->writes, &(struct tracked_write){0}, sizeof(struct tracked_write));
     for (uint32_t i = 0; i < w->plan->machines * ROLE_END; i++) {
         struct planned_client *c = &all->clients[i / ROLE_END][i % ROLE_END];
         *c = (struct planned_client){.all = all,
                                      .machine = i / ROLE_END,
                                      .role = i % ROLE_END,
-                                     .prng = prng_for(w->seed, PRNG_CLIENTS + 2000 + i)};
-        caller_attach(&c->caller, w);
-        c->caller.replied = on_reply;
-        c->caller.gone = on_gone;
-        c->caller.ctx = c;
+                                     .prng = prng_for_stream(w->seed, PRNG_CLIENTS + 2000 + i)};
+        sim_conn_init(&c->conn, w);
+        c->conn.on_raw_reply = on_reply;
+        c->conn.on_disconnect = on_disconnect;
+        c->conn.ctx = c;
         on_tick(c, 0, 0);
     }
     return all;
 }
 
-void planned_clients_leave(struct planned_clients *all, uint32_t machine)
+void planned_clients_on_server_leave(struct planned_clients *all, uint32_t machine)
 {
-    check_events(all, machine);
+    check_no_missed_events(all, machine);
     all->is_leaving[machine] = true;
-    all->eager_until_ns = all->world->time.now_ns + EAGER_MS * NS_PER_MS;
+    all->burst_until_ns = all->world->time.now_ns + BURST_MS * NS_PER_MS;
 }
 
-void planned_clients_return(struct planned_clients *all, uint32_t machine)
+void planned_clients_on_server_return(struct planned_clients *all, uint32_t machine)
 {
     for (uint32_t role = 0; role < ROLE_END; role++)
-        caller_give_up(&all->clients[machine][role].caller);
+        sim_conn_disconnect(&all->clients[machine][role].conn);
     for (uint32_t role = 0; role < ROLE_END; role++)
         all->clients[machine][role].has_failed = false;
     all->is_leaving[machine] = false;
-    all->eager_until_ns = all->world->time.now_ns + EAGER_MS * NS_PER_MS;
+    all->burst_until_ns = all->world->time.now_ns + BURST_MS * NS_PER_MS;
 }
 
 bool planned_clients_finish(struct planned_clients *all)
@@ -338,8 +341,8 @@ bool planned_clients_finish(struct planned_clients *all)
         const struct planned_client *c = &all->clients[i / ROLE_END][i % ROLE_END];
         if (c->n_replies < c->n_expected) return false;
     }
-    if (w->time.now_ns <= all->replied_ns + EVENT_MS * NS_PER_MS) return false;
+    if (w->time.now_ns <= all->replied_ns + EVENT_LIMIT_MS * NS_PER_MS) return false;
     for (uint32_t i = 0; i < w->plan->machines; i++)
-        check_events(all, i);
+        check_no_missed_events(all, i);
     return true;
 }

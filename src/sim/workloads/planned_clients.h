@@ -17,8 +17,8 @@ struct planned_clients;
 /* Starts the clients. The keyspaces raft, second, primary, multi and paxos must exist. */
 struct planned_clients *planned_clients_new(struct world *w);
 /* Excuses the clients of a machine whose server is about to stop or to be removed. */
-void planned_clients_leave(struct planned_clients *all, uint32_t machine);
+void planned_clients_on_server_leave(struct planned_clients *all, uint32_t machine);
 /* Ends that excuse, because the machine's server has started again. */
-void planned_clients_return(struct planned_clients *all, uint32_t machine);
+void planned_clients_on_server_return(struct planned_clients *all, uint32_t machine);
 /* Stops new requests. Returns true once all replies have arrived and PL3 has been checked. */
 bool planned_clients_finish(struct planned_clients *all);

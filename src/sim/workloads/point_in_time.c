@@ -24,22 +24,22 @@ enum {
     COUNTERS = 2 * TAGS,
     WRITES_MAX = 20000,
     WRITES_BEFORE_BACKUP = 40,
-    TIMES = 300,
+    N_RESTORE_TIMES = 300,
     TEXT_MAX = 1024,
 };
 
-struct write {
+struct marked_write {
     uint8_t tags;     /* A bit for each hash tag that the write uses. */
     uint8_t archived; /* The same for the markers that the archiver has read. */
     uint8_t restored; /* The same for the markers in the state that is being checked. */
     int64_t started_ms, acknowledged_ms; /* The latter is 0 without an acknowledgement. */
 };
 
-struct point_in_time {
+struct point_in_time_state {
     struct archiver archiver;
-    struct write writes[WRITES_MAX];
+    struct marked_write writes[WRITES_MAX];
     uint32_t n_writes;
-    struct write *pending[WORKLOAD_CLIENTS];
+    struct marked_write *pending[WORKLOAD_CLIENTS];
     uint32_t replies_left[WORKLOAD_CLIENTS];
     int64_t clocks_ms[PLAN_MACHINES_MAX], latest_ms, ended_ms;
     int64_t counters[COUNTERS]; /* In the state that is being checked. */
@@ -59,11 +59,12 @@ static size_t count_records(const struct archiver *a)
 
 /* Applies a record's effects on the keys own:{TAG}wNUMBER and own:{TAG}cNUMBER. A snapshot
  * that starts again only repeats keys, because no key is ever deleted. */
-static void apply(struct point_in_time *p, const struct archiver_record *r, bool is_checked)
+static void apply_archived_record(struct point_in_time_state *p, const struct archiver_record *r,
+                                  bool is_checked)
 {
     const size_t tag_at = strlen("own:{"), kind_at = tag_at + 2;
     struct cursor in = cursor_of(
-        (struct bytes){p->archiver.effects.at + r->effects_at, r->effects_len});
+        (struct bytes){p->archiver.effects.at + r->effects_offset, r->effects_len});
     struct effect e;
     int64_t n, value;
 
@@ -87,12 +88,12 @@ static void apply(struct point_in_time *p, const struct archiver_record *r, bool
 }
 
 /* Reports the records to the cut, and returns their number up to the horizon for its time. */
-static size_t find_cut(const struct archiver *a, struct restore_cut *cut)
+static size_t feed_records_to_cut(const struct archiver *a, struct restore_cut *cut)
 {
     for (size_t i = 0;; i++) {
         const struct archiver_record *r = record_at(a, i);
         if (r->kind == ARCHIVED_ENTRY) restore_cut_add_entry(cut, &r->entry);
-        if (r->kind == ARCHIVED_SOURCE)
+        if (r->kind == ARCHIVED_SUCCESSOR)
             restore_cut_add_successor(cut, r->entry.shard, (uint32_t)r->number);
         if (r->kind == ARCHIVED_LIMIT) restore_cut_set_shard_limit(cut, r->entry.shard, r->number);
         if (r->kind != ARCHIVED_HORIZON) continue;
@@ -101,7 +102,8 @@ static size_t find_cut(const struct archiver *a, struct restore_cut *cut)
     }
 }
 
-static void check_write(struct world *w, const struct write *x, uint32_t n, int64_t time_ms)
+static void check_restored_write(struct world *w, const struct marked_write *x, uint32_t n,
+                                 int64_t time_ms)
 {
     /* A failover under ACK async may lose some parts of a transaction. */
     const uint8_t all = (w->plan->traits & PLAN_LOSSY) != 0 ? x->archived : x->tags;
@@ -116,14 +118,14 @@ static void check_write(struct world *w, const struct write *x, uint32_t n, int6
         world_fail(w, "in the state for time %" PRId64 ", write %u %s", time_ms, n, error);
 }
 
-static void check_time(struct point_in_time *p, int64_t time_ms)
+static void check_restore_to_time(struct point_in_time_state *p, int64_t time_ms)
 {
     struct world *w = p->archiver.world;
     struct restore_cut cut = restore_cut_new(&w->mem, time_ms);
 
     cut.mutants = (struct cut_mutants){w->mutant == MUTANT_restore_by_resolve_time,
                                        w->mutant == MUTANT_restore_keeps_dependents};
-    const size_t n = find_cut(&p->archiver, &cut);
+    const size_t n = feed_records_to_cut(&p->archiver, &cut);
     restore_cut_finish(&cut);
     memset(p->counters, 0, sizeof p->counters);
     for (uint32_t i = 0; i < p->n_writes; i++)
@@ -132,41 +134,41 @@ static void check_time(struct point_in_time *p, int64_t time_ms)
         const struct archiver_record *r = record_at(&p->archiver, i);
         if (r->kind == ARCHIVED_SNAPSHOT ||
             (r->kind == ARCHIVED_ENTRY && restore_cut_includes(&cut, &r->entry)))
-            apply(p, r, true);
+            apply_archived_record(p, r, true);
     }
     restore_cut_free(&cut);
     for (uint32_t i = 0; i < p->n_writes; i++)
-        check_write(w, &p->writes[i], i, time_ms);
+        check_restored_write(w, &p->writes[i], i, time_ms);
     w->report.marks[MARK_restores]++;
 }
 
 /* Checks both ends of the span, and the times of random records. */
-static void check_all(struct point_in_time *p)
+static void check_all_restores(struct point_in_time_state *p)
 {
     struct archiver *a = &p->archiver;
     const int64_t from_ms = a->horizon.from_ms, to_ms = a->horizon.to_ms;
 
     if (to_ms == 0) return;
     for (size_t i = 0; i < count_records(a); i++)
-        apply(p, record_at(a, i), false);
+        apply_archived_record(p, record_at(a, i), false);
     for (uint32_t i = 0; i < p->n_writes; i++)
         p->writes[i].archived = p->writes[i].restored;
-    check_time(p, from_ms);
-    check_time(p, to_ms);
-    for (uint32_t i = 0; i < TIMES; i++) {
+    check_restore_to_time(p, from_ms);
+    check_restore_to_time(p, to_ms);
+    for (uint32_t i = 0; i < N_RESTORE_TIMES; i++) {
         const struct cut_entry *e = &record_at(a, prng_below(&a->prng, count_records(a)))->entry;
         const bool is_prepare = e->prepared_ms != 0 && prng_chance(&a->prng, 500);
         const int64_t time_ms = (is_prepare ? e->prepared_ms : e->time_ms) +
                                 (int64_t)prng_below(&a->prng, 2);
-        if (time_ms >= from_ms && time_ms <= to_ms) check_time(p, time_ms);
+        if (time_ms >= from_ms && time_ms <= to_ms) check_restore_to_time(p, time_ms);
     }
 }
 
 /* ---- the clients ---- */
 
-static void inspect(struct workload_run *run, const struct machine *m)
+static void track_server_clock(struct workload_run *run, const struct machine *m)
 {
-    struct point_in_time *p = run->state;
+    struct point_in_time_state *p = run->state;
     const int64_t now_ms = m->process->server->wall.ms;
 
     p->clocks_ms[m - run->world->machines] = now_ms;
@@ -176,11 +178,11 @@ static void inspect(struct workload_run *run, const struct machine *m)
             p->pending[i]->started_ms = now_ms;
 }
 
-static void send_write(struct workload_client *m, struct point_in_time *p)
+static void send_marked_write(struct workload_client *client, struct point_in_time_state *p)
 {
-    const struct world *w = m->run->world;
+    const struct world *w = client->run->world;
     const uint32_t n = p->n_writes++;
-    struct write *x = p->pending[m->number] = &p->writes[n];
+    struct marked_write *x = p->pending[client->index] = &p->writes[n];
     char text[TEXT_MAX];
     int len = 0;
 
@@ -188,57 +190,59 @@ static void send_write(struct workload_client *m, struct point_in_time *p)
     for (uint32_t i = 0; i < w->plan->machines; i++)
         if (w->machines[i].process != NULL && p->clocks_ms[i] < x->started_ms)
             x->started_ms = p->clocks_ms[i];
-    p->replies_left[m->number] = 2;
-    for (uint64_t i = prng_chance(&m->prng, 500) ? 1 : prng_range(&m->prng, 2, 4); i > 0; i--) {
-        const int tag = (int)prng_below(&m->prng, TAGS);
+    p->replies_left[client->index] = 2;
+    for (uint64_t i = prng_chance(&client->prng, 500) ? 1 : prng_range(&client->prng, 2, 4); i > 0;
+         i--) {
+        const int tag = (int)prng_below(&client->prng, TAGS);
         if (x->tags & 1u << tag) continue;
         x->tags |= (uint8_t)(1u << tag);
         len += snprintf(text + len, sizeof text - (size_t)len,
                         "SET own:{%c}w%u 1\r\nINCR own:{%c}c%d\r\n", 'a' + tag, n, 'a' + tag,
-                        (int)prng_below(&m->prng, 2));
-        p->replies_left[m->number] += 2;
+                        (int)prng_below(&client->prng, 2));
+        p->replies_left[client->index] += 2;
     }
-    workload_send(m, "MULTI\r\n%sEXEC", text);
+    workload_send(client, "MULTI\r\n%sEXEC", text);
 }
 
-static void ask(struct workload_client *m)
+static void send_next_request(struct workload_client *client)
 {
-    struct point_in_time *p = m->run->state;
+    struct point_in_time_state *p = client->run->state;
     struct archiver *a = &p->archiver;
 
-    if (m->number == 0 && a->world == NULL && p->n_writes >= WRITES_BEFORE_BACKUP) {
-        workload_send(m, "KEYSPACE FEED own");
-    } else if (!m->run->ends || a->world == NULL) {
-        if (m->run->world->faults_began_ns != 0 && p->n_writes < WRITES_MAX) send_write(m, p);
-    } else if (!workload_waits(m->run)) {
+    if (client->index == 0 && a->world == NULL && p->n_writes >= WRITES_BEFORE_BACKUP) {
+        workload_send(client, "KEYSPACE FEED own");
+    } else if (!client->run->is_finishing || a->world == NULL) {
+        if (client->run->world->faults_began_ns != 0 && p->n_writes < WRITES_MAX)
+            send_marked_write(client, p);
+    } else if (!workload_has_pending_requests(client->run)) {
         if (p->ended_ms == 0) p->ended_ms = p->latest_ms;
         if (!a->has_stopped && a->horizon.to_ms <= p->ended_ms) return;
-        a->has_stopped = m->run->done = true;
-        check_all(p);
+        a->has_stopped = client->run->is_done = true;
+        check_all_restores(p);
     }
 }
 
-static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
 {
-    struct point_in_time *p = m->run->state;
-    struct write *x = p->pending[m->number];
+    struct point_in_time_state *p = client->run->state;
+    struct marked_write *x = p->pending[client->index];
 
     if (x == NULL) {
-        if (fate == FATE_DONE) archiver_begin(&p->archiver, m->run->world, reply);
+        if (outcome == OUTCOME_OK) archiver_begin(&p->archiver, client->run->world, reply);
         return;
     }
-    m->waits = reply.len > 0 && --p->replies_left[m->number] > 0;
-    if (m->waits) return;
-    if (fate == FATE_DONE) x->acknowledged_ms = p->latest_ms;
-    p->pending[m->number] = NULL;
+    client->is_waiting = reply.len > 0 && --p->replies_left[client->index] > 0;
+    if (client->is_waiting) return;
+    if (outcome == OUTCOME_OK) x->acknowledged_ms = p->latest_ms;
+    p->pending[client->index] = NULL;
 }
 
 const struct workload workload_point_in_time = {
-    .state_bytes = sizeof(struct point_in_time),
-    .ask = ask,
-    .told = told,
-    .inspect = inspect,
-    .pause_ms = 40,
+    .state_bytes = sizeof(struct point_in_time_state),
+    .send_request = send_next_request,
+    .on_reply = on_reply,
+    .after_iteration = track_server_clock,
+    .pause_ms_max = 40,
     .owns_keyspace = true,
-    .stuck = "the continuous backup does not reach the last write",
+    .timeout_message = "the continuous backup does not reach the last write",
 };

@@ -13,7 +13,7 @@
 enum { PUBLISHERS = 3, PAIRS_MAX = 3, WRITES_MAX = 8000 };
 
 /* One pair of SET and PUBLISH. */
-struct pair {
+struct set_publish_pair {
     uint32_t publisher, connection;
     bool acknowledged; /* The SET has succeeded. */
     /* A subscriber received this PUBLISH message, and then did not find the key that the
@@ -26,60 +26,62 @@ struct publisher {
     uint32_t pair;
     /* Number of outstanding replies. SET and PUBLISH alternate, so an even number means
      * that the next reply is that of a SET. */
-    uint32_t replies_due;
+    uint32_t replies_left;
 };
 
 struct subscriber {
-    uint32_t subscribed_on; /* The connection on which SUBSCRIBE was sent. */
+    uint32_t subscribed_on_conn; /* The connection on which SUBSCRIBE was sent. */
     /* Number of the SET and PUBLISH pair whose key the subscriber is reading, or 0. */
-    uint32_t reading;
+    uint32_t pair_being_read;
     /* For each publisher, the number in the last message that this subscriber received,
      * or 0. */
-    uint32_t last[PUBLISHERS];
+    uint32_t last_message[PUBLISHERS];
 };
 
-struct publish_order {
+struct publish_order_state {
     /* Every SET and PUBLISH pair sent so far, indexed by the pair's number, starting at
      * 1. */
-    struct pair pairs[WRITES_MAX + 1];
+    struct set_publish_pair pairs[WRITES_MAX + 1];
     uint32_t n_pairs;
     struct publisher publishers[PUBLISHERS];
     struct subscriber subscribers[WORKLOAD_CLIENTS - PUBLISHERS];
-    bool created;
+    bool is_keyspace_created;
 };
 
-static void publish(struct workload_client *m, struct publish_order *all)
+static void send_set_publish_pairs(struct workload_client *client, struct publish_order_state *all)
 {
-    const uint32_t n = (uint32_t)prng_range(&m->prng, 1, PAIRS_MAX);
-    struct buf text = buf_new(&m->run->world->mem);
+    const uint32_t n = (uint32_t)prng_range(&client->prng, 1, PAIRS_MAX);
+    struct buf text = buf_new(&client->run->world->mem);
 
     check(all->n_pairs + n <= WRITES_MAX);
-    all->publishers[m->number] = (struct publisher){all->n_pairs + 1, 2 * n};
+    all->publishers[client->index] = (struct publisher){all->n_pairs + 1, 2 * n};
     for (uint32_t i = 0; i < n; i++) {
         const uint32_t number = ++all->n_pairs;
-        all->pairs[number] = (struct pair){.publisher = m->number, .connection = m->caller.conns};
+        all->pairs[number] = (struct set_publish_pair){.publisher = client->index,
+                                                       .connection = client->conn.n_conns};
         buf_putf(&text, "%sSET news:%u 1\r\nPUBLISH keys %u", i > 0 ? "\r\n" : "", number, number);
     }
-    workload_send(m, "%.*s", (int)text.len, (const char *)text.at);
+    workload_send(client, "%.*s", (int)text.len, (const char *)text.at);
     buf_free(&text);
 }
 
-static void ask(struct workload_client *m)
+static void send_next_request(struct workload_client *client)
 {
-    struct publish_order *all = m->run->state;
+    struct publish_order_state *all = client->run->state;
 
-    if (!all->created) {
-        if (m->number == 0) workload_send(m, "KEYSPACE CREATE news MODE raft SHARDS 2");
-    } else if (m->number < PUBLISHERS) {
+    if (!all->is_keyspace_created) {
+        if (client->index == 0) workload_send(client, "KEYSPACE CREATE news MODE raft SHARDS 2");
+    } else if (client->index < PUBLISHERS) {
         /* While faults are injected, use only half of the array `pairs`. The other half
          * is reserved for publishing after the faults have ended. */
-        if (all->n_pairs < (m->run->ends ? WRITES_MAX - PAIRS_MAX : WRITES_MAX / 2))
-            publish(m, all);
-    } else if (all->subscribers[m->number - PUBLISHERS].subscribed_on != m->caller.conns) {
-        all->subscribers[m->number - PUBLISHERS] = (struct subscriber){
-            .subscribed_on = m->caller.conns};
+        if (all->n_pairs < (client->run->is_finishing ? WRITES_MAX - PAIRS_MAX : WRITES_MAX / 2))
+            send_set_publish_pairs(client, all);
+    } else if (all->subscribers[client->index - PUBLISHERS].subscribed_on_conn !=
+               client->conn.n_conns) {
+        all->subscribers[client->index - PUBLISHERS] = (struct subscriber){
+            .subscribed_on_conn = client->conn.n_conns};
         /* Only HELLO has a reply. SUBSCRIBE is confirmed by a push message. */
-        workload_send(m, "HELLO 3\r\nSUBSCRIBE keys");
+        workload_send(client, "HELLO 3\r\nSUBSCRIBE keys");
     }
 }
 
@@ -87,64 +89,66 @@ static void ask(struct workload_client *m)
  * `number`, if the key's SET succeeded (rule PO1 in the file header). The reply to SET
  * and the subscriber's read may arrive in either order, so both events call this
  * function. */
-static void check_pair(struct workload_run *run, uint32_t number)
+static void check_key_was_visible(struct workload_run *run, uint32_t number)
 {
-    const struct pair *p = &((const struct publish_order *)run->state)->pairs[number];
+    const struct set_publish_pair *p =
+        &((const struct publish_order_state *)run->state)->pairs[number];
 
     if (p->acknowledged && p->missed)
         world_fail(run->world, "message %u arrived before its key could be read (PO1)", number);
 }
 
-static void pushed(struct workload_client *m, struct bytes message)
+static void on_push_message(struct workload_client *client, struct bytes message)
 {
-    struct publish_order *all = m->run->state;
-    struct subscriber *s = &all->subscribers[m->number - PUBLISHERS];
-    struct parsed_reply got;
+    struct publish_order_state *all = client->run->state;
+    struct subscriber *s = &all->subscribers[client->index - PUBLISHERS];
+    struct parsed_reply parsed;
     int64_t number;
 
-    check(parse_reply(message, &got) == PARSED_WHOLE);
-    if (!bytes_equal(got.parts[1].b, BYTES_OF("message"))) return;
-    check(parse_i64(got.parts[3].b, &number) && number > 0 && number <= all->n_pairs);
-    const struct pair *p = &all->pairs[number];
-    uint32_t *last = &s->last[p->publisher];
+    check(parse_reply(message, &parsed) == PARSED_COMPLETE);
+    if (!bytes_equal(parsed.parts[1].text, BYTES_OF("message"))) return;
+    check(parse_i64(parsed.parts[3].text, &number) && number > 0 && number <= all->n_pairs);
+    const struct set_publish_pair *p = &all->pairs[number];
+    uint32_t *last = &s->last_message[p->publisher];
     if (number <= *last && all->pairs[*last].connection == p->connection)
-        world_fail(m->run->world, "message %d arrived after message %u (PO2)", (int)number, *last);
+        world_fail(client->run->world, "message %d arrived after message %u (PO2)", (int)number,
+                   *last);
     *last = (uint32_t)number;
-    if (m->waits) return;
-    s->reading = *last;
-    workload_send(m, "EXISTS news:%u", s->reading);
-    m->run->world->report.marks[MARK_heard]++;
+    if (client->is_waiting) return;
+    s->pair_being_read = *last;
+    workload_send(client, "EXISTS news:%u", s->pair_being_read);
+    client->run->world->report.marks[MARK_heard]++;
 }
 
-static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
 {
-    struct publish_order *all = m->run->state;
+    struct publish_order_state *all = client->run->state;
 
-    if (!all->created) {
-        all->created = fate == FATE_DONE;
-    } else if (m->number < PUBLISHERS) {
-        struct publisher *p = &all->publishers[m->number];
-        if (p->replies_due-- % 2 == 0) {
-            all->pairs[p->pair].acknowledged = fate == FATE_DONE;
-            check_pair(m->run, p->pair++);
+    if (!all->is_keyspace_created) {
+        all->is_keyspace_created = outcome == OUTCOME_OK;
+    } else if (client->index < PUBLISHERS) {
+        struct publisher *p = &all->publishers[client->index];
+        if (p->replies_left-- % 2 == 0) {
+            all->pairs[p->pair].acknowledged = outcome == OUTCOME_OK;
+            check_key_was_visible(client->run, p->pair++);
         }
-        m->waits = p->replies_due > 0 && reply.len > 0;
+        client->is_waiting = p->replies_left > 0 && reply.len > 0;
     } else {
-        struct subscriber *s = &all->subscribers[m->number - PUBLISHERS];
-        if (fate == FATE_DONE && s->reading != 0) {
-            all->pairs[s->reading].missed |= reply_begins(reply, ":0");
-            check_pair(m->run, s->reading);
-            m->run->done |= m->run->ends;
+        struct subscriber *s = &all->subscribers[client->index - PUBLISHERS];
+        if (outcome == OUTCOME_OK && s->pair_being_read != 0) {
+            all->pairs[s->pair_being_read].missed |= reply_starts_with(reply, ":0");
+            check_key_was_visible(client->run, s->pair_being_read);
+            client->run->is_done |= client->run->is_finishing;
         }
-        s->reading = 0;
+        s->pair_being_read = 0;
     }
 }
 
 const struct workload workload_publish_order = {
-    .state_bytes = sizeof(struct publish_order),
-    .ask = ask,
-    .told = told,
-    .pushed = pushed,
-    .pause_ms = 100,
-    .stuck = "no message reaches a subscriber although all faults have ended",
+    .state_bytes = sizeof(struct publish_order_state),
+    .send_request = send_next_request,
+    .on_reply = on_reply,
+    .on_push = on_push_message,
+    .pause_ms_max = 100,
+    .timeout_message = "no message reaches a subscriber although all faults have ended",
 };

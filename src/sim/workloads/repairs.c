@@ -36,53 +36,53 @@
 #include "store/disk/export.h"
 #include "store/disk/record.h"
 
-enum { KEYS_MAX = 600, DAMAGES_MAX = 3, TEXT_MAX = 48, NO_KEY = KEYS_MAX };
+enum { KEYS_MAX = 600, CORRUPTIONS_MAX = 3, TEXT_MAX = 48, NO_KEY = KEYS_MAX };
 enum { PARTITION_MS = 5000, ALTER_AT_KEYS = 40 };
 
-enum damage_kind {
-    DAMAGE_FLIP,
-    DAMAGE_DIVERGE,
-    DAMAGE_ALL,
-    DAMAGE_SOLE_COPY,
-    DAMAGE_PAIR,
-    DAMAGE_HIDE,
-    DAMAGE_SURVIVOR,
+enum corruption_kind {
+    CORRUPTION_FLIP,
+    CORRUPTION_DIVERGE,
+    CORRUPTION_ALL,
+    CORRUPTION_SOLE_COPY,
+    CORRUPTION_AND_HALT,
+    CORRUPTION_HIDE,
+    CORRUPTION_SURVIVOR,
 };
 
-struct asked {
-    enum { ASKED_SET, ASKED_GET, ASKED_CHECK, ASKED_ALTER } kind;
+struct pending_request {
+    enum { REQUEST_SET, REQUEST_GET, REQUEST_CHECK, REQUEST_ALTER } kind;
     uint32_t key;
     bool may_be_wrong;
 };
 
-struct repairs {
-    enum damage_kind kind;
+struct repairs_state {
+    enum corruption_kind kind;
     bool acked[KEYS_MAX];
-    uint32_t n_keys, n_damages;
-    uint32_t victim, damaged_key;
-    bool was_partitioned, is_partitioned; /* Only with DAMAGE_SOLE_COPY. */
-    bool has_halted;                      /* Only with DAMAGE_PAIR. */
-    bool has_altered;                     /* Only with DAMAGE_SURVIVOR. */
+    uint32_t n_keys, n_corruptions;
+    uint32_t victim, corrupt_key;
+    bool was_partitioned, is_partitioned; /* Only with CORRUPTION_SOLE_COPY. */
+    bool has_halted;                      /* Only with CORRUPTION_AND_HALT. */
+    bool has_altered;                     /* Only with CORRUPTION_SURVIVOR. */
     uint64_t check_at_ns;
-    bool is_condemned; /* The victim has saved the verdict that it has diverged. */
+    bool is_divergence_saved; /* The victim has saved the verdict that it has diverged. */
     bool was_unhealthy[PLAN_MACHINES_MAX];
     bool has_restarted[PLAN_MACHINES_MAX];
-    uint64_t counted_at[PLAN_MACHINES_MAX]; /* The last checkpoint that RP6 has counted. */
-    bool is_checked;                        /* A final KEYSPACE CHECK has found nothing to do. */
-    uint32_t verified;                      /* The final reads have reached this key. */
-    struct asked asked[WORKLOAD_CLIENTS];
+    uint64_t counted_checkpoint[PLAN_MACHINES_MAX]; /* The last checkpoint that RP6 has counted. */
+    bool is_checked;     /* A final KEYSPACE CHECK has found nothing to do. */
+    uint32_t n_verified; /* The final reads have reached this key. */
+    struct pending_request pending[WORKLOAD_CLIENTS];
 };
 
 /* ---- damage ---- */
 
 /* Returns the value of key number `key`, which is also the key's name. */
-static struct bytes text_of(uint32_t key, char out[TEXT_MAX])
+static struct bytes format_key_text(uint32_t key, char out[TEXT_MAX])
 {
     snprintf(out, TEXT_MAX, "own:key-%04u", key);
     return bytes_of_str(out);
 }
 
-struct stored {
+struct stored_record {
     struct kv_job job;
     struct engine_key key;
     uint8_t value[256];
@@ -90,7 +90,8 @@ struct stored {
 };
 
 /* Looks up key number `key` in the machine's checkpoint. */
-static bool find_stored(struct world *w, const struct machine *m, uint32_t key, struct stored *out)
+static bool find_stored_record(struct world *w, const struct machine *m, uint32_t key,
+                               struct stored_record *out)
 {
     const struct kv kv = kv_memory_as_kv(m->kv);
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
@@ -98,10 +99,10 @@ static bool find_stored(struct world *w, const struct machine *m, uint32_t key, 
     struct bytes value;
     char text[TEXT_MAX];
 
-    engine_key_for_root(&out->key, world_first_group(w));
+    engine_key_for_root(&out->key, world_group_under_test(w));
     bool found = kv.ops->get(reader, engine_key_bytes(&out->key), &value) &&
                  root_record_decode(value, &w->mem, &root);
-    const struct bytes name = text_of(key, text);
+    const struct bytes name = format_key_text(key, text);
     engine_key_for_item(&out->key, root.gen, key_position_of(name).v, name);
     found = found && kv.ops->get(reader, engine_key_bytes(&out->key), &value) &&
             value.len <= sizeof out->value;
@@ -113,48 +114,49 @@ static bool find_stored(struct world *w, const struct machine *m, uint32_t key, 
     return found;
 }
 
-static int put_stored(struct kv_job *job, struct kv_txn *txn)
+static int run_put_record_job(struct kv_job *job, struct kv_txn *txn)
 {
-    const struct stored *s = (const struct stored *)(void *)job;
+    const struct stored_record *s = (const struct stored_record *)(void *)job;
 
     return job->ops->put(txn, engine_key_bytes(&s->key), (struct bytes){s->value, s->len});
 }
 
-static int remove_stored(struct kv_job *job, struct kv_txn *txn)
+static int run_remove_record_job(struct kv_job *job, struct kv_txn *txn)
 {
-    return job->ops->remove(txn, engine_key_bytes(&((struct stored *)(void *)job)->key));
+    return job->ops->remove(txn, engine_key_bytes(&((struct stored_record *)(void *)job)->key));
 }
 
 /* Returns whether the victim's checkpoint still has the damage. */
-static bool is_damaged(struct world *w, const struct repairs *r)
+static bool is_still_corrupt(struct world *w, const struct repairs_state *r)
 {
-    struct stored s;
+    struct stored_record s;
 
-    if (r->damaged_key == NO_KEY) return false;
-    if (!find_stored(w, &w->machines[r->victim], r->damaged_key, &s)) return r->kind == DAMAGE_HIDE;
+    if (r->corrupt_key == NO_KEY) return false;
+    if (!find_stored_record(w, &w->machines[r->victim], r->corrupt_key, &s))
+        return r->kind == CORRUPTION_HIDE;
     return s.len == 0 || s.value[s.len - 1] == '!';
 }
 
 static void hide_record(struct world *w, const struct machine *m, uint32_t key)
 {
-    struct stored s = {.job = {.run = remove_stored, .writes = true}};
+    struct stored_record s = {.job = {.run = run_remove_record_job, .writes = true}};
 
-    check(find_stored(w, m, key, &s));
+    check(find_stored_record(w, m, key, &s));
     world_log(w, "hiding key %u on %s", key, m->name);
     w->report.marks[MARK_hidden_records]++;
     check(kv_memory_run_job(m->kv, &s.job, 0) == 0);
 }
 
-static void damage_record(struct world *w, const struct machine *m, uint32_t key,
-                          enum damage_kind kind)
+static void corrupt_record(struct world *w, const struct machine *m, uint32_t key,
+                           enum corruption_kind kind)
 {
-    struct stored s = {.job = {.run = put_stored, .writes = true}};
+    struct stored_record s = {.job = {.run = run_put_record_job, .writes = true}};
 
-    check(find_stored(w, m, key, &s) && s.len > 0);
+    check(find_stored_record(w, m, key, &s) && s.len > 0);
     world_log(w, "damaging key %u on %s", key, m->name);
-    w->report.marks[kind == DAMAGE_DIVERGE ? MARK_divergences : MARK_flips]++;
+    w->report.marks[kind == CORRUPTION_DIVERGE ? MARK_divergences : MARK_flips]++;
     s.value[s.len - 1] = '!';
-    if (kind == DAMAGE_DIVERGE) {
+    if (kind == CORRUPTION_DIVERGE) {
         check(kv_memory_run_job(m->kv, &s.job, 0) == 0);
         return;
     }
@@ -165,205 +167,209 @@ static void damage_record(struct world *w, const struct machine *m, uint32_t key
 }
 
 /* Returns whether all replicas are healthy and have checkpointed the acknowledged key. */
-static bool may_damage(struct world *w, const struct repairs *r, uint32_t key)
+static bool may_corrupt_key(struct world *w, const struct repairs_state *r, uint32_t key)
 {
-    struct stored s;
+    struct stored_record s;
 
-    if (key == r->n_keys || !r->acked[key] || is_damaged(w, r)) return false;
+    if (key == r->n_keys || !r->acked[key] || is_still_corrupt(w, r)) return false;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        const struct shard *shard = world_replica(&w->machines[i], world_first_group(w));
+        const struct shard *shard = machine_find_replica(&w->machines[i],
+                                                         world_group_under_test(w));
         if (shard != NULL && shard_integrity(shard) != INTEGRITY_HEALTHY) return false;
-        if (!find_stored(w, &w->machines[i], key, &s)) return false;
+        if (!find_stored_record(w, &w->machines[i], key, &s)) return false;
     }
     return true;
 }
 
 /* Damages a random key, unless the previous damage is still there. */
-static void damage(struct workload_client *c, struct repairs *r)
+static void corrupt_random_key(struct workload_client *c, struct repairs_state *r)
 {
     struct world *w = c->run->world;
     const uint32_t key = (uint32_t)prng_below(&c->prng, r->n_keys + 1);
 
-    if (!may_damage(w, r, key)) return;
-    const int leader = world_leader(w, world_first_group(w));
+    if (!may_corrupt_key(w, r, key)) return;
+    const int leader = world_find_leader(w, world_group_under_test(w));
     r->victim = leader >= 0 && prng_chance(&c->prng, 400)
                     ? (uint32_t)leader
                     : (uint32_t)prng_below(&c->prng, w->plan->machines);
     /* The meta leader learns of a withdrawal first, so it must be another server. */
-    if (r->kind == DAMAGE_SOLE_COPY)
-        r->victim = (uint32_t)(world_leader(w, (struct group_id){META_GROUP}) + 1) %
+    if (r->kind == CORRUPTION_SOLE_COPY)
+        r->victim = (uint32_t)(world_find_leader(w, (struct group_id){META_GROUP}) + 1) %
                     w->plan->machines;
-    r->damaged_key = key;
-    r->is_condemned = false;
-    r->n_damages += r->kind >= DAMAGE_SOLE_COPY ? DAMAGES_MAX : 1;
+    r->corrupt_key = key;
+    r->is_divergence_saved = false;
+    r->n_corruptions += r->kind >= CORRUPTION_SOLE_COPY ? CORRUPTIONS_MAX : 1;
     for (uint32_t i = 0; i < w->plan->machines; i++)
-        if (i == r->victim || r->kind == DAMAGE_ALL)
-            damage_record(w, &w->machines[i], key, r->kind);
+        if (i == r->victim || r->kind == CORRUPTION_ALL)
+            corrupt_record(w, &w->machines[i], key, r->kind);
 }
 
 /* Hides the damaged key and the one after it from the leader. */
-static void hide_keys(struct workload_client *c, struct repairs *r)
+static void hide_keys_from_leader(struct workload_client *c, struct repairs_state *r)
 {
     struct world *w = c->run->world;
     const uint32_t key = (uint32_t)prng_below(&c->prng, r->n_keys + 1);
-    const int leader = world_leader(w, world_first_group(w));
+    const int leader = world_find_leader(w, world_group_under_test(w));
 
-    if (leader < 0 || !may_damage(w, r, key) || !may_damage(w, r, key + 1)) return;
+    if (leader < 0 || !may_corrupt_key(w, r, key) || !may_corrupt_key(w, r, key + 1)) return;
     r->victim = (uint32_t)leader;
-    r->damaged_key = key;
-    r->n_damages = DAMAGES_MAX;
+    r->corrupt_key = key;
+    r->n_corruptions = CORRUPTIONS_MAX;
     hide_record(w, &w->machines[leader], key);
     hide_record(w, &w->machines[leader], key + 1);
 }
 
 /* Damages the remaining replica as soon as the server of machine `m` knows which one that
  * is. */
-static void damage_survivor(struct world *w, struct repairs *r, const struct machine *m)
+static void corrupt_surviving_replica(struct world *w, struct repairs_state *r,
+                                      const struct machine *m)
 {
     const struct meta *meta = &m->process->server->meta;
-    const struct meta_shard *record = meta_shard(meta, world_first_group(w));
+    const struct meta_shard *record = meta_shard(meta, world_group_under_test(w));
     uint32_t key = 0;
 
     if (r->has_altered || record == NULL || record->n_old == 0 ||
         record->n_voters + record->n_learners > 1)
         return;
     r->has_altered = true;
-    while (key < r->n_keys && !may_damage(w, r, key))
+    while (key < r->n_keys && !may_corrupt_key(w, r, key))
         key++;
     for (uint32_t i = 0; key < r->n_keys && i < w->plan->machines; i++) {
         if (strcmp(w->machines[i].name, meta_server_name(meta, record->voters[0])) != 0) continue;
         r->victim = i;
-        r->damaged_key = key;
-        r->n_damages = DAMAGES_MAX;
-        damage_record(w, &w->machines[i], key, r->kind);
+        r->corrupt_key = key;
+        r->n_corruptions = CORRUPTIONS_MAX;
+        corrupt_record(w, &w->machines[i], key, r->kind);
     }
 }
 
 /* ---- requests ---- */
 
-static void get(struct workload_client *c, struct repairs *r, uint32_t key)
+static void send_get(struct workload_client *c, struct repairs_state *r, uint32_t key)
 {
     char text[TEXT_MAX];
 
-    r->asked[c->number] = (struct asked){
-        ASKED_GET, key, r->kind == DAMAGE_DIVERGE && !r->is_condemned && !r->is_checked};
-    workload_send(c, "GET %s", (const char *)text_of(key, text).at);
+    r->pending[c->index] = (struct pending_request){REQUEST_GET, key,
+                                                    r->kind == CORRUPTION_DIVERGE &&
+                                                        !r->is_divergence_saved && !r->is_checked};
+    workload_send(c, "GET %s", (const char *)format_key_text(key, text).at);
 }
 
-static void send_check(struct workload_client *c, struct repairs *r)
+static void send_keyspace_check(struct workload_client *c, struct repairs_state *r)
 {
-    r->asked[c->number].kind = ASKED_CHECK;
+    r->pending[c->index].kind = REQUEST_CHECK;
     workload_send(c, "KEYSPACE CHECK own");
-    c->sleeps = !c->run->ends;
+    c->may_block = !c->run->is_finishing;
 }
 
-static void ask_at_end(struct workload_client *c, struct repairs *r)
+static void send_final_request(struct workload_client *c, struct repairs_state *r)
 {
-    const bool is_lost = r->kind == DAMAGE_ALL;
+    const bool is_lost = r->kind == CORRUPTION_ALL;
 
-    while (r->verified < r->n_keys &&
-           (!r->acked[r->verified] || (is_lost && r->verified == r->damaged_key)))
-        r->verified++;
+    while (r->n_verified < r->n_keys &&
+           (!r->acked[r->n_verified] || (is_lost && r->n_verified == r->corrupt_key)))
+        r->n_verified++;
     if (!r->is_checked) {
-        if (c->number == 0) send_check(c, r);
-    } else if (r->verified < r->n_keys) {
-        get(c, r, r->verified);
+        if (c->index == 0) send_keyspace_check(c, r);
+    } else if (r->n_verified < r->n_keys) {
+        send_get(c, r, r->n_verified);
     } else {
-        c->run->done = true;
+        c->run->is_done = true;
     }
 }
 
-static void set(struct workload_client *c, struct repairs *r, uint32_t key)
+static void send_set(struct workload_client *c, struct repairs_state *r, uint32_t key)
 {
     char text[TEXT_MAX];
 
-    r->asked[c->number] = (struct asked){ASKED_SET, key, false};
-    (void)text_of(key, text);
+    r->pending[c->index] = (struct pending_request){REQUEST_SET, key, false};
+    (void)format_key_text(key, text);
     workload_send(c, "SET %s %s", text, text);
 }
 
-static void ask_with_survivor(struct workload_client *c, struct repairs *r)
+static void send_survivor_request(struct workload_client *c, struct repairs_state *r)
 {
-    if (c->number == 0 && !r->has_altered && r->n_keys >= ALTER_AT_KEYS &&
-        may_damage(c->run->world, r, (uint32_t)prng_below(&c->prng, r->n_keys))) {
-        r->asked[c->number].kind = ASKED_ALTER;
+    if (c->index == 0 && !r->has_altered && r->n_keys >= ALTER_AT_KEYS &&
+        may_corrupt_key(c->run->world, r, (uint32_t)prng_below(&c->prng, r->n_keys))) {
+        r->pending[c->index].kind = REQUEST_ALTER;
         workload_send(c, "KEYSPACE ALTER own REPLICAS 1");
     } else if (r->n_keys < KEYS_MAX) {
-        set(c, r, r->n_keys++);
+        send_set(c, r, r->n_keys++);
     }
 }
 
-static void ask(struct workload_client *c)
+static void send_next_request(struct workload_client *c)
 {
-    struct repairs *r = c->run->state;
+    struct repairs_state *r = c->run->state;
     struct world *w = c->run->world;
 
-    if (c->run->ends) {
-        ask_at_end(c, r);
+    if (c->run->is_finishing) {
+        send_final_request(c, r);
         return;
     }
-    if (r->kind == DAMAGE_SURVIVOR) {
-        ask_with_survivor(c, r);
+    if (r->kind == CORRUPTION_SURVIVOR) {
+        send_survivor_request(c, r);
         return;
     }
-    if (r->n_damages < DAMAGES_MAX && prng_chance(&c->prng, 100))
-        (r->kind == DAMAGE_HIDE ? hide_keys : damage)(c, r);
-    if (c->number == 0 && w->time.now_ns >= r->check_at_ns) {
+    if (r->n_corruptions < CORRUPTIONS_MAX && prng_chance(&c->prng, 100))
+        (r->kind == CORRUPTION_HIDE ? hide_keys_from_leader : corrupt_random_key)(c, r);
+    if (c->index == 0 && w->time.now_ns >= r->check_at_ns) {
         r->check_at_ns = w->time.now_ns + prng_below(&c->prng, 2 * NS_PER_SEC);
-        send_check(c, r);
+        send_keyspace_check(c, r);
     } else if (r->n_keys < KEYS_MAX && (r->n_keys == 0 || prng_chance(&c->prng, 400))) {
-        set(c, r, r->n_keys++);
-    } else if (r->damaged_key != NO_KEY && prng_chance(&c->prng, 500)) {
-        if (r->kind == DAMAGE_HIDE)
-            set(c, r, r->damaged_key + 1);
+        send_set(c, r, r->n_keys++);
+    } else if (r->corrupt_key != NO_KEY && prng_chance(&c->prng, 500)) {
+        if (r->kind == CORRUPTION_HIDE)
+            send_set(c, r, r->corrupt_key + 1);
         else
-            get(c, r, r->damaged_key);
+            send_get(c, r, r->corrupt_key);
     } else {
-        get(c, r, (uint32_t)prng_below(&c->prng, r->n_keys));
+        send_get(c, r, (uint32_t)prng_below(&c->prng, r->n_keys));
     }
 }
 
-static uint32_t count_text(struct bytes reply, const char *text)
+static uint32_t count_occurrences(struct bytes reply, const char *text)
 {
     uint32_t n = 0;
 
     for (size_t i = 0; i < reply.len; i++)
-        n += reply_begins((struct bytes){reply.at + i, reply.len - i}, text);
+        n += reply_starts_with((struct bytes){reply.at + i, reply.len - i}, text);
     return n;
 }
 
-static void told(struct workload_client *c, enum fate fate, struct bytes reply)
+static void on_reply(struct workload_client *c, enum op_outcome outcome, struct bytes reply)
 {
-    struct repairs *r = c->run->state;
+    struct repairs_state *r = c->run->state;
     struct world *w = c->run->world;
-    const struct asked *asked = &r->asked[c->number];
+    const struct pending_request *request = &r->pending[c->index];
     char text[TEXT_MAX];
 
-    if (fate != FATE_DONE || asked->kind == ASKED_ALTER) return;
-    if (asked->kind == ASKED_SET) {
-        r->acked[asked->key] = true;
-        w->report.marks[MARK_sole_copies] += r->is_partitioned && c->caller.target == r->victim;
-    } else if (asked->kind == ASKED_CHECK) {
-        const bool is_lost = r->kind == DAMAGE_ALL && r->n_damages > 0;
-        const bool is_alone = r->kind == DAMAGE_SURVIVOR && r->has_altered;
+    if (outcome != OUTCOME_OK || request->kind == REQUEST_ALTER) return;
+    if (request->kind == REQUEST_SET) {
+        r->acked[request->key] = true;
+        w->report.marks[MARK_sole_copies] += r->is_partitioned && c->conn.target == r->victim;
+    } else if (request->kind == REQUEST_CHECK) {
+        const bool is_lost = r->kind == CORRUPTION_ALL && r->n_corruptions > 0;
+        const bool is_alone = r->kind == CORRUPTION_SURVIVOR && r->has_altered;
         w->report.marks[MARK_data_checks]++;
-        r->is_checked = c->run->ends && (is_lost || !is_damaged(w, r)) &&
-                        count_text(reply, is_lost ? "\nunrepaired\r" : "\nhealthy\r") ==
+        r->is_checked = c->run->is_finishing && (is_lost || !is_still_corrupt(w, r)) &&
+                        count_occurrences(reply, is_lost ? "\nunrepaired\r" : "\nhealthy\r") ==
                             (is_alone ? 1 : w->plan->machines);
-    } else if (count_text(reply, (const char *)text_of(asked->key, text).at) == 1) {
-        r->verified += r->is_checked && asked->key == r->verified;
-    } else if (reply_begins(reply, "$12") && !asked->may_be_wrong) {
-        world_fail(w, "a read of key %u returned a wrong value (RP1)", asked->key);
+    } else if (count_occurrences(reply, (const char *)format_key_text(request->key, text).at) ==
+               1) {
+        r->n_verified += r->is_checked && request->key == r->n_verified;
+    } else if (reply_starts_with(reply, "$12") && !request->may_be_wrong) {
+        world_fail(w, "a read of key %u returned a wrong value (RP1)", request->key);
     }
 }
 
-static void set_partition(struct world *w, struct repairs *r, bool is_on)
+static void set_partition(struct world *w, struct repairs_state *r, bool is_on)
 {
     r->is_partitioned = is_on;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         if (i == r->victim) continue;
-        (is_on ? net_cut : net_mend)(&w->net, i, r->victim);
-        (is_on ? net_cut : net_mend)(&w->net, r->victim, i);
+        (is_on ? net_cut_link : net_heal_link)(&w->net, i, r->victim);
+        (is_on ? net_cut_link : net_heal_link)(&w->net, r->victim, i);
     }
 }
 
@@ -377,24 +383,26 @@ static void end_partition(void *ctx, uint64_t unused, uint64_t unused_too)
 }
 
 /* Partitions the victim as soon as the server of machine `m` knows of a withdrawal. */
-static void partition_withdrawn(struct workload_run *run, const struct machine *m)
+static void partition_withdrawn_replica(struct workload_run *run, const struct machine *m)
 {
-    struct repairs *r = run->state;
+    struct repairs_state *r = run->state;
     struct world *w = run->world;
 
-    if (r->was_partitioned || run->ends ||
-        meta_shard(&m->process->server->meta, world_first_group(w))->n_withdrawn == 0)
+    if (r->was_partitioned || run->is_finishing ||
+        meta_shard(&m->process->server->meta, world_group_under_test(w))->n_withdrawn == 0)
         return;
     world_log(w, "partitioning %s", w->machines[r->victim].name);
     r->was_partitioned = true;
     set_partition(w, r, true);
-    timeline_at(&w->time, w->time.now_ns + PARTITION_MS * NS_PER_MS, end_partition, run, 0, 0);
+    timeline_schedule(&w->time, w->time.now_ns + PARTITION_MS * NS_PER_MS, end_partition, run, 0,
+                      0);
 }
 
 /* Halts the replica of machine `m` if that replica is one of the last two members. */
-static void halt_one_of_two(struct workload_run *run, const struct machine *m, struct shard *shard)
+static void halt_one_of_two_members(struct workload_run *run, const struct machine *m,
+                                    struct shard *shard)
 {
-    struct repairs *r = run->state;
+    struct repairs_state *r = run->state;
     struct server_id members[PAXOS_MEMBERS_MAX];
 
     if (r->has_halted || m->index == r->victim || shard_get_paxos_members(shard, members) != 2)
@@ -406,10 +414,10 @@ static void halt_one_of_two(struct workload_run *run, const struct machine *m, s
 }
 
 /* Returns whether the machine's checkpoint has as many keys as its root record says. */
-static bool is_count_right(struct world *w, const struct machine *m)
+static bool is_key_count_correct(struct world *w, const struct machine *m)
 {
     struct store_export *x = store_export_open(&w->mem, kv_memory_as_kv(m->kv),
-                                               world_first_group(w));
+                                               world_group_under_test(w));
     struct buf stream = buf_new(&w->mem);
     struct bytes ekey;
 
@@ -422,71 +430,73 @@ static bool is_count_right(struct world *w, const struct machine *m)
     return is_right;
 }
 
-static void check_intact(struct world *w, struct repairs *r, const struct machine *m,
-                         struct shard *shard)
+static void check_intact_replica(struct world *w, struct repairs_state *r, const struct machine *m,
+                                 struct shard *shard)
 {
     const uint64_t index = store_checkpoint_base(shard_store(shard)).index.v;
 
-    if (index != r->counted_at[m->index] && !r->has_restarted[m->index] && !is_count_right(w, m))
+    if (index != r->counted_checkpoint[m->index] && !r->has_restarted[m->index] &&
+        !is_key_count_correct(w, m))
         world_fail(w, "%s is intact, but has saved a wrong key count (RP6)", m->name);
-    r->counted_at[m->index] = index;
+    r->counted_checkpoint[m->index] = index;
     if (store_correction_count(shard_store(shard)) > 0) w->report.marks[MARK_recounts] = 1;
     if (shard_is_corrupt(shard)) world_fail(w, "%s is intact, but needs repair (RP6)", m->name);
 }
 
-static void inspect(struct workload_run *run, const struct machine *m)
+static void inspect_server(struct workload_run *run, const struct machine *m)
 {
-    struct repairs *r = run->state;
+    struct repairs_state *r = run->state;
     struct world *w = run->world;
-    struct shard *shard = world_replica(m, world_first_group(w));
+    struct shard *shard = machine_find_replica(m, world_group_under_test(w));
 
-    if (shard == NULL && m->process->ready && r->kind == DAMAGE_ALL && r->n_damages > 0)
+    if (shard == NULL && m->process->is_ready && r->kind == CORRUPTION_ALL && r->n_corruptions > 0)
         world_fail(w, "%s removed its replica although none is healthy (RP4)", m->name);
     /* A key in the read cache would not be missed. */
-    if (r->kind == DAMAGE_HIDE) m->process->server->config.limits.read_cache_bytes_max = 0;
-    r->has_restarted[m->index] |= !m->process->ready && r->n_damages > 0;
-    if (shard == NULL || !m->process->ready) return;
+    if (r->kind == CORRUPTION_HIDE) m->process->server->config.limits.read_cache_bytes_max = 0;
+    r->has_restarted[m->index] |= !m->process->is_ready && r->n_corruptions > 0;
+    if (shard == NULL || !m->process->is_ready) return;
     const enum integrity_state state = shard_integrity(shard);
     w->report.marks[MARK_data_repairs] += r->was_unhealthy[m->index] && state == INTEGRITY_HEALTHY;
     r->was_unhealthy[m->index] = state != INTEGRITY_HEALTHY;
-    if (r->kind == DAMAGE_SOLE_COPY) partition_withdrawn(run, m);
-    if (r->kind == DAMAGE_PAIR) halt_one_of_two(run, m, shard);
-    if (r->kind == DAMAGE_SURVIVOR) damage_survivor(w, r, m);
+    if (r->kind == CORRUPTION_SOLE_COPY) partition_withdrawn_replica(run, m);
+    if (r->kind == CORRUPTION_AND_HALT) halt_one_of_two_members(run, m, shard);
+    if (r->kind == CORRUPTION_SURVIVOR) corrupt_surviving_replica(w, r, m);
     if (m->index != r->victim) {
-        if (r->kind == DAMAGE_HIDE) check_intact(w, r, m, shard);
-        if (state == INTEGRITY_DIVERGED && r->n_damages < 2)
+        if (r->kind == CORRUPTION_HIDE) check_intact_replica(w, r, m, shard);
+        if (state == INTEGRITY_DIVERGED && r->n_corruptions < 2)
             world_fail(w, "%s is intact, but was found to have diverged (RP2)", m->name);
     } else if (state == INTEGRITY_DIVERGED) {
-        r->is_condemned |= shard_raft_status(shard).state_durable;
-    } else if (r->is_condemned && is_damaged(w, r)) {
+        r->is_divergence_saved |= shard_raft_status(shard).state_durable;
+    } else if (r->is_divergence_saved && is_still_corrupt(w, r)) {
         world_fail(w, "%s has forgotten that it has diverged (RP2)", m->name);
     }
     /* Records can only be damaged once they are in a checkpoint. */
-    if (r->n_damages < DAMAGES_MAX && !run->ends &&
-        w->time.happened % (r->kind >= DAMAGE_HIDE ? 64 : 512) == 0)
+    if (r->n_corruptions < CORRUPTIONS_MAX && !run->is_finishing &&
+        w->time.n_events % (r->kind >= CORRUPTION_HIDE ? 64 : 512) == 0)
         shard_request_checkpoint(shard);
 }
 
-static void begin(struct workload_run *run)
+static void init_workload(struct workload_run *run)
 {
-    struct repairs *r = run->state;
+    struct repairs_state *r = run->state;
     const struct workload *workload = run->workload;
 
-    r->damaged_key = NO_KEY;
-    r->kind = workload == &workload_divergence      ? DAMAGE_DIVERGE
-              : workload == &workload_total_loss    ? DAMAGE_ALL
-              : workload == &workload_sole_copy     ? DAMAGE_SOLE_COPY
-              : workload == &workload_halted_member ? DAMAGE_PAIR
-              : workload == &workload_hidden_keys   ? DAMAGE_HIDE
-              : workload == &workload_survivor      ? DAMAGE_SURVIVOR
-                                                    : DAMAGE_FLIP;
+    r->corrupt_key = NO_KEY;
+    r->kind = workload == &workload_divergence      ? CORRUPTION_DIVERGE
+              : workload == &workload_total_loss    ? CORRUPTION_ALL
+              : workload == &workload_sole_copy     ? CORRUPTION_SOLE_COPY
+              : workload == &workload_halted_member ? CORRUPTION_AND_HALT
+              : workload == &workload_hidden_keys   ? CORRUPTION_HIDE
+              : workload == &workload_survivor      ? CORRUPTION_SURVIVOR
+                                                    : CORRUPTION_FLIP;
 }
 
 #define REPAIR_WORKLOAD                                                                            \
     {                                                                                              \
-        .state_bytes = sizeof(struct repairs), .begin = begin, .ask = ask, .told = told,           \
-        .inspect = inspect, .pause_ms = 60, .owns_keyspace = true,                                 \
-        .stuck = "a replica is not repaired, or a write cannot be read (RP3, RP4)",                \
+        .state_bytes = sizeof(struct repairs_state), .init = init_workload,                        \
+        .send_request = send_next_request, .on_reply = on_reply,                                   \
+        .after_iteration = inspect_server, .pause_ms_max = 60, .owns_keyspace = true,              \
+        .timeout_message = "a replica is not repaired, or a write cannot be read (RP3, RP4)",      \
     }
 const struct workload workload_corruption = REPAIR_WORKLOAD;
 const struct workload workload_divergence = REPAIR_WORKLOAD;

@@ -17,9 +17,9 @@ enum {
 };
 
 /* A connection that sends one command at a time. */
-struct console {
-    struct caller_permissions caller;
-    bool waits;
+struct operator_conn {
+    struct caller_permissions conn;
+    bool is_waiting;
     char command[TEXT_MAX], reply[TEXT_MAX];
 };
 
@@ -27,48 +27,48 @@ struct reshard_operator {
     struct prng prng;
     /* The reply to ALTER arrives when the resharding ends, so CANCEL and FLUSH need a
      * second connection. */
-    struct console main, second;
+    struct operator_conn main_conn, second_conn;
     struct reshard_writer *writer;
     uint64_t next_ns; /* The next resharding does not begin before this time. */
     /* The number of cutovers when the operator first found no resharding running in the
      * quiet period. */
     uint64_t cutovers_before;
-    bool is_last; /* `cutovers_before` is set. */
+    bool is_last_resharding; /* `cutovers_before` is set. */
     bool has_stopped;
 };
 
-static void send_command(struct console *c, const char *format, ...) PRINTF_LIKE(2, 3);
-static void send_command(struct console *c, const char *format, ...)
+static void send_command(struct operator_conn *c, const char *format, ...) PRINTF_LIKE(2, 3);
+static void send_command(struct operator_conn *c, const char *format, ...)
 {
     va_list args;
 
     va_start(args, format);
     vsnprintf(c->command, sizeof c->command, format, args);
     va_end(args);
-    world_log(c->caller.world, "operator sends to s%u: %s", c->caller.target + 1, c->command);
-    caller_ask(&c->caller, c->command);
-    caller_ask(&c->caller, "\r\n");
-    c->waits = true;
+    world_log(c->conn.world, "operator sends to s%u: %s", c->conn.target + 1, c->command);
+    sim_conn_send(&c->conn, c->command);
+    sim_conn_send(&c->conn, "\r\n");
+    c->is_waiting = true;
 }
 
-static void replied(void *ctx, struct bytes reply)
+static void on_reply(void *ctx, struct bytes reply)
 {
-    struct console *c = ctx;
+    struct operator_conn *c = ctx;
 
-    c->waits = false;
+    c->is_waiting = false;
     snprintf(c->reply, sizeof c->reply, "%.*s", (int)reply.len - 2, (const char *)reply.at);
-    world_log(c->caller.world, "operator: %s: %s", c->command, c->reply);
-    if (prng_chance(&c->caller.world->reshard_operator->prng, 300)) {
-        caller_next(&c->caller);
-        caller_give_up(&c->caller);
+    world_log(c->conn.world, "operator: %s: %s", c->command, c->reply);
+    if (prng_chance(&c->conn.world->reshard_operator->prng, 300)) {
+        sim_conn_select_next_server(&c->conn);
+        sim_conn_disconnect(&c->conn);
     }
 }
 
-static void gone(void *ctx)
+static void on_disconnect(void *ctx)
 {
-    struct console *c = ctx;
+    struct operator_conn *c = ctx;
 
-    c->waits = false;
+    c->is_waiting = false;
 }
 
 /* ---- commands ---- */
@@ -82,22 +82,24 @@ static void start_resharding(struct world *w, const struct meta *meta)
     uint32_t shards = (uint32_t)prng_range(&o->prng, 1, SHARDS_MAX);
 
     if (k == NULL) {
-        send_command(&o->main, "KEYSPACE CREATE %s %s SHARDS %u ADOPT", name,
+        send_command(&o->main_conn, "KEYSPACE CREATE %s %s SHARDS %u ADOPT", name,
                      plan->adopt_options != NULL ? plan->adopt_options : "MODE raft", shards);
     } else if (strcmp(name, "fill") == 0 && prng_chance(&o->prng, 600)) {
-        send_command(&o->main, "KEYSPACE DROP fill");
+        send_command(&o->main_conn, "KEYSPACE DROP fill");
     } else {
         if (shards == k->policy.shards) shards = shards % SHARDS_MAX + 1;
-        send_command(&o->main, "KEYSPACE ALTER %s SHARDS %u", name, shards);
+        send_command(&o->main_conn, "KEYSPACE ALTER %s SHARDS %u", name, shards);
     }
 }
 
-void reshard_operator_interfere(struct world *w, enum reshard_action action)
+void reshard_operator_cancel_or_flush(struct world *w, enum reshard_action action)
 {
-    struct console *c = &w->reshard_operator->second;
+    struct operator_conn *c = &w->reshard_operator->second_conn;
     const struct meta *meta = reshard_newest_meta(w);
 
-    if (meta == NULL || meta->reshard.phase == RESHARD_IDLE || !c->caller.up || c->waits) return;
+    if (meta == NULL || meta->reshard.phase == RESHARD_IDLE || !c->conn.is_connected ||
+        c->is_waiting)
+        return;
     const struct meta_keyspace *k = meta_keyspace(
         meta, action == ACTION_CANCEL ? meta->reshard.keyspace : meta->reshard.source);
     if (k == NULL) return;
@@ -109,14 +111,14 @@ void reshard_operator_interfere(struct world *w, enum reshard_action action)
 }
 
 /* Returns whether the operator should start another resharding now that none is running. */
-static bool wants_more(struct world *w, const struct meta *meta)
+static bool should_start_resharding(struct world *w, const struct meta *meta)
 {
     struct reshard_operator *o = w->reshard_operator;
 
     if (w->faults_began_ns == 0 || w->time.now_ns < o->next_ns) return false;
-    if (!w->calm) return meta->cluster.next_group_id < GROUPS_MAX;
-    if (!o->is_last) o->cutovers_before = w->report.marks[MARK_cutovers];
-    o->is_last = true;
+    if (!w->is_quiet_period) return meta->cluster.next_group_id < GROUPS_MAX;
+    if (!o->is_last_resharding) o->cutovers_before = w->report.marks[MARK_cutovers];
+    o->is_last_resharding = true;
     o->has_stopped = w->report.marks[MARK_cutovers] > o->cutovers_before;
     return !o->has_stopped;
 }
@@ -130,28 +132,28 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)unused;
     (void)unused_too;
     if (o->has_stopped) return;
-    (void)caller_tick(&o->second.caller, o->second.waits);
-    if (!caller_tick(&o->main.caller, o->main.waits) || o->main.waits || meta == NULL ||
-        meta->reshard.phase != RESHARD_IDLE)
+    (void)sim_conn_ensure_connected(&o->second_conn.conn, o->second_conn.is_waiting);
+    if (!sim_conn_ensure_connected(&o->main_conn.conn, o->main_conn.is_waiting) ||
+        o->main_conn.is_waiting || meta == NULL || meta->reshard.phase != RESHARD_IDLE)
         o->next_ns = w->time.now_ns + prng_below(&o->prng, 500 * NS_PER_MS);
-    else if (wants_more(w, meta))
+    else if (should_start_resharding(w, meta))
         start_resharding(w, meta);
     reshard_writer_tick(o->writer);
-    timeline_at(&w->time, w->time.now_ns + prng_range(&o->prng, NS_PER_MS, 40 * NS_PER_MS), on_tick,
-                w, 0, 0);
+    timeline_schedule(&w->time, w->time.now_ns + prng_range(&o->prng, NS_PER_MS, 40 * NS_PER_MS),
+                      on_tick, w, 0, 0);
 }
 
 /* ---- lifecycle ---- */
 
-static void console_init(struct world *w, struct console *c, uint32_t target)
+static void init_operator_conn(struct world *w, struct operator_conn *c, uint32_t target)
 {
-    c->caller = (struct caller_permissions){.world = w,
-                                            .node = RESHARD_NODE,
-                                            .target = target,
-                                            .in = buf_new(&w->mem),
-                                            .replied = replied,
-                                            .gone = gone,
-                                            .ctx = c};
+    c->conn = (struct caller_permissions){.world = w,
+                                          .node = RESHARD_NODE,
+                                          .target = target,
+                                          .in = buf_new(&w->mem),
+                                          .on_raw_reply = on_reply,
+                                          .on_disconnect = on_disconnect,
+                                          .ctx = c};
 }
 
 void reshard_operator_begin(struct world *w)
@@ -159,17 +161,17 @@ void reshard_operator_begin(struct world *w)
     if (w->reshard_check == NULL) return;
 
     struct reshard_operator *o = w->reshard_operator = mem_alloc_zeroed(&w->mem, sizeof *o);
-    o->prng = prng_for(w->seed, PRNG_CLIENTS + 1100);
+    o->prng = prng_for_stream(w->seed, PRNG_CLIENTS + 1100);
     o->writer = reshard_writer_new(w);
-    console_init(w, &o->main, (uint32_t)prng_below(&o->prng, w->plan->machines));
-    console_init(w, &o->second, (uint32_t)prng_below(&o->prng, w->plan->machines));
+    init_operator_conn(w, &o->main_conn, (uint32_t)prng_below(&o->prng, w->plan->machines));
+    init_operator_conn(w, &o->second_conn, (uint32_t)prng_below(&o->prng, w->plan->machines));
     on_tick(w, 0, 0);
 }
 
 bool reshard_operator_finished(struct world *w)
 {
     return w->reshard_operator == NULL ||
-           (w->reshard_operator->has_stopped && w->time.happened % 64 == 0 &&
+           (w->reshard_operator->has_stopped && w->time.n_events % 64 == 0 &&
             reshard_check_is_clean(w, NULL));
 }
 
@@ -179,6 +181,6 @@ void reshard_operator_describe(struct world *w, struct buf *out)
 
     if (o == NULL) return;
     buf_putf(out, "\nthe last resharding command is \"%s\", and the last reply \"%s\"; ",
-             o->main.command, o->main.reply);
+             o->main_conn.command, o->main_conn.reply);
     (void)reshard_check_is_clean(w, out);
 }

@@ -13,7 +13,7 @@
 void reshard_operator_begin(struct world *w);
 /* Sends KEYSPACE CANCEL for the running resharding, or KEYSPACE FLUSH for its sources. The
  * flush is omitted if another client's checker relies on those keys. */
-void reshard_operator_interfere(struct world *w, enum reshard_action action);
+void reshard_operator_cancel_or_flush(struct world *w, enum reshard_action action);
 /* Returns whether a resharding that began in the quiet period has reached its cutover, and
  * the cleanup is complete. The operator and the writer then send nothing more. */
 bool reshard_operator_finished(struct world *w);

@@ -10,7 +10,7 @@
 enum { STRINGS = 16, COLLECTIONS = 3, ELEMENTS = 40, PIPELINE_MAX = 3 };
 
 struct reshard_writer {
-    struct caller_permissions caller;
+    struct caller_permissions conn;
     struct prng prng;
     struct buf out;
     uint32_t replies_left, serial;
@@ -69,93 +69,99 @@ const char *reshard_draw_keyspace(const struct world *w, struct prng *prng)
     return names[prng_below(prng, n)];
 }
 
-static uint32_t draw(struct reshard_writer *x, uint32_t n)
+static uint32_t random_below(struct reshard_writer *writer, uint32_t n)
 {
-    return (uint32_t)prng_below(&x->prng, n);
+    return (uint32_t)prng_below(&writer->prng, n);
 }
 
 /* Appends the argument that a letter of a template stands for. */
-static void put_argument(struct reshard_writer *x, char letter, char type)
+static void expand_placeholder(struct reshard_writer *writer, char placeholder, char type)
 {
-    if (letter == 'S') buf_putf(&x->out, "%sf%u", x->prefix, draw(x, STRINGS));
-    if (letter == 'K') buf_putf(&x->out, "%sf%c%u", x->prefix, type, draw(x, COLLECTIONS));
-    if (letter == 'N') buf_putf(&x->out, "%u", draw(x, ELEMENTS));
-    if (letter == 'T') buf_putf(&x->out, "%u", 1 + draw(x, draw(x, 2) == 0 ? 300 : 20000));
-    if (letter != 'V') return;
+    if (placeholder == 'S')
+        buf_putf(&writer->out, "%sf%u", writer->prefix, random_below(writer, STRINGS));
+    if (placeholder == 'K')
+        buf_putf(&writer->out, "%sf%c%u", writer->prefix, type, random_below(writer, COLLECTIONS));
+    if (placeholder == 'N') buf_putf(&writer->out, "%u", random_below(writer, ELEMENTS));
+    if (placeholder == 'T')
+        buf_putf(&writer->out, "%u",
+                 1 + random_below(writer, random_below(writer, 2) == 0 ? 300 : 20000));
+    if (placeholder != 'V') return;
     /* A few values are too large for a page of a collection. */
-    const uint32_t len = draw(x, 20) == 0 ? 1100 : draw(x, 200);
-    buf_putf(&x->out, "%0*u", (int)len, ++x->serial);
+    const uint32_t len = random_below(writer, 20) == 0 ? 1100 : random_below(writer, 200);
+    buf_putf(&writer->out, "%0*u", (int)len, ++writer->serial);
 }
 
-static void put_command(struct reshard_writer *x)
+static void put_random_command(struct reshard_writer *writer)
 {
-    const struct world *w = x->caller.world;
-    const char *keyspace = reshard_draw_keyspace(w, &x->prng);
-    const uint32_t row = draw(x, sizeof commands / sizeof *commands);
+    const struct world *w = writer->conn.world;
+    const char *keyspace = reshard_draw_keyspace(w, &writer->prng);
+    const uint32_t row = random_below(writer, sizeof commands / sizeof *commands);
     const char *text = commands[row].text;
 
-    snprintf(x->prefix, sizeof x->prefix, "%s:", keyspace);
-    if (strcmp(keyspace, "default") == 0) x->prefix[0] = 0;
-    if (commands[row].type == 0 && draw(x, 8) == 0) {
-        buf_putf(&x->out, "CLIENT REQUEST fill-%u\r\n", ++x->serial);
-        x->replies_left++;
+    snprintf(writer->prefix, sizeof writer->prefix, "%s:", keyspace);
+    if (strcmp(keyspace, "default") == 0) writer->prefix[0] = 0;
+    if (commands[row].type == 0 && random_below(writer, 8) == 0) {
+        buf_putf(&writer->out, "CLIENT REQUEST fill-%u\r\n", ++writer->serial);
+        writer->replies_left++;
     }
     for (const char *at = text; *at != 0; at++) {
         if (at > text && at[-1] == ' ' && (at[1] == ' ' || at[1] == 0) &&
             strchr("SKNTV", *at) != NULL)
-            put_argument(x, *at, commands[row].type);
+            expand_placeholder(writer, *at, commands[row].type);
         else
-            buf_put_u8(&x->out, (uint8_t)*at);
+            buf_put_u8(&writer->out, (uint8_t)*at);
     }
-    buf_putf(&x->out, "\r\n");
-    x->replies_left++;
+    buf_putf(&writer->out, "\r\n");
+    writer->replies_left++;
 }
 
-void reshard_writer_tick(struct reshard_writer *x)
+void reshard_writer_tick(struct reshard_writer *writer)
 {
-    if (!caller_tick(&x->caller, x->replies_left > 0) || x->replies_left > 0) return;
-    x->out.len = 0;
-    for (uint32_t n = 1 + draw(x, PIPELINE_MAX); n > 0; n--)
-        put_command(x);
-    buf_put_u8(&x->out, 0);
-    world_log(x->caller.world, "     the resharding's writer sends to s%u: %s",
-              x->caller.target + 1, (const char *)x->out.at);
-    caller_ask(&x->caller, (const char *)x->out.at);
+    if (!sim_conn_ensure_connected(&writer->conn, writer->replies_left > 0) ||
+        writer->replies_left > 0)
+        return;
+    writer->out.len = 0;
+    for (uint32_t n = 1 + random_below(writer, PIPELINE_MAX); n > 0; n--)
+        put_random_command(writer);
+    buf_put_u8(&writer->out, 0);
+    world_log(writer->conn.world, "     the resharding's writer sends to s%u: %s",
+              writer->conn.target + 1, (const char *)writer->out.at);
+    sim_conn_send(&writer->conn, (const char *)writer->out.at);
 }
 
-static void replied(void *ctx, struct bytes reply)
+static void on_reply(void *ctx, struct bytes reply)
 {
-    struct reshard_writer *x = ctx;
+    struct reshard_writer *writer = ctx;
     /* Random commands cause these errors, whether or not a resharding is running. */
-    const bool is_ordinary = reply_begins(reply, "-ERR no such key") ||
-                             reply_begins(reply, "-ERR source and destination");
+    const bool is_ordinary = reply_starts_with(reply, "-ERR no such key") ||
+                             reply_starts_with(reply, "-ERR source and destination");
 
-    x->replies_left--;
-    if (!reply_begins(reply, "-") || is_ordinary) return;
-    world_log(x->caller.world, "     the resharding's writer receives %.*s", (int)reply.len - 2,
+    writer->replies_left--;
+    if (!reply_starts_with(reply, "-") || is_ordinary) return;
+    world_log(writer->conn.world, "     the resharding's writer receives %.*s", (int)reply.len - 2,
               (const char *)reply.at);
-    reshard_check_error(x->caller.world, reply);
+    reshard_check_client_error(writer->conn.world, reply);
 }
 
-static void gone(void *ctx)
+static void on_disconnect(void *ctx)
 {
-    struct reshard_writer *x = ctx;
+    struct reshard_writer *writer = ctx;
 
-    x->replies_left = 0;
+    writer->replies_left = 0;
 }
 
 struct reshard_writer *reshard_writer_new(struct world *w)
 {
-    struct reshard_writer *x = mem_alloc_zeroed(&w->mem, sizeof *x);
+    struct reshard_writer *writer = mem_alloc_zeroed(&w->mem, sizeof *writer);
 
-    x->prng = prng_for(w->seed, PRNG_CLIENTS + 1101);
-    x->out = buf_new(&w->mem);
-    x->caller = (struct caller_permissions){.world = w,
-                                            .node = RESHARD_NODE,
-                                            .target = draw(x, w->plan->machines),
-                                            .in = buf_new(&w->mem),
-                                            .replied = replied,
-                                            .gone = gone,
-                                            .ctx = x};
-    return x;
+    writer->prng = prng_for_stream(w->seed, PRNG_CLIENTS + 1101);
+    writer->out = buf_new(&w->mem);
+    writer->conn = (struct caller_permissions){.world = w,
+                                               .node = RESHARD_NODE,
+                                               .target = random_below(writer, w->plan->machines),
+                                               .in = buf_new(&w->mem),
+                                               .on_raw_reply = on_reply,
+                                               .on_disconnect = on_disconnect,
+                                               .ctx = writer};
+    return writer;
 }

@@ -36,7 +36,7 @@
 /* Creates the clients. Returns NULL if the plan does not use this workload. */
 struct session_clients *session_clients_new(struct world *w);
 /* Handles a network event on a client's connection. */
-void session_clients_stream(struct world *w, struct net_stream *s, enum input_kind kind);
+void session_clients_on_net_event(struct world *w, struct net_stream *s, enum input_kind kind);
 /* Starts the clients, if the plan has them. */
 void session_clients_begin(struct world *w);
 /* Stops new requests, and makes the clients read the final value of every key that they
@@ -51,4 +51,4 @@ void session_clients_check(struct world *w);
 /* Checks that no EXEC in the newly committed log entry `e` missed a change to a watched
  * key (rule O4 in the file header). `e` is NULL if the server has already evicted the
  * entry from memory. */
-void session_clients_committed(struct world *w, const struct raft_entry *e);
+void session_clients_on_commit(struct world *w, const struct raft_entry *e);

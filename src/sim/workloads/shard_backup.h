@@ -4,7 +4,7 @@
  *
  *   B2  A complete backup equals a read of every key at one time between BACKUP
  *       BEGIN and its reply. Each history stays linearizable with that read
- *       (clients_check()), and no transaction is only partly in the backup.
+ *       (basic_clients_check_histories()), and no transaction is only partly in the backup.
  *   B3  A backup succeeds in the quiet period after the faults. */
 #pragma once
 

@@ -33,21 +33,21 @@ enum {
     RAMP_ROUND_TRIPS = 40,
 };
 
-struct writer {
+struct burst_writer {
     struct buf out; /* The unsent part of the burst. */
     uint32_t replies_left;
-    uint64_t asked_ns;
-    uint64_t elections; /* The number of elections before the last small write. */
+    uint64_t sent_ns;
+    uint64_t n_elections_before; /* The number of elections before the last small write. */
 };
 
-struct burst {
-    struct writer writers[WORKLOAD_CLIENTS];
-    uint64_t elections, elected_ns;
+struct burst_state {
+    struct burst_writer writers[WORKLOAD_CLIENTS];
+    uint64_t n_elections, elected_ns;
     uint64_t began_ns, ended_ns, bytes_before, slowest_ns;
     uint32_t n_finished;
 };
 
-static uint64_t bytes_on_links(const struct world *w)
+static uint64_t total_link_bytes(const struct world *w)
 {
     uint64_t bytes = 0;
 
@@ -58,114 +58,115 @@ static uint64_t bytes_on_links(const struct world *w)
 }
 
 /* Returns the time that a link needs for `bytes`. */
-static uint64_t transfer_ns(const struct world *w, uint64_t bytes)
+static uint64_t link_transfer_ns(const struct world *w, uint64_t bytes)
 {
     return w->plan->link.mbit > 0 ? bytes * 8000 / w->plan->link.mbit : 0;
 }
 
-static void put_set(struct workload_client *m, struct writer *w, size_t len)
+static void put_random_set(struct workload_client *client, struct burst_writer *w, size_t len)
 {
     char key[48];
 
-    snprintf(key, sizeof key, "own:%u.%u", m->number, w->replies_left++);
+    snprintf(key, sizeof key, "own:%u.%u", client->index, w->replies_left++);
     buf_putf(&w->out, "*3\r\n$3\r\nSET\r\n$%zu\r\n%s\r\n$%zu\r\n", strlen(key), key, len);
     for (size_t i = 0; i < len; i += sizeof(uint64_t))
-        buf_put_u64(&w->out, prng_next(&m->prng));
+        buf_put_u64(&w->out, prng_next(&client->prng));
     buf_putf(&w->out, "\r\n");
 }
 
-static void begin_burst(struct workload_run *run, struct burst *b)
+static void begin_burst(struct workload_run *run, struct burst_state *b)
 {
     b->began_ns = run->world->time.now_ns;
-    b->bytes_before = bytes_on_links(run->world);
+    b->bytes_before = total_link_bytes(run->world);
     for (uint32_t i = 0; i < BULK_CLIENTS; i++) {
-        struct workload_client *m = &run->clients[i];
+        struct workload_client *client = &run->clients[i];
         while (b->writers[i].out.len < CLIENT_BYTES)
-            put_set(m, &b->writers[i],
-                    i == 0 ? CLIENT_BYTES : (size_t)VALUE_BYTES_MAX >> prng_below(&m->prng, 10));
-        m->waits = m->sleeps = true;
+            put_random_set(client, &b->writers[i],
+                           i == 0 ? CLIENT_BYTES
+                                  : (size_t)VALUE_BYTES_MAX >> prng_below(&client->prng, 10));
+        client->is_waiting = client->may_block = true;
     }
 }
 
-static void begin_when_settled(struct workload_run *run, struct burst *b)
+static void begin_burst_when_settled(struct workload_run *run, struct burst_state *b)
 {
     struct world *w = run->world;
 
-    if (w->report.marks[MARK_elections] != b->elections || b->elected_ns == 0) {
-        b->elections = w->report.marks[MARK_elections];
+    if (w->report.marks[MARK_elections] != b->n_elections || b->elected_ns == 0) {
+        b->n_elections = w->report.marks[MARK_elections];
         b->elected_ns = w->time.now_ns;
     }
     if (b->began_ns == 0 && w->time.now_ns > b->elected_ns + SETTLE_MS * NS_PER_MS)
         begin_burst(run, b);
 }
 
-static void check_traffic(struct world *w, const struct burst *b)
+static void check_traffic(struct world *w, const struct burst_state *b)
 {
-    const uint64_t bytes = bytes_on_links(w) - b->bytes_before;
-    const uint64_t most = UINT64_C(1) * COPIES_MAX * BULK_CLIENTS * CLIENT_BYTES *
-                          (100 + MARGIN_PERCENT) / 100;
+    const uint64_t bytes = total_link_bytes(w) - b->bytes_before;
+    const uint64_t bytes_max = UINT64_C(1) * COPIES_MAX * BULK_CLIENTS * CLIENT_BYTES *
+                               (100 + MARGIN_PERCENT) / 100;
     const uint64_t took_ns = b->ended_ns - b->began_ns;
 
     world_log(w,
               "the burst took %" PRIu64 " ms and %" PRIu64 " bytes; the slowest small "
               "write took %" PRIu64 " ms",
               took_ns / NS_PER_MS, bytes, b->slowest_ns / NS_PER_MS);
-    if (bytes > most)
+    if (bytes > bytes_max)
         world_fail(w, "the links carried %" PRIu64 " bytes, not at most %" PRIu64 " (SL4)", bytes,
-                   most);
-    if (took_ns > transfer_ns(w, most) + RAMP_ROUND_TRIPS * distance_rtt_ns(w))
+                   bytes_max);
+    if (took_ns > link_transfer_ns(w, bytes_max) + RAMP_ROUND_TRIPS * distance_rtt_ns(w))
         world_fail(w, "the burst took %" PRIu64 " ms (SL5)", took_ns / NS_PER_MS);
 }
 
-static void ask(struct workload_client *m)
+static void send_next_request(struct workload_client *client)
 {
-    struct workload_run *run = m->run;
-    struct burst *b = run->state;
-    struct writer *w = &b->writers[m->number];
+    struct workload_run *run = client->run;
+    struct burst_state *b = run->state;
+    struct burst_writer *w = &b->writers[client->index];
     const uint64_t now_ns = run->world->time.now_ns;
 
-    begin_when_settled(run, b);
+    begin_burst_when_settled(run, b);
     if (w->out.len > 0)
         buf_remove_prefix(&w->out,
-                          net_send(&run->world->net, m->caller.stream, 0, buf_bytes(&w->out)));
-    if (run->ends && b->n_finished == BULK_CLIENTS) {
-        run->done = !workload_waits(run);
-        if (run->done) check_traffic(run->world, b);
-    } else if (m->number >= BULK_CLIENTS && b->began_ns != 0 && !m->waits &&
-               now_ns > w->asked_ns + SMALL_PAUSE_MS * NS_PER_MS) {
-        w->asked_ns = now_ns;
-        w->elections = b->elections;
-        workload_send(m, "SET small%u %" PRIu64, m->number, now_ns);
+                          net_send(&run->world->net, client->conn.stream, 0, buf_bytes(&w->out)));
+    if (run->is_finishing && b->n_finished == BULK_CLIENTS) {
+        run->is_done = !workload_has_pending_requests(run);
+        if (run->is_done) check_traffic(run->world, b);
+    } else if (client->index >= BULK_CLIENTS && b->began_ns != 0 && !client->is_waiting &&
+               now_ns > w->sent_ns + SMALL_PAUSE_MS * NS_PER_MS) {
+        w->sent_ns = now_ns;
+        w->n_elections_before = b->n_elections;
+        workload_send(client, "SET small%u %" PRIu64, client->index, now_ns);
     }
 }
 
-static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
 {
-    struct world *world = m->run->world;
-    struct burst *b = m->run->state;
-    struct writer *w = &b->writers[m->number];
-    const uint64_t took_ns = world->time.now_ns - w->asked_ns;
+    struct world *world = client->run->world;
+    struct burst_state *b = client->run->state;
+    struct burst_writer *w = &b->writers[client->index];
+    const uint64_t took_ns = world->time.now_ns - w->sent_ns;
 
-    if (fate != FATE_DONE)
-        world_fail(world, "client %u did not get OK, but '%.*s' (SL3)", m->number,
+    if (outcome != OUTCOME_OK)
+        world_fail(world, "client %u did not get OK, but '%.*s' (SL3)", client->index,
                    reply.len > 2 ? (int)reply.len - 2 : 0, (const char *)reply.at);
-    if (m->number < BULK_CLIENTS) {
+    if (client->index < BULK_CLIENTS) {
         world->report.marks[MARK_bulk_writes]++;
-        m->waits = m->sleeps = --w->replies_left > 0;
-        b->n_finished += !m->waits;
+        client->is_waiting = client->may_block = --w->replies_left > 0;
+        b->n_finished += !client->is_waiting;
         b->ended_ns = world->time.now_ns;
         return;
     }
     if (took_ns > b->slowest_ns) b->slowest_ns = took_ns;
-    const uint64_t attempts = world->report.marks[MARK_elections] > w->elections ? 2 : 1;
+    const uint64_t attempts = world->report.marks[MARK_elections] > w->n_elections_before ? 2 : 1;
     if (took_ns > attempts * (2 * distance_rtt_ns(world) + QUEUES_MS * NS_PER_MS +
-                              transfer_ns(world, QUEUES_BYTES)))
+                              link_transfer_ns(world, QUEUES_BYTES)))
         world_fail(world, "a small write took %" PRIu64 " ms (SL2)", took_ns / NS_PER_MS);
 }
 
-static void inspect(struct workload_run *run, const struct machine *m)
+static void check_no_election(struct workload_run *run, const struct machine *m)
 {
-    const struct burst *b = run->state;
+    const struct burst_state *b = run->state;
     const struct shard *shard;
     uint32_t at = 0;
 
@@ -174,20 +175,20 @@ static void inspect(struct workload_run *run, const struct machine *m)
             world_fail(run->world, "s%u started an election during the burst (SL1)", m->index + 1);
 }
 
-static void begin(struct workload_run *run)
+static void init_workload(struct workload_run *run)
 {
-    struct burst *b = run->state;
+    struct burst_state *b = run->state;
 
     for (uint32_t i = 0; i < WORKLOAD_CLIENTS; i++)
         b->writers[i].out = buf_new(&run->world->mem);
 }
 
 const struct workload workload_slow_link = {
-    .state_bytes = sizeof(struct burst),
-    .begin = begin,
-    .ask = ask,
-    .told = told,
-    .inspect = inspect,
-    .open_loop = true,
-    .stuck = "the burst has not finished (SL5)",
+    .state_bytes = sizeof(struct burst_state),
+    .init = init_workload,
+    .send_request = send_next_request,
+    .on_reply = on_reply,
+    .after_iteration = check_no_election,
+    .is_open_loop = true,
+    .timeout_message = "the burst has not finished (SL5)",
 };

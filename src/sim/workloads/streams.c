@@ -9,206 +9,212 @@
 enum {
     /* Index of the client that coordinates the test. This client creates the consumer
      * groups and makes the final reads, and never sends a blocking read. */
-    FOREMAN = WORKLOAD_CLIENTS - 1,
-    RECENT = 8,
+    COORDINATOR = WORKLOAD_CLIENTS - 1,
+    N_RECENT_IDS = 8,
     /* Time allowed for clients blocked in XREADGROUP to wake after an XADD. The time is
      * long because a leader keeps the blocked clients of an unreachable server in its
      * wait queue for half this time. */
-    WAKES_MS = 10000,
+    WAKE_LIMIT_MS = 10000,
 };
 
 /* The requests that the coordinating client (FOREMAN) sends, in order. The client moves
  * to the next request after a success, but repeats each XREADGROUP until that read
  * returns no entries. */
 static const struct step {
-    enum errand_kind kind;
+    enum stream_op_kind kind;
     uint32_t group;
-} steps[] = {
-    {ERRAND_CREATE, 0},
-    {ERRAND_CREATE, 1},
+} coordinator_steps[] = {
+    {STREAM_OP_CREATE, 0},
+    {STREAM_OP_CREATE, 1},
     /* After the faults have ended, the next three requests repeat for as long as any
      * client is blocked in XREADGROUP. The two reads consume all undelivered entries of
      * both consumer groups. The XADD then adds an entry to wake the blocked clients. */
-    {ERRAND_READ, 0},
-    {ERRAND_READ, 1},
-    {ERRAND_ADD, 0},
+    {STREAM_OP_READ, 0},
+    {STREAM_OP_READ, 1},
+    {STREAM_OP_ADD, 0},
     /* The remaining requests fetch the final state of the consumer groups and the
      * stream. */
-    {ERRAND_READ, 0},
-    {ERRAND_READ, 1},
-    {ERRAND_PENDING, 0},
-    {ERRAND_PENDING, 1},
-    {ERRAND_RANGE, 0},
+    {STREAM_OP_READ, 0},
+    {STREAM_OP_READ, 1},
+    {STREAM_OP_PENDING, 0},
+    {STREAM_OP_PENDING, 1},
+    {STREAM_OP_RANGE, 0},
 };
-enum { STEP_QUIET = 2, STEP_LAST_READS = 5 };
+enum { STEP_QUIET = 2, STEP_FINAL_READS = 5 };
 
 struct consumer {
-    uint32_t errand; /* Index of the client's last request in `history.errands`. */
-    uint32_t renamed;
+    uint32_t op_index; /* Index of the client's last request in `history.ops`. */
+    uint32_t n_renames;
     /* Ids of the stream entries that the client has received and has yet to XACK. */
-    uint64_t held[ENTRIES_AT_ONCE];
-    uint32_t n_held;
+    uint64_t unacked_ids[ENTRIES_PER_READ];
+    uint32_t n_unacked;
 };
 
 struct consumers {
-    struct history history;
+    struct stream_history history;
     struct consumer list[WORKLOAD_CLIENTS];
     /* The stream ids that each consumer group delivered most recently. Unused elements
      * are 0. */
-    uint64_t recent[GROUPS][RECENT];
-    uint64_t newest; /* The highest id that an XADD has returned. */
+    uint64_t recent_ids[N_CONSUMER_GROUPS][N_RECENT_IDS];
+    uint64_t newest_id; /* The highest id that an XADD has returned. */
     /* The highest stream id that had been added when the client that coordinates the test
-     * last paused for WAKES_MS, or 0. The pause lets blocked readers wake. After the
+     * last paused for WAKE_LIMIT_MS, or 0. The pause lets blocked readers wake. After the
      * pause, no reader may be blocked while an entry up to this id is undelivered. */
-    uint64_t offered;
+    uint64_t newest_id_at_pause;
     uint32_t step;
     /* The faults have ended, and the coordinating client has begun its final requests. */
-    bool winds_up;
-    /* The client that coordinates the test has already waited WAKES_MS for blocked
+    bool in_final_steps;
+    /* The client that coordinates the test has already waited WAKE_LIMIT_MS for blocked
      * readers to wake, and so can send its next request without another pause. */
-    bool paused;
+    bool has_paused;
 };
 
-static struct errand *errand_of(const struct workload_client *m)
+static struct stream_op *current_op(const struct workload_client *client)
 {
-    const struct consumers *all = m->run->state;
+    const struct consumers *all = client->run->state;
 
-    return (struct errand *)(void *)all->history.errands.at + all->list[m->number].errand;
+    return (struct stream_op *)(void *)all->history.ops.at + all->list[client->index].op_index;
 }
 
-static void mention(const struct workload_client *m, struct mention what)
+static void add_entry_ref(const struct workload_client *client, struct stream_entry_ref ref)
 {
-    struct consumers *all = m->run->state;
-    struct errand *e = errand_of(m);
+    struct consumers *all = client->run->state;
+    struct stream_op *e = current_op(client);
 
-    if (e->n++ == 0) e->first = (uint32_t)(all->history.mentions.len / sizeof what);
-    buf_put(&all->history.mentions, &what, sizeof what);
+    if (e->n_refs++ == 0) e->first_ref = (uint32_t)(all->history.entry_refs.len / sizeof ref);
+    buf_put(&all->history.entry_refs, &ref, sizeof ref);
 }
 
 /* ---- requests ---- */
 
-static const struct errand *errand_begin(struct workload_client *m, struct step step)
+static const struct stream_op *invoke_op(struct workload_client *client, struct step step)
 {
-    struct consumers *all = m->run->state;
-    struct consumer *c = &all->list[m->number];
-    const struct errand e = {.kind = step.kind,
-                             .group = step.group,
-                             .consumer = c->renamed * WORKLOAD_CLIENTS + m->number,
-                             .asked_ns = m->run->world->time.now_ns,
-                             .told_ns = NEVER_NS};
+    struct consumers *all = client->run->state;
+    struct consumer *c = &all->list[client->index];
+    const struct stream_op e = {.kind = step.kind,
+                                .group = step.group,
+                                .consumer = c->n_renames * WORKLOAD_CLIENTS + client->index,
+                                .invoked_ns = client->run->world->time.now_ns,
+                                .completed_ns = NEVER_NS};
 
-    c->errand = (uint32_t)(all->history.errands.len / sizeof e);
-    buf_put(&all->history.errands, &e, sizeof e);
-    return errand_of(m);
+    c->op_index = (uint32_t)(all->history.ops.len / sizeof e);
+    buf_put(&all->history.ops, &e, sizeof e);
+    return current_op(client);
 }
 
 /* Sends the request that `step` describes, and records the request in the history. `id`
- * is the stream id for XACK, XDEL or XCLAIM. ERRAND_CLAIM with an `id` of 0 is sent as
+ * is the stream id for XACK, XDEL or XCLAIM. STREAM_OP_CLAIM with an `id` of 0 is sent as
  * XAUTOCLAIM. */
-static void errand_send(struct workload_client *m, struct step step, uint64_t id)
+static void send_stream_op(struct workload_client *client, struct step step, uint64_t id)
 {
-    const struct consumers *all = m->run->state;
-    const uint32_t g = step.group, name = errand_begin(m, step)->consumer;
-    const uint32_t n = (uint32_t)prng_below(&m->prng, 400);
-    struct errand *e = errand_of(m);
+    const struct consumers *all = client->run->state;
+    const uint32_t g = step.group, name = invoke_op(client, step)->consumer;
+    const uint32_t n = (uint32_t)prng_below(&client->prng, 400);
+    struct stream_op *e = current_op(client);
 
-    e->noack = errand_reads(e) && g == 1 && prng_chance(&m->prng, 200);
+    e->noack = stream_op_is_read(e) && g == 1 && prng_chance(&client->prng, 200);
     const char *noack = e->noack ? " NOACK" : "";
     switch (step.kind) {
-    case ERRAND_CREATE: workload_send(m, "XGROUP CREATE own:events g%u 0 MKSTREAM", g); break;
-    case ERRAND_ADD:
-        workload_send(m, "XADD own:events * %u %0*d", all->list[m->number].errand,
+    case STREAM_OP_CREATE:
+        workload_send(client, "XGROUP CREATE own:events g%u 0 MKSTREAM", g);
+        break;
+    case STREAM_OP_ADD:
+        workload_send(client, "XADD own:events * %u %0*d", all->list[client->index].op_index,
                       n % 23 == 0 ? TREE_EXTERNAL_BYTES_MIN : (int)n % 90, 0);
         break;
-    case ERRAND_READ:
-        workload_send(m, "XREADGROUP GROUP g%u %u COUNT %d%s STREAMS own:events >", g, name,
-                      ENTRIES_AT_ONCE, noack);
+    case STREAM_OP_READ:
+        workload_send(client, "XREADGROUP GROUP g%u %u COUNT %d%s STREAMS own:events >", g, name,
+                      ENTRIES_PER_READ, noack);
         break;
-    case ERRAND_WAIT:
-        m->sleeps = n % 2 == 0;
-        workload_send(m, "XREADGROUP GROUP g%u %u COUNT %d BLOCK %u%s STREAMS own:events >", g,
-                      name, ENTRIES_AT_ONCE, m->sleeps ? 0 : n, noack);
+    case STREAM_OP_BLOCKING_READ:
+        client->may_block = n % 2 == 0;
+        workload_send(client, "XREADGROUP GROUP g%u %u COUNT %d BLOCK %u%s STREAMS own:events >", g,
+                      name, ENTRIES_PER_READ, client->may_block ? 0 : n, noack);
         break;
-    case ERRAND_CLAIM:
+    case STREAM_OP_CLAIM:
         if (id != 0)
-            workload_send(m, "XCLAIM own:events g%u %u 0 " ID_FORMAT, g, name, ID_PARTS(id));
+            workload_send(client, "XCLAIM own:events g%u %u 0 " ID_FORMAT, g, name, ID_PARTS(id));
         else
-            workload_send(m, "XAUTOCLAIM own:events g%u %u %u 0 COUNT %d", g, name, 5 * n,
-                          ENTRIES_AT_ONCE);
+            workload_send(client, "XAUTOCLAIM own:events g%u %u %u 0 COUNT %d", g, name, 5 * n,
+                          ENTRIES_PER_READ);
         break;
-    case ERRAND_ACK:
-        mention(m, (struct mention){.id = id, .added_by = -1});
-        workload_send(m, "XACK own:events g%u " ID_FORMAT, g, ID_PARTS(id));
+    case STREAM_OP_ACK:
+        add_entry_ref(client, (struct stream_entry_ref){.id = id, .added_by = -1});
+        workload_send(client, "XACK own:events g%u " ID_FORMAT, g, ID_PARTS(id));
         break;
-    case ERRAND_DELETE:
-        mention(m, (struct mention){.id = id, .added_by = -1});
-        workload_send(m, "XDEL own:events " ID_FORMAT, ID_PARTS(id));
+    case STREAM_OP_DELETE:
+        add_entry_ref(client, (struct stream_entry_ref){.id = id, .added_by = -1});
+        workload_send(client, "XDEL own:events " ID_FORMAT, ID_PARTS(id));
         break;
-    case ERRAND_PENDING: workload_send(m, "XPENDING own:events g%u - + 1000000", g); break;
-    case ERRAND_RANGE: workload_send(m, "XRANGE own:events - +"); break;
+    case STREAM_OP_PENDING: workload_send(client, "XPENDING own:events g%u - + 1000000", g); break;
+    case STREAM_OP_RANGE: workload_send(client, "XRANGE own:events - +"); break;
     }
 }
 
 /* Sends a random request. Some XCLAIMs and XACKs deliberately name stream entries that
  * another consumer owns or has already acknowledged. */
-static void work(struct workload_client *m)
+static void send_random_op(struct workload_client *client)
 {
-    static const enum errand_kind kinds[] = {
-        ERRAND_WAIT, ERRAND_WAIT,  ERRAND_WAIT,  ERRAND_WAIT, ERRAND_READ,    ERRAND_ADD,
-        ERRAND_ADD,  ERRAND_CLAIM, ERRAND_CLAIM, ERRAND_ACK,  ERRAND_PENDING,
+    static const enum stream_op_kind kinds[] = {
+        STREAM_OP_BLOCKING_READ, STREAM_OP_BLOCKING_READ, STREAM_OP_BLOCKING_READ,
+        STREAM_OP_BLOCKING_READ, STREAM_OP_READ,          STREAM_OP_ADD,
+        STREAM_OP_ADD,           STREAM_OP_CLAIM,         STREAM_OP_CLAIM,
+        STREAM_OP_ACK,           STREAM_OP_PENDING,
     };
-    struct consumers *all = m->run->state;
-    struct consumer *c = &all->list[m->number];
-    struct step step = {kinds[prng_below(&m->prng, sizeof kinds / sizeof *kinds)],
-                        m->number % GROUPS};
-    uint64_t id = all->recent[step.group][prng_below(&m->prng, RECENT)];
+    struct consumers *all = client->run->state;
+    struct consumer *c = &all->list[client->index];
+    struct step step = {kinds[prng_below(&client->prng, sizeof kinds / sizeof *kinds)],
+                        client->index % N_CONSUMER_GROUPS};
+    uint64_t id = all->recent_ids[step.group][prng_below(&client->prng, N_RECENT_IDS)];
 
-    if (c->n_held > 0 && prng_chance(&m->prng, 850)) {
-        step.kind = ERRAND_ACK;
-        id = c->held[--c->n_held];
+    if (c->n_unacked > 0 && prng_chance(&client->prng, 850)) {
+        step.kind = STREAM_OP_ACK;
+        id = c->unacked_ids[--c->n_unacked];
     }
-    if (step.kind == ERRAND_ACK && id == 0) return;
-    if (step.kind == ERRAND_ADD && id != 0 && prng_chance(&m->prng, 200)) {
-        step.kind = ERRAND_DELETE;
-        if (all->newest != 0 && prng_chance(&m->prng, 500)) id = all->newest;
+    if (step.kind == STREAM_OP_ACK && id == 0) return;
+    if (step.kind == STREAM_OP_ADD && id != 0 && prng_chance(&client->prng, 200)) {
+        step.kind = STREAM_OP_DELETE;
+        if (all->newest_id != 0 && prng_chance(&client->prng, 500)) id = all->newest_id;
     }
-    if (step.kind == ERRAND_CLAIM && prng_chance(&m->prng, 500)) id = 0;
-    if (step.kind == ERRAND_WAIT && m->number == FOREMAN) step.kind = ERRAND_ADD;
-    errand_send(m, step, id);
+    if (step.kind == STREAM_OP_CLAIM && prng_chance(&client->prng, 500)) id = 0;
+    if (step.kind == STREAM_OP_BLOCKING_READ && client->index == COORDINATOR)
+        step.kind = STREAM_OP_ADD;
+    send_stream_op(client, step, id);
 }
 
-/* Sends the coordinating client's next request from `steps`. After the faults have ended,
- * this client repeatedly adds a stream entry and waits for blocked readers to wake. The
+/* Sends the coordinating client's next request from `coordinator_steps`. After the faults have
+ * ended, this client repeatedly adds a stream entry and waits for blocked readers to wake. The
  * final reads begin once no reader is blocked. */
-static void wind_up(struct workload_client *m)
+static void send_coordinator_step(struct workload_client *client)
 {
-    struct consumers *all = m->run->state;
+    struct consumers *all = client->run->state;
 
-    all->winds_up = all->step >= STEP_QUIET;
-    if (all->step == STEP_LAST_READS && workload_waits(m->run)) all->step = STEP_QUIET;
-    if (all->step == STEP_QUIET && !all->paused && workload_waits(m->run)) {
-        all->paused = true;
-        all->offered = all->newest;
-        m->next_ns = m->run->world->time.now_ns + WAKES_MS * NS_PER_MS;
+    all->in_final_steps = all->step >= STEP_QUIET;
+    if (all->step == STEP_FINAL_READS && workload_has_pending_requests(client->run))
+        all->step = STEP_QUIET;
+    if (all->step == STEP_QUIET && !all->has_paused && workload_has_pending_requests(client->run)) {
+        all->has_paused = true;
+        all->newest_id_at_pause = all->newest_id;
+        client->next_ns = client->run->world->time.now_ns + WAKE_LIMIT_MS * NS_PER_MS;
         return;
     }
-    all->paused = all->step == STEP_QUIET;
-    errand_send(m, steps[all->step], 0);
+    all->has_paused = all->step == STEP_QUIET;
+    send_stream_op(client, coordinator_steps[all->step], 0);
 }
 
-static void ask(struct workload_client *m)
+static void send_next_request(struct workload_client *client)
 {
-    const struct consumers *all = m->run->state;
+    const struct consumers *all = client->run->state;
 
-    if (all->step >= STEP_QUIET && !m->run->ends)
-        work(m);
-    else if (m->number == FOREMAN)
-        wind_up(m);
+    if (all->step >= STEP_QUIET && !client->run->is_finishing)
+        send_random_op(client);
+    else if (client->index == COORDINATOR)
+        send_coordinator_step(client);
 }
 
 /* ---- replies ---- */
 
-static int64_t take_head(struct cursor *in, char type)
+static int64_t read_header(struct cursor *in, char type)
 {
     int64_t n;
 
@@ -216,7 +222,7 @@ static int64_t take_head(struct cursor *in, char type)
     return n;
 }
 
-static struct bytes take_bulk(struct cursor *in)
+static struct bytes read_bulk(struct cursor *in)
 {
     struct bytes text;
 
@@ -224,7 +230,7 @@ static struct bytes take_bulk(struct cursor *in)
     return text;
 }
 
-static int64_t number_of(struct bytes text)
+static int64_t parse_number(struct bytes text)
 {
     int64_t n;
 
@@ -232,136 +238,142 @@ static int64_t number_of(struct bytes text)
     return n;
 }
 
-static uint64_t take_id(struct cursor *in)
+static uint64_t read_entry_id(struct cursor *in)
 {
-    const struct bytes text = take_bulk(in);
+    const struct bytes text = read_bulk(in);
     const uint8_t *dash = memchr(text.at, '-', text.len);
 
     check(dash != NULL);
     const size_t len = (size_t)(dash - text.at);
-    const int64_t sequence = number_of((struct bytes){dash + 1, text.len - len - 1});
+    const int64_t sequence = parse_number((struct bytes){dash + 1, text.len - len - 1});
     check(sequence < 1 << SEQUENCE_BITS);
-    return (uint64_t)(number_of((struct bytes){text.at, len}) << SEQUENCE_BITS | sequence);
+    return (uint64_t)(parse_number((struct bytes){text.at, len}) << SEQUENCE_BITS | sequence);
 }
 
 /* Returns whether the server process at the other end of the client's connection is still
  * running. After a power cut, the connection can look open to the client although the
  * server is gone. */
-static bool is_served(const struct workload_client *m)
+static bool is_server_process_alive(const struct workload_client *client)
 {
-    const struct net_end *end = &m->caller.stream->ends[1];
-    const struct process *process = m->run->world->machines[end->node].process;
+    const struct net_end *end = &client->conn.stream->ends[1];
+    const struct process *process = client->run->world->machines[end->node].process;
 
-    return process != NULL && process->number == end->process;
+    return process != NULL && process->id == end->process_id;
 }
 
-static void mind_sleepers(const struct workload_run *run, uint32_t group, uint64_t id)
+static void check_no_blocked_readers(const struct workload_run *run, uint32_t group, uint64_t id)
 {
     const struct consumers *all = run->state;
 
-    for (const struct workload_client *m = run->clients; m < run->clients + FOREMAN; m++)
-        if (id <= all->offered && m->sleeps && errand_of(m)->group == group && is_served(m))
+    for (const struct workload_client *client = run->clients; client < run->clients + COORDINATOR;
+         client++)
+        if (id <= all->newest_id_at_pause && client->may_block &&
+            current_op(client)->group == group && is_server_process_alive(client))
             world_fail(run->world, "client %u stays blocked despite entry " ID_FORMAT " (G6)",
-                       m->number, ID_PARTS(id));
+                       client->index, ID_PARTS(id));
 }
 
-static void take_entries(const struct workload_client *m, struct cursor *in)
+static void record_entries(const struct workload_client *client, struct cursor *in)
 {
-    struct consumers *all = m->run->state;
-    struct consumer *c = &all->list[m->number];
-    const struct errand *e = errand_of(m);
+    struct consumers *all = client->run->state;
+    struct consumer *c = &all->list[client->index];
+    const struct stream_op *e = current_op(client);
 
-    for (int64_t n = take_head(in, '*'); n > 0; n--) {
-        check(take_head(in, '*') == 2);
-        const uint64_t id = take_id(in);
-        check(take_head(in, '*') == 2);
-        mention(m, (struct mention){.id = id, .added_by = number_of(take_bulk(in))});
-        (void)take_bulk(in);
-        if (e->kind == ERRAND_RANGE) continue;
-        check(e->n <= ENTRIES_AT_ONCE);
-        c->held[e->n - 1] = id;
-        c->n_held = e->n;
-        all->recent[e->group][(e->first + e->n) % RECENT] = id;
-        if (e->kind == ERRAND_READ && m->number == FOREMAN) mind_sleepers(m->run, e->group, id);
+    for (int64_t n = read_header(in, '*'); n > 0; n--) {
+        check(read_header(in, '*') == 2);
+        const uint64_t id = read_entry_id(in);
+        check(read_header(in, '*') == 2);
+        add_entry_ref(client,
+                      (struct stream_entry_ref){.id = id, .added_by = parse_number(read_bulk(in))});
+        (void)read_bulk(in);
+        if (e->kind == STREAM_OP_RANGE) continue;
+        check(e->n_refs <= ENTRIES_PER_READ);
+        c->unacked_ids[e->n_refs - 1] = id;
+        c->n_unacked = e->n_refs;
+        all->recent_ids[e->group][(e->first_ref + e->n_refs) % N_RECENT_IDS] = id;
+        if (e->kind == STREAM_OP_READ && client->index == COORDINATOR)
+            check_no_blocked_readers(client->run, e->group, id);
     }
 }
 
-static void take_pending(const struct workload_client *m, struct cursor *in)
+static void record_pending_list(const struct workload_client *client, struct cursor *in)
 {
-    for (int64_t n = take_head(in, '*'); n > 0; n--) {
-        check(take_head(in, '*') == 4);
-        struct mention pending = {.id = take_id(in), .added_by = -1};
-        pending.owner = number_of(take_bulk(in));
-        (void)take_head(in, ':');
-        pending.deliveries = take_head(in, ':');
-        mention(m, pending);
+    for (int64_t n = read_header(in, '*'); n > 0; n--) {
+        check(read_header(in, '*') == 4);
+        struct stream_entry_ref pending = {.id = read_entry_id(in), .added_by = -1};
+        pending.owner = parse_number(read_bulk(in));
+        (void)read_header(in, ':');
+        pending.deliveries = read_header(in, ':');
+        add_entry_ref(client, pending);
     }
 }
 
-static void take_reply(const struct workload_client *m, struct cursor in)
+static void record_reply(const struct workload_client *client, struct cursor in)
 {
-    struct consumers *all = m->run->state;
-    struct errand *e = errand_of(m);
-    struct cursor behind = in;
+    struct consumers *all = client->run->state;
+    struct stream_op *e = current_op(client);
+    struct cursor after_cursor = in;
     struct bytes text;
 
     switch (e->kind) {
-    case ERRAND_CREATE:
-    case ERRAND_DELETE: break;
-    case ERRAND_ADD: {
-        const uint64_t id = take_id(&in);
-        mention(m, (struct mention){.id = id, .added_by = all->list[m->number].errand});
-        if (id > all->newest) all->newest = id;
+    case STREAM_OP_CREATE:
+    case STREAM_OP_DELETE: break;
+    case STREAM_OP_ADD: {
+        const uint64_t id = read_entry_id(&in);
+        add_entry_ref(client, (struct stream_entry_ref){
+                                  .id = id, .added_by = all->list[client->index].op_index});
+        if (id > all->newest_id) all->newest_id = id;
         break;
     }
-    case ERRAND_READ:
-    case ERRAND_WAIT:
-        if (take_head(&in, '*') < 0) break;
-        check(take_head(&in, '*') == 2);
-        (void)take_bulk(&in);
-        take_entries(m, &in);
+    case STREAM_OP_READ:
+    case STREAM_OP_BLOCKING_READ:
+        if (read_header(&in, '*') < 0) break;
+        check(read_header(&in, '*') == 2);
+        (void)read_bulk(&in);
+        record_entries(client, &in);
         break;
-    case ERRAND_CLAIM: /* The reply to XAUTOCLAIM has a cursor before the entries. */
-        if (take_head(&behind, '*') == 3 && reply_read_bulk(&behind, &text)) in = behind;
-        take_entries(m, &in);
+    case STREAM_OP_CLAIM: /* The reply to XAUTOCLAIM has a cursor before the entries. */
+        if (read_header(&after_cursor, '*') == 3 && reply_read_bulk(&after_cursor, &text))
+            in = after_cursor;
+        record_entries(client, &in);
         break;
-    case ERRAND_ACK: e->removed = take_head(&in, ':') == 1; break;
-    case ERRAND_PENDING: take_pending(m, &in); break;
-    case ERRAND_RANGE: take_entries(m, &in); break;
+    case STREAM_OP_ACK: e->removed = read_header(&in, ':') == 1; break;
+    case STREAM_OP_PENDING: record_pending_list(client, &in); break;
+    case STREAM_OP_RANGE: record_entries(client, &in); break;
     }
 }
 
-static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
 {
-    struct consumers *all = m->run->state;
-    struct errand *e = errand_of(m);
-    struct world *w = m->run->world;
+    struct consumers *all = client->run->state;
+    struct stream_op *e = current_op(client);
+    struct world *w = client->run->world;
 
-    e->fate = fate;
-    all->list[m->number].renamed += fate == FATE_OPEN;
-    if (e->kind == ERRAND_CREATE)
-        all->step += fate == FATE_DONE || reply_begins(reply, "-BUSYGROUP");
-    if (fate != FATE_DONE || e->kind == ERRAND_CREATE) return;
-    e->told_ns = w->time.now_ns;
-    take_reply(m, cursor_of(reply));
-    if (m->number != FOREMAN || !all->winds_up) return;
-    all->step += e->kind != ERRAND_READ || e->n == 0;
-    m->run->done = e->kind == ERRAND_RANGE;
-    if (m->run->done) streams_check(w, &all->history);
+    e->outcome = outcome;
+    all->list[client->index].n_renames += outcome == OUTCOME_UNKNOWN;
+    if (e->kind == STREAM_OP_CREATE)
+        all->step += outcome == OUTCOME_OK || reply_starts_with(reply, "-BUSYGROUP");
+    if (outcome != OUTCOME_OK || e->kind == STREAM_OP_CREATE) return;
+    e->completed_ns = w->time.now_ns;
+    record_reply(client, cursor_of(reply));
+    if (client->index != COORDINATOR || !all->in_final_steps) return;
+    all->step += e->kind != STREAM_OP_READ || e->n_refs == 0;
+    client->run->is_done = e->kind == STREAM_OP_RANGE;
+    if (client->run->is_done) streams_check(w, &all->history);
 }
 
-static void begin(struct workload_run *run)
+static void init_workload(struct workload_run *run)
 {
     struct consumers *all = run->state;
 
-    all->history.errands = all->history.mentions = buf_new(&run->world->mem);
+    all->history.ops = all->history.entry_refs = buf_new(&run->world->mem);
 }
 
 const struct workload workload_streams = {
     .state_bytes = sizeof(struct consumers),
-    .begin = begin,
-    .ask = ask,
-    .told = told,
-    .pause_ms = 30,
-    .stuck = "in the quiet period, a blocked stream reader does not wake (G6)",
+    .init = init_workload,
+    .send_request = send_next_request,
+    .on_reply = on_reply,
+    .pause_ms_max = 30,
+    .timeout_message = "in the quiet period, a blocked stream reader does not wake (G6)",
 };

@@ -26,8 +26,8 @@
 #include "sim/workloads/workload.h"
 
 enum {
-    GROUPS = 2,
-    ENTRIES_AT_ONCE = 3 /* The COUNT of every XREADGROUP and XAUTOCLAIM. */
+    N_CONSUMER_GROUPS = 2,
+    ENTRIES_PER_READ = 3 /* The COUNT of every XREADGROUP and XAUTOCLAIM. */
 };
 #define NEVER_NS UINT64_MAX
 
@@ -35,26 +35,26 @@ enum { SEQUENCE_BITS = 16 };
 #define ID_FORMAT "%" PRIu64 "-%" PRIu64
 #define ID_PARTS(id) (id) >> SEQUENCE_BITS, (id) % (1 << SEQUENCE_BITS)
 
-enum errand_kind {
-    ERRAND_CREATE = 1,
-    ERRAND_ADD,
-    ERRAND_READ,
+enum stream_op_kind {
+    STREAM_OP_CREATE = 1,
+    STREAM_OP_ADD,
+    STREAM_OP_READ,
     /* XREADGROUP with BLOCK. A null reply does not prove that the consumer group has
      * delivered all entries. */
-    ERRAND_WAIT,
-    ERRAND_CLAIM,
-    ERRAND_ACK,
-    ERRAND_DELETE,
-    ERRAND_PENDING,
-    ERRAND_RANGE,
+    STREAM_OP_BLOCKING_READ,
+    STREAM_OP_CLAIM,
+    STREAM_OP_ACK,
+    STREAM_OP_DELETE,
+    STREAM_OP_PENDING,
+    STREAM_OP_RANGE,
 };
 
 /* A reference to a stream entry in a request or a reply. */
-struct mention {
+struct stream_entry_ref {
     /* The stream id. The time and the sequence number are packed into one number that
      * sorts like the id. */
     uint64_t id;
-    /* Index in `history.errands` of the XADD that added the entry, or -1 if unknown. XADD
+    /* Index in `history.ops` of the XADD that added the entry, or -1 if unknown. XADD
      * stores this index as the entry's field name. */
     int64_t added_by;
     int64_t owner;      /* The consumer that XPENDING reports. */
@@ -62,32 +62,32 @@ struct mention {
 };
 
 /* One request and its outcome. */
-struct errand {
-    enum errand_kind kind;
-    enum fate fate;
+struct stream_op {
+    enum stream_op_kind kind;
+    enum op_outcome outcome;
     uint32_t group;
     /* The consumer name, which is a number. A client switches to a new name after each
      * request with an unknown outcome. */
     uint32_t consumer;
-    uint64_t asked_ns;
-    uint64_t told_ns; /* Time of the reply, or NEVER_NS if the request did not succeed. */
+    uint64_t invoked_ns;
+    uint64_t completed_ns; /* Time of the reply, or NEVER_NS if the request did not succeed. */
     /* The stream entries that appear in this request or in its reply. They are stored as
-     * `n` elements of the array `history.mentions`, starting at index `first`. */
-    uint32_t first, n;
+     * `n_refs` elements of the array `history.entry_refs`, starting at index `first_ref`. */
+    uint32_t first_ref, n_refs;
     bool noack;   /* The request is a read with NOACK. */
     bool removed; /* XACK returned 1. */
 };
 
 /* Returns whether the request is an XREADGROUP. */
-static inline bool errand_reads(const struct errand *e)
+static inline bool stream_op_is_read(const struct stream_op *e)
 {
-    return e->kind == ERRAND_READ || e->kind == ERRAND_WAIT;
+    return e->kind == STREAM_OP_READ || e->kind == STREAM_OP_BLOCKING_READ;
 }
 
-struct history {
-    struct buf errands, mentions;
+struct stream_history {
+    struct buf ops, entry_refs;
 };
 
 /* Checks the recorded stream requests and replies against the rules above, and fails the
  * run on a violation. The last request in `h` must be an XRANGE of the whole stream. */
-void streams_check(struct world *w, const struct history *h);
+void streams_check(struct world *w, const struct stream_history *h);

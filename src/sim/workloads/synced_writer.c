@@ -7,58 +7,58 @@
 #include "resp/reply.h"
 #include "sim/workloads/workload.h"
 
-struct writer {
-    bool created, waits;
+struct synced_writer {
+    bool is_keyspace_created, sent_waitaof;
     /* Number of the connection on which the last INCR succeeded, or 0 if the client has
      * sent another command since. WAITAOF covers only the writes of its own
      * connection. */
-    uint32_t wrote_on;
+    uint32_t wrote_on_conn;
     int64_t written, synced;
 };
 
-static void ask(struct workload_client *m)
+static void send_next_request(struct workload_client *client)
 {
-    struct writer *w = (struct writer *)m->run->state + m->number;
+    struct synced_writer *w = (struct synced_writer *)client->run->state + client->index;
 
-    w->waits = w->wrote_on == m->caller.conns;
-    w->wrote_on = 0;
-    if (!w->created)
-        workload_send(m, "KEYSPACE CREATE w%u MODE multi CONFLICT crdt DURABILITY memory",
-                      m->number);
-    else if (w->waits)
-        workload_send(m, "WAITAOF 1 2 3000");
+    w->sent_waitaof = w->wrote_on_conn == client->conn.n_conns;
+    w->wrote_on_conn = 0;
+    if (!w->is_keyspace_created)
+        workload_send(client, "KEYSPACE CREATE w%u MODE multi CONFLICT crdt DURABILITY memory",
+                      client->index);
+    else if (w->sent_waitaof)
+        workload_send(client, "WAITAOF 1 2 3000");
     else
-        workload_send(m, "INCR w%u:n", m->number);
+        workload_send(client, "INCR w%u:n", client->index);
 }
 
-static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
 {
-    struct writer *w = (struct writer *)m->run->state + m->number;
-    struct world *world = m->run->world;
+    struct synced_writer *w = (struct synced_writer *)client->run->state + client->index;
+    struct world *world = client->run->world;
 
-    if (!w->created) {
-        w->created = fate == FATE_DONE;
+    if (!w->is_keyspace_created) {
+        w->is_keyspace_created = outcome == OUTCOME_OK;
         return;
     }
-    if (fate != FATE_DONE) return;
-    if (w->waits) {
-        if (!reply_begins(reply, "*2\r\n:1\r\n:2\r\n")) return;
+    if (outcome != OUTCOME_OK) return;
+    if (w->sent_waitaof) {
+        if (!reply_starts_with(reply, "*2\r\n:1\r\n:2\r\n")) return;
         w->synced = w->written;
         world->report.marks[MARK_held]++;
-        if (m->run->ends) m->run->done = true;
+        if (client->run->is_finishing) client->run->is_done = true;
         return;
     }
     check(reply_read_int(reply, &w->written));
-    w->wrote_on = m->caller.conns;
+    w->wrote_on_conn = client->conn.n_conns;
     if (w->written <= w->synced)
         world_fail(world, "client %u got %d from INCR after WAITAOF had counted %d (SW1)",
-                   m->number, (int)w->written, (int)w->synced);
+                   client->index, (int)w->written, (int)w->synced);
 }
 
 const struct workload workload_synced_writes = {
-    .state_bytes = WORKLOAD_CLIENTS * sizeof(struct writer),
-    .ask = ask,
-    .told = told,
-    .pause_ms = 100,
-    .stuck = "WAITAOF does not count all replicas although all faults have ended",
+    .state_bytes = WORKLOAD_CLIENTS * sizeof(struct synced_writer),
+    .send_request = send_next_request,
+    .on_reply = on_reply,
+    .pause_ms_max = 100,
+    .timeout_message = "WAITAOF does not count all replicas although all faults have ended",
 };

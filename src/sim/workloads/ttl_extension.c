@@ -24,33 +24,33 @@ enum {
     CONVERGE_MS = 20000, /* The time that the replicas have to converge after the faults. */
 };
 
-enum action { CREATES = 1, ADDS, EXTENDS, CHECKS };
+enum extender_action { ACTION_CREATE = 1, ACTION_ADD, ACTION_EXTEND, ACTION_CHECK };
 
 /* Keys with an even number are bitmaps, and the others are HyperLogLogs. */
-struct key {
+struct extended_key {
     uint32_t n_items; /* Number of items that have been sent. */
     /* Bit masks of the items (bitmap bits or HyperLogLog elements) added to the key.
      * `acknowledged` has the items that must survive a TTL extension. `possible` has
      * every item whose write may have been applied. */
     uint32_t acknowledged, possible;
     bool extension_sent;
-    enum fate extension;
+    enum op_outcome extension_outcome;
 };
 
 struct extender {
-    enum action action;
+    enum extender_action action;
     uint32_t key, item;
     uint32_t n_checked; /* Number of keys that had the expected value in the quiet period. */
 };
 
 struct extenders {
     struct extender list[WORKLOAD_CLIENTS];
-    struct key keys[KEYS_MAX];
+    struct extended_key keys[KEYS_MAX];
     uint32_t n_keys, n_finished;
     uint64_t create_ns;   /* The time at which the next key is created. */
     uint64_t check_ns;    /* The time at which the final reads begin. */
     uint64_t deadline_ns; /* The time by which the replicas must have converged, or 0. */
-    bool created;
+    bool is_keyspace_created;
 };
 
 static bool is_bitmap(uint32_t key)
@@ -61,89 +61,92 @@ static bool is_bitmap(uint32_t key)
 /* Sends a script that adds the next item (a bit or a HyperLogLog element) to the key.
  * Only the first item creates the key. The script returns 0 if the key is absent, and
  * 1 otherwise. */
-static void send_item(struct workload_client *m, struct extender *e, struct key *k)
+static void send_add_item(struct workload_client *client, struct extender *e,
+                          struct extended_key *k)
 {
     const char *command = is_bitmap(e->key) ? "SETBIT" : "PFADD";
     const char *value = is_bitmap(e->key) ? ",1" : "";
 
     e->item = k->n_items++;
-    if (e->action == CREATES)
-        workload_send(m,
+    if (e->action == ACTION_CREATE)
+        workload_send(client,
                       "EVAL \"redis.call('%s',KEYS[1],0%s) "
                       "return redis.call('PEXPIRE',KEYS[1],%d)\" 1 ttl:%u",
                       command, value, TTL_MS, e->key);
     else
-        workload_send(m,
+        workload_send(client,
                       "EVAL \"if redis.call('EXISTS',KEYS[1]) == 0 then return 0 end "
                       "redis.call('%s',KEYS[1],ARGV[1]%s) return 1\" 1 ttl:%u %u",
                       command, value, e->key, e->item);
 }
 
-static void send_write(struct workload_client *m, struct extenders *all, struct extender *e)
+static void send_random_write(struct workload_client *client, struct extenders *all,
+                              struct extender *e)
 {
-    const uint64_t now_ns = m->run->world->time.now_ns;
+    const uint64_t now_ns = client->run->world->time.now_ns;
 
     if (now_ns >= all->create_ns && all->n_keys < KEYS_MAX) {
         all->create_ns = now_ns + CREATE_EVERY_MS * NS_PER_MS;
-        e->action = CREATES;
+        e->action = ACTION_CREATE;
         e->key = all->n_keys++;
-        all->keys[e->key].extension = FATE_REFUSED;
-        send_item(m, e, &all->keys[e->key]);
+        all->keys[e->key].extension_outcome = OUTCOME_FAILED;
+        send_add_item(client, e, &all->keys[e->key]);
         return;
     }
     const uint32_t recent = all->n_keys < RECENT_KEYS ? all->n_keys : RECENT_KEYS;
-    e->key = all->n_keys - 1 - (uint32_t)prng_below(&m->prng, recent);
-    struct key *k = &all->keys[e->key];
-    if (!k->extension_sent && prng_chance(&m->prng, 150)) {
-        e->action = EXTENDS;
+    e->key = all->n_keys - 1 - (uint32_t)prng_below(&client->prng, recent);
+    struct extended_key *k = &all->keys[e->key];
+    if (!k->extension_sent && prng_chance(&client->prng, 150)) {
+        e->action = ACTION_EXTEND;
         k->extension_sent = true;
-        if (prng_chance(&m->prng, 300))
-            workload_send(m, "PERSIST ttl:%u", e->key);
+        if (prng_chance(&client->prng, 300))
+            workload_send(client, "PERSIST ttl:%u", e->key);
         else
-            workload_send(m, "PEXPIRE ttl:%u 3600000", e->key);
+            workload_send(client, "PEXPIRE ttl:%u 3600000", e->key);
     } else if (k->n_items < ITEMS) {
-        e->action = ADDS;
-        send_item(m, e, k);
+        e->action = ACTION_ADD;
+        send_add_item(client, e, k);
     }
 }
 
-static void send_check(struct workload_client *m, struct extenders *all, struct extender *e)
+static void send_final_read(struct workload_client *client, struct extenders *all,
+                            struct extender *e)
 {
-    const uint64_t now_ns = m->run->world->time.now_ns;
+    const uint64_t now_ns = client->run->world->time.now_ns;
 
     /* The final reads begin only when no write is outstanding and every TTL that was not
      * extended has ended. */
     if (all->deadline_ns == 0) {
-        if (workload_waits(m->run)) return;
+        if (workload_has_pending_requests(client->run)) return;
         all->check_ns = now_ns + 2 * TTL_MS * NS_PER_MS;
         all->deadline_ns = now_ns + CONVERGE_MS * NS_PER_MS;
     }
     if (now_ns < all->check_ns || e->n_checked == all->n_keys) return;
-    e->action = CHECKS;
+    e->action = ACTION_CHECK;
     e->key = e->n_checked;
-    workload_send(m, is_bitmap(e->key) ? "GET ttl:%u" : "PFCOUNT ttl:%u", e->key);
+    workload_send(client, is_bitmap(e->key) ? "GET ttl:%u" : "PFCOUNT ttl:%u", e->key);
 }
 
-static void ask(struct workload_client *m)
+static void send_next_request(struct workload_client *client)
 {
     static const char *const conflicts[] = {"crdt", "lww", "siblings"};
-    struct extenders *all = m->run->state;
+    struct extenders *all = client->run->state;
 
-    if (!all->created) {
-        if (m->number == 0)
-            workload_send(m, "KEYSPACE CREATE ttl MODE multi CONFLICT %s",
-                          conflicts[m->run->world->seed % 3]);
-    } else if (m->run->ends) {
-        send_check(m, all, &all->list[m->number]);
+    if (!all->is_keyspace_created) {
+        if (client->index == 0)
+            workload_send(client, "KEYSPACE CREATE ttl MODE multi CONFLICT %s",
+                          conflicts[client->run->world->seed % 3]);
+    } else if (client->run->is_finishing) {
+        send_final_read(client, all, &all->list[client->index]);
     } else {
-        send_write(m, all, &all->list[m->number]);
+        send_random_write(client, all, &all->list[client->index]);
     }
 }
 
-/* Returns whether the reply to GET or PFCOUNT shows all items in the bit mask `least`,
- * and only items in the bit mask `most`. An item is a bit of a bitmap, or an element of a
+/* Returns whether the reply to GET or PFCOUNT shows all items in the bit mask `required`,
+ * and only items in the bit mask `allowed`. An item is a bit of a bitmap, or an element of a
  * HyperLogLog. */
-static bool shows(struct bytes reply, uint32_t least, uint32_t most)
+static bool reply_has_items(struct bytes reply, uint32_t required, uint32_t allowed)
 {
     struct cursor in = cursor_of(reply);
     struct bytes bitmap = {0};
@@ -151,64 +154,66 @@ static bool shows(struct bytes reply, uint32_t least, uint32_t most)
     int64_t n;
 
     if (reply_read_int(reply, &n))
-        return n >= __builtin_popcount(least) && n <= __builtin_popcount(most);
-    check(reply_begins(reply, "$-1") || reply_read_bulk(&in, &bitmap));
+        return n >= __builtin_popcount(required) && n <= __builtin_popcount(allowed);
+    check(reply_starts_with(reply, "$-1") || reply_read_bulk(&in, &bitmap));
     for (uint32_t i = 0; i < ITEMS && i / 8 < bitmap.len; i++)
         if (bitmap.at[i / 8] & 0x80 >> i % 8) items |= 1u << i;
-    return (least & ~items) == 0 && (items & ~most) == 0;
+    return (required & ~items) == 0 && (items & ~allowed) == 0;
 }
 
 /* Checks the reply to a final read. A key whose TTL was extended must have every
  * acknowledged item, and a key without an extension must have expired (rules TE1 and TE2
  * in the file header). The replicas may still be converging, so an unexpected value fails
  * the run only after `deadline_ns`. Until then the key is read again. */
-static void check_key(struct workload_client *m, struct extender *e, struct bytes reply)
+static void check_final_read(struct workload_client *client, struct extender *e, struct bytes reply)
 {
-    struct extenders *all = m->run->state;
-    struct world *w = m->run->world;
-    const struct key *k = &all->keys[e->key];
+    struct extenders *all = client->run->state;
+    struct world *w = client->run->world;
+    const struct extended_key *k = &all->keys[e->key];
 
-    if (shows(reply, k->extension == FATE_DONE ? k->acknowledged : 0,
-              k->extension == FATE_REFUSED ? 0 : k->possible)) {
-        w->report.marks[MARK_extended] += k->extension == FATE_DONE;
-        m->next_ns = 0;
-        if (++e->n_checked == all->n_keys) m->run->done = ++all->n_finished == WORKLOAD_CLIENTS;
+    if (reply_has_items(reply, k->extension_outcome == OUTCOME_OK ? k->acknowledged : 0,
+                        k->extension_outcome == OUTCOME_FAILED ? 0 : k->possible)) {
+        w->report.marks[MARK_extended] += k->extension_outcome == OUTCOME_OK;
+        client->next_ns = 0;
+        if (++e->n_checked == all->n_keys)
+            client->run->is_done = ++all->n_finished == WORKLOAD_CLIENTS;
     } else if (w->time.now_ns > all->deadline_ns) {
-        world_fail(w, "at s%u, ttl:%u %s", m->caller.target + 1, e->key,
-                   k->extension == FATE_REFUSED ? "has not expired (TE2)"
-                                                : "does not have the items that were added (TE1)");
+        world_fail(w, "at s%u, ttl:%u %s", client->conn.target + 1, e->key,
+                   k->extension_outcome == OUTCOME_FAILED
+                       ? "has not expired (TE2)"
+                       : "does not have the items that were added (TE1)");
     }
 }
 
-static void told(struct workload_client *m, enum fate fate, struct bytes reply)
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
 {
-    struct extenders *all = m->run->state;
-    struct extender *e = &all->list[m->number];
-    struct key *k = &all->keys[e->key];
+    struct extenders *all = client->run->state;
+    struct extender *e = &all->list[client->index];
+    struct extended_key *k = &all->keys[e->key];
 
-    if (!all->created) {
-        all->created = fate == FATE_DONE;
+    if (!all->is_keyspace_created) {
+        all->is_keyspace_created = outcome == OUTCOME_OK;
         return;
     }
-    if (e->action == CHECKS) {
-        if (fate == FATE_DONE) check_key(m, e, reply);
+    if (e->action == ACTION_CHECK) {
+        if (outcome == OUTCOME_OK) check_final_read(client, e, reply);
         return;
     }
     /* The reply is 0 if the key does not exist on this replica. Nothing was then added or
      * extended. */
-    if (reply_begins(reply, ":0")) fate = FATE_REFUSED;
-    if (e->action == EXTENDS) {
-        k->extension = fate;
+    if (reply_starts_with(reply, ":0")) outcome = OUTCOME_FAILED;
+    if (e->action == ACTION_EXTEND) {
+        k->extension_outcome = outcome;
         return;
     }
-    if (reply_begins(reply, ":1")) k->acknowledged |= 1u << e->item;
-    if (fate != FATE_REFUSED) k->possible |= 1u << e->item;
+    if (reply_starts_with(reply, ":1")) k->acknowledged |= 1u << e->item;
+    if (outcome != OUTCOME_FAILED) k->possible |= 1u << e->item;
 }
 
 const struct workload workload_ttl_extension = {
     .state_bytes = sizeof(struct extenders),
-    .ask = ask,
-    .told = told,
-    .pause_ms = 200,
-    .stuck = "a MODE multi key cannot be read although all faults have ended",
+    .send_request = send_next_request,
+    .on_reply = on_reply,
+    .pause_ms_max = 200,
+    .timeout_message = "a MODE multi key cannot be read although all faults have ended",
 };

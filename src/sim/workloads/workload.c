@@ -10,11 +10,11 @@
 
 enum {
     LINE_BYTES = 2048,
-    SAID_MAX = 300,
+    LOGGED_BYTES_MAX = 300,
     RECONNECT_MS = 5000, /* Time for the servers to reconnect after a fault ends. */
 };
 
-void workload_send(struct workload_client *m, const char *format, ...)
+void workload_send(struct workload_client *client, const char *format, ...)
 {
     char line[LINE_BYTES];
     va_list args;
@@ -23,155 +23,159 @@ void workload_send(struct workload_client *m, const char *format, ...)
     const int len = vsnprintf(line, sizeof line, format, args);
     va_end(args);
     check(len > 0 && (size_t)len + sizeof "\r\n" <= sizeof line);
-    world_log(m->run->world, "     workload client %u sends to s%u: %.*s", m->number,
-              m->caller.target + 1, SAID_MAX, line);
+    world_log(client->run->world, "     workload client %u sends to s%u: %.*s", client->index,
+              client->conn.target + 1, LOGGED_BYTES_MAX, line);
     memcpy(line + len, "\r\n", sizeof "\r\n");
-    caller_ask(&m->caller, line);
-    m->waits = true;
+    sim_conn_send(&client->conn, line);
+    client->is_waiting = true;
 }
 
-bool workload_waits(const struct workload_run *run)
+bool workload_has_pending_requests(const struct workload_run *run)
 {
     for (uint32_t i = 0; i < WORKLOAD_CLIENTS; i++)
-        if (run->clients[i].waits) return true;
+        if (run->clients[i].is_waiting) return true;
     return false;
 }
 
 uint64_t workload_round_trip_ns(const struct world *w)
 {
-    return distance_rtt_ns(w) + (2 * (uint64_t)w->plan->net_us_high + w->plan->sync_us_high) * 1000;
+    return distance_rtt_ns(w) + (2 * (uint64_t)w->plan->net_max_us + w->plan->sync_max_us) * 1000;
 }
 
 bool workload_is_fault_free_since(const struct world *w, uint64_t since_ns)
 {
     for (uint32_t i = 0; i < w->schedule.n; i++) {
         const struct fault *f = &w->schedule.faults[i];
-        const uint64_t from_ns = w->faults_began_ns + f->at_ns;
-        if (w->faults_began_ns != 0 && !w->schedule.left_out[i] && from_ns <= w->time.now_ns &&
-            since_ns < from_ns + f->lasts_ns + RECONNECT_MS * NS_PER_MS)
+        const uint64_t from_ns = w->faults_began_ns + f->start_ns;
+        if (w->faults_began_ns != 0 && !w->schedule.is_omitted[i] && from_ns <= w->time.now_ns &&
+            since_ns < from_ns + f->duration_ns + RECONNECT_MS * NS_PER_MS)
             return false;
     }
     return true;
 }
 
-static void tell(struct workload_client *m, enum fate fate, struct bytes reply)
+static void complete_request(struct workload_client *client, enum op_outcome outcome,
+                             struct bytes reply)
 {
-    struct world *w = m->run->world;
-    const struct workload *workload = m->run->workload;
+    struct world *w = client->run->world;
+    const struct workload *workload = client->run->workload;
 
-    m->waits = m->sleeps = false;
-    if (!workload->open_loop)
-        m->next_ns = w->time.now_ns + prng_below(&m->prng, workload->pause_ms * NS_PER_MS);
-    w->report.marks[MARK_open] += fate == FATE_OPEN;
-    workload->told(m, fate, reply);
+    client->is_waiting = client->may_block = false;
+    if (!workload->is_open_loop)
+        client->next_ns = w->time.now_ns +
+                          prng_below(&client->prng, workload->pause_ms_max * NS_PER_MS);
+    w->report.marks[MARK_open] += outcome == OUTCOME_UNKNOWN;
+    workload->on_reply(client, outcome, reply);
 }
 
-bool reply_begins(struct bytes reply, const char *text)
+bool reply_starts_with(struct bytes reply, const char *text)
 {
     return reply.len >= strlen(text) && memcmp(reply.at, text, strlen(text)) == 0;
 }
 
-int64_t workload_counter_value(struct bytes reply)
+int64_t workload_parse_counter(struct bytes reply)
 {
     struct cursor in = cursor_of(reply);
     struct bytes text;
     int64_t n;
 
-    if (reply_begins(reply, "$-1")) return 0;
-    if (reply_begins(reply, "*1\r\n")) reply = (struct bytes){reply.at + 4, reply.len - 4};
+    if (reply_starts_with(reply, "$-1")) return 0;
+    if (reply_starts_with(reply, "*1\r\n")) reply = (struct bytes){reply.at + 4, reply.len - 4};
     check(reply_read_int(reply, &n) || (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
     return n;
 }
 
-static void say_reply(const struct workload_client *m, struct bytes reply)
+static void log_reply(const struct workload_client *client, struct bytes reply)
 {
-    char text[SAID_MAX + 1];
+    char text[LOGGED_BYTES_MAX + 1];
     size_t len = 0;
 
-    for (size_t i = 0; i < reply.len && len < SAID_MAX; i++)
+    for (size_t i = 0; i < reply.len && len < LOGGED_BYTES_MAX; i++)
         if (reply.at[i] != '\r') text[len++] = reply.at[i] == '\n' ? ' ' : (char)reply.at[i];
     text[len] = 0;
-    world_log(m->run->world, "     workload client %u receives %s", m->number, text);
+    world_log(client->run->world, "     workload client %u receives %s", client->index, text);
 }
 
-static bool says_keyspace_exists(struct bytes reply)
+static bool is_keyspace_exists_error(struct bytes reply)
 {
     const struct bytes end = BYTES_OF("' already exists\r\n");
 
-    return reply_begins(reply, "-ERR keyspace '") && reply.len > end.len &&
+    return reply_starts_with(reply, "-ERR keyspace '") && reply.len > end.len &&
            memcmp(reply.at + reply.len - end.len, end.at, end.len) == 0;
 }
 
-static void replied(void *ctx, struct bytes reply)
+static void on_reply(void *ctx, struct bytes reply)
 {
-    struct workload_client *m = ctx;
+    struct workload_client *client = ctx;
 
-    say_reply(m, reply);
-    if (reply_begins(reply, ">")) {
-        m->run->workload->pushed(m, reply);
+    log_reply(client, reply);
+    if (reply_starts_with(reply, ">")) {
+        client->run->workload->on_push(client, reply);
         return;
     }
-    check(m->waits);
+    check(client->is_waiting);
     /* A repeated KEYSPACE CREATE finds that an earlier attempt has succeeded. */
-    if (says_keyspace_exists(reply)) reply = BYTES_OF("+OK\r\n");
-    const char *expected = m->run->workload->expected_error;
-    const bool is_expected = reply_begins(reply, "-ERR ACL failure in script") ||
-                             (expected != NULL && reply_begins(reply, expected));
-    if ((reply_begins(reply, "-ERR") && !is_expected) || reply_begins(reply, "-WRONGTYPE") ||
-        reply_begins(reply, "-NOGROUP"))
-        world_fail(m->run->world, "workload client %u received an unexpected error: %.*s",
-                   m->number, (int)reply.len - 2, (const char *)reply.at);
-    tell(m,
-         reply_begins(reply, "-UNCERTAIN") ? FATE_OPEN
-         : reply_begins(reply, "-")        ? FATE_REFUSED
-                                           : FATE_DONE,
-         reply);
+    if (is_keyspace_exists_error(reply)) reply = BYTES_OF("+OK\r\n");
+    const char *expected = client->run->workload->expected_error;
+    const bool is_expected = reply_starts_with(reply, "-ERR ACL failure in script") ||
+                             (expected != NULL && reply_starts_with(reply, expected));
+    if ((reply_starts_with(reply, "-ERR") && !is_expected) ||
+        reply_starts_with(reply, "-WRONGTYPE") || reply_starts_with(reply, "-NOGROUP"))
+        world_fail(client->run->world, "workload client %u received an unexpected error: %.*s",
+                   client->index, (int)reply.len - 2, (const char *)reply.at);
+    complete_request(client,
+                     reply_starts_with(reply, "-UNCERTAIN") ? OUTCOME_UNKNOWN
+                     : reply_starts_with(reply, "-")        ? OUTCOME_FAILED
+                                                            : OUTCOME_OK,
+                     reply);
 }
 
-static void gone(void *ctx)
+static void on_disconnect(void *ctx)
 {
-    struct workload_client *m = ctx;
+    struct workload_client *client = ctx;
 
-    if (m->waits) tell(m, FATE_OPEN, BYTES_OF(""));
+    if (client->is_waiting) complete_request(client, OUTCOME_UNKNOWN, BYTES_OF(""));
 }
 
 static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
 {
-    struct workload_client *m = ctx;
-    struct world *w = m->run->world;
+    struct workload_client *client = ctx;
+    struct world *w = client->run->world;
 
     (void)unused;
     (void)unused_too;
-    if (m->run->done) return;
-    if (caller_tick(&m->caller, m->waits && !m->sleeps) &&
-        (m->run->workload->open_loop || (!m->waits && w->time.now_ns >= m->next_ns)))
-        m->run->workload->ask(m);
-    timeline_at(&w->time, w->time.now_ns + prng_range(&m->prng, NS_PER_MS, 10 * NS_PER_MS), on_tick,
-                m, 0, 0);
+    if (client->run->is_done) return;
+    if (sim_conn_ensure_connected(&client->conn, client->is_waiting && !client->may_block) &&
+        (client->run->workload->is_open_loop ||
+         (!client->is_waiting && w->time.now_ns >= client->next_ns)))
+        client->run->workload->send_request(client);
+    timeline_schedule(&w->time,
+                      w->time.now_ns + prng_range(&client->prng, NS_PER_MS, 10 * NS_PER_MS),
+                      on_tick, client, 0, 0);
 }
 
 /* Starts the plan's workload with this index. */
-static void begin_run(struct world *w, struct workload_run *run, uint32_t index)
+static void start_workload(struct world *w, struct workload_run *run, uint32_t index)
 {
-    const struct workload *workload = plan_workload(w->plan, index);
+    const struct workload *workload = plan_workload_at(w->plan, index);
 
     run->world = w;
     run->workload = workload;
     run->state = mem_alloc_zeroed(&w->mem, workload->state_bytes);
-    if (workload->begin != NULL) workload->begin(run);
+    if (workload->init != NULL) workload->init(run);
     for (uint32_t i = 0; i < WORKLOAD_CLIENTS; i++) {
-        struct workload_client *m = &run->clients[i];
-        m->run = run;
-        m->number = i;
-        m->prng = prng_for(w->seed, PRNG_CLIENTS + 600 + 10000 * index + i);
-        m->caller = (struct caller_permissions){.world = w,
-                                                .node = WORKLOAD_NODE + i,
-                                                .target = i % w->plan->machines,
-                                                .in = buf_new(&w->mem),
-                                                .replied = replied,
-                                                .gone = gone,
-                                                .ctx = m};
-        on_tick(m, 0, 0);
+        struct workload_client *client = &run->clients[i];
+        client->run = run;
+        client->index = i;
+        client->prng = prng_for_stream(w->seed, PRNG_CLIENTS + 600 + 10000 * index + i);
+        client->conn = (struct caller_permissions){.world = w,
+                                                   .node = WORKLOAD_NODE + i,
+                                                   .target = i % w->plan->machines,
+                                                   .in = buf_new(&w->mem),
+                                                   .on_raw_reply = on_reply,
+                                                   .on_disconnect = on_disconnect,
+                                                   .ctx = client};
+        on_tick(client, 0, 0);
     }
 }
 
@@ -179,9 +183,9 @@ void workload_begin(struct world *w)
 {
     struct workload_run **link = &w->workload_run;
 
-    for (uint32_t i = 0; plan_workload(w->plan, i) != NULL; i++) {
+    for (uint32_t i = 0; plan_workload_at(w->plan, i) != NULL; i++) {
         *link = mem_alloc_zeroed(&w->mem, sizeof **link);
-        begin_run(w, *link, i);
+        start_workload(w, *link, i);
         link = &(*link)->next;
     }
 }
@@ -189,14 +193,15 @@ void workload_begin(struct world *w)
 void workload_after_iteration(struct world *w, const struct machine *m)
 {
     for (struct workload_run *run = w->workload_run; run != NULL; run = run->next)
-        if (run->workload->inspect != NULL && m->process != NULL) run->workload->inspect(run, m);
+        if (run->workload->after_iteration != NULL && m->process != NULL)
+            run->workload->after_iteration(run, m);
 }
 
 bool workload_finished(struct world *w)
 {
     const struct workload_run *run = w->workload_run;
 
-    while (run->next != NULL && run->next->ends)
+    while (run->next != NULL && run->next->is_finishing)
         run = run->next;
-    return run->done;
+    return run->is_done;
 }

@@ -11,22 +11,22 @@
 
 enum { WORKLOAD_CLIENTS = WORKLOAD_CLIENTS_MAX };
 
-enum fate {
+enum op_outcome {
     /* Unknown outcome (UNCERTAIN or no reply). The request may take effect once, at any
      * later time. */
-    FATE_OPEN = 0,
-    FATE_REFUSED,
-    FATE_DONE,
+    OUTCOME_UNKNOWN = 0,
+    OUTCOME_FAILED,
+    OUTCOME_OK,
 };
 
 struct workload_client {
     struct workload_run *run;
-    uint32_t number;
+    uint32_t index;
     struct prng prng;
-    struct caller_permissions caller;
-    bool waits;
+    struct caller_permissions conn;
+    bool is_waiting;
     /* The pending command may block forever, so the client does not time out. */
-    bool sleeps;
+    bool may_block;
     uint64_t next_ns; /* The client sends no request before this time. */
 };
 
@@ -37,47 +37,47 @@ struct workload_run {
     void *state;               /* The workload's own state, of `state_bytes` bytes. */
     struct workload_client clients[WORKLOAD_CLIENTS];
     /* All faults have ended, so the workload should make its final checks and set
-     * `done`. */
-    bool ends;
-    bool done; /* The workload sets this when finished. */
+     * `is_done`. */
+    bool is_finishing;
+    bool is_done; /* The workload sets this when finished. */
 };
 
 struct workload {
     size_t state_bytes;
     /* Initializes the workload's private state run->state, which starts zeroed. This
      * callback may be NULL. */
-    void (*begin)(struct workload_run *run);
+    void (*init)(struct workload_run *run);
     /* Called when a client may send a request. Sending is optional. */
-    void (*ask)(struct workload_client *m);
+    void (*send_request)(struct workload_client *client);
     /* Called once for each request, with the outcome. An error that no fault can explain
      * fails the run before this call. */
-    void (*told)(struct workload_client *m, enum fate fate, struct bytes reply);
+    void (*on_reply)(struct workload_client *client, enum op_outcome outcome, struct bytes reply);
     /* Called for each RESP3 push message. May be NULL if no client subscribes. */
-    void (*pushed)(struct workload_client *m, struct bytes message);
+    void (*on_push)(struct workload_client *client, struct bytes message);
     /* Called after each event loop iteration of a server. May be NULL. */
-    void (*inspect)(struct workload_run *run, const struct machine *m);
-    uint32_t pause_ms; /* Maximum pause between a reply and the next request. */
+    void (*after_iteration)(struct workload_run *run, const struct machine *m);
+    uint32_t pause_ms_max; /* Maximum pause between a reply and the next request. */
     /* Clients send without waiting for replies, and are the only users of the keyspace
-     * under test ("own"). The framework clears the client's `waits` flag at each reply,
-     * so the callback `told` must set that flag again while more replies are
+     * under test ("own"). The framework clears the client's `is_waiting` flag at each reply,
+     * so the callback `on_reply` must set that flag again while more replies are
      * outstanding. */
-    bool open_loop;
+    bool is_open_loop;
     bool owns_keyspace; /* The basic clients do not use the keyspace "own". */
     /* The beginning of an error with the code ERR that does not fail the run, or NULL. */
     const char *expected_error;
-    const char *stuck; /* The failure message if the workload does not finish. */
+    const char *timeout_message; /* The failure message if the workload does not finish. */
 };
 
 /* Sends a command in RESP inline form, and adds the line ending. To pipeline commands,
- * separate them with "\r\n". The workload's `told` callback must then set m->waits again
+ * separate them with "\r\n". The workload's `on_reply` callback must then set m->is_waiting again
  * after each reply except the last. */
-void workload_send(struct workload_client *m, const char *format, ...) PRINTF_LIKE(2, 3);
+void workload_send(struct workload_client *client, const char *format, ...) PRINTF_LIKE(2, 3);
 /* Returns whether the reply starts with `text`. */
-bool reply_begins(struct bytes reply, const char *text);
+bool reply_starts_with(struct bytes reply, const char *text);
 /* Returns the counter's value in a reply to GET, INCR, or an EXEC of one INCR. */
-int64_t workload_counter_value(struct bytes reply);
+int64_t workload_parse_counter(struct bytes reply);
 /* Returns whether any client is waiting for a reply. */
-bool workload_waits(const struct workload_run *run);
+bool workload_has_pending_requests(const struct workload_run *run);
 /* Returns the longest time for a request to another server, a sync there and the reply. */
 uint64_t workload_round_trip_ns(const struct world *w);
 /* Returns whether all servers have been up and connected since this time. */
@@ -87,7 +87,7 @@ bool workload_is_fault_free_since(const struct world *w, uint64_t since_ns);
 void workload_begin(struct world *w);
 /* Lets the workloads inspect a server after an event loop iteration. */
 void workload_after_iteration(struct world *w, const struct machine *m);
-/* Returns whether the last workload that has `ends` set has finished. */
+/* Returns whether the last workload that has `is_finishing` set has finished. */
 bool workload_finished(struct world *w);
 
 /* Tests streams and consumer groups. See streams.h. */
@@ -100,7 +100,7 @@ extern const struct workload workload_users;
  * See failed_disk.c. */
 extern const struct workload workload_failed_disk, workload_failed_disk_leaderless;
 /* Tests partial and complete partitions. See broken_links.c. */
-extern const struct workload workload_links;
+extern const struct workload workload_broken_links;
 /* Checks the placement of a keyspace with REGIONS. See checkers/regions.c. */
 extern const struct workload workload_regions;
 /* Tests the event log and /api/status. See event_logs.c. */
@@ -132,11 +132,11 @@ extern const struct workload workload_scale;
 /* Tests numbered databases. See databases.c. */
 extern const struct workload workload_databases;
 /* Tests commands that keep a server busy. See heavy.c. */
-extern const struct workload workload_heavy;
+extern const struct workload workload_heavy_commands;
 /* Tests clients that do not wait for replies. See open_loop.c. */
 extern const struct workload workload_open_loop;
 /* Tests MODE multi counters on servers without a replica. See counter_reader.c. */
-extern const struct workload workload_counters;
+extern const struct workload workload_multi_counters;
 /* Tests the budget and flow control of MODE multi replication. See multi_backlog.c. */
 extern const struct workload workload_multi_backlog;
 /* Tests relaying between the regions of a MODE multi keyspace. See multi_relay.c. */

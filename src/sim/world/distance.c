@@ -20,29 +20,30 @@ static uint32_t region_of_letter(char letter)
 static void draw_regions(struct world *w, struct prng *p)
 {
     const uint32_t n = w->plan->machines, regions = (uint32_t)prng_range(p, 2, 3);
-    const uint32_t apart = (uint32_t)prng_below(p, n);
+    const uint32_t remote_machine = (uint32_t)prng_below(p, n);
 
     for (uint32_t i = 0; i < n; i++)
         w->net.region[i] = (uint8_t)prng_below(p, regions);
-    w->net.region[apart] = (uint8_t)((w->net.region[(apart + 1) % n] + 1) % regions);
+    w->net.region[remote_machine] = (uint8_t)((w->net.region[(remote_machine + 1) % n] + 1) %
+                                              regions);
 }
 
 /* Draws a round trip of 20 to 300 ms, and of at least 200 ms in half of the runs. One run
  * in four has a slow link. */
 static struct plan_link draw_link(struct prng *p)
 {
-    const bool is_far = prng_chance(p, 500), is_slow = prng_chance(p, 250);
+    const bool has_long_rtt = prng_chance(p, 500), is_slow = prng_chance(p, 250);
 
     return (struct plan_link){
-        .rtt_ms = (uint32_t)prng_range(p, is_far ? 200 : 20, 300),
+        .rtt_ms = (uint32_t)prng_range(p, has_long_rtt ? 200 : 20, 300),
         .mbit = (uint32_t)(is_slow ? prng_range(p, 10, 30) : prng_range(p, 100, 1000)),
     };
 }
 
 /* Returns the link between the regions `a` and `b`, given the link that most pairs
  * have. */
-static struct plan_link link_of_plan(const struct plan *plan, uint32_t a, uint32_t b,
-                                     struct plan_link usual)
+static struct plan_link find_planned_link(const struct plan *plan, uint32_t a, uint32_t b,
+                                          struct plan_link usual)
 {
     for (uint32_t i = 0; i < PLAN_LINKS_MAX && plan->links[i].between != NULL; i++) {
         const uint32_t x = region_of_letter(plan->links[i].between[0]);
@@ -52,7 +53,7 @@ static struct plan_link link_of_plan(const struct plan *plan, uint32_t a, uint32
     return usual;
 }
 
-static bool has_machine(const struct world *w, uint32_t region)
+static bool region_has_machine(const struct world *w, uint32_t region)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++)
         if (w->net.region[i] == region) return true;
@@ -66,8 +67,8 @@ static void set_links(struct world *w, const struct distance_options *options, s
 
     for (uint32_t a = 0; a < NET_REGIONS_MAX; a++) {
         for (uint32_t b = a + 1; b < NET_REGIONS_MAX; b++) {
-            if (!has_machine(w, a) || !has_machine(w, b)) continue;
-            struct plan_link link = link_of_plan(w->plan, a, b, usual);
+            if (!region_has_machine(w, a) || !region_has_machine(w, b)) continue;
+            struct plan_link link = find_planned_link(w->plan, a, b, usual);
             /* Drawn links differ, but by at most a factor of 2, so that a detour through
              * a third region is never shorter. */
             if (is_drawn && b > 1)
@@ -84,13 +85,13 @@ static void set_links(struct world *w, const struct distance_options *options, s
 static bool has_distance(const struct world *w, const struct distance_options *options)
 {
     if (options->has_rtt) return options->rtt_ms > 0;
-    return options->has_mbit || w->plan->link.rtt_ms > 0 || w->seed >= DISTANT_SEEDS;
+    return options->has_mbit || w->plan->link.rtt_ms > 0 || w->seed >= DISTANT_SEEDS_FIRST;
 }
 
 void distance_set_up(struct world *w, const struct distance_options *options)
 {
     const struct plan *plan = w->plan;
-    struct prng p = prng_for(w->seed, PRNG_LIMITS + 70);
+    struct prng p = prng_for_stream(w->seed, PRNG_LIMITS + 70);
     const bool is_distant = has_distance(w, options) && plan->machines > 1;
 
     if (plan->regions == NULL && !is_distant) return;
@@ -111,9 +112,9 @@ void distance_set_up(struct world *w, const struct distance_options *options)
 uint64_t distance_batch_seed(const struct plan *plan, uint64_t seed)
 {
     /* Many choices depend on whether a seed is even, so the pairs take turns. */
-    const uint64_t turn = seed + (seed + 1) / 2 + hash64(bytes_of_str(plan->name));
+    const uint64_t parity = seed + (seed + 1) / 2 + hash64(bytes_of_str(plan->name));
 
-    return seed < DISTANT_SEEDS && turn % 2 == 0 ? seed + DISTANT_SEEDS : seed;
+    return seed < DISTANT_SEEDS_FIRST && parity % 2 == 0 ? seed + DISTANT_SEEDS_FIRST : seed;
 }
 
 uint64_t distance_rtt_ns(const struct world *w)
@@ -128,14 +129,14 @@ uint64_t distance_rtt_ns(const struct world *w)
 
 uint64_t distance_bytes_sent(const struct world *w, char from, char to)
 {
-    return w->net.links[region_of_letter(from)][region_of_letter(to)].bytes;
+    return w->net.links[region_of_letter(from)][region_of_letter(to)].carried_bytes;
 }
 
 void distance_log_traffic(struct world *w)
 {
     for (uint32_t a = 0; a < NET_REGIONS_MAX; a++)
         for (uint32_t b = 0; b < NET_REGIONS_MAX; b++)
-            if (w->net.links[a][b].bytes > 0)
-                world_log(w, "%" PRIu64 " bytes were sent from %s to %s", w->net.links[a][b].bytes,
-                          region_names[a], region_names[b]);
+            if (w->net.links[a][b].carried_bytes > 0)
+                world_log(w, "%" PRIu64 " bytes were sent from %s to %s",
+                          w->net.links[a][b].carried_bytes, region_names[a], region_names[b]);
 }

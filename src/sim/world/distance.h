@@ -6,7 +6,7 @@
  *
  *    1. The options --rtt and --mbit.
  *    2. The plan, if it has links of its own (plan.link or plan.links).
- *    3. The seed. Seeds from DISTANT_SEEDS on draw a distance, and lower seeds have none.
+ *    3. The seed. Seeds from DISTANT_SEEDS_FIRST on draw a distance, and lower seeds have none.
  *       A lower seed therefore gives the same run as before the simulator had distance.
  *
  * A client is always near the server to which it connects. */
@@ -14,7 +14,7 @@
 
 #include "sim/faults/plan.h"
 
-enum { DISTANT_SEEDS = 1000000 };
+enum { DISTANT_SEEDS_FIRST = 1000000 };
 
 struct world;
 

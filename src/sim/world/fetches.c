@@ -4,21 +4,21 @@
 #include "sim/world/machine.h"
 #include "store/disk/record.h"
 
-enum { MISSES_PER_MILLE = 500, FETCH_US_LEAST = 20, FETCH_US_MOST = 400 };
+enum { MISSES_PER_MILLE = 500, FETCH_MIN_US = 20, FETCH_MAX_US = 400 };
 
-void machine_choose_misses(struct machine *m)
+void machine_set_cache_miss_rate(struct machine *m)
 {
     const struct world *w = m->world;
 
     if (w->seed % 3 == 2) kv_memory_set_miss_rate(m->kv, MISSES_PER_MILLE, w->seed + m->index);
 }
 
-static void on_fetched(void *ctx, uint64_t process, uint64_t tag)
+static void on_fetch_done(void *ctx, uint64_t process, uint64_t tag)
 {
     struct machine *m = ctx;
 
-    if (m->process != NULL && m->process->number == process)
-        machine_add_input(m, &(struct input){.kind = INPUT_FETCH_DONE, .a = tag});
+    if (m->process != NULL && m->process->id == process)
+        machine_add_input(m, &(struct process_input){.kind = INPUT_FETCH_DONE, .a = tag});
 }
 
 void machine_start_fetches(struct machine *m, struct bytes fetches)
@@ -28,10 +28,11 @@ void machine_start_fetches(struct machine *m, struct bytes fetches)
     uint64_t tag;
 
     for (struct cursor in = cursor_of(fetches); get_u64(&in, &tag) && get_blob(&in, &key);) {
-        const uint64_t us = prng_range(&w->disks, FETCH_US_LEAST, FETCH_US_MOST);
+        const uint64_t us = prng_range(&w->disk_prng, FETCH_MIN_US, FETCH_MAX_US);
         /* Some records have left the cache again before they are needed. */
-        if (!prng_chance(&w->disks, 50)) kv_memory_fetch(m->kv, key);
+        if (!prng_chance(&w->disk_prng, 50)) kv_memory_fetch(m->kv, key);
         w->report.marks[MARK_fetches]++;
-        timeline_at(&w->time, w->time.now_ns + us * 1000, on_fetched, m, m->process->number, tag);
+        timeline_schedule(&w->time, w->time.now_ns + us * 1000, on_fetch_done, m, m->process->id,
+                          tag);
     }
 }

@@ -17,116 +17,119 @@ struct rollback_job {
     struct buf lines;
 };
 
-static int rollback_run(struct kv_job *job, struct kv_txn *txn)
+static int run_rollback_job(struct kv_job *job, struct kv_txn *txn)
 {
     (void)job;
     (void)txn;
     return 0;
 }
 
-static void rollback_done(struct machine *m, struct rollback_job *a, bool written)
+static void finish_rollback_job(struct machine *m, struct rollback_job *job, bool written)
 {
     struct world *w = m->world;
 
     if (written) {
-        buf_put(&w->rolled_back, a->lines.at, a->lines.len);
-        machine_add_input(m, &(struct input){.kind = INPUT_ROLLBACK_DONE, .a = a->group.v});
+        buf_put(&w->rollback_lines, job->lines.at, job->lines.len);
+        machine_add_input(m,
+                          &(struct process_input){.kind = INPUT_ROLLBACK_DONE, .a = job->group.v});
     }
-    buf_free(&a->lines);
-    mem_free(&w->mem, a, sizeof *a);
+    buf_free(&job->lines);
+    mem_free(&w->mem, job, sizeof *job);
 }
 
-static void on_job_done(void *ctx, uint64_t index, uint64_t number);
+static void on_job_done(void *ctx, uint64_t index, uint64_t process_id);
 
 static void start_job(struct machine *m)
 {
     struct world *w = m->world;
-    const uint64_t us = prng_range(&w->disks, 200, 20000) * m->disk_factor;
+    const uint64_t us = prng_range(&w->disk_prng, 200, 20000) * m->disk_latency_factor;
 
-    timeline_at(&w->time, w->time.now_ns + us * 1000, on_job_done, w, machine_event_key(m),
-                m->process->number);
+    timeline_schedule(&w->time, w->time.now_ns + us * 1000, on_job_done, w, machine_event_key(m),
+                      m->process->id);
 }
 
-static int job_fails(struct machine *m, const struct kv_job *job)
+static int injected_job_error(struct machine *m, const struct kv_job *job)
 {
     if (m->process->engine_failed)
         world_fail(m->world, "%s keeps using a storage engine that has failed", m->name);
     if (!job->writes) return 0;
-    const int error = errnos_at(m, PLACE_ENGINE);
+    const int error = errno_fault_for_write(m, WRITE_SITE_ENGINE);
     if (error != 0) return error;
-    if (m->disk_full > 0) return ENOSPC;
-    if (!m->engine_error_next) return 0;
-    m->engine_error_next = false;
+    if (m->n_disk_full_faults > 0) return ENOSPC;
+    if (!m->fails_next_engine_write) return 0;
+    m->fails_next_engine_write = false;
     m->process->engine_failed = true;
     m->world->report.marks[MARK_engine_errors]++;
     return EIO;
 }
 
-/* Returns the `exit_text` (struct input) for a job with the injected `error`. A transient error
- * may only prevent the first write of a starting server. */
-static const char *exit_text_of(const struct machine *m, int error)
+/* Returns the `exit_text` (struct process_input) for a job with the injected `error`. A transient
+ * error may only prevent the first write of a starting server. */
+static const char *exit_text_for_job_error(const struct machine *m, int error)
 {
     if (error == 0) return NULL;
     if (!file_error_is_transient(error)) return file_error_text(error);
-    return m->process->ready ? NULL : "identity can't be written";
+    return m->process->is_ready ? NULL : "identity can't be written";
 }
 
-static void on_job_done(void *ctx, uint64_t index, uint64_t number)
+static void on_job_done(void *ctx, uint64_t index, uint64_t process_id)
 {
     struct world *w = ctx;
     struct machine *m = &w->machines[index];
-    struct process *l = m->process;
+    struct process *proc = m->process;
 
-    if (l == NULL || l->number != number) return;
+    if (proc == NULL || proc->id != process_id) return;
     if (m->disk_stalled_until_ns > w->time.now_ns) {
-        timeline_at(&w->time, m->disk_stalled_until_ns, on_job_done, w, index, number);
+        timeline_schedule(&w->time, m->disk_stalled_until_ns, on_job_done, w, index, process_id);
         return;
     }
-    struct kv_job *job = l->jobs[0];
-    world_trace(w, number * 16 + 9, job->id);
-    if (job->run == rollback_run && errnos_at(m, PLACE_ROLLBACK) != 0) {
+    struct kv_job *job = proc->jobs[0];
+    world_add_to_trace(w, process_id * 16 + 9, job->id);
+    if (job->run == run_rollback_job && errno_fault_for_write(m, WRITE_SITE_ROLLBACK) != 0) {
         /* The write to rollback/ failed. Keep the job queued and retry until the write
          * succeeds. */
         start_job(m);
         return;
     }
-    memmove(l->jobs, l->jobs + 1, (l->n_jobs - 1) * sizeof *l->jobs);
-    l->n_jobs--;
-    if (job->run == rollback_run) {
-        rollback_done(m, (struct rollback_job *)(void *)job, true);
+    memmove(proc->jobs, proc->jobs + 1, (proc->n_jobs - 1) * sizeof *proc->jobs);
+    proc->n_jobs--;
+    if (job->run == run_rollback_job) {
+        finish_rollback_job(m, (struct rollback_job *)(void *)job, true);
     } else {
-        const int fail = job_fails(m, job);
-        const int error = kv_memory_run_job(m->kv, job, fail);
+        const int injected_error = injected_job_error(m, job);
+        const int error = kv_memory_run_job(m->kv, job, injected_error);
         if (error == 0 && job->writes) w->report.marks[MARK_checkpoints]++;
-        machine_add_input(m, &(struct input){.kind = INPUT_JOB_DONE,
-                                             .job = job,
-                                             .error = error,
-                                             .exit_text = exit_text_of(m, fail)});
+        machine_add_input(
+            m, &(struct process_input){.kind = INPUT_JOB_DONE,
+                                       .job = job,
+                                       .error = error,
+                                       .exit_text = exit_text_for_job_error(m, injected_error)});
     }
-    if (l->n_jobs > 0) start_job(m);
+    if (proc->n_jobs > 0) start_job(m);
 }
 
 void machine_queue_job(struct machine *m, struct kv_job *job)
 {
-    struct process *l = m->process;
+    struct process *proc = m->process;
 
-    if (l->n_jobs == l->jobs_cap) {
-        const uint32_t cap = l->jobs_cap > 0 ? l->jobs_cap * 2 : 8;
-        l->jobs = mem_resize(&m->world->mem, l->jobs, l->jobs_cap * sizeof(struct kv_job *),
-                             cap * sizeof(struct kv_job *));
-        l->jobs_cap = cap;
+    if (proc->n_jobs == proc->jobs_cap) {
+        const uint32_t cap = proc->jobs_cap > 0 ? proc->jobs_cap * 2 : 8;
+        proc->jobs = mem_resize(&m->world->mem, proc->jobs,
+                                proc->jobs_cap * sizeof(struct kv_job *),
+                                cap * sizeof(struct kv_job *));
+        proc->jobs_cap = cap;
     }
-    l->jobs[l->n_jobs++] = job;
-    if (l->n_jobs == 1) start_job(m);
+    proc->jobs[proc->n_jobs++] = job;
+    if (proc->n_jobs == 1) start_job(m);
 }
 
 void machine_drop_rollback_jobs(struct machine *m)
 {
-    const struct process *l = m->process;
+    const struct process *proc = m->process;
 
-    for (uint32_t i = 0; i < l->n_jobs; i++)
-        if (l->jobs[i]->run == rollback_run)
-            rollback_done(m, (struct rollback_job *)(void *)l->jobs[i], false);
+    for (uint32_t i = 0; i < proc->n_jobs; i++)
+        if (proc->jobs[i]->run == run_rollback_job)
+            finish_rollback_job(m, (struct rollback_job *)(void *)proc->jobs[i], false);
 }
 
 void machine_queue_rollback(struct machine *m, const struct server_action *a, const char *name)
@@ -137,12 +140,12 @@ void machine_queue_rollback(struct machine *m, const struct server_action *a, co
     uint32_t shard;
 
     w->report.marks[MARK_discarded]++;
-    rollback->job.run = rollback_run;
+    rollback->job.run = run_rollback_job;
     rollback->group = a->group;
     rollback->lines = buf_new(&w->mem);
-    const bool named = rollback_decode_shard_id(&in, &shard);
-    check(named && shard == a->group.v);
-    rollback_check_note(w, m->index, a->group, in);
+    const bool has_shard_id = rollback_decode_shard_id(&in, &shard);
+    check(has_shard_id && shard == a->group.v);
+    rollback_check_record_discarded(w, m->index, a->group, in);
     sites_check_rollback(w, m->index, a->group, in);
     while (rollback_format_next_entry(&in, shard, &rollback->lines))
         continue;

@@ -14,17 +14,17 @@ static inline uint64_t machine_event_key(const struct machine *m)
 
 /* ---- world.c ---- */
 
-/* Returns the virtual time at which the machine's monotonic clock reaches `wanted_ns`. */
-uint64_t machine_to_world_ns(const struct machine *m, uint64_t wanted_ns);
+/* Returns the virtual time at which the machine's monotonic clock reaches `monotonic_ns`. */
+uint64_t machine_to_world_ns(const struct machine *m, uint64_t monotonic_ns);
 
 /* ---- event_loop.c ---- */
 
 /* Queues an input for the machine's process, and schedules an event loop iteration. */
-void machine_add_input(struct machine *m, const struct input *input);
+void machine_add_input(struct machine *m, const struct process_input *input);
 /* Returns which end of the stream is the machine's connection `conn`. */
-int machine_side_of(const struct machine *m, const struct net_stream *s, struct conn_id conn);
+int machine_stream_side(const struct machine *m, const struct net_stream *s, struct conn_id conn);
 /* Returns the callbacks that route network events to servers and clients. */
-struct net_user world_net_user(struct world *w);
+struct net_callbacks world_net_callbacks(struct world *w);
 
 /* ---- wal_io.c ---- */
 
@@ -51,6 +51,6 @@ void machine_handle_exit(struct machine *m, int code, const char *why);
 
 /* ---- fetches.c ---- */
 /* Decides whether the storage engine of a starting server reports records as not cached. */
-void machine_choose_misses(struct machine *m);
+void machine_set_cache_miss_rate(struct machine *m);
 /* Performs a SERVER_FETCH action. */
 void machine_start_fetches(struct machine *m, struct bytes fetches);

@@ -12,7 +12,7 @@ enum {
     /* The limit on the bytes that wait for a link: TCP_NOTSENT_LOWAT of host/net/conn.c. */
     UNSENT_BYTES_MAX = 512 << 10,
     PACKET_BYTES = 8 << 10,
-    KEPT_BYTES = 256,
+    IDLE_BUFFER_BYTES_MAX = 256,
     MANY_STREAMS = 4096,
 };
 
@@ -20,7 +20,7 @@ struct net_chunk {
     struct net_chunk *next;
     uint64_t arrives_ns;
     size_t len;
-    bool end; /* The sender has closed the connection, so no chunk follows. */
+    bool is_eof; /* The sender has closed the connection, so no chunk follows. */
     uint8_t bytes[];
 };
 
@@ -31,12 +31,12 @@ void net_init(struct net *n, struct mem *mem, struct timeline *time, uint64_t se
     n->time = time;
     n->prng = prng_seed(seed);
     for (uint32_t i = 0; i < NET_NODES_MAX; i++) {
-        n->slow[i] = 1;
-        n->streams_of[i] = buf_new(mem);
+        n->delay_factor[i] = 1;
+        n->stream_ids_by_node[i] = buf_new(mem);
     }
 }
 
-static void chunks_drop(struct net *n, struct net_pipe *p)
+static void drop_chunks(struct net *n, struct net_pipe *p)
 {
     while (p->head != NULL) {
         struct net_chunk *c = p->head;
@@ -44,7 +44,7 @@ static void chunks_drop(struct net *n, struct net_pipe *p)
         mem_free(n->mem, c, sizeof *c + c->len);
     }
     p->tail = p->unsent = NULL;
-    p->on_way = p->unsent_bytes = 0;
+    p->in_flight_bytes = p->unsent_bytes = 0;
 }
 
 void net_free(struct net *n)
@@ -52,41 +52,41 @@ void net_free(struct net *n)
     for (uint64_t i = 0; i < n->n_streams; i++) {
         struct net_stream *s = n->streams[i];
         for (int side = 0; side < 2; side++) {
-            chunks_drop(n, &s->pipes[side]);
+            drop_chunks(n, &s->pipes[side]);
             buf_free(&s->pipes[side].readable);
-            buf_free(&s->pipes[side].frames);
-            buf_free(&s->pipes[side].late);
+            buf_free(&s->pipes[side].partial_frame);
+            buf_free(&s->pipes[side].delayed_frame);
         }
         mem_free(n->mem, s, sizeof *s);
     }
     mem_free(n->mem, n->streams, n->cap * sizeof *n->streams);
     for (uint32_t i = 0; i < NET_NODES_MAX; i++)
-        buf_free(&n->streams_of[i]);
+        buf_free(&n->stream_ids_by_node[i]);
 }
 
-static bool is_cut(const struct net *n, uint32_t from, uint32_t to)
+static bool is_link_cut(const struct net *n, uint32_t from, uint32_t to)
 {
-    return n->cut[from][to] > 0;
+    return n->n_cuts[from][to] > 0;
 }
 
 /* Returns a random network delay from end `side` of the connection to the other end. The
  * delay is half the round trip of the link, if any, plus a time that is usually near the
  * low end of the configured range. One such time in a hundred is much longer, unless the
  * range has only one value. */
-static uint64_t delay(struct net *n, const struct net_stream *s, int side)
+static uint64_t draw_delay_ns(struct net *n, const struct net_stream *s, int side)
 {
     const struct net_link *link = s->pipes[side].link;
-    const uint64_t a = prng_range(&n->prng, n->low_ns, n->high_ns);
-    const uint64_t b = prng_range(&n->prng, n->low_ns, n->high_ns);
+    const uint64_t a = prng_range(&n->prng, n->delay_min_ns, n->delay_max_ns);
+    const uint64_t b = prng_range(&n->prng, n->delay_min_ns, n->delay_max_ns);
     uint64_t d = a < b ? a : b;
 
-    if (prng_chance(&n->prng, 10) && n->low_ns < n->high_ns)
-        d += n->high_ns * prng_below(&n->prng, 10);
-    d *= (uint64_t)n->slow[s->ends[0].node] * n->slow[s->ends[1].node];
+    if (prng_chance(&n->prng, 10) && n->delay_min_ns < n->delay_max_ns)
+        d += n->delay_max_ns * prng_below(&n->prng, 10);
+    d *= (uint64_t)n->delay_factor[s->ends[0].node] * n->delay_factor[s->ends[1].node];
     return d + (link != NULL ? link->rtt_ns / 2 : 0);
 }
 
-static struct net_stream *stream_of(const struct net *n, uint64_t id)
+static struct net_stream *stream_by_id(const struct net *n, uint64_t id)
 {
     check(id > 0 && id <= n->n_streams);
     return n->streams[id - 1];
@@ -94,84 +94,87 @@ static struct net_stream *stream_of(const struct net *n, uint64_t id)
 
 /* ---- delivery ---- */
 
-static void on_arrival(void *ctx, uint64_t id, uint64_t side);
+static void on_chunk_arrival(void *ctx, uint64_t id, uint64_t side);
 
-static void schedule(struct net *n, struct net_stream *s, int side, uint64_t at_ns)
+static void schedule_arrival(struct net *n, struct net_stream *s, int side, uint64_t at_ns)
 {
-    timeline_at(n->time, at_ns, on_arrival, n, s->id, (uint64_t)side);
+    timeline_schedule(n->time, at_ns, on_chunk_arrival, n, s->id, (uint64_t)side);
 }
 
 /* Breaks a connection whose bytes have gone unacknowledged for too long, like a TCP
  * timeout. */
-static void on_patience_over(void *ctx, uint64_t id, uint64_t side)
+static void on_tcp_timeout(void *ctx, uint64_t id, uint64_t side)
 {
     struct net *n = ctx;
-    struct net_stream *s = stream_of(n, id);
+    struct net_stream *s = stream_by_id(n, id);
     const struct net_pipe *p = &s->pipes[side];
 
-    if (!p->held || n->time->now_ns < p->held_since_ns + 8 * NS_PER_SEC) return;
-    net_break(n, s);
+    if (!p->is_blocked || n->time->now_ns < p->blocked_since_ns + 8 * NS_PER_SEC) return;
+    net_reset_stream(n, s);
 }
 
-static void hold(struct net *n, struct net_stream *s, int side)
+static void block_pipe(struct net *n, struct net_stream *s, int side)
 {
     struct net_pipe *p = &s->pipes[side];
 
-    if (p->held) return;
-    p->held = true;
-    p->held_since_ns = n->time->now_ns;
-    const uint64_t patience = prng_range(&n->prng, 8 * NS_PER_SEC, 40 * NS_PER_SEC);
-    timeline_at(n->time, n->time->now_ns + patience, on_patience_over, n, s->id, (uint64_t)side);
+    if (p->is_blocked) return;
+    p->is_blocked = true;
+    p->blocked_since_ns = n->time->now_ns;
+    const uint64_t timeout_ns = prng_range(&n->prng, 8 * NS_PER_SEC, 40 * NS_PER_SEC);
+    timeline_schedule(n->time, n->time->now_ns + timeout_ns, on_tcp_timeout, n, s->id,
+                      (uint64_t)side);
 }
 
-static void end_of_bytes(struct net *n, struct net_stream *s, int side)
+static void deliver_eof(struct net *n, struct net_stream *s, int side)
 {
-    s->pipes[side].end_arrived = true;
-    if (s->ends[1 - side].open) n->user.closed(n->user.ctx, s, 1 - side);
+    s->pipes[side].has_eof_arrived = true;
+    if (s->ends[1 - side].is_open) n->callbacks.on_closed(n->callbacks.ctx, s, 1 - side);
 }
 
-static void on_arrival(void *ctx, uint64_t id, uint64_t from_side)
+static void on_chunk_arrival(void *ctx, uint64_t id, uint64_t from_side)
 {
     struct net *n = ctx;
-    struct net_stream *s = stream_of(n, id);
+    struct net_stream *s = stream_by_id(n, id);
     const int side = (int)from_side;
     struct net_pipe *p = &s->pipes[side];
-    bool news = false, ended = false;
+    bool has_new_bytes = false, is_eof = false;
 
-    if (p->head == p->unsent || p->held) return;
-    if (is_cut(n, s->ends[side].node, s->ends[1 - side].node)) {
-        hold(n, s, side);
+    if (p->head == p->unsent || p->is_blocked) return;
+    if (is_link_cut(n, s->ends[side].node, s->ends[1 - side].node)) {
+        block_pipe(n, s, side);
         return;
     }
-    while (p->head != p->unsent && !ended) {
+    while (p->head != p->unsent && !is_eof) {
         struct net_chunk *c = p->head;
         check(c != NULL);
         if (c->arrives_ns > n->time->now_ns) break;
         p->head = c->next;
         if (p->head == NULL) p->tail = NULL;
-        p->on_way -= c->len;
-        if (!p->deaf) buf_put(&p->readable, c->bytes, c->len);
-        news = news || c->len > 0;
-        ended = c->end;
+        p->in_flight_bytes -= c->len;
+        if (!p->is_receiver_closed) buf_put(&p->readable, c->bytes, c->len);
+        has_new_bytes = has_new_bytes || c->len > 0;
+        is_eof = c->is_eof;
         mem_free(n->mem, c, sizeof *c + c->len);
     }
-    if (news && !p->deaf && s->ends[1 - side].open) n->user.readable(n->user.ctx, s, 1 - side);
-    if (ended)
-        end_of_bytes(n, s, side);
-    else if (p->deaf && news && n->user.has_power(n->user.ctx, s->ends[1 - side].node))
+    if (has_new_bytes && !p->is_receiver_closed && s->ends[1 - side].is_open)
+        n->callbacks.on_readable(n->callbacks.ctx, s, 1 - side);
+    if (is_eof)
+        deliver_eof(n, s, side);
+    else if (p->is_receiver_closed && has_new_bytes &&
+             n->callbacks.has_power(n->callbacks.ctx, s->ends[1 - side].node))
         /* The receiver has closed the connection, so the receiver's kernel replies with a
          * reset. */
-        net_break(n, s);
+        net_reset_stream(n, s);
 }
 
 /* ---- links between regions ---- */
 
-uint64_t net_space(const struct net_stream *s, int side)
+uint64_t net_send_space(const struct net_stream *s, int side)
 {
     const struct net_pipe *p = &s->pipes[side];
     const bool is_distant = p->link != NULL && p->link->rtt_ns > 0;
     const uint64_t window = is_distant ? DISTANT_WINDOW_BYTES : WINDOW_BYTES;
-    const uint64_t used = p->on_way + p->readable.len;
+    const uint64_t used = p->in_flight_bytes + p->readable.len;
 
     if (used >= window || p->unsent_bytes >= UNSENT_BYTES_MAX) return 0;
     if (!is_distant || window - used < UNSENT_BYTES_MAX - p->unsent_bytes) return window - used;
@@ -184,29 +187,30 @@ static void wake_sender(struct net *n, struct net_stream *s, int side)
 {
     struct net_pipe *p = &s->pipes[side];
 
-    if (!p->sender_waits || net_space(s, side) == 0 || p->unsent_bytes > UNSENT_BYTES_MAX / 2)
+    if (!p->sender_awaits_space || net_send_space(s, side) == 0 ||
+        p->unsent_bytes > UNSENT_BYTES_MAX / 2)
         return;
-    p->sender_waits = false;
-    if (s->ends[side].open) n->user.writable(n->user.ctx, s, side);
+    p->sender_awaits_space = false;
+    if (s->ends[side].is_open) n->callbacks.on_writable(n->callbacks.ctx, s, side);
 }
 
-static int side_of(const struct net_pipe *p)
+static int pipe_side(const struct net_pipe *p)
 {
     return (int)(p - p->stream->pipes);
 }
 
 /* Moves the pipe's first unsent chunk out of the socket buffer at the time `at_ns`, and
  * schedules its arrival. */
-static void depart(struct net *n, struct net_pipe *p, uint64_t at_ns)
+static void transmit_chunk(struct net *n, struct net_pipe *p, uint64_t at_ns)
 {
     struct net_chunk *c = p->unsent;
-    const uint64_t arrives = at_ns + delay(n, p->stream, side_of(p));
+    const uint64_t arrives = at_ns + draw_delay_ns(n, p->stream, pipe_side(p));
 
     p->unsent = c->next;
     p->unsent_bytes -= c->len;
-    if (arrives > p->arrival_ns) p->arrival_ns = arrives;
-    c->arrives_ns = p->arrival_ns;
-    schedule(n, p->stream, side_of(p), c->arrives_ns);
+    if (arrives > p->last_arrival_ns) p->last_arrival_ns = arrives;
+    c->arrives_ns = p->last_arrival_ns;
+    schedule_arrival(n, p->stream, pipe_side(p), c->arrives_ns);
 }
 
 static void link_enqueue(struct net_pipe *p)
@@ -229,9 +233,9 @@ static void link_transmit(struct net *n, struct net_pipe *p)
     for (size_t sent = 0; p->unsent != NULL && sent < PACKET_BYTES;) {
         const size_t len = p->unsent->len;
         sent += len;
-        link->bytes += len;
+        link->carried_bytes += len;
         if (link->mbit > 0) link->busy_until_ns += len * 8000 / link->mbit;
-        depart(n, p, link->busy_until_ns);
+        transmit_chunk(n, p, link->busy_until_ns);
     }
 }
 
@@ -248,11 +252,11 @@ static void link_serve(struct net *n, uint64_t from, uint64_t to)
         p->is_queued = false;
         link_transmit(n, p);
         link_enqueue(p);
-        wake_sender(n, p->stream, side_of(p));
+        wake_sender(n, p->stream, pipe_side(p));
     }
     if (link->first == NULL || link->is_scheduled) return;
     link->is_scheduled = true;
-    timeline_at(n->time, link->busy_until_ns, on_link_free, n, from, to);
+    timeline_schedule(n->time, link->busy_until_ns, on_link_free, n, from, to);
 }
 
 static void on_link_free(void *ctx, uint64_t from, uint64_t to)
@@ -272,17 +276,17 @@ void net_set_link(struct net *n, uint32_t a, uint32_t b, uint64_t rtt_ns, uint32
 
 /* ---- chunks ---- */
 
-static void put_on_way(struct net *n, struct net_stream *s, int side, const uint8_t *at, size_t len,
-                       bool end)
+static void enqueue_chunk(struct net *n, struct net_stream *s, int side, const uint8_t *at,
+                          size_t len, bool is_eof)
 {
     struct net_pipe *p = &s->pipes[side];
     struct net_chunk *c = mem_alloc(n->mem, sizeof *c + len);
 
     c->next = NULL;
     c->len = len;
-    c->end = end;
+    c->is_eof = is_eof;
     if (len > 0) memcpy(c->bytes, at, len);
-    p->on_way += len;
+    p->in_flight_bytes += len;
     p->unsent_bytes += len;
     if (p->unsent == NULL) p->unsent = c;
     if (p->tail != NULL)
@@ -291,7 +295,7 @@ static void put_on_way(struct net *n, struct net_stream *s, int side, const uint
         p->head = c;
     p->tail = c;
     if (p->link == NULL) {
-        depart(n, p, n->time->now_ns);
+        transmit_chunk(n, p, n->time->now_ns);
         return;
     }
     link_enqueue(p);
@@ -307,7 +311,7 @@ static void send_raw(struct net *n, struct net_stream *s, int side, struct bytes
         if (len > 1 && prng_chance(&n->prng, 150))
             len = (size_t)prng_range(&n->prng, 1, len < 4096 ? len : 4096);
         if (s->pipes[side].link != NULL && len > PACKET_BYTES) len = PACKET_BYTES;
-        put_on_way(n, s, side, b.at, len, false);
+        enqueue_chunk(n, s, side, b.at, len, false);
         b = (struct bytes){b.at + len, b.len - len};
     }
 }
@@ -315,13 +319,13 @@ static void send_raw(struct net *n, struct net_stream *s, int side, struct bytes
 /* ---- frames ---- */
 
 /* Returns whether the frame contains only Raft messages. */
-static bool may_be_tampered(struct bytes whole)
+static bool has_only_raft_messages(struct bytes frame)
 {
     struct frame f;
     size_t used, want;
     struct message m;
 
-    if (frame_decode(whole, &used, &want, &f) != FRAME_OK) return false;
+    if (frame_decode(frame, &used, &want, &f) != FRAME_OK) return false;
     if (f.kind != FRAME_BATCH) return false;
     struct cursor c = cursor_of(f.body);
     for (;;) {
@@ -331,37 +335,38 @@ static bool may_be_tampered(struct bytes whole)
     }
 }
 
-static void late_goes(struct net *n, struct net_stream *s, int side)
+static void send_delayed_frame(struct net *n, struct net_stream *s, int side)
 {
     struct net_pipe *p = &s->pipes[side];
 
-    if (p->late.len == 0) return;
-    send_raw(n, s, side, buf_bytes(&p->late));
-    p->late.len = 0;
+    if (p->delayed_frame.len == 0) return;
+    send_raw(n, s, side, buf_bytes(&p->delayed_frame));
+    p->delayed_frame.len = 0;
 }
 
-static void send_frame(struct net *n, struct net_stream *s, int side, struct bytes whole)
+static void send_frame(struct net *n, struct net_stream *s, int side, struct bytes frame)
 {
     struct net_pipe *p = &s->pipes[side];
-    const bool tamper = prng_chance(&n->prng, n->frames_per_thousand) && may_be_tampered(whole);
+    const bool injects_fault = prng_chance(&n->prng, n->frame_faults_per_mille) &&
+                               has_only_raft_messages(frame);
 
-    if (p->late.len > 0 && p->late_by-- == 0) late_goes(n, s, side);
-    if (!tamper) {
-        send_raw(n, s, side, whole);
+    if (p->delayed_frame.len > 0 && p->n_frames_to_overtake-- == 0) send_delayed_frame(n, s, side);
+    if (!injects_fault) {
+        send_raw(n, s, side, frame);
         return;
     }
     switch (prng_below(&n->prng, 3)) {
     case 0: n->marks[MARK_frames_dropped]++; break;
     case 1:
         n->marks[MARK_frames_doubled]++;
-        send_raw(n, s, side, whole);
-        send_raw(n, s, side, whole);
+        send_raw(n, s, side, frame);
+        send_raw(n, s, side, frame);
         break;
     default:
-        late_goes(n, s, side);
+        send_delayed_frame(n, s, side);
         n->marks[MARK_frames_late]++;
-        buf_put(&p->late, whole.at, whole.len);
-        p->late_by = (uint32_t)prng_range(&n->prng, 1, 4);
+        buf_put(&p->delayed_frame, frame.at, frame.len);
+        p->n_frames_to_overtake = (uint32_t)prng_range(&n->prng, 1, 4);
     }
 }
 
@@ -369,15 +374,15 @@ static void send_framed(struct net *n, struct net_stream *s, int side, struct by
 {
     struct net_pipe *p = &s->pipes[side];
 
-    buf_put(&p->frames, b.at, b.len);
+    buf_put(&p->partial_frame, b.at, b.len);
     size_t done = 0;
-    while (p->frames.len - done >= 4) {
-        const uint32_t len = load_u32le(p->frames.at + done);
-        if (len < FRAME_HEADER_BYTES || p->frames.len - done < len) break;
-        send_frame(n, s, side, (struct bytes){p->frames.at + done, len});
+    while (p->partial_frame.len - done >= 4) {
+        const uint32_t len = load_u32le(p->partial_frame.at + done);
+        if (len < FRAME_HEADER_BYTES || p->partial_frame.len - done < len) break;
+        send_frame(n, s, side, (struct bytes){p->partial_frame.at + done, len});
         done += len;
     }
-    buf_remove_prefix(&p->frames, done);
+    buf_remove_prefix(&p->partial_frame, done);
 }
 
 /* ---- sending, reading and closing ---- */
@@ -385,117 +390,117 @@ static void send_framed(struct net *n, struct net_stream *s, int side, struct by
 size_t net_send(struct net *n, struct net_stream *s, int side, struct bytes bytes)
 {
     struct net_pipe *p = &s->pipes[side];
-    const uint64_t room = net_space(s, side);
-    size_t len = bytes.len < room ? bytes.len : (size_t)room;
+    const uint64_t free_bytes = net_send_space(s, side);
+    size_t len = bytes.len < free_bytes ? bytes.len : (size_t)free_bytes;
 
-    p->sender_waits = len < bytes.len;
-    if (len == 0 || p->ended) return len;
-    const struct bytes taken = {bytes.at, len};
-    if (!s->peer || !n->by_frames) {
-        send_raw(n, s, side, taken);
+    p->sender_awaits_space = len < bytes.len;
+    if (len == 0 || p->is_sender_closed) return len;
+    const struct bytes accepted = {bytes.at, len};
+    if (!s->is_peer || !n->splits_frames) {
+        send_raw(n, s, side, accepted);
         return len;
     }
-    send_framed(n, s, side, taken);
+    send_framed(n, s, side, accepted);
     /* A frame departs only when it is complete. If the frame is larger than the window, no
      * arrival would wake the sender, so the pipe takes more bytes now. */
-    while (p->sender_waits && p->on_way == 0 && p->readable.len == 0) {
-        const size_t more = bytes.len - len < room ? bytes.len - len : (size_t)room;
+    while (p->sender_awaits_space && p->in_flight_bytes == 0 && p->readable.len == 0) {
+        const size_t more = bytes.len - len < free_bytes ? bytes.len - len : (size_t)free_bytes;
         send_framed(n, s, side, (struct bytes){bytes.at + len, more});
         len += more;
-        p->sender_waits = len < bytes.len;
+        p->sender_awaits_space = len < bytes.len;
     }
     return len;
 }
 
-void net_took(struct net *n, struct net_stream *s, int side, size_t len)
+void net_consume_received(struct net *n, struct net_stream *s, int side, size_t len)
 {
-    struct buf *readable = net_readable(s, side);
+    struct buf *readable = net_receive_buffer(s, side);
 
     buf_remove_prefix(readable, len);
     /* A large cluster has too many connections for each to keep a buffer. */
-    if (readable->len == 0 && readable->cap > KEPT_BYTES && n->n_streams > MANY_STREAMS)
+    if (readable->len == 0 && readable->cap > IDLE_BUFFER_BYTES_MAX && n->n_streams > MANY_STREAMS)
         buf_free(readable);
     wake_sender(n, s, 1 - side);
 }
 
-static void go_deaf(struct net *n, struct net_stream *s, int side)
+static void close_receiver(struct net *n, struct net_stream *s, int side)
 {
     struct net_pipe *p = &s->pipes[1 - side];
 
-    s->ends[side].open = false;
-    p->deaf = true;
+    s->ends[side].is_open = false;
+    p->is_receiver_closed = true;
     buf_free(&p->readable);
     p->readable.mem = n->mem;
 }
 
 void net_close(struct net *n, struct net_stream *s, int side)
 {
-    go_deaf(n, s, side);
-    net_shut(n, s, side);
+    close_receiver(n, s, side);
+    net_shutdown_write(n, s, side);
 }
 
-void net_shut(struct net *n, struct net_stream *s, int side)
+void net_shutdown_write(struct net *n, struct net_stream *s, int side)
 {
     struct net_pipe *p = &s->pipes[side];
 
-    if (p->ended) return;
-    send_raw(n, s, side, buf_bytes(&p->frames));
-    p->frames.len = 0;
-    p->ended = true;
-    put_on_way(n, s, side, NULL, 0, true);
+    if (p->is_sender_closed) return;
+    send_raw(n, s, side, buf_bytes(&p->partial_frame));
+    p->partial_frame.len = 0;
+    p->is_sender_closed = true;
+    enqueue_chunk(n, s, side, NULL, 0, true);
 }
 
 static void on_reset(void *ctx, uint64_t id, uint64_t side)
 {
     struct net *n = ctx;
-    struct net_stream *s = stream_of(n, id);
+    struct net_stream *s = stream_by_id(n, id);
 
-    if (s->ends[side].open) n->user.closed(n->user.ctx, s, (int)side);
+    if (s->ends[side].is_open) n->callbacks.on_closed(n->callbacks.ctx, s, (int)side);
 }
 
-void net_break(struct net *n, struct net_stream *s)
+void net_reset_stream(struct net *n, struct net_stream *s)
 {
-    if (s->pipes[0].ended && s->pipes[1].ended) return;
+    if (s->pipes[0].is_sender_closed && s->pipes[1].is_sender_closed) return;
     n->marks[MARK_streams_broken]++;
     for (int side = 0; side < 2; side++) {
         struct net_pipe *p = &s->pipes[side];
-        p->ended = true;
+        p->is_sender_closed = true;
         /* Bytes in transit are lost. */
-        chunks_drop(n, p);
-        const uint64_t soon = n->time->now_ns + delay(n, s, side);
-        timeline_at(n->time, soon, on_reset, n, s->id, (uint64_t)(1 - side));
+        drop_chunks(n, p);
+        const uint64_t soon = n->time->now_ns + draw_delay_ns(n, s, side);
+        timeline_schedule(n->time, soon, on_reset, n, s->id, (uint64_t)(1 - side));
     }
 }
 
-void net_incarnation_ended(struct net *n, uint32_t node, uint64_t process, bool power)
+void net_end_process_streams(struct net *n, uint32_t node, uint64_t process_id, bool is_power_cut)
 {
-    const struct buf *ids = &n->streams_of[node];
+    const struct buf *ids = &n->stream_ids_by_node[node];
 
     for (size_t at = 0; at < ids->len; at += sizeof(uint32_t)) {
-        struct net_stream *s = stream_of(n, load_u32le(ids->at + at));
+        struct net_stream *s = stream_by_id(n, load_u32le(ids->at + at));
         for (int side = 0; side < 2; side++) {
             const struct net_end *e = &s->ends[side];
-            if (e->node != node || e->process != process) continue;
-            if (s->pipes[side].ended && !e->open) continue;
-            if (!power) {
+            if (e->node != node || e->process_id != process_id) continue;
+            if (s->pipes[side].is_sender_closed && !e->is_open) continue;
+            if (!is_power_cut) {
                 /* The kernel closes a killed process's connections, either gracefully or
                  * with a reset. */
                 if (prng_chance(&n->prng, 500)) {
                     net_close(n, s, side);
                 } else {
-                    go_deaf(n, s, side);
-                    net_break(n, s);
+                    close_receiver(n, s, side);
+                    net_reset_stream(n, s);
                 }
                 continue;
             }
-            go_deaf(n, s, side);
-            s->pipes[side].ended = true;
+            close_receiver(n, s, side);
+            s->pipes[side].is_sender_closed = true;
             /* A machine that loses power sends nothing. The other end notices by a
              * timeout, or by a reset if that end sends data after the power has returned
-             * (see on_arrival()). */
-            const uint64_t patience = prng_range(&n->prng, 2 * NS_PER_SEC, 20 * NS_PER_SEC);
-            timeline_at(n->time, n->time->now_ns + patience, on_reset, n, s->id,
-                        (uint64_t)(1 - side));
+             * (see on_chunk_arrival()). */
+            const uint64_t timeout_ns = prng_range(&n->prng, 2 * NS_PER_SEC, 20 * NS_PER_SEC);
+            timeline_schedule(n->time, n->time->now_ns + timeout_ns, on_reset, n, s->id,
+                              (uint64_t)(1 - side));
         }
     }
 }
@@ -505,58 +510,59 @@ void net_incarnation_ended(struct net *n, uint32_t node, uint64_t process, bool 
 static void on_dial_failed(void *ctx, uint64_t id, uint64_t refused)
 {
     struct net *n = ctx;
-    struct net_stream *s = stream_of(n, id);
+    struct net_stream *s = stream_by_id(n, id);
 
-    n->user.failed(n->user.ctx, s, refused != 0 ? "connection refused" : "timed out");
+    n->callbacks.on_dial_failed(n->callbacks.ctx, s,
+                                refused != 0 ? "connection refused" : "timed out");
 }
 
 static void on_dialer_opened(void *ctx, uint64_t id, uint64_t unused)
 {
     struct net *n = ctx;
-    struct net_stream *s = stream_of(n, id);
+    struct net_stream *s = stream_by_id(n, id);
 
     (void)unused;
     /* The connection ended before the dialing side learned that it was open, so do not
      * report the connection as opened. */
-    if (s->pipes[0].ended) return;
-    s->ends[0].open = true;
-    n->user.opened(n->user.ctx, s, 0);
-    if (s->pipes[1].readable.len > 0) n->user.readable(n->user.ctx, s, 0);
-    if (s->pipes[1].end_arrived || s->pipes[1].ended) on_reset(n, id, 0);
+    if (s->pipes[0].is_sender_closed) return;
+    s->ends[0].is_open = true;
+    n->callbacks.on_opened(n->callbacks.ctx, s, 0);
+    if (s->pipes[1].readable.len > 0) n->callbacks.on_readable(n->callbacks.ctx, s, 0);
+    if (s->pipes[1].has_eof_arrived || s->pipes[1].is_sender_closed) on_reset(n, id, 0);
 }
 
-static void on_dial_arrives(void *ctx, uint64_t id, uint64_t unused)
+static void on_dial_arrival(void *ctx, uint64_t id, uint64_t unused)
 {
     struct net *n = ctx;
-    struct net_stream *s = stream_of(n, id);
+    struct net_stream *s = stream_by_id(n, id);
     const uint32_t a = s->ends[0].node, b = s->ends[1].node;
     const uint64_t now = n->time->now_ns;
 
     (void)unused;
-    if (is_cut(n, a, b) || is_cut(n, b, a)) {
-        timeline_at(n->time, now + 3 * NS_PER_SEC, on_dial_failed, n, id, 0);
+    if (is_link_cut(n, a, b) || is_link_cut(n, b, a)) {
+        timeline_schedule(n->time, now + 3 * NS_PER_SEC, on_dial_failed, n, id, 0);
         return;
     }
-    const enum net_accept_result answer = n->user.accept(n->user.ctx, s);
-    if (answer == NET_NOBODY) {
-        timeline_at(n->time, now + 3 * NS_PER_SEC, on_dial_failed, n, id, 0);
+    const enum net_accept_result result = n->callbacks.on_accept(n->callbacks.ctx, s);
+    if (result == NET_NO_RESPONSE) {
+        timeline_schedule(n->time, now + 3 * NS_PER_SEC, on_dial_failed, n, id, 0);
         return;
     }
-    if (answer == NET_REFUSED) {
-        timeline_at(n->time, now + delay(n, s, 1), on_dial_failed, n, id, 1);
+    if (result == NET_REFUSED) {
+        timeline_schedule(n->time, now + draw_delay_ns(n, s, 1), on_dial_failed, n, id, 1);
         return;
     }
-    s->ends[1].open = true;
-    n->user.opened(n->user.ctx, s, 1);
-    uint64_t at = now + delay(n, s, 1);
+    s->ends[1].is_open = true;
+    n->callbacks.on_opened(n->callbacks.ctx, s, 1);
+    uint64_t at = now + draw_delay_ns(n, s, 1);
     if (prng_chance(&n->prng, 20)) at += prng_below(&n->prng, 3 * NS_PER_SEC);
-    s->pipes[1].arrival_ns = at;
-    timeline_at(n->time, at, on_dialer_opened, n, id, 0);
-    if (s->pipes[0].end_arrived) n->user.closed(n->user.ctx, s, 1);
+    s->pipes[1].last_arrival_ns = at;
+    timeline_schedule(n->time, at, on_dialer_opened, n, id, 0);
+    if (s->pipes[0].has_eof_arrived) n->callbacks.on_closed(n->callbacks.ctx, s, 1);
 }
 
-struct net_stream *net_dial(struct net *n, uint32_t node, uint64_t process, struct conn_id conn,
-                            uint32_t target, bool peer)
+struct net_stream *net_dial(struct net *n, uint32_t node, uint64_t process_id, struct conn_id conn,
+                            uint32_t target, bool is_peer)
 {
     if (n->n_streams == n->cap) {
         const uint64_t cap = n->cap > 0 ? n->cap * 2 : 64;
@@ -567,44 +573,46 @@ struct net_stream *net_dial(struct net *n, uint32_t node, uint64_t process, stru
     struct net_stream *s = mem_alloc_zeroed(n->mem, sizeof *s);
     n->streams[n->n_streams++] = s;
     s->id = n->n_streams;
-    s->peer = peer;
-    buf_put_u32(&n->streams_of[node], (uint32_t)s->id);
-    if (target != node) buf_put_u32(&n->streams_of[target], (uint32_t)s->id);
-    s->ends[0] = (struct net_end){.node = node, .process = process, .conn = conn};
+    s->is_peer = is_peer;
+    buf_put_u32(&n->stream_ids_by_node[node], (uint32_t)s->id);
+    if (target != node) buf_put_u32(&n->stream_ids_by_node[target], (uint32_t)s->id);
+    s->ends[0] = (struct net_end){.node = node, .process_id = process_id, .conn = conn};
     s->ends[1] = (struct net_end){.node = target};
     for (int side = 0; side < 2; side++) {
         const uint8_t from = n->region[s->ends[side].node];
         const uint8_t to = n->region[s->ends[1 - side].node];
         s->pipes[side].stream = s;
-        if (peer && from != to) s->pipes[side].link = &n->links[from][to];
+        if (is_peer && from != to) s->pipes[side].link = &n->links[from][to];
         s->pipes[side].readable = buf_new(n->mem);
-        s->pipes[side].frames = buf_new(n->mem);
-        s->pipes[side].late = buf_new(n->mem);
+        s->pipes[side].partial_frame = buf_new(n->mem);
+        s->pipes[side].delayed_frame = buf_new(n->mem);
     }
-    timeline_at(n->time, n->time->now_ns + delay(n, s, 0), on_dial_arrives, n, s->id, 0);
+    timeline_schedule(n->time, n->time->now_ns + draw_delay_ns(n, s, 0), on_dial_arrival, n, s->id,
+                      0);
     return s;
 }
 
 /* ---- faults ---- */
 
-void net_cut(struct net *n, uint32_t from, uint32_t to)
+void net_cut_link(struct net *n, uint32_t from, uint32_t to)
 {
-    n->cut[from][to]++;
+    n->n_cuts[from][to]++;
     n->marks[MARK_links_cut]++;
 }
 
-void net_mend(struct net *n, uint32_t from, uint32_t to)
+void net_heal_link(struct net *n, uint32_t from, uint32_t to)
 {
-    check(n->cut[from][to] > 0);
-    if (--n->cut[from][to] > 0) return;
+    check(n->n_cuts[from][to] > 0);
+    if (--n->n_cuts[from][to] > 0) return;
     for (uint64_t i = 0; i < n->n_streams; i++) {
         struct net_stream *s = n->streams[i];
         for (int side = 0; side < 2; side++) {
             struct net_pipe *p = &s->pipes[side];
-            if (!p->held || s->ends[side].node != from || s->ends[1 - side].node != to) continue;
-            p->held = false;
+            if (!p->is_blocked || s->ends[side].node != from || s->ends[1 - side].node != to)
+                continue;
+            p->is_blocked = false;
             if (prng_chance(&n->prng, 150)) {
-                net_break(n, s);
+                net_reset_stream(n, s);
                 continue;
             }
             /* The link works again. The bytes that were held back arrive after a random
@@ -612,20 +620,20 @@ void net_mend(struct net *n, uint32_t from, uint32_t to)
             const uint64_t at = n->time->now_ns + prng_below(&n->prng, 400 * NS_PER_MS);
             for (struct net_chunk *c = p->head; c != p->unsent; c = c->next) {
                 if (c->arrives_ns < at) c->arrives_ns = at;
-                schedule(n, s, side, c->arrives_ns);
+                schedule_arrival(n, s, side, c->arrives_ns);
             }
-            if (p->arrival_ns < at) p->arrival_ns = at;
+            if (p->last_arrival_ns < at) p->last_arrival_ns = at;
         }
     }
 }
 
-void net_break_all_of(struct net *n, uint32_t node)
+void net_reset_node_streams(struct net *n, uint32_t node)
 {
     const uint64_t count = n->n_streams;
 
     for (uint64_t i = 0; i < count; i++) {
         struct net_stream *s = n->streams[i];
-        const bool there = s->ends[0].node == node || s->ends[1].node == node;
-        if (there && s->ends[0].open && s->ends[1].open) net_break(n, s);
+        const bool involves_node = s->ends[0].node == node || s->ends[1].node == node;
+        if (involves_node && s->ends[0].is_open && s->ends[1].is_open) net_reset_stream(n, s);
     }
 }

@@ -8,21 +8,21 @@
 #include "base/ids.h"
 
 /* The callback of an event. */
-typedef void timeline_act(void *ctx, uint64_t a, uint64_t b);
+typedef void timeline_callback(void *ctx, uint64_t a, uint64_t b);
 
 struct timeline {
     uint64_t now_ns;
-    uint64_t happened;     /* Number of events executed so far. */
-    uint64_t happened_now; /* Number of those events since the time last advanced. */
+    uint64_t n_events;        /* Number of events executed so far. */
+    uint64_t n_events_at_now; /* Number of those events since the time last advanced. */
     struct heap heap;
-    struct timeline_event *spare;
+    struct timeline_event *free_list;
     struct mem *mem;
 };
 
 /* Initializes an empty timeline at time 0. */
 void timeline_init(struct timeline *t, struct mem *mem);
 /* Schedules act(ctx, a, b) for `at_ns`, or for now if that time has passed. */
-void timeline_at(struct timeline *t, uint64_t at_ns, timeline_act *act, void *ctx, uint64_t a,
-                 uint64_t b);
+void timeline_schedule(struct timeline *t, uint64_t at_ns, timeline_callback *callback, void *ctx,
+                       uint64_t a, uint64_t b);
 /* Advances the time to the next event and runs it. Returns false if there is no event. */
-bool timeline_next(struct timeline *t);
+bool timeline_run_next(struct timeline *t);

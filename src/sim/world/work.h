@@ -12,15 +12,15 @@
 
 /* Makes the machine's process busy for the work that it has done since the last call.
  * Returns whether there was such work. An iteration is scheduled when the time is up. */
-bool work_charge(struct machine *m);
+bool work_charge_time(struct machine *m);
 /* Returns whether the machine's process is busy. */
 bool work_is_busy(const struct machine *m);
 /* Passes the time to the server, and how long the server was busy before. */
-void work_pass_time(struct machine *m);
+void work_update_server_time(struct machine *m);
 
 /* Performs a SERVER_BUSY_NOTICE action. */
-void work_add_notice(struct machine *m, struct conn_id conn, struct bytes notice);
+void work_add_busy_notice(struct machine *m, struct conn_id conn, struct bytes notice);
 /* Records whether the last send on the connection ended with a whole frame. */
-void work_sent(struct machine *m, struct conn_id conn, bool is_whole);
+void work_record_send(struct machine *m, struct conn_id conn, bool is_frame_complete);
 /* Frees the notices of a process that has ended. */
-void work_free(struct world *w, struct process *l);
+void work_free_busy_notices(struct world *w, struct process *proc);

@@ -45,25 +45,25 @@ void world_log(struct world *w, const char *format, ...)
 
 _Noreturn void world_fail(struct world *w, const char *format, ...)
 {
-    struct report *r = &w->report;
+    struct run_report *r = &w->report;
     va_list args;
 
     va_start(args, format);
     const int at = snprintf(r->text, sizeof r->text, "at %.6f s: ", (double)w->time.now_ns / 1e9);
     vsnprintf(r->text + at, sizeof r->text - (size_t)at, format, args);
     va_end(args);
-    r->verdict = REPORT_FAILED;
+    r->result = REPORT_FAILED;
     r->ended_ns = w->time.now_ns;
-    r->happened = w->time.happened;
+    r->n_events = w->time.n_events;
     world_log(w, "FAILED %s", r->text);
-    report_end(r);
+    report_write_and_exit(r);
 }
 
-void world_trace(struct world *w, uint64_t a, uint64_t b)
+void world_add_to_trace(struct world *w, uint64_t a, uint64_t b)
 {
-    const uint64_t all[4] = {w->report.trace, w->time.now_ns, a, b};
+    const uint64_t all[4] = {w->report.trace_hash, w->time.now_ns, a, b};
 
-    w->report.trace = hash64((struct bytes){(const uint8_t *)all, sizeof all});
+    w->report.trace_hash = hash64((struct bytes){(const uint8_t *)all, sizeof all});
 }
 
 /* ---- memory ---- */
@@ -72,7 +72,7 @@ void world_trace(struct world *w, uint64_t a, uint64_t b)
  * otherwise identical runs. New memory is filled with the salt, and each block is padded
  * by an amount that depends on the salt. Code that reads uninitialized memory or depends
  * on addresses therefore behaves differently in the two runs. */
-static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
+static void *salted_realloc(void *ctx, void *old, size_t size_old, size_t size_new)
 {
     const uint8_t salt = (uint8_t)(uintptr_t)ctx;
 
@@ -80,15 +80,15 @@ static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
         free(old);
         return NULL;
     }
-    uint8_t *fresh = realloc(old, size_new + (salt & 0x38u) * 2);
-    if (fresh == NULL) abort();
-    if (size_new > size_old) memset(fresh + size_old, salt, size_new - size_old);
-    return fresh;
+    uint8_t *resized = realloc(old, size_new + (salt & 0x38u) * 2);
+    if (resized == NULL) abort();
+    if (size_new > size_old) memset(resized + size_old, salt, size_new - size_old);
+    return resized;
 }
 
 /* ---- clocks ---- */
 
-static uint64_t local_ns(const struct machine *m, uint64_t now_ns)
+static uint64_t monotonic_ns_at(const struct machine *m, uint64_t now_ns)
 {
     const uint64_t passed = now_ns - m->anchor_ns;
     const uint64_t rate = (uint64_t)(1000000 + m->rate_ppm);
@@ -96,33 +96,33 @@ static uint64_t local_ns(const struct machine *m, uint64_t now_ns)
     return m->anchor_local_ns + passed / 1000000 * rate + passed % 1000000 * rate / 1000000;
 }
 
-uint64_t machine_to_world_ns(const struct machine *m, uint64_t wanted_ns)
+uint64_t machine_to_world_ns(const struct machine *m, uint64_t monotonic_ns)
 {
     const uint64_t rate = (uint64_t)(1000000 + m->rate_ppm);
 
-    if (wanted_ns <= m->anchor_local_ns) return m->anchor_ns;
-    const uint64_t ahead = wanted_ns - m->anchor_local_ns;
+    if (monotonic_ns <= m->anchor_local_ns) return m->anchor_ns;
+    const uint64_t ahead = monotonic_ns - m->anchor_local_ns;
     return m->anchor_ns + ahead / rate * 1000000 + ahead % rate * 1000000 / rate + 2;
 }
 
-struct wall_time world_unix(const struct world *w)
+struct wall_time world_true_wall_time(const struct world *w)
 {
     return (struct wall_time){INT64_C(1700000000000) + (int64_t)(w->time.now_ns / NS_PER_MS)};
 }
 
-struct wall_time world_wall(const struct machine *m)
+struct wall_time machine_wall_time(const struct machine *m)
 {
-    return (struct wall_time){world_unix(m->world).ms + m->wall_offset_ms};
+    return (struct wall_time){world_true_wall_time(m->world).ms + m->wall_offset_ms};
 }
 
-struct instant world_instant(const struct machine *m)
+struct instant machine_monotonic_time(const struct machine *m)
 {
-    return (struct instant){local_ns(m, m->world->time.now_ns)};
+    return (struct instant){monotonic_ns_at(m, m->world->time.now_ns)};
 }
 
 /* ---- creating and running the world ---- */
 
-static uint64_t pick(struct prng *p, const uint64_t *from, uint32_t n)
+static uint64_t pick_random(struct prng *p, const uint64_t *from, uint32_t n)
 {
     return from[prng_below(p, n)];
 }
@@ -131,41 +131,41 @@ static uint64_t pick(struct prng *p, const uint64_t *from, uint32_t n)
 static void draw_snapshot_limits(const struct world *w, struct machine *m)
 {
     static const uint64_t range_bytes[] = {1, 64, 128, 512};
-    struct prng p = prng_for(w->seed, PRNG_LIMITS + 200 + m->index);
+    struct prng p = prng_for_stream(w->seed, PRNG_LIMITS + 200 + m->index);
 
     /* A reply has one chunk. With small chunks, a distant reader of megabytes could not reach
      * the rate that the server demands of a snapshot's reader. */
     if (w->plan->workload != &workload_fast_writers) m->limits.feed_chunk_bytes = 400;
-    m->limits.snapshot_range_bytes = (uint32_t)pick(&p, range_bytes, 4);
+    m->limits.snapshot_range_bytes = (uint32_t)pick_random(&p, range_bytes, 4);
     if (prng_chance(&p, 800)) m->limits.snapshot_small_bytes = 1;
 }
 
 /* Chooses the machine's server settings, such as buffer sizes, and the machine's clock
  * errors at random from the seed. The size limits are small enough for a short run to
  * reach them. */
-static void draw_limits(struct world *w, struct machine *m)
+static void draw_machine_settings(struct world *w, struct machine *m)
 {
     static const uint64_t small[] = {16 << 10, 64 << 10, 256 << 10, 1 << 20};
-    struct prng p = prng_for(w->seed, PRNG_LIMITS + 100 + m->index);
+    struct prng p = prng_for_stream(w->seed, PRNG_LIMITS + 100 + m->index);
     struct server_limits *l = &m->limits;
-    const bool tight = (w->plan->traits & PLAN_SNAPSHOTS) != 0;
-    const bool large = (w->plan->traits & (PLAN_LARGE | PLAN_MIDDLING)) != 0;
+    const bool tight = (w->plan->traits & PLAN_SHORT_LOGS) != 0;
+    const bool large = (w->plan->traits & (PLAN_LARGE_VALUES | PLAN_MEDIUM_VALUES)) != 0;
 
     *l = server_limits_default();
     if (w->plan->measures_speed) return;
     draw_snapshot_limits(w, m);
-    l->wal_segment_bytes = pick(&p, small, tight ? 2 : 4);
-    l->wal_keep_bytes = tight ? 0 : pick(&p, small, 4);
-    l->log_cache_bytes = pick(&p, small, tight ? 1 : 4);
-    l->log_bytes_checkpoint = pick(&p, small, tight ? 1 : 4);
-    l->memtable_bytes_max = prng_chance(&p, 500) ? pick(&p, small, 2) : 1 << 20;
+    l->wal_segment_bytes = pick_random(&p, small, tight ? 2 : 4);
+    l->wal_keep_bytes = tight ? 0 : pick_random(&p, small, 4);
+    l->log_cache_bytes = pick_random(&p, small, tight ? 1 : 4);
+    l->log_bytes_checkpoint = pick_random(&p, small, tight ? 1 : 4);
+    l->memtable_bytes_max = prng_chance(&p, 500) ? pick_random(&p, small, 2) : 1 << 20;
     l->uncommitted_bytes_max = prng_chance(&p, 300) ? 64 << 10 : 4 << 20;
     if (large) l->uncommitted_bytes_max = 16 << 20;
-    if ((w->plan->traits & PLAN_REPLACES) != 0) {
+    if ((w->plan->traits & PLAN_AUTO_REPLACE) != 0) {
         /* Use a generator that does not depend on the machine, so that every machine gets
          * the same setting. */
-        struct prng once = prng_for(w->seed, PRNG_LIMITS + 50);
-        l->replace_after_ns = (4000 + prng_below(&once, 4000)) * NS_PER_MS;
+        struct prng shared_prng = prng_for_stream(w->seed, PRNG_LIMITS + 50);
+        l->replace_after_ns = (4000 + prng_below(&shared_prng, 4000)) * NS_PER_MS;
     }
     if ((w->plan->traits & PLAN_LONG_LOGS) != 0) l->wal_keep_bytes = 64 << 20;
     if (flipped_byte_is_planned(w->plan)) l->scrub_interval_ns = prng_range(&p, 1, 6) * NS_PER_SEC;
@@ -187,40 +187,40 @@ static void draw_limits(struct world *w, struct machine *m)
     if ((w->plan->traits & PLAN_SESSIONS) != 0) {
         /* Use a generator that does not depend on the machine, so that every machine gets
          * the same settings. */
-        struct prng once = prng_for(w->seed, PRNG_LIMITS + 50);
-        if (prng_chance(&once, 600)) l->dedup_keep_ns = 30 * NS_PER_SEC;
-        if (prng_chance(&once, 300)) l->dedup_max = 100;
+        struct prng shared_prng = prng_for_stream(w->seed, PRNG_LIMITS + 50);
+        if (prng_chance(&shared_prng, 600)) l->dedup_keep_ns = 30 * NS_PER_SEC;
+        if (prng_chance(&shared_prng, 300)) l->dedup_max = 100;
     }
     /* If iterations take time, one input for each would never catch up with a backlog. */
-    m->one_input_at_once = prng_chance(&p, 150) && w->plan->work_us == 0;
+    m->one_input_per_iteration = prng_chance(&p, 150) && w->plan->work_us == 0;
     m->wall_offset_ms = (int64_t)prng_below(&p, 400) - 200;
-    if ((w->plan->traits & PLAN_WILD_CLOCKS) != 0)
+    if ((w->plan->traits & PLAN_CLOCK_SKEW) != 0)
         m->wall_offset_ms = (int64_t)prng_below(&p, 7200000) - 3600000;
     /* With PLAN_WRONG_CLOCK, one machine starts with a wall clock that is wrong by hours,
      * but never machine 0. Machine 0 creates the cluster, so its clock alone defines the
      * cluster's time until other servers join. */
-    const bool wrong = (w->plan->traits & PLAN_WRONG_CLOCK) != 0 && m->index != 0 &&
-                       m->index == plan_victim(w->plan, w->seed);
-    if (wrong) m->wall_offset_ms = (int64_t)prng_below(&p, 36000000) - 18000000;
+    const bool has_wrong_clock = (w->plan->traits & PLAN_WRONG_CLOCK) != 0 && m->index != 0 &&
+                                 m->index == plan_victim_machine(w->plan, w->seed);
+    if (has_wrong_clock) m->wall_offset_ms = (int64_t)prng_below(&p, 36000000) - 18000000;
     m->rate_ppm = (int64_t)prng_below(&p, 400) - 200;
     l->idle_after_ns = (200 + prng_below(&p, 1800)) * NS_PER_MS;
-    l->read_cache_bytes_max = prng_chance(&p, 500) ? pick(&p, small, 4) : 16 << 20;
+    l->read_cache_bytes_max = prng_chance(&p, 500) ? pick_random(&p, small, 4) : 16 << 20;
     if (prng_chance(&p, 600)) l->checkpoint_part_keys = 1 + (uint32_t)prng_below(&p, 20);
-    if ((w->plan->traits & PLAN_HALVES) != 0) {
+    if ((w->plan->traits & PLAN_CHECKPOINTS) != 0) {
         l->checkpoint_part_keys = 1 + (uint32_t)prng_below(&p, 4);
         l->log_bytes_checkpoint = small[0];
     }
     if (l->checkpoint_part_keys < w->plan->part_keys_min)
         l->checkpoint_part_keys = w->plan->part_keys_min;
-    if (plan_reshards(w->plan) && prng_chance(&p, 500))
-        l->transfer_bytes_per_s = pick(&p, small + 2, 2);
+    if (plan_has_resharding(w->plan) && prng_chance(&p, 500))
+        l->transfer_bytes_per_s = pick_random(&p, small + 2, 2);
     if (w->plan->reshard.transfer_bytes_per_s != 0)
         l->transfer_bytes_per_s = w->plan->reshard.transfer_bytes_per_s;
 }
 
-uint32_t world_first_feature(const struct world *w)
+uint32_t world_initial_feature_level(const struct world *w)
 {
-    if (w->plan->first_feature != 0) return w->plan->first_feature;
+    if (w->plan->initial_level != 0) return w->plan->initial_level;
     /* Below level 4, a cross-shard transaction is retried by a different protocol. Test
      * each protocol with half of the seeds. */
     const bool old = (w->plan->traits & PLAN_CROSS_SHARD) != 0 && w->seed % 2 == 0;
@@ -233,20 +233,20 @@ static void machine_init(struct world *w, uint32_t index)
 
     m->world = w;
     m->index = index;
-    m->power = true;
-    m->disk_factor = 1;
-    m->feature = world_first_feature(w);
+    m->has_power = true;
+    m->disk_latency_factor = 1;
+    m->feature_level = world_initial_feature_level(w);
     snprintf(m->name, sizeof m->name, "s%u", index + 1);
     snprintf(m->client_address, sizeof m->client_address, "10.0.0.%u:6379", index + 1);
     snprintf(m->peer_address, sizeof m->peer_address, "10.0.0.%u:16379", index + 1);
     disk_init(&m->disk, &w->mem);
     m->kv = kv_memory_new(&w->mem);
-    draw_limits(w, m);
+    draw_machine_settings(w, m);
 }
 
 struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt, bool verbose)
 {
-    const struct mem mem = {.resize = resize, .ctx = (void *)(uintptr_t)salt};
+    const struct mem mem = {.resize = salted_realloc, .ctx = (void *)(uintptr_t)salt};
     struct mem first = mem;
     struct world *w = mem_alloc_zeroed(&first, sizeof *w);
 
@@ -255,22 +255,22 @@ struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt, bo
     w->verbose = verbose;
     w->mem = mem;
     w->server_mem = mem;
-    w->rolled_back = buf_new(&w->mem);
-    w->survived = buf_new(&w->mem);
+    w->rollback_lines = buf_new(&w->mem);
+    w->surviving_values = buf_new(&w->mem);
     timeline_init(&w->time, &w->mem);
-    w->disks = prng_for(seed, PRNG_DISK);
-    w->servers = prng_for(seed, PRNG_SERVERS);
-    w->faults = prng_for(seed, PRNG_FAULTS);
-    schedule_draw(&w->schedule, plan, seed);
+    w->disk_prng = prng_for_stream(seed, PRNG_DISK);
+    w->server_prng = prng_for_stream(seed, PRNG_SERVERS);
+    w->fault_prng = prng_for_stream(seed, PRNG_FAULTS);
+    fault_schedule_generate(&w->schedule, plan, seed);
 
-    struct prng net = prng_for(seed, PRNG_NET);
+    struct prng net = prng_for_stream(seed, PRNG_NET);
     net_init(&w->net, &w->mem, &w->time, prng_next(&net));
-    w->net.user = world_net_user(w);
+    w->net.callbacks = world_net_callbacks(w);
     w->net.marks = w->report.marks;
-    w->net.low_ns = (uint64_t)plan->net_us_low * 1000;
-    w->net.high_ns = (uint64_t)plan->net_us_high * 1000;
+    w->net.delay_min_ns = (uint64_t)plan->net_min_us * 1000;
+    w->net.delay_max_ns = (uint64_t)plan->net_max_us * 1000;
     for (uint32_t i = 0; i < PLAN_FAULTS_MAX; i++)
-        if (plan->faults[i].kind == FAULT_FRAMES) w->net.by_frames = true;
+        if (plan->faults[i].kind == FAULT_LOSSY_NETWORK) w->net.splits_frames = true;
     const uint32_t n = plan->machines > PLAN_MACHINES_MAX ? plan->machines : PLAN_MACHINES_MAX;
     w->machines = mem_alloc_zeroed(&w->mem, n * sizeof *w->machines);
     for (uint32_t i = 0; i < plan->machines; i++)
@@ -278,7 +278,7 @@ struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt, bo
     w->checks = checks_new(w);
     w->reshard_check = reshard_check_new(w);
     w->reshard_faults = reshard_faults_new(w);
-    w->clients = clients_new(w);
+    w->clients = basic_clients_new(w);
     w->session_clients = session_clients_new(w);
     w->shard_backup_client = shard_backup_client_new(w);
     w->collection_clients = collection_clients_new(w);
@@ -296,7 +296,7 @@ struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt, bo
     return w;
 }
 
-bool world_run(struct world *w, uint64_t until_ns, bool (*until)(struct world *w))
+bool world_run_until(struct world *w, uint64_t until_ns, bool (*until)(struct world *w))
 {
     enum { EVENTS_MAX = 40000000, SIMULTANEOUS_MAX = 200000 };
 
@@ -306,10 +306,10 @@ bool world_run(struct world *w, uint64_t until_ns, bool (*until)(struct world *w
             w->time.now_ns = until_ns;
             return false;
         }
-        (void)timeline_next(&w->time);
-        if (w->time.happened > EVENTS_MAX && !plan_is_scale(w->plan))
+        (void)timeline_run_next(&w->time);
+        if (w->time.n_events > EVENTS_MAX && !plan_is_scale(w->plan))
             world_fail(w, "the run exceeded the limit on events");
-        if (w->time.happened_now > SIMULTANEOUS_MAX)
+        if (w->time.n_events_at_now > SIMULTANEOUS_MAX)
             world_fail(w, "time does not advance: a server probably keeps asking to be "
                           "woken at a time that has passed");
     }
@@ -318,20 +318,20 @@ bool world_run(struct world *w, uint64_t until_ns, bool (*until)(struct world *w
 
 /* ---- inspecting servers ---- */
 
-struct shard *world_replica(const struct machine *m, struct group_id group)
+struct shard *machine_find_replica(const struct machine *m, struct group_id group)
 {
     if (m->process == NULL) return NULL;
     const struct group_state *gs = server_group_state_find(m->process->server, group);
     return gs != NULL ? gs->shard : NULL;
 }
 
-int world_leader(struct world *w, struct group_id group)
+int world_find_leader(struct world *w, struct group_id group)
 {
     struct term newest = {0};
     int leader = -1;
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        const struct shard *s = world_replica(&w->machines[i], group);
+        const struct shard *s = machine_find_replica(&w->machines[i], group);
         if (s == NULL) continue;
         const struct raft_info info = shard_raft_status(s);
         if (info.role != RAFT_LEADER || info.term.v <= newest.v) continue;
@@ -341,9 +341,9 @@ int world_leader(struct world *w, struct group_id group)
     return leader;
 }
 
-struct group_id world_first_group(struct world *w)
+struct group_id world_group_under_test(struct world *w)
 {
-    const bool is_routed = plan_reshards(w->plan) || w->plan->is_swarm;
+    const bool is_routed = plan_has_resharding(w->plan) || w->plan->is_swarm;
     const struct meta *meta = is_routed ? reshard_newest_meta(w) : NULL;
     const struct meta_shard *routed = meta == NULL ? NULL
                                                    : meta_shard_for_key(meta, 0, BYTES_OF("own:"));

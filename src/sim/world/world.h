@@ -31,7 +31,7 @@ enum {
     PROBE_NODE,
     EXPIRY_NODE,
     RESHARD_NODE,
-    ATTACHED_NODE, /* All connections that caller_attach() has initialized. */
+    ATTACHED_NODE, /* All connections that sim_conn_init() has initialized. */
 };
 static_assert(ATTACHED_NODE + 1 == NET_NODES_MAX, "nodes");
 
@@ -50,38 +50,38 @@ struct lock_clients;
 struct caching_clients;
 struct pubsub_clients;
 struct multi_clients;
-struct cross_shard;
+struct cross_shard_workload;
 struct crdt_clients;
 struct sites;
 struct reshard_check;
 struct reshard_faults;
 struct reshard_operator;
-struct disk_copy;
+struct disk_image;
 struct checks;
 struct world;
 
 /* Events that a fault can wait for before it begins. These events are so brief that a
  * fault at a random time would almost always miss them. */
-enum moment {
-    MOMENT_TRANSFER = 0, /* A leadership transfer begins. */
-    MOMENT_LEADS,        /* A leader is elected. */
-    MOMENT_COMMITS,      /* A leader commits for the first time in its term. */
-    MOMENT_INSTALLED,    /* A replica has installed a snapshot. */
+enum fault_trigger {
+    TRIGGER_LEADERSHIP_TRANSFER = 0, /* A leadership transfer begins. */
+    TRIGGER_LEADER_ELECTED,          /* A leader is elected. */
+    TRIGGER_FIRST_COMMIT,            /* A leader commits for the first time in its term. */
+    TRIGGER_SNAPSHOT_INSTALLED,      /* A replica has installed a snapshot. */
     /* A server has written part of a checkpoint to the storage engine, and more parts
      * will follow. */
-    MOMENT_HALVED,
-    MOMENT_JOINT, /* A Raft membership change enters joint consensus. */
+    TRIGGER_PARTIAL_CHECKPOINT,
+    TRIGGER_JOINT_CONSENSUS, /* A Raft membership change enters joint consensus. */
     /* A replica learns that FAILOVER FORCE has begun a new epoch (range of terms), while
      * the old leader does not know that yet. */
-    MOMENT_FENCE,
-    MOMENT_ASKED, /* A client sends a cross-shard transaction. */
+    TRIGGER_NEW_EPOCH_SEEN,
+    TRIGGER_TXN_SENT, /* A client sends a cross-shard transaction. */
     /* A shard has prepared its part of a cross-shard transaction (two-phase commit). */
-    MOMENT_PREPARED,
+    TRIGGER_TXN_PREPARED,
     /* The coordinator is retrying an aborted cross-shard transaction, and the first shard
      * has prepared its part. Such a retry prepares the shards one at a time. */
-    MOMENT_AGAIN,
-    MOMENT_EPOCH, /* The first leader after a FAILOVER FORCE is elected. */
-    MOMENT_END,
+    TRIGGER_TXN_RETRY_PREPARED,
+    TRIGGER_NEW_EPOCH_LEADER, /* The first leader after a FAILOVER FORCE is elected. */
+    TRIGGER_END,
 };
 
 enum input_kind {
@@ -99,9 +99,9 @@ enum input_kind {
 /* Maximum number of queued background WAL operations (wal_op.beside). A server needs at
  * most three: one sync of the log, and one write and one sync of a retirement note. That
  * note marks a WAL segment whose file is about to be reused (wal.h). */
-enum { BESIDES_MAX = 4 };
+enum { BACKGROUND_OPS_MAX = 4 };
 
-struct input {
+struct process_input {
     enum input_kind kind;
     struct net_stream *stream;
     int side;
@@ -113,7 +113,7 @@ struct input {
      * the exit message must contain. Otherwise NULL. */
     const char *exit_text;
     struct kv_job *job;
-    const char *why;
+    const char *close_reason;
 };
 
 enum { WORK_GROUPS_MAX = 8 }; /* Raft groups in a plan that charges time for work. */
@@ -124,46 +124,46 @@ enum iteration_part { ITERATION_INPUTS = 0, ITERATION_END, ITERATION_ACTIONS };
 /* One incarnation of a server: a process from start to exit. */
 struct process {
     /* Identifies the process. Unique across all machines, and never reused. */
-    uint64_t number;
+    uint64_t id;
     struct server *server;
     struct mem mem;
-    bool ready, stopping;
-    bool listens; /* The client port is open, possibly before the server is ready. */
+    bool is_ready, is_stopping;
+    bool is_listening; /* The client port is open, possibly before the server is ready. */
     /* The `exit_text` of the input during which the server decided to exit, or NULL. */
     const char *exit_text;
     bool engine_failed; /* The storage engine failed, so the process must exit. */
     /* When a write got an error after which the process must exit, or 0. */
-    uint64_t broken_ns;
-    bool wal_checked; /* recycled_wal_check() has run for this process. */
-    struct input *inputs;
+    uint64_t fatal_error_ns;
+    bool is_wal_checked; /* recycled_wal_check() has run for this process. */
+    struct process_input *inputs;
     uint32_t n_inputs, inputs_cap;
-    bool iteration_planned;
+    bool is_iteration_scheduled;
     enum iteration_part next_part;
     struct server_actions actions; /* The actions that ITERATION_ACTIONS performs. */
     /* The next fields belong to work.c. The process was last busy between these times. */
     uint64_t busy_since_ns, busy_until_ns;
-    uint64_t busy_ns;                 /* The time that server_was_busy() has yet to report. */
-    uint64_t charged;                 /* The units of work that have been charged. */
-    struct hmap notices;              /* Maps connection ids to busy notices. */
-    struct shard_work_budget checked; /* The work that checkers/stalls.c has checked. */
+    uint64_t unreported_busy_ns;           /* The time that server_was_busy() has yet to report. */
+    uint64_t charged_work_units;           /* The units of work that have been charged. */
+    struct hmap busy_notices;              /* Maps connection ids to busy notices. */
+    struct shard_work_budget checked_work; /* The work that checkers/stalls.c has checked. */
     /* For each Raft group, the entry that the last iteration left partly applied and
      * without a frozen memtable, or 0. */
-    struct log_index unfrozen[WORK_GROUPS_MAX];
+    struct log_index unfrozen_partial_entry[WORK_GROUPS_MAX];
     /* Identifies the newest wake-up timer. Older timers are ignored. */
-    uint64_t wake_number;
-    uint64_t wake_ns;    /* When that timer fires, or 0 if it has fired or there is none. */
-    uint64_t next_conn;  /* Id for the next accepted connection. These ids are odd. */
-    struct hmap streams; /* Maps connection ids to streams. */
-    struct hmap paused;  /* The streams from which the server has paused reading. */
-    struct wal_op *ops;  /* Queued WAL operations. The first one is in progress. */
-    uint32_t n_ops, ops_cap;
+    uint64_t wake_timer_id;
+    uint64_t wake_ns;           /* When that timer fires, or 0 if it has fired or there is none. */
+    uint64_t next_conn_id;      /* Id for the next accepted connection. These ids are odd. */
+    struct hmap streams;        /* Maps connection ids to streams. */
+    struct hmap paused_streams; /* The streams from which the server has paused reading. */
+    struct wal_op *wal_ops;     /* Queued WAL operations. The first one is in progress. */
+    uint32_t n_wal_ops, wal_ops_cap;
     /* A second queue for background WAL operations (flag `beside`), which run
-     * concurrently with `ops`. */
-    struct wal_op besides[BESIDES_MAX];
-    uint32_t n_besides;
+     * concurrently with `wal_ops`. */
+    struct wal_op background_ops[BACKGROUND_OPS_MAX];
+    uint32_t n_background_ops;
     /* Number of disk writes that had been made when the running background WAL operation
      * started. A background sync makes only those writes durable. */
-    uint64_t beside_from;
+    uint64_t background_sync_seq;
     struct kv_job **jobs;
     uint32_t n_jobs, jobs_cap;
     uint32_t known_secrets; /* One bit for each secret that the process has ever had. */
@@ -176,66 +176,66 @@ struct machine {
     const char *region; /* The server's --region, or NULL. */
     char zone[16];      /* The server's --zone, or empty. */
     /* The writes to sockets of all of the machine's processes, and their bytes. */
-    uint64_t sends, sent_bytes;
+    uint64_t n_sends, sent_bytes;
     struct disk disk;
     struct kv_memory *kv;
-    /* FAULT_FLIP_STORED has changed a record that is not replaced yet. Checkers must not
+    /* FAULT_CORRUPT_RECORD has changed a record that is not replaced yet. Checkers must not
      * read the machine's stores, because that would reveal the corruption to the server. */
     bool has_flipped_byte;
     /* Saved image of the disk and the storage engine (restored_disk.h), or NULL. */
-    struct disk_copy *copy;
-    struct process *process; /* NULL while no process is running. */
-    bool removal_asked;      /* The operator has asked to remove this server. */
-    bool removed;            /* The server is out of the cluster and is not restarted. */
+    struct disk_image *disk_image;
+    struct process *process;   /* NULL while no process is running. */
+    bool is_removal_requested; /* The operator has asked to remove this server. */
+    bool is_removed;           /* The server is out of the cluster and is not restarted. */
     /* Number of active faults that keep the machine powered off. The machine is not
      * restarted until this is 0. */
-    uint32_t away;
+    uint32_t n_power_off_faults;
     /* The id that this machine's server had before the machine last lost its disk
      * (lost_disk.h). */
-    struct server_id lost_id;
+    struct server_id lost_server_id;
     /* Used only on the spare machine, which starts a server from a disk that another
      * machine has lost (lost_disk.h). This is 1 + the index in the fault schedule of the
      * fault that took that disk away. */
-    uint64_t lost_number;
-    bool recovering; /* The next process runs `sennit recover`. */
-    bool outcast;    /* `sennit recover` has rebuilt the cluster without this server. */
-    /* `power` means that the machine has power. `started` means that a server has been
-     * started on the machine. `wanted` means that the simulated service manager restarts
+    uint64_t lost_disk_fault;
+    bool runs_recover; /* The next process runs `sennit recover`. */
+    bool is_excluded;  /* `sennit recover` has rebuilt the cluster without this server. */
+    /* `has_power` means that the machine has power. `was_started` means that a server has been
+     * started on the machine. `should_restart` means that the simulated service manager restarts
      * the server process after an exit. */
-    bool power, started, wanted;
+    bool has_power, was_started, should_restart;
     struct server_limits limits;
     /* If not 0, each event loop iteration of the server handles only one input, such as
      * one network read, instead of all queued inputs. */
-    uint32_t one_input_at_once;
+    uint32_t one_input_per_iteration;
 
     /* The monotonic clock is anchor_local_ns + (now - anchor_ns) * (1e6 + rate_ppm) /
      * 1e6. */
     uint64_t anchor_ns, anchor_local_ns;
     int64_t rate_ppm, wall_offset_ms;
 
-    /* Most fields from here on describe active faults. `paused` and `disk_full` count the
-     * active faults of each kind. */
-    uint32_t paused, disk_full;
+    /* Most fields from here on describe active faults. `n_pause_faults` and `n_disk_full_faults`
+     * count the active faults of each kind. */
+    uint32_t n_pause_faults, n_disk_full_faults;
     uint64_t disk_stalled_until_ns;
-    uint32_t disk_factor;
-    int errnos[PLACE_END]; /* The errno that each kind of write fails with, or 0. */
-    bool sync_error_next, engine_error_next, damaged;
-    uint32_t wal_read_errors; /* The number of WAL reads that have failed so far. */
+    uint32_t disk_latency_factor;
+    int errnos[WRITE_SITE_COUNT]; /* The errno that each kind of write fails with, or 0. */
+    bool fails_next_sync, fails_next_engine_write, is_disk_corrupt;
+    uint32_t n_wal_read_errors; /* The number of WAL reads that have failed so far. */
     /* The numbers of the machine's cluster secrets (secret_rotation.h). */
     uint32_t first_secret, second_secret;
     bool has_second_secret;
-    bool wrong_secret; /* Future processes start with the wrong cluster secret. */
-    uint32_t feature;  /* The feature level that future processes support. */
+    bool has_wrong_secret;  /* Future processes start with the wrong cluster secret. */
+    uint32_t feature_level; /* The feature level that future processes support. */
     /* This server was downgraded. Until this time, the cluster may still raise its
      * feature level beyond what the server supports, because other servers may not know
      * of the downgrade yet. */
-    uint64_t put_back_until_ns;
-    uint64_t incarnations, boots;
+    uint64_t downgrade_grace_until_ns;
+    uint64_t n_incarnations, n_boots;
 };
 
 struct world {
     const struct plan *plan;
-    struct schedule schedule;
+    struct fault_schedule schedule;
     uint64_t seed;
     bool verbose;
     enum mutant mutant;
@@ -244,37 +244,37 @@ struct world {
     struct mem mem, server_mem;
     struct timeline time;
     struct net net;
-    struct prng disks, servers, faults;
+    struct prng disk_prng, server_prng, fault_prng;
     struct machine *machines; /* Has at least PLAN_MACHINES_MAX elements. */
-    uint64_t incarnations;
+    uint64_t n_incarnations;
     uint64_t faults_began_ns; /* When the fault phase began. */
-    bool calm;
+    bool is_quiet_period;
     /* The machine that checkers/stalls.c has found hung since this time, or NULL. */
-    const struct machine *hung;
+    const struct machine *hung_machine;
     uint64_t hung_since_ns;
     /* Kill faults with the parameter n = 1 must not overlap. Such a FAULT_KILL is skipped
      * before this time, at which the previously killed server has restarted and
      * reconnected. */
-    uint64_t well_ns;
+    uint64_t next_kill_allowed_ns;
     uint32_t founder; /* The machine that new servers contact to join. */
     /* Number of servers that lost their disk and have not rejoined (lost_disk.h). */
-    uint32_t disks_lost;
-    /* The fields from here to `survived` are for the test of `sennit recover`
-     * (disaster.c). `survivor` is the machine that is not lost. `old_returning` is the
+    uint32_t n_disks_lost;
+    /* The fields from here to `surviving_values` are for the test of `sennit recover`
+     * (disaster.c). `survivor` is the machine that is not lost. `n_old_disks_returning` is the
      * number of lost machines that will return with their old disks. */
-    uint32_t survivor, old_returning;
+    uint32_t survivor, n_old_disks_returning;
     /* In a test of `sennit recover`, writes that were acknowledged between these times
      * are allowed to be lost. */
-    uint64_t cut_ns, lost_ns;
+    uint64_t loss_window_start_ns, loss_window_end_ns;
     uint64_t recovered_ns; /* When the recovery finished, or 0. */
     /* The values in the surviving machine's stores and logs before `sennit recover`. */
-    struct buf survived;
-    struct buf rolled_back; /* Everything that servers have written to rollback/. */
+    struct buf surviving_values;
+    struct buf rollback_lines; /* Everything that servers have written to rollback/. */
     /* Some faults begin only when an event such as an election happens. For each such
      * event (enum moment), this is 1 + the index in the fault schedule of the waiting
      * fault, or 0. */
-    uint64_t waiting[MOMENT_END];
-    uint32_t n_attached_callers; /* The number of calls of caller_attach(). */
+    uint64_t waiting_faults[TRIGGER_END];
+    uint32_t n_attached_callers; /* The number of calls of sim_conn_init(). */
     struct clients *clients;
     /* Each pointer from here to `workload_run` is NULL if the test plan does not use that
      * workload or checker. */
@@ -288,7 +288,7 @@ struct world {
     struct caching_clients *caching_clients;
     struct pubsub_clients *pubsub_clients;
     struct multi_clients *multi_clients;
-    struct cross_shard *cross_shard;
+    struct cross_shard_workload *cross_shard;
     struct crdt_clients *crdt_clients;
     struct multi_feed_readers *multi_feed_readers;
     struct multi_feed_check *multi_feed_check;
@@ -303,32 +303,32 @@ struct world {
     struct workload_run *workload_run;
     struct bootstrap_run *bootstrap; /* NULL unless the plan uses a --join list. */
     struct checks *checks;
-    struct report report;
+    struct run_report report;
 };
 
 /* Creates a world whose machines have not started yet. `salt` changes memory addresses
  * and the content of uninitialized memory, and must not affect the run. */
 struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt, bool verbose);
 /* Returns the feature level that the servers support until they are upgraded. */
-uint32_t world_first_feature(const struct world *w);
+uint32_t world_initial_feature_level(const struct world *w);
 /* Starts a server process on the machine. The machine must have power and no running
  * process. */
-void world_start(struct world *w, uint32_t machine);
-/* Kills the machine's process, if any. With `power`, also cuts the machine's power. */
-void world_kill(struct world *w, uint32_t machine, bool power);
+void world_start_server(struct world *w, uint32_t machine);
+/* Kills the machine's process, if any. With `cuts_power`, also cuts the machine's power. */
+void world_kill_server(struct world *w, uint32_t machine, bool cuts_power);
 /* Gives the machine an empty disk and storage engine. No process may be running. */
-void world_wipe(struct world *w, uint32_t machine);
+void world_wipe_disk(struct world *w, uint32_t machine);
 /* Asks the machine's server to shut down cleanly, unless the process is paused. */
-void world_stop(struct world *w, uint32_t machine);
+void world_stop_server(struct world *w, uint32_t machine);
 /* Runs simulation events until the virtual time `until_ns`, or until the callback `until`
  * returns true. `until` is called after every event, and may be NULL. Returns true if the
  * callback stopped the simulation, and false if the time ran out. */
-bool world_run(struct world *w, uint64_t until_ns, bool (*until)(struct world *w));
+bool world_run_until(struct world *w, uint64_t until_ns, bool (*until)(struct world *w));
 /* Schedules an event loop iteration for the machine's process after a short delay. */
-void world_wake(struct machine *m);
+void world_schedule_iteration(struct machine *m);
 /* Runs the simulation until all faults have ended, and restarts the stopped machines.
  * This begins the quiet period, in which no further faults are injected. */
-void world_heal(struct world *w);
+void world_end_faults(struct world *w);
 
 /* Ends the run as failed, with this message. */
 _Noreturn void world_fail(struct world *w, const char *format, ...) PRINTF_LIKE(2, 3);
@@ -336,31 +336,31 @@ _Noreturn void world_fail(struct world *w, const char *format, ...) PRINTF_LIKE(
 void world_log(struct world *w, const char *format, ...) PRINTF_LIKE(2, 3);
 /* Mixes the current time and two numbers into the trace, a hash of all events of the run.
  * Two runs with the same seed must have the same trace. */
-void world_trace(struct world *w, uint64_t a, uint64_t b);
+void world_add_to_trace(struct world *w, uint64_t a, uint64_t b);
 
 /* Returns the time on the machine's wall clock. */
-struct wall_time world_wall(const struct machine *m);
+struct wall_time machine_wall_time(const struct machine *m);
 /* Returns the true wall clock time. */
-struct wall_time world_unix(const struct world *w);
+struct wall_time world_true_wall_time(const struct world *w);
 /* Returns the time on the machine's monotonic clock. */
-struct instant world_instant(const struct machine *m);
+struct instant machine_monotonic_time(const struct machine *m);
 /* Returns the machine that considers itself leader of the group in the highest term, or
  * -1. */
-int world_leader(struct world *w, struct group_id group);
+int world_find_leader(struct world *w, struct group_id group);
 /* Returns the machine's replica of the group, or NULL. */
-struct shard *world_replica(const struct machine *m, struct group_id group);
+struct shard *machine_find_replica(const struct machine *m, struct group_id group);
 /* Returns the Raft group under test, which faults and clients should target. If the test
  * plan creates its own keyspace, this is the group with the highest id. Otherwise this is
  * the group with the lowest id, excluding the meta shard, which stores the cluster
  * metadata. In a plan that reshards and in a swarm, this is the current first shard of "own" or, if that
  * keyspace does not exist, of `default`. */
-struct group_id world_first_group(struct world *w);
+struct group_id world_group_under_test(struct world *w);
 
 /* Schedules all faults of the run, starting now. Also starts the simulated service
  * manager, which restarts server processes that have exited. */
-void faults_plan(struct world *w);
+void faults_schedule_all(struct world *w);
 /* Begins the fault with this index in the schedule immediately, and schedules its end. */
-void faults_begin_now(struct world *w, uint64_t number);
-/* Reports that the event `moment` is happening on machine `leader`. If a fault is waiting
+void faults_begin_now(struct world *w, uint64_t fault_index);
+/* Reports that the event `trigger` is happening on machine `leader`. If a fault is waiting
  * for that event, begins the fault. */
-void faults_moment(struct world *w, enum moment moment, uint32_t leader);
+void faults_fire_trigger(struct world *w, enum fault_trigger trigger, uint32_t leader);

@@ -30,23 +30,27 @@ static int tear_down(void **state)
 
 static uint32_t v(const char *text)
 {
-    return linear_value(&values, bytes_of_str(text));
+    return linear_intern_value(&values, bytes_of_str(text));
 }
 
 static struct linear_op reads(uint64_t call, uint64_t done, const char *out)
 {
-    return (struct linear_op){
-        .call = call, .done = done, .kind = LINEAR_READ, .out = out != NULL ? v(out) : 0};
+    return (struct linear_op){.invoked_ns = call,
+                              .completed_ns = done,
+                              .kind = LINEAR_READ,
+                              .result_value = out != NULL ? v(out) : 0};
 }
 
 static struct linear_op writes(uint64_t call, uint64_t done, const char *a)
 {
-    return (struct linear_op){.call = call, .done = done, .kind = LINEAR_WRITE, .a = v(a)};
+    return (struct linear_op){
+        .invoked_ns = call, .completed_ns = done, .kind = LINEAR_WRITE, .a = v(a)};
 }
 
 static struct linear_op maybe_writes(uint64_t call, const char *a)
 {
-    return (struct linear_op){.call = call, .unknown = true, .kind = LINEAR_WRITE, .a = v(a)};
+    return (struct linear_op){
+        .invoked_ns = call, .is_unknown = true, .kind = LINEAR_WRITE, .a = v(a)};
 }
 
 #define VERDICT(...)                                                                               \
@@ -55,46 +59,50 @@ static struct linear_op maybe_writes(uint64_t call, const char *a)
 
 static enum linear_result verdict(struct linear_op *ops, size_t n)
 {
-    return linear_check(&values, ops, (uint32_t)n, 0, BUDGET, NULL);
+    return linearizability_check(&values, ops, (uint32_t)n, 0, BUDGET, NULL);
 }
 
 static void a_sequence_reads_what_it_wrote(void **state)
 {
     (void)state;
-    assert_int_equal(VERDICT(writes(1, 2, "a"), reads(3, 4, "a")), LINEAR_YES);
-    assert_int_equal(VERDICT(writes(1, 2, "a"), reads(3, 4, NULL)), LINEAR_NO);
-    assert_int_equal(VERDICT(writes(1, 2, "a"), writes(3, 4, "b"), reads(5, 6, "a")), LINEAR_NO);
+    assert_int_equal(VERDICT(writes(1, 2, "a"), reads(3, 4, "a")), LINEAR_VALID);
+    assert_int_equal(VERDICT(writes(1, 2, "a"), reads(3, 4, NULL)), LINEAR_INVALID);
+    assert_int_equal(VERDICT(writes(1, 2, "a"), writes(3, 4, "b"), reads(5, 6, "a")),
+                     LINEAR_INVALID);
 }
 
 static void a_read_beside_a_write_sees_either(void **state)
 {
     (void)state;
-    assert_int_equal(VERDICT(writes(1, 10, "a"), reads(2, 3, "a")), LINEAR_YES);
-    assert_int_equal(VERDICT(writes(1, 10, "a"), reads(2, 3, NULL)), LINEAR_YES);
+    assert_int_equal(VERDICT(writes(1, 10, "a"), reads(2, 3, "a")), LINEAR_VALID);
+    assert_int_equal(VERDICT(writes(1, 10, "a"), reads(2, 3, NULL)), LINEAR_VALID);
 }
 
 static void what_one_read_saw_a_later_one_must_not_lose(void **state)
 {
     (void)state;
-    assert_int_equal(VERDICT(writes(1, 10, "a"), reads(2, 3, "a"), reads(4, 5, NULL)), LINEAR_NO);
-    assert_int_equal(VERDICT(writes(1, 10, "a"), reads(2, 5, "a"), reads(4, 6, NULL)), LINEAR_YES);
+    assert_int_equal(VERDICT(writes(1, 10, "a"), reads(2, 3, "a"), reads(4, 5, NULL)),
+                     LINEAR_INVALID);
+    assert_int_equal(VERDICT(writes(1, 10, "a"), reads(2, 5, "a"), reads(4, 6, NULL)),
+                     LINEAR_VALID);
 }
 
 static void equal_times_count_as_overlapping(void **state)
 {
     (void)state;
-    assert_int_equal(VERDICT(writes(1, 5, "a"), reads(5, 6, NULL)), LINEAR_YES);
+    assert_int_equal(VERDICT(writes(1, 5, "a"), reads(5, 6, NULL)), LINEAR_VALID);
 }
 
 static void a_write_of_unknown_outcome_may_happen_late_or_never(void **state)
 {
     (void)state;
-    assert_int_equal(VERDICT(maybe_writes(1, "a"), reads(2, 3, NULL)), LINEAR_YES);
+    assert_int_equal(VERDICT(maybe_writes(1, "a"), reads(2, 3, NULL)), LINEAR_VALID);
     assert_int_equal(VERDICT(maybe_writes(1, "a"), reads(2, 3, NULL), reads(4, 5, "a")),
-                     LINEAR_YES);
-    assert_int_equal(VERDICT(maybe_writes(1, "a"), reads(2, 3, "a"), reads(4, 5, NULL)), LINEAR_NO);
+                     LINEAR_VALID);
+    assert_int_equal(VERDICT(maybe_writes(1, "a"), reads(2, 3, "a"), reads(4, 5, NULL)),
+                     LINEAR_INVALID);
     /* A write cannot take effect before it was sent. */
-    assert_int_equal(VERDICT(reads(1, 2, "a"), maybe_writes(3, "a")), LINEAR_NO);
+    assert_int_equal(VERDICT(reads(1, 2, "a"), maybe_writes(3, "a")), LINEAR_INVALID);
 }
 
 static void a_write_of_unknown_outcome_happens_once_only(void **state)
@@ -102,63 +110,76 @@ static void a_write_of_unknown_outcome_happens_once_only(void **state)
     (void)state;
     assert_int_equal(VERDICT(maybe_writes(1, "a"), reads(2, 3, "a"), writes(4, 5, "b"),
                              reads(6, 7, "b"), reads(8, 9, "a")),
-                     LINEAR_NO);
+                     LINEAR_INVALID);
 }
 
 static void counters_must_add_up(void **state)
 {
     (void)state;
-    struct linear_op add = {.call = 1, .done = 9, .kind = LINEAR_ADD, .n = 1, .number = 1};
+    struct linear_op add = {
+        .invoked_ns = 1, .completed_ns = 9, .kind = LINEAR_ADD, .amount = 1, .result_int = 1};
     struct linear_op again = add;
 
-    again.number = 2;
-    assert_int_equal(VERDICT(add, again), LINEAR_YES);
-    again.number = 1; /* Both increments return 1: a lost update. */
-    assert_int_equal(VERDICT(add, again), LINEAR_NO);
-    again.number = 3;
-    struct linear_op maybe = {.call = 1, .unknown = true, .kind = LINEAR_ADD, .n = 1};
-    assert_int_equal(VERDICT(add, again, maybe), LINEAR_YES);
-    assert_int_equal(VERDICT(add, again), LINEAR_NO);
+    again.result_int = 2;
+    assert_int_equal(VERDICT(add, again), LINEAR_VALID);
+    again.result_int = 1; /* Both increments return 1: a lost update. */
+    assert_int_equal(VERDICT(add, again), LINEAR_INVALID);
+    again.result_int = 3;
+    struct linear_op maybe = {.invoked_ns = 1, .is_unknown = true, .kind = LINEAR_ADD, .amount = 1};
+    assert_int_equal(VERDICT(add, again, maybe), LINEAR_VALID);
+    assert_int_equal(VERDICT(add, again), LINEAR_INVALID);
 }
 
 static void conditional_writes_are_told_the_truth(void **state)
 {
     (void)state;
-    struct linear_op one = {
-        .call = 1, .done = 5, .kind = LINEAR_WRITE_NEW, .a = v("x"), .yes = true};
+    struct linear_op one = {.invoked_ns = 1,
+                            .completed_ns = 5,
+                            .kind = LINEAR_WRITE_IF_ABSENT,
+                            .a = v("x"),
+                            .result_flag = true};
     struct linear_op two = one;
 
     two.a = v("y");
     /* Two conditional writes cannot both have created the key. */
-    assert_int_equal(VERDICT(one, two), LINEAR_NO);
-    two.yes = false;
-    assert_int_equal(VERDICT(one, two), LINEAR_YES);
+    assert_int_equal(VERDICT(one, two), LINEAR_INVALID);
+    two.result_flag = false;
+    assert_int_equal(VERDICT(one, two), LINEAR_VALID);
 
-    struct linear_op swap = {
-        .call = 6, .done = 7, .kind = LINEAR_WRITE_EQUAL, .a = v("x"), .b = v("z"), .yes = true};
-    assert_int_equal(VERDICT(one, two, swap, reads(8, 9, "z")), LINEAR_YES);
-    swap.yes = false;
-    assert_int_equal(VERDICT(one, two, swap), LINEAR_NO);
+    struct linear_op swap = {.invoked_ns = 6,
+                             .completed_ns = 7,
+                             .kind = LINEAR_COMPARE_AND_SET,
+                             .a = v("x"),
+                             .b = v("z"),
+                             .result_flag = true};
+    assert_int_equal(VERDICT(one, two, swap, reads(8, 9, "z")), LINEAR_VALID);
+    swap.result_flag = false;
+    assert_int_equal(VERDICT(one, two, swap), LINEAR_INVALID);
 }
 
 static void swaps_removes_and_appends_are_checked_by_their_answers(void **state)
 {
     (void)state;
-    struct linear_op swap = {.call = 3, .done = 4, .kind = LINEAR_SWAP, .a = v("b"), .out = v("a")};
-    assert_int_equal(VERDICT(writes(1, 2, "a"), swap), LINEAR_YES);
-    swap.out = 0;
-    assert_int_equal(VERDICT(writes(1, 2, "a"), swap), LINEAR_NO);
+    struct linear_op swap = {.invoked_ns = 3,
+                             .completed_ns = 4,
+                             .kind = LINEAR_SWAP,
+                             .a = v("b"),
+                             .result_value = v("a")};
+    assert_int_equal(VERDICT(writes(1, 2, "a"), swap), LINEAR_VALID);
+    swap.result_value = 0;
+    assert_int_equal(VERDICT(writes(1, 2, "a"), swap), LINEAR_INVALID);
 
-    struct linear_op remove = {.call = 3, .done = 4, .kind = LINEAR_REMOVE, .yes = true};
-    assert_int_equal(VERDICT(writes(1, 2, "a"), remove, reads(5, 6, NULL)), LINEAR_YES);
-    assert_int_equal(VERDICT(writes(1, 2, "a"), remove, reads(5, 6, "a")), LINEAR_NO);
-    assert_int_equal(VERDICT(remove), LINEAR_NO);
+    struct linear_op remove = {
+        .invoked_ns = 3, .completed_ns = 4, .kind = LINEAR_REMOVE, .result_flag = true};
+    assert_int_equal(VERDICT(writes(1, 2, "a"), remove, reads(5, 6, NULL)), LINEAR_VALID);
+    assert_int_equal(VERDICT(writes(1, 2, "a"), remove, reads(5, 6, "a")), LINEAR_INVALID);
+    assert_int_equal(VERDICT(remove), LINEAR_INVALID);
 
     struct linear_op append = {
-        .call = 3, .done = 4, .kind = LINEAR_APPEND, .a = v("b"), .number = 2};
-    assert_int_equal(VERDICT(writes(1, 2, "a"), append, reads(5, 6, "ab")), LINEAR_YES);
-    append.number = 3;
-    assert_int_equal(VERDICT(writes(1, 2, "a"), append), LINEAR_NO);
+        .invoked_ns = 3, .completed_ns = 4, .kind = LINEAR_APPEND, .a = v("b"), .result_int = 2};
+    assert_int_equal(VERDICT(writes(1, 2, "a"), append, reads(5, 6, "ab")), LINEAR_VALID);
+    append.result_int = 3;
+    assert_int_equal(VERDICT(writes(1, 2, "a"), append), LINEAR_INVALID);
 }
 
 static void a_value_with_a_deadline_may_vanish_and_not_come_back(void **state)
@@ -166,51 +187,54 @@ static void a_value_with_a_deadline_may_vanish_and_not_come_back(void **state)
     (void)state;
     struct linear_op lapsing = writes(1, 2, "a");
 
-    lapsing.lapses = true;
-    assert_int_equal(VERDICT(lapsing, reads(3, 4, "a"), reads(5, 6, NULL)), LINEAR_YES);
-    assert_int_equal(VERDICT(lapsing, reads(3, 4, NULL), reads(5, 6, "a")), LINEAR_NO);
-    assert_int_equal(VERDICT(lapsing, writes(3, 4, "b"), reads(5, 6, NULL)), LINEAR_NO);
+    lapsing.has_ttl = true;
+    assert_int_equal(VERDICT(lapsing, reads(3, 4, "a"), reads(5, 6, NULL)), LINEAR_VALID);
+    assert_int_equal(VERDICT(lapsing, reads(3, 4, NULL), reads(5, 6, "a")), LINEAR_INVALID);
+    assert_int_equal(VERDICT(lapsing, writes(3, 4, "b"), reads(5, 6, NULL)), LINEAR_INVALID);
 }
 
 static uint32_t bank(int64_t a, int64_t b)
 {
     const int64_t balances[LINEAR_ACCOUNTS] = {a, b};
 
-    return linear_value(&values, (struct bytes){(const uint8_t *)balances, sizeof balances});
+    return linear_intern_value(&values, (struct bytes){(const uint8_t *)balances, sizeof balances});
 }
 
 static void transfers_are_all_or_nothing(void **state)
 {
     (void)state;
     struct linear_op ops[] = {
-        {.call = 1,
-         .done = 2,
+        {.invoked_ns = 1,
+         .completed_ns = 2,
          .kind = LINEAR_TRANSFER,
-         .n = 3,
+         .amount = 3,
          .from = 0,
          .to = 1,
-         .out = bank(7, 13)},
-        {.call = 3, .done = 4, .kind = LINEAR_READ, .out = bank(7, 13)},
-        {.call = 5,
-         .done = 6,
+         .result_value = bank(7, 13)},
+        {.invoked_ns = 3, .completed_ns = 4, .kind = LINEAR_READ, .result_value = bank(7, 13)},
+        {.invoked_ns = 5,
+         .completed_ns = 6,
          .kind = LINEAR_WRITE_WATCHED,
          .a = bank(7, 13),
          .b = bank(8, 12),
-         .yes = true},
-        {.call = 7,
-         .done = 8,
+         .result_flag = true},
+        {.invoked_ns = 7,
+         .completed_ns = 8,
          .kind = LINEAR_WRITE_WATCHED,
          .a = bank(7, 13),
          .b = bank(0, 20),
-         .yes = false},
-        {.call = 9, .done = 10, .kind = LINEAR_READ, .out = bank(8, 12)},
+         .result_flag = false},
+        {.invoked_ns = 9, .completed_ns = 10, .kind = LINEAR_READ, .result_value = bank(8, 12)},
     };
-    assert_int_equal(linear_check(&values, ops, 5, bank(10, 10), BUDGET, NULL), LINEAR_YES);
-    ops[1].out = bank(7, 10); /* The read sees only half of the transfer. */
-    assert_int_equal(linear_check(&values, ops, 5, bank(10, 10), BUDGET, NULL), LINEAR_NO);
-    ops[1].out = bank(7, 13);
-    ops[3].yes = true; /* The write succeeds although the watched value had changed. */
-    assert_int_equal(linear_check(&values, ops, 5, bank(10, 10), BUDGET, NULL), LINEAR_NO);
+    assert_int_equal(linearizability_check(&values, ops, 5, bank(10, 10), BUDGET, NULL),
+                     LINEAR_VALID);
+    ops[1].result_value = bank(7, 10); /* The read sees only half of the transfer. */
+    assert_int_equal(linearizability_check(&values, ops, 5, bank(10, 10), BUDGET, NULL),
+                     LINEAR_INVALID);
+    ops[1].result_value = bank(7, 13);
+    ops[3].result_flag = true; /* The write succeeds although the watched value had changed. */
+    assert_int_equal(linearizability_check(&values, ops, 5, bank(10, 10), BUDGET, NULL),
+                     LINEAR_INVALID);
 }
 
 static void it_tells_how_far_it_came(void **state)
@@ -219,7 +243,7 @@ static void it_tells_how_far_it_came(void **state)
     struct linear_op ops[] = {writes(1, 2, "a"), reads(3, 4, "a"), reads(5, 6, "never")};
     uint32_t placed = 0;
 
-    assert_int_equal(linear_check(&values, ops, 3, 0, BUDGET, &placed), LINEAR_NO);
+    assert_int_equal(linearizability_check(&values, ops, 3, 0, BUDGET, &placed), LINEAR_INVALID);
     assert_int_equal(placed, 2);
 }
 
@@ -229,16 +253,16 @@ static void past_its_budget_it_says_so(void **state)
     struct linear_op ops[24];
 
     for (uint32_t i = 0; i < 23; i++)
-        ops[i] = (struct linear_op){.call = 1,
-                                    .done = 100,
+        ops[i] = (struct linear_op){.invoked_ns = 1,
+                                    .completed_ns = 100,
                                     .kind = LINEAR_APPEND,
                                     .a = v(i % 2 == 0 ? "x" : "y"),
-                                    .number = 7};
+                                    .result_int = 7};
     ops[23] = reads(200, 201, "never");
-    assert_int_equal(linear_check(&values, ops, 24, 0, 10, NULL), LINEAR_NO);
+    assert_int_equal(linearizability_check(&values, ops, 24, 0, 10, NULL), LINEAR_INVALID);
     for (uint32_t i = 0; i < 23; i++)
-        ops[i].unknown = true;
-    assert_int_equal(linear_check(&values, ops, 24, 0, 1000, NULL), LINEAR_UNDECIDED);
+        ops[i].is_unknown = true;
+    assert_int_equal(linearizability_check(&values, ops, 24, 0, 1000, NULL), LINEAR_UNDECIDED);
 }
 
 /* ---- comparison with a brute-force search over up to SMALL operations ---- */
@@ -255,8 +279,9 @@ static bool order_is_legal(const struct linear_op *ops, const uint32_t *order, u
     for (uint32_t i = 0; i < n; i++) {
         const struct linear_op *op = &ops[order[i]];
         for (uint32_t j = i + 1; j < n; j++)
-            if (!ops[order[j]].unknown && ops[order[j]].done < op->call) return false;
-        if (op->kind == LINEAR_READ && op->out != value) return false;
+            if (!ops[order[j]].is_unknown && ops[order[j]].completed_ns < op->invoked_ns)
+                return false;
+        if (op->kind == LINEAR_READ && op->result_value != value) return false;
         if (op->kind == LINEAR_WRITE) value = op->a;
     }
     return true;
@@ -294,7 +319,7 @@ static bool model(const struct linear_op *ops, uint32_t n)
             if ((leave & (1u << i)) == 0)
                 order[m++] = i;
             else
-                skip = skip || !ops[i].unknown;
+                skip = skip || !ops[i].is_unknown;
         }
         if (skip) continue;
         do {
@@ -319,14 +344,14 @@ static void it_agrees_with_trying_every_order(void **state)
             const char *text = texts[prng_below(&prng, 3)];
             ops[i] = writes(call, call + prng_below(&prng, 10), text);
             if (prng_chance(&prng, 550))
-                ops[i] = reads(call, ops[i].done, prng_chance(&prng, 200) ? NULL : text);
+                ops[i] = reads(call, ops[i].completed_ns, prng_chance(&prng, 200) ? NULL : text);
             else
-                ops[i].unknown = prng_chance(&prng, 300);
+                ops[i].is_unknown = prng_chance(&prng, 300);
         }
         memcpy(copy, ops, sizeof copy);
         const bool expected = model(ops, n);
-        assert_int_equal(linear_check(&values, copy, n, 0, BUDGET, NULL),
-                         expected ? LINEAR_YES : LINEAR_NO);
+        assert_int_equal(linearizability_check(&values, copy, n, 0, BUDGET, NULL),
+                         expected ? LINEAR_VALID : LINEAR_INVALID);
         good += expected;
         bad += !expected;
     }
@@ -348,17 +373,17 @@ static void what_a_connection_pipelines_happens_in_the_order_asked(void **state)
     const struct linear_op a = writes(1, 9, "a"), b = writes(1, 9, "b");
     const struct linear_op then_a = reads(10, 11, "a"), then_b = reads(10, 11, "b");
 
-    assert_int_equal(VERDICT(a, b, then_a), LINEAR_YES);
-    assert_int_equal(VERDICT(by(1, a), by(2, b), then_a), LINEAR_YES);
-    assert_int_equal(VERDICT(by(1, a), by(1, b), then_b), LINEAR_YES);
-    assert_int_equal(VERDICT(by(1, a), by(1, b), then_a), LINEAR_NO);
-    assert_int_equal(VERDICT(by(1, reads(1, 9, "a")), by(1, a)), LINEAR_NO);
-    assert_int_equal(VERDICT(by(1, a), by(1, reads(1, 9, NULL))), LINEAR_NO);
+    assert_int_equal(VERDICT(a, b, then_a), LINEAR_VALID);
+    assert_int_equal(VERDICT(by(1, a), by(2, b), then_a), LINEAR_VALID);
+    assert_int_equal(VERDICT(by(1, a), by(1, b), then_b), LINEAR_VALID);
+    assert_int_equal(VERDICT(by(1, a), by(1, b), then_a), LINEAR_INVALID);
+    assert_int_equal(VERDICT(by(1, reads(1, 9, "a")), by(1, a)), LINEAR_INVALID);
+    assert_int_equal(VERDICT(by(1, a), by(1, reads(1, 9, NULL))), LINEAR_INVALID);
     /* The order also holds when another connection's operation lies in between. */
-    assert_int_equal(VERDICT(by(1, a), by(2, writes(1, 9, "c")), by(1, b), then_a), LINEAR_NO);
+    assert_int_equal(VERDICT(by(1, a), by(2, writes(1, 9, "c")), by(1, b), then_a), LINEAR_INVALID);
     /* A write with an unknown outcome may take effect after later writes of its
      * connection. */
-    assert_int_equal(VERDICT(by(1, maybe_writes(1, "a")), by(1, b), then_a), LINEAR_YES);
+    assert_int_equal(VERDICT(by(1, maybe_writes(1, "a")), by(1, b), then_a), LINEAR_VALID);
 }
 
 int main(void)

@@ -12,7 +12,7 @@ static uint8_t room[ROOM];
 static size_t used;
 static struct mem mem;
 static struct oracle *o;
-static struct sight seen[SITES];
+static struct oracle_vector seen[SITES];
 static int64_t time_us;
 
 /* A bump allocator. The oracle never frees memory, so begin() resets the whole arena. */
@@ -37,38 +37,38 @@ static void begin(bool lww)
     time_us = 0;
 }
 
-static struct dot writes(uint32_t site, struct deed deed)
+static struct dot writes(uint32_t site, struct oracle_change deed)
 {
     static const struct cell_write without_rule;
-    const uint32_t writer = oracle_writer(o, site + 1);
+    const uint32_t writer = oracle_writer_index(o, site + 1);
     const uint32_t n = seen[site].n[writer] + 1U;
     const struct oracle_write w = {writer, n, n, ++time_us, &seen[site]};
 
     deed.write = &without_rule;
-    (void)oracle_tell(o, &w);
-    assert_true(oracle_deed(o, &deed, 1));
-    seen[site].n[writer] = (uint16_t)w.n;
-    return (struct dot){site + 1, w.n};
+    (void)oracle_record_entry(o, &w);
+    assert_true(oracle_record_change(o, &deed, 1));
+    seen[site].n[writer] = (uint16_t)w.first_seq;
+    return (struct dot){site + 1, w.first_seq};
 }
 
 static struct dot sets(uint32_t site, const char *value)
 {
-    return writes(site, (struct deed){.kind = DEED_PUT, .value = bytes_of_str(value)});
+    return writes(site, (struct oracle_change){.kind = ORACLE_PUT, .value = bytes_of_str(value)});
 }
 
 static void removes(uint32_t site)
 {
-    writes(site, (struct deed){.kind = DEED_REMOVE});
+    writes(site, (struct oracle_change){.kind = ORACLE_REMOVE});
 }
 
 static void adds(uint32_t site, int64_t amount)
 {
-    writes(site, (struct deed){.kind = DEED_ADD, .amount = amount});
+    writes(site, (struct oracle_change){.kind = ORACLE_ADD, .amount = amount});
 }
 
 static void ends(uint32_t site, int64_t ms)
 {
-    writes(site, (struct deed){.kind = DEED_DEADLINE, .deadline_ms = ms});
+    writes(site, (struct oracle_change){.kind = ORACLE_SET_EXPIRY, .expires_at_ms = ms});
 }
 
 static void hears(uint32_t site, uint32_t other)
@@ -81,7 +81,7 @@ static struct oracle_item item_at(uint32_t site, int64_t now_ms)
 {
     struct oracle_item item;
 
-    (void)oracle_item(o, 0, &seen[site], now_ms, &item);
+    (void)oracle_compute_item(o, 0, &seen[site], now_ms, &item);
     return item;
 }
 
@@ -120,9 +120,9 @@ static void a_context_names_what_is_replaced(void **state)
     const struct dot read = sets(A, "a");
     sets(B, "b");
     hears(A, B);
-    writes(A, (struct deed){.kind = DEED_REMOVE, .context = &read, .n_context = 1});
+    writes(A, (struct oracle_change){.kind = ORACLE_REMOVE, .context = &read, .n_context = 1});
     shows(A, 1, "b"); /* VV10: a delete with an old context spares a newer value. */
-    writes(A, (struct deed){.kind = DEED_PUT, .value = BYTES_OF("c"), .context = &read});
+    writes(A, (struct oracle_change){.kind = ORACLE_PUT, .value = BYTES_OF("c"), .context = &read});
     shows(A, 2, "c"); /* VV1: a write with an empty context replaces nothing. */
 }
 
@@ -168,10 +168,10 @@ static void a_deadline_that_nobody_replaced_holds(void **state)
     ends(A, 40);
     ends(B, 10);
     hears(C, A);
-    assert_int_equal(item_at(C, 1).deadline_ms, 40);
+    assert_int_equal(item_at(C, 1).expires_at_ms, 40);
     ends(C, 5);
     hears(C, B);
-    assert_int_equal(item_at(C, 1).deadline_ms, 10);
+    assert_int_equal(item_at(C, 1).expires_at_ms, 10);
     /* The key still exists in the millisecond of its expiry time. */
     assert_int_equal(item_at(C, 10).n, 1);
     assert_int_equal(item_at(C, 11).n, 0);

@@ -28,8 +28,8 @@ static uint32_t check_history(const struct serial_txn *txns, size_t n,
                               struct serial_access *accesses, size_t n_accesses)
 {
     struct mem mem = mem_for_test();
-    const uint32_t found = serial_check(&mem, txns, (uint32_t)n, accesses, (uint32_t)n_accesses,
-                                        circle, 4);
+    const uint32_t found = serializability_check(&mem, txns, (uint32_t)n, accesses,
+                                                 (uint32_t)n_accesses, circle, 4);
 
     assert_int_equal(mem.used, 0);
     return found;

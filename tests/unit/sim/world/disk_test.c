@@ -51,7 +51,7 @@ static void what_was_synced_survives_a_power_cut(void **state)
     assert_int_equal(disk_write(&disk, 1, 100, filled(data, sizeof data, 7)), 0);
     assert_int_equal(disk_sync(&disk, 1, UINT64_MAX), 0);
     const struct disk_loss loss = disk_power_cut(&disk, &prng);
-    assert_int_equal(loss.dropped + loss.torn + loss.kept, 0);
+    assert_int_equal(loss.n_dropped + loss.n_torn + loss.n_persisted, 0);
     assert_int_equal(byte_at(1, 100), 7);
     assert_int_equal(byte_at(1, 3099), 7);
     assert_int_equal(byte_at(1, 3100), 0);
@@ -74,13 +74,13 @@ static void unsynced_writes_are_kept_dropped_or_torn_by_the_seed(void **state)
         uint32_t nines = 0;
         for (uint64_t i = 0; i < sizeof data; i++)
             nines += byte_at(1, i) == 9;
-        if (loss.kept > 0) assert_int_equal(nines, 3000);
-        if (loss.dropped > 0) assert_int_equal(nines, 0);
-        sum.kept += loss.kept;
-        sum.dropped += loss.dropped;
-        sum.torn += loss.torn > 0 && nines > 0 && nines < 3000;
+        if (loss.n_persisted > 0) assert_int_equal(nines, 3000);
+        if (loss.n_dropped > 0) assert_int_equal(nines, 0);
+        sum.n_persisted += loss.n_persisted;
+        sum.n_dropped += loss.n_dropped;
+        sum.n_torn += loss.n_torn > 0 && nines > 0 && nines < 3000;
     }
-    assert_true(sum.kept > 5 && sum.dropped > 5 && sum.torn > 5);
+    assert_true(sum.n_persisted > 5 && sum.n_dropped > 5 && sum.n_torn > 5);
 }
 
 static void a_failed_sync_makes_nothing_durable_later(void **state)
@@ -94,7 +94,7 @@ static void a_failed_sync_makes_nothing_durable_later(void **state)
         assert_int_equal(disk_write(&disk, 1, 0, filled(data, sizeof data, 0)), 0);
         assert_int_equal(disk_sync(&disk, 1, UINT64_MAX), 0);
         assert_int_equal(disk_write(&disk, 1, 0, filled(data, sizeof data, 5)), 0);
-        disk_sync_failed(&disk, 1, &prng);
+        disk_fail_sync(&disk, 1, &prng);
         /* The next sync succeeds, although the write may already be lost. */
         assert_int_equal(disk_sync(&disk, 1, UINT64_MAX), 0);
         (void)disk_power_cut(&disk, &prng);
@@ -116,7 +116,7 @@ static void removals_come_back_newest_first(void **state)
             assert_int_equal(disk_remove(&disk, id), 0);
         (void)disk_power_cut(&disk, &prng);
         struct wal_file files[8];
-        const uint32_t n = disk_list(&disk, files, 8);
+        const uint32_t n = disk_list_files(&disk, files, 8);
         for (uint32_t i = 1; i < n; i++)
             assert_int_equal(files[i].file, 13 - n + i);
         seen_back += n > 1;
@@ -133,13 +133,13 @@ static void flips_hit_old_bytes_only(void **state)
     uint8_t data[64];
     struct prng prng = prng_seed(3);
 
-    assert_false(disk_flip(&disk, 2, &prng));
+    assert_false(disk_flip_bit(&disk, 2, &prng));
     for (uint8_t i = 0; i < 5; i++) {
         assert_int_equal(disk_write(&disk, 1, i * 64u, filled(data, sizeof data, i)), 0);
         assert_int_equal(disk_sync(&disk, 1, UINT64_MAX), 0);
     }
     for (uint32_t i = 0; i < 20; i++)
-        assert_true(disk_flip(&disk, 2, &prng));
+        assert_true(disk_flip_bit(&disk, 2, &prng));
     uint32_t changed = 0;
     for (uint64_t at = 0; at < 5 * 64; at++) {
         const bool differs = byte_at(1, at) != at / 64;

@@ -10,7 +10,7 @@
  * whether that worked. If a supervisor starts sennit with `>&-`, the next file opened
  * would otherwise get descriptor 1, and output would corrupt that file. Without
  * /dev/null, a directory is the placeholder: writes to a directory fail harmlessly. */
-static bool have_standard_files(void)
+static bool ensure_standard_fds_open(void)
 {
     for (int fd = STDIN_FILENO; fd <= STDERR_FILENO; fd++) {
         if (fcntl(fd, F_GETFD) != -1) continue;
@@ -22,6 +22,6 @@ static bool have_standard_files(void)
 
 int main(int argc, char **argv)
 {
-    if (!have_standard_files()) return 1;
+    if (!ensure_standard_fds_open()) return 1;
     return cli_main(argc, (const char *const *)argv);
 }

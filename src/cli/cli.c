@@ -14,12 +14,12 @@
 #include "host/config/config_hint.h"
 #include "host/net/unix_socket.h"
 
-struct command {
-    const char *name, *what;
+struct cli_command {
+    const char *name, *summary;
     int (*run)(int n, const char *const *args);
 };
 
-static const struct command commands[] = {
+static const struct cli_command commands[] = {
     {"server", "run a server", command_server},
     {"config", "check a config file, print a sample, or translate a redis.conf", command_config},
     {"cert", "create or show TLS certificates", command_cert},
@@ -39,7 +39,7 @@ static const struct command commands[] = {
     {"feed", "print the changes of a keyspace as JSON lines", command_feed},
     {"bench", "measure the throughput and latency of sennit or Redis", command_bench},
 };
-enum { COMMANDS = sizeof commands / sizeof commands[0] };
+enum { N_COMMANDS = sizeof commands / sizeof commands[0] };
 
 static void print_help(FILE *out)
 {
@@ -49,8 +49,8 @@ static void print_help(FILE *out)
           "usage: sennit COMMAND [options]\n"
           "\n",
           out);
-    for (size_t i = 0; i < COMMANDS; i++)
-        fprintf(out, "  %-10s %s\n", commands[i].name, commands[i].what);
+    for (size_t i = 0; i < N_COMMANDS; i++)
+        fprintf(out, "  %-10s %s\n", commands[i].name, commands[i].summary);
     fputs("\n"
           "`sennit COMMAND --help` describes a command. `sennit --version` shows the "
           "version.\n"
@@ -73,7 +73,7 @@ int usage_error(const char *format, ...)
     return 2;
 }
 
-int problem(const char *format, ...)
+int print_problem(const char *format, ...)
 {
     va_list args;
     char *text;
@@ -88,39 +88,40 @@ int problem(const char *format, ...)
     return 1;
 }
 
-bool wants_help(int n, const char *const *args)
+bool has_help_flag(int n, const char *const *args)
 {
     for (int i = 0; i < n; i++)
         if (strcmp(args[i], "--help") == 0 || strcmp(args[i], "-h") == 0) return true;
     return false;
 }
 
-int unknown_flag(const char *command, const char *flag, const char *const *flags, size_t n)
+int report_unknown_flag(const char *command, const char *flag, const char *const *flags, size_t n)
 {
-    const char *near = config_find_similar_name(flag, flags, n);
+    const char *suggestion = config_find_similar_name(flag, flags, n);
 
-    if (near != NULL)
-        return usage_error("%s: unknown argument '%s' (did you mean %s?)", command, flag, near);
+    if (suggestion != NULL)
+        return usage_error("%s: unknown argument '%s' (did you mean %s?)", command, flag,
+                           suggestion);
     return usage_error("%s: unknown argument '%s'; see `sennit %s --help`", command, flag, command);
 }
 
-struct target target_default(void)
+struct cli_target cli_target_default(void)
 {
-    return (struct target){.server = {"127.0.0.1", 6379}};
+    return (struct cli_target){.server = {"127.0.0.1", 6379}};
 }
 
 /* ---- argument parsing and help ---- */
 
-static bool is_option(const char *word, const char *name)
+static bool matches_option(const char *arg, const char *name)
 {
     const size_t len = strlen(name);
 
-    return strncmp(word, name, len) == 0 && (word[len] == 0 || word[len] == '=');
+    return strncmp(arg, name, len) == 0 && (arg[len] == 0 || arg[len] == '=');
 }
 
 /* Returns the value of the option args[*i], or NULL if the value is missing. If the value
  * is the next argument, advances *i to that argument. */
-static const char *value_at_word(int n, const char *const *args, int *i)
+static const char *next_option_value(int n, const char *const *args, int *i)
 {
     const char *equals = strchr(args[*i], '=');
 
@@ -130,22 +131,23 @@ static const char *value_at_word(int n, const char *const *args, int *i)
     return args[*i];
 }
 
-static int take_value(const struct grammar *g, const struct option *o, const char *value)
+static int store_option_value(const struct command_syntax *syntax, const struct cli_option *o,
+                              const char *value)
 {
     if (value == NULL || value[0] == 0)
-        return usage_error("%s: %s needs %s", g->command, o->name, o->wants);
+        return usage_error("%s: %s needs %s", syntax->command, o->name, o->value_hint);
     if (o->value != NULL) {
         *o->value = value;
         return 0;
     }
     if (o->values->n == CLI_ARGS_MAX)
-        return usage_error("%s: %s may be given at most %d times", g->command, o->name,
+        return usage_error("%s: %s may be given at most %d times", syntax->command, o->name,
                            CLI_ARGS_MAX);
-    o->values->all[o->values->n++] = value;
+    o->values->items[o->values->n++] = value;
     return 0;
 }
 
-int read_server_address(struct bytes text, struct endpoint *out)
+int parse_server_address(struct bytes text, struct endpoint *out)
 {
     char path[PATH_MAX];
     struct sockaddr_un at;
@@ -164,9 +166,9 @@ int read_server_address(struct bytes text, struct endpoint *out)
     return 0;
 }
 
-static int take_target(struct target *t, const char *server, struct credential_options *options)
+static int load_target(struct cli_target *t, const char *server, struct credential_options *options)
 {
-    if (server != NULL && read_server_address(bytes_of_str(server), &t->server) != 0) return 2;
+    if (server != NULL && parse_server_address(bytes_of_str(server), &t->server) != 0) return 2;
     t->credentials = credentials_load(options, true);
     if (t->credentials == NULL) return 2;
     hints_set_options(server, options);
@@ -175,125 +177,129 @@ static int take_target(struct target *t, const char *server, struct credential_o
 
 enum { OPTIONS_MAX = 40 };
 
-static int take_word(const struct grammar *g, const struct option *options, size_t n,
-                     const char *word, struct words *out)
+static int add_positional_arg(const struct command_syntax *syntax, const struct cli_option *options,
+                              size_t n, const char *arg, struct arg_list *out)
 {
     const char *names[OPTIONS_MAX];
 
-    if (strncmp(word, "--", 2) == 0) {
+    if (strncmp(arg, "--", 2) == 0) {
         for (size_t k = 0; k < n; k++)
             names[k] = options[k].name;
-        return unknown_flag(g->command, word, names, n);
+        return report_unknown_flag(syntax->command, arg, names, n);
     }
-    if (out->n == CLI_ARGS_MAX) return usage_error("%s: too many arguments", g->command);
-    out->all[out->n++] = word;
+    if (out->n == CLI_ARGS_MAX) return usage_error("%s: too many arguments", syntax->command);
+    out->items[out->n++] = arg;
     return 0;
 }
 
-int read_words(const struct grammar *g, int n, const char *const *args, struct words *out)
+int cli_parse_args(const struct command_syntax *syntax, int n, const char *const *args,
+                   struct arg_list *out)
 {
     const char *server = NULL;
-    struct credential_options given = {.tls = false};
-    const struct option shared[] = {{"--server", .value = &server, .wants = "HOST:PORT"},
-                                    CREDENTIAL_OPTIONS(&given)};
-    const size_t n_shared = g->target != NULL ? sizeof shared / sizeof *shared : 0;
-    const size_t n_options = g->n_options + n_shared;
-    struct option options[OPTIONS_MAX];
+    struct credential_options login_options = {.tls = false};
+    const struct cli_option shared[] = {{"--server", .value = &server, .value_hint = "HOST:PORT"},
+                                        CREDENTIAL_OPTIONS(&login_options)};
+    const size_t n_shared = syntax->target != NULL ? sizeof shared / sizeof *shared : 0;
+    const size_t n_options = syntax->n_options + n_shared;
+    struct cli_option options[OPTIONS_MAX];
 
     check(n_options <= OPTIONS_MAX);
     for (size_t k = 0; k < n_options; k++)
-        options[k] = k < g->n_options ? g->options[k] : shared[k - g->n_options];
+        options[k] = k < syntax->n_options ? syntax->options[k] : shared[k - syntax->n_options];
     out->n = 0;
     for (int i = 0; i < n; i++) {
         size_t k = 0;
-        int wrong = 0;
-        while (k < n_options && !is_option(args[i], options[k].name))
+        int rc = 0;
+        while (k < n_options && !matches_option(args[i], options[k].name))
             k++;
         if (k == n_options)
-            wrong = take_word(g, options, n_options, args[i], out);
-        else if (options[k].set == NULL)
-            wrong = take_value(g, &options[k], value_at_word(n, args, &i));
+            rc = add_positional_arg(syntax, options, n_options, args[i], out);
+        else if (options[k].flag == NULL)
+            rc = store_option_value(syntax, &options[k], next_option_value(n, args, &i));
         else if (strchr(args[i], '=') != NULL)
-            wrong = usage_error("%s: %s takes no value", g->command, options[k].name);
+            rc = usage_error("%s: %s takes no value", syntax->command, options[k].name);
         else
-            *options[k].set = true;
-        if (wrong != 0) return wrong;
+            *options[k].flag = true;
+        if (rc != 0) return rc;
     }
-    return g->target == NULL ? 0 : take_target(g->target, server, &given);
+    return syntax->target == NULL ? 0 : load_target(syntax->target, server, &login_options);
 }
 
-bool words_have(const struct words *w, const char *word)
+bool arg_list_contains(const struct arg_list *list, const char *arg)
 {
-    for (int i = 0; i < w->n; i++)
-        if (strcmp(w->all[i], word) == 0) return true;
+    for (int i = 0; i < list->n; i++)
+        if (strcmp(list->items[i], arg) == 0) return true;
     return false;
 }
 
-static const struct subcommand *named(const struct family *f, const char *word)
+static const struct subcommand *subcommand_by_name(const struct subcommand_table *table,
+                                                   const char *name)
 {
-    for (size_t i = 0; i < f->n; i++)
-        if (strcmp(f->all[i].name, word) == 0) return &f->all[i];
+    for (size_t i = 0; i < table->n_subcommands; i++)
+        if (strcmp(table->subcommands[i].name, name) == 0) return &table->subcommands[i];
     return NULL;
 }
 
-bool family_help(const struct family *f, int n, const char *const *args)
+bool print_subcommand_help_if_requested(const struct subcommand_table *table, int n,
+                                        const char *const *args)
 {
-    const struct subcommand *one = NULL;
+    const struct subcommand *selected = NULL;
 
-    if (!wants_help(n, args)) return false;
-    for (int i = 0; i < n && one == NULL; i++)
-        one = named(f, args[i]);
-    for (size_t i = 0; i < f->n; i++) {
-        const struct subcommand *sub = &f->all[i];
-        if (one != NULL && sub != one) continue;
-        printf("%s sennit %s %s\n", one != NULL || i == 0 ? "usage:" : "      ", f->command,
-               sub->usage);
+    if (!has_help_flag(n, args)) return false;
+    for (int i = 0; i < n && selected == NULL; i++)
+        selected = subcommand_by_name(table, args[i]);
+    for (size_t i = 0; i < table->n_subcommands; i++) {
+        const struct subcommand *sub = &table->subcommands[i];
+        if (selected != NULL && sub != selected) continue;
+        printf("%s sennit %s %s\n", selected != NULL || i == 0 ? "usage:" : "      ",
+               table->command, sub->usage);
     }
     putchar('\n');
-    if (one != NULL) {
-        fputs(one->help, stdout);
+    if (selected != NULL) {
+        fputs(selected->help, stdout);
     } else {
-        for (size_t i = 0; i < f->n; i++)
-            printf("  %-9s %s\n", f->all[i].name, f->all[i].what);
-        printf("\n`sennit %s %s --help` shows details and examples for a subcommand.\n", f->command,
-               f->all[0].name);
+        for (size_t i = 0; i < table->n_subcommands; i++)
+            printf("  %-9s %s\n", table->subcommands[i].name, table->subcommands[i].summary);
+        printf("\n`sennit %s %s --help` shows details and examples for a subcommand.\n",
+               table->command, table->subcommands[0].name);
     }
-    printf("\n%s", f->options);
-    if (one == NULL) printf("\n%s", f->example);
+    printf("\n%s", table->options_help);
+    if (selected == NULL) printf("\n%s", table->example);
     return true;
 }
 
-const struct subcommand *family_find(const struct family *f, const struct words *words)
+const struct subcommand *find_subcommand(const struct subcommand_table *table,
+                                         const struct arg_list *args)
 {
     const char *names[SUBCOMMANDS_MAX];
     char list[128] = "";
     size_t len = 0;
 
-    check(f->n <= SUBCOMMANDS_MAX);
-    for (size_t i = 0; i < f->n; i++) {
-        names[i] = f->all[i].name;
+    check(table->n_subcommands <= SUBCOMMANDS_MAX);
+    for (size_t i = 0; i < table->n_subcommands; i++) {
+        names[i] = table->subcommands[i].name;
         len += (size_t)snprintf(list + len, sizeof list - len, "%s%s", i > 0 ? ", " : "", names[i]);
         check(len < sizeof list);
     }
-    if (words->n == 0) {
-        usage_error("%s: missing subcommand: one of %s; see `sennit %s --help`", f->command, list,
-                    f->command);
+    if (args->n == 0) {
+        usage_error("%s: missing subcommand: one of %s; see `sennit %s --help`", table->command,
+                    list, table->command);
         return NULL;
     }
-    const struct subcommand *sub = named(f, words->all[0]);
+    const struct subcommand *sub = subcommand_by_name(table, args->items[0]);
     if (sub == NULL) {
-        unknown_flag(f->command, words->all[0], names, f->n);
-    } else if (words->n - 1 < sub->least || words->n - 1 > sub->most) {
-        usage_error("%s %s: wrong number of arguments; usage: sennit %s %s", f->command, sub->name,
-                    f->command, sub->usage);
+        report_unknown_flag(table->command, args->items[0], names, table->n_subcommands);
+    } else if (args->n - 1 < sub->args_min || args->n - 1 > sub->args_max) {
+        usage_error("%s %s: wrong number of arguments; usage: sennit %s %s", table->command,
+                    sub->name, table->command, sub->usage);
         sub = NULL;
     }
     return sub;
 }
 
-bool confirm(bool yes, const char *format, ...)
+bool confirm_action(bool yes, const char *format, ...)
 {
-    char answer[16] = "";
+    char input[16] = "";
     va_list args;
 
     if (yes || isatty(STDIN_FILENO) == 0 || isatty(STDERR_FILENO) == 0) return true;
@@ -301,28 +307,28 @@ bool confirm(bool yes, const char *format, ...)
     vfprintf(stderr, format, args);
     va_end(args);
     fputs(" Continue? [y/N] ", stderr);
-    if (fgets(answer, sizeof answer, stdin) == NULL) fputc('\n', stderr);
-    answer[strcspn(answer, "\r\n")] = 0;
-    if (bytes_equal_nocase(bytes_of_str(answer), "y") ||
-        bytes_equal_nocase(bytes_of_str(answer), "yes"))
+    if (fgets(input, sizeof input, stdin) == NULL) fputc('\n', stderr);
+    input[strcspn(input, "\r\n")] = 0;
+    if (bytes_equal_nocase(bytes_of_str(input), "y") ||
+        bytes_equal_nocase(bytes_of_str(input), "yes"))
         return true;
-    problem("nothing was changed");
+    print_problem("nothing was changed");
     return false;
 }
 
 /* ---- connecting, error replies and colour ---- */
 
-bool target_open(const struct target *t, struct client *c)
+bool cli_target_connect(const struct cli_target *t, struct resp_client *c)
 {
-    if (client_open(c, &t->server, CALL_TIMEOUT_MS, t->credentials)) return true;
-    problem("%s%s", c->error, c->is_denied ? "" : ADVICE_NO_SERVER);
-    client_close(c);
+    if (resp_client_open(c, &t->server, CALL_TIMEOUT_MS, t->credentials)) return true;
+    print_problem("%s%s", c->error, c->is_denied ? "" : ADVICE_NO_SERVER);
+    resp_client_close(c);
     return false;
 }
 
 /* Returns advice for the error code at the start of an error reply, or NULL if there is
  * no advice for that code. */
-static const char *advice_on(struct bytes text)
+static const char *advice_for_error(struct bytes text)
 {
     static const struct {
         const char *code, *advice;
@@ -342,11 +348,11 @@ static const char *advice_on(struct bytes text)
     return NULL;
 }
 
-int print_error_reply(const struct value *reply)
+int print_error_reply(const struct resp_value *reply)
 {
-    const char *advice = advice_on(reply->text);
+    const char *advice = advice_for_error(reply->text);
 
-    problem("%.*s", (int)reply->text.len, (const char *)reply->text.at);
+    print_problem("%.*s", (int)reply->text.len, (const char *)reply->text.at);
     if (advice == NULL) return 1;
     fprintf(stderr, "        %s\n", advice);
     hints_print(stderr, advice);
@@ -361,7 +367,7 @@ bool color_is_supported(void)
            term[0] != 0 && strcmp(term, "dumb") != 0;
 }
 
-int color_choose(const char *command, const char *when, bool *coloured)
+int parse_color_option(const char *command, const char *when, bool *coloured)
 {
     *coloured = color_is_supported();
     if (when == NULL || strcmp(when, "auto") == 0) return 0;
@@ -372,13 +378,13 @@ int color_choose(const char *command, const char *when, bool *coloured)
 
 int cli_main(int argc, const char *const *argv)
 {
-    const char *names[COMMANDS];
+    const char *names[N_COMMANDS];
 
     if (argc < 2) {
         print_help(stderr);
         return 2;
     }
-    for (size_t i = 0; i < COMMANDS; i++) {
+    for (size_t i = 0; i < N_COMMANDS; i++) {
         if (strcmp(argv[1], commands[i].name) == 0) return commands[i].run(argc - 2, argv + 2);
         names[i] = commands[i].name;
     }
@@ -391,8 +397,8 @@ int cli_main(int argc, const char *const *argv)
         print_help(stdout);
         return 0;
     }
-    const char *near = config_find_similar_name(argv[1], names, COMMANDS);
-    if (near != NULL)
-        return usage_error("unknown command '%s' (did you mean `sennit %s`?)", argv[1], near);
+    const char *suggestion = config_find_similar_name(argv[1], names, N_COMMANDS);
+    if (suggestion != NULL)
+        return usage_error("unknown command '%s' (did you mean `sennit %s`?)", argv[1], suggestion);
     return usage_error("unknown command '%s'; `sennit --help` lists the commands", argv[1]);
 }

@@ -21,7 +21,7 @@ int command_config(int n, const char *const *args);
 int command_cert(int n, const char *const *args);
 /* Runs `sennit up`, which starts a local cluster. */
 int command_up(int n, const char *const *args);
-/* Runs `sennit status`. The exit code is an enum status_code, or 2 for a usage error. */
+/* Runs `sennit status`. The exit code is an enum status_exit_code, or 2 for a usage error. */
 int command_status(int n, const char *const *args);
 /* Runs `sennit probe`, the health check of one server. */
 int command_probe(int n, const char *const *args);
@@ -54,94 +54,97 @@ int command_bench(int n, const char *const *args);
 enum { CLI_ARGS_MAX = 64 };
 
 /* A list of command-line arguments. The strings are borrowed from argv. */
-struct words {
-    const char *all[CLI_ARGS_MAX];
+struct arg_list {
+    const char *items[CLI_ARGS_MAX];
     int n;
 };
 
 /* The server to connect to, from --server and the options of credentials.h. */
-struct target {
+struct cli_target {
     struct endpoint server;
-    const struct credentials *credentials; /* Set by read_words(). */
+    const struct cli_credentials *credentials; /* Set by cli_parse_args(). */
 };
 /* Returns the default target: 127.0.0.1:6379. */
-struct target target_default(void);
+struct cli_target cli_target_default(void);
 /* Parses a value of --server: HOST:PORT, or the path of an admin socket if the value has
  * a slash. Returns 0, or an exit code after printing an error. */
-int read_server_address(struct bytes text, struct endpoint *out);
+int parse_server_address(struct bytes text, struct endpoint *out);
 
-/* A command-line option. Exactly one of `set`, `value` and `values` is non-NULL. */
-struct option {
+/* A command-line option. Exactly one of `flag`, `value` and `values` is non-NULL. */
+struct cli_option {
     const char *name; /* The option's name, such as "--json". */
     /* For an option that takes no value: *set becomes true if the option is present. */
-    bool *set;
+    bool *flag;
     /* Receives the option's value: the next argument, or the text after '='. */
     const char **value;
-    struct words *values; /* Collects the values of a repeatable option. */
-    const char *wants;    /* Describes the value in error messages, such as "a name". */
+    struct arg_list *values; /* Collects the values of a repeatable option. */
+    const char *value_hint;  /* Describes the value in error messages, such as "a name". */
 };
 
 /* The options that one command accepts. */
-struct grammar {
+struct command_syntax {
     const char *command;
-    const struct option *options;
+    const struct cli_option *options;
     size_t n_options;
     /* Receives --server and the options of credentials.h. NULL if the command does not
      * use these shared options. An option in `options` hides a shared one. */
-    struct target *target;
+    struct cli_target *target;
 };
 
-/* Parses `args` and stores each option where its struct option points. The positional
+/* Parses `args` and stores each option where its struct cli_option points. The positional
  * arguments go to `out`, in order. Returns 0, or 2 after printing a usage error. */
-int read_words(const struct grammar *g, int n, const char *const *args, struct words *out);
+int cli_parse_args(const struct command_syntax *syntax, int n, const char *const *args,
+                   struct arg_list *out);
 
-/* Returns whether the list contains `word`. */
-bool words_have(const struct words *w, const char *word);
+/* Returns whether the list contains `arg`. */
+bool arg_list_contains(const struct arg_list *list, const char *arg);
 
 struct subcommand {
     const char *name;
-    int least, most; /* Minimum and maximum number of arguments. */
+    int args_min, args_max; /* Minimum and maximum number of arguments. */
     /* The subcommand's name and arguments, as printed after "sennit COMMAND " in the
      * usage line. */
     const char *usage;
-    const char *what; /* One-line summary of the subcommand, for the help text. */
-    const char *help; /* Detailed help, with examples. */
+    const char *summary; /* One-line summary of the subcommand, for the help text. */
+    const char *help;    /* Detailed help, with examples. */
 };
 enum { SUBCOMMANDS_MAX = 16 };
 
 /* A command that has subcommands, such as `sennit cluster`. */
-struct family {
+struct subcommand_table {
     const char *command;
-    const struct subcommand *all;
-    size_t n;
-    const char *options; /* Help text for the options of all subcommands. */
+    const struct subcommand *subcommands;
+    size_t n_subcommands;
+    const char *options_help; /* Help text for the options of all subcommands. */
     const char *example;
 };
 
 /* If `args` contains --help or -h, prints the help for the named subcommand (or for the
  * whole command) and returns true. Otherwise returns false. */
-bool family_help(const struct family *f, int n, const char *const *args);
+bool print_subcommand_help_if_requested(const struct subcommand_table *table, int n,
+                                        const char *const *args);
 /* Returns the subcommand named by the first word. Prints a usage error and returns NULL
  * if the name is missing or unknown, or if the number of arguments is wrong. */
-const struct subcommand *family_find(const struct family *f, const struct words *words);
+const struct subcommand *find_subcommand(const struct subcommand_table *table,
+                                         const struct arg_list *args);
 
 /* Returns whether any argument is --help or -h. */
-bool wants_help(int n, const char *const *args);
+bool has_help_flag(int n, const char *const *args);
 /* Prints a usage error to stderr and returns exit code 2. */
 PRINTF_LIKE(1, 2) int usage_error(const char *format, ...);
 /* Prints an error or warning to stderr, followed by any hints (hints.h), and returns exit
  * code 1. */
-PRINTF_LIKE(1, 2) int problem(const char *format, ...);
+PRINTF_LIKE(1, 2) int print_problem(const char *format, ...);
 /* Prints the errors and warnings of a server's configuration to stderr. */
 void print_config_problems(const struct config_problems *p);
 /* Reports an unknown argument and returns exit code 2. Suggests the most similar of the n
  * `flags`, if any is similar. */
-int unknown_flag(const char *command, const char *flag, const char *const *flags, size_t n);
+int report_unknown_flag(const char *command, const char *flag, const char *const *flags, size_t n);
 
 /* Asks the user to confirm an irreversible action, and returns whether to proceed.
  * Returns true without asking if `yes` is set or if stdin or stderr is not a terminal. If
  * the user declines, prints that nothing was changed. */
-PRINTF_LIKE(2, 3) MUST_USE bool confirm(bool yes, const char *format, ...);
+PRINTF_LIKE(2, 3) MUST_USE bool confirm_action(bool yes, const char *format, ...);
 #define HELP_YES "  --yes                    do not ask for confirmation (never asked in scripts)\n"
 
 /* ---- helpers for commands that connect to a server ---- */
@@ -158,12 +161,12 @@ enum { CALL_TIMEOUT_MS = 15000 };
     "                           terminal, unless NO_COLOR is set or TERM is dumb)\n"
 
 /* Connects `c` to the target. On failure, prints the error and returns false. */
-MUST_USE bool target_open(const struct target *t, struct client *c);
+MUST_USE bool cli_target_connect(const struct cli_target *t, struct resp_client *c);
 /* Prints a server's error reply, with advice for well-known error codes. Returns exit
  * code 1. */
-int print_error_reply(const struct value *reply);
+int print_error_reply(const struct resp_value *reply);
 /* Returns whether stdout is a terminal and neither NO_COLOR nor TERM disables colour. */
 bool color_is_supported(void);
 /* Sets *coloured from `when`, the value of --color (NULL means auto). Returns 0, or 2
  * after printing a usage error. */
-int color_choose(const char *command, const char *when, bool *coloured);
+int parse_color_option(const char *command, const char *when, bool *coloured);

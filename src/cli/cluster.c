@@ -90,7 +90,7 @@ static const struct subcommand subcommands[] = {
      "  sennit cluster join 10.0.0.1:16379\n"},
 };
 
-static const struct family family = {
+static const struct subcommand_table subcommand_table = {
     "cluster", subcommands, sizeof subcommands / sizeof *subcommands,
     "  --shrink                 drain, remove: continue with fewer voters if no other\n"
     "                           server can take the replicas\n"
@@ -106,26 +106,26 @@ static const struct family family = {
     "  sennit cluster drain s3\n"};
 
 struct options {
-    const struct subcommand *sub;
-    struct words words; /* The subcommand's name and its arguments. */
-    bool shrink, no_wait, awaits_servers, force, yes, json, coloured;
+    const struct subcommand *subcommand;
+    struct arg_list args; /* The subcommand's name and its arguments. */
+    bool shrink, no_wait, wait_for_servers, force, yes, json, coloured;
     const char *region;
-    struct wait_options wait;
+    struct cluster_wait_options wait;
 };
 
-static bool is_sub(const struct options *o, const char *name)
+static bool is_subcommand(const struct options *o, const char *name)
 {
-    return strcmp(o->sub->name, name) == 0;
+    return strcmp(o->subcommand->name, name) == 0;
 }
 
 /* Returns whether the command is `replace NAME` without a new name, which lets a server
  * rejoin with an empty disk. */
-static bool renews(const struct options *o)
+static bool is_replace_in_place(const struct options *o)
 {
-    return is_sub(o, "replace") && o->words.n == 2;
+    return is_subcommand(o, "replace") && o->args.n == 2;
 }
 
-static int join(const char *member)
+static int explain_how_to_join(const char *member)
 {
     return usage_error("cluster join: a running server cannot join another cluster. "
                        "Start the new server\nwith an empty data directory:\n  sennit "
@@ -136,157 +136,163 @@ static int join(const char *member)
 
 /* ---- SERVER LIST ---- */
 
-static bool ask_list(struct client *c, const struct value **reply)
+static bool query_server_list(struct resp_client *c, const struct resp_value **reply)
 {
     static const char *const args[] = {"SERVER", "LIST"};
 
-    if (!client_call(c, 2, args, reply)) return false;
+    if (!resp_client_call(c, 2, args, reply)) return false;
     return (*reply)->kind == VALUE_ARRAY;
 }
 
 /* Returns how many data shards server `name` currently leads, according to SHARD LIST.
- * The `leads` field of SERVER LIST is different: that field counts the shards for which
+ * The `n_led_shards` field of SERVER LIST is different: that field counts the shards for which
  * the server is the preferred leader. */
-static int64_t leads_of(const struct value *shards, struct bytes name)
+static int64_t count_led_shards(const struct resp_value *shards, struct bytes name)
 {
-    const struct value *row = shards + 1;
+    const struct resp_value *row = shards + 1;
     int64_t n = 0;
 
     for (uint32_t i = 0; i < shards->n; i++, row += row->span)
-        n += bytes_equal(value_text(value_of(row, "role")), BYTES_OF("leader")) &&
-             bytes_equal(value_text(value_of(row, "name")), name) &&
-             !bytes_equal(value_text(value_of(row, "keyspace")), BYTES_OF("(meta)"));
+        n += bytes_equal(value_text(value_map_get(row, "role")), BYTES_OF("leader")) &&
+             bytes_equal(value_text(value_map_get(row, "name")), name) &&
+             !bytes_equal(value_text(value_map_get(row, "keyspace")), BYTES_OF("(meta)"));
     return n;
 }
 
-static void print_list(const struct value *servers, const struct value *shards, bool coloured)
+static void print_server_table(const struct resp_value *servers, const struct resp_value *shards,
+                               bool coloured)
 {
-    static const struct grid_column columns[] = {
-        {"SERVER", GRID_TEXT},       {"STATE", GRID_TEXT},      {"REACHABLE", GRID_TEXT},
-        {"REGION", GRID_TEXT},       {"ZONE", GRID_TEXT},       {"ADDRESS", GRID_TEXT},
-        {"PEER ADDRESS", GRID_TEXT}, {"REPLICAS", GRID_NUMBER}, {"LEADS", GRID_NUMBER},
-        {"TO MOVE", GRID_NUMBER},    {"LEVEL", GRID_NUMBER}};
+    static const struct text_column columns[] = {
+        {"SERVER", COLUMN_TEXT},       {"STATE", COLUMN_TEXT},      {"REACHABLE", COLUMN_TEXT},
+        {"REGION", COLUMN_TEXT},       {"ZONE", COLUMN_TEXT},       {"ADDRESS", COLUMN_TEXT},
+        {"PEER ADDRESS", COLUMN_TEXT}, {"REPLICAS", COLUMN_NUMBER}, {"LEADS", COLUMN_NUMBER},
+        {"TO MOVE", COLUMN_NUMBER},    {"LEVEL", COLUMN_NUMBER}};
     static const char *const keys[] = {"name", "state",    "reachable", "region", "zone", "client",
                                        "peer", "replicas", "leads",     "to-go",  "level"};
     enum { KEYS = sizeof keys / sizeof *keys };
-    struct grid g = grid_new(columns, KEYS);
+    struct text_table g = text_table_new(columns, KEYS);
 
     for (uint32_t i = 0; i < servers->n; i++) {
-        const struct value *row = value_at(servers, i);
-        const bool stays = bytes_equal(value_text(value_of(row, "state")), BYTES_OF("active"));
+        const struct resp_value *row = value_array_at(servers, i);
+        const bool is_active = bytes_equal(value_text(value_map_get(row, "state")),
+                                           BYTES_OF("active"));
         for (size_t k = 0; k < KEYS; k++) {
-            struct bytes text = value_text(value_of(row, keys[k]));
-            enum grid_tone tone = TONE_PLAIN;
+            struct bytes text = value_text(value_map_get(row, keys[k]));
+            enum text_style tone = STYLE_PLAIN;
             if (strcmp(keys[k], "reachable") == 0) {
                 const bool up = bytes_equal(text, BYTES_OF("1"));
                 text = up ? BYTES_OF("yes") : BYTES_OF("no");
-                tone = up ? TONE_PLAIN : TONE_BAD;
+                tone = up ? STYLE_PLAIN : STYLE_ERROR;
             }
-            if (strcmp(keys[k], "state") == 0 && !stays) tone = TONE_WARN;
-            if (strcmp(keys[k], "to-go") == 0 && stays) text.len = 0;
+            if (strcmp(keys[k], "state") == 0 && !is_active) tone = STYLE_WARNING;
+            if (strcmp(keys[k], "to-go") == 0 && is_active) text.len = 0;
             if (strcmp(keys[k], "leads") == 0)
-                grid_putf(&g, tone, "%lld",
-                          (long long)leads_of(shards, value_text(value_of(row, "name"))));
+                text_table_addf(
+                    &g, tone, "%lld",
+                    (long long)count_led_shards(shards, value_text(value_map_get(row, "name"))));
             else
-                grid_put(&g, text, tone);
+                text_table_add(&g, text, tone);
         }
     }
-    grid_print(&g, stdout, coloured);
-    grid_free(&g);
+    text_table_print(&g, stdout, coloured);
+    text_table_free(&g);
 }
 
-/* Prints the rows of SERVER LIST as JSON, with `leads` replaced by the number of shards
+/* Prints the rows of SERVER LIST as JSON, with `n_led_shards` replaced by the number of shards
  * that each server currently leads. */
-static void print_list_json(const struct value *servers, const struct value *shards)
+static void print_servers_json(const struct resp_value *servers, const struct resp_value *shards)
 {
-    const struct value *row = servers + 1;
+    const struct resp_value *row = servers + 1;
 
     putchar('[');
     for (uint32_t i = 0; i < servers->n; i++, row += row->span) {
         fputs(i > 0 ? ",{" : "{", stdout);
         for (uint32_t k = 0; k + 1 < row->n; k += 2) {
-            const struct bytes name = value_text(value_at(row, k));
+            const struct bytes name = value_text(value_array_at(row, k));
             if (k > 0) putchar(',');
-            json_text(stdout, name);
+            json_print_string(stdout, name);
             putchar(':');
             if (bytes_equal(name, BYTES_OF("leads")))
-                printf("%lld", (long long)leads_of(shards, value_text(value_of(row, "name"))));
+                printf("%lld",
+                       (long long)count_led_shards(shards, value_text(value_map_get(row, "name"))));
             else
-                json_value(stdout, value_at(row, k + 1));
+                json_print_value(stdout, value_array_at(row, k + 1));
         }
-        json_aliases(stdout, row);
+        json_print_aliases(stdout, row);
         putchar('}');
     }
     puts("]");
 }
 
-static int no_list(const struct client *c, const struct value *reply)
+static int report_server_list_error(const struct resp_client *c, const struct resp_value *reply)
 {
-    if (c->error[0] != 0) return problem("SERVER LIST: %s", c->error);
+    if (c->error[0] != 0) return print_problem("SERVER LIST: %s", c->error);
     return print_error_reply(reply);
 }
 
-static int list(struct client *c, const struct options *o)
+static int run_list_subcommand(struct resp_client *c, const struct options *o)
 {
-    static const char *const ask_shards[] = {"SHARD", "LIST"};
-    const struct value *reply;
+    static const char *const shard_list_args[] = {"SHARD", "LIST"};
+    const struct resp_value *reply;
     struct owned_reply servers;
 
-    if (!ask_list(c, &reply)) return no_list(c, reply);
-    client_take(c, &servers);
+    if (!query_server_list(c, &reply)) return report_server_list_error(c, reply);
+    resp_client_take_reply(c, &servers);
     int code = 0;
-    if (!client_call(c, 2, ask_shards, &reply))
-        code = problem("SHARD LIST: %s", c->error);
+    if (!resp_client_call(c, 2, shard_list_args, &reply))
+        code = print_problem("SHARD LIST: %s", c->error);
     else if (reply->kind != VALUE_ARRAY)
         code = print_error_reply(reply);
     else if (o->json)
-        print_list_json(servers.reply, reply);
+        print_servers_json(servers.reply, reply);
     else
-        print_list(servers.reply, reply, o->coloured);
+        print_server_table(servers.reply, reply, o->coloured);
     owned_reply_free(&servers);
     return code;
 }
 
 /* Returns the SERVER LIST row of server `name`, or NULL if that server is not a
  * member. */
-static const struct value *row_of(const struct value *servers, const char *name)
+static const struct resp_value *find_server_row(const struct resp_value *servers, const char *name)
 {
     for (uint32_t i = 0; i < servers->n; i++) {
-        const struct value *row = value_at(servers, i);
-        if (bytes_equal(value_text(value_of(row, "name")), bytes_of_str(name))) return row;
+        const struct resp_value *row = value_array_at(servers, i);
+        if (bytes_equal(value_text(value_map_get(row, "name")), bytes_of_str(name))) return row;
     }
     return NULL;
 }
 
 /* ---- waiting ---- */
 
-static int ended(const struct options *o, const char *how)
+static int print_completion(const struct options *o, const char *outcome)
 {
     if (o->json)
         puts("{\"ok\":true}");
     else
-        printf("%s %s\n", o->words.all[1], how);
+        printf("%s %s\n", o->args.items[1], outcome);
     return 0;
 }
 
 /* Sends SERVER LIST to the connected server, or to each other known server until one
  * replies. The fallback is needed because the connected server may be the server being
  * removed. */
-static bool ask_any(struct link *link, const struct value **reply)
+static bool query_server_list_anywhere(struct cluster_link *link, const struct resp_value **reply)
 {
     for (uint32_t i = 0; i < link->n_servers; i++) {
-        if ((link->open || link_reconnect(link)) && ask_list(&link->client, reply)) return true;
+        if ((link->is_open || link_reconnect(link)) && query_server_list(&link->client, reply))
+            return true;
         link_close(link);
-        link->at = (link->at + 1) % link->n_servers;
+        link->current = (link->current + 1) % link->n_servers;
     }
     return false;
 }
 
-static bool has_leader(const struct value *rows, struct bytes shard)
+static bool shard_has_leader(const struct resp_value *rows, struct bytes shard)
 {
     for (uint32_t i = 0; i < rows->n; i++) {
-        const struct value *row = value_at(rows, i);
-        if (bytes_equal(value_text(value_of(row, "shard")), shard) && row_is_authoritative(row))
+        const struct resp_value *row = value_array_at(rows, i);
+        if (bytes_equal(value_text(value_map_get(row, "shard")), shard) &&
+            shard_row_is_authoritative(row))
             return true;
     }
     return false;
@@ -295,50 +301,52 @@ static bool has_leader(const struct value *rows, struct bytes shard)
 /* Warns about each keyspace that has a shard without a leader. Called when a drain or
  * removal of an unreachable server makes no progress. Such a shard cannot move until the
  * server returns or the operator forces a failover. */
-static void warn_if_stuck(struct link *link, const struct options *o)
+static void warn_if_stuck(struct cluster_link *link, const struct options *o)
 {
-    const char *name = o->words.all[1];
+    const char *name = o->args.items[1];
     static const char *const list[] = {"SHARD", "LIST"};
-    const struct value *rows = link_ask(link, 2, list);
-    struct bytes told = {0};
+    const struct resp_value *rows = link_call_checked(link, 2, list);
+    struct bytes warned = {0};
 
     if (rows == NULL || rows->kind != VALUE_ARRAY) return;
     for (uint32_t i = 0; i < rows->n; i++) {
-        const struct value *row = value_at(rows, i);
-        const struct bytes keyspace = value_text(value_of(row, "keyspace"));
-        if (bytes_equal(keyspace, told) || has_leader(rows, value_text(value_of(row, "shard"))))
+        const struct resp_value *row = value_array_at(rows, i);
+        const struct bytes keyspace = value_text(value_map_get(row, "keyspace"));
+        if (bytes_equal(keyspace, warned) ||
+            shard_has_leader(rows, value_text(value_map_get(row, "shard"))))
             continue;
-        told = keyspace;
-        if (renews(o)) {
-            problem("keyspace %.*s has a shard that is unavailable without the lost data "
-                    "of %s; `sennit cluster failover %.*s --force` continues with the "
-                    "other replicas, and loses acknowledged writes that only %s had",
-                    (int)keyspace.len, (const char *)keyspace.at, name, (int)keyspace.len,
-                    (const char *)keyspace.at, name);
+        warned = keyspace;
+        if (is_replace_in_place(o)) {
+            print_problem("keyspace %.*s has a shard that is unavailable without the lost data "
+                          "of %s; `sennit cluster failover %.*s --force` continues with the "
+                          "other replicas, and loses acknowledged writes that only %s had",
+                          (int)keyspace.len, (const char *)keyspace.at, name, (int)keyspace.len,
+                          (const char *)keyspace.at, name);
             continue;
         }
-        problem("%s is unreachable, and keyspace %.*s has a shard that is unavailable "
-                "without that server; start the server, or, if its data is permanently "
-                "lost, run `sennit cluster failover %.*s --force` to continue with the "
-                "other replicas",
-                name, (int)keyspace.len, (const char *)keyspace.at, (int)keyspace.len,
-                (const char *)keyspace.at);
+        print_problem("%s is unreachable, and keyspace %.*s has a shard that is unavailable "
+                      "without that server; start the server, or, if its data is permanently "
+                      "lost, run `sennit cluster failover %.*s --force` to continue with the "
+                      "other replicas",
+                      name, (int)keyspace.len, (const char *)keyspace.at, (int)keyspace.len,
+                      (const char *)keyspace.at);
     }
 }
 
 /* ---- following the departing server ---- */
 
-static int64_t number_of(const struct value *row, const char *name)
+static int64_t row_integer_or_zero(const struct resp_value *row, const char *name)
 {
-    const struct value *v = row == NULL ? NULL : value_of(row, name);
+    const struct resp_value *v = row == NULL ? NULL : value_map_get(row, name);
 
     return v == NULL ? 0 : v->integer;
 }
 
-static const struct value *row_of_id(const struct value *servers, int64_t id)
+static const struct resp_value *find_server_row_by_id(const struct resp_value *servers, int64_t id)
 {
     for (uint32_t i = 0; i < servers->n; i++)
-        if (number_of(value_at(servers, i), "id") == id) return value_at(servers, i);
+        if (row_integer_or_zero(value_array_at(servers, i), "id") == id)
+            return value_array_at(servers, i);
     return NULL;
 }
 
@@ -346,14 +354,14 @@ static const struct value *row_of_id(const struct value *servers, int64_t id)
  * replace command is complete, or 0 if the name is unknown. After `replace NAME`, the
  * server rejoins under the same name with a new id. If the server has already rejoined,
  * the result is its old id. */
-static int64_t id_to_watch(const struct value *servers, const struct options *o)
+static int64_t departing_server_id(const struct resp_value *servers, const struct options *o)
 {
-    const int64_t id = number_of(row_of(servers, o->words.all[1]), "id");
+    const int64_t id = row_integer_or_zero(find_server_row(servers, o->args.items[1]), "id");
 
-    for (uint32_t i = 0; i < servers->n && renews(o) && id != 0; i++) {
-        const struct value *row = value_at(servers, i);
-        if (number_of(row, "successor") == id && number_of(row, "id") != id)
-            return number_of(row, "id");
+    for (uint32_t i = 0; i < servers->n && is_replace_in_place(o) && id != 0; i++) {
+        const struct resp_value *row = value_array_at(servers, i);
+        if (row_integer_or_zero(row, "successor") == id && row_integer_or_zero(row, "id") != id)
+            return row_integer_or_zero(row, "id");
     }
     return id;
 }
@@ -362,57 +370,60 @@ static int64_t id_to_watch(const struct value *servers, const struct options *o)
  * with an empty disk. During the wait, the server's SERVER LIST row names the server as
  * its own successor. Returns false if the server came back with its old data, which
  * cancels the replacement. The first call prints instructions and sets *told. */
-static bool still_awaits(const struct options *o, const struct value *row, bool *told)
+static bool is_awaiting_rejoin(const struct options *o, const struct resp_value *row,
+                               bool *has_printed)
 {
-    const char *name = o->words.all[1];
+    const char *name = o->args.items[1];
 
-    if (number_of(row, "successor") != number_of(row, "id") && *told) return false;
-    if (!*told && !o->json) {
+    if (row_integer_or_zero(row, "successor") != row_integer_or_zero(row, "id") && *has_printed)
+        return false;
+    if (!*has_printed && !o->json) {
         printf("%s can now rejoin; if it is not running, start it with an empty data "
                "directory and --join\n",
                name);
         fflush(stdout);
     }
-    *told = true;
+    *has_printed = true;
     return true;
 }
 
 /* Polls until server `id` is drained or removed, and returns the exit code. Prints the
  * number of remaining shards whenever that number changes. */
-static int wait_for(struct link *link, const struct options *o, int64_t id)
+static int wait_for_drain_or_removal(struct cluster_link *link, const struct options *o, int64_t id)
 {
-    const char *name = o->words.all[1];
-    int64_t told = -1;
-    bool told_to_start = false;
+    const char *name = o->args.items[1];
+    int64_t printed_remaining = -1;
+    bool has_printed_instructions = false;
     uint64_t stuck_at = clock_ms() + STUCK_MS;
 
     for (;; sleep_ms(POLL_MS)) {
-        const struct value *reply;
-        if (!ask_any(link, &reply))
-            return problem("cannot follow the operation because no server replies (%s); "
-                           "the operation continues; check later with `sennit cluster "
-                           "list --server HOST:PORT`",
-                           link->error);
-        const struct value *row = row_of_id(reply, id);
+        const struct resp_value *reply;
+        if (!query_server_list_anywhere(link, &reply))
+            return print_problem("cannot follow the operation because no server replies (%s); "
+                                 "the operation continues; check later with `sennit cluster "
+                                 "list --server HOST:PORT`",
+                                 link->error);
+        const struct resp_value *row = find_server_row_by_id(reply, id);
         if (row == NULL)
-            return ended(o,
-                         renews(o) ? "has rejoined the cluster" : "was removed from the cluster");
-        const struct bytes state = value_text(value_of(row, "state"));
-        const bool stays = bytes_equal(state, BYTES_OF("active"));
-        if (bytes_equal(state, BYTES_OF("drained"))) return ended(o, "is drained");
-        if (stays && !renews(o))
-            return problem("%s was activated again, which cancelled the operation", name);
-        if (stays && !still_awaits(o, row, &told_to_start))
-            return problem("%s is back with its data and was not replaced", name);
-        const int64_t left = stays ? -1 : number_of(row, "to-go");
-        const bool gone = number_of(row, "reachable") == 0;
-        if (left != told) {
-            told = left;
+            return print_completion(o, is_replace_in_place(o) ? "has rejoined the cluster"
+                                                              : "was removed from the cluster");
+        const struct bytes state = value_text(value_map_get(row, "state"));
+        const bool is_active = bytes_equal(state, BYTES_OF("active"));
+        if (bytes_equal(state, BYTES_OF("drained"))) return print_completion(o, "is drained");
+        if (is_active && !is_replace_in_place(o))
+            return print_problem("%s was activated again, which cancelled the operation", name);
+        if (is_active && !is_awaiting_rejoin(o, row, &has_printed_instructions))
+            return print_problem("%s is back with its data and was not replaced", name);
+        const int64_t remaining = is_active ? -1 : row_integer_or_zero(row, "to-go");
+        const bool is_unreachable = row_integer_or_zero(row, "reachable") == 0;
+        if (remaining != printed_remaining) {
+            printed_remaining = remaining;
             stuck_at = clock_ms() + STUCK_MS;
             if (o->json) continue;
-            printf("%s: %lld shard%s left to move\n", name, (long long)told, told == 1 ? "" : "s");
+            printf("%s: %lld shard%s left to move\n", name, (long long)printed_remaining,
+                   printed_remaining == 1 ? "" : "s");
             fflush(stdout);
-        } else if (gone && clock_ms() >= stuck_at) {
+        } else if (is_unreachable && clock_ms() >= stuck_at) {
             warn_if_stuck(link, o);
             stuck_at = UINT64_MAX;
         }
@@ -425,19 +436,19 @@ static int build_command(const struct options *o, const char *args[8])
 {
     int n = 0;
 
-    if (is_sub(o, "failover")) {
+    if (is_subcommand(o, "failover")) {
         args[n++] = "FAILOVER";
-        args[n++] = o->words.all[1];
-        if (o->words.n == 3 || o->region != NULL) args[n++] = "TO";
+        args[n++] = o->args.items[1];
+        if (o->args.n == 3 || o->region != NULL) args[n++] = "TO";
         if (o->region != NULL) args[n++] = "REGION";
         if (o->region != NULL) args[n++] = o->region;
-        if (o->words.n == 3) args[n++] = o->words.all[2];
+        if (o->args.n == 3) args[n++] = o->args.items[2];
         if (o->force) args[n++] = "FORCE";
         return n;
     }
     args[n++] = "SERVER";
-    for (int i = 0; i < o->words.n; i++)
-        args[n++] = o->words.all[i];
+    for (int i = 0; i < o->args.n; i++)
+        args[n++] = o->args.items[i];
     if (o->shrink) args[n++] = "SHRINK";
     return n;
 }
@@ -445,25 +456,25 @@ static int build_command(const struct options *o, const char *args[8])
 /* Warns about each MODE multi keyspace that has a replica on server `name`, if that
  * server does not reply. Once the server is removed, the other replicas stop waiting for
  * the writes that only that server has. */
-static void warn_of_unreplicated_writes(struct link *link, const char *name)
+static void warn_of_unreplicated_writes(struct cluster_link *link, const char *name)
 {
     static const char *const list[] = {"SHARD", "LIST"};
-    const struct value *rows = link_ask(link, 2, list);
+    const struct resp_value *rows = link_call_checked(link, 2, list);
     struct bytes warned = {0};
 
     if (rows == NULL || rows->kind != VALUE_ARRAY) return;
-    const struct value *row = rows + 1;
+    const struct resp_value *row = rows + 1;
     for (uint32_t i = 0; i < rows->n; i++, row += row->span) {
-        const struct bytes keyspace = value_text(value_of(row, "keyspace"));
-        if (!bytes_equal(value_text(value_of(row, "role")), BYTES_OF("site")) ||
-            !bytes_equal(value_text(value_of(row, "name")), bytes_of_str(name)) ||
-            number_of(row, "applied") >= 0 || bytes_equal(keyspace, warned))
+        const struct bytes keyspace = value_text(value_map_get(row, "keyspace"));
+        if (!bytes_equal(value_text(value_map_get(row, "role")), BYTES_OF("site")) ||
+            !bytes_equal(value_text(value_map_get(row, "name")), bytes_of_str(name)) ||
+            row_integer_or_zero(row, "applied") >= 0 || bytes_equal(keyspace, warned))
             continue;
         warned = keyspace;
-        problem("warning: %s is unreachable, and keyspace %.*s is MODE multi: writes that %s "
-                "has acknowledged but not replicated will be lost; to keep them, reconnect "
-                "%s first",
-                name, (int)keyspace.len, (const char *)keyspace.at, name, name);
+        print_problem("warning: %s is unreachable, and keyspace %.*s is MODE multi: writes that %s "
+                      "has acknowledged but not replicated will be lost; to keep them, reconnect "
+                      "%s first",
+                      name, (int)keyspace.len, (const char *)keyspace.at, name, name);
     }
 }
 
@@ -472,110 +483,115 @@ static void warn_of_unreplicated_writes(struct link *link, const char *name)
  * may lose writes. */
 static bool confirm_request(const struct options *o)
 {
-    const char *name = o->words.all[1];
+    const char *name = o->args.items[1];
 
-    if (is_sub(o, "remove") || is_sub(o, "replace"))
-        return confirm(o->yes,
-                       "This permanently removes %s. After its replicas have moved, its "
-                       "data directory can no longer be used.",
-                       name);
-    return !o->force || confirm(o->yes,
-                                "This may lose acknowledged writes of keyspace %s that "
-                                "only the current leaders have.",
-                                name);
+    if (is_subcommand(o, "remove") || is_subcommand(o, "replace"))
+        return confirm_action(o->yes,
+                              "This permanently removes %s. After its replicas have moved, its "
+                              "data directory can no longer be used.",
+                              name);
+    return !o->force || confirm_action(o->yes,
+                                       "This may lose acknowledged writes of keyspace %s that "
+                                       "only the current leaders have.",
+                                       name);
 }
 
 /* Returns whether the error comes from version 0.1.0, whose SERVER REPLACE requires two
  * names. That version has no specific error code for this case. */
-static bool is_unknown_there(const struct value *reply)
+static bool is_old_version_error(const struct resp_value *reply)
 {
-    static const char words[] = "ERR wrong number of arguments";
+    static const char prefix[] = "ERR wrong number of arguments";
 
-    return reply->text.len >= sizeof words - 1 &&
-           memcmp(reply->text.at, words, sizeof words - 1) == 0;
+    return reply->text.len >= sizeof prefix - 1 &&
+           memcmp(reply->text.at, prefix, sizeof prefix - 1) == 0;
 }
 
-static int execute(struct link *link, const struct options *o)
+static int run_subcommand(struct cluster_link *link, const struct options *o)
 {
-    struct client *c = &link->client;
-    const bool waits = is_sub(o, "drain") || is_sub(o, "remove") || is_sub(o, "replace");
-    const struct value *reply;
+    struct resp_client *c = &link->client;
+    const bool moves_replicas = is_subcommand(o, "drain") || is_subcommand(o, "remove") ||
+                                is_subcommand(o, "replace");
+    const struct resp_value *reply;
     const char *args[8];
     int64_t id = 0;
 
-    if (is_sub(o, "list")) return list(c, o);
-    if (is_sub(o, "remove") || (is_sub(o, "replace") && !renews(o)))
-        warn_of_unreplicated_writes(link, o->words.all[1]);
+    if (is_subcommand(o, "list")) return run_list_subcommand(c, o);
+    if (is_subcommand(o, "remove") || (is_subcommand(o, "replace") && !is_replace_in_place(o)))
+        warn_of_unreplicated_writes(link, o->args.items[1]);
     const int n_args = build_command(o, args);
-    const bool has_warned = (is_sub(o, "drain") || is_sub(o, "remove")) &&
-                            warnings_print(c, n_args, args);
-    if (is_sub(o, "drain") ? !warnings_confirm(has_warned, o->yes) : !confirm_request(o)) return 1;
-    if (waits && !ask_list(c, &reply)) return no_list(c, reply);
-    if (waits) id = id_to_watch(reply, o);
-    if (!client_call(c, n_args, args, &reply)) return problem("%s", c->error);
-    if (reply->kind == VALUE_ERROR && renews(o) && is_unknown_there(reply))
-        return problem("a server runs an older version of sennit that does not support "
-                       "this command; upgrade the other servers, then try again");
+    const bool has_warned = (is_subcommand(o, "drain") || is_subcommand(o, "remove")) &&
+                            print_dry_run_warnings(c, n_args, args);
+    if (is_subcommand(o, "drain") ? !confirm_if_warned(has_warned, o->yes) : !confirm_request(o))
+        return 1;
+    if (moves_replicas && !query_server_list(c, &reply)) return report_server_list_error(c, reply);
+    if (moves_replicas) id = departing_server_id(reply, o);
+    if (!resp_client_call(c, n_args, args, &reply)) return print_problem("%s", c->error);
+    if (reply->kind == VALUE_ERROR && is_replace_in_place(o) && is_old_version_error(reply))
+        return print_problem("a server runs an older version of sennit that does not support "
+                             "this command; upgrade the other servers, then try again");
     if (reply->kind == VALUE_ERROR) return print_error_reply(reply);
-    if (waits && !o->no_wait) return wait_for(link, o, id);
-    json_or_text(stdout, o->json, reply);
+    if (moves_replicas && !o->no_wait) return wait_for_drain_or_removal(link, o, id);
+    print_success_reply(stdout, o->json, reply);
     return 0;
 }
 
 static int check_flags(const struct options *o)
 {
-    if (o->shrink && !is_sub(o, "drain") && !is_sub(o, "remove"))
-        return usage_error("cluster %s: --shrink applies only to drain and remove", o->sub->name);
-    if (o->force && !is_sub(o, "failover"))
-        return usage_error("cluster %s: --force applies only to failover", o->sub->name);
-    if (o->region != NULL && !is_sub(o, "failover"))
-        return usage_error("cluster %s: --region applies only to failover", o->sub->name);
-    if (o->region != NULL && o->words.n == 3)
+    if (o->shrink && !is_subcommand(o, "drain") && !is_subcommand(o, "remove"))
+        return usage_error("cluster %s: --shrink applies only to drain and remove",
+                           o->subcommand->name);
+    if (o->force && !is_subcommand(o, "failover"))
+        return usage_error("cluster %s: --force applies only to failover", o->subcommand->name);
+    if (o->region != NULL && !is_subcommand(o, "failover"))
+        return usage_error("cluster %s: --region applies only to failover", o->subcommand->name);
+    if (o->region != NULL && o->args.n == 3)
         return usage_error("cluster failover: give either a server or --region");
-    if (o->awaits_servers && !is_sub(o, "init"))
-        return usage_error("cluster %s: --wait applies only to init", o->sub->name);
-    const bool has_timeout = o->wait.timeout != NULL && !is_sub(o, "init");
-    if ((has_timeout || o->wait.max_lag != NULL) && !is_sub(o, "wait"))
+    if (o->wait_for_servers && !is_subcommand(o, "init"))
+        return usage_error("cluster %s: --wait applies only to init", o->subcommand->name);
+    const bool has_timeout = o->wait.timeout != NULL && !is_subcommand(o, "init");
+    if ((has_timeout || o->wait.max_lag != NULL) && !is_subcommand(o, "wait"))
         return usage_error("cluster %s: --timeout and --max-lag apply only to wait "
                            "(--timeout also to init)",
-                           o->sub->name);
+                           o->subcommand->name);
     return 0;
 }
 
 int command_cluster(int n, const char *const *args)
 {
-    struct target target = target_default();
-    struct options o = {.sub = NULL};
+    struct cli_target target = cli_target_default();
+    struct options o = {.subcommand = NULL};
     const char *color = NULL;
-    const struct option options[] = {
-        {"--shrink", .set = &o.shrink},
-        {"--no-wait", .set = &o.no_wait},
-        {"--wait", .set = &o.awaits_servers},
-        {"--force", .set = &o.force},
-        {"--region", .value = &o.region, .wants = "a name"},
-        {"--yes", .set = &o.yes},
-        {"--json", .set = &o.json},
-        {"--timeout", .value = &o.wait.timeout, .wants = "a time"},
-        {"--max-lag", .value = &o.wait.max_lag, .wants = "a time"},
-        {"--color", .value = &color, .wants = "auto, always or never"}};
-    const struct grammar grammar = {"cluster", options, sizeof options / sizeof *options, &target};
-    static struct link link; /* Static because it is too large for the stack. */
+    const struct cli_option options[] = {
+        {"--shrink", .flag = &o.shrink},
+        {"--no-wait", .flag = &o.no_wait},
+        {"--wait", .flag = &o.wait_for_servers},
+        {"--force", .flag = &o.force},
+        {"--region", .value = &o.region, .value_hint = "a name"},
+        {"--yes", .flag = &o.yes},
+        {"--json", .flag = &o.json},
+        {"--timeout", .value = &o.wait.timeout, .value_hint = "a time"},
+        {"--max-lag", .value = &o.wait.max_lag, .value_hint = "a time"},
+        {"--color", .value = &color, .value_hint = "auto, always or never"}};
+    const struct command_syntax syntax = {"cluster", options, sizeof options / sizeof *options,
+                                          &target};
+    static struct cluster_link link; /* Static because it is too large for the stack. */
 
-    if (family_help(&family, n, args)) return 0;
-    int wrong = read_words(&grammar, n, args, &o.words);
-    if (wrong == 0) wrong = color_choose("cluster", color, &o.coloured);
-    if (wrong != 0) return wrong;
-    o.sub = family_find(&family, &o.words);
-    if (o.sub == NULL || check_flags(&o) != 0) return 2;
-    if (is_sub(&o, "join")) return join(o.words.n == 2 ? o.words.all[1] : NULL);
-    if (is_sub(&o, "init"))
-        return cluster_init(&target,
-                            &(struct init_options){o.wait.timeout, o.awaits_servers, o.json});
+    if (print_subcommand_help_if_requested(&subcommand_table, n, args)) return 0;
+    int rc = cli_parse_args(&syntax, n, args, &o.args);
+    if (rc == 0) rc = parse_color_option("cluster", color, &o.coloured);
+    if (rc != 0) return rc;
+    o.subcommand = find_subcommand(&subcommand_table, &o.args);
+    if (o.subcommand == NULL || check_flags(&o) != 0) return 2;
+    if (is_subcommand(&o, "join"))
+        return explain_how_to_join(o.args.n == 2 ? o.args.items[1] : NULL);
+    if (is_subcommand(&o, "init"))
+        return cluster_init(
+            &target, &(struct cluster_init_options){o.wait.timeout, o.wait_for_servers, o.json});
     o.wait.json = o.json;
-    if (is_sub(&o, "wait")) return cluster_wait(&target, &o.wait);
+    if (is_subcommand(&o, "wait")) return cluster_wait(&target, &o.wait);
 
-    if (!link_open(&link, &target, CALL_TIMEOUT_MS)) return problem("%s", link.error);
-    const int code = execute(&link, &o);
+    if (!link_open(&link, &target, CALL_TIMEOUT_MS)) return print_problem("%s", link.error);
+    const int code = run_subcommand(&link, &o);
     link_close(&link);
     return code;
 }

@@ -14,132 +14,135 @@ enum {
     REPLY_TIMEOUT_MS = 3000,
     /* Without --wait, a problem that lasts this long is a failure. A shorter one may come
      * from a probe that was sent before the last server had started. */
-    PROBLEM_MS = 4000,
+    PROBLEM_GRACE_MS = 4000,
     TIMEOUT_DEFAULT_MS = 5 * 60 * 1000,
 };
 
-enum init_step { INIT_READY, INIT_PENDING, INIT_NO_REPLY, INIT_FAILED };
+enum init_status { INIT_READY, INIT_PENDING, INIT_NO_REPLY, INIT_FAILED };
 
-struct init {
-    struct link link;
-    bool creates; /* The cluster did not exist or was still forming during this run. */
-    bool exists;  /* The server has found a cluster. */
-    char problem[LINK_ERROR_MAX], printed[LINK_ERROR_MAX];
+struct init_state {
+    struct cluster_link link;
+    bool is_new_cluster; /* The cluster did not exist or was still forming during this run. */
+    bool cluster_exists; /* The server has found a cluster. */
+    char problem[LINK_ERROR_MAX], printed_problem[LINK_ERROR_MAX];
 };
 
-static void set_problem(struct init *in, struct bytes text)
+static void set_problem(struct init_state *state, struct bytes text)
 {
-    snprintf(in->problem, sizeof in->problem, "%.*s", (int)text.len, (const char *)text.at);
+    snprintf(state->problem, sizeof state->problem, "%.*s", (int)text.len, (const char *)text.at);
 }
 
-/* Sends SERVER INIT once to the server with the index `at` in the link. */
-static enum init_step ask(struct init *in, uint32_t at)
+/* Sends SERVER INIT once to the server with the index `server_index` in the link. */
+static enum init_status send_server_init(struct init_state *state, uint32_t server_index)
 {
     static const char *const args[] = {"SERVER", "INIT"};
     static const char unknown[] = "ERR unknown subcommand";
-    struct link *link = &in->link;
-    const bool open = (link->open && link->at == at) || link_to(link, at);
-    const struct value *reply = open ? link_call(link, 2, args) : NULL;
+    struct cluster_link *link = &state->link;
+    const bool open = (link->is_open && link->current == server_index) ||
+                      link_connect_by_index(link, server_index);
+    const struct resp_value *reply = open ? link_call(link, 2, args) : NULL;
 
     if (reply == NULL) {
-        set_problem(in, bytes_of_str(link->error));
+        set_problem(state, bytes_of_str(link->error));
         return link->is_denied ? INIT_FAILED : INIT_NO_REPLY;
     }
     if (reply->kind == VALUE_ERROR) {
-        set_problem(in, reply->text);
-        if (is_code(reply, "NOAUTH"))
-            set_problem(in, BYTES_OF("the server requires a password: use "
-                                     "--password-file FILE"));
+        set_problem(state, reply->text);
+        if (has_error_code(reply, "NOAUTH"))
+            set_problem(state, BYTES_OF("the server requires a password: use "
+                                        "--password-file FILE"));
         /* An older version accepts clients only when it is a member of a cluster. */
-        return strncmp(in->problem, unknown, sizeof unknown - 1) == 0 ? INIT_READY : INIT_FAILED;
+        return strncmp(state->problem, unknown, sizeof unknown - 1) == 0 ? INIT_READY : INIT_FAILED;
     }
-    const struct bytes state = value_text(value_of(reply, "state"));
-    const bool forming = bytes_equal(state, BYTES_OF("forming"));
-    set_problem(in, value_text(value_of(reply, "problem")));
-    in->creates = in->creates || forming || bytes_equal(state, BYTES_OF("creating"));
-    in->exists = forming || bytes_equal(state, BYTES_OF("joining"));
-    return bytes_equal(state, BYTES_OF("ready")) ? INIT_READY : INIT_PENDING;
+    const struct bytes cluster_state = value_text(value_map_get(reply, "state"));
+    const bool forming = bytes_equal(cluster_state, BYTES_OF("forming"));
+    set_problem(state, value_text(value_map_get(reply, "problem")));
+    state->is_new_cluster = state->is_new_cluster || forming ||
+                            bytes_equal(cluster_state, BYTES_OF("creating"));
+    state->cluster_exists = forming || bytes_equal(cluster_state, BYTES_OF("joining"));
+    return bytes_equal(cluster_state, BYTES_OF("ready")) ? INIT_READY : INIT_PENDING;
 }
 
-static void print_progress(struct init *in)
+static void print_progress(struct init_state *state)
 {
-    if (in->problem[0] == 0 || strcmp(in->problem, in->printed) == 0) return;
-    memcpy(in->printed, in->problem, sizeof in->printed);
-    printf("waiting: %s\n", in->problem);
+    if (state->problem[0] == 0 || strcmp(state->problem, state->printed_problem) == 0) return;
+    memcpy(state->printed_problem, state->problem, sizeof state->printed_problem);
+    printf("waiting: %s\n", state->problem);
     fflush(stdout);
 }
 
-static enum init_step poll_until_ready(struct init *in, const struct init_options *o,
-                                       uint64_t timeout_ms)
+static enum init_status poll_until_ready(struct init_state *state,
+                                         const struct cluster_init_options *o, uint64_t timeout_ms)
 {
     const uint64_t started_ms = clock_ms();
 
     for (uint64_t no_problem_ms = started_ms;; sleep_ms(POLL_MS)) {
-        const enum init_step step = ask(in, 0);
+        const enum init_status status = send_server_init(state, 0);
         const uint64_t now_ms = clock_ms();
-        if (step == INIT_READY || step == INIT_FAILED) return step;
-        if (in->problem[0] == 0) no_problem_ms = now_ms;
-        if (!o->wait && (step == INIT_NO_REPLY || now_ms - no_problem_ms >= PROBLEM_MS))
-            return step;
-        if (now_ms - started_ms >= timeout_ms) return step;
-        if (o->wait && !o->json) print_progress(in);
+        if (status == INIT_READY || status == INIT_FAILED) return status;
+        if (state->problem[0] == 0) no_problem_ms = now_ms;
+        if (!o->wait && (status == INIT_NO_REPLY || now_ms - no_problem_ms >= PROBLEM_GRACE_MS))
+            return status;
+        if (now_ms - started_ms >= timeout_ms) return status;
+        if (o->wait && !o->json) print_progress(state);
     }
 }
 
 /* Gives the other servers time to learn that the cluster is ready, so that a script can
  * use any of them next. Skips the servers that this machine cannot reach. */
-static void wait_for_others(struct init *in)
+static void wait_for_other_servers(struct init_state *state)
 {
     static const char *const nodes[] = {"CLUSTER", "NODES"};
-    const uint64_t until_ms = clock_ms() + PROBLEM_MS;
+    const uint64_t until_ms = clock_ms() + PROBLEM_GRACE_MS;
 
-    link_add_servers(&in->link, value_text(link_ask(&in->link, 2, nodes)));
-    for (uint32_t at = 1; at < in->link.n_servers; at++)
-        while (clock_ms() < until_ms && ask(in, at) == INIT_PENDING)
+    link_add_servers(&state->link, value_text(link_call_checked(&state->link, 2, nodes)));
+    for (uint32_t at = 1; at < state->link.n_servers; at++)
+        while (clock_ms() < until_ms && send_server_init(state, at) == INIT_PENDING)
             sleep_ms(POLL_MS);
 }
 
-static int print_failure(const struct init *in, const struct init_options *o, enum init_step step)
+static int print_failure(const struct init_state *state, const struct cluster_init_options *o,
+                         enum init_status status)
 {
-    const char *why = in->problem[0] != 0 ? in->problem : "timed out";
-    const char *outcome = step != INIT_PENDING ? "cannot initialize the cluster"
-                          : !in->exists        ? "no cluster was created"
-                          : in->creates        ? "the new cluster is not complete yet"
-                                               : "a cluster exists, but this server has not "
-                                                 "joined it";
+    const char *why = state->problem[0] != 0 ? state->problem : "timed out";
+    const char *outcome = status != INIT_PENDING   ? "cannot initialize the cluster"
+                          : !state->cluster_exists ? "no cluster was created"
+                          : state->is_new_cluster  ? "the new cluster is not complete yet"
+                                                   : "a cluster exists, but this server has not "
+                                                     "joined it";
 
     if (o->json) {
         fputs("{\"ok\":false,\"error\":", stdout);
-        json_text(stdout, bytes_of_str(why));
+        json_print_string(stdout, bytes_of_str(why));
         puts("}");
     }
-    problem("%s: %s", outcome, why);
-    if (step != INIT_FAILED)
+    print_problem("%s: %s", outcome, why);
+    if (status != INIT_FAILED)
         fprintf(stderr, "        it is safe to run this command again%s\n",
                 o->wait ? "" : "; --wait waits for servers that are still starting");
     return 1;
 }
 
-int cluster_init(const struct target *target, const struct init_options *options)
+int cluster_init(const struct cli_target *target, const struct cluster_init_options *options)
 {
-    static struct init in; /* Static because it is too large for the stack. */
+    static struct init_state state; /* Static because it is too large for the stack. */
     uint64_t timeout_ns = TIMEOUT_DEFAULT_MS * NS_PER_MS;
 
     if (options->timeout != NULL && !parse_duration(bytes_of_str(options->timeout), &timeout_ns))
         return usage_error("cluster init: --timeout must be a time such as 30s or 10m, "
                            "not '%s'",
                            options->timeout);
-    in.link.target = *target;
-    in.link.servers[in.link.n_servers++] = target->server;
-    in.link.timeout_ms = REPLY_TIMEOUT_MS;
-    const enum init_step step = poll_until_ready(&in, options, timeout_ns / NS_PER_MS);
-    if (step == INIT_READY && in.creates) wait_for_others(&in);
-    link_close(&in.link);
-    if (step != INIT_READY) return print_failure(&in, options, step);
+    state.link.target = *target;
+    state.link.servers[state.link.n_servers++] = target->server;
+    state.link.timeout_ms = REPLY_TIMEOUT_MS;
+    const enum init_status status = poll_until_ready(&state, options, timeout_ns / NS_PER_MS);
+    if (status == INIT_READY && state.is_new_cluster) wait_for_other_servers(&state);
+    link_close(&state.link);
+    if (status != INIT_READY) return print_failure(&state, options, status);
     if (options->json)
-        printf("{\"ok\":true,\"created\":%s}\n", in.creates ? "true" : "false");
+        printf("{\"ok\":true,\"created\":%s}\n", state.is_new_cluster ? "true" : "false");
     else
-        puts(in.creates ? "the cluster was created, and all its servers have joined"
-                        : "the cluster already exists; nothing was changed");
+        puts(state.is_new_cluster ? "the cluster was created, and all its servers have joined"
+                                  : "the cluster already exists; nothing was changed");
     return 0;
 }

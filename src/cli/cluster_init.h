@@ -5,7 +5,7 @@
 
 #include "cli/cli.h"
 
-struct init_options {
+struct cluster_init_options {
     const char *timeout; /* The value of --timeout, or NULL for the default. */
     bool wait, json;
 };
@@ -21,4 +21,4 @@ struct init_options {
     "  sennit cluster init --wait --server a:6379\n"
 
 /* Runs the command and returns its exit code. */
-int cluster_init(const struct target *target, const struct init_options *options);
+int cluster_init(const struct cli_target *target, const struct cluster_init_options *options);

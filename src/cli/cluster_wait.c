@@ -11,19 +11,19 @@
 #include "cli/units.h"
 
 enum { POLL_MS = 200, PROGRESS_MS = 2000, REPLY_TIMEOUT_MS = 3000 };
-enum wait_code { WAIT_SAFE = 0, WAIT_TIMED_OUT = 1, WAIT_NO_REPLY = 3 };
+enum wait_exit_code { WAIT_SAFE = 0, WAIT_TIMED_OUT = 1, WAIT_NO_REPLY = 3 };
 
-struct waiter {
-    struct link link;
-    struct safe_stop state;
+struct wait_state {
+    struct cluster_link link;
+    struct safe_stop safety;
     uint64_t started_ms, timeout_ms;
     bool json;
     /* The last printed reason why a server cannot be stopped yet. */
-    char progress[MESSAGE_TEXT_MAX];
-    uint64_t progress_ms;
+    char printed_reason[MESSAGE_TEXT_MAX];
+    uint64_t printed_at_ms;
 };
 
-static bool read_time(const char *flag, const char *text, uint64_t *ms)
+static bool parse_time_option(const char *flag, const char *text, uint64_t *ms)
 {
     uint64_t ns;
 
@@ -40,42 +40,42 @@ static bool read_time(const char *flag, const char *text, uint64_t *ms)
 /* Connects or reconnects to the cluster, and returns whether the connection is open. The
  * server at the --server address may still be starting. So until the other servers'
  * addresses are known, each attempt starts again from that address. */
-static bool connect_link(struct link *link, const struct target *target)
+static bool connect_link(struct cluster_link *link, const struct cli_target *target)
 {
     if (link->n_servers <= 1) {
         link_close(link);
         return link_open(link, target, REPLY_TIMEOUT_MS);
     }
-    return link->open || link_reconnect(link);
+    return link->is_open || link_reconnect(link);
 }
 
-static void print_progress(struct waiter *w)
+static void print_progress(struct wait_state *w)
 {
-    const struct messages *m = &w->state.obstacles;
-    const uint32_t more = m->n - 1 + m->omitted;
+    const struct message_list *m = &w->safety.blockers;
+    const uint32_t more = m->n - 1 + m->n_omitted;
 
-    if (w->json || strcmp(w->progress, m->text[0]) == 0) return;
-    if (w->progress[0] != 0 && clock_ms() < w->progress_ms + PROGRESS_MS) return;
-    memcpy(w->progress, m->text[0], sizeof w->progress);
-    w->progress_ms = clock_ms();
+    if (w->json || strcmp(w->printed_reason, m->text[0]) == 0) return;
+    if (w->printed_reason[0] != 0 && clock_ms() < w->printed_at_ms + PROGRESS_MS) return;
+    memcpy(w->printed_reason, m->text[0], sizeof w->printed_reason);
+    w->printed_at_ms = clock_ms();
     printf("waiting: %s", m->text[0]);
     if (more > 0) printf(" (and %u more)", more);
     putchar('\n');
     fflush(stdout);
 }
 
-static enum wait_code poll_until_safe(struct waiter *w, const struct target *target)
+static enum wait_exit_code poll_until_safe(struct wait_state *w, const struct cli_target *target)
 {
     for (;; sleep_ms(POLL_MS)) {
         const enum safe_stop_result result = connect_link(&w->link, target)
-                                                 ? safe_stop_check(&w->state, &w->link)
+                                                 ? safe_stop_check(&w->safety, &w->link)
                                                  : SAFE_STOP_NO_REPLY;
         if (result == SAFE_STOP_SAFE) return WAIT_SAFE;
         if (result == SAFE_STOP_PENDING) continue;
-        w->state.warnings.n = w->state.warnings.omitted = 0;
+        w->safety.warnings.n = w->safety.warnings.n_omitted = 0;
         if (result == SAFE_STOP_NO_REPLY) {
-            w->state.obstacles.n = w->state.obstacles.omitted = 0;
-            messages_add(&w->state.obstacles, "%s", w->link.error);
+            w->safety.blockers.n = w->safety.blockers.n_omitted = 0;
+            message_list_add(&w->safety.blockers, "%s", w->link.error);
             if (w->link.is_denied) return WAIT_NO_REPLY;
         }
         if (clock_ms() - w->started_ms >= w->timeout_ms)
@@ -84,25 +84,25 @@ static enum wait_code poll_until_safe(struct waiter *w, const struct target *tar
     }
 }
 
-static void print_json_list(const char *name, const struct messages *m)
+static void print_messages_json(const char *name, const struct message_list *m)
 {
     printf(",\"%s\":[", name);
     for (uint32_t i = 0; i < m->n; i++) {
         if (i > 0) putchar(',');
-        json_text(stdout, bytes_of_str(m->text[i]));
+        json_print_string(stdout, bytes_of_str(m->text[i]));
     }
-    if (m->omitted > 0) printf(",\"and %u more\"", m->omitted);
+    if (m->n_omitted > 0) printf(",\"and %u more\"", m->n_omitted);
     putchar(']');
 }
 
-static void print_list(FILE *out, const char *prefix, const struct messages *m)
+static void print_messages(FILE *out, const char *prefix, const struct message_list *m)
 {
     for (uint32_t i = 0; i < m->n; i++)
         fprintf(out, "%s%s\n", prefix, m->text[i]);
-    if (m->omitted > 0) fprintf(out, "%sand %u more\n", prefix, m->omitted);
+    if (m->n_omitted > 0) fprintf(out, "%sand %u more\n", prefix, m->n_omitted);
 }
 
-static void print_result(const struct waiter *w, enum wait_code code)
+static void print_result(const struct wait_state *w, enum wait_exit_code code)
 {
     const uint64_t waited_ms = clock_ms() - w->started_ms;
     char waited[UNIT_TEXT_MAX];
@@ -110,35 +110,36 @@ static void print_result(const struct waiter *w, enum wait_code code)
     if (w->json) {
         printf("{\"ok\":%s,\"code\":%d,\"waited_ms\":%llu", code == WAIT_SAFE ? "true" : "false",
                (int)code, (unsigned long long)waited_ms);
-        print_json_list("waiting_for", &w->state.obstacles);
-        print_json_list("warnings", &w->state.warnings);
+        print_messages_json("waiting_for", &w->safety.blockers);
+        print_messages_json("warnings", &w->safety.warnings);
         puts("}");
     } else if (code == WAIT_SAFE) {
-        print_list(stdout, "warning: ", &w->state.warnings);
+        print_messages(stdout, "warning: ", &w->safety.warnings);
         puts("safe to stop one server: all servers are connected and all replicas have "
              "caught up");
     } else if (code == WAIT_NO_REPLY) {
-        problem("cannot query the cluster: %s", w->link.error);
+        print_problem("cannot query the cluster: %s", w->link.error);
     } else {
-        problem("not safe to stop a server after %s:", time_text(waited_ms, waited));
-        print_list(stderr, "  ", &w->state.obstacles);
+        print_problem("not safe to stop a server after %s:",
+                      format_human_duration(waited_ms, waited));
+        print_messages(stderr, "  ", &w->safety.blockers);
     }
 }
 
-int cluster_wait(const struct target *target, const struct wait_options *options)
+int cluster_wait(const struct cli_target *target, const struct cluster_wait_options *options)
 {
-    static struct waiter w; /* Static because it is too large for the stack. */
+    static struct wait_state w; /* Static because it is too large for the stack. */
 
     w.json = options->json;
     w.timeout_ms = UINT64_C(5) * 60 * 1000;
-    w.state.round_ms = 1000;
-    if (!read_time("--timeout", options->timeout, &w.timeout_ms) ||
-        !read_time("--max-lag", options->max_lag, &w.state.round_ms))
+    w.safety.round_ms = 1000;
+    if (!parse_time_option("--timeout", options->timeout, &w.timeout_ms) ||
+        !parse_time_option("--max-lag", options->max_lag, &w.safety.round_ms))
         return 2;
     w.started_ms = clock_ms();
-    const enum wait_code code = poll_until_safe(&w, target);
+    const enum wait_exit_code code = poll_until_safe(&w, target);
     print_result(&w, code);
     link_close(&w.link);
-    safe_stop_free(&w.state);
+    safe_stop_free(&w.safety);
     return (int)code;
 }

@@ -5,7 +5,7 @@
 
 #include "cli/cli.h"
 
-struct wait_options {
+struct cluster_wait_options {
     /* Values of --timeout and --max-lag, or NULL for the defaults. */
     const char *timeout, *max_lag;
     bool json;
@@ -20,4 +20,4 @@ struct wait_options {
     "  sennit cluster wait --timeout 10m && systemctl restart sennit\n"
 
 /* Runs the command and returns its exit code. */
-int cluster_wait(const struct target *target, const struct wait_options *options);
+int cluster_wait(const struct cli_target *target, const struct cluster_wait_options *options);

@@ -46,7 +46,7 @@ static const struct subcommand subcommands[] = {
      "  sennit config convert redis.conf --commands | redis-cli -s data/admin.sock\n"},
 };
 
-static const struct family family = {
+static const struct subcommand_table subcommand_table = {
     "config", subcommands, sizeof subcommands / sizeof *subcommands,
     "  --config FILE            check: the config file (default $SENNIT_CONFIG)\n"
     "  --print                  check: show the value and source of every setting\n"
@@ -61,11 +61,11 @@ void print_config_problems(const struct config_problems *p)
     const unsigned omitted = p->n_errors + p->n_warnings - p->n_listed;
 
     for (unsigned i = 0; i < p->n_listed; i++)
-        problem("%s%s", p->listed[i].is_error ? "" : "warning: ", p->listed[i].text);
-    if (omitted > 0) problem("%u more problems are not shown", omitted);
+        print_problem("%s%s", p->listed[i].is_error ? "" : "warning: ", p->listed[i].text);
+    if (omitted > 0) print_problem("%u more problems are not shown", omitted);
 }
 
-static void print_source(const struct config *c, enum setting_id id)
+static void print_setting_source(const struct config *c, enum setting_id id)
 {
     const char *limit_file = c->available_memory.limit_file;
     char where[CONFIG_LOCATION_MAX];
@@ -83,7 +83,7 @@ static void print_source(const struct config *c, enum setting_id id)
 
 /* Prints a table of all settings. The columns have fixed widths, so that one long value
  * does not separate every other value from its source. */
-static void print_values(const struct config *c)
+static void print_settings_table(const struct config *c)
 {
     char value[CONFIG_PATH_MAX + 1];
     struct endpoint http;
@@ -95,7 +95,7 @@ static void print_values(const struct config *c)
         if (id == SETTING_HTTP && value[0] == 0 && endpoint_default_http(&c->client, &http))
             endpoint_format(&http, value);
         printf("%-28s  %-21s  ", settings[id].name, value[0] != 0 ? value : "-");
-        print_source(c, id);
+        print_setting_source(c, id);
     }
 }
 
@@ -124,7 +124,7 @@ static int check_config(int n, const char *const *args)
     tls_credentials_free(tls_credentials_load(&config, &problems));
     config_files_check_access(&config, &problems);
 
-    if (print) print_values(&config);
+    if (print) print_settings_table(&config);
     fflush(stdout);
     print_config_problems(&problems);
     if (problems.n_errors > 0)
@@ -144,23 +144,23 @@ static int print_sample(void)
     const bool written = fwrite(text.at, 1, text.len, stdout) == text.len && fflush(stdout) == 0;
     const int error = errno;
     buf_free(&text);
-    return written ? 0 : problem("cannot write the sample file: %s", strerror(error));
+    return written ? 0 : print_problem("cannot write the sample file: %s", strerror(error));
 }
 
 int command_config(int n, const char *const *args)
 {
     struct convert_options convert = {0};
-    const struct option options[] = {
-        {"--write-password", .value = &convert.password_file, .wants = "a file"},
-        {"--commands", .set = &convert.only_commands}};
-    const bool converts = n > 0 && strcmp(args[0], "convert") == 0;
-    const struct grammar grammar = {"config", options, converts ? 2 : 0, NULL};
-    struct words words;
+    const struct cli_option options[] = {
+        {"--write-password", .value = &convert.password_file, .value_hint = "a file"},
+        {"--commands", .flag = &convert.only_commands}};
+    const bool is_convert = n > 0 && strcmp(args[0], "convert") == 0;
+    const struct command_syntax syntax = {"config", options, is_convert ? 2 : 0, NULL};
+    struct arg_list positional;
 
-    if (family_help(&family, n, args)) return 0;
+    if (print_subcommand_help_if_requested(&subcommand_table, n, args)) return 0;
     if (n > 0 && strcmp(args[0], "check") == 0) return check_config(n - 1, args + 1);
-    const int wrong = read_words(&grammar, n, args, &words);
-    if (wrong != 0) return wrong;
-    if (family_find(&family, &words) == NULL) return 2;
-    return words.n == 2 ? convert_main(words.all[1], &convert) : print_sample();
+    const int rc = cli_parse_args(&syntax, n, args, &positional);
+    if (rc != 0) return rc;
+    if (find_subcommand(&subcommand_table, &positional) == NULL) return 2;
+    return positional.n == 2 ? config_convert_main(positional.items[1], &convert) : print_sample();
 }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Turns the options and variables of credentials.h into a struct credentials. */
+/* Turns the options and variables of credentials.h into a struct cli_credentials. */
 #include "cli/credentials.h"
 
 #include <stdlib.h>
@@ -8,7 +8,7 @@
 #include "cli/cli.h"
 #include "host/tls/client_context.h"
 
-const char *environment_value(const char *name)
+const char *getenv_trimmed(const char *name)
 {
     /* An environment file with CR LF leaves a CR in each value. */
     static const char space[] = " \t\r\n";
@@ -29,7 +29,7 @@ const char *environment_value(const char *name)
     return getenv(name);
 }
 
-void credentials_unset_variables(void)
+void credentials_unset_env(void)
 {
     static const char *const names[] = {"SENNIT_USER",   "SENNIT_PASSWORD_FILE", "SENNIT_TLS",
                                         "SENNIT_CACERT", "SENNIT_CERT",          "SENNIT_KEY",
@@ -39,9 +39,9 @@ void credentials_unset_variables(void)
         unsetenv(names[i]);
 }
 
-static const char *flag_or_variable(const char *flag, const char *variable)
+static const char *flag_or_env(const char *flag, const char *variable)
 {
-    return flag != NULL ? flag : environment_value(variable);
+    return flag != NULL ? flag : getenv_trimmed(variable);
 }
 
 bool credentials_imply_tls(const struct credential_options *o)
@@ -55,9 +55,9 @@ bool credentials_is_valid_sni(const char *name)
     return strlen(name) <= CONFIG_HOST_MAX && name[0] != '.';
 }
 
-static int load_tls(struct credential_options *o, struct credentials *out)
+static int load_tls(struct credential_options *o, struct cli_credentials *out)
 {
-    const char *variable = credentials_imply_tls(o) ? NULL : environment_value("SENNIT_TLS");
+    const char *variable = credentials_imply_tls(o) ? NULL : getenv_trimmed("SENNIT_TLS");
     /* A certificate and its key belong together, so they come from the same source. */
     const bool has_pair = o->cert != NULL || o->key != NULL;
     char why[1024];
@@ -65,11 +65,11 @@ static int load_tls(struct credential_options *o, struct credentials *out)
     if (variable != NULL && bytes_equal_nocase(bytes_of_str(variable), "no")) return 0;
     if (variable != NULL && !bytes_equal_nocase(bytes_of_str(variable), "yes"))
         return usage_error("SENNIT_TLS must be yes or no");
-    o->cacert = flag_or_variable(o->cacert, "SENNIT_CACERT");
-    o->sni = flag_or_variable(o->sni, "SENNIT_SNI");
+    o->cacert = flag_or_env(o->cacert, "SENNIT_CACERT");
+    o->sni = flag_or_env(o->sni, "SENNIT_SNI");
     if (!has_pair) {
-        o->cert = environment_value("SENNIT_CERT");
-        o->key = environment_value("SENNIT_KEY");
+        o->cert = getenv_trimmed("SENNIT_CERT");
+        o->key = getenv_trimmed("SENNIT_KEY");
     }
     o->tls = variable != NULL || credentials_imply_tls(o);
     if (!o->tls) return 0;
@@ -80,31 +80,31 @@ static int load_tls(struct credential_options *o, struct credentials *out)
     return out->tls != NULL ? 0 : usage_error("%s", why);
 }
 
-static int load_login(struct credential_options *o, struct credentials *out)
+static int load_user_and_password(struct credential_options *o, struct cli_credentials *out)
 {
     const bool has_file_flag = o->password_file != NULL;
     struct config_error why;
 
-    out->login_is_inherited = o->user == NULL && !has_file_flag;
-    out->user = o->user = flag_or_variable(o->user, "SENNIT_USER");
-    o->password_file = flag_or_variable(o->password_file, "SENNIT_PASSWORD_FILE");
+    out->is_login_from_env = o->user == NULL && !has_file_flag;
+    out->user = o->user = flag_or_env(o->user, "SENNIT_USER");
+    o->password_file = flag_or_env(o->password_file, "SENNIT_PASSWORD_FILE");
     if (o->password_file == NULL || secret_load(o->password_file, &out->password, &why)) return 0;
     if (has_file_flag) return usage_error("--password-file: %s", why.text);
     /* The admin socket must stay usable in a container whose password file is lost. */
-    problem("ignoring SENNIT_PASSWORD_FILE: %s", why.text);
+    print_problem("ignoring SENNIT_PASSWORD_FILE: %s", why.text);
     o->password_file = NULL;
     return 0;
 }
 
-const struct credentials *credentials_load(struct credential_options *options, bool logs_in)
+const struct cli_credentials *credentials_load(struct credential_options *options, bool with_login)
 {
-    static struct credentials loaded;
+    static struct cli_credentials loaded;
 
     if (load_tls(options, &loaded) != 0) return NULL;
-    return !logs_in || load_login(options, &loaded) == 0 ? &loaded : NULL;
+    return !with_login || load_user_and_password(options, &loaded) == 0 ? &loaded : NULL;
 }
 
-bool credentials_read(struct credential_options *options, struct credentials *out)
+bool credentials_load_into(struct credential_options *options, struct cli_credentials *out)
 {
-    return load_tls(options, out) == 0 && load_login(options, out) == 0;
+    return load_tls(options, out) == 0 && load_user_and_password(options, out) == 0;
 }

@@ -14,13 +14,13 @@ struct credential_options {
 /* The rows of a command's option table (cli.h) that fill in *o. */
 /* clang-format off */
 #define CREDENTIAL_OPTIONS(o) \
-    {"--user", .value = &(o)->user, .wants = "a name"}, \
-    {"--password-file", .value = &(o)->password_file, .wants = "a file"}, \
-    {"--tls", .set = &(o)->tls}, \
-    {"--cacert", .value = &(o)->cacert, .wants = "a file"}, \
-    {"--cert", .value = &(o)->cert, .wants = "a file"}, \
-    {"--key", .value = &(o)->key, .wants = "a file"}, \
-    {"--sni", .value = &(o)->sni, .wants = "a host name"}
+    {"--user", .value = &(o)->user, .value_hint = "a name"}, \
+    {"--password-file", .value = &(o)->password_file, .value_hint = "a file"}, \
+    {"--tls", .flag = &(o)->tls}, \
+    {"--cacert", .value = &(o)->cacert, .value_hint = "a file"}, \
+    {"--cert", .value = &(o)->cert, .value_hint = "a file"}, \
+    {"--key", .value = &(o)->key, .value_hint = "a file"}, \
+    {"--sni", .value = &(o)->sni, .value_hint = "a host name"}
 /* clang-format on */
 
 /* Returns whether the options include --tls or any other TLS option. */
@@ -28,18 +28,19 @@ bool credentials_imply_tls(const struct credential_options *o);
 /* Returns whether `name` may be given to --sni. */
 bool credentials_is_valid_sni(const char *name);
 /* Removes the variables of all options from the environment. */
-void credentials_unset_variables(void);
+void credentials_unset_env(void);
 /* Returns the value of an environment variable without surrounding white space, or NULL
  * if the variable is unset or empty. */
-const char *environment_value(const char *name);
+const char *getenv_trimmed(const char *name);
 
 /* Completes *options from the environment and reads the files. Reads no user and no
- * password unless `logs_in` is set. Returns the credentials, which stay valid until the
+ * password unless `with_login` is set. Returns the credentials, which stay valid until the
  * process exits, or NULL after printing a usage error. Call this function only once. */
-const struct credentials *credentials_load(struct credential_options *options, bool logs_in);
+const struct cli_credentials *credentials_load(struct credential_options *options, bool with_login);
 /* Works like credentials_load() with `logs_in`, for a command that connects to several
  * clusters. Returns false after printing a usage error. *out must start as all zeros. */
-MUST_USE bool credentials_read(struct credential_options *options, struct credentials *out);
+MUST_USE bool credentials_load_into(struct credential_options *options,
+                                    struct cli_credentials *out);
 
 #define HELP_TLS                                                                                   \
     "  --tls                    connect with TLS; the next four options imply --tls\n"             \

@@ -10,15 +10,16 @@
 
 #include "base/utf8.h"
 
-enum { GAP = 2 }; /* Spaces before each column. */
+enum { COLUMN_GAP = 2 }; /* Spaces before each column. */
 
-struct grid grid_new(const struct grid_column *columns, uint32_t n)
+struct text_table text_table_new(const struct text_column *columns, uint32_t n)
 {
-    check(n <= GRID_COLUMNS_MAX);
-    return (struct grid){.columns = columns, .n_columns = n, .n_names = 1, .width = screen_width()};
+    check(n <= TEXT_TABLE_COLUMNS_MAX);
+    return (struct text_table){
+        .columns = columns, .n_columns = n, .n_id_columns = 1, .width_max = terminal_width()};
 }
 
-uint32_t screen_width(void)
+uint32_t terminal_width(void)
 {
     struct winsize size;
 
@@ -26,25 +27,27 @@ uint32_t screen_width(void)
     return size.ws_col;
 }
 
-void grid_put(struct grid *g, struct bytes text, enum grid_tone tone)
+void text_table_add(struct text_table *table, struct bytes text, enum text_style style)
 {
-    if (g->n_cells == g->cells_cap) {
-        g->cells_cap = g->cells_cap == 0 ? 64 : g->cells_cap * 2;
-        g->cells = realloc(g->cells, g->cells_cap * sizeof *g->cells);
-        check(g->cells != NULL);
+    if (table->n_cells == table->cells_cap) {
+        table->cells_cap = table->cells_cap == 0 ? 64 : table->cells_cap * 2;
+        table->cells = realloc(table->cells, table->cells_cap * sizeof *table->cells);
+        check(table->cells != NULL);
     }
-    const size_t most = text.len * UTF8_ESCAPE_BYTES;
-    if (g->text_cap - g->text_len < most) {
-        g->text_cap = (g->text_len + most) * 2;
-        g->text = realloc(g->text, g->text_cap);
-        check(g->text != NULL);
+    const size_t escaped_max = text.len * UTF8_ESCAPE_BYTES;
+    if (table->text_cap - table->text_len < escaped_max) {
+        table->text_cap = (table->text_len + escaped_max) * 2;
+        table->text = realloc(table->text, table->text_cap);
+        check(table->text != NULL);
     }
-    const size_t len = most == 0 ? 0 : utf8_escape(&text, g->text + g->text_len, most);
-    g->cells[g->n_cells++] = (struct grid_cell){g->text_len, len, tone};
-    g->text_len += len;
+    const size_t len = escaped_max == 0
+                           ? 0
+                           : utf8_escape(&text, table->text + table->text_len, escaped_max);
+    table->cells[table->n_cells++] = (struct text_cell){table->text_len, len, style};
+    table->text_len += len;
 }
 
-void grid_putf(struct grid *g, enum grid_tone tone, const char *format, ...)
+void text_table_addf(struct text_table *table, enum text_style style, const char *format, ...)
 {
     char text[256];
     va_list args;
@@ -52,190 +55,203 @@ void grid_putf(struct grid *g, enum grid_tone tone, const char *format, ...)
     va_start(args, format);
     vsnprintf(text, sizeof text, format, args);
     va_end(args);
-    grid_put(g, bytes_of_str(text), tone);
+    text_table_add(table, bytes_of_str(text), style);
 }
 
-void tone_set(FILE *out, bool coloured, enum grid_tone tone)
+void set_text_style(FILE *out, bool coloured, enum text_style style)
 {
-    static const char *const codes[] = {[TONE_PLAIN] = "\033[0m",
-                                        [TONE_HEAD] = "\033[2m",
-                                        [TONE_WARN] = "\033[33m",
-                                        [TONE_BAD] = "\033[31m"};
+    static const char *const codes[] = {[STYLE_PLAIN] = "\033[0m",
+                                        [STYLE_HEADER] = "\033[2m",
+                                        [STYLE_WARNING] = "\033[33m",
+                                        [STYLE_ERROR] = "\033[31m"};
 
-    if (coloured) fputs(codes[tone], out);
+    if (coloured) fputs(codes[style], out);
 }
 
-static void print_cell(FILE *out, struct bytes text, size_t width, bool to_the_right, bool is_last)
+static void print_cell(FILE *out, struct bytes text, size_t width, bool align_right, bool is_last)
 {
     const int pad = (int)(width - text.len);
 
-    if (to_the_right) fprintf(out, "%*s", pad, "");
+    if (align_right) fprintf(out, "%*s", pad, "");
     fwrite(text.at, 1, text.len, out);
-    if (!to_the_right && !is_last) fprintf(out, "%*s", pad, "");
+    if (!align_right && !is_last) fprintf(out, "%*s", pad, "");
 }
 
-static struct bytes cell_text(const struct grid *g, const struct grid_cell *cell)
+static struct bytes cell_text(const struct text_table *table, const struct text_cell *cell)
 {
     return cell->len == 0 ? BYTES_OF("-")
-                          : (struct bytes){(const uint8_t *)g->text + cell->at, cell->len};
+                          : (struct bytes){(const uint8_t *)table->text + cell->offset, cell->len};
 }
 
 /* ---- printing a table, or one section of a folded table ---- */
 
 /* The columns of one section of a table that is too wide and is therefore printed in
  * several sections. */
-struct part {
-    uint32_t columns[GRID_COLUMNS_MAX], n;
+struct table_section {
+    uint32_t columns[TEXT_TABLE_COLUMNS_MAX], n;
     size_t width;
 };
 
-static void add(struct part *p, uint32_t column, const size_t *widths)
+static void add_section_column(struct table_section *section, uint32_t column, const size_t *widths)
 {
     if (widths[column] == 0) return;
-    p->columns[p->n++] = column;
-    p->width += GAP + widths[column];
+    section->columns[section->n++] = column;
+    section->width += COLUMN_GAP + widths[column];
 }
 
 /* Prints one row of `cells`, or the header row if `cells` is NULL. */
-static void print_row(const struct grid *g, FILE *out, bool coloured, const struct part *p,
-                      const struct grid_cell *cells, const size_t *widths)
+static void print_row(const struct text_table *table, FILE *out, bool coloured,
+                      const struct table_section *section, const struct text_cell *cells,
+                      const size_t *widths)
 {
-    for (uint32_t i = 0; i < p->n; i++) {
-        const uint32_t at = p->columns[i];
-        const struct grid_column *column = &g->columns[at];
-        const enum grid_tone tone = cells == NULL ? TONE_HEAD : cells[at].tone;
-        const struct bytes text = cells == NULL ? bytes_of_str(column->head)
-                                                : cell_text(g, &cells[at]);
+    for (uint32_t i = 0; i < section->n; i++) {
+        const uint32_t at = section->columns[i];
+        const struct text_column *column = &table->columns[at];
+        const enum text_style style = cells == NULL ? STYLE_HEADER : cells[at].style;
+        const struct bytes text = cells == NULL ? bytes_of_str(column->header)
+                                                : cell_text(table, &cells[at]);
 
-        fprintf(out, "%*s", GAP, "");
-        if (tone != TONE_PLAIN) tone_set(out, coloured, tone);
-        print_cell(out, text, widths[at], (column->kind & GRID_NUMBER) != 0, i + 1 == p->n);
-        if (tone != TONE_PLAIN) tone_set(out, coloured, TONE_PLAIN);
+        fprintf(out, "%*s", COLUMN_GAP, "");
+        if (style != STYLE_PLAIN) set_text_style(out, coloured, style);
+        print_cell(out, text, widths[at], (column->flags & COLUMN_NUMBER) != 0,
+                   i + 1 == section->n);
+        if (style != STYLE_PLAIN) set_text_style(out, coloured, STYLE_PLAIN);
     }
     fputc('\n', out);
 }
 
-/* Returns whether the row has text in the table section `p`, apart from the columns that
+/* Returns whether the row has text in the table section `section`, apart from the columns that
  * identify the row. A wide table is printed in several sections, and rows without text
  * appear only in the first. */
-static bool says_something(const struct grid *g, const struct part *p,
-                           const struct grid_cell *cells)
+static bool row_has_text_in_section(const struct text_table *table,
+                                    const struct table_section *section,
+                                    const struct text_cell *cells)
 {
-    for (uint32_t i = 0; i < p->n; i++)
-        if (p->columns[i] >= g->n_names && cells[p->columns[i]].len > 0) return true;
+    for (uint32_t i = 0; i < section->n; i++)
+        if (section->columns[i] >= table->n_id_columns && cells[section->columns[i]].len > 0)
+            return true;
     return false;
 }
 
-static void print_part(const struct grid *g, FILE *out, bool coloured, const struct part *p,
-                       const size_t *widths, bool is_first)
+static void print_section(const struct text_table *table, FILE *out, bool coloured,
+                          const struct table_section *section, const size_t *widths, bool is_first)
 {
     if (!is_first) fputc('\n', out);
-    print_row(g, out, coloured, p, NULL, widths);
-    for (uint32_t i = 0; i < g->n_cells; i += g->n_columns)
-        if (is_first || says_something(g, p, g->cells + i))
-            print_row(g, out, coloured, p, g->cells + i, widths);
+    print_row(table, out, coloured, section, NULL, widths);
+    for (uint32_t i = 0; i < table->n_cells; i += table->n_columns)
+        if (is_first || row_has_text_in_section(table, section, table->cells + i))
+            print_row(table, out, coloured, section, table->cells + i, widths);
 }
 
 /* ---- one cell per line, for very narrow terminals ---- */
 
-static void print_lines(const struct grid *g, FILE *out, bool coloured, const size_t *widths)
+static void print_one_cell_per_line(const struct text_table *table, FILE *out, bool coloured,
+                                    const size_t *widths)
 {
-    size_t head = 0;
+    size_t header_width = 0;
 
-    for (uint32_t i = 0; i < g->n_columns; i++)
-        if (widths[i] > 0 && strlen(g->columns[i].head) > head) head = strlen(g->columns[i].head);
-    for (uint32_t i = 0; i < g->n_cells; i++) {
-        const struct grid_cell *cell = &g->cells[i];
-        const uint32_t column = i % g->n_columns;
+    for (uint32_t i = 0; i < table->n_columns; i++)
+        if (widths[i] > 0 && strlen(table->columns[i].header) > header_width)
+            header_width = strlen(table->columns[i].header);
+    for (uint32_t i = 0; i < table->n_cells; i++) {
+        const struct text_cell *cell = &table->cells[i];
+        const uint32_t column = i % table->n_columns;
         if (i > 0 && column == 0) fputc('\n', out);
         if (cell->len == 0 || widths[column] == 0) continue;
-        fprintf(out, "  %-*s  ", (int)head, g->columns[column].head);
-        tone_set(out, coloured, cell->tone);
-        const struct bytes text = cell_text(g, cell);
+        fprintf(out, "  %-*s  ", (int)header_width, table->columns[column].header);
+        set_text_style(out, coloured, cell->style);
+        const struct bytes text = cell_text(table, cell);
         fwrite(text.at, 1, text.len, out);
-        tone_set(out, coloured, TONE_PLAIN);
+        set_text_style(out, coloured, STYLE_PLAIN);
         fputc('\n', out);
     }
 }
 
 /* ---- choosing the layout ---- */
 
-static void measure(const struct grid *g, size_t widths[GRID_COLUMNS_MAX])
+static void measure_columns(const struct text_table *table, size_t widths[TEXT_TABLE_COLUMNS_MAX])
 {
-    check(g->n_cells % g->n_columns == 0);
-    for (uint32_t i = 0; i < g->n_cells; i++) {
-        const uint32_t column = i % g->n_columns;
-        if (g->cells[i].len > widths[column]) widths[column] = g->cells[i].len;
+    check(table->n_cells % table->n_columns == 0);
+    for (uint32_t i = 0; i < table->n_cells; i++) {
+        const uint32_t column = i % table->n_columns;
+        if (table->cells[i].len > widths[column]) widths[column] = table->cells[i].len;
     }
-    for (uint32_t i = 0; i < g->n_columns; i++) {
-        const size_t head = strlen(g->columns[i].head);
-        if ((widths[i] > 0 || g->n_cells == 0) && head > widths[i]) widths[i] = head;
+    for (uint32_t i = 0; i < table->n_columns; i++) {
+        const size_t header_width = strlen(table->columns[i].header);
+        if ((widths[i] > 0 || table->n_cells == 0) && header_width > widths[i])
+            widths[i] = header_width;
     }
 }
 
-static size_t width_of(const struct grid *g, const size_t *widths)
+static size_t total_width(const struct text_table *table, const size_t *widths)
 {
     size_t width = 0;
 
-    for (uint32_t i = 0; i < g->n_columns; i++)
-        width += widths[i] == 0 ? 0 : GAP + widths[i];
+    for (uint32_t i = 0; i < table->n_columns; i++)
+        width += widths[i] == 0 ? 0 : COLUMN_GAP + widths[i];
     return width;
 }
 
-static bool is_narrow(const struct grid *g, const size_t *widths)
+static bool exceeds_width_limit(const struct text_table *table, const size_t *widths)
 {
-    return g->width > 0 && width_of(g, widths) > g->width;
+    return table->width_max > 0 && total_width(table, widths) > table->width_max;
 }
 
-/* Omits GRID_EXTRA columns, from right to left, until the table fits. Returns whether any
+/* Omits COLUMN_OPTIONAL columns, from right to left, until the table fits. Returns whether any
  * column was omitted. */
-static bool leave_out_extras(const struct grid *g, size_t widths[GRID_COLUMNS_MAX])
+static bool omit_optional_columns(const struct text_table *table,
+                                  size_t widths[TEXT_TABLE_COLUMNS_MAX])
 {
-    bool left_out = false;
+    bool has_omitted = false;
 
-    for (uint32_t i = g->n_columns; i-- > 0;) {
-        const bool too_wide = g->extras_width > 0 && width_of(g, widths) > g->extras_width;
-        if (!too_wide && !is_narrow(g, widths)) break;
-        if ((g->columns[i].kind & GRID_EXTRA) == 0 || widths[i] == 0) continue;
+    for (uint32_t i = table->n_columns; i-- > 0;) {
+        const bool too_wide = table->optional_width_max > 0 &&
+                              total_width(table, widths) > table->optional_width_max;
+        if (!too_wide && !exceeds_width_limit(table, widths)) break;
+        if ((table->columns[i].flags & COLUMN_OPTIONAL) == 0 || widths[i] == 0) continue;
         widths[i] = 0;
-        left_out = true;
+        has_omitted = true;
     }
-    return left_out;
+    return has_omitted;
 }
 
-static struct part part_of_names(const struct grid *g, const size_t *widths)
+static struct table_section section_with_id_columns(const struct text_table *table,
+                                                    const size_t *widths)
 {
-    struct part p = {.n = 0};
+    struct table_section section = {.n = 0};
 
-    for (uint32_t i = 0; i < g->n_names; i++)
-        add(&p, i, widths);
-    return p;
+    for (uint32_t i = 0; i < table->n_id_columns; i++)
+        add_section_column(&section, i, widths);
+    return section;
 }
 
-bool grid_print(const struct grid *g, FILE *out, bool coloured)
+bool text_table_print(const struct text_table *table, FILE *out, bool coloured)
 {
-    size_t widths[GRID_COLUMNS_MAX] = {0}; /* A width of 0 omits the column. */
-    bool left_out = false, is_first = true;
+    size_t widths[TEXT_TABLE_COLUMNS_MAX] = {0}; /* A width of 0 omits the column. */
+    bool has_omitted = false, is_first = true;
 
-    measure(g, widths);
-    if (!g->all) left_out = leave_out_extras(g, widths);
-    struct part p = part_of_names(g, widths);
-    const size_t names = p.width;
-    for (uint32_t i = g->n_names; i < g->n_columns && is_narrow(g, widths); i++)
-        if (names > g->width / 2 || names + GAP + widths[i] > g->width) {
-            print_lines(g, out, coloured, widths);
-            return !left_out;
+    measure_columns(table, widths);
+    if (!table->show_all) has_omitted = omit_optional_columns(table, widths);
+    struct table_section section = section_with_id_columns(table, widths);
+    const size_t id_width = section.width;
+    for (uint32_t i = table->n_id_columns;
+         i < table->n_columns && exceeds_width_limit(table, widths); i++)
+        if (id_width > table->width_max / 2 ||
+            id_width + COLUMN_GAP + widths[i] > table->width_max) {
+            print_one_cell_per_line(table, out, coloured, widths);
+            return !has_omitted;
         }
-    for (uint32_t i = g->n_names; i < g->n_columns; i++) {
-        if (g->width > 0 && widths[i] > 0 && p.width + GAP + widths[i] > g->width) {
-            print_part(g, out, coloured, &p, widths, is_first);
-            p = part_of_names(g, widths);
+    for (uint32_t i = table->n_id_columns; i < table->n_columns; i++) {
+        if (table->width_max > 0 && widths[i] > 0 &&
+            section.width + COLUMN_GAP + widths[i] > table->width_max) {
+            print_section(table, out, coloured, &section, widths, is_first);
+            section = section_with_id_columns(table, widths);
             is_first = false;
         }
-        add(&p, i, widths);
+        add_section_column(&section, i, widths);
     }
-    print_part(g, out, coloured, &p, widths, is_first);
-    return !left_out;
+    print_section(table, out, coloured, &section, widths, is_first);
+    return !has_omitted;
 }
 
 /* ---- wrapped text ---- */
@@ -250,26 +266,26 @@ void print_escaped(FILE *out, struct bytes text)
 
 void print_wrapped(FILE *out, uint32_t width, uint32_t indent, const char *text)
 {
-    size_t at = indent;
+    size_t column = indent;
 
     for (bool first = true; *text != 0; first = false) {
         const size_t len = strcspn(text, " ");
-        if (!first && width > 0 && at + 1 + len > width) {
+        if (!first && width > 0 && column + 1 + len > width) {
             fprintf(out, "\n%*s", (int)indent, "");
-            at = indent;
+            column = indent;
         } else if (!first) {
             fputc(' ', out);
-            at++;
+            column++;
         }
         print_escaped(out, (struct bytes){(const uint8_t *)text, len});
-        at += len;
+        column += len;
         text += len + (text[len] == ' ');
     }
 }
 
-void grid_free(struct grid *g)
+void text_table_free(struct text_table *table)
 {
-    free(g->cells);
-    free(g->text);
-    *g = (struct grid){.columns = g->columns, .n_columns = g->n_columns};
+    free(table->cells);
+    free(table->text);
+    *table = (struct text_table){.columns = table->columns, .n_columns = table->n_columns};
 }

@@ -7,43 +7,43 @@
 #include "context/shell_command.h"
 #include "host/os/memory.h"
 
-static const char *own_server;
-static struct credential_options own;
+static const char *current_server;
+static struct credential_options current_options;
 
 void hints_set_options(const char *server, const struct credential_options *options)
 {
-    own_server = server;
-    own = *options;
+    current_server = server;
+    current_options = *options;
 }
 
-static bool needs_options(void)
+static bool uses_tls_or_user(void)
 {
-    return own.tls || own.user != NULL;
+    return current_options.tls || current_options.user != NULL;
 }
 
-static void put_value(struct buf *out, const char *value, const char *placeholder)
+static void append_shell_value(struct buf *out, const char *value, const char *placeholder)
 {
     if (!shell_put_word(out, bytes_of_str(value))) buf_putf(out, "%s", placeholder);
 }
 
-static void put_option(struct buf *out, const char *name, const char *value)
+static void append_option(struct buf *out, const char *name, const char *value)
 {
     if (value == NULL) return;
     buf_putf(out, " %s ", name);
-    put_value(out, value, "VALUE");
+    append_shell_value(out, value, "VALUE");
 }
 
-void hints_put_options(struct buf *out, const struct credential_options *options,
-                       bool for_redis_cli)
+void hints_append_options(struct buf *out, const struct credential_options *options,
+                          bool for_redis_cli)
 {
     if (options->tls) buf_putf(out, " --tls");
-    put_option(out, "--cacert", options->cacert);
-    put_option(out, "--cert", options->cert);
-    put_option(out, "--key", options->key);
-    put_option(out, "--sni", options->sni);
-    put_option(out, "--user", options->user);
+    append_option(out, "--cacert", options->cacert);
+    append_option(out, "--cert", options->cert);
+    append_option(out, "--key", options->key);
+    append_option(out, "--sni", options->sni);
+    append_option(out, "--user", options->user);
     if (!for_redis_cli)
-        put_option(out, "--password-file", options->password_file);
+        append_option(out, "--password-file", options->password_file);
     else if (options->user != NULL || options->password_file != NULL)
         buf_putf(out, " --askpass");
 }
@@ -52,7 +52,7 @@ void hints_put_options(struct buf *out, const struct credential_options *options
 
 /* Removes the first word and the space after it from *text, and returns the word with its
  * quotes. Understands the quoting of shell_put_word(). */
-static struct bytes take_word(struct bytes *text)
+static struct bytes pop_shell_word(struct bytes *text)
 {
     bool quoted = false;
     size_t len = 0;
@@ -67,21 +67,24 @@ static struct bytes take_word(struct bytes *text)
     return word;
 }
 
-static bool is(struct bytes word, const char *text)
+static bool word_equals(struct bytes word, const char *text)
 {
     return bytes_equal(word, bytes_of_str(text));
 }
 
 /* Returns whether `word` is an option that the running command's options replace. If so,
  * removes the option's value from *rest. */
-static bool skip_option(struct bytes word, struct bytes *rest)
+static bool skip_replaced_option(struct bytes word, struct bytes *rest)
 {
-    const bool logs_in = own.user != NULL || own.password_file != NULL;
+    const bool logs_in = current_options.user != NULL || current_options.password_file != NULL;
 
-    if ((own.tls && is(word, "--tls")) || (logs_in && is(word, "--askpass"))) return true;
-    if ((own.tls && (is(word, "--cacert") || is(word, "--cert") || is(word, "--key"))) ||
-        (logs_in && is(word, "--password-file"))) {
-        take_word(rest);
+    if ((current_options.tls && word_equals(word, "--tls")) ||
+        (logs_in && word_equals(word, "--askpass")))
+        return true;
+    if ((current_options.tls && (word_equals(word, "--cacert") || word_equals(word, "--cert") ||
+                                 word_equals(word, "--key"))) ||
+        (logs_in && word_equals(word, "--password-file"))) {
+        pop_shell_word(rest);
         return true;
     }
     return false;
@@ -92,10 +95,10 @@ struct bytes hints_adapt_command(struct bytes command)
     static struct mem mem;
     static struct buf out;
     struct bytes rest = command;
-    const struct bytes program = take_word(&rest);
-    const bool is_redis_cli = is(program, "redis-cli");
+    const struct bytes program = pop_shell_word(&rest);
+    const bool is_redis_cli = word_equals(program, "redis-cli");
 
-    if (!needs_options() || (!is_redis_cli && !is(program, "sennit"))) return command;
+    if (!uses_tls_or_user() || (!is_redis_cli && !word_equals(program, "sennit"))) return command;
     if (out.mem == NULL) {
         mem = memory_new_allocator(0);
         out = buf_new(&mem);
@@ -104,12 +107,12 @@ struct bytes hints_adapt_command(struct bytes command)
     buf_put(&out, program.at, program.len);
     /* The options follow each address, as in the commands of admin/remedy.c. */
     for (bool is_address = false; rest.len > 0;) {
-        const struct bytes word = take_word(&rest);
-        if (skip_option(word, &rest)) continue;
+        const struct bytes word = pop_shell_word(&rest);
+        if (skip_replaced_option(word, &rest)) continue;
         buf_put_u8(&out, ' ');
         buf_put(&out, word.at, word.len);
-        if (is_address) hints_put_options(&out, &own, is_redis_cli);
-        is_address = is(word, is_redis_cli ? "-p" : "--server");
+        if (is_address) hints_append_options(&out, &current_options, is_redis_cli);
+        is_address = word_equals(word, is_redis_cli ? "-p" : "--server");
     }
     return buf_bytes(&out);
 }
@@ -117,7 +120,7 @@ struct bytes hints_adapt_command(struct bytes command)
 /* ---- errors and advice ---- */
 
 /* Appends the ACL rule that the NOPERM error `denial` shows to be missing. */
-static void put_missing_rule(struct buf *out, const char *denial)
+static void append_missing_acl_rule(struct buf *out, const char *denial)
 {
     static const char before[] = "permissions to run the '";
     const char *command = strstr(denial, before);
@@ -132,13 +135,17 @@ static void put_missing_rule(struct buf *out, const char *denial)
     command += sizeof before - 1;
     snprintf(rule, sizeof rule, "+%.*s", (int)strcspn(command, "'"), command);
     buf_putf(out, "        use another --user, or grant the permission: ACL SETUSER ");
-    put_value(out, own.user != NULL ? own.user : own.cert != NULL ? "USER" : "default", "USER");
+    append_shell_value(out,
+                       current_options.user != NULL   ? current_options.user
+                       : current_options.cert != NULL ? "USER"
+                                                      : "default",
+                       "USER");
     buf_put_u8(out, ' ');
-    put_value(out, rule, "+COMMAND");
+    append_shell_value(out, rule, "+COMMAND");
     buf_put_u8(out, '\n');
 }
 
-static bool mentions_command(const char *text)
+static bool mentions_sennit_command(const char *text)
 {
     static const char *const commands[] = {"sennit status", "sennit cluster ", "sennit keyspace "};
 
@@ -153,11 +160,11 @@ void hints_print(FILE *out, const char *text)
     struct mem mem = memory_new_allocator(0);
     struct buf lines = buf_new(&mem);
 
-    if (denial != NULL) put_missing_rule(&lines, denial);
-    if (needs_options() && mentions_command(text)) {
+    if (denial != NULL) append_missing_acl_rule(&lines, denial);
+    if (uses_tls_or_user() && mentions_sennit_command(text)) {
         buf_putf(&lines, "        add to that command:");
-        if (strstr(text, "--server") == NULL) put_option(&lines, "--server", own_server);
-        hints_put_options(&lines, &own, false);
+        if (strstr(text, "--server") == NULL) append_option(&lines, "--server", current_server);
+        hints_append_options(&lines, &current_options, false);
         buf_put_u8(&lines, '\n');
     }
     if (lines.len > 0) fwrite(lines.at, 1, lines.len, out);

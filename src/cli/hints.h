@@ -16,8 +16,8 @@
  * The strings must stay valid until the process exits. */
 void hints_set_options(const char *server, const struct credential_options *options);
 /* Appends `options` as shell words, each after a space. */
-void hints_put_options(struct buf *out, const struct credential_options *options,
-                       bool for_redis_cli);
+void hints_append_options(struct buf *out, const struct credential_options *options,
+                          bool for_redis_cli);
 /* Returns a shell command from a server, with the server's credentials replaced by those
  * of the running command. The result is valid until the next call. */
 struct bytes hints_adapt_command(struct bytes command);

@@ -6,7 +6,7 @@
 
 #include "base/utf8.h"
 
-void json_text(FILE *out, struct bytes text)
+void json_print_string(FILE *out, struct bytes text)
 {
     fputc('"', out);
     for (size_t at = 0, len; at<text.len; at += len> 0 ? len : 1) {
@@ -24,7 +24,7 @@ void json_text(FILE *out, struct bytes text)
     fputc('"', out);
 }
 
-void json_value(FILE *out, const struct value *v)
+void json_print_value(FILE *out, const struct resp_value *v)
 {
     if (v == NULL || v->kind == VALUE_NULL) {
         fputs("null", out);
@@ -33,20 +33,20 @@ void json_value(FILE *out, const struct value *v)
     } else if (v->kind == VALUE_ARRAY) {
         fputc('[', out);
         for (uint32_t i = 0; i < v->n; i++) {
-            const struct value *element = value_at(v, i);
+            const struct resp_value *element = value_array_at(v, i);
             if (i > 0) fputc(',', out);
             if (element->kind == VALUE_ARRAY)
-                json_map(out, element);
+                json_print_map(out, element);
             else
-                json_text(out, value_text(element));
+                json_print_string(out, value_text(element));
         }
         fputc(']', out);
     } else {
-        json_text(out, v->text);
+        json_print_string(out, v->text);
     }
 }
 
-void json_aliases(FILE *out, const struct value *map)
+void json_print_aliases(FILE *out, const struct resp_value *map)
 {
     static const struct {
         const char *server_name, *alias;
@@ -62,50 +62,50 @@ void json_aliases(FILE *out, const struct value *map)
     };
 
     for (size_t i = 0; i < sizeof aliases / sizeof aliases[0]; i++) {
-        const struct value *v = value_of(map, aliases[i].server_name);
-        if (v == NULL || value_of(map, aliases[i].alias) != NULL) continue;
+        const struct resp_value *v = value_map_get(map, aliases[i].server_name);
+        if (v == NULL || value_map_get(map, aliases[i].alias) != NULL) continue;
         fprintf(out, ",\"%s\":", aliases[i].alias);
-        json_value(out, v);
+        json_print_value(out, v);
     }
 }
 
-void json_pairs(FILE *out, const struct value *map)
+void json_print_map_fields(FILE *out, const struct resp_value *map)
 {
     for (uint32_t i = 0; map->kind == VALUE_ARRAY && i + 1 < map->n; i += 2) {
         if (i > 0) fputc(',', out);
-        json_text(out, value_text(value_at(map, i)));
+        json_print_string(out, value_text(value_array_at(map, i)));
         fputc(':', out);
-        json_value(out, value_at(map, i + 1));
+        json_print_value(out, value_array_at(map, i + 1));
     }
-    json_aliases(out, map);
+    json_print_aliases(out, map);
 }
 
-void json_map(FILE *out, const struct value *map)
+void json_print_map(FILE *out, const struct resp_value *map)
 {
     fputc('{', out);
-    json_pairs(out, map);
+    json_print_map_fields(out, map);
     fputc('}', out);
 }
 
-void json_field(FILE *out, const char *name, struct bytes text)
+void json_print_field(FILE *out, const char *name, struct bytes text)
 {
-    json_text(out, bytes_of_str(name));
+    json_print_string(out, bytes_of_str(name));
     fputc(':', out);
-    json_text(out, text);
+    json_print_string(out, text);
     fputc(',', out);
 }
 
-void json_rows(FILE *out, const struct value *rows)
+void json_print_rows(FILE *out, const struct resp_value *rows)
 {
     fputc('[', out);
     for (uint32_t i = 0; rows->kind == VALUE_ARRAY && i < rows->n; i++) {
         if (i > 0) fputc(',', out);
-        json_map(out, value_at(rows, i));
+        json_print_map(out, value_array_at(rows, i));
     }
     fputc(']', out);
 }
 
-void json_or_text(FILE *out, bool json, const struct value *reply)
+void print_success_reply(FILE *out, bool json, const struct resp_value *reply)
 {
     const struct bytes text = value_text(reply);
 
@@ -114,6 +114,6 @@ void json_or_text(FILE *out, bool json, const struct value *reply)
         return;
     }
     fputs("{\"ok\":true,\"text\":", out);
-    json_text(out, text);
+    json_print_string(out, text);
     fputs("}\n", out);
 }

@@ -8,24 +8,24 @@
 #include "cli/client.h"
 
 /* Prints `text` as a quoted and escaped JSON string. */
-void json_text(FILE *out, struct bytes text);
+void json_print_string(FILE *out, struct bytes text);
 /* Prints a value as null, a number, a string or an array. Within an array, nested arrays
  * are treated as maps and printed as objects; all other elements become strings. */
-void json_value(FILE *out, const struct value *v);
+void json_print_value(FILE *out, const struct resp_value *v);
 /* Prints a map as a JSON object. */
-void json_map(FILE *out, const struct value *map);
+void json_print_map(FILE *out, const struct resp_value *map);
 /* Prints the fields of a map as JSON pairs, without the enclosing braces. A field with an
- * obsolete name is also printed under its documented name (see json_aliases()). */
-void json_pairs(FILE *out, const struct value *map);
+ * obsolete name is also printed under its documented name (see json_print_aliases()). */
+void json_print_map_fields(FILE *out, const struct resp_value *map);
 /* Prints "name":"text" followed by a comma. */
-void json_field(FILE *out, const char *name, struct bytes text);
+void json_print_field(FILE *out, const char *name, struct bytes text);
 /* Prints the fields of `map` that have an obsolete name again under their documented
  * name, such as "trouble" as "problem". A name that `map` already has is skipped, so this
  * function adds names only for older servers. Each pair starts with a comma. The caller
  * must print the original fields too, because existing scripts read them. */
-void json_aliases(FILE *out, const struct value *map);
+void json_print_aliases(FILE *out, const struct resp_value *map);
 /* Prints an array of maps as a JSON array of objects. */
-void json_rows(FILE *out, const struct value *rows);
+void json_print_rows(FILE *out, const struct resp_value *rows);
 /* Prints the reply to a successful change, either as plain text or, if `json` is set, as
  * {"ok":true,"text":...}. */
-void json_or_text(FILE *out, bool json, const struct value *reply);
+void print_success_reply(FILE *out, bool json, const struct resp_value *reply);

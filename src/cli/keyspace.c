@@ -16,7 +16,7 @@
 #include "cli/units.h"
 #include "cli/warnings.h"
 
-enum { LOOK_AGAIN_MS = 500 };
+enum { HEALTH_RETRY_MS = 500 };
 
 static const struct subcommand subcommands[] = {
     {"create", 3, CLI_ARGS_MAX, "create NAME MODE raft|paxos|primary|multi [OPTION VALUE]...",
@@ -105,7 +105,7 @@ static const struct subcommand subcommands[] = {
      "  sennit keyspace conflicts cart COUNT 50\n"},
 };
 
-static const struct family family = {
+static const struct subcommand_table subcommand_table = {
     "keyspace", subcommands, sizeof subcommands / sizeof *subcommands,
     "  --json                   print JSON\n" HELP_YES HELP_COLOR HELP_SERVER,
     "example: replicate keys that start with \"bank:\", and read from any replica\n"
@@ -113,186 +113,187 @@ static const struct family family = {
     "  redis-cli SET bank:alice 100\n"};
 
 struct options {
-    struct words words; /* The subcommand's name and its arguments. */
+    struct arg_list args; /* The subcommand's name and its arguments. */
     bool json, yes, coloured;
 };
 
 /* ---- info, conflicts ---- */
 
 /* Prints the names and values of a RESP map in two columns. */
-static void print_map(const struct value *map)
+static void print_map(const struct resp_value *map)
 {
     for (uint32_t i = 0; i + 1 < map->n; i += 2) {
-        const struct bytes name = value_text(value_at(map, i));
-        const struct bytes text = value_text(value_at(map, i + 1));
+        const struct bytes name = value_text(value_array_at(map, i));
+        const struct bytes text = value_text(value_array_at(map, i + 1));
         printf("  %-12.*s %.*s\n", (int)name.len, (const char *)name.at, (int)text.len,
                (const char *)text.at);
     }
 }
 
-static void print_sums(const struct site_sums *sums)
+static void print_conflicts_and_tombstones(const struct multi_keyspace_totals *totals)
 {
     char keys[UNIT_TEXT_MAX], time[UNIT_TEXT_MAX], text[256];
 
     printf("  %-12s %lld in the last minute, %lld since the servers started\n", "conflicts",
-           (long long)sums->conflicts_minute, (long long)sums->conflicts);
-    if (sums->tombstones > 0) {
+           (long long)totals->conflicts_last_minute, (long long)totals->conflicts);
+    if (totals->tombstones > 0) {
         snprintf(text, sizeof text,
                  "  %-12s about %s for deleted or expired keys, the oldest kept for %s%s%.*s",
-                 "tombstones", count_text((uint64_t)sums->tombstones, keys),
-                 time_text((uint64_t)sums->tombstone_age_ms, time),
-                 sums->waits_for.len > 0 ? "; removal waits for " : "", (int)sums->waits_for.len,
-                 (const char *)sums->waits_for.at);
-        print_wrapped(stdout, screen_width(), 15, text);
+                 "tombstones", format_human_count((uint64_t)totals->tombstones, keys),
+                 format_human_duration((uint64_t)totals->tombstone_age_ms, time),
+                 totals->waits_for.len > 0 ? "; removal waits for " : "",
+                 (int)totals->waits_for.len, (const char *)totals->waits_for.at);
+        print_wrapped(stdout, terminal_width(), 15, text);
         putchar('\n');
     }
     putchar('\n');
 }
 
-static void print_sites(const struct options *o, const struct value *shards)
+static void print_multi_info(const struct options *o, const struct resp_value *shards)
 {
-    const struct site_sums sums = sites_sum(shards, bytes_of_str(o->words.all[1]));
-    struct sites sites = {NULL, 0};
+    const struct multi_keyspace_totals totals = sum_conflicts_and_tombstones(
+        shards, bytes_of_str(o->args.items[1]));
+    struct site_backlogs sites = {NULL, 0};
 
-    sites_take(&sites, shards, BYTES_OF(""));
+    site_backlogs_collect(&sites, shards, BYTES_OF(""));
     if (o->json) {
         printf(",\"conflicts\":%lld,\"conflicts_minute\":%lld,\"to_forget\":%lld,"
                "\"to_forget_ms\":%lld,",
-               (long long)sums.conflicts, (long long)sums.conflicts_minute,
-               (long long)sums.tombstones, (long long)sums.tombstone_age_ms);
-        json_field(stdout, "waits_for", sums.waits_for);
+               (long long)totals.conflicts, (long long)totals.conflicts_last_minute,
+               (long long)totals.tombstones, (long long)totals.tombstone_age_ms);
+        json_print_field(stdout, "waits_for", totals.waits_for);
         fputs("\"sites\":", stdout);
-        sites_json(&sites, stdout);
+        site_backlogs_print_json(&sites, stdout);
         printf(",\"tombstones\":%lld,\"tombstone_age_ms\":%lld,\"replication\":",
-               (long long)sums.tombstones, (long long)sums.tombstone_age_ms);
-        sites_json(&sites, stdout);
+               (long long)totals.tombstones, (long long)totals.tombstone_age_ms);
+        site_backlogs_print_json(&sites, stdout);
     } else {
-        print_sums(&sums);
-        sites_print(&sites, stdout, true, o->coloured);
+        print_conflicts_and_tombstones(&totals);
+        site_backlogs_print(&sites, stdout, true, o->coloured);
     }
-    sites_free(&sites);
+    site_backlogs_free(&sites);
 }
 
-static void print_acceptors(const struct options *o, const struct value *shards)
+static void print_paxos_info(const struct options *o, const struct resp_value *shards)
 {
-    struct acceptors acceptors = acceptors_of(shards);
+    struct acceptor_summaries acceptors = acceptor_summaries_collect(shards);
 
     if (o->json) {
         fputs(",\"acceptors\":", stdout);
-        json_rows(stdout, shards);
+        json_print_rows(stdout, shards);
     } else {
         putchar('\n');
-        acceptors_print(&acceptors, stdout, true, o->coloured);
+        acceptor_summaries_print(&acceptors, stdout, true, o->coloured);
     }
-    acceptors_free(&acceptors);
+    acceptor_summaries_free(&acceptors);
 }
 
-static int info(struct client *c, const struct options *o)
+static int run_info_subcommand(struct resp_client *c, const struct options *o)
 {
-    const char *const ask[] = {"KEYSPACE", "INFO", o->words.all[1]};
-    const char *const list[] = {"SHARD", "LIST", o->words.all[1]};
-    const struct value *reply;
+    const char *const info_args[] = {"KEYSPACE", "INFO", o->args.items[1]};
+    const char *const shard_list_args[] = {"SHARD", "LIST", o->args.items[1]};
+    const struct resp_value *reply;
 
-    if (!client_call(c, 3, ask, &reply)) return problem("%s", c->error);
+    if (!resp_client_call(c, 3, info_args, &reply)) return print_problem("%s", c->error);
     if (reply->kind != VALUE_ARRAY) return print_error_reply(reply);
-    const struct bytes mode = value_text(value_of(reply, "mode"));
+    const struct bytes mode = value_text(value_map_get(reply, "mode"));
     const bool multi = bytes_equal(mode, BYTES_OF("multi")),
                paxos = bytes_equal(mode, BYTES_OF("paxos"));
     if (o->json) {
         putchar('{');
-        json_pairs(stdout, reply);
+        json_print_map_fields(stdout, reply);
     } else {
         print_map(reply);
     }
-    const bool told = (!multi && !paxos) || client_call(c, 3, list, &reply);
-    if (multi && told) print_sites(o, reply);
-    if (paxos && told) print_acceptors(o, reply);
+    const bool ok = (!multi && !paxos) || resp_client_call(c, 3, shard_list_args, &reply);
+    if (multi && ok) print_multi_info(o, reply);
+    if (paxos && ok) print_paxos_info(o, reply);
     if (o->json) puts("}");
-    return told ? 0 : problem("%s", c->error);
+    return ok ? 0 : print_problem("%s", c->error);
 }
 
-static int conflicts(struct client *c, const struct options *o)
+static int run_conflicts_subcommand(struct resp_client *c, const struct options *o)
 {
     const char *args[CLI_ARGS_MAX] = {"CONFLICTS"};
-    const struct value *reply;
+    const struct resp_value *reply;
 
-    for (int i = 1; i < o->words.n; i++)
-        args[i] = o->words.all[i];
-    if (!client_call(c, o->words.n, args, &reply)) return problem("%s", c->error);
+    for (int i = 1; i < o->args.n; i++)
+        args[i] = o->args.items[i];
+    if (!resp_client_call(c, o->args.n, args, &reply)) return print_problem("%s", c->error);
     if (reply->kind != VALUE_ARRAY) return print_error_reply(reply);
     if (o->json)
-        conflicts_json(reply, stdout);
+        conflicts_print_json(reply, stdout);
     else
-        conflicts_print(reply, stdout, o->coloured);
+        conflicts_print_table(reply, stdout, o->coloured);
     return 0;
 }
 
 /* ---- list ---- */
 
 enum { LIST_COLUMNS = 17 };
-static const struct grid_column list_columns[LIST_COLUMNS] = {
-    {"KEYSPACE", GRID_TEXT},    {"MODE", GRID_TEXT},       {"STATE", GRID_TEXT},
-    {"SHARDS", GRID_NUMBER},    {"REPLICAS", GRID_NUMBER}, {"LEARNERS", GRID_NUMBER},
-    {"ACK", GRID_TEXT},         {"DURABILITY", GRID_TEXT}, {"FAILOVER", GRID_TEXT},
-    {"READ", GRID_TEXT},        {"MAXLAG", GRID_NUMBER},   {"PENDING SHARDS", GRID_NUMBER},
-    {"DATABASE", GRID_NUMBER},  {"REGIONS", GRID_TEXT},    {"SURVIVE", GRID_TEXT},
-    {"MAXMEMORY", GRID_NUMBER}, {"EVICT", GRID_TEXT}};
-static const char *const list_keys[LIST_COLUMNS] = {
+static const struct text_column list_columns[LIST_COLUMNS] = {
+    {"KEYSPACE", COLUMN_TEXT},    {"MODE", COLUMN_TEXT},       {"STATE", COLUMN_TEXT},
+    {"SHARDS", COLUMN_NUMBER},    {"REPLICAS", COLUMN_NUMBER}, {"LEARNERS", COLUMN_NUMBER},
+    {"ACK", COLUMN_TEXT},         {"DURABILITY", COLUMN_TEXT}, {"FAILOVER", COLUMN_TEXT},
+    {"READ", COLUMN_TEXT},        {"MAXLAG", COLUMN_NUMBER},   {"PENDING SHARDS", COLUMN_NUMBER},
+    {"DATABASE", COLUMN_NUMBER},  {"REGIONS", COLUMN_TEXT},    {"SURVIVE", COLUMN_TEXT},
+    {"MAXMEMORY", COLUMN_NUMBER}, {"EVICT", COLUMN_TEXT}};
+static const char *const list_fields[LIST_COLUMNS] = {
     "name",     "mode",       "state",    "shards",    "replicas", "learners",
     "ack",      "durability", "failover", "read",      "maxlag",   "unsettled",
     "database", "regions",    "survive",  "maxmemory", "evict"};
 
-static void put_row(struct grid *g, const struct value *info)
+static void add_keyspace_row(struct text_table *table, const struct resp_value *info)
 {
     for (size_t k = 0; k < LIST_COLUMNS; k++) {
-        const struct value *v = value_of(info, list_keys[k]);
+        const struct resp_value *v = value_map_get(info, list_fields[k]);
         struct bytes text = value_text(v);
-        enum grid_tone tone = TONE_PLAIN;
+        enum text_style style = STYLE_PLAIN;
         char formatted[UNIT_TEXT_MAX];
-        if (strcmp(list_keys[k], "state") == 0 && !bytes_equal(text, BYTES_OF("active")))
-            tone = TONE_WARN;
-        if (strcmp(list_keys[k], "unsettled") == 0) tone = TONE_WARN;
+        if (strcmp(list_fields[k], "state") == 0 && !bytes_equal(text, BYTES_OF("active")))
+            style = STYLE_WARNING;
+        if (strcmp(list_fields[k], "unsettled") == 0) style = STYLE_WARNING;
         if (v != NULL && v->kind == VALUE_INTEGER && v->integer == 0 &&
-            strcmp(list_keys[k], "database") != 0)
+            strcmp(list_fields[k], "database") != 0)
             text.len = 0;
-        if (strcmp(list_keys[k], "maxlag") == 0 && text.len > 0)
-            text = bytes_of_str(time_text((uint64_t)v->integer, formatted));
-        if (strcmp(list_keys[k], "maxmemory") == 0 && text.len > 0)
-            text = bytes_of_str(size_text((uint64_t)v->integer, formatted));
-        grid_put(g, text, tone);
+        if (strcmp(list_fields[k], "maxlag") == 0 && text.len > 0)
+            text = bytes_of_str(format_human_duration((uint64_t)v->integer, formatted));
+        if (strcmp(list_fields[k], "maxmemory") == 0 && text.len > 0)
+            text = bytes_of_str(format_human_size((uint64_t)v->integer, formatted));
+        text_table_add(table, text, style);
     }
 }
 
-static int list(struct client *c, const struct options *o)
+static int run_list_subcommand(struct resp_client *c, const struct options *o)
 {
-    static const char *const ask[] = {"KEYSPACE", "LIST"};
-    struct grid g = grid_new(list_columns, LIST_COLUMNS);
-    const struct value *reply;
+    static const char *const list_args[] = {"KEYSPACE", "LIST"};
+    struct text_table table = text_table_new(list_columns, LIST_COLUMNS);
+    const struct resp_value *reply;
     struct owned_reply names;
     uint32_t shown = 0;
     int code = 0;
 
-    if (!client_call(c, 2, ask, &reply)) return problem("%s", c->error);
+    if (!resp_client_call(c, 2, list_args, &reply)) return print_problem("%s", c->error);
     if (reply->kind != VALUE_ARRAY) return print_error_reply(reply);
-    client_take(c, &names);
+    resp_client_take_reply(c, &names);
     if (o->json) putchar('[');
     for (uint32_t i = 0; i < names.reply->n && code == 0; i++) {
         char name[CONFIG_NAME_MAX + 1];
-        const struct bytes text = value_text(value_at(names.reply, i));
+        const struct bytes text = value_text(value_array_at(names.reply, i));
         snprintf(name, sizeof name, "%.*s", (int)text.len, (const char *)text.at);
         const char *const args[] = {"KEYSPACE", "INFO", name};
-        if (!client_call(c, 3, args, &reply)) code = problem("%s", c->error);
+        if (!resp_client_call(c, 3, args, &reply)) code = print_problem("%s", c->error);
         /* An error reply means that the keyspace was dropped after KEYSPACE LIST. */
         if (code != 0 || reply->kind != VALUE_ARRAY) continue;
         if (o->json && shown++ > 0) putchar(',');
-        if (o->json) json_map(stdout, reply);
-        put_row(&g, reply);
+        if (o->json) json_print_map(stdout, reply);
+        add_keyspace_row(&table, reply);
     }
     if (o->json)
         puts("]");
     else if (code == 0)
-        grid_print(&g, stdout, o->coloured);
-    grid_free(&g);
+        text_table_print(&table, stdout, o->coloured);
+    text_table_free(&table);
     owned_reply_free(&names);
     return code;
 }
@@ -302,39 +303,40 @@ static int list(struct client *c, const struct options *o)
 /* Returns the number of keys in keyspace `name`, or -1 if SHARD LIST fails. Each shard
  * contributes its leader's count or, in a leaderless mode, the highest count of any
  * replica. */
-static int64_t keys_of(struct client *c, const char *name)
+static int64_t count_keyspace_keys(struct resp_client *c, const char *name)
 {
     const char *const args[] = {"SHARD", "LIST", name};
-    const struct value *reply;
-    int64_t keys = 0, most = 0, shard = -1;
+    const struct resp_value *reply;
+    int64_t keys = 0, shard_keys_max = 0, shard = -1;
 
-    if (!client_call(c, 3, args, &reply) || reply->kind != VALUE_ARRAY) return -1;
-    const struct value *row = reply + 1;
+    if (!resp_client_call(c, 3, args, &reply) || reply->kind != VALUE_ARRAY) return -1;
+    const struct resp_value *row = reply + 1;
     for (uint32_t i = 0; i < reply->n; i++, row += row->span) {
-        const struct value *held = value_of(row, "keys"), *of = value_of(row, "shard");
-        if (!row_is_authoritative(row) || held == NULL || of == NULL) continue;
-        if (of->integer != shard) most = 0;
-        shard = of->integer;
-        if (held->integer <= most) continue;
-        keys += held->integer - most;
-        most = held->integer;
+        const struct resp_value *row_keys = value_map_get(row, "keys"),
+                                *row_shard = value_map_get(row, "shard");
+        if (!shard_row_is_authoritative(row) || row_keys == NULL || row_shard == NULL) continue;
+        if (row_shard->integer != shard) shard_keys_max = 0;
+        shard = row_shard->integer;
+        if (row_keys->integer <= shard_keys_max) continue;
+        keys += row_keys->integer - shard_keys_max;
+        shard_keys_max = row_keys->integer;
     }
     return keys;
 }
 
-static bool may_delete(struct client *c, const struct options *o, bool keyspace_too)
+static bool confirm_deletion(struct resp_client *c, const struct options *o, bool is_drop)
 {
-    const char *name = o->words.all[1];
-    const int64_t keys = o->yes ? 0 : keys_of(c, name);
+    const char *name = o->args.items[1];
+    const int64_t keys = o->yes ? 0 : count_keyspace_keys(c, name);
 
     /* If the keys could not be counted, skip the confirmation prompt. The command itself
      * will report the unknown keyspace or the lost connection. */
     if (keys < 0) return true;
-    if (keyspace_too)
-        return confirm(o->yes, "This permanently deletes keyspace %s and its %lld keys.", name,
-                       (long long)keys);
-    return confirm(o->yes, "This permanently deletes all %lld keys of keyspace %s.",
-                   (long long)keys, name);
+    if (is_drop)
+        return confirm_action(o->yes, "This permanently deletes keyspace %s and its %lld keys.",
+                              name, (long long)keys);
+    return confirm_action(o->yes, "This permanently deletes all %lld keys of keyspace %s.",
+                          (long long)keys, name);
 }
 
 /* ---- the command ---- */
@@ -342,76 +344,78 @@ static bool may_delete(struct client *c, const struct options *o, bool keyspace_
 /* Warns if a keyspace that was just created or altered is not writable, for example
  * because its policy needs more servers than exist. Checks up to three times, because a
  * new shard may still be electing its leader. */
-static void warn_if_unwritable(struct client *c, const char *name)
+static void warn_if_unwritable(struct resp_client *c, const char *name)
 {
     const char *const args[] = {"KEYSPACE", "HEALTH", name};
-    const struct value *reply, *health = NULL;
+    const struct resp_value *reply, *health = NULL;
 
-    for (int looks = 0; looks < 3; looks++) {
-        if (looks > 0) sleep_ms(LOOK_AGAIN_MS);
-        if (!client_call(c, 3, args, &reply) || reply->kind != VALUE_ARRAY || reply->n == 0)
+    for (int attempt = 0; attempt < 3; attempt++) {
+        if (attempt > 0) sleep_ms(HEALTH_RETRY_MS);
+        if (!resp_client_call(c, 3, args, &reply) || reply->kind != VALUE_ARRAY || reply->n == 0)
             /* The query failed, for example because an older server does not support
              * KEYSPACE HEALTH. Skip the warning. */
             return;
-        health = value_at(reply, 0);
-        const struct value *writable = value_of(health, "writable");
+        health = value_array_at(reply, 0);
+        const struct resp_value *writable = value_map_get(health, "writable");
         if (writable != NULL && writable->integer != 0) return;
     }
-    const struct bytes summary = value_text(value_of(health, "summary")),
-                       help = value_text(value_of(health, "help"));
-    problem("%.*s; %.*s", (int)summary.len, (const char *)summary.at, (int)help.len,
-            (const char *)help.at);
+    const struct bytes summary = value_text(value_map_get(health, "summary")),
+                       help = value_text(value_map_get(health, "help"));
+    print_problem("%.*s; %.*s", (int)summary.len, (const char *)summary.at, (int)help.len,
+                  (const char *)help.at);
 }
 
-static int execute(struct client *c, const struct options *o)
+static int run_subcommand(struct resp_client *c, const struct options *o)
 {
-    const char *verb = o->words.all[0];
+    const char *verb = o->args.items[0];
     const char *args[CLI_ARGS_MAX + 1] = {"KEYSPACE"};
-    const struct value *reply;
+    const struct resp_value *reply;
 
-    if (strcmp(verb, "list") == 0) return list(c, o);
-    if (strcmp(verb, "info") == 0) return info(c, o);
-    if (strcmp(verb, "conflicts") == 0) return conflicts(c, o);
-    if (strcmp(verb, "check") == 0) return keyspace_check(c, o->words.all[1], o->json, o->coloured);
-    const bool drops = strcmp(verb, "drop") == 0;
+    if (strcmp(verb, "list") == 0) return run_list_subcommand(c, o);
+    if (strcmp(verb, "info") == 0) return run_info_subcommand(c, o);
+    if (strcmp(verb, "conflicts") == 0) return run_conflicts_subcommand(c, o);
+    if (strcmp(verb, "check") == 0)
+        return run_keyspace_check(c, o->args.items[1], o->json, o->coloured);
+    const bool is_drop = strcmp(verb, "drop") == 0;
     const bool sets_options = strcmp(verb, "create") == 0 || strcmp(verb, "alter") == 0;
-    for (int i = 0; i < o->words.n; i++)
-        args[1 + i] = o->words.all[i];
-    const bool has_warned = (drops || sets_options) && warnings_print(c, o->words.n + 1, args);
-    if ((drops || strcmp(verb, "flush") == 0) && !may_delete(c, o, drops)) return 1;
-    if (sets_options && !warnings_confirm(has_warned, o->yes)) return 1;
-    if (!client_call(c, o->words.n + 1, args, &reply)) return problem("%s", c->error);
+    for (int i = 0; i < o->args.n; i++)
+        args[1 + i] = o->args.items[i];
+    const bool has_warned = (is_drop || sets_options) &&
+                            print_dry_run_warnings(c, o->args.n + 1, args);
+    if ((is_drop || strcmp(verb, "flush") == 0) && !confirm_deletion(c, o, is_drop)) return 1;
+    if (sets_options && !confirm_if_warned(has_warned, o->yes)) return 1;
+    if (!resp_client_call(c, o->args.n + 1, args, &reply)) return print_problem("%s", c->error);
     if (reply->kind == VALUE_ERROR) return print_error_reply(reply);
-    json_or_text(stdout, o->json, reply);
-    if (sets_options) warn_if_unwritable(c, o->words.all[1]);
+    print_success_reply(stdout, o->json, reply);
+    if (sets_options) warn_if_unwritable(c, o->args.items[1]);
     return 0;
 }
 
 int command_keyspace(int n, const char *const *args)
 {
-    struct target target = target_default();
+    struct cli_target target = cli_target_default();
     struct options o = {.json = false};
     const char *color = NULL;
-    const struct option options[] = {
-        {"--json", .set = &o.json},
-        {"--yes", .set = &o.yes},
-        {"--color", .value = &color, .wants = "auto, always or never"}};
-    const struct grammar grammar = {"keyspace", options, 3, &target};
-    struct client client;
+    const struct cli_option options[] = {
+        {"--json", .flag = &o.json},
+        {"--yes", .flag = &o.yes},
+        {"--color", .value = &color, .value_hint = "auto, always or never"}};
+    const struct command_syntax syntax = {"keyspace", options, 3, &target};
+    struct resp_client client;
 
-    if (family_help(&family, n, args)) return 0;
-    int wrong = read_words(&grammar, n, args, &o.words);
-    if (wrong == 0) wrong = color_choose("keyspace", color, &o.coloured);
-    if (wrong != 0) return wrong;
-    if (family_find(&family, &o.words) == NULL) return 2;
-    if (o.words.n > 2 && bytes_equal_nocase(bytes_of_str(o.words.all[o.words.n - 1]), "dryrun"))
+    if (print_subcommand_help_if_requested(&subcommand_table, n, args)) return 0;
+    int rc = cli_parse_args(&syntax, n, args, &o.args);
+    if (rc == 0) rc = parse_color_option("keyspace", color, &o.coloured);
+    if (rc != 0) return rc;
+    if (find_subcommand(&subcommand_table, &o.args) == NULL) return 2;
+    if (o.args.n > 2 && bytes_equal_nocase(bytes_of_str(o.args.items[o.args.n - 1]), "dryrun"))
         return usage_error("keyspace %s: DRYRUN is for other clients; this command shows "
                            "the warnings by itself, and asks on a terminal",
-                           o.words.all[0]);
+                           o.args.items[0]);
 
-    if (keyspace_reshards(&o.words)) return keyspace_reshard(&target, &o.words, o.yes, o.json);
-    if (!target_open(&target, &client)) return 1;
-    const int code = execute(&client, &o);
-    client_close(&client);
+    if (is_reshard_command(&o.args)) return run_reshard_command(&target, &o.args, o.yes, o.json);
+    if (!cli_target_connect(&target, &client)) return 1;
+    const int code = run_subcommand(&client, &o);
+    resp_client_close(&client);
     return code;
 }

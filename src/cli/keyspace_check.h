@@ -6,4 +6,4 @@
 
 /* Checks the keyspace `name`. Returns the exit code: 0 if every replica is healthy or was
  * repaired, and 1 otherwise. */
-int keyspace_check(struct client *c, const char *name, bool json, bool coloured);
+int run_keyspace_check(struct resp_client *c, const char *name, bool json, bool coloured);

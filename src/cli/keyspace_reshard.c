@@ -17,27 +17,27 @@
 #include "cli/warnings.h"
 
 enum {
-    LOOK_EVERY_MS = 200,
+    POLL_MS = 200,
     /* The command gives up if no server has reported a state for this long. */
     UNKNOWN_MAX_MS = 60000,
 };
 
-enum state { STATE_UNKNOWN, STATE_RUNNING, STATE_ENDED, STATE_FAILED };
+enum reshard_poll_state { STATE_UNKNOWN, STATE_RUNNING, STATE_ENDED, STATE_FAILED };
 
-struct watcher {
-    struct link link;
-    struct progress progress;
+struct reshard_watcher {
+    struct cluster_link link;
+    struct progress_line progress;
     const char *name;
-    int64_t shards; /* The number of shards that ALTER asks for, or 0 for ADOPT. */
-    char failure[NOTE_TEXT_MAX];
+    int64_t target_shards; /* The number of shards that ALTER asks for, or 0 for ADOPT. */
+    char failure[STATUS_TEXT_MAX];
 };
 
 /* Returns the index of an option in `words`, or 0 if the option is absent. Options are
  * followed by a value, except for ADOPT. */
-static int option_index(const struct words *words, const char *option)
+static int option_index(const struct arg_list *words, const char *option)
 {
     for (int i = 2; i < words->n; i += 2) {
-        const struct bytes word = bytes_of_str(words->all[i]);
+        const struct bytes word = bytes_of_str(words->items[i]);
 
         if (bytes_equal_nocase(word, option)) return i;
         if (bytes_equal_nocase(word, "adopt")) i--;
@@ -45,113 +45,117 @@ static int option_index(const struct words *words, const char *option)
     return 0;
 }
 
-bool keyspace_reshards(const struct words *words)
+bool is_reshard_command(const struct arg_list *words)
 {
-    if (strcmp(words->all[0], "create") == 0) return option_index(words, "adopt") > 0;
-    return strcmp(words->all[0], "alter") == 0 && option_index(words, "shards") > 0;
+    if (strcmp(words->items[0], "create") == 0) return option_index(words, "adopt") > 0;
+    return strcmp(words->items[0], "alter") == 0 && option_index(words, "shards") > 0;
 }
 
 /* Returns the value of SHARDS in an ALTER, or 0 if there is no valid value. */
-static int64_t wanted_shards(const struct words *words)
+static int64_t requested_shard_count(const struct arg_list *words)
 {
     const int at = option_index(words, "shards");
     int64_t n;
 
-    if (strcmp(words->all[0], "alter") != 0 || at + 1 >= words->n) return 0;
-    return parse_i64(bytes_of_str(words->all[at + 1]), &n) ? n : 0;
+    if (strcmp(words->items[0], "alter") != 0 || at + 1 >= words->n) return 0;
+    return parse_i64(bytes_of_str(words->items[at + 1]), &n) ? n : 0;
 }
 
 /* Asks any server for the state of the resharding, and updates the progress line. */
-static enum state look(struct watcher *w)
+static enum reshard_poll_state poll_reshard_state(struct reshard_watcher *w)
 {
     const char *const args[] = {"KEYSPACE", "INFO", w->name};
     char text[RESHARD_TEXT_MAX];
 
-    if (!w->link.open && !link_reconnect(&w->link)) return STATE_UNKNOWN;
-    const struct value *info = link_call(&w->link, 3, args);
-    if (info == NULL || (info->kind != VALUE_ARRAY && !is_code(info, "NOKEYSPACE")))
+    if (!w->link.is_open && !link_reconnect(&w->link)) return STATE_UNKNOWN;
+    const struct resp_value *info = link_call(&w->link, 3, args);
+    if (info == NULL || (info->kind != VALUE_ARRAY && !has_error_code(info, "NOKEYSPACE")))
         return STATE_UNKNOWN;
-    if (info->kind == VALUE_ARRAY && reshard_describe(info, text)) {
-        progress_show(&w->progress, (double)row_number(info, "reshard_progress") / 100, text);
+    if (info->kind == VALUE_ARRAY && reshard_format_progress(info, text)) {
+        progress_show(&w->progress, (double)row_get_integer(info, "reshard_progress") / 100, text);
         return STATE_RUNNING;
     }
     if (info->kind != VALUE_ARRAY) info = NULL;
-    if (info != NULL && (w->shards == 0 || row_number(info, "shards") == w->shards))
+    if (info != NULL &&
+        (w->target_shards == 0 || row_get_integer(info, "shards") == w->target_shards))
         return STATE_ENDED;
-    const struct bytes cause = row_text(info, "reshard_last_failure");
+    const struct bytes cause = row_get_text(info, "reshard_last_failure");
     snprintf(w->failure, sizeof w->failure, "%s%.*s", cause.len > 0 ? ", because " : "",
              (int)cause.len, (const char *)cause.at);
     return STATE_FAILED;
 }
 
 /* Waits for the reply to the KEYSPACE command. Returns NULL if the connection fails. */
-static const struct value *wait_for_reply(struct watcher *w, struct client *c)
+static const struct resp_value *wait_for_reply(struct reshard_watcher *w, struct resp_client *c)
 {
     struct pollfd socket = {.fd = c->transport.fd, .events = POLLIN};
     const uint64_t until = clock_ms() + CALL_TIMEOUT_MS;
-    const struct value *reply;
+    const struct resp_value *reply;
 
-    while (poll(&socket, 1, LOOK_EVERY_MS) <= 0)
-        if (look(w) != STATE_RUNNING && clock_ms() > until) break;
-    return client_receive(c, &reply) ? reply : NULL;
+    while (poll(&socket, 1, POLL_MS) <= 0)
+        if (poll_reshard_state(w) != STATE_RUNNING && clock_ms() > until) break;
+    return resp_client_receive(c, &reply) ? reply : NULL;
 }
 
 /* Waits until a resharding whose command got no definite reply has ended. Returns the exit
  * code. */
-static int wait_for_end(struct watcher *w)
+static int wait_for_reshard_end(struct reshard_watcher *w)
 {
     uint64_t known_ms = clock_ms();
-    enum state state = STATE_RUNNING;
+    enum reshard_poll_state state = STATE_RUNNING;
 
     while (state == STATE_RUNNING ||
            (state == STATE_UNKNOWN && clock_ms() - known_ms < UNKNOWN_MAX_MS)) {
-        sleep_ms(LOOK_EVERY_MS);
-        state = look(w);
+        sleep_ms(POLL_MS);
+        state = poll_reshard_state(w);
         if (state != STATE_UNKNOWN) known_ms = clock_ms();
     }
     progress_hide(&w->progress);
     if (state == STATE_FAILED)
-        return problem("keyspace %s was not resharded%s; no keys were moved", w->name, w->failure);
+        return print_problem("keyspace %s was not resharded%s; no keys were moved", w->name,
+                             w->failure);
     if (state == STATE_UNKNOWN)
-        return problem("no server reports the state of the resharding, which may continue; "
-                       "see sennit status");
+        return print_problem("no server reports the state of the resharding, which may continue; "
+                             "see sennit status");
     return 0;
 }
 
-static int run(struct watcher *w, struct client *c, const struct words *words, bool yes, bool json)
+static int start_reshard_and_wait(struct reshard_watcher *w, struct resp_client *c,
+                                  const struct arg_list *words, bool yes, bool json)
 {
-    const struct value ok = {.kind = VALUE_SIMPLE, .text = BYTES_OF("OK"), .span = 1};
+    const struct resp_value ok = {.kind = VALUE_SIMPLE, .text = BYTES_OF("OK"), .span = 1};
     const char *args[CLI_ARGS_MAX + 1] = {"KEYSPACE"};
 
     for (int i = 0; i < words->n; i++)
-        args[1 + i] = words->all[i];
-    if (!warnings_confirm(warnings_print(c, words->n + 1, args), yes)) return 1;
-    if (!client_send_command(c, words->n + 1, args)) return problem("%s", c->error);
-    const struct value *reply = wait_for_reply(w, c);
+        args[1 + i] = words->items[i];
+    if (!confirm_if_warned(print_dry_run_warnings(c, words->n + 1, args), yes)) return 1;
+    if (!resp_client_send_command(c, words->n + 1, args)) return print_problem("%s", c->error);
+    const struct resp_value *reply = wait_for_reply(w, c);
     /* UNCERTAIN without a resharding refers to the other options of the command. */
-    const bool continues = reply == NULL ||
-                           (is_code(reply, "UNCERTAIN") && look(w) == STATE_RUNNING);
+    const bool continues = reply == NULL || (has_error_code(reply, "UNCERTAIN") &&
+                                             poll_reshard_state(w) == STATE_RUNNING);
 
     progress_hide(&w->progress);
     if (!continues && reply->kind == VALUE_ERROR) return print_error_reply(reply);
-    if (continues && wait_for_end(w) != 0) return 1;
-    json_or_text(stdout, json, &ok);
+    if (continues && wait_for_reshard_end(w) != 0) return 1;
+    print_success_reply(stdout, json, &ok);
     return 0;
 }
 
-int keyspace_reshard(const struct target *target, const struct words *words, bool yes, bool json)
+int run_reshard_command(const struct cli_target *target, const struct arg_list *words, bool yes,
+                        bool json)
 {
-    struct watcher w = {.progress = progress_begin("", 0, 0),
-                        .name = words->all[1],
-                        .shards = wanted_shards(words)};
-    struct client client;
+    struct reshard_watcher w = {.progress = progress_begin("", 0, 0),
+                                .name = words->items[1],
+                                .target_shards = requested_shard_count(words)};
+    struct resp_client client;
 
-    if (!target_open(target, &client)) return 1;
+    if (!cli_target_connect(target, &client)) return 1;
     /* A link that cannot list the servers, for example for lack of permission, still knows
      * the target. */
     if (!link_open(&w.link, target, CALL_TIMEOUT_MS)) link_close(&w.link);
-    const int code = run(&w, &client, words, yes, json);
+    const int code = start_reshard_and_wait(&w, &client, words, yes, json);
     link_close(&w.link);
-    client_close(&client);
+    resp_client_close(&client);
     return code;
 }

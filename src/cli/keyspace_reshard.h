@@ -6,6 +6,7 @@
 #include "cli/cli.h"
 
 /* Returns whether the subcommand in `words` may start a resharding. */
-bool keyspace_reshards(const struct words *words);
+bool is_reshard_command(const struct arg_list *words);
 /* Runs such a subcommand and returns the exit code. `yes` skips the confirmation. */
-int keyspace_reshard(const struct target *target, const struct words *words, bool yes, bool json);
+int run_reshard_command(const struct cli_target *target, const struct arg_list *words, bool yes,
+                        bool json);

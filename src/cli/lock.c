@@ -21,69 +21,75 @@ static const struct subcommand subcommands[] = {
      "  redis-cli LOCK RELEASE report 1798082034208000\n"},
 };
 
-static const struct family family = {
+static const struct subcommand_table subcommand_table = {
     "lock", subcommands, sizeof subcommands / sizeof *subcommands,
     "  --json                   print JSON\n" HELP_COLOR HELP_SERVER,
     "example: list the locks that have waiters\n"
     "  sennit lock list --json | jq '.[] | select(.waiting > 0)'\n"};
 
-static void print(const struct value *locks, bool coloured)
+static void print_lock_table(const struct resp_value *locks, bool coloured)
 {
-    static const struct grid_column columns[] = {
-        {"LOCK", GRID_TEXT},  {"OWNER", GRID_TEXT},     {"TOKEN", GRID_NUMBER},
-        {"TTL", GRID_NUMBER}, {"WAITING", GRID_NUMBER},
+    static const struct text_column columns[] = {
+        {"LOCK", COLUMN_TEXT},  {"OWNER", COLUMN_TEXT},     {"TOKEN", COLUMN_NUMBER},
+        {"TTL", COLUMN_NUMBER}, {"WAITING", COLUMN_NUMBER},
     };
-    struct grid g = grid_new(columns, sizeof columns / sizeof columns[0]);
-    const struct value *row = locks + 1;
+    struct text_table table = text_table_new(columns, sizeof columns / sizeof columns[0]);
+    const struct resp_value *row = locks + 1;
 
     for (uint32_t i = 0; i < locks->n; i++, row += row->span) {
-        char left[UNIT_TEXT_MAX], name[LOAD_KEY_TEXT], owner[LOAD_KEY_TEXT];
-        const bool wanted = row_number(row, "waiting") > 0;
-        grid_putf(&g, TONE_PLAIN, "%s", load_key_text(row_text(row, "name"), name));
-        grid_putf(&g, TONE_PLAIN, "%s", load_key_text(row_text(row, "owner"), owner));
-        grid_put(&g, row_text(row, "token"), TONE_PLAIN);
-        grid_putf(&g, TONE_PLAIN, "%s", time_text((uint64_t)row_number(row, "left-ms"), left));
-        grid_put(&g, wanted ? row_text(row, "waiting") : BYTES_OF(""), TONE_PLAIN);
+        char ttl[UNIT_TEXT_MAX], name[LOAD_KEY_TEXT_MAX], owner[LOAD_KEY_TEXT_MAX];
+        const bool has_waiters = row_get_integer(row, "waiting") > 0;
+        text_table_addf(&table, STYLE_PLAIN, "%s",
+                        load_format_key(row_get_text(row, "name"), name));
+        text_table_addf(&table, STYLE_PLAIN, "%s",
+                        load_format_key(row_get_text(row, "owner"), owner));
+        text_table_add(&table, row_get_text(row, "token"), STYLE_PLAIN);
+        text_table_addf(&table, STYLE_PLAIN, "%s",
+                        format_human_duration((uint64_t)row_get_integer(row, "left-ms"), ttl));
+        text_table_add(&table, has_waiters ? row_get_text(row, "waiting") : BYTES_OF(""),
+                       STYLE_PLAIN);
     }
-    grid_print(&g, stdout, coloured);
-    grid_free(&g);
+    text_table_print(&table, stdout, coloured);
+    text_table_free(&table);
 }
 
-static int list(struct client *c, const struct words *words, bool json, bool coloured)
+static int run_lock_list(struct resp_client *c, const struct arg_list *words, bool json,
+                         bool coloured)
 {
-    const char *const ask[] = {"LOCK", "LIST", words->all[1]};
-    const struct value *reply;
+    const char *const list_args[] = {"LOCK", "LIST", words->items[1]};
+    const struct resp_value *reply;
 
-    if (!client_call(c, 1 + words->n, ask, &reply)) return problem("%s", c->error);
+    if (!resp_client_call(c, 1 + words->n, list_args, &reply)) return print_problem("%s", c->error);
     if (reply->kind != VALUE_ARRAY) return print_error_reply(reply);
     if (json) {
-        json_rows(stdout, reply);
+        json_print_rows(stdout, reply);
         putchar('\n');
     } else {
-        print(reply, coloured);
+        print_lock_table(reply, coloured);
     }
     return 0;
 }
 
 int command_lock(int n, const char *const *args)
 {
-    struct target target = target_default();
-    struct words words = {.n = 0};
+    struct cli_target target = cli_target_default();
+    struct arg_list words = {.n = 0};
     const char *color = NULL;
     bool json = false, coloured = false;
-    const struct option options[] = {
-        {"--json", .set = &json}, {"--color", .value = &color, .wants = "auto, always or never"}};
-    const struct grammar grammar = {"lock", options, 2, &target};
-    struct client client;
+    const struct cli_option options[] = {
+        {"--json", .flag = &json},
+        {"--color", .value = &color, .value_hint = "auto, always or never"}};
+    const struct command_syntax syntax = {"lock", options, 2, &target};
+    struct resp_client client;
 
-    if (family_help(&family, n, args)) return 0;
-    int wrong = read_words(&grammar, n, args, &words);
-    if (wrong == 0) wrong = color_choose("lock", color, &coloured);
-    if (wrong != 0) return wrong;
-    if (family_find(&family, &words) == NULL) return 2;
+    if (print_subcommand_help_if_requested(&subcommand_table, n, args)) return 0;
+    int rc = cli_parse_args(&syntax, n, args, &words);
+    if (rc == 0) rc = parse_color_option("lock", color, &coloured);
+    if (rc != 0) return rc;
+    if (find_subcommand(&subcommand_table, &words) == NULL) return 2;
 
-    if (!target_open(&target, &client)) return 1;
-    const int code = list(&client, &words, json, coloured);
-    client_close(&client);
+    if (!cli_target_connect(&target, &client)) return 1;
+    const int code = run_lock_list(&client, &words, json, coloured);
+    resp_client_close(&client);
     return code;
 }

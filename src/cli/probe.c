@@ -36,11 +36,11 @@ static const char help[] =
 
 /* Finds the address that a server with the same environment listens on, unless --http is
  * given. Returns an exit code. */
-static int find_address(const char *flag, struct endpoint *out)
+static int find_http_address(const char *flag, struct endpoint *out)
 {
-    const char *http = flag != NULL ? flag : environment_value("SENNIT_HTTP");
-    const char *client = environment_value("SENNIT_CLIENT");
-    struct endpoint at = target_default().server;
+    const char *http = flag != NULL ? flag : getenv_trimmed("SENNIT_HTTP");
+    const char *client = getenv_trimmed("SENNIT_CLIENT");
+    struct endpoint at = cli_target_default().server;
 
     if (http != NULL) {
         if (endpoint_parse(bytes_of_str(http), out)) return 0;
@@ -54,106 +54,108 @@ static int find_address(const char *flag, struct endpoint *out)
 }
 
 /* Prints the result of a response, and returns the exit code. */
-static int report(char *response, const char *address)
+static int report_probe_result(char *response, const char *address)
 {
     char *body = strstr(response, "\r\n\r\n");
 
     if (body == NULL || strncmp(response, "HTTP/1.", 7) != 0 || body - response < 12)
-        return problem("probe: %s sent no HTTP response; give the server's HTTP address "
-                       "with --http",
-                       address);
+        return print_problem("probe: %s sent no HTTP response; give the server's HTTP address "
+                             "with --http",
+                             address);
     /* Print only the first line, without any control characters. */
     body += 4;
     char *end = body;
     while (*end >= ' ' && *end <= '~')
         end++;
     *end = 0;
-    if (strncmp(response + 8, " 200", 4) != 0) return problem("probe: %s", body);
+    if (strncmp(response + 8, " 200", 4) != 0) return print_problem("probe: %s", body);
     puts(body);
     return 0;
 }
 
 /* Requests `path` and stores the response as a string. On failure, sets c->error. */
-static bool request(struct client *c, const char *path, char response[RESPONSE_MAX + 1])
+static bool http_get(struct resp_client *c, const char *path, char response[RESPONSE_MAX + 1])
 {
     char text[64];
     size_t len = 0;
     ssize_t n = 1;
 
     snprintf(text, sizeof text, "GET %s HTTP/1.0\r\n\r\n", path);
-    if (!client_send(c, bytes_of_str(text))) return false;
+    if (!resp_client_send(c, bytes_of_str(text))) return false;
     /* The server closes an HTTP/1.0 connection after the response. */
     while (n > 0 && len < RESPONSE_MAX) {
         n = transport_receive(&c->transport, response + len, RESPONSE_MAX - len);
         len += n > 0 ? (size_t)n : 0;
     }
     response[len] = 0;
-    return len > 0 || client_receive_failed(c, n);
+    return len > 0 || resp_client_set_receive_error(c, n);
 }
 
 /* Connects and requests `path`. Returns false after printing an error. */
-static bool fetch(const struct endpoint *at, const struct credentials *credentials,
-                  const char *path, char response[RESPONSE_MAX + 1])
+static bool connect_and_get(const struct endpoint *at, const struct cli_credentials *credentials,
+                            const char *path, char response[RESPONSE_MAX + 1])
 {
     char address[CONFIG_ENDPOINT_TEXT_MAX];
-    struct client c;
+    struct resp_client c;
 
     endpoint_format(at, address);
-    const bool is_open = client_open(&c, at, PROBE_TIMEOUT_MS, credentials);
-    const bool replied = is_open && request(&c, path, response);
+    const bool is_open = resp_client_open(&c, at, PROBE_TIMEOUT_MS, credentials);
+    const bool replied = is_open && http_get(&c, path, response);
     if (!is_open || c.is_denied)
-        problem("probe: %s", c.error);
+        print_problem("probe: %s", c.error);
     else if (!replied)
-        problem("probe: no response from %s: %s", address, c.error);
-    client_close(&c);
+        print_problem("probe: no response from %s: %s", address, c.error);
+    resp_client_close(&c);
     return replied;
 }
 
-static bool asks_for_tls(const char *response)
+static bool response_requires_tls(const char *response)
 {
     return strncmp(response, "HTTP/1.1 400", 12) == 0 && strstr(response, "requires TLS") != NULL;
 }
 
-static int probe(const struct endpoint *at, const struct credentials *credentials, const char *path)
+static int run_probe(const struct endpoint *at, const struct cli_credentials *credentials,
+                     const char *path)
 {
     char response[RESPONSE_MAX + 1], address[CONFIG_ENDPOINT_TEXT_MAX];
-    bool replied = fetch(at, credentials, path, response);
+    bool replied = connect_and_get(at, credentials, path, response);
 
-    if (replied && credentials->tls == NULL && asks_for_tls(response)) {
-        const struct credentials unverified = {.tls = SSL_CTX_new(TLS_client_method())};
+    if (replied && credentials->tls == NULL && response_requires_tls(response)) {
+        const struct cli_credentials unverified = {.tls = SSL_CTX_new(TLS_client_method())};
         check(unverified.tls != NULL);
-        replied = fetch(at, &unverified, path, response);
+        replied = connect_and_get(at, &unverified, path, response);
         SSL_CTX_free(unverified.tls);
     }
     endpoint_format(at, address);
-    return replied ? report(response, address) : 1;
+    return replied ? report_probe_result(response, address) : 1;
 }
 
 int command_probe(int n, const char *const *args)
 {
     const char *http = NULL;
-    struct credential_options given = {.tls = false};
-    const struct option options[] = {{"--http", .value = &http, .wants = "HOST:PORT"},
-                                     CREDENTIAL_OPTIONS(&given)};
-    const struct grammar grammar = {"probe", options, sizeof options / sizeof *options, NULL};
+    struct credential_options tls_options = {.tls = false};
+    const struct cli_option options[] = {{"--http", .value = &http, .value_hint = "HOST:PORT"},
+                                         CREDENTIAL_OPTIONS(&tls_options)};
+    const struct command_syntax syntax = {"probe", options, sizeof options / sizeof *options, NULL};
     struct endpoint address;
-    struct words words;
+    struct arg_list words;
 
-    if (wants_help(n, args)) {
+    if (has_help_flag(n, args)) {
         fputs(help, stdout);
         return 0;
     }
-    int code = read_words(&grammar, n, args, &words);
+    int code = cli_parse_args(&syntax, n, args, &words);
     if (code != 0) return code;
-    const bool live = words_have(&words, "live");
-    if (words.n > 1 || (words.n == 1 && !live && !words_have(&words, "ready")))
+    const bool live = arg_list_contains(&words, "live");
+    if (words.n > 1 || (words.n == 1 && !live && !arg_list_contains(&words, "ready")))
         return usage_error("probe: the check must be either live or ready");
-    code = find_address(http, &address);
+    code = find_http_address(http, &address);
     if (code != 0) return code;
     /* No certificate lists a wildcard address. */
-    if (endpoint_is_wildcard(&address) && given.sni == NULL && credentials_imply_tls(&given))
-        given.sni = strchr(address.host, ':') != NULL ? "::1" : "127.0.0.1";
-    credentials_unset_variables();
-    const struct credentials *credentials = credentials_load(&given, false);
-    return credentials != NULL ? probe(&address, credentials, live ? "/livez" : "/readyz") : 2;
+    if (endpoint_is_wildcard(&address) && tls_options.sni == NULL &&
+        credentials_imply_tls(&tls_options))
+        tls_options.sni = strchr(address.host, ':') != NULL ? "::1" : "127.0.0.1";
+    credentials_unset_env();
+    const struct cli_credentials *credentials = credentials_load(&tls_options, false);
+    return credentials != NULL ? run_probe(&address, credentials, live ? "/livez" : "/readyz") : 2;
 }

@@ -6,24 +6,24 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-struct progress {
-    const char *what; /* The verb that starts the line, such as "restored". */
-    /* `shown` means that the line is on the screen; `on` means that stderr is a
+struct progress_line {
+    const char *verb; /* The verb that starts the line, such as "restored". */
+    /* `is_visible` means that the line is on the screen; `is_terminal` means that stderr is a
      * terminal. */
-    bool shown, on;
+    bool is_visible, is_terminal;
     /* When the operation started, and when the line was last drawn. */
-    uint64_t begun_ms, told_ms;
-    uint64_t keys, bytes;       /* Work done so far. */
-    uint64_t of_keys, of_bytes; /* Expected totals, or 0 if unknown. */
+    uint64_t started_at_ms, drawn_at_ms;
+    uint64_t keys, bytes;             /* Work done so far. */
+    uint64_t total_keys, total_bytes; /* Expected totals, or 0 if unknown. */
 };
 
 /* Returns a new progress line. Pass 0 for a total that is unknown. */
-struct progress progress_begin(const char *what, uint64_t of_keys, uint64_t of_bytes);
+struct progress_line progress_begin(const char *verb, uint64_t total_keys, uint64_t total_bytes);
 /* Records completed work, and redraws the line at most five times per second. */
-void progress_add(struct progress *p, uint64_t keys, uint64_t bytes);
-/* Redraws the line with a bar that shows `part` (from 0 to 1), and with the caller's text. */
-void progress_show(struct progress *p, double part, const char *text);
+void progress_add(struct progress_line *p, uint64_t keys, uint64_t bytes);
+/* Redraws the line with a bar that shows `fraction` (from 0 to 1), and with the caller's text. */
+void progress_show(struct progress_line *p, double fraction, const char *text);
 /* Erases the line. Call this before printing any other message. */
-void progress_hide(struct progress *p);
+void progress_hide(struct progress_line *p);
 /* Returns the seconds since progress_begin(). */
-double progress_seconds(const struct progress *p);
+double progress_elapsed_seconds(const struct progress_line *p);

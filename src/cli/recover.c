@@ -28,20 +28,21 @@ int command_recover(int n, const char *const *args)
 {
     const char *data = "./sennit-data";
     bool yes = false;
-    const struct option options[] = {
-        {"--data", .value = &data, .wants = "a value: the data directory"}, {"--yes", .set = &yes}};
-    const struct grammar grammar = {"recover", options, 2, NULL};
-    struct words words;
+    const struct cli_option options[] = {
+        {"--data", .value = &data, .value_hint = "a value: the data directory"},
+        {"--yes", .flag = &yes}};
+    const struct command_syntax syntax = {"recover", options, 2, NULL};
+    struct arg_list words;
 
-    if (wants_help(n, args)) {
+    if (has_help_flag(n, args)) {
         fputs(help, stdout);
         return 0;
     }
-    const int wrong = read_words(&grammar, n, args, &words);
-    if (wrong != 0) return wrong;
+    const int rc = cli_parse_args(&syntax, n, args, &words);
+    if (rc != 0) return rc;
     if (words.n > 0)
         return usage_error("recover: unknown argument '%s'; pass the data directory with --data",
-                           words.all[0]);
+                           words.items[0]);
     const int code = recover_run(data, yes, SENNIT_VERSION);
     if (code == 0 && !yes) puts("this was a dry run; run the command again with --yes to recover");
     return code;

@@ -25,15 +25,15 @@
 
 enum { MESSAGES_MAX = 8, MESSAGE_TEXT_MAX = 1024 };
 
-struct messages {
+struct message_list {
     char text[MESSAGES_MAX][MESSAGE_TEXT_MAX];
     /* Number of messages in `text`, and number of messages that were dropped because the
      * list was full. */
-    uint32_t n, omitted;
+    uint32_t n, n_omitted;
 };
 
 /* Adds a message to the list, or counts it as omitted if the list is full. */
-PRINTF_LIKE(2, 3) void messages_add(struct messages *m, const char *format, ...);
+PRINTF_LIKE(2, 3) void message_list_add(struct message_list *m, const char *format, ...);
 
 enum safe_stop_result {
     SAFE_STOP_SAFE = 1,
@@ -48,10 +48,10 @@ struct safe_stop {
     /* How long the replicas get to reach their recorded log positions (one catch-up
      * round) before new positions are recorded. Set by the caller. */
     uint64_t round_ms;
-    struct messages obstacles; /* Reasons why a stop is not safe yet. */
+    struct message_list blockers; /* Reasons why a stop is not safe yet. */
     /* Warnings to print even if stopping a server is safe: keyspaces whose writes can
      * fail meanwhile, and checks that were skipped. */
-    struct messages warnings;
+    struct message_list warnings;
     /* For each SHARD LIST row, the log position that the replica must reach in the
      * current round to count as caught up. */
     struct replica_baseline *baseline;
@@ -64,6 +64,6 @@ struct safe_stop {
 
 /* Queries the cluster once through an open link, and returns whether a server can be
  * stopped safely. The caller polls until the result is SAFE_STOP_SAFE. */
-enum safe_stop_result safe_stop_check(struct safe_stop *s, struct link *link);
+enum safe_stop_result safe_stop_check(struct safe_stop *s, struct cluster_link *link);
 /* Frees the recorded log positions (s->baseline). */
 void safe_stop_free(struct safe_stop *s);

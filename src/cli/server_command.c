@@ -36,7 +36,7 @@ int command_server(int n, const char *const *args)
     struct config_secrets secrets;
     struct config_problems problems = {0};
 
-    if (wants_help(n, args)) {
+    if (has_help_flag(n, args)) {
         print_help();
         return 0;
     }

@@ -33,28 +33,28 @@ static const char help[] =
     "example: go back to the previous release\n"
     "  sennit store downgrade --data ./a\n";
 
-static int fail(const struct data_dir_error *why)
+static int report_data_dir_error(const struct data_dir_error *why)
 {
     fprintf(stderr, "sennit: %s\n", why->text);
     return why->exit_code;
 }
 
-static int downgrade(const struct store_dir_config *config)
+static int downgrade_store(const struct store_dir_config *config)
 {
     struct data_dir_error why;
 
-    if (!store_dir_downgrade(config, &why)) return fail(&why);
+    if (!store_dir_downgrade(config, &why)) return report_data_dir_error(&why);
     puts("converted the store; start this server with the earlier release");
     return 0;
 }
 
-static int accept_loss(const struct store_dir_config *config, uint32_t shard)
+static int accept_shard_data_loss(const struct store_dir_config *config, uint32_t shard)
 {
     struct mem mem = memory_malloc_allocator();
     struct data_dir_error why;
     struct kv_rocksdb *engine = store_dir_open(config, &why);
 
-    if (engine == NULL) return fail(&why);
+    if (engine == NULL) return report_data_dir_error(&why);
     struct accept_loss_job j = accept_loss_job_new(kv_rocksdb_as_kv(engine), &mem,
                                                    (struct group_id){shard});
     const int error = kv_rocksdb_run_job(engine, &j.job);
@@ -72,15 +72,15 @@ static int accept_loss(const struct store_dir_config *config, uint32_t shard)
 }
 
 /* Runs accept-loss for `shard`, or downgrade if `shard` is 0. */
-static int run_in(const char *data, uint32_t shard)
+static int run_on_data_dir(const char *data, uint32_t shard)
 {
     const struct log log = {.fd = STDERR_FILENO, .level = LOG_INFO};
     struct data_dir_error why;
     struct data_dir dir;
 
-    if (!data_dir_open_existing(&dir, data, &why)) return fail(&why);
+    if (!data_dir_open_existing(&dir, data, &why)) return report_data_dir_error(&why);
     const struct store_dir_config config = {.dir = &dir, .log = &log, .memory_bytes = MEMORY_BYTES};
-    const int code = shard == 0 ? downgrade(&config) : accept_loss(&config, shard);
+    const int code = shard == 0 ? downgrade_store(&config) : accept_shard_data_loss(&config, shard);
     data_dir_close(&dir);
     return code;
 }
@@ -89,24 +89,24 @@ int command_store(int n, const char *const *args)
 {
     const char *data = "./sennit-data", *shard = NULL;
     bool yes = false;
-    const struct option options[] = {
-        {"--data", .value = &data, .wants = "a value: the data directory"},
-        {"--shard", .value = &shard, .wants = "a value: the number of a shard"},
-        {"--yes", .set = &yes}};
-    const struct grammar grammar = {"store", options, 3, NULL};
-    struct words words;
+    const struct cli_option options[] = {
+        {"--data", .value = &data, .value_hint = "a value: the data directory"},
+        {"--shard", .value = &shard, .value_hint = "a value: the number of a shard"},
+        {"--yes", .flag = &yes}};
+    const struct command_syntax syntax = {"store", options, 3, NULL};
+    struct arg_list words;
     int64_t number;
 
-    if (wants_help(n, args)) {
+    if (has_help_flag(n, args)) {
         fputs(help, stdout);
         return 0;
     }
-    const int wrong = read_words(&grammar, n, args, &words);
-    if (wrong != 0) return wrong;
-    if (words.n == 1 && strcmp(words.all[0], "downgrade") == 0)
-        return shard == NULL ? run_in(data, 0)
+    const int rc = cli_parse_args(&syntax, n, args, &words);
+    if (rc != 0) return rc;
+    if (words.n == 1 && strcmp(words.items[0], "downgrade") == 0)
+        return shard == NULL ? run_on_data_dir(data, 0)
                              : usage_error("store downgrade: --shard does not apply");
-    if (words.n != 1 || strcmp(words.all[0], "accept-loss") != 0)
+    if (words.n != 1 || strcmp(words.items[0], "accept-loss") != 0)
         return usage_error("store: expected downgrade or accept-loss");
     /* Acting on incomplete cluster metadata could delete replicas, or admit clients without a
      * password. */
@@ -116,5 +116,5 @@ int command_store(int n, const char *const *args)
                            "metadata is lost, restore a backup");
     if (!yes)
         return usage_error("store accept-loss: the lost keys will count as absent; add --yes");
-    return run_in(data, (uint32_t)number);
+    return run_on_data_dir(data, (uint32_t)number);
 }

@@ -17,9 +17,9 @@
 /* OpenSSL's socket BIO calls write(), which raises SIGPIPE if the server is gone. The
  * command line must not ignore that signal, which ends `sennit status --watch | head`. So
  * TLS writes through a BIO of our own, which takes the socket from the read BIO. */
-static BIO_METHOD *writer_method;
+static BIO_METHOD *send_bio_method;
 
-static int writer_write(BIO *writer, const char *data, int len)
+static int send_bio_write(BIO *writer, const char *data, int len)
 {
     const int fd = (int)BIO_get_fd(BIO_get_data(writer), NULL);
     const ssize_t n = send(fd, data, (size_t)len, MSG_NOSIGNAL);
@@ -29,18 +29,18 @@ static int writer_write(BIO *writer, const char *data, int len)
     return (int)n;
 }
 
-static long writer_control(BIO *writer, int command, long number, void *pointer)
+static long send_bio_control(BIO *writer, int command, long number, void *pointer)
 {
     (void)writer, (void)number, (void)pointer;
     return command == BIO_CTRL_FLUSH;
 }
 
-static void create_writer_method(void)
+static void create_send_bio_method(void)
 {
-    writer_method = BIO_meth_new(BIO_get_new_index() | BIO_TYPE_SOURCE_SINK, "send");
-    check(writer_method != NULL);
-    BIO_meth_set_write(writer_method, writer_write);
-    BIO_meth_set_ctrl(writer_method, writer_control);
+    send_bio_method = BIO_meth_new(BIO_get_new_index() | BIO_TYPE_SOURCE_SINK, "send");
+    check(send_bio_method != NULL);
+    BIO_meth_set_write(send_bio_method, send_bio_write);
+    BIO_meth_set_ctrl(send_bio_method, send_bio_control);
 }
 
 /* ---- the handshake ---- */
@@ -49,10 +49,10 @@ void transport_use_tls(struct transport *c, SSL_CTX *context, const char *name)
 {
     static CRYPTO_ONCE once = CRYPTO_ONCE_STATIC_INIT;
 
-    CRYPTO_THREAD_run_once(&once, create_writer_method);
-    BIO *reader = BIO_new_socket(c->fd, BIO_NOCLOSE), *writer = BIO_new(writer_method);
+    CRYPTO_THREAD_run_once(&once, create_send_bio_method);
+    BIO *reader = BIO_new_socket(c->fd, BIO_NOCLOSE), *writer = BIO_new(send_bio_method);
     c->tls = SSL_new(context);
-    c->name = name;
+    c->server_name = name;
     check(c->tls != NULL && reader != NULL && writer != NULL);
     BIO_set_data(writer, reader);
     BIO_set_init(writer, 1);
@@ -73,7 +73,7 @@ void transport_use_tls(struct transport *c, SSL_CTX *context, const char *name)
 }
 
 /* Converts the result of a failed OpenSSL call to the result and errno of a socket call. */
-static ssize_t convert_failure(struct transport *c, int result)
+static ssize_t convert_ssl_failure(struct transport *c, int result)
 {
     const int socket_error = errno, kind = SSL_get_error(c->tls, result);
 
@@ -92,7 +92,7 @@ enum handshake_result transport_handshake(struct transport *c)
         errno = 0;
         const int result = SSL_do_handshake(c->tls);
         if (result == 1) return HANDSHAKE_DONE;
-        if (convert_failure(c, result) == 0) errno = ECONNRESET;
+        if (convert_ssl_failure(c, result) == 0) errno = ECONNRESET;
     } while (errno == EINTR);
     if (errno != EAGAIN) return HANDSHAKE_FAILED;
     return SSL_want_write(c->tls) ? HANDSHAKE_WANTS_WRITE : HANDSHAKE_WANTS_READ;
@@ -108,7 +108,7 @@ ssize_t transport_send(struct transport *c, struct bytes bytes)
     for (; sent < bytes.len; sent += n) {
         errno = 0;
         if (SSL_write_ex(c->tls, bytes.at + sent, bytes.len - sent, &n) == 1) continue;
-        if (convert_failure(c, 0) == 0) errno = EPIPE;
+        if (convert_ssl_failure(c, 0) == 0) errno = EPIPE;
         if (sent == 0 || (errno != EAGAIN && errno != EINTR)) return -1;
         break;
     }
@@ -121,10 +121,10 @@ ssize_t transport_receive(struct transport *c, void *into, size_t size)
 
     if (c->tls == NULL) return recv(c->fd, into, size, 0);
     errno = 0;
-    return SSL_read_ex(c->tls, into, size, &n) == 1 ? (ssize_t)n : convert_failure(c, 0);
+    return SSL_read_ex(c->tls, into, size, &n) == 1 ? (ssize_t)n : convert_ssl_failure(c, 0);
 }
 
-bool transport_has_buffered(const struct transport *c)
+bool transport_has_buffered_input(const struct transport *c)
 {
     return c->tls != NULL && SSL_has_pending(c->tls) == 1;
 }
@@ -146,7 +146,7 @@ void transport_close(struct transport *c)
 
 /* ---- errors ---- */
 
-static void explain_verification(const struct transport *c, char text[TRANSPORT_ERROR_MAX])
+static void explain_verify_failure(const struct transport *c, char text[TRANSPORT_ERROR_MAX])
 {
     const long result = SSL_get_verify_result(c->tls);
     const X509 *leaf = sk_X509_value(SSL_get_peer_cert_chain(c->tls), 0);
@@ -157,7 +157,8 @@ static void explain_verification(const struct transport *c, char text[TRANSPORT_
         snprintf(text, TRANSPORT_ERROR_MAX,
                  "the server's certificate is not valid for %.100s, but for %.160s; "
                  "connect to a listed name, or give that name with --sni NAME",
-                 c->name, leaf != NULL ? certificate_alternative_names(leaf).at : "other names");
+                 c->server_name,
+                 leaf != NULL ? certificate_alternative_names(leaf).at : "other names");
         return;
     case X509_V_ERR_CERT_HAS_EXPIRED:
     case X509_V_ERR_CERT_NOT_YET_VALID:
@@ -186,7 +187,7 @@ static void explain_verification(const struct transport *c, char text[TRANSPORT_
 }
 
 /* Returns the explanation for an OpenSSL reason code, or NULL if there is none. */
-static const char *explain_reason(const struct transport *c, int reason)
+static const char *explain_ssl_reason(const struct transport *c, int reason)
 {
     static const char needs_certificate[] =
         "the server requires a client certificate; give one with --cert FILE --key FILE";
@@ -218,19 +219,21 @@ static const char *explain_reason(const struct transport *c, int reason)
     }
 }
 
-const char *transport_error(const struct transport *c, int error, char text[TRANSPORT_ERROR_MAX])
+const char *transport_error_text(const struct transport *c, int error,
+                                 char text[TRANSPORT_ERROR_MAX])
 {
     const int reason = ERR_GET_REASON(c->tls_error);
 
     if (error != EPROTO || c->tls == NULL) {
         snprintf(text, TRANSPORT_ERROR_MAX, "%s", error == EAGAIN ? "timed out" : strerror(error));
     } else if (reason == SSL_R_CERTIFICATE_VERIFY_FAILED) {
-        explain_verification(c, text);
-    } else if (explain_reason(c, reason) != NULL) {
-        snprintf(text, TRANSPORT_ERROR_MAX, "%s", explain_reason(c, reason));
+        explain_verify_failure(c, text);
+    } else if (explain_ssl_reason(c, reason) != NULL) {
+        snprintf(text, TRANSPORT_ERROR_MAX, "%s", explain_ssl_reason(c, reason));
     } else {
-        const char *own = ERR_reason_error_string(c->tls_error);
-        snprintf(text, TRANSPORT_ERROR_MAX, "TLS error: %s", own != NULL ? own : "unknown");
+        const char *openssl_text = ERR_reason_error_string(c->tls_error);
+        snprintf(text, TRANSPORT_ERROR_MAX, "TLS error: %s",
+                 openssl_text != NULL ? openssl_text : "unknown");
     }
     return text;
 }

@@ -3,7 +3,7 @@
  * line opens is a transport. The socket may be blocking or non-blocking.
  *
  * transport_send() and transport_receive() return what send() and recv() would, and never
- * raise SIGPIPE. If TLS itself fails, errno is EPROTO. transport_error() then names the
+ * raise SIGPIPE. If TLS itself fails, errno is EPROTO. transport_error_text() then names the
  * cause and the option that fixes it. */
 #pragma once
 
@@ -18,7 +18,7 @@ struct transport {
     int fd;                  /* The socket, or -1 if the transport is closed. */
     SSL *tls;                /* NULL for plain text. */
     unsigned long tls_error; /* OpenSSL's code of the last TLS failure, or 0. */
-    const char *name;        /* The name that the server's certificate must have. */
+    const char *server_name; /* The name that the server's certificate must have. */
 };
 
 enum handshake_result {
@@ -43,8 +43,9 @@ ssize_t transport_send(struct transport *c, struct bytes bytes);
 ssize_t transport_receive(struct transport *c, void *into, size_t size);
 /* Returns whether TLS has read ahead, in which case transport_receive() may return more
  * bytes although the socket is not readable. */
-bool transport_has_buffered(const struct transport *c);
+bool transport_has_buffered_input(const struct transport *c);
 /* Describes the failure of the last call, which set errno to `error`. Returns `text`. */
-const char *transport_error(const struct transport *c, int error, char text[TRANSPORT_ERROR_MAX]);
+const char *transport_error_text(const struct transport *c, int error,
+                                 char text[TRANSPORT_ERROR_MAX]);
 /* Closes the socket, if it is open. */
 void transport_close(struct transport *c);

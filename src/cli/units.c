@@ -4,7 +4,7 @@
 
 #include <stdio.h>
 
-const char *size_text(uint64_t bytes, char text[UNIT_TEXT_MAX])
+const char *format_human_size(uint64_t bytes, char text[UNIT_TEXT_MAX])
 {
     static const char *const units[] = {"bytes", "KB", "MB", "GB", "TB"};
     double v = (double)bytes;
@@ -16,7 +16,7 @@ const char *size_text(uint64_t bytes, char text[UNIT_TEXT_MAX])
     return text;
 }
 
-const char *time_text(uint64_t ms, char text[UNIT_TEXT_MAX])
+const char *format_human_duration(uint64_t ms, char text[UNIT_TEXT_MAX])
 {
     static const struct {
         uint64_t ms;
@@ -30,7 +30,7 @@ const char *time_text(uint64_t ms, char text[UNIT_TEXT_MAX])
     return text;
 }
 
-static void decimal(double v, const char *unit, char text[UNIT_TEXT_MAX])
+static void format_with_si_prefix(double v, const char *unit, char text[UNIT_TEXT_MAX])
 {
     static const char *const powers[] = {"", "k", "M", "G", "T"};
     size_t i = 0;
@@ -41,14 +41,14 @@ static void decimal(double v, const char *unit, char text[UNIT_TEXT_MAX])
              powers[i], unit);
 }
 
-const char *count_text(uint64_t n, char text[UNIT_TEXT_MAX])
+const char *format_human_count(uint64_t n, char text[UNIT_TEXT_MAX])
 {
-    decimal((double)n, "", text);
+    format_with_si_prefix((double)n, "", text);
     return text;
 }
 
-const char *rate_text(double per_s, char text[UNIT_TEXT_MAX])
+const char *format_human_rate(double per_s, char text[UNIT_TEXT_MAX])
 {
-    decimal(per_s, "/s", text);
+    format_with_si_prefix(per_s, "/s", text);
     return text;
 }

@@ -8,10 +8,10 @@
 enum { UNIT_TEXT_MAX = 24 };
 
 /* Formats a size in powers of 1024, such as "1.5 MB". */
-const char *size_text(uint64_t bytes, char text[UNIT_TEXT_MAX]);
+const char *format_human_size(uint64_t bytes, char text[UNIT_TEXT_MAX]);
 /* Formats a duration, such as "250 ms" or "3 h". */
-const char *time_text(uint64_t ms, char text[UNIT_TEXT_MAX]);
+const char *format_human_duration(uint64_t ms, char text[UNIT_TEXT_MAX]);
 /* Formats a count in powers of 1000, such as "12.3 k". */
-const char *count_text(uint64_t n, char text[UNIT_TEXT_MAX]);
+const char *format_human_count(uint64_t n, char text[UNIT_TEXT_MAX]);
 /* Formats a rate per second, such as "1.2 k/s". */
-const char *rate_text(double per_s, char text[UNIT_TEXT_MAX]);
+const char *format_human_rate(double per_s, char text[UNIT_TEXT_MAX]);

@@ -7,23 +7,23 @@
 #include "base/check.h"
 #include "cli/link.h"
 
-bool warnings_print(struct client *c, int n, const char *const *args)
+bool print_dry_run_warnings(struct resp_client *c, int n, const char *const *args)
 {
-    const char *dry_run[LINK_WORDS_MAX + 1];
-    const struct value *reply;
+    const char *dry_run[LINK_ARGS_MAX + 1];
+    const struct resp_value *reply;
 
-    check(n <= LINK_WORDS_MAX);
+    check(n <= LINK_ARGS_MAX);
     memcpy(dry_run, args, (size_t)n * sizeof *args);
     dry_run[n] = "DRYRUN";
-    if (!client_call(c, n + 1, dry_run, &reply) || reply->kind != VALUE_ARRAY) return false;
+    if (!resp_client_call(c, n + 1, dry_run, &reply) || reply->kind != VALUE_ARRAY) return false;
     for (uint32_t i = 0; i < reply->n; i++) {
-        const struct bytes text = value_text(value_at(reply, i));
-        problem("warning: %.*s", (int)text.len, (const char *)text.at);
+        const struct bytes text = value_text(value_array_at(reply, i));
+        print_problem("warning: %.*s", (int)text.len, (const char *)text.at);
     }
     return reply->n > 0;
 }
 
-bool warnings_confirm(bool has_warned, bool yes)
+bool confirm_if_warned(bool has_warned, bool yes)
 {
-    return !has_warned || confirm(yes, "The command has the side effects above.");
+    return !has_warned || confirm_action(yes, "The command has the side effects above.");
 }

@@ -71,31 +71,32 @@ static void check_round_trip(struct mem *mem, struct bytes body)
     buf_free(&again);
 }
 
-static void check_catalog(const struct catalog *c)
+static void check_catalog(const struct archive_catalog *c)
 {
     const struct catalog_keyspace *k;
     const struct catalog_stream *s;
     char text[TIMESTAMP_TEXT_MAX];
 
-    for (uint64_t at = 0; (k = catalog_next(&c->keyspaces, &at)) != NULL;)
-        check(catalog_keyspace(c, bytes_of_str(k->name)) == k);
-    for (uint64_t at = 0; (s = catalog_next(&c->streams, &at)) != NULL;) {
-        check(catalog_keyspace(c, bytes_of_str(s->keyspace->name)) == s->keyspace);
+    for (uint64_t at = 0; (k = catalog_next_value(&c->keyspaces, &at)) != NULL;)
+        check(catalog_find_keyspace(c, bytes_of_str(k->name)) == k);
+    for (uint64_t at = 0; (s = catalog_next_value(&c->streams, &at)) != NULL;) {
+        check(catalog_find_keyspace(c, bytes_of_str(s->keyspace->name)) == s->keyspace);
         check(s->slot_first <= s->slot_last && s->slot_last < SLOTS);
     }
     for (size_t i = 0; i < catalog_n_spans(c); i++) {
-        const struct archive_span span = catalog_span(c, i);
-        check(i == 0 || catalog_span(c, i - 1).from_ms < span.from_ms);
-        check(strlen(timestamp_text(span.to_ms, text)) < sizeof text);
+        const struct archive_span span = catalog_span_at(c, i);
+        check(i == 0 || catalog_span_at(c, i - 1).from_ms < span.from_ms);
+        check(strlen(timestamp_format(span.to_ms, text)) < sizeof text);
     }
 }
 
 static bool load(struct mem *mem, struct bytes segment)
 {
-    struct generation g;
+    struct archive_generation g;
 
     write_file(segment_fd, segment);
-    const bool is_loaded = generation_open(&g, mem, directory) && generation_load(&g, false);
+    const bool is_loaded = generation_open(&g, mem, directory) &&
+                           generation_load_catalog(&g, false);
     check_catalog(&g.catalog);
     generation_close(&g);
     return is_loaded;
@@ -109,18 +110,20 @@ static void replay_entries(struct mem *mem, struct bytes input)
     enum replay_result result = REPLAY_APPLIED;
     struct cursor in = cursor_of(input);
     struct archive_record r;
-    struct replay replay;
+    struct archive_replay replay;
     struct bytes body;
 
     check(replay_open(&replay, &dir, &shard, 1));
     while (result == REPLAY_APPLIED && get_blob(&in, &body))
         if (archive_record_decode(body, &r) == ARCHIVE_DECODED && r.effects.len > 0)
-            result = replay_apply(&replay, 0, r.effects, r.entry.shard % 2 * SLOTS / 2, SLOTS - 1);
+            result = replay_apply_effects(&replay, 0, r.effects, r.entry.shard % 2 * SLOTS / 2,
+                                          SLOTS - 1);
     check(result != REPLAY_FAILED);
     if (result == REPLAY_APPLIED) {
         store_verify(replay.stores[0]);
-        check(replay_export(&replay, &shard) ? shard.keys == store_key_count(replay.stores[0])
-                                             : dir.error[0] != 0);
+        check(replay_write_shard_files(&replay, &shard)
+                  ? shard.n_keys == store_key_count(replay.stores[0])
+                  : dir.error[0] != 0);
     }
     replay_close(&replay);
 }

@@ -59,7 +59,8 @@ ssize_t transport_send(struct transport *c, struct bytes bytes)
     abort();
 }
 
-const char *transport_error(const struct transport *c, int error, char text[TRANSPORT_ERROR_MAX])
+const char *transport_error_text(const struct transport *c, int error,
+                                 char text[TRANSPORT_ERROR_MAX])
 {
     (void)c, (void)error;
     text[0] = 0;
@@ -68,9 +69,9 @@ const char *transport_error(const struct transport *c, int error, char text[TRAN
 
 /* ---- replies ---- */
 
-static void put_reply(struct buf *out, const struct value *reply)
+static void put_reply(struct buf *out, const struct resp_value *reply)
 {
-    for (const struct value *v = reply; v < reply + reply->span; v++) {
+    for (const struct resp_value *v = reply; v < reply + reply->span; v++) {
         const int len = (int)v->text.len;
         if (v->kind == VALUE_ARRAY) buf_putf(out, "*%u", v->n);
         if (v->kind == VALUE_NULL) buf_putf(out, "$-1");
@@ -81,37 +82,38 @@ static void put_reply(struct buf *out, const struct value *reply)
         buf_put(out, v->text.at, v->text.len);
         buf_putf(out, "\r\n");
         if (v->kind != VALUE_ARRAY || v->n == 0) continue;
-        const struct value *last = value_at(v, v->n - 1);
+        const struct resp_value *last = value_array_at(v, v->n - 1);
         check(last + last->span == v + v->span);
-        check(value_of(v, "name") == NULL || value_of(v, "name") <= last);
+        check(value_map_get(v, "name") == NULL || value_map_get(v, "name") <= last);
     }
 }
 
 /* Appends the replies in `in` to `out`, up to the first invalid reply. */
 static void receive_all(struct bytes in, struct prng *sizes, struct buf *out)
 {
-    struct client c = {.transport.fd = -1, .strict_timeout = true};
-    const struct value *reply;
+    struct resp_client c = {.transport.fd = -1, .strict_timeout = true};
+    const struct resp_value *reply;
 
     unreceived = cursor_of(in);
     splits = sizes;
-    while (client_receive(&c, &reply))
+    while (resp_client_receive(&c, &reply))
         put_reply(out, reply);
     check(c.error[0] != 0);
-    client_close(&c);
+    resp_client_close(&c);
 }
 
 /* Appends the result of each reply that `sennit bench` finds in `in`. */
 static void scan_all(struct bytes in, size_t read_bytes, struct buf *out)
 {
-    struct replies r = {.each = 1};
+    struct reply_scanner r = {.replies_per_request = 1};
 
     for (size_t at = 0; at < in.len; at += read_bytes) {
         struct cursor part = cursor_of(
             (struct bytes){in.at + at, in.len - at < read_bytes ? in.len - at : read_bytes});
-        for (enum reply got; (got = replies_next(&r, &part)) != REPLY_MORE;) {
+        for (enum reply_scan_result got;
+             (got = reply_scanner_next(&r, &part)) != REPLY_SCAN_INCOMPLETE;) {
             buf_put_u8(out, (uint8_t)got);
-            if (got == REPLY_BROKEN) return;
+            if (got == REPLY_SCAN_INVALID) return;
         }
     }
 }
@@ -141,14 +143,14 @@ static void fuzz_replies(struct mem *mem, struct bytes in)
 /* Checks that each stream is valid and is listed once, and frees the streams. */
 static void check_and_free_streams(struct feed_reader *r)
 {
-    struct feed_name name;
+    struct stream_name_parts name;
 
     while (r->n_streams > 0) {
         struct feed_stream *s = r->streams[r->n_streams - 1];
-        check(feed_name_parse(bytes_of_str(s->name), &name) && name.shard == s->shard);
+        check(parse_feed_stream_name(bytes_of_str(s->name), &name) && name.shard == s->shard);
         check(feed_id_is_valid(bytes_of_str(s->id)));
-        check(feed_reader_find(r, bytes_of_str(s->name)) == s);
-        feed_reader_remove(r, s);
+        check(feed_reader_find_stream(r, bytes_of_str(s->name)) == s);
+        feed_reader_remove_stream(r, s);
     }
     free(r->streams);
 }
@@ -159,7 +161,7 @@ static void load_cursor_file(struct bytes content)
     const struct cursor_file f = {.name = "cursor", .fd = file.fd};
     struct feed_reader r = {.n_streams = 0};
 
-    feed_reader_add(&r, STREAM, BYTES_OF("0"), BYTES_OF(""));
+    feed_reader_add_stream(&r, STREAM, BYTES_OF("0"), BYTES_OF(""));
     if (cursor_file_load(&f, &r)) {
         check(r.n_streams > 0);
         for (uint32_t i = 0; i < r.n_streams; i++)
@@ -189,10 +191,10 @@ static void fuzz_successors(struct mem *mem, struct bytes in)
     struct feed_successor successor;
 
     (void)mem;
-    if (!feed_next_is_valid(in)) return;
-    feed_stream_finish(&r, feed_reader_add(&r, STREAM, BYTES_OF("0"), BYTES_OF("")), in);
-    while (feed_successors_next(&in, &successor))
-        check(feed_reader_find(&r, successor.stream) != NULL);
+    if (!feed_next_field_is_valid(in)) return;
+    feed_stream_finish(&r, feed_reader_add_stream(&r, STREAM, BYTES_OF("0"), BYTES_OF("")), in);
+    while (feed_parse_next_successor(&in, &successor))
+        check(feed_reader_find_stream(&r, successor.stream) != NULL);
     check_and_free_streams(&r);
 }
 
@@ -259,7 +261,7 @@ static void fuzz_timestamp(struct mem *mem, struct bytes in)
 
     (void)mem;
     if (timestamp_parse(text, &time_ms) == NULL && time_ms < year_10000_ms)
-        check(timestamp_parse(timestamp_text(time_ms, printed), &again_ms) == NULL &&
+        check(timestamp_parse(timestamp_format(time_ms, printed), &again_ms) == NULL &&
               again_ms == time_ms);
     free(text);
 }

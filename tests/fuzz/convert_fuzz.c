@@ -11,16 +11,16 @@
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 /* NOLINTBEGIN(bugprone-reserved-identifier): the linker's --wrap defines these names. */
-void __real_convert_path(struct conversion *c, const struct redis_line *line, const char *path,
-                         char out[CONFIG_PATH_MAX + 1]);
-void __wrap_convert_path(struct conversion *c, const struct redis_line *line, const char *path,
-                         char out[CONFIG_PATH_MAX + 1]);
+void __real_convert_path(struct config_conversion *c, const struct redis_conf_line *line,
+                         const char *path, char out[CONFIG_PATH_MAX + 1]);
+void __wrap_convert_path(struct config_conversion *c, const struct redis_conf_line *line,
+                         const char *path, char out[CONFIG_PATH_MAX + 1]);
 
 static struct memory_file second_file;
 
 /* Keeps the conversion from reading any file of this machine. */
-void __wrap_convert_path(struct conversion *c, const struct redis_line *line, const char *path,
-                         char out[CONFIG_PATH_MAX + 1])
+void __wrap_convert_path(struct config_conversion *c, const struct redis_conf_line *line,
+                         const char *path, char out[CONFIG_PATH_MAX + 1])
 {
     __real_convert_path(c, line, path, out);
     if (strcmp(line->name, "include") == 0 || strcmp(line->name, "aclfile") == 0)
@@ -37,7 +37,7 @@ static int convert(const char *path, char **text, size_t *len)
     stdout = open_memstream(text, len);
     stderr = warnings;
     check(stdout != NULL && stderr != NULL);
-    const int code = convert_main(path, &(struct convert_options){.password_file = NULL});
+    const int code = config_convert_main(path, &(struct convert_options){.password_file = NULL});
     fclose(stdout);
     fclose(stderr);
     stdout = real_stdout;

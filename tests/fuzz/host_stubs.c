@@ -11,7 +11,7 @@
 #include "host/os/memory.h"
 #include "mem_test_alloc.h"
 
-int problem(const char *format, ...)
+int print_problem(const char *format, ...)
 {
     va_list args;
 
@@ -48,7 +48,7 @@ bool secret_load(const char *path, struct secret *out, struct config_error *why)
     abort();
 }
 
-const struct value *feed_reader_ask(struct feed_reader *r, int n, const char *const *args)
+const struct resp_value *feed_reader_query(struct feed_reader *r, int n, const char *const *args)
 {
     (void)r, (void)n, (void)args;
     abort();

@@ -16,7 +16,7 @@ static void read_one(struct mem *mem, struct bytes text)
 
     if (manifest_parse(mem, text, &m) == MANIFEST_OK) {
         struct buf again = buf_new(mem);
-        manifest_print(&m, &again);
+        manifest_encode(&m, &again);
         check(bytes_equal(buf_bytes(&again), text));
         buf_free(&again);
     }

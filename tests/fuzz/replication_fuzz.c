@@ -7,7 +7,7 @@
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 struct replica {
-    struct stream_decoder decoder;
+    struct psync_decoder decoder;
     struct resp_parser parser;
     struct buf unread, commands;
     struct buf *trace; /* Receives everything that was decoded. */
@@ -18,8 +18,8 @@ static bool parse_commands(struct replica *r)
 {
     for (;;) {
         struct resp_parsed parsed;
-        const enum resp_result result = stream_parse_command(&r->parser, buf_bytes(&r->commands),
-                                                             &parsed);
+        const enum resp_result result = psync_parse_command(&r->parser, buf_bytes(&r->commands),
+                                                            &parsed);
         if (result == RESP_INCOMPLETE) return true;
         buf_put_u8(r->trace, (uint8_t)result);
         if (result != RESP_COMMAND) return false;
@@ -35,22 +35,22 @@ static bool parse_commands(struct replica *r)
 static bool decode(struct replica *r)
 {
     struct cursor in = cursor_of(buf_bytes(&r->unread));
-    enum stream_event event;
+    enum psync_event event;
     struct bytes data;
 
-    while ((event = stream_decode(&r->decoder, &in, &data)) != STREAM_MORE) {
-        if (event == STREAM_SNAPSHOT_DATA) {
+    while ((event = psync_decode(&r->decoder, &in, &data)) != PSYNC_NEED_INPUT) {
+        if (event == PSYNC_SNAPSHOT_DATA) {
             buf_put(r->trace, data.at, data.len);
-        } else if (event == STREAM_COMMAND_DATA) {
+        } else if (event == PSYNC_COMMAND_DATA) {
             buf_put(&r->commands, data.at, data.len);
             if (!parse_commands(r)) return false;
         } else {
             buf_putf(r->trace, "<%d %s %llu>", (int)event, r->decoder.id,
                      (unsigned long long)r->decoder.offset);
-            if (event == STREAM_REFUSED || event == STREAM_BROKEN) return false;
+            if (event == PSYNC_REFUSED || event == PSYNC_PROTOCOL_ERROR) return false;
         }
     }
-    check(cursor_remaining(&in) < STREAM_LINE_MAX);
+    check(cursor_remaining(&in) < PSYNC_LINE_MAX);
     buf_remove_prefix(&r->unread, r->unread.len - cursor_remaining(&in));
     return true;
 }

@@ -64,7 +64,7 @@ static void print_errors(void)
 }
 
 /* Old names are left out, because the manual does not document them. */
-static void print_info(void)
+static void print_info_fields(void)
 {
     const char *section, *field, *kind, *text;
 
@@ -97,7 +97,8 @@ static void print_settings(void)
 
 /* Appends the error that KEYSPACE CREATE or ALTER returns for an invalid value of the
  * option, followed by a terminator. */
-static void put_refusal(struct buf *out, const char *option, enum policy_mode mode, bool create)
+static void append_invalid_value_error(struct buf *out, const char *option, enum policy_mode mode,
+                                       bool create)
 {
     const struct bytes args[] = {bytes_of_str(option), BYTES_OF("?"), BYTES_OF("MODE"),
                                  bytes_of_str(policy_mode_name(mode))};
@@ -110,14 +111,14 @@ static void put_refusal(struct buf *out, const char *option, enum policy_mode mo
 
 /* Prints an option once for each mode that accepts it. The errors for an invalid value
  * show which values the parser accepts, and whether ALTER accepts the option at all. */
-static void print_option(struct mem *mem, const struct policy_option *option)
+static void print_policy_option(struct mem *mem, const struct policy_option *option)
 {
     for (enum policy_mode mode = MODE_PRIMARY; mode < MODE_END; mode++) {
         struct buf create = buf_new(mem), alter = buf_new(mem);
 
         if (!(option->modes & 1u << mode)) continue;
-        put_refusal(&create, option->name, mode, true);
-        put_refusal(&alter, option->name, mode, false);
+        append_invalid_value_error(&create, option->name, mode, true);
+        append_invalid_value_error(&alter, option->name, mode, false);
         ROW("option", option->name, policy_mode_name(mode), (const char *)create.at,
             (const char *)alter.at, option->help);
         buf_free(&create);
@@ -140,7 +141,7 @@ static void print_policies(void)
     struct mem mem = {.resize = heap_resize};
 
     for (uint32_t i = 0; policy_option_at(i) != NULL; i++)
-        print_option(&mem, policy_option_at(i));
+        print_policy_option(&mem, policy_option_at(i));
     for (enum policy_mode mode = MODE_PRIMARY; mode < MODE_END; mode++) {
         const struct policy p = policy_default(mode);
         struct buf text = buf_new(&mem);
@@ -170,7 +171,7 @@ int main(void)
 {
     print_commands();
     print_errors();
-    print_info();
+    print_info_fields();
     print_settings();
     print_policies();
     print_redis_directives();

@@ -5,10 +5,10 @@
 
 #include "cli/cli.h"
 
-struct follow_options {
-    const struct target *target;
+struct archive_options {
+    const struct cli_target *target;
     const char *dir;
-    const struct words *keyspaces; /* Empty means all keyspaces. */
+    const struct arg_list *keyspaces; /* Empty means all keyspaces. */
     bool without_users;
     uint64_t full_every_ms;
     uint64_t keep_ms; /* 0 keeps all generations. */
@@ -16,6 +16,6 @@ struct follow_options {
 };
 
 /* Runs `sennit backup --follow` until a signal or a permanent failure. */
-int archive_follow(const struct follow_options *options);
+int archive_run_continuous_backup(const struct archive_options *options);
 /* Prints the restorable times. With `verifies`, first reads and checks all files. */
-int archive_inspect(const char *dir, bool verifies, bool json);
+int archive_list_or_verify(const char *dir, bool verifies, bool json);

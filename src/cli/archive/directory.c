@@ -14,12 +14,12 @@
 
 #include "cli/cli.h"
 
-#define MARKER "continuous"
-#define PREFIX "full-"
+#define MARKER_FILE_NAME "continuous"
+#define GENERATION_PREFIX "full-"
 
-static bool fail(const char *what, const char *path)
+static bool report_io_error(const char *what, const char *path)
 {
-    problem("cannot %s %s: %s", what, path, strerror(errno));
+    print_problem("cannot %s %s: %s", what, path, strerror(errno));
     return false;
 }
 
@@ -27,55 +27,58 @@ bool archive_dir_exists(const char *path)
 {
     char marker[PATH_MAX];
 
-    return snprintf(marker, sizeof marker, "%s/" MARKER, path) < (int)sizeof marker &&
+    return snprintf(marker, sizeof marker, "%s/" MARKER_FILE_NAME, path) < (int)sizeof marker &&
            access(marker, F_OK) == 0;
 }
 
-size_t archive_dir_count(const struct archive_dir *d)
+size_t archive_dir_n_generations(const struct archive_dir *d)
 {
-    return d->numbers.len / sizeof(uint32_t);
+    return d->generation_numbers.len / sizeof(uint32_t);
 }
 
-uint32_t archive_dir_number(const struct archive_dir *d, size_t i)
+uint32_t archive_dir_generation_at(const struct archive_dir *d, size_t i)
 {
-    check(i < archive_dir_count(d));
-    return load_u32le(d->numbers.at + i * sizeof(uint32_t));
+    check(i < archive_dir_n_generations(d));
+    return load_u32le(d->generation_numbers.at + i * sizeof(uint32_t));
 }
 
-const char *archive_dir_path(const struct archive_dir *d, uint32_t number, bool is_partial,
-                             char out[PATH_MAX])
+const char *archive_dir_generation_path(const struct archive_dir *d, uint32_t number,
+                                        bool is_partial, char out[PATH_MAX])
 {
-    snprintf(out, PATH_MAX, "%s/" PREFIX "%06u%s", d->path, number, is_partial ? ".partial" : "");
+    snprintf(out, PATH_MAX, "%s/" GENERATION_PREFIX "%06u%s", d->path, number,
+             is_partial ? ".partial" : "");
     return out;
 }
 
-static int by_number(const void *a, const void *b)
+static int compare_generation_numbers(const void *a, const void *b)
 {
     return (load_u32le(a) > load_u32le(b)) - (load_u32le(a) < load_u32le(b));
 }
 
-/* Fills d->numbers. Appends the numbers of partial generations to `partial`, and sets
+/* Fills d->generation_numbers. Appends the numbers of partial generations to `partial`, and sets
  * *is_empty. */
-static bool list(struct archive_dir *d, struct buf *partial, bool *is_empty)
+static bool list_generations(struct archive_dir *d, struct buf *partial, bool *is_empty)
 {
     DIR *dir = opendir(d->path);
     const struct dirent *entry;
 
-    if (dir == NULL) return fail("read", d->path);
+    if (dir == NULL) return report_io_error("read", d->path);
     *is_empty = true;
     while ((entry = readdir(dir)) != NULL) {
         const char *name = entry->d_name;
         char *rest;
         *is_empty &= strcmp(name, ".") == 0 || strcmp(name, "..") == 0 ||
                      strcmp(name, "lost+found") == 0;
-        if (strncmp(name, PREFIX, strlen(PREFIX)) != 0) continue;
-        const unsigned long number = strtoul(name + strlen(PREFIX), &rest, 10);
+        if (strncmp(name, GENERATION_PREFIX, strlen(GENERATION_PREFIX)) != 0) continue;
+        const unsigned long number = strtoul(name + strlen(GENERATION_PREFIX), &rest, 10);
         if (number == 0 || number >= UINT32_MAX) continue;
-        if (*rest == 0) buf_put_u32(&d->numbers, (uint32_t)number);
+        if (*rest == 0) buf_put_u32(&d->generation_numbers, (uint32_t)number);
         if (strcmp(rest, ".partial") == 0) buf_put_u32(partial, (uint32_t)number);
     }
     closedir(dir);
-    if (d->numbers.len > 0) qsort(d->numbers.at, archive_dir_count(d), sizeof(uint32_t), by_number);
+    if (d->generation_numbers.len > 0)
+        qsort(d->generation_numbers.at, archive_dir_n_generations(d), sizeof(uint32_t),
+              compare_generation_numbers);
     return true;
 }
 
@@ -84,7 +87,7 @@ static bool open_dir(struct archive_dir *d, struct mem *mem, const char *path)
     *d = (struct archive_dir){path, -1, buf_new(mem)};
     errno = ENAMETOOLONG;
     if (strlen(path) <= ARCHIVE_PATH_MAX) d->fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    return d->fd >= 0 || fail("open", path);
+    return d->fd >= 0 || report_io_error("open", path);
 }
 
 bool archive_dir_open(struct archive_dir *d, struct mem *mem, const char *path)
@@ -94,95 +97,99 @@ bool archive_dir_open(struct archive_dir *d, struct mem *mem, const char *path)
 
     if (!open_dir(d, mem, path)) return false;
     if (!archive_dir_exists(path)) {
-        problem("%s is not a continuous backup; create one with `sennit backup --follow`", path);
+        print_problem("%s is not a continuous backup; create one with `sennit backup --follow`",
+                      path);
         return false;
     }
-    const bool good = list(d, &partial, &is_empty);
+    const bool ok = list_generations(d, &partial, &is_empty);
     buf_free(&partial);
-    if (good && archive_dir_count(d) == 0)
-        problem("%s cannot be restored yet: its first full backup is not complete", path);
-    return good && archive_dir_count(d) > 0;
+    if (ok && archive_dir_n_generations(d) == 0)
+        print_problem("%s cannot be restored yet: its first full backup is not complete", path);
+    return ok && archive_dir_n_generations(d) > 0;
 }
 
-static bool sync_at(int dir_fd, const char *name, int flags)
+static bool open_and_fsync(int dir_fd, const char *name, int flags)
 {
     const int fd = openat(dir_fd, name, flags | O_CLOEXEC, 0600);
 
     if (fd < 0) return false;
-    const bool good = fsync(fd) == 0;
+    const bool ok = fsync(fd) == 0;
     const int error = errno;
     close(fd);
     errno = error;
-    return good;
+    return ok;
 }
 
-static bool claim(struct archive_dir *d, bool is_empty)
+static bool ensure_marker_file(struct archive_dir *d, bool is_empty)
 {
     if (archive_dir_exists(d->path)) return true;
     if (!is_empty) {
-        problem("%s is not empty and is not a continuous backup; choose a new directory", d->path);
+        print_problem("%s is not empty and is not a continuous backup; choose a new directory",
+                      d->path);
         return false;
     }
-    return (sync_at(d->fd, MARKER, O_WRONLY | O_CREAT) && fsync(d->fd) == 0 &&
-            sync_at(d->fd, "..", O_RDONLY)) ||
-           fail("write to", d->path);
+    return (open_and_fsync(d->fd, MARKER_FILE_NAME, O_WRONLY | O_CREAT) && fsync(d->fd) == 0 &&
+            open_and_fsync(d->fd, "..", O_RDONLY)) ||
+           report_io_error("write to", d->path);
 }
 
-bool archive_dir_lock(struct archive_dir *d, struct mem *mem, const char *path)
+bool archive_dir_open_for_writing(struct archive_dir *d, struct mem *mem, const char *path)
 {
     struct buf partial = buf_new(mem);
     uint32_t number;
     bool is_empty;
 
     *d = (struct archive_dir){path, -1, buf_new(mem)};
-    if (mkdir(path, 0700) != 0 && errno != EEXIST) return fail("create", path);
+    if (mkdir(path, 0700) != 0 && errno != EEXIST) return report_io_error("create", path);
     if (!open_dir(d, mem, path)) return false;
     if (flock(d->fd, LOCK_EX | LOCK_NB) != 0) {
-        if (errno != EWOULDBLOCK) return fail("lock", path);
-        problem("another `sennit backup --follow` is writing to %s", path);
+        if (errno != EWOULDBLOCK) return report_io_error("lock", path);
+        print_problem("another `sennit backup --follow` is writing to %s", path);
         return false;
     }
-    bool good = list(d, &partial, &is_empty) && claim(d, is_empty);
-    for (struct cursor in = cursor_of(buf_bytes(&partial)); good && get_u32(&in, &number);)
-        good = archive_dir_discard(d, number);
+    bool ok = list_generations(d, &partial, &is_empty) && ensure_marker_file(d, is_empty);
+    for (struct cursor in = cursor_of(buf_bytes(&partial)); ok && get_u32(&in, &number);)
+        ok = archive_dir_delete_partial(d, number);
     buf_free(&partial);
-    return good;
+    return ok;
 }
 
 void archive_dir_close(struct archive_dir *d)
 {
     if (d->fd >= 0) close(d->fd);
     d->fd = -1;
-    buf_free(&d->numbers);
+    buf_free(&d->generation_numbers);
 }
 
-bool archive_dir_create(struct archive_dir *d, uint32_t *number)
+bool archive_dir_create_generation(struct archive_dir *d, uint32_t *number)
 {
-    const size_t n = archive_dir_count(d);
+    const size_t n = archive_dir_n_generations(d);
     char path[PATH_MAX];
 
-    *number = n == 0 ? 1 : archive_dir_number(d, n - 1) + 1;
-    return mkdir(archive_dir_path(d, *number, true, path), 0700) == 0 || fail("create", path);
+    *number = n == 0 ? 1 : archive_dir_generation_at(d, n - 1) + 1;
+    return mkdir(archive_dir_generation_path(d, *number, true, path), 0700) == 0 ||
+           report_io_error("create", path);
 }
 
 static bool rename_generation(struct archive_dir *d, uint32_t number, bool to_partial)
 {
     char from[PATH_MAX], to[PATH_MAX];
 
-    archive_dir_path(d, number, !to_partial, from);
-    archive_dir_path(d, number, to_partial, to);
-    return (sync_at(AT_FDCWD, from, O_RDONLY) && rename(from, to) == 0 && fsync(d->fd) == 0) ||
-           fail("rename", from);
+    archive_dir_generation_path(d, number, !to_partial, from);
+    archive_dir_generation_path(d, number, to_partial, to);
+    return (open_and_fsync(AT_FDCWD, from, O_RDONLY) && rename(from, to) == 0 &&
+            fsync(d->fd) == 0) ||
+           report_io_error("rename", from);
 }
 
-bool archive_dir_publish(struct archive_dir *d, uint32_t number)
+bool archive_dir_publish_generation(struct archive_dir *d, uint32_t number)
 {
     if (!rename_generation(d, number, false)) return false;
-    buf_put_u32(&d->numbers, number);
+    buf_put_u32(&d->generation_numbers, number);
     return true;
 }
 
-static int remove_entry(const char *path, const struct stat *st, int type, struct FTW *ftw)
+static int remove_dir_entry(const char *path, const struct stat *st, int type, struct FTW *ftw)
 {
     (void)st;
     (void)type;
@@ -190,20 +197,20 @@ static int remove_entry(const char *path, const struct stat *st, int type, struc
     return remove(path);
 }
 
-bool archive_dir_discard(struct archive_dir *d, uint32_t number)
+bool archive_dir_delete_partial(struct archive_dir *d, uint32_t number)
 {
     enum { OPEN_DIRS_MAX = 4 };
     char path[PATH_MAX];
 
-    archive_dir_path(d, number, true, path);
-    return nftw(path, remove_entry, OPEN_DIRS_MAX, FTW_DEPTH | FTW_PHYS) == 0 ||
-           fail("delete", path);
+    archive_dir_generation_path(d, number, true, path);
+    return nftw(path, remove_dir_entry, OPEN_DIRS_MAX, FTW_DEPTH | FTW_PHYS) == 0 ||
+           report_io_error("delete", path);
 }
 
 bool archive_dir_delete_oldest(struct archive_dir *d)
 {
-    const uint32_t number = archive_dir_number(d, 0);
+    const uint32_t number = archive_dir_generation_at(d, 0);
 
-    buf_remove_prefix(&d->numbers, sizeof number);
-    return rename_generation(d, number, true) && archive_dir_discard(d, number);
+    buf_remove_prefix(&d->generation_numbers, sizeof number);
+    return rename_generation(d, number, true) && archive_dir_delete_partial(d, number);
 }

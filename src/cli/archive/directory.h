@@ -17,7 +17,7 @@ enum { ARCHIVE_PATH_MAX = PATH_MAX - 64 }; /* The maximum length of DIR. */
 struct archive_dir {
     const char *path;
     int fd;
-    struct buf numbers; /* The u32 numbers of the complete generations, ascending. */
+    struct buf generation_numbers; /* The u32 numbers of the complete generations, ascending. */
 };
 
 /* Returns whether `path` is the directory of a continuous backup. */
@@ -27,22 +27,23 @@ bool archive_dir_exists(const char *path);
 MUST_USE bool archive_dir_open(struct archive_dir *d, struct mem *mem, const char *path);
 /* Opens or creates a directory for writing, locks it, and deletes partial generations. Call
  * archive_dir_close() in either case. */
-MUST_USE bool archive_dir_lock(struct archive_dir *d, struct mem *mem, const char *path);
+MUST_USE bool archive_dir_open_for_writing(struct archive_dir *d, struct mem *mem,
+                                           const char *path);
 /* Closes the directory, which releases the lock. */
 void archive_dir_close(struct archive_dir *d);
 
 /* Returns the number of complete generations. */
-size_t archive_dir_count(const struct archive_dir *d);
+size_t archive_dir_n_generations(const struct archive_dir *d);
 /* Returns the number of generation i, counted from the oldest. */
-uint32_t archive_dir_number(const struct archive_dir *d, size_t i);
+uint32_t archive_dir_generation_at(const struct archive_dir *d, size_t i);
 /* Writes the path of a generation to `out`, and returns `out`. */
-const char *archive_dir_path(const struct archive_dir *d, uint32_t number, bool is_partial,
-                             char out[PATH_MAX]);
+const char *archive_dir_generation_path(const struct archive_dir *d, uint32_t number,
+                                        bool is_partial, char out[PATH_MAX]);
 /* Creates the next generation as an empty, partial one. */
-MUST_USE bool archive_dir_create(struct archive_dir *d, uint32_t *number);
+MUST_USE bool archive_dir_create_generation(struct archive_dir *d, uint32_t *number);
 /* Makes a partial generation complete. */
-MUST_USE bool archive_dir_publish(struct archive_dir *d, uint32_t number);
+MUST_USE bool archive_dir_publish_generation(struct archive_dir *d, uint32_t number);
 /* Deletes a partial generation. */
-MUST_USE bool archive_dir_discard(struct archive_dir *d, uint32_t number);
+MUST_USE bool archive_dir_delete_partial(struct archive_dir *d, uint32_t number);
 /* Deletes the oldest complete generation. */
 MUST_USE bool archive_dir_delete_oldest(struct archive_dir *d);

@@ -13,35 +13,35 @@ static bool verify_shard(struct backup_dir *dir, const struct manifest_shard *sh
 {
     struct shard_reader reader;
     struct backup_record record;
-    bool end = false, good = shard_reader_open(&reader, dir, shard);
+    bool end = false, ok = shard_reader_open(&reader, dir, shard);
 
-    while (good && !end)
-        good = shard_reader_next(&reader, &record, &end);
+    while (ok && !end)
+        ok = shard_reader_next(&reader, &record, &end);
     shard_reader_close(&reader);
-    return good;
+    return ok;
 }
 
-static bool verify_base(struct mem *mem, const char *generation)
+static bool verify_base_backup(struct mem *mem, const char *generation)
 {
     static struct backup_dir dir;
     char path[PATH_MAX + 8];
     struct manifest m;
 
     snprintf(path, sizeof path, "%s/base", generation);
-    bool good = backup_dir_open(&dir, mem, path, &m);
-    for (uint32_t i = 0; good && i < m.n_shards; i++)
-        good = verify_shard(&dir, &m.shards[i]);
-    if (!good) problem("%s", dir.error);
+    bool ok = backup_dir_open(&dir, mem, path, &m);
+    for (uint32_t i = 0; ok && i < m.n_shards; i++)
+        ok = verify_shard(&dir, &m.shards[i]);
+    if (!ok) print_problem("%s", dir.error);
     manifest_free(&m);
     backup_dir_close(&dir);
-    return good;
+    return ok;
 }
 
 /* Appends the spans of a generation to `spans`, and joins spans that overlap. */
-static void add_spans(struct buf *spans, const struct catalog *c)
+static void merge_spans(struct buf *spans, const struct archive_catalog *c)
 {
     for (size_t i = 0; i < catalog_n_spans(c); i++) {
-        const struct archive_span span = catalog_span(c, i);
+        const struct archive_span span = catalog_span_at(c, i);
         struct archive_span *last = spans->len == 0
                                         ? NULL
                                         : (void *)(spans->at + spans->len - sizeof span);
@@ -52,15 +52,15 @@ static void add_spans(struct buf *spans, const struct catalog *c)
     }
 }
 
-static void print_spans(const struct buf *spans, size_t n_generations, bool json)
+static void print_restorable_spans(const struct buf *spans, size_t n_generations, bool json)
 {
     const struct archive_span *all = (const void *)spans->at;
     char from[TIMESTAMP_TEXT_MAX], to[TIMESTAMP_TEXT_MAX];
 
     if (json) printf("{\"full_backups\":%zu,\"spans\":[", n_generations);
     for (size_t i = 0; i < spans->len / sizeof *all; i++) {
-        timestamp_text(all[i].from_ms, from);
-        timestamp_text(all[i].to_ms, to);
+        timestamp_format(all[i].from_ms, from);
+        timestamp_format(all[i].to_ms, to);
         if (json)
             printf("%s{\"from\":\"%s\",\"to\":\"%s\",\"from_ms\":%lld,\"to_ms\":%lld}",
                    i > 0 ? "," : "", from, to, (long long)all[i].from_ms, (long long)all[i].to_ms);
@@ -70,31 +70,31 @@ static void print_spans(const struct buf *spans, size_t n_generations, bool json
     if (json) puts("]}");
 }
 
-int archive_inspect(const char *path, bool verifies, bool json)
+int archive_list_or_verify(const char *path, bool verifies, bool json)
 {
     struct mem mem = memory_new_allocator(0);
     struct buf spans = buf_new(&mem);
     struct archive_dir dir;
     size_t n_bad = 0;
     const bool is_open = archive_dir_open(&dir, &mem, path);
-    const size_t n = is_open ? archive_dir_count(&dir) : 0;
+    const size_t n = is_open ? archive_dir_n_generations(&dir) : 0;
 
     for (size_t i = 0; i < n; i++) {
-        struct generation g;
+        struct archive_generation g;
         char name[PATH_MAX];
-        archive_dir_path(&dir, archive_dir_number(&dir, i), false, name);
-        if (generation_open(&g, &mem, name) && generation_load(&g, !verifies) &&
-            (!verifies || verify_base(&mem, name)))
-            add_spans(&spans, &g.catalog);
+        archive_dir_generation_path(&dir, archive_dir_generation_at(&dir, i), false, name);
+        if (generation_open(&g, &mem, name) && generation_load_catalog(&g, !verifies) &&
+            (!verifies || verify_base_backup(&mem, name)))
+            merge_spans(&spans, &g.catalog);
         else
             n_bad++;
         generation_close(&g);
     }
     if (is_open && verifies && n_bad == 0 && !json)
         printf("verified: %zu full backup%s with changes\n", n, n == 1 ? "" : "s");
-    if (is_open) print_spans(&spans, n - n_bad, json);
+    if (is_open) print_restorable_spans(&spans, n - n_bad, json);
     buf_free(&spans);
     archive_dir_close(&dir);
-    if (n_bad > 0) problem("%zu of %zu full backups in %s cannot be read", n_bad, n, path);
+    if (n_bad > 0) print_problem("%zu of %zu full backups in %s cannot be read", n_bad, n, path);
     return !is_open || n_bad > 0;
 }

@@ -5,7 +5,7 @@
 
 #include "data/archive/cut.h"
 
-enum archive_kind {
+enum archive_record_kind {
     ARCHIVE_HEAD = 1, /* The first record of a segment. */
     ARCHIVE_KEYSPACE, /* Adds a keyspace, or replaces its policy. */
     ARCHIVE_DROP,     /* Removes a keyspace and its streams. */
@@ -28,7 +28,7 @@ struct archive_span {
 
 struct archive_head {
     uint64_t cluster, segment;
-    uint64_t previous; /* The last checksum of the previous segment, or 0. */
+    uint64_t prev_checksum; /* The last checksum of the previous segment, or 0. */
 };
 
 struct archive_position { /* How far a stream has been read. */
@@ -38,7 +38,7 @@ struct archive_position { /* How far a stream has been read. */
 
 /* Only the fields of the record's kind are used. The slices point into the encoded record. */
 struct archive_record {
-    enum archive_kind kind;
+    enum archive_record_kind kind;
     struct archive_head head;
     struct bytes name;   /* KEYSPACE, DROP and STREAM: the name of the keyspace or stream. */
     struct bytes policy; /* KEYSPACE: the options, as in a manifest. */
@@ -51,9 +51,10 @@ struct archive_record {
     struct bytes limits;      /* HORIZON: u32 shard and u64 limit for each changed limit. */
 };
 
-enum archive_decoding { ARCHIVE_DECODED = 1, ARCHIVE_MALFORMED, ARCHIVE_NEWER };
+enum archive_decode_result { ARCHIVE_DECODED = 1, ARCHIVE_MALFORMED, ARCHIVE_NEWER_FORMAT };
 
 /* Appends the body of a record. */
 void archive_record_encode(struct buf *out, const struct archive_record *r);
 /* Decodes the body of a record. */
-MUST_USE enum archive_decoding archive_record_decode(struct bytes body, struct archive_record *out);
+MUST_USE enum archive_decode_result archive_record_decode(struct bytes body,
+                                                          struct archive_record *out);

@@ -15,7 +15,7 @@
 #include "cli/backup/backup_dir.h"
 #include "host/engine/kv_rocksdb.h"
 
-struct replay {
+struct archive_replay {
     struct mem *mem;
     struct backup_dir *dir;
     struct kv_rocksdb *engine;
@@ -29,10 +29,10 @@ struct replay {
 
 /* Creates an empty store for each of the `n` shard ids. The engine's files are in `dir`.
  * Call replay_close() in either case. */
-MUST_USE bool replay_open(struct replay *r, struct backup_dir *dir,
+MUST_USE bool replay_open(struct archive_replay *r, struct backup_dir *dir,
                           const struct manifest_shard *shards, uint32_t n);
 /* Frees the stores and the engine's disk space. */
-void replay_close(struct replay *r);
+void replay_close(struct archive_replay *r);
 
 enum replay_result {
     REPLAY_APPLIED = 1,
@@ -41,7 +41,8 @@ enum replay_result {
 };
 /* Applies the effects of one entry to store i. A flush deletes the given hash slots. After any
  * result other than REPLAY_APPLIED, only replay_close() may be called. */
-MUST_USE enum replay_result replay_apply(struct replay *r, uint32_t i, struct bytes effects,
-                                         uint64_t slot_first, uint64_t slot_last);
+MUST_USE enum replay_result replay_apply_effects(struct archive_replay *r, uint32_t i,
+                                                 struct bytes effects, uint64_t slot_first,
+                                                 uint64_t slot_last);
 /* Writes the file of each store's shard, and completes the descriptions in `shards`. */
-MUST_USE bool replay_export(struct replay *r, struct manifest_shard *shards);
+MUST_USE bool replay_write_shard_files(struct archive_replay *r, struct manifest_shard *shards);

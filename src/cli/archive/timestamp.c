@@ -7,7 +7,7 @@
 #include <time.h>
 
 /* Reads exactly `n` digits, and then one of the characters in `ends` unless that is empty. */
-static bool take_number(const char **at, int n, const char *ends, int *out)
+static bool read_digits(const char **at, int n, const char *ends, int *out)
 {
     for (*out = 0; n > 0; n--, ++*at) {
         if (!isdigit((unsigned char)**at)) return false;
@@ -17,7 +17,7 @@ static bool take_number(const char **at, int n, const char *ends, int *out)
 }
 
 /* Reads an optional fraction of a second, and returns its whole milliseconds. */
-static int take_fraction(const char **at)
+static int read_fraction_ms(const char **at)
 {
     int ms = 0;
 
@@ -28,17 +28,17 @@ static int take_fraction(const char **at)
     return ms;
 }
 
-static bool parse_zone(const char *at, int *offset_s)
+static bool parse_time_zone(const char *at, int *offset_s)
 {
     const char sign = *at++;
     int hours, minutes = 0;
 
     *offset_s = 0;
     if (sign == 'Z' || sign == 'z') return *at == 0;
-    if ((sign != '+' && sign != '-') || !take_number(&at, 2, "", &hours)) return false;
+    if ((sign != '+' && sign != '-') || !read_digits(&at, 2, "", &hours)) return false;
     if (*at != 0) {
         at += *at == ':';
-        if (!take_number(&at, 2, "", &minutes)) return false;
+        if (!read_digits(&at, 2, "", &minutes)) return false;
     }
     *offset_s = (sign == '-' ? -60 : 60) * (hours * 60 + minutes);
     return *at == 0 && hours < 24 && minutes < 60;
@@ -50,26 +50,26 @@ const char *timestamp_parse(const char *text, int64_t *time_ms)
     struct tm t = {0};
     int offset_s;
 
-    if (!take_number(&text, 4, "-", &t.tm_year) || !take_number(&text, 2, "-", &t.tm_mon) ||
-        !take_number(&text, 2, "Tt ", &t.tm_mday) || !take_number(&text, 2, ":", &t.tm_hour) ||
-        !take_number(&text, 2, ":", &t.tm_min) || !take_number(&text, 2, "", &t.tm_sec))
+    if (!read_digits(&text, 4, "-", &t.tm_year) || !read_digits(&text, 2, "-", &t.tm_mon) ||
+        !read_digits(&text, 2, "Tt ", &t.tm_mday) || !read_digits(&text, 2, ":", &t.tm_hour) ||
+        !read_digits(&text, 2, ":", &t.tm_min) || !read_digits(&text, 2, "", &t.tm_sec))
         return malformed;
-    const int ms = take_fraction(&text);
+    const int ms = read_fraction_ms(&text);
     if (*text == 0) return "the time has no zone; append Z for UTC, or an offset such as +01:00";
-    if (!parse_zone(text, &offset_s)) return malformed;
+    if (!parse_time_zone(text, &offset_s)) return malformed;
     t.tm_year -= 1900;
     t.tm_mon--;
 
-    struct tm normal = t;
-    const time_t seconds = timegm(&normal);
-    if (normal.tm_mon != t.tm_mon || normal.tm_mday != t.tm_mday || normal.tm_hour != t.tm_hour ||
-        normal.tm_min != t.tm_min)
+    struct tm normalized = t;
+    const time_t seconds = timegm(&normalized);
+    if (normalized.tm_mon != t.tm_mon || normalized.tm_mday != t.tm_mday ||
+        normalized.tm_hour != t.tm_hour || normalized.tm_min != t.tm_min)
         return "there is no such date or time of day";
     *time_ms = ((int64_t)seconds - offset_s) * 1000 + ms;
     return *time_ms > 0 ? NULL : "the time must be after 1970";
 }
 
-const char *timestamp_text(int64_t time_ms, char text[TIMESTAMP_TEXT_MAX])
+const char *timestamp_format(int64_t time_ms, char text[TIMESTAMP_TEXT_MAX])
 {
     const time_t seconds = (time_t)(time_ms / 1000);
     struct tm t = {0};

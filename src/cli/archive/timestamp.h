@@ -10,4 +10,4 @@ enum { TIMESTAMP_TEXT_MAX = 40 };
  * reason why the text is invalid. */
 MUST_USE const char *timestamp_parse(const char *text, int64_t *time_ms);
 /* Writes a time in UTC, with milliseconds, and returns `text`. */
-const char *timestamp_text(int64_t time_ms, char text[TIMESTAMP_TEXT_MAX]);
+const char *timestamp_format(int64_t time_ms, char text[TIMESTAMP_TEXT_MAX]);

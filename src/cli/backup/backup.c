@@ -29,10 +29,10 @@
 
 enum {
     /* The backup stops retrying and fails after this long without receiving any data. */
-    TRY_FOR_MS = 20000,
-    PAUSE_MS = 300,
-    ATTEMPTS_MAX = 5, /* The limit for starting again with other shards. */
-    AHEAD = 2,        /* Number of BACKUP NEXT requests in flight. */
+    RETRY_TIMEOUT_MS = 20000,
+    RETRY_PAUSE_MS = 300,
+    ATTEMPTS_MAX = 5,   /* The limit for starting again with other shards. */
+    PIPELINE_DEPTH = 2, /* Number of BACKUP NEXT requests in flight. */
 };
 
 static const char help[] =
@@ -68,35 +68,35 @@ static const char help[] =
     "  sennit backup --server 10.0.0.1:6379 ./monday\n"
     "  sennit backup --verify ./monday\n";
 
-struct options {
-    struct target target;
+struct backup_options {
+    struct cli_target target;
     const char *dir;
-    struct words keyspaces; /* The --keyspace names. Empty means all keyspaces. */
+    struct arg_list keyspaces; /* The --keyspace names. Empty means all keyspaces. */
     bool verify, json, without_users;
-    bool is_temporary; /* The backup is for backup_take() or backup_take_base(). */
-    bool is_base;      /* The backup is for backup_take_base(). */
-    bool follows, lists;
+    bool is_temporary; /* The backup is for backup_create() or backup_create_base(). */
+    bool is_base;      /* The backup is for backup_create_base(). */
+    bool follow, list;
     const char *full_every, *keep, *segment_size;
 };
 
-struct run {
-    const struct options *opts;
+struct backup_run {
+    const struct backup_options *opts;
     struct mem mem;
-    struct link link;
-    struct link *from; /* Connection from which the current shard is downloaded. */
+    struct cluster_link link;
+    struct cluster_link *download_link; /* Connection from which the current shard is downloaded. */
     /* The mutually consistent snapshots of the shards that are being backed up together,
      * or NULL for a shard that is backed up alone. */
-    struct holds *holds;
+    struct snapshot_set *snapshots;
     struct backup_dir dir;
-    struct manifest now;      /* The cluster's keyspaces and shards when the backup started. */
+    struct manifest layout;   /* The cluster's keyspaces and shards when the backup started. */
     struct manifest manifest; /* The manifest of this backup. */
-    struct progress progress;
-    bool is_outdated; /* The attempt has failed because `now` has changed. */
+    struct progress_line progress;
+    bool is_outdated; /* The attempt has failed because `layout` has changed. */
 };
 
 /* ---- printing the result ---- */
 
-static void print_json(const struct run *r)
+static void print_result_json(const struct backup_run *r)
 {
     const struct manifest *m = &r->manifest;
     uint64_t keys = 0, bytes = 0;
@@ -112,35 +112,35 @@ static void print_json(const struct run *r)
                "\"index\":%llu,\"keys\":%llu,\"bytes\":%llu}",
                i > 0 ? "," : "", s->shard, m->keyspaces[s->keyspace].name, term_epoch(s->term),
                (unsigned long long)term_number(s->term), (unsigned long long)s->index.v,
-               (unsigned long long)s->keys, (unsigned long long)s->bytes);
-        keys += s->keys;
-        bytes += s->bytes;
+               (unsigned long long)s->n_keys, (unsigned long long)s->value_bytes);
+        keys += s->n_keys;
+        bytes += s->value_bytes;
     }
     printf("],\"keys\":%llu,\"bytes\":%llu,\"has_users\":%s,\"seconds\":%.3f}\n",
            (unsigned long long)keys, (unsigned long long)bytes, m->users.len > 0 ? "true" : "false",
-           progress_seconds(&r->progress));
+           progress_elapsed_seconds(&r->progress));
 }
 
-static void print_summary(const struct run *r, const char *what)
+static void print_summary(const struct backup_run *r, const char *what)
 {
     const struct manifest *m = &r->manifest;
     uint64_t keys = 0, bytes = 0;
     char size[UNIT_TEXT_MAX];
 
     for (uint32_t i = 0; i < m->n_shards; i++) {
-        keys += m->shards[i].keys;
-        bytes += m->shards[i].bytes;
+        keys += m->shards[i].n_keys;
+        bytes += m->shards[i].value_bytes;
     }
     printf("%s: %u keyspaces, %u shards, %llu keys with %s of values, in %.1f s\n", what,
-           m->n_keyspaces, m->n_shards, (unsigned long long)keys, size_text(bytes, size),
-           progress_seconds(&r->progress));
+           m->n_keyspaces, m->n_shards, (unsigned long long)keys, format_human_size(bytes, size),
+           progress_elapsed_seconds(&r->progress));
 }
 
-static int print_result(struct run *r, const char *what)
+static int print_result(struct backup_run *r, const char *what)
 {
     progress_hide(&r->progress);
     if (r->opts->json)
-        print_json(r);
+        print_result_json(r);
     else
         print_summary(r, what);
     return 0;
@@ -148,79 +148,83 @@ static int print_result(struct run *r, const char *what)
 
 /* ---- --verify ---- */
 
-static bool verify_shard(struct run *r, const struct manifest_shard *shard)
+static bool verify_shard(struct backup_run *r, const struct manifest_shard *shard)
 {
-    struct shard_reader source;
+    struct shard_reader reader;
     struct backup_record record;
-    uint64_t told = 0;
+    uint64_t reported_offset = 0;
     bool end = false;
-    bool good = shard_reader_open(&source, &r->dir, shard);
+    bool ok = shard_reader_open(&reader, &r->dir, shard);
 
-    while (good && !end) {
-        good = shard_reader_next(&source, &record, &end);
-        if (!good || end) break;
-        progress_add(&r->progress, record.kind == BACKUP_KEY, source.at.offset - told);
-        told = source.at.offset;
+    while (ok && !end) {
+        ok = shard_reader_next(&reader, &record, &end);
+        if (!ok || end) break;
+        progress_add(&r->progress, record.kind == BACKUP_KEY,
+                     reader.position.offset - reported_offset);
+        reported_offset = reader.position.offset;
     }
-    shard_reader_close(&source);
-    return good;
+    shard_reader_close(&reader);
+    return ok;
 }
 
-static uint64_t size_of(const struct manifest *m)
+static uint64_t total_file_bytes(const struct manifest *m)
 {
     uint64_t size = 0;
 
     for (uint32_t i = 0; i < m->n_shards; i++)
-        size += m->shards[i].size;
+        size += m->shards[i].file_bytes;
     return size;
 }
 
-static int verify(struct run *r)
+static int verify_backup(struct backup_run *r)
 {
-    uint32_t bad = 0;
+    uint32_t n_corrupt = 0;
 
     if (!backup_dir_open(&r->dir, &r->mem, r->opts->dir, &r->manifest))
-        return problem("%s", r->dir.error);
-    r->progress = progress_begin("verified", 0, size_of(&r->manifest));
+        return print_problem("%s", r->dir.error);
+    r->progress = progress_begin("verified", 0, total_file_bytes(&r->manifest));
     for (uint32_t i = 0; i < r->manifest.n_shards; i++) {
         if (verify_shard(r, &r->manifest.shards[i])) continue;
         progress_hide(&r->progress);
-        problem("%s", r->dir.error);
-        bad++;
+        print_problem("%s", r->dir.error);
+        n_corrupt++;
     }
-    if (bad == 0) return print_result(r, "verified");
-    return problem("%u of %u files in %s failed verification", bad, r->manifest.n_shards,
-                   r->opts->dir);
+    if (n_corrupt == 0) return print_result(r, "verified");
+    return print_problem("%u of %u files in %s failed verification", n_corrupt,
+                         r->manifest.n_shards, r->opts->dir);
 }
 
 /* ---- changes of the layout ---- */
 
 /* Sets r->is_outdated if the server on `l` lists other keyspaces than those with which the
  * backup started. Returns false if the server has not replied. */
-static bool check_keyspaces(struct run *r, struct link *l)
+static bool detect_keyspace_changes(struct backup_run *r, struct cluster_link *l)
 {
-    const struct value *names = link_ask(l, 2, (const char *const[]){"KEYSPACE", "LIST"});
+    const struct resp_value *names = link_call_checked(l, 2,
+                                                       (const char *const[]){"KEYSPACE", "LIST"});
 
     if (names == NULL) return false;
-    r->is_outdated = names->n != r->now.n_keyspaces;
+    r->is_outdated = names->n != r->layout.n_keyspaces;
     for (uint32_t i = 0; i < names->n; i++)
-        r->is_outdated |= manifest_keyspace(&r->now, value_text(value_at(names, i))) ==
-                          r->now.n_keyspaces;
+        r->is_outdated |= manifest_find_keyspace(&r->layout,
+                                                 value_text(value_array_at(names, i))) ==
+                          r->layout.n_keyspaces;
     return true;
 }
 
 /* Sets r->is_outdated if the cluster has other shards than when the backup started. Leaves
  * r->link.error unchanged. */
-static void check_shards(struct run *r)
+static void detect_shard_changes(struct backup_run *r)
 {
     char error[sizeof r->link.error];
     struct manifest after;
 
     memcpy(error, r->link.error, sizeof error);
-    if ((r->link.open || link_reconnect(&r->link)) && link_layout(&r->link, &r->mem, &after)) {
-        r->is_outdated = after.n_shards != r->now.n_shards;
+    if ((r->link.is_open || link_reconnect(&r->link)) &&
+        link_fetch_layout(&r->link, &r->mem, &after)) {
+        r->is_outdated = after.n_shards != r->layout.n_shards;
         for (uint32_t i = 0; !r->is_outdated && i < after.n_shards; i++)
-            r->is_outdated = after.shards[i].shard != r->now.shards[i].shard;
+            r->is_outdated = after.shards[i].shard != r->layout.shards[i].shard;
         manifest_free(&after);
     }
     memcpy(r->link.error, error, sizeof error);
@@ -228,37 +232,37 @@ static void check_shards(struct run *r)
 
 /* ---- downloading one shard ---- */
 
-enum step {
+enum step_result {
     STEP_DONE = 1,
-    STEP_AGAIN, /* A temporary failure; the link's `error` has the reason. */
+    STEP_RETRY, /* A temporary failure; the link's `error` has the reason. */
     STEP_FAILED /* A permanent failure, which was already printed. */
 };
 
-static enum step failed(struct run *r, const char *text)
+static enum step_result fail_permanently(struct backup_run *r, const char *text)
 {
     progress_hide(&r->progress);
-    problem("%s", text);
+    print_problem("%s", text);
     return STEP_FAILED;
 }
 
-static enum step again(struct run *r, const struct value *reply)
+static enum step_result fail_temporarily(struct backup_run *r, const struct resp_value *reply)
 {
     if (reply != NULL)
-        snprintf(r->from->error, sizeof r->from->error, "%.*s", (int)reply->text.len,
-                 (const char *)reply->text.at);
-    return STEP_AGAIN;
+        snprintf(r->download_link->error, sizeof r->download_link->error, "%.*s",
+                 (int)reply->text.len, (const char *)reply->text.at);
+    return STEP_RETRY;
 }
 
-static bool number_of(const struct value *map, const char *name, uint64_t *out)
+static bool read_number_field(const struct resp_value *map, const char *name, uint64_t *out)
 {
-    const struct value *v = value_of(map, name);
+    const struct resp_value *v = value_map_get(map, name);
 
     if (v == NULL || v->kind != VALUE_INTEGER || v->integer < 0) return false;
     *out = (uint64_t)v->integer;
     return true;
 }
 
-static bool cluster_of(struct bytes hex, uint64_t *out)
+static bool parse_cluster_id(struct bytes hex, uint64_t *out)
 {
     uint64_t v = 0;
 
@@ -278,16 +282,18 @@ static bool cluster_of(struct bytes hex, uint64_t *out)
 
 /* Parses the reply to BACKUP BEGIN, which gives the snapshot's log position, time and
  * cluster id. Fails if the cluster id differs from that of earlier shards. */
-static enum step head_read(struct run *r, const struct value *map, struct manifest_shard *s)
+static enum step_result parse_begin_reply(struct backup_run *r, const struct resp_value *map,
+                                          struct manifest_shard *s)
 {
-    const struct bytes version = value_text(value_of(map, "version"));
+    const struct bytes version = value_text(value_map_get(map, "version"));
     uint64_t time, cluster;
 
-    if (map->kind != VALUE_ARRAY || !number_of(map, "term", &s->term.v) ||
-        !number_of(map, "index", &s->index.v) || !number_of(map, "time", &time) ||
-        !cluster_of(value_text(value_of(map, "cluster")), &cluster) || version.len == 0 ||
-        version.len > MANIFEST_VERSION_MAX)
-        return failed(r, "unexpected reply to BACKUP; the server may run an incompatible version");
+    if (map->kind != VALUE_ARRAY || !read_number_field(map, "term", &s->term.v) ||
+        !read_number_field(map, "index", &s->index.v) || !read_number_field(map, "time", &time) ||
+        !parse_cluster_id(value_text(value_map_get(map, "cluster")), &cluster) ||
+        version.len == 0 || version.len > MANIFEST_VERSION_MAX)
+        return fail_permanently(
+            r, "unexpected reply to BACKUP; the server may run an incompatible version");
     s->time_ms = (int64_t)time;
     if (r->manifest.cluster.v == 0) {
         r->manifest.cluster.v = cluster;
@@ -295,43 +301,46 @@ static enum step head_read(struct run *r, const struct value *map, struct manife
         memcpy(r->manifest.version, version.at, version.len);
     }
     if (cluster != r->manifest.cluster.v)
-        return failed(r, "a server's address now belongs to a different cluster");
+        return fail_permanently(r, "a server's address now belongs to a different cluster");
     return STEP_DONE;
 }
 
 /* Sends BACKUP BEGIN for shard `s`, following MOVED redirects to the shard's leader. */
-static enum step begin(struct run *r, struct manifest_shard *s)
+static enum step_result begin_shard_download(struct backup_run *r, struct manifest_shard *s)
 {
-    enum { HOPS_MAX = 4 };
+    enum { REDIRECTS_MAX = 4 };
     char number[16];
 
     snprintf(number, sizeof number, "%u", s->shard);
     const char *const args[] = {"BACKUP", "BEGIN", number};
-    for (int hop = 0; hop < HOPS_MAX; hop++) {
-        const struct value *reply = link_call(r->from, 3, args);
-        if (reply == NULL) return STEP_AGAIN;
-        if (reply->kind != VALUE_ERROR) return head_read(r, reply, s);
-        if (is_transient_error(reply) || is_code(reply, "FULL") ||
-            is_code(reply, "ERR no such shard;"))
-            return again(r, reply);
-        if (is_code(reply, "NOAUTH"))
-            return failed(r, "a shard's leader requires a password (NOAUTH); pass the "
-                             "password with --password-file FILE");
-        if (!is_code(reply, "MOVED")) {
-            again(r, reply);
-            return failed(r, r->from->error);
+    for (int n_redirects = 0; n_redirects < REDIRECTS_MAX; n_redirects++) {
+        const struct resp_value *reply = link_call(r->download_link, 3, args);
+        if (reply == NULL) return STEP_RETRY;
+        if (reply->kind != VALUE_ERROR) return parse_begin_reply(r, reply, s);
+        if (is_transient_error(reply) || has_error_code(reply, "FULL") ||
+            has_error_code(reply, "ERR no such shard;"))
+            return fail_temporarily(r, reply);
+        if (has_error_code(reply, "NOAUTH"))
+            return fail_permanently(r, "a shard's leader requires a password (NOAUTH); pass the "
+                                       "password with --password-file FILE");
+        if (!has_error_code(reply, "MOVED")) {
+            fail_temporarily(r, reply);
+            return fail_permanently(r, r->download_link->error);
         }
         const uint8_t *space = memrchr(reply->text.at, ' ', reply->text.len);
         const struct bytes text = reply->text;
-        const size_t gone = (size_t)(space - text.at) + 1;
-        if (!link_move(r->from, (struct bytes){text.at + gone, text.len - gone})) return STEP_AGAIN;
+        const size_t address_offset = (size_t)(space - text.at) + 1;
+        if (!link_connect_by_address(r->download_link, (struct bytes){text.at + address_offset,
+                                                                      text.len - address_offset}))
+            return STEP_RETRY;
     }
-    snprintf(r->from->error, sizeof r->from->error, "the servers disagree about the leader");
-    return STEP_AGAIN;
+    snprintf(r->download_link->error, sizeof r->download_link->error,
+             "the servers disagree about the leader");
+    return STEP_RETRY;
 }
 
 /* The state of one shard's download. */
-struct download {
+struct shard_download {
     struct manifest_shard *shard;
     int fd;
     struct backup_reader reader;
@@ -340,152 +349,165 @@ struct download {
 
 /* Returns whether `piece` validly continues the shard's backup stream. Checking before
  * writing keeps corrupt data from a faulty server out of the backup. */
-static bool check_piece(struct run *r, struct download *t, struct bytes piece)
+static bool validate_received_piece(struct backup_run *r, struct shard_download *download,
+                                    struct bytes piece)
 {
     size_t at = 0, used;
-    uint64_t keys = t->reader.n_keys;
+    uint64_t keys = download->reader.n_keys;
 
-    buf_put(&t->in, piece.at, piece.len);
+    buf_put(&download->in, piece.at, piece.len);
     for (;;) {
         struct backup_record record;
-        const struct bytes rest = {t->in.at + at, t->in.len - at};
-        const enum backup_result result = backup_read_record(&t->reader, rest, &record, &used);
+        const struct bytes rest = {download->in.at + at, download->in.len - at};
+        const enum backup_result result = backup_read_record(&download->reader, rest, &record,
+                                                             &used);
         if (result == BACKUP_INCOMPLETE || (result == BACKUP_DONE && rest.len == 0)) break;
         if (result != BACKUP_OK) return false;
-        if (record.kind == BACKUP_HEAD &&
-            (record.origin.group.v != t->shard->shard || record.origin.term.v != t->shard->term.v ||
-             record.origin.index.v != t->shard->index.v))
+        if (record.kind == BACKUP_HEAD && (record.origin.group.v != download->shard->shard ||
+                                           record.origin.term.v != download->shard->term.v ||
+                                           record.origin.index.v != download->shard->index.v))
             return false;
         at += used;
     }
-    buf_remove_prefix(&t->in, at);
-    progress_add(&r->progress, t->reader.n_keys - keys, piece.len);
-    t->shard->size += piece.len;
+    buf_remove_prefix(&download->in, at);
+    progress_add(&r->progress, download->reader.n_keys - keys, piece.len);
+    download->shard->file_bytes += piece.len;
     return true;
 }
 
-static bool ask_next(struct run *r)
+static bool send_backup_next(struct backup_run *r)
 {
     static const char text[] = "*2\r\n$6\r\nBACKUP\r\n$4\r\nNEXT\r\n";
 
-    if (client_send(&r->from->client, BYTES_OF(text))) return true;
-    snprintf(r->from->error, sizeof r->from->error, "%s", r->from->client.error);
+    if (resp_client_send(&r->download_link->client, BYTES_OF(text))) return true;
+    snprintf(r->download_link->error, sizeof r->download_link->error, "%s",
+             r->download_link->client.error);
     return false;
 }
 
-static enum step take_pieces(struct run *r, struct download *t)
+static enum step_result receive_shard_data(struct backup_run *r, struct shard_download *download)
 {
-    const struct value *reply;
+    const struct resp_value *reply;
 
-    for (int i = 0; i < AHEAD; i++)
-        if (!ask_next(r)) return STEP_AGAIN;
+    for (int i = 0; i < PIPELINE_DEPTH; i++)
+        if (!send_backup_next(r)) return STEP_RETRY;
     for (;;) {
-        if (!client_receive(&r->from->client, &reply)) {
-            snprintf(r->from->error, sizeof r->from->error, "%s", r->from->client.error);
-            return STEP_AGAIN;
+        if (!resp_client_receive(&r->download_link->client, &reply)) {
+            snprintf(r->download_link->error, sizeof r->download_link->error, "%s",
+                     r->download_link->client.error);
+            return STEP_RETRY;
         }
-        if (reply->kind == VALUE_ERROR) return again(r, reply);
+        if (reply->kind == VALUE_ERROR) return fail_temporarily(r, reply);
         if (reply->kind == VALUE_NULL) break;
-        if (!check_piece(r, t, reply->text))
-            return failed(r, "the server sent corrupt backup data; please report this bug");
-        if (!shard_file_write(&r->dir, t->fd, reply->text)) return failed(r, r->dir.error);
-        if (!ask_next(r)) return STEP_AGAIN;
-        if (r->holds != NULL) holds_keep_alive(r->holds, r->from);
+        if (!validate_received_piece(r, download, reply->text))
+            return fail_permanently(r,
+                                    "the server sent corrupt backup data; please report this bug");
+        if (!shard_file_write(&r->dir, download->fd, reply->text))
+            return fail_permanently(r, r->dir.error);
+        if (!send_backup_next(r)) return STEP_RETRY;
+        if (r->snapshots != NULL) snapshot_set_keep_alive(r->snapshots, r->download_link);
     }
     /* Up to AHEAD BACKUP NEXT requests were pipelined, so some asked for data past the
      * end of the shard. Read and discard their error replies. */
-    for (int i = 1; i < AHEAD; i++)
-        if (!client_receive(&r->from->client, &reply)) return STEP_AGAIN;
-    if (!t->reader.has_trailer)
-        return failed(r, "the server sent incomplete backup data; please report this bug");
-    t->shard->keys = t->reader.n_keys;
-    t->shard->bytes = t->reader.bytes;
-    t->shard->checksum = t->reader.prev_checksum;
+    for (int i = 1; i < PIPELINE_DEPTH; i++)
+        if (!resp_client_receive(&r->download_link->client, &reply)) return STEP_RETRY;
+    if (!download->reader.has_trailer)
+        return fail_permanently(r,
+                                "the server sent incomplete backup data; please report this bug");
+    download->shard->n_keys = download->reader.n_keys;
+    download->shard->value_bytes = download->reader.bytes;
+    download->shard->checksum = download->reader.prev_checksum;
     return STEP_DONE;
 }
 
-static enum step take_once(struct run *r, struct manifest_shard *shard)
+static enum step_result try_download_shard(struct backup_run *r, struct manifest_shard *shard)
 {
-    struct download t = {.shard = shard, .in = buf_new(&r->mem)};
+    struct shard_download download = {.shard = shard, .in = buf_new(&r->mem)};
 
-    shard->size = 0;
-    if (!r->from->open && (r->from != &r->link || !link_reconnect(r->from))) return STEP_AGAIN;
-    enum step step = begin(r, shard);
+    shard->file_bytes = 0;
+    if (!r->download_link->is_open &&
+        (r->download_link != &r->link || !link_reconnect(r->download_link)))
+        return STEP_RETRY;
+    enum step_result step = begin_shard_download(r, shard);
     if (step != STEP_DONE) return step;
     /* The snapshot lacks the keys that another keyspace has adopted. The shard's leader may
      * know that keyspace before the server that has listed the shards. */
     if (strcmp(r->manifest.keyspaces[shard->keyspace].name, "default") == 0 &&
-        (!check_keyspaces(r, r->from) || r->is_outdated))
-        return STEP_AGAIN;
-    t.fd = shard_file_create(&r->dir, shard->shard);
-    if (t.fd < 0) return failed(r, r->dir.error);
-    step = take_pieces(r, &t);
-    if (!shard_file_finish(&r->dir, t.fd) && step == STEP_DONE) step = failed(r, r->dir.error);
-    buf_free(&t.in);
+        (!detect_keyspace_changes(r, r->download_link) || r->is_outdated))
+        return STEP_RETRY;
+    download.fd = shard_file_create(&r->dir, shard->shard);
+    if (download.fd < 0) return fail_permanently(r, r->dir.error);
+    step = receive_shard_data(r, &download);
+    if (!shard_file_sync_and_close(&r->dir, download.fd) && step == STEP_DONE)
+        step = fail_permanently(r, r->dir.error);
+    buf_free(&download.in);
     /* Close the connection before a retry, because pipelined replies may still arrive. */
-    if (step == STEP_AGAIN) link_close(r->from);
+    if (step == STEP_RETRY) link_close(r->download_link);
     return step;
 }
 
 /* ---- sets of shards that share transactions ---- */
 
-struct set {
+struct shard_set {
     struct manifest_shard **shards;
     uint32_t n;
 };
 
-static enum step take_held(struct run *r, struct holds *h, const struct set *set)
+static enum step_result download_snapshot_set(struct backup_run *r, struct snapshot_set *h,
+                                              const struct shard_set *set)
 {
-    enum step step = STEP_DONE;
+    enum step_result step = STEP_DONE;
 
-    r->holds = h;
+    r->snapshots = h;
     for (uint32_t i = 0; i < set->n && step == STEP_DONE; i++) {
-        r->from = holds_link(h, i);
-        step = take_once(r, set->shards[i]);
-        if (step == STEP_AGAIN) snprintf(r->link.error, sizeof r->link.error, "%s", r->from->error);
+        r->download_link = snapshot_set_shard_link(h, i);
+        step = try_download_shard(r, set->shards[i]);
+        if (step == STEP_RETRY)
+            snprintf(r->link.error, sizeof r->link.error, "%s", r->download_link->error);
     }
-    r->from = &r->link;
-    r->holds = NULL;
+    r->download_link = &r->link;
+    r->snapshots = NULL;
     return step;
 }
 
-static enum step take_each(struct run *r, const struct set *set)
+static enum step_result download_shards_separately(struct backup_run *r,
+                                                   const struct shard_set *set)
 {
-    enum step step = STEP_DONE;
+    enum step_result step = STEP_DONE;
 
     for (uint32_t i = 0; i < set->n && step == STEP_DONE; i++)
-        step = take_once(r, set->shards[i]);
+        step = try_download_shard(r, set->shards[i]);
     return step;
 }
 
-static enum step take_set(struct run *r, const struct set *set)
+static enum step_result try_download_shard_set(struct backup_run *r, const struct shard_set *set)
 {
-    struct holds h;
-    enum step step = STEP_AGAIN;
+    struct snapshot_set h;
+    enum step_result step = STEP_RETRY;
 
-    if (set->n == 1) return take_each(r, set);
-    switch (holds_take(&h, &r->mem, &r->link, set->shards, set->n)) {
-    case HOLDS_TAKEN: step = take_held(r, &h, set); break;
-    case HOLDS_NEEDLESS: step = take_each(r, set); break;
-    case HOLDS_FAILED: snprintf(r->link.error, sizeof r->link.error, "%s", h.error);
+    if (set->n == 1) return download_shards_separately(r, set);
+    switch (snapshot_set_create(&h, &r->mem, &r->link, set->shards, set->n)) {
+    case SNAPSHOT_SET_CREATED: step = download_snapshot_set(r, &h, set); break;
+    case SNAPSHOT_SET_UNSUPPORTED: step = download_shards_separately(r, set); break;
+    case SNAPSHOT_SET_FAILED: snprintf(r->link.error, sizeof r->link.error, "%s", h.error);
     }
-    holds_free(&h);
+    snapshot_set_free(&h);
     return step;
 }
 
 /* Backs up a set of shards, retrying after temporary failures. Returns false after a
- * permanent failure, after TRY_FOR_MS without any data, or with r->is_outdated. */
-static bool take_with_retries(struct run *r, const struct set *set)
+ * permanent failure, after RETRY_TIMEOUT_MS without any data, or with r->is_outdated. */
+static bool download_shard_set_with_retries(struct backup_run *r, const struct shard_set *set)
 {
-    const struct progress before = r->progress;
+    const struct progress_line before = r->progress;
     const struct manifest_shard *first = set->shards[0];
-    uint64_t began_ms = clock_ms();
+    uint64_t start_ms = clock_ms();
 
     for (;;) {
-        const enum step step = take_set(r, set);
-        if (step != STEP_AGAIN) return step == STEP_DONE;
+        const enum step_result step = try_download_shard_set(r, set);
+        if (step != STEP_RETRY) return step == STEP_DONE;
         if (strstr(r->link.error, "CORRUPT ") != NULL) break;
-        if (!r->is_outdated) check_shards(r);
+        if (!r->is_outdated) detect_shard_changes(r);
         if (r->is_outdated) return false;
         if (r->progress.bytes > before.bytes) {
             progress_hide(&r->progress);
@@ -495,34 +517,35 @@ static bool take_with_retries(struct run *r, const struct set *set)
             else
                 fprintf(stderr, "sennit: restarting the backup of all %u shards: %s\n", set->n,
                         r->link.error);
-            began_ms = clock_ms();
+            start_ms = clock_ms();
         }
         r->progress.keys = before.keys;
         r->progress.bytes = before.bytes;
-        if (clock_ms() - began_ms >= TRY_FOR_MS || strstr(r->link.error, "NOPERM ") != NULL) break;
-        sleep_ms(PAUSE_MS);
+        if (clock_ms() - start_ms >= RETRY_TIMEOUT_MS || strstr(r->link.error, "NOPERM ") != NULL)
+            break;
+        sleep_ms(RETRY_PAUSE_MS);
         /* Retry through the next server, which may have newer information about the
          * leader. */
-        if (r->link.open) r->link.at = (r->link.at + 1) % r->link.n_servers;
+        if (r->link.is_open) r->link.current = (r->link.current + 1) % r->link.n_servers;
         link_close(&r->link);
     }
     progress_hide(&r->progress);
-    problem("cannot back up shard %u of keyspace %s: %s", first->shard,
-            r->manifest.keyspaces[first->keyspace].name, r->link.error);
+    print_problem("cannot back up shard %u of keyspace %s: %s", first->shard,
+                  r->manifest.keyspaces[first->keyspace].name, r->link.error);
     return false;
 }
 
 /* ---- the whole backup ---- */
 
-static bool is_wanted(const struct options *w, const char *name)
+static bool is_keyspace_selected(const struct backup_options *opts, const char *name)
 {
-    return w->keyspaces.n == 0 || words_have(&w->keyspaces, name);
+    return opts->keyspaces.n == 0 || arg_list_contains(&opts->keyspaces, name);
 }
 
 /* Returns whether a policy has MODE multi or MODE paxos. */
-static bool is_leaderless(const char *policy)
+static bool is_leaderless_mode(const char *policy)
 {
-    const struct bytes mode = manifest_option(policy, "MODE");
+    const struct bytes mode = manifest_policy_option(policy, "MODE");
 
     return bytes_equal(mode, BYTES_OF("multi")) || bytes_equal(mode, BYTES_OF("paxos"));
 }
@@ -530,143 +553,148 @@ static bool is_leaderless(const char *policy)
 /* Returns whether shard `s` is backed up on its own, without a snapshot that is
  * consistent with other shards. That is enough for MODE multi and MODE paxos, which have
  * no cross-shard transactions. */
-static bool is_apart(const struct run *r, const struct manifest_shard *s)
+static bool is_backed_up_separately(const struct backup_run *r, const struct manifest_shard *s)
 {
-    return is_leaderless(r->manifest.keyspaces[s->keyspace].policy);
+    return is_leaderless_mode(r->manifest.keyspaces[s->keyspace].policy);
 }
 
 /* Copies the requested keyspaces and their shards from the cluster's layout to the
  * manifest. Returns false if a requested keyspace does not exist. */
-static bool choose(struct run *r)
+static bool select_keyspaces(struct backup_run *r)
 {
-    const struct manifest *now = &r->now;
+    const struct manifest *layout = &r->layout;
 
     for (int i = 0; i < r->opts->keyspaces.n; i++)
-        if (manifest_keyspace(now, bytes_of_str(r->opts->keyspaces.all[i])) == now->n_keyspaces) {
-            problem("there is no keyspace '%s'; `sennit keyspace list` shows the "
-                    "existing keyspaces",
-                    r->opts->keyspaces.all[i]);
+        if (manifest_find_keyspace(layout, bytes_of_str(r->opts->keyspaces.items[i])) ==
+            layout->n_keyspaces) {
+            print_problem("there is no keyspace '%s'; `sennit keyspace list` shows the "
+                          "existing keyspaces",
+                          r->opts->keyspaces.items[i]);
             return false;
         }
-    for (uint32_t k = 0; k < now->n_keyspaces; k++) {
-        if (!is_wanted(r->opts, now->keyspaces[k].name)) continue;
-        if (r->opts->is_base && !is_leaderless(now->keyspaces[k].policy)) continue;
+    for (uint32_t k = 0; k < layout->n_keyspaces; k++) {
+        if (!is_keyspace_selected(r->opts, layout->keyspaces[k].name)) continue;
+        if (r->opts->is_base && !is_leaderless_mode(layout->keyspaces[k].policy)) continue;
         const uint32_t at = r->manifest.n_keyspaces;
-        manifest_add_keyspace(&r->manifest, bytes_of_str(now->keyspaces[k].name),
-                              bytes_of_str(now->keyspaces[k].policy));
-        for (uint32_t i = 0; i < now->n_shards; i++) {
-            if (now->shards[i].keyspace != k) continue;
+        manifest_add_keyspace(&r->manifest, bytes_of_str(layout->keyspaces[k].name),
+                              bytes_of_str(layout->keyspaces[k].policy));
+        for (uint32_t i = 0; i < layout->n_shards; i++) {
+            if (layout->shards[i].keyspace != k) continue;
             struct manifest_shard *s = manifest_add_shard(&r->manifest);
-            *s = now->shards[i];
+            *s = layout->shards[i];
             s->keyspace = at;
-            r->progress.of_keys += s->keys;
+            r->progress.total_keys += s->n_keys;
         }
     }
     return true;
 }
 
-static bool take_shards(struct run *r)
+static bool download_all_shards(struct backup_run *r)
 {
     const uint32_t n = r->manifest.n_shards;
-    struct manifest_shard **all = mem_alloc(&r->mem, n * sizeof *all);
-    struct set rest = {all, 0};
-    bool good = true;
+    struct manifest_shard **shards = mem_alloc(&r->mem, n * sizeof *shards);
+    struct shard_set consistent_set = {shards, 0};
+    bool ok = true;
 
     for (uint32_t i = 0; i < n; i++)
-        if (!is_apart(r, &r->manifest.shards[i])) all[rest.n++] = &r->manifest.shards[i];
-    if (rest.n > 0) good = take_with_retries(r, &rest);
-    for (uint32_t i = 0; i < n && good; i++) {
-        all[0] = &r->manifest.shards[i];
-        if (is_apart(r, all[0])) good = take_with_retries(r, &(struct set){all, 1});
+        if (!is_backed_up_separately(r, &r->manifest.shards[i]))
+            shards[consistent_set.n++] = &r->manifest.shards[i];
+    if (consistent_set.n > 0) ok = download_shard_set_with_retries(r, &consistent_set);
+    for (uint32_t i = 0; i < n && ok; i++) {
+        shards[0] = &r->manifest.shards[i];
+        if (is_backed_up_separately(r, shards[0]))
+            ok = download_shard_set_with_retries(r, &(struct shard_set){shards, 1});
     }
-    mem_free(&r->mem, all, n * sizeof *all);
-    return good;
+    mem_free(&r->mem, shards, n * sizeof *shards);
+    return ok;
 }
 
 /* Adds the users to the backup. A backup job that may not read password hashes still gets
  * a backup of the data. */
-static bool take_users(struct run *r)
+static bool back_up_users(struct backup_run *r)
 {
     bool is_denied;
 
     if (r->opts->keyspaces.n > 0 || r->opts->without_users) return true;
-    if (!user_list_dump(&r->link, &r->manifest.users, &is_denied)) {
-        problem("cannot back up the users: %s", r->link.error);
+    if (!metadata_dump_users(&r->link, &r->manifest.users, &is_denied)) {
+        print_problem("cannot back up the users: %s", r->link.error);
         return false;
     }
     if (is_denied)
-        problem("warning: the backup has no users, because this user may not run ACL DUMP; "
-                "grant +acl|dump, or pass --no-users");
+        print_problem("warning: the backup has no users, because this user may not run ACL DUMP; "
+                      "grant +acl|dump, or pass --no-users");
     return true;
 }
 
-static bool take_all(struct run *r)
+static bool try_back_up_cluster(struct backup_run *r)
 {
-    if (!choose(r) || !take_shards(r)) return false;
+    if (!select_keyspaces(r) || !download_all_shards(r)) return false;
     progress_hide(&r->progress);
-    if ((!r->link.open && !link_reconnect(&r->link)) || !check_keyspaces(r, &r->link)) {
-        problem("%s", r->link.error);
+    if ((!r->link.is_open && !link_reconnect(&r->link)) || !detect_keyspace_changes(r, &r->link)) {
+        print_problem("%s", r->link.error);
         return false;
     }
     if (r->is_outdated) return false;
-    if (r->opts->keyspaces.n == 0 && !libraries_dump(&r->link, &r->manifest.functions)) {
-        problem("cannot back up the function libraries: %s", r->link.error);
+    if (r->opts->keyspaces.n == 0 && !metadata_dump_functions(&r->link, &r->manifest.functions)) {
+        print_problem("cannot back up the function libraries: %s", r->link.error);
         return false;
     }
-    if (!take_users(r)) return false;
+    if (!back_up_users(r)) return false;
     if (r->manifest.n_shards == 0) {
         r->manifest.time_ms = clock_wall().ms;
         snprintf(r->manifest.version, sizeof r->manifest.version, "%s", SENNIT_VERSION);
     }
-    if (backup_dir_finish(&r->dir, &r->manifest)) return true;
-    problem("%s", r->dir.error);
+    if (backup_dir_write_manifest(&r->dir, &r->manifest)) return true;
+    print_problem("%s", r->dir.error);
     return false;
 }
 
 /* Discards an outdated attempt, and reads the cluster's layout again. */
-static bool start_again(struct run *r)
+static bool restart_backup(struct backup_run *r)
 {
     progress_hide(&r->progress);
     fputs("sennit: restarting the backup: the keyspaces or their shards have changed\n", stderr);
     shard_files_remove(&r->dir, &r->manifest);
     manifest_free(&r->manifest);
-    manifest_free(&r->now);
-    r->now = r->manifest = manifest_new(&r->mem);
+    manifest_free(&r->layout);
+    r->layout = r->manifest = manifest_new(&r->mem);
     r->progress = progress_begin("backed up", 0, 0);
     r->is_outdated = false;
     link_close(&r->link);
-    sleep_ms(PAUSE_MS);
-    if (link_reconnect(&r->link) && link_layout(&r->link, &r->mem, &r->now)) return true;
-    problem("%s", r->link.error);
+    sleep_ms(RETRY_PAUSE_MS);
+    if (link_reconnect(&r->link) && link_fetch_layout(&r->link, &r->mem, &r->layout)) return true;
+    print_problem("%s", r->link.error);
     return false;
 }
 
-static bool take_until_unchanged(struct run *r)
+static bool back_up_until_layout_stable(struct backup_run *r)
 {
-    for (int attempt = 1; !take_all(r); attempt++) {
+    for (int attempt = 1; !try_back_up_cluster(r); attempt++) {
         if (!r->is_outdated) return false;
         if (attempt == ATTEMPTS_MAX) {
             progress_hide(&r->progress);
-            problem("a keyspace was created, dropped or resharded during each of %d "
-                    "attempts; run the backup again",
-                    ATTEMPTS_MAX);
+            print_problem("a keyspace was created, dropped or resharded during each of %d "
+                          "attempts; run the backup again",
+                          ATTEMPTS_MAX);
             return false;
         }
-        if (!start_again(r)) return false;
+        if (!restart_backup(r)) return false;
     }
     return true;
 }
 
-static int take(struct run *r)
+static int create_backup(struct backup_run *r)
 {
     if (!link_open(&r->link, &r->opts->target, LINK_TIMEOUT_MS))
-        return problem("%s", r->link.error);
-    if (!link_layout(&r->link, &r->mem, &r->now)) return problem("%s", r->link.error);
-    if (!backup_dir_create(&r->dir, &r->mem, r->opts->dir)) return problem("%s", r->dir.error);
+        return print_problem("%s", r->link.error);
+    if (!link_fetch_layout(&r->link, &r->mem, &r->layout))
+        return print_problem("%s", r->link.error);
+    if (!backup_dir_create(&r->dir, &r->mem, r->opts->dir))
+        return print_problem("%s", r->dir.error);
     r->manifest = manifest_new(&r->mem);
-    r->from = &r->link;
+    r->download_link = &r->link;
     r->progress = progress_begin("backed up", 0, 0);
-    if (take_until_unchanged(r)) {
+    if (back_up_until_layout_stable(r)) {
         if (r->opts->is_temporary) return 0;
         /* The backup is complete even if this fails. Older servers lack the command. */
         (void)link_call(&r->link, 2, (const char *const[]){"BACKUP", "DONE"});
@@ -674,51 +702,51 @@ static int take(struct run *r)
     }
     backup_dir_discard(&r->dir, &r->manifest);
     if (r->opts->is_temporary) return 1;
-    return problem("no backup was made; the partial files were removed");
+    return print_problem("no backup was made; the partial files were removed");
 }
 
-static int run_with(const struct options *opts)
+static int create_or_verify_backup(const struct backup_options *opts)
 {
-    static struct run run;
+    static struct backup_run run;
 
     run.opts = opts;
     run.mem = memory_new_allocator(0);
     run.dir.fd = -1;
-    run.now = run.manifest = manifest_new(&run.mem);
-    const int code = opts->verify ? verify(&run) : take(&run);
+    run.layout = run.manifest = manifest_new(&run.mem);
+    const int code = opts->verify ? verify_backup(&run) : create_backup(&run);
     link_close(&run.link);
     backup_dir_close(&run.dir);
-    manifest_free(&run.now);
+    manifest_free(&run.layout);
     manifest_free(&run.manifest);
     return code;
 }
 
-bool backup_take(const struct target *target, const char *dir)
+bool backup_create(const struct cli_target *target, const char *dir)
 {
-    const struct options opts = {
+    const struct backup_options opts = {
         .target = *target, .dir = dir, .without_users = true, .is_temporary = true};
 
-    return run_with(&opts) == 0;
+    return create_or_verify_backup(&opts) == 0;
 }
 
-bool backup_take_base(const struct target *target, const char *dir, const struct words *keyspaces,
-                      bool without_users)
+bool backup_create_base(const struct cli_target *target, const char *dir,
+                        const struct arg_list *keyspaces, bool without_users)
 {
-    const struct options opts = {.target = *target,
-                                 .dir = dir,
-                                 .keyspaces = *keyspaces,
-                                 .without_users = without_users,
-                                 .is_temporary = true,
-                                 .is_base = true};
+    const struct backup_options opts = {.target = *target,
+                                        .dir = dir,
+                                        .keyspaces = *keyspaces,
+                                        .without_users = without_users,
+                                        .is_temporary = true,
+                                        .is_base = true};
 
-    return run_with(&opts) == 0;
+    return create_or_verify_backup(&opts) == 0;
 }
 
 /* ---- the command line ---- */
 
 /* Sets *ms to the value of a duration option, unless `text` is NULL. Returns false after
  * printing a usage error. */
-static bool read_duration(const char *option, const char *text, uint64_t *ms)
+static bool parse_duration_option(const char *option, const char *text, uint64_t *ms)
 {
     uint64_t ns;
 
@@ -731,68 +759,71 @@ static bool read_duration(const char *option, const char *text, uint64_t *ms)
     return false;
 }
 
-static int follow(const struct options *w)
+static int run_continuous_backup(const struct backup_options *opts)
 {
     enum { DAY_MS = 24 * 3600 * 1000, SEGMENT_BYTES = 64 << 20, SEGMENT_BYTES_MIN = 4096 };
-    struct follow_options o = {&w->target,       w->dir, &w->keyspaces,
-                               w->without_users, DAY_MS, .segment_bytes = SEGMENT_BYTES};
+    struct archive_options o = {&opts->target,       opts->dir, &opts->keyspaces,
+                                opts->without_users, DAY_MS,    .segment_bytes = SEGMENT_BYTES};
 
-    if (!read_duration("--full-every", w->full_every, &o.full_every_ms) ||
-        !read_duration("--keep", w->keep, &o.keep_ms))
+    if (!parse_duration_option("--full-every", opts->full_every, &o.full_every_ms) ||
+        !parse_duration_option("--keep", opts->keep, &o.keep_ms))
         return 2;
-    if (w->segment_size != NULL && (!parse_size(bytes_of_str(w->segment_size), &o.segment_bytes) ||
-                                    o.segment_bytes < SEGMENT_BYTES_MIN))
+    if (opts->segment_size != NULL &&
+        (!parse_size(bytes_of_str(opts->segment_size), &o.segment_bytes) ||
+         o.segment_bytes < SEGMENT_BYTES_MIN))
         return usage_error("backup: invalid --segment-size '%s': expected at least 4kb",
-                           w->segment_size);
-    return archive_follow(&o);
+                           opts->segment_size);
+    return archive_run_continuous_backup(&o);
 }
 
-static int read_options(struct options *w, int n, const char *const *args)
+static int parse_backup_options(struct backup_options *opts, int n, const char *const *args)
 {
-    const struct option options[] = {
-        {"--verify", .set = &w->verify},
-        {"--keyspace", .values = &w->keyspaces, .wants = "a name"},
-        {"--no-users", .set = &w->without_users},
-        {"--follow", .set = &w->follows},
-        {"--full-every", .value = &w->full_every, .wants = "a duration"},
-        {"--keep", .value = &w->keep, .wants = "a duration"},
-        {"--segment-size", .value = &w->segment_size, .wants = "a size"},
-        {"--list", .set = &w->lists},
-        {"--json", .set = &w->json}};
-    const struct grammar grammar = {"backup", options, sizeof options / sizeof *options,
-                                    &w->target};
-    struct words words;
+    const struct cli_option options[] = {
+        {"--verify", .flag = &opts->verify},
+        {"--keyspace", .values = &opts->keyspaces, .value_hint = "a name"},
+        {"--no-users", .flag = &opts->without_users},
+        {"--follow", .flag = &opts->follow},
+        {"--full-every", .value = &opts->full_every, .value_hint = "a duration"},
+        {"--keep", .value = &opts->keep, .value_hint = "a duration"},
+        {"--segment-size", .value = &opts->segment_size, .value_hint = "a size"},
+        {"--list", .flag = &opts->list},
+        {"--json", .flag = &opts->json}};
+    const struct command_syntax grammar = {"backup", options, sizeof options / sizeof *options,
+                                           &opts->target};
+    struct arg_list words;
 
-    const int wrong = read_words(&grammar, n, args, &words);
-    if (wrong != 0) return wrong;
+    const int exit_code = cli_parse_args(&grammar, n, args, &words);
+    if (exit_code != 0) return exit_code;
     if (words.n == 0) return usage_error("backup: missing directory; see `sennit backup --help`");
     if (words.n > 1) return usage_error("backup: too many arguments: expected one directory");
-    if (w->verify && w->keyspaces.n > 0)
+    if (opts->verify && opts->keyspaces.n > 0)
         return usage_error("backup: --verify checks the whole backup; omit --keyspace");
-    if (w->follows + w->lists + w->verify > 1)
+    if (opts->follow + opts->list + opts->verify > 1)
         return usage_error("backup: use only one of --follow, --list and --verify");
-    if (w->lists && w->keyspaces.n > 0)
+    if (opts->list && opts->keyspaces.n > 0)
         return usage_error("backup: --list covers the whole backup; omit --keyspace");
-    if (w->follows && w->json) return usage_error("backup: --follow has no result; omit --json");
-    if (!w->follows && (w->full_every != NULL || w->keep != NULL || w->segment_size != NULL))
+    if (opts->follow && opts->json)
+        return usage_error("backup: --follow has no result; omit --json");
+    if (!opts->follow &&
+        (opts->full_every != NULL || opts->keep != NULL || opts->segment_size != NULL))
         return usage_error("backup: --full-every, --keep and --segment-size need --follow");
-    w->dir = words.all[0];
+    opts->dir = words.items[0];
     return 0;
 }
 
 int command_backup(int n, const char *const *args)
 {
-    struct options opts = {.target = target_default()};
+    struct backup_options opts = {.target = cli_target_default()};
 
-    if (wants_help(n, args)) {
+    if (has_help_flag(n, args)) {
         fputs(help, stdout);
         return 0;
     }
-    const int wrong = read_options(&opts, n, args);
-    if (wrong != 0) return wrong;
+    const int exit_code = parse_backup_options(&opts, n, args);
+    if (exit_code != 0) return exit_code;
 
-    if (opts.follows) return follow(&opts);
-    if (opts.lists || (opts.verify && archive_dir_exists(opts.dir)))
-        return archive_inspect(opts.dir, opts.verify, opts.json);
-    return run_with(&opts);
+    if (opts.follow) return run_continuous_backup(&opts);
+    if (opts.list || (opts.verify && archive_dir_exists(opts.dir)))
+        return archive_list_or_verify(opts.dir, opts.verify, opts.json);
+    return create_or_verify_backup(&opts);
 }

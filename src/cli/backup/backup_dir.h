@@ -14,18 +14,18 @@
 #include "cli/backup/manifest.h"
 #include "data/backup_format.h"
 
-enum { COPY_PATH_MAX = 4096, COPY_ERROR_MAX = 4096 + 512 };
+enum { BACKUP_DIR_PATH_MAX = 4096, BACKUP_DIR_ERROR_MAX = 4096 + 512 };
 
 struct backup_dir {
     struct mem *mem;
     const char *path;
     int fd;
-    bool made; /* This process created the directory, and may remove it. */
+    bool was_created; /* This process created the directory, and may remove it. */
     /* If not NULL, shard_reader_next() returns each key with this keyspace as its prefix. The
      * key's own prefix is removed if `has_old_prefix` is set. */
     const char *new_prefix;
     bool has_old_prefix;
-    char error[COPY_ERROR_MAX];
+    char error[BACKUP_DIR_ERROR_MAX];
 };
 
 /* Creates the directory for a new backup. An existing directory is accepted only if
@@ -44,11 +44,11 @@ MUST_USE int shard_file_create(struct backup_dir *d, uint32_t shard);
 /* Appends `bytes` to the file. Returns false on failure. */
 MUST_USE bool shard_file_write(struct backup_dir *d, int fd, struct bytes bytes);
 /* Syncs and closes the file. Returns false on failure, but always closes the file. */
-MUST_USE bool shard_file_finish(struct backup_dir *d, int fd);
+MUST_USE bool shard_file_sync_and_close(struct backup_dir *d, int fd);
 /* Deletes the files of the manifest's shards. */
 void shard_files_remove(struct backup_dir *d, const struct manifest *m);
 /* Writes the manifest durably. The backup is complete once this returns true. */
-MUST_USE bool backup_dir_finish(struct backup_dir *d, const struct manifest *m);
+MUST_USE bool backup_dir_write_manifest(struct backup_dir *d, const struct manifest *m);
 /* Deletes the files of a failed backup, and also the directory if this process created
  * it. */
 void backup_dir_discard(struct backup_dir *d, const struct manifest *m);
@@ -66,11 +66,11 @@ struct shard_reader {
     struct backup_dir *dir;
     const struct manifest_shard *shard;
     int fd;
-    bool at_end; /* read() has reached the end of the file. */
+    bool at_eof; /* read() has reached the end of the file. */
     struct buf in;
-    size_t in_at;
+    size_t in_offset;
     struct buf key; /* The renamed key of the last record. */
-    struct shard_file_position at;
+    struct shard_file_position position;
 };
 
 /* Opens the file of `shard` and checks its size against the manifest. Returns false on
@@ -82,5 +82,5 @@ void shard_reader_close(struct shard_reader *s);
 /* Reads and verifies the next record, or sets *end if no record is left. The first and
  * last records are also compared with the manifest. Returns false on failure. */
 MUST_USE bool shard_reader_next(struct shard_reader *s, struct backup_record *out, bool *end);
-/* Moves the reader to a position saved earlier from `s->at`. Returns false on failure. */
-MUST_USE bool shard_reader_seek(struct shard_reader *s, const struct shard_file_position *mark);
+/* Moves the reader to a position saved earlier from `s->position`. Returns false on failure. */
+MUST_USE bool shard_reader_seek(struct shard_reader *s, const struct shard_file_position *position);

@@ -2,10 +2,10 @@
 /* Takes snapshots of several shards so that each cross-shard transaction is in all of the
  * snapshots or in none.
  *
- *      struct holds h = {0};
- *      if (holds_take(&h, mem, link, shards, n) == HOLDS_TAKEN) ...
- *      link_call(holds_link(&h, i), BACKUP BEGIN of shards[i])    reads one snapshot
- *      holds_free(&h);
+ *      struct snapshot_set h = {0};
+ *      if (snapshot_set_create(&h, mem, link, shards, n) == SNAPSHOT_SET_CREATED) ...
+ *      link_call(snapshot_set_shard_link(&h, i), BACKUP BEGIN of shards[i])    reads one snapshot
+ *      snapshot_set_free(&h);
  *
  * This takes two rounds. BACKUP HOLD makes every server delay new cross-shard
  * transactions and wait for the open transactions to finish. BACKUP FIX then takes the
@@ -14,37 +14,39 @@
 
 #include "cli/link.h"
 
-struct holds {
+struct snapshot_set {
     struct mem *mem;
-    struct link *links; /* One connection per server. */
+    struct cluster_link *links; /* One connection per server. */
     /* of[i] is the index in `links` of the connection to the leader of the i-th shard
      * that is being backed up. */
-    uint32_t *of;
-    uint32_t n_links, n;
-    uint64_t told_ms; /* When the servers last received a keep-alive. */
+    uint32_t *link_of_shard;
+    uint32_t n_links, n_shards;
+    uint64_t keep_alive_sent_ms; /* When the servers last received a keep-alive. */
     char error[LINK_ERROR_MAX];
 };
 
-enum holds_result {
-    HOLDS_TAKEN = 1,
+enum snapshot_set_result {
+    SNAPSHOT_SET_CREATED = 1,
     /* A server is too old for BACKUP HOLD. Such a cluster cannot run cross-shard
      * transactions, so the shards can be backed up one at a time. */
-    HOLDS_NEEDLESS,
+    SNAPSHOT_SET_UNSUPPORTED,
     /* The snapshots could not be taken. holds.error has the reason, and the caller may
      * retry. */
-    HOLDS_FAILED,
+    SNAPSHOT_SET_FAILED,
 };
 
-/* Connects to every server that `known` lists, and takes mutually consistent snapshots of
- * the n shards. `known` is not modified. Call holds_free() whatever the result. */
-MUST_USE enum holds_result holds_take(struct holds *h, struct mem *mem, const struct link *known,
-                                      struct manifest_shard *const *shards, uint32_t n);
-/* Sends a keep-alive to every server except the one on connection `giving`, from which
+/* Connects to every server that `cluster_link` lists, and takes mutually consistent snapshots of
+ * the n shards. `cluster_link` is not modified. Call snapshot_set_free() whatever the result. */
+MUST_USE enum snapshot_set_result snapshot_set_create(struct snapshot_set *h, struct mem *mem,
+                                                      const struct cluster_link *cluster_link,
+                                                      struct manifest_shard *const *shards,
+                                                      uint32_t n);
+/* Sends a keep-alive to every server except the one on connection `download_link`, from which
  * the caller is downloading. This keeps the snapshots on those servers from expiring.
  * Call this function often; it limits the rate of keep-alives itself. */
-void holds_keep_alive(struct holds *h, const struct link *giving);
+void snapshot_set_keep_alive(struct snapshot_set *h, const struct cluster_link *download_link);
 /* Returns the connection to the server that has the snapshot of shards[i], where `shards`
- * is the array passed to holds_take(). */
-struct link *holds_link(struct holds *h, uint32_t i);
+ * is the array passed to snapshot_set_create(). */
+struct cluster_link *snapshot_set_shard_link(struct snapshot_set *h, uint32_t i);
 /* Closes all connections, which releases the snapshots, and frees the memory. */
-void holds_free(struct holds *h);
+void snapshot_set_free(struct snapshot_set *h);

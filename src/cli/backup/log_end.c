@@ -16,9 +16,10 @@ enum { KEY_TEXT_MAX = CONFIG_NAME_MAX + 16, TOKEN_FORMAT = 1 };
 /* Writes a key that starts with `prefix` and belongs to the shard of SHARD LIST row
  * `row`. Tries the hash tags {0}, {1}, and so on. The numbers below 110,000 cover all
  * hash slots. */
-static void make_key(const struct value *row, const char *prefix, char key[KEY_TEXT_MAX])
+static void make_key_in_shard(const struct resp_value *row, const char *prefix,
+                              char key[KEY_TEXT_MAX])
 {
-    const struct bytes range = row_text(row, "slots");
+    const struct bytes range = row_get_text(row, "slots");
     char text[24], *dash;
 
     snprintf(text, sizeof text, "%.*s", (int)range.len, (const char *)range.at);
@@ -33,7 +34,7 @@ static void make_key(const struct value *row, const char *prefix, char key[KEY_T
 
 /* Reads the log index of `shard` from a session token that has a position for only that
  * shard. Returns false for any other token. client/token.c defines the format. */
-static bool decode_token(struct bytes token, int64_t shard, int64_t *index)
+static bool decode_session_token(struct bytes token, int64_t shard, int64_t *index)
 {
     struct cursor in = cursor_of(token);
     uint64_t cluster, n, group, position;
@@ -47,15 +48,16 @@ static bool decode_token(struct bytes token, int64_t shard, int64_t *index)
     return true;
 }
 
-static bool query_token(struct link *link, int64_t shard, int64_t *index)
+static bool query_session_index(struct cluster_link *link, int64_t shard, int64_t *index)
 {
-    const struct value *reply = link_ask(link, 2, (const char *const[]){"SESSION", "TOKEN"});
+    const struct resp_value *reply = link_call_checked(link, 2,
+                                                       (const char *const[]){"SESSION", "TOKEN"});
     if (reply == NULL) return false;
 
     struct mem mem = memory_new_allocator(0);
     struct buf token = buf_new(&mem);
     const bool found = hex_decode(value_text(reply), &token) &&
-                       decode_token(buf_bytes(&token), shard, index);
+                       decode_session_token(buf_bytes(&token), shard, index);
     buf_free(&token);
     if (!found)
         snprintf(link->error, sizeof link->error, "SESSION TOKEN has no position for the shard");
@@ -64,36 +66,38 @@ static bool query_token(struct link *link, int64_t shard, int64_t *index)
 
 /* Sets *database to the number of a keyspace's database, or to -1 if the keyspace has no
  * database number. Returns false if the query fails. */
-static bool query_database(struct link *link, const char *keyspace, int64_t *database)
+static bool query_database_number(struct cluster_link *link, const char *keyspace,
+                                  int64_t *database)
 {
-    const struct value *info = link_ask(link, 3,
-                                        (const char *const[]){"KEYSPACE", "INFO", keyspace});
+    const struct resp_value *info = link_call_checked(
+        link, 3, (const char *const[]){"KEYSPACE", "INFO", keyspace});
 
-    *database = row_number(info, "database");
+    *database = row_get_integer(info, "database");
     return info != NULL;
 }
 
-bool log_end_query(struct link *link, const struct value *row, int64_t *index)
+bool query_leader_last_index(struct cluster_link *link, const struct resp_value *row,
+                             int64_t *index)
 {
-    const struct bytes keyspace = row_text(row, "keyspace");
+    const struct bytes keyspace = row_get_text(row, "keyspace");
     char name[CONFIG_NAME_MAX + 1], prefix[CONFIG_NAME_MAX + 2] = "", key[KEY_TEXT_MAX];
     int64_t database;
 
     snprintf(name, sizeof name, "%.*s", (int)keyspace.len, (const char *)keyspace.at);
-    if (!query_database(link, name, &database)) return false;
+    if (!query_database_number(link, name, &database)) return false;
     if (database < 0 && strcmp(name, "default") != 0) {
         /* A keyspace without a database number is selected by its key prefix, within the
          * database of keyspace `default`. */
         snprintf(prefix, sizeof prefix, "%s:", name);
-        if (!query_database(link, "default", &database)) return false;
+        if (!query_database_number(link, "default", &database)) return false;
     }
-    make_key(row, prefix, key);
+    make_key_in_shard(row, prefix, key);
 
     /* Use a new connection, so that the session token has a position for only this
      * shard. */
     link->database = database < 0 ? 0 : (unsigned)database;
-    const bool connected = link_to(link, link->at);
+    const bool connected = link_connect_by_index(link, link->current);
     link->database = 0;
-    return connected && link_ask(link, 2, (const char *const[]){"WATCH", key}) != NULL &&
-           query_token(link, row_number(row, "shard"), index);
+    return connected && link_call_checked(link, 2, (const char *const[]){"WATCH", key}) != NULL &&
+           query_session_index(link, row_get_integer(row, "shard"), index);
 }

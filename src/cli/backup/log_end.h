@@ -12,4 +12,5 @@
 
 /* Sets *index to the last log index of the shard that `row` of SHARD LIST describes.
  * Returns false if the leader does not reply; link->error then has the reason. */
-MUST_USE bool log_end_query(struct link *link, const struct value *row, int64_t *index);
+MUST_USE bool query_leader_last_index(struct cluster_link *link, const struct resp_value *row,
+                                      int64_t *index);

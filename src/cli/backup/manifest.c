@@ -6,7 +6,7 @@
 #include "base/hex.h"
 #include "base/text.h"
 
-enum { WORDS_MAX = 64 };
+enum { LINE_WORDS_MAX = 64 };
 
 /* ---- building a manifest ---- */
 
@@ -26,12 +26,12 @@ void manifest_free(struct manifest *m)
     *m = manifest_new(m->mem);
 }
 
-static uint32_t grown(uint32_t cap)
+static uint32_t next_capacity(uint32_t cap)
 {
     return cap == 0 ? 8 : cap * 2;
 }
 
-static char *text_of(struct manifest *m, struct bytes text)
+static char *copy_to_c_string(struct manifest *m, struct bytes text)
 {
     char *copy = mem_alloc_zeroed(m->mem, text.len + 1);
 
@@ -39,23 +39,23 @@ static char *text_of(struct manifest *m, struct bytes text)
     return copy;
 }
 
-void manifest_put_policy(struct manifest *m, struct manifest_keyspace_entry *k, struct bytes policy)
+void manifest_set_policy(struct manifest *m, struct manifest_keyspace_entry *k, struct bytes policy)
 {
     mem_free(m->mem, k->policy, strlen(k->policy) + 1);
-    k->policy = text_of(m, policy);
+    k->policy = copy_to_c_string(m, policy);
 }
 
 struct manifest_keyspace_entry *manifest_add_keyspace(struct manifest *m, struct bytes name,
                                                       struct bytes policy)
 {
     if (m->n_keyspaces == m->keyspaces_cap) {
-        const uint32_t cap = grown(m->keyspaces_cap);
+        const uint32_t cap = next_capacity(m->keyspaces_cap);
         m->keyspaces = mem_resize(m->mem, m->keyspaces, m->keyspaces_cap * sizeof *m->keyspaces,
                                   cap * sizeof *m->keyspaces);
         m->keyspaces_cap = cap;
     }
     struct manifest_keyspace_entry *k = &m->keyspaces[m->n_keyspaces++];
-    *k = (struct manifest_keyspace_entry){.policy = text_of(m, policy)};
+    *k = (struct manifest_keyspace_entry){.policy = copy_to_c_string(m, policy)};
     memcpy(k->name, name.at, name.len);
     return k;
 }
@@ -63,7 +63,7 @@ struct manifest_keyspace_entry *manifest_add_keyspace(struct manifest *m, struct
 struct manifest_shard *manifest_add_shard(struct manifest *m)
 {
     if (m->n_shards == m->shards_cap) {
-        const uint32_t cap = grown(m->shards_cap);
+        const uint32_t cap = next_capacity(m->shards_cap);
         m->shards = mem_resize(m->mem, m->shards, m->shards_cap * sizeof *m->shards,
                                cap * sizeof *m->shards);
         m->shards_cap = cap;
@@ -73,7 +73,7 @@ struct manifest_shard *manifest_add_shard(struct manifest *m)
     return s;
 }
 
-uint32_t manifest_keyspace(const struct manifest *m, struct bytes name)
+uint32_t manifest_find_keyspace(const struct manifest *m, struct bytes name)
 {
     uint32_t i = 0;
 
@@ -82,7 +82,7 @@ uint32_t manifest_keyspace(const struct manifest *m, struct bytes name)
     return i;
 }
 
-struct bytes manifest_option(const char *policy, const char *option)
+struct bytes manifest_policy_option(const char *policy, const char *option)
 {
     while (*policy != 0) {
         const size_t name_len = strcspn(policy, " ");
@@ -95,46 +95,48 @@ struct bytes manifest_option(const char *policy, const char *option)
     return BYTES_OF("");
 }
 
-bool manifest_has_prefix(const struct manifest_keyspace_entry *k)
+bool manifest_keyspace_has_prefix(const struct manifest_keyspace_entry *k)
 {
-    return manifest_option(k->policy, "DATABASE").len == 0 && strcmp(k->name, "default") != 0;
+    return manifest_policy_option(k->policy, "DATABASE").len == 0 &&
+           strcmp(k->name, "default") != 0;
 }
 
 struct bytes manifest_key_prefix(struct bytes key)
 {
-    const size_t tagged = key.len > 0 && key.at[0] == '{';
-    const size_t rest = key.len - tagged;
-    const size_t most = rest < MANIFEST_NAME_MAX + 1 ? rest : MANIFEST_NAME_MAX + 1;
-    const uint8_t *colon = most > 0 ? memchr(key.at + tagged, ':', most) : NULL;
+    const size_t brace_len = key.len > 0 && key.at[0] == '{';
+    const size_t rest = key.len - brace_len;
+    const size_t search_len = rest < MANIFEST_NAME_MAX + 1 ? rest : MANIFEST_NAME_MAX + 1;
+    const uint8_t *colon = search_len > 0 ? memchr(key.at + brace_len, ':', search_len) : NULL;
 
     if (colon == NULL) return BYTES_OF("");
-    return (struct bytes){key.at + tagged, (size_t)(colon - key.at) - tagged};
+    return (struct bytes){key.at + brace_len, (size_t)(colon - key.at) - brace_len};
 }
 
 /* ---- writing ---- */
 
-static unsigned long long ull(uint64_t v)
+static unsigned long long to_ull(uint64_t v)
 {
     return v;
 }
 
-static void print_shard(const struct manifest *m, const struct manifest_shard *s, struct buf *out)
+static void append_shard_line(const struct manifest *m, const struct manifest_shard *s,
+                              struct buf *out)
 {
     buf_putf(out, "shard %u keyspace %s slots %u-%u epoch %u term %llu index %llu ", s->shard,
              m->keyspaces[s->keyspace].name, s->slot_first, s->slot_last, term_epoch(s->term),
-             ull(term_number(s->term)), ull(s->index.v));
+             to_ull(term_number(s->term)), to_ull(s->index.v));
     buf_putf(out, "time %lld keys %llu bytes %llu size %llu xxh3 %016llx\n", (long long)s->time_ms,
-             ull(s->keys), ull(s->bytes), ull(s->size), ull(s->checksum));
+             to_ull(s->n_keys), to_ull(s->value_bytes), to_ull(s->file_bytes), to_ull(s->checksum));
 }
 
 /* Returns the oldest format that can express the manifest. */
-static uint32_t format_of(const struct manifest *m)
+static uint32_t required_format_version(const struct manifest *m)
 {
     if (m->users.len > 0) return MANIFEST_FORMAT_USERS;
     return m->functions.len > 0 ? MANIFEST_FORMAT_FUNCTIONS : MANIFEST_FORMAT;
 }
 
-static void print_payload(const char *name, const struct buf *payload, struct buf *out)
+static void append_payload_line(const char *name, const struct buf *payload, struct buf *out)
 {
     if (payload->len == 0) return;
     buf_putf(out, "%s ", name);
@@ -142,35 +144,35 @@ static void print_payload(const char *name, const struct buf *payload, struct bu
     buf_put_u8(out, '\n');
 }
 
-void manifest_print(const struct manifest *m, struct buf *out)
+void manifest_encode(const struct manifest *m, struct buf *out)
 {
     const size_t begin = out->len;
 
-    buf_putf(out, "sennit-backup %u\n", format_of(m));
-    buf_putf(out, "cluster %016llx version %s time %lld\n", ull(m->cluster.v), m->version,
+    buf_putf(out, "sennit-backup %u\n", required_format_version(m));
+    buf_putf(out, "cluster %016llx version %s time %lld\n", to_ull(m->cluster.v), m->version,
              (long long)m->time_ms);
     for (uint32_t i = 0; i < m->n_keyspaces; i++)
         buf_putf(out, "keyspace %s %s\n", m->keyspaces[i].name, m->keyspaces[i].policy);
     for (uint32_t i = 0; i < m->n_shards; i++)
-        print_shard(m, &m->shards[i], out);
-    print_payload("functions", &m->functions, out);
-    print_payload("users", &m->users, out);
+        append_shard_line(m, &m->shards[i], out);
+    append_payload_line("functions", &m->functions, out);
+    append_payload_line("users", &m->users, out);
     const struct bytes all = {out->at + begin, out->len - begin};
-    buf_putf(out, "end xxh3 %016llx\n", ull(hash64(all)));
+    buf_putf(out, "end xxh3 %016llx\n", to_ull(hash64(all)));
 }
 
 /* ---- reading ---- */
 
-struct line {
-    struct bytes words[WORDS_MAX];
+struct manifest_line {
+    struct bytes words[LINE_WORDS_MAX];
     uint32_t n;
 };
 
-/* Sets *out to the bytes before the next delimiter `mark`, and advances *in past the
+/* Sets *out to the bytes before the next delimiter `delimiter`, and advances *in past the
  * delimiter. Returns false if there is no delimiter. */
-static bool take_until(struct bytes *in, char mark, struct bytes *out)
+static bool next_token(struct bytes *in, char delimiter, struct bytes *out)
 {
-    const uint8_t *end = in->len > 0 ? memchr(in->at, mark, in->len) : NULL;
+    const uint8_t *end = in->len > 0 ? memchr(in->at, delimiter, in->len) : NULL;
     if (end == NULL) return false;
 
     const size_t len = (size_t)(end - in->at);
@@ -181,24 +183,24 @@ static bool take_until(struct bytes *in, char mark, struct bytes *out)
 
 /* Splits a line at single spaces. Returns false if a word is empty or there are too many
  * words. */
-static bool split(struct bytes text, struct line *out)
+static bool split_words(struct bytes text, struct manifest_line *out)
 {
     out->n = 0;
     for (;;) {
         struct bytes word = text;
-        const bool more = take_until(&text, ' ', &word);
-        if (word.len == 0 || out->n == WORDS_MAX) return false;
+        const bool more = next_token(&text, ' ', &word);
+        if (word.len == 0 || out->n == LINE_WORDS_MAX) return false;
         out->words[out->n++] = word;
         if (!more) return true;
     }
 }
 
-static bool is_word(const struct line *l, uint32_t i, const char *word)
+static bool word_equals(const struct manifest_line *l, uint32_t i, const char *word)
 {
     return i < l->n && bytes_equal(l->words[i], bytes_of_str(word));
 }
 
-static bool number(struct bytes text, uint64_t *out)
+static bool parse_nonnegative(struct bytes text, uint64_t *out)
 {
     int64_t v;
 
@@ -208,17 +210,20 @@ static bool number(struct bytes text, uint64_t *out)
 }
 
 /* Parses "name <number>" starting at word i. Returns false on a mismatch, or if the
- * number exceeds `most`. */
-static bool field(const struct line *l, uint32_t i, const char *name, uint64_t most, uint64_t *out)
+ * number exceeds `max`. */
+static bool parse_number_field(const struct manifest_line *l, uint32_t i, const char *name,
+                               uint64_t max, uint64_t *out)
 {
-    return is_word(l, i, name) && i + 1 < l->n && number(l->words[i + 1], out) && *out <= most;
+    return word_equals(l, i, name) && i + 1 < l->n && parse_nonnegative(l->words[i + 1], out) &&
+           *out <= max;
 }
 
-static bool hex(const struct line *l, uint32_t i, const char *name, uint64_t *out)
+static bool parse_hex_field(const struct manifest_line *l, uint32_t i, const char *name,
+                            uint64_t *out)
 {
     uint64_t v = 0;
 
-    if (!is_word(l, i, name) || i + 1 >= l->n || l->words[i + 1].len != 16) return false;
+    if (!word_equals(l, i, name) || i + 1 >= l->n || l->words[i + 1].len != 16) return false;
     for (size_t k = 0; k < 16; k++) {
         const uint8_t c = l->words[i + 1].at[k];
         if (c >= '0' && c <= '9')
@@ -232,35 +237,36 @@ static bool hex(const struct line *l, uint32_t i, const char *name, uint64_t *ou
     return true;
 }
 
-bool manifest_is_name(struct bytes name)
+bool manifest_is_valid_name(struct bytes name)
 {
     if (name.len == 0 || name.len > MANIFEST_NAME_MAX) return false;
     for (size_t i = 0; i < name.len; i++) {
         const uint8_t c = name.at[i];
-        const bool letter = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
-        if (!letter && !(c >= '0' && c <= '9') && c != '_' && c != '.' && c != '-' && c != '+')
+        const bool is_alpha = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
+        if (!is_alpha && !(c >= '0' && c <= '9') && c != '_' && c != '.' && c != '-' && c != '+')
             return false;
     }
     return true;
 }
 
-static bool head_line(const struct line *l, struct manifest *m)
+static bool parse_cluster_line(const struct manifest_line *l, struct manifest *m)
 {
     uint64_t time;
 
-    if (l->n != 6 || !hex(l, 0, "cluster", &m->cluster.v)) return false;
-    if (!is_word(l, 2, "version") || l->words[3].len > MANIFEST_VERSION_MAX) return false;
-    if (!manifest_is_name(l->words[3]) || !field(l, 4, "time", INT64_MAX, &time)) return false;
+    if (l->n != 6 || !parse_hex_field(l, 0, "cluster", &m->cluster.v)) return false;
+    if (!word_equals(l, 2, "version") || l->words[3].len > MANIFEST_VERSION_MAX) return false;
+    if (!manifest_is_valid_name(l->words[3]) || !parse_number_field(l, 4, "time", INT64_MAX, &time))
+        return false;
     memcpy(m->version, l->words[3].at, l->words[3].len);
     m->time_ms = (int64_t)time;
     return true;
 }
 
-static bool keyspace_line(const struct line *l, struct manifest *m)
+static bool parse_keyspace_line(const struct manifest_line *l, struct manifest *m)
 {
-    if (m->n_shards > 0 || l->n < 4 || l->n % 2 != 0 || !manifest_is_name(l->words[1]))
+    if (m->n_shards > 0 || l->n < 4 || l->n % 2 != 0 || !manifest_is_valid_name(l->words[1]))
         return false;
-    if (manifest_keyspace(m, l->words[1]) < m->n_keyspaces) return false;
+    if (manifest_find_keyspace(m, l->words[1]) < m->n_keyspaces) return false;
 
     const struct bytes last = l->words[l->n - 1];
     const size_t len = (size_t)(last.at + last.len - l->words[2].at);
@@ -272,37 +278,38 @@ static bool keyspace_line(const struct line *l, struct manifest *m)
     return true;
 }
 
-static bool slots_read(struct bytes text, struct manifest_shard *s)
+static bool parse_slot_range(struct bytes text, struct manifest_shard *s)
 {
     struct bytes first;
     uint64_t a, b;
 
-    if (!take_until(&text, '-', &first)) return false;
-    if (!number(first, &a) || !number(text, &b) || a > b || b >= SLOTS) return false;
+    if (!next_token(&text, '-', &first)) return false;
+    if (!parse_nonnegative(first, &a) || !parse_nonnegative(text, &b) || a > b || b >= SLOTS)
+        return false;
     s->slot_first = (uint32_t)a;
     s->slot_last = (uint32_t)b;
     return true;
 }
 
-static bool shard_line(const struct line *l, struct manifest *m)
+static bool parse_shard_line(const struct manifest_line *l, struct manifest *m)
 {
     const uint64_t term_max = (UINT64_C(1) << TERM_EPOCH_SHIFT) - 1;
     struct manifest_shard s = {0};
     uint64_t shard, epoch, term, time;
 
-    if (l->n != 22 || !field(l, 0, "shard", UINT32_MAX, &shard)) return false;
-    if (!is_word(l, 2, "keyspace") || !is_word(l, 4, "slots")) return false;
+    if (l->n != 22 || !parse_number_field(l, 0, "shard", UINT32_MAX, &shard)) return false;
+    if (!word_equals(l, 2, "keyspace") || !word_equals(l, 4, "slots")) return false;
     s.shard = (uint32_t)shard;
-    s.keyspace = manifest_keyspace(m, l->words[3]);
-    if (s.keyspace == m->n_keyspaces || !slots_read(l->words[5], &s)) return false;
-    if (!field(l, 6, "epoch", (1u << 20) - 1, &epoch)) return false;
-    if (!field(l, 8, "term", term_max, &term)) return false;
-    if (!field(l, 10, "index", INT64_MAX, &s.index.v)) return false;
-    if (!field(l, 12, "time", INT64_MAX, &time)) return false;
-    if (!field(l, 14, "keys", INT64_MAX, &s.keys)) return false;
-    if (!field(l, 16, "bytes", INT64_MAX, &s.bytes)) return false;
-    if (!field(l, 18, "size", INT64_MAX, &s.size)) return false;
-    if (!hex(l, 20, "xxh3", &s.checksum)) return false;
+    s.keyspace = manifest_find_keyspace(m, l->words[3]);
+    if (s.keyspace == m->n_keyspaces || !parse_slot_range(l->words[5], &s)) return false;
+    if (!parse_number_field(l, 6, "epoch", (1u << 20) - 1, &epoch)) return false;
+    if (!parse_number_field(l, 8, "term", term_max, &term)) return false;
+    if (!parse_number_field(l, 10, "index", INT64_MAX, &s.index.v)) return false;
+    if (!parse_number_field(l, 12, "time", INT64_MAX, &time)) return false;
+    if (!parse_number_field(l, 14, "keys", INT64_MAX, &s.n_keys)) return false;
+    if (!parse_number_field(l, 16, "bytes", INT64_MAX, &s.value_bytes)) return false;
+    if (!parse_number_field(l, 18, "size", INT64_MAX, &s.file_bytes)) return false;
+    if (!parse_hex_field(l, 20, "xxh3", &s.checksum)) return false;
     for (uint32_t i = 0; i < m->n_shards; i++)
         if (m->shards[i].shard == s.shard) return false;
     s.term.v = term_of_epoch((uint32_t)epoch).v + term;
@@ -311,50 +318,52 @@ static bool shard_line(const struct line *l, struct manifest *m)
     return true;
 }
 
-static bool body_line(const struct line *l, uint32_t n, struct manifest *m)
+static bool parse_body_line(const struct manifest_line *l, uint32_t n, struct manifest *m)
 {
-    if (n == 0) return head_line(l, m);
+    if (n == 0) return parse_cluster_line(l, m);
     /* The lines "functions" and "users" come last, in that order. The "end" line is not
      * parsed here. */
     if (m->users.len > 0) return false;
-    if (is_word(l, 0, "users")) return l->n == 2 && hex_decode(l->words[1], &m->users);
+    if (word_equals(l, 0, "users")) return l->n == 2 && hex_decode(l->words[1], &m->users);
     if (m->functions.len > 0) return false;
-    if (is_word(l, 0, "functions")) return l->n == 2 && hex_decode(l->words[1], &m->functions);
-    if (is_word(l, 0, "keyspace")) return keyspace_line(l, m);
-    return shard_line(l, m);
+    if (word_equals(l, 0, "functions")) return l->n == 2 && hex_decode(l->words[1], &m->functions);
+    if (word_equals(l, 0, "keyspace")) return parse_keyspace_line(l, m);
+    return parse_shard_line(l, m);
 }
 
-static bool lines_read(struct bytes text, struct manifest *m)
+static bool parse_manifest_lines(struct bytes text, struct manifest *m)
 {
     const uint8_t *begin = text.at;
-    struct bytes rest = text, at;
-    uint64_t sum;
+    struct bytes rest = text, line_text;
+    uint64_t checksum;
 
     /* Skip the first line, which manifest_parse() has already checked. */
-    if (!take_until(&rest, '\n', &at)) return false;
+    if (!next_token(&rest, '\n', &line_text)) return false;
     for (uint32_t n = 0;; n++) {
         const size_t before = (size_t)(rest.at - begin);
-        struct line l;
-        if (!take_until(&rest, '\n', &at) || !split(at, &l)) return false;
-        if (n > 0 && is_word(&l, 0, "end"))
-            return l.n == 3 && hex(&l, 1, "xxh3", &sum) && rest.len == 0 &&
-                   sum == hash64((struct bytes){begin, before});
-        if (!body_line(&l, n, m)) return false;
+        struct manifest_line l;
+        if (!next_token(&rest, '\n', &line_text) || !split_words(line_text, &l)) return false;
+        if (n > 0 && word_equals(&l, 0, "end"))
+            return l.n == 3 && parse_hex_field(&l, 1, "xxh3", &checksum) && rest.len == 0 &&
+                   checksum == hash64((struct bytes){begin, before});
+        if (!parse_body_line(&l, n, m)) return false;
     }
 }
 
 enum manifest_result manifest_parse(struct mem *mem, struct bytes text, struct manifest *out)
 {
     struct bytes rest = text, first;
-    struct line l;
+    struct manifest_line l;
     uint64_t format;
 
     *out = manifest_new(mem);
-    if (text.len > MANIFEST_BYTES_MAX) return MANIFEST_FOREIGN;
-    if (!take_until(&rest, '\n', &first) || !split(first, &l)) return MANIFEST_FOREIGN;
-    if (l.n != 2 || !field(&l, 0, "sennit-backup", INT64_MAX, &format)) return MANIFEST_FOREIGN;
-    if (format > MANIFEST_FORMAT_USERS) return MANIFEST_NEWER;
-    if (lines_read(text, out) && format == format_of(out)) return MANIFEST_OK;
+    if (text.len > MANIFEST_BYTES_MAX) return MANIFEST_UNRECOGNIZED;
+    if (!next_token(&rest, '\n', &first) || !split_words(first, &l)) return MANIFEST_UNRECOGNIZED;
+    if (l.n != 2 || !parse_number_field(&l, 0, "sennit-backup", INT64_MAX, &format))
+        return MANIFEST_UNRECOGNIZED;
+    if (format > MANIFEST_FORMAT_USERS) return MANIFEST_NEWER_FORMAT;
+    if (parse_manifest_lines(text, out) && format == required_format_version(out))
+        return MANIFEST_OK;
     manifest_free(out);
-    return MANIFEST_BROKEN;
+    return MANIFEST_CORRUPT;
 }

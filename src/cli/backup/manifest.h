@@ -14,7 +14,7 @@
  * The keyspace options are those of KEYSPACE CREATE, except that SCRIPT is hex-encoded.
  *
  * A shard line describes the file shard-<n>.copy. Epoch, term and index give the log
- * position of the snapshot. `bytes` is the total size of the values, and `size` is the
+ * position of the snapshot. `value_bytes` is the total size of the values, and `file_bytes` is the
  * file size. `xxh3` is the checksum in the file's trailer (data/backup_format.h). */
 #pragma once
 
@@ -43,7 +43,7 @@ struct manifest_shard {
     struct term term;
     struct log_index index;
     int64_t time_ms; /* Snapshot time, by the source server's clock. */
-    uint64_t keys, bytes, size, checksum;
+    uint64_t n_keys, value_bytes, file_bytes, checksum;
 };
 
 struct manifest {
@@ -67,33 +67,33 @@ void manifest_free(struct manifest *m);
 struct manifest_keyspace_entry *manifest_add_keyspace(struct manifest *m, struct bytes name,
                                                       struct bytes policy);
 /* Replaces the policy of keyspace `k` with a copy of `policy`. */
-void manifest_put_policy(struct manifest *m, struct manifest_keyspace_entry *k,
+void manifest_set_policy(struct manifest *m, struct manifest_keyspace_entry *k,
                          struct bytes policy);
 /* Appends a zeroed shard entry and returns it. */
 struct manifest_shard *manifest_add_shard(struct manifest *m);
 /* Returns the index of keyspace `name`, or m->n_keyspaces if there is no such
  * keyspace. */
-uint32_t manifest_keyspace(const struct manifest *m, struct bytes name);
+uint32_t manifest_find_keyspace(const struct manifest *m, struct bytes name);
 /* Returns whether a manifest can hold `name` as a keyspace name. */
-bool manifest_is_name(struct bytes name);
+bool manifest_is_valid_name(struct bytes name);
 /* Returns the value of `option`, such as "ACK", in a policy. Returns an empty text if the
  * policy lacks the option. */
-struct bytes manifest_option(const char *policy, const char *option);
+struct bytes manifest_policy_option(const char *policy, const char *option);
 /* Returns whether keyspace `k` holds the keys that start with its name, unlike `default`
  * and the keyspace of a numbered database. */
-bool manifest_has_prefix(const struct manifest_keyspace_entry *k);
+bool manifest_keyspace_has_prefix(const struct manifest_keyspace_entry *k);
 /* Returns the text before the first ':' of `key`, which selects the keyspace with that
  * name if one exists. Returns an empty text if the key has no such prefix. */
 struct bytes manifest_key_prefix(struct bytes key);
 
 /* Appends the manifest's text, including the final checksum, to `out`. */
-void manifest_print(const struct manifest *m, struct buf *out);
+void manifest_encode(const struct manifest *m, struct buf *out);
 
 enum manifest_result {
     MANIFEST_OK = 1,
-    MANIFEST_FOREIGN, /* The text is not a manifest. */
-    MANIFEST_NEWER,   /* The format is newer than this version supports. */
-    MANIFEST_BROKEN,  /* The text is truncated or corrupt. */
+    MANIFEST_UNRECOGNIZED, /* The text is not a manifest. */
+    MANIFEST_NEWER_FORMAT, /* The format is newer than this version supports. */
+    MANIFEST_CORRUPT,      /* The text is truncated or corrupt. */
 };
 /* Parses and verifies a manifest. On failure, *out is empty. On success, free *out with
  * manifest_free(). */

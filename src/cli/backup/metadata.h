@@ -8,16 +8,17 @@
 
 /* Appends the cluster's FUNCTION DUMP to `dump`. Appends nothing if there are no
  * libraries, or if the server is too old to support functions. */
-MUST_USE bool libraries_dump(struct link *l, struct buf *dump);
+MUST_USE bool metadata_dump_functions(struct cluster_link *l, struct buf *dump);
 /* Restores all libraries in `dump` atomically. An existing library of the same name is an
  * error, unless `replace` is set or the cluster's libraries already equal the dump. */
-MUST_USE bool libraries_restore(struct link *l, const struct buf *dump, bool replace);
+MUST_USE bool metadata_restore_functions(struct cluster_link *l, const struct buf *dump,
+                                         bool replace);
 
 /* Appends the cluster's ACL DUMP to `dump`. Appends nothing if there are no users, if the
  * server is too old to support users, or if the connection's user may not run ACL DUMP.
  * Sets `is_denied` in the last case. */
-MUST_USE bool user_list_dump(struct link *l, struct buf *dump, bool *is_denied);
+MUST_USE bool metadata_dump_users(struct cluster_link *l, struct buf *dump, bool *is_denied);
 /* Restores all users in `dump` atomically. An existing user of the same name is kept
  * unless `replace` is set, and a warning names each kept user that differs. With an empty
  * dump, only checks that the cluster would accept the command. */
-MUST_USE bool user_list_restore(struct link *l, const struct buf *dump, bool replace);
+MUST_USE bool metadata_restore_users(struct cluster_link *l, const struct buf *dump, bool replace);

@@ -28,10 +28,10 @@
 #include "host/os/memory.h"
 
 enum {
-    TRY_FOR_MS = 60000,
-    PAUSE_MS = 200,
-    COUNT_FOR_MS = 10000,
-    SETTLE_MS = 3000,
+    RETRY_TIMEOUT_MS = 60000,
+    RETRY_PAUSE_MS = 200,
+    KEY_COUNT_TIMEOUT_MS = 10000,
+    WRITABLE_TIMEOUT_MS = 3000,
 };
 
 static const char help[] =
@@ -69,112 +69,116 @@ static const char help[] =
     "example: restore Monday's accounts into a new cluster\n"
     "  sennit restore --server 10.0.0.9:6379 --keyspace bank ./monday\n";
 
-struct options {
-    struct target target;
+struct restore_options {
+    struct cli_target target;
     const char *dir;
-    struct words keyspaces;          /* The --keyspace names. Empty means all keyspaces. */
+    struct arg_list keyspaces;       /* The --keyspace names. Empty means all keyspaces. */
     const char *new_name, *work_dir; /* --as and --work-dir, or NULL. */
     int64_t time_ms;                 /* --to, or 0. */
     bool resume, overwrite, yes, json, without_users, without_regions;
 };
 
-struct run {
-    const struct options *opts;
+struct restore_run {
+    const struct restore_options *opts;
     struct mem mem;
-    struct link link;
+    struct cluster_link link;
     struct backup_dir dir;
     struct manifest manifest;
     bool is_continuous;
-    struct extract extract; /* Valid if `is_continuous` is set. */
+    struct archive_extraction extract; /* Valid if `is_continuous` is set. */
     /* With --as: the index of the renamed keyspace, and whether its keys had a prefix. */
-    uint32_t renamed;
+    uint32_t renamed_keyspace;
     bool had_prefix;
     /* The target cluster's keyspaces and shards before the restore. */
-    struct manifest before;
+    struct manifest initial_layout;
     /* The counts of restored, existing and skipped keys, with one element per keyspace of
      * the backup. */
-    struct load_tally *tallies;
-    struct backup_load keys;
-    struct progress progress;
+    struct load_counts *tallies;
+    struct backup_loader loader;
+    struct progress_line progress;
 };
 
-static bool fail(struct run *r, const char *text)
+static bool report_failure(struct restore_run *r, const char *text)
 {
     progress_hide(&r->progress);
-    problem("%s", text);
+    print_problem("%s", text);
     return false;
 }
 
-static bool is_wanted(const struct run *r, uint32_t keyspace)
+static bool is_keyspace_selected(const struct restore_run *r, uint32_t keyspace)
 {
-    const struct options *w = r->opts;
+    const struct restore_options *opts = r->opts;
 
-    if (w->new_name != NULL) return keyspace == r->renamed;
-    return w->keyspaces.n == 0 || words_have(&w->keyspaces, r->manifest.keyspaces[keyspace].name);
+    if (opts->new_name != NULL) return keyspace == r->renamed_keyspace;
+    return opts->keyspaces.n == 0 ||
+           arg_list_contains(&opts->keyspaces, r->manifest.keyspaces[keyspace].name);
 }
 
-/* Returns the index of the backed-up keyspace `k` in `now`, which lists the target
+/* Returns the index of the backed-up keyspace `k` in `layout`, which lists the target
  * cluster's keyspaces. Returns now->n_keyspaces if the cluster has no keyspace of that
  * name. */
-static uint32_t place_in(const struct manifest *now, const struct manifest_keyspace_entry *k)
+static uint32_t find_keyspace_in_layout(const struct manifest *layout,
+                                        const struct manifest_keyspace_entry *k)
 {
-    return manifest_keyspace(now, bytes_of_str(k->name));
+    return manifest_find_keyspace(layout, bytes_of_str(k->name));
 }
 
-static uint64_t keys_in(const struct manifest *now, const struct manifest_keyspace_entry *k)
+static uint64_t count_keyspace_keys(const struct manifest *layout,
+                                    const struct manifest_keyspace_entry *k)
 {
-    const uint32_t at = place_in(now, k);
+    const uint32_t at = find_keyspace_in_layout(layout, k);
     uint64_t keys = 0;
 
-    for (uint32_t i = 0; i < now->n_shards; i++)
-        if (now->shards[i].keyspace == at) keys += now->shards[i].keys;
+    for (uint32_t i = 0; i < layout->n_shards; i++)
+        if (layout->shards[i].keyspace == at) keys += layout->shards[i].n_keys;
     return keys;
 }
 
 /* ---- checking the options ---- */
 
-static bool has_keyspaces(const struct run *r)
+static bool check_selected_keyspaces_exist(const struct restore_run *r)
 {
     for (int i = 0; i < r->opts->keyspaces.n; i++) {
-        const struct bytes name = bytes_of_str(r->opts->keyspaces.all[i]);
-        if (manifest_keyspace(&r->manifest, name) < r->manifest.n_keyspaces) continue;
-        problem("backup %s has no keyspace '%s'", r->opts->dir, r->opts->keyspaces.all[i]);
+        const struct bytes name = bytes_of_str(r->opts->keyspaces.items[i]);
+        if (manifest_find_keyspace(&r->manifest, name) < r->manifest.n_keyspaces) continue;
+        print_problem("backup %s has no keyspace '%s'", r->opts->dir, r->opts->keyspaces.items[i]);
         return false;
     }
     return true;
 }
 
 /* Applies --as to the manifest. A numbered database becomes a keyspace with a prefix. */
-static void rename_keyspace(struct run *r)
+static void rename_keyspace(struct restore_run *r)
 {
     struct manifest *m = &r->manifest;
-    const uint32_t namesake = manifest_keyspace(m, bytes_of_str(r->opts->new_name));
+    const uint32_t same_name_index = manifest_find_keyspace(m, bytes_of_str(r->opts->new_name));
 
-    r->renamed = manifest_keyspace(m, bytes_of_str(r->opts->keyspaces.all[0]));
-    struct manifest_keyspace_entry *k = &m->keyspaces[r->renamed];
-    r->had_prefix = manifest_has_prefix(k);
-    if (namesake < m->n_keyspaces) m->keyspaces[namesake].name[0] = 0;
+    r->renamed_keyspace = manifest_find_keyspace(m, bytes_of_str(r->opts->keyspaces.items[0]));
+    struct manifest_keyspace_entry *k = &m->keyspaces[r->renamed_keyspace];
+    r->had_prefix = manifest_keyspace_has_prefix(k);
+    if (same_name_index < m->n_keyspaces) m->keyspaces[same_name_index].name[0] = 0;
     snprintf(k->name, sizeof k->name, "%s", r->opts->new_name);
 
     const char *option = strstr(k->policy, " DATABASE ");
     if (option == NULL) return;
-    const struct bytes number = manifest_option(k->policy, "DATABASE");
+    const struct bytes number = manifest_policy_option(k->policy, "DATABASE");
     struct buf policy = buf_new(&r->mem);
     buf_putf(&policy, "%.*s%s", (int)(option - k->policy), k->policy,
              (const char *)number.at + number.len);
-    manifest_put_policy(m, k, buf_bytes(&policy));
+    manifest_set_policy(m, k, buf_bytes(&policy));
     buf_free(&policy);
 }
 
-static bool may_begin(struct run *r)
+static bool check_target_keyspaces_empty(struct restore_run *r)
 {
     for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++) {
         const struct manifest_keyspace_entry *k = &r->manifest.keyspaces[i];
-        const uint64_t keys = keys_in(&r->before, k);
-        if (!is_wanted(r, i) || keys == 0 || r->opts->resume || r->opts->overwrite) continue;
-        problem("keyspace %s already holds %llu keys; use --continue to resume an "
-                "interrupted restore, or --overwrite to replace keys with the same name",
-                k->name, (unsigned long long)keys);
+        const uint64_t keys = count_keyspace_keys(&r->initial_layout, k);
+        if (!is_keyspace_selected(r, i) || keys == 0 || r->opts->resume || r->opts->overwrite)
+            continue;
+        print_problem("keyspace %s already holds %llu keys; use --continue to resume an "
+                      "interrupted restore, or --overwrite to replace keys with the same name",
+                      k->name, (unsigned long long)keys);
         return false;
     }
     return true;
@@ -183,44 +187,49 @@ static bool may_begin(struct run *r)
 /* ---- checking that the restore can succeed ---- */
 
 /* Returns the value of `option` in a policy, or 0 if that value is not a number. */
-static unsigned number_of(const char *policy, const char *option)
+static unsigned policy_option_number(const char *policy, const char *option)
 {
     int64_t n;
 
-    return parse_i64(manifest_option(policy, option), &n) ? (unsigned)n : 0;
+    return parse_i64(manifest_policy_option(policy, option), &n) ? (unsigned)n : 0;
 }
 
 /* Returns whether a keyspace other than `default` has the DATABASE option. Such a
  * keyspace holds a whole database, and its name is not a key prefix. */
-static bool is_numbered(const struct manifest_keyspace_entry *k)
+static bool is_numbered_database(const struct manifest_keyspace_entry *k)
 {
-    return !manifest_has_prefix(k) && strcmp(k->name, "default") != 0;
+    return !manifest_keyspace_has_prefix(k) && strcmp(k->name, "default") != 0;
 }
 
 /* Returns the database to SELECT for the keys of `k`. Keyspaces with a prefix are in the
  * same database as the cluster's `default` keyspace. */
-static unsigned database_of(const struct run *r, const struct manifest_keyspace_entry *k)
+static unsigned target_database_number(const struct restore_run *r,
+                                       const struct manifest_keyspace_entry *k)
 {
-    const uint32_t at = manifest_keyspace(&r->before, BYTES_OF("default"));
+    const uint32_t at = manifest_find_keyspace(&r->initial_layout, BYTES_OF("default"));
 
-    if (manifest_has_prefix(k) && at < r->before.n_keyspaces) k = &r->before.keyspaces[at];
-    return number_of(k->policy, "DATABASE");
+    if (manifest_keyspace_has_prefix(k) && at < r->initial_layout.n_keyspaces)
+        k = &r->initial_layout.keyspaces[at];
+    return policy_option_number(k->policy, "DATABASE");
 }
 
 /* Returns whether the keys of `k` can be restored into their original database, where
  * clients expect them. Otherwise prints the clash with an existing keyspace. */
-static bool gets_its_database(const struct run *r, const struct manifest_keyspace_entry *k)
+static bool check_database_matches(const struct restore_run *r,
+                                   const struct manifest_keyspace_entry *k)
 {
-    for (uint32_t i = 0; i < r->before.n_keyspaces; i++) {
-        const struct manifest_keyspace_entry *there = &r->before.keyspaces[i];
-        const bool same = database_of(r, k) == database_of(r, there) &&
-                          manifest_has_prefix(k) == manifest_has_prefix(there);
-        if (strcmp(k->name, there->name) == 0 ? same : !same || manifest_has_prefix(k)) continue;
-        problem("keyspace %s is %sdatabase %u in the backup, but %s is %sdatabase %u in this "
-                "cluster; resolve the mismatch with SWAPDB or `sennit keyspace drop`",
-                k->name, manifest_has_prefix(k) ? "a prefix in " : "", database_of(r, k),
-                there->name, manifest_has_prefix(there) ? "a prefix in " : "",
-                database_of(r, there));
+    for (uint32_t i = 0; i < r->initial_layout.n_keyspaces; i++) {
+        const struct manifest_keyspace_entry *existing = &r->initial_layout.keyspaces[i];
+        const bool same = target_database_number(r, k) == target_database_number(r, existing) &&
+                          manifest_keyspace_has_prefix(k) == manifest_keyspace_has_prefix(existing);
+        if (strcmp(k->name, existing->name) == 0 ? same : !same || manifest_keyspace_has_prefix(k))
+            continue;
+        print_problem("keyspace %s is %sdatabase %u in the backup, but %s is %sdatabase %u in this "
+                      "cluster; resolve the mismatch with SWAPDB or `sennit keyspace drop`",
+                      k->name, manifest_keyspace_has_prefix(k) ? "a prefix in " : "",
+                      target_database_number(r, k), existing->name,
+                      manifest_keyspace_has_prefix(existing) ? "a prefix in " : "",
+                      target_database_number(r, existing));
         return false;
     }
     return true;
@@ -228,47 +237,49 @@ static bool gets_its_database(const struct run *r, const struct manifest_keyspac
 
 /* Returns the policy that keyspace `k` will have after the restore. An existing keyspace
  * keeps its own policy, except for `default`. */
-static const char *policy_in_force(const struct run *r, const struct manifest_keyspace_entry *k)
+static const char *policy_after_restore(const struct restore_run *r,
+                                        const struct manifest_keyspace_entry *k)
 {
-    const uint32_t at = place_in(&r->before, k);
+    const uint32_t at = find_keyspace_in_layout(&r->initial_layout, k);
 
-    return at == r->before.n_keyspaces || strcmp(k->name, "default") == 0
+    return at == r->initial_layout.n_keyspaces || strcmp(k->name, "default") == 0
                ? k->policy
-               : r->before.keyspaces[at].policy;
+               : r->initial_layout.keyspaces[at].policy;
 }
 
 /* Returns false and prints the reason if keyspace `k` exists and stays unwritable for
- * SETTLE_MS, which is longer than an election takes. */
-static bool takes_writes(struct run *r, const struct manifest_keyspace_entry *k)
+ * WRITABLE_TIMEOUT_MS, which is longer than an election takes. */
+static bool check_keyspace_writable(struct restore_run *r, const struct manifest_keyspace_entry *k)
 {
     const char *const args[] = {"KEYSPACE", "HEALTH", k->name};
-    const uint64_t began_ms = clock_ms();
+    const uint64_t start_ms = clock_ms();
 
-    if (place_in(&r->before, k) == r->before.n_keyspaces) return true;
-    for (;; sleep_ms(PAUSE_MS)) {
-        const struct value *reply = link_ask(&r->link, 3, args);
+    if (find_keyspace_in_layout(&r->initial_layout, k) == r->initial_layout.n_keyspaces)
+        return true;
+    for (;; sleep_ms(RETRY_PAUSE_MS)) {
+        const struct resp_value *reply = link_call_checked(&r->link, 3, args);
         if (reply == NULL || reply->kind != VALUE_ARRAY || reply->n == 0)
             /* Older servers do not support KEYSPACE HEALTH, so skip the check as long as
              * the cluster is reachable. */
-            return r->link.open || link_reconnect(&r->link);
-        const struct value *health = value_at(reply, 0);
-        const struct value *writable = value_of(health, "writable");
+            return r->link.is_open || link_reconnect(&r->link);
+        const struct resp_value *health = value_array_at(reply, 0);
+        const struct resp_value *writable = value_map_get(health, "writable");
         if (writable == NULL || writable->integer != 0) return true;
-        if (clock_ms() - began_ms < SETTLE_MS) continue;
-        const struct bytes why = value_text(value_of(health, "summary")),
-                           todo = value_text(value_of(health, "help"));
-        problem("%.*s; %.*s", (int)why.len, (const char *)why.at, (int)todo.len,
-                (const char *)todo.at);
+        if (clock_ms() - start_ms < WRITABLE_TIMEOUT_MS) continue;
+        const struct bytes why = value_text(value_map_get(health, "summary")),
+                           advice = value_text(value_map_get(health, "help"));
+        print_problem("%.*s; %.*s", (int)why.len, (const char *)why.at, (int)advice.len,
+                      (const char *)advice.at);
         return false;
     }
 }
 
-static bool has_region(const struct value *servers, struct bytes region)
+static bool has_server_in_region(const struct resp_value *servers, struct bytes region)
 {
     for (uint32_t i = 0; i < servers->n; i++) {
-        const struct value *row = value_at(servers, i);
-        if (bytes_equal(value_text(value_of(row, "region")), region) &&
-            bytes_equal(value_text(value_of(row, "state")), BYTES_OF("active")))
+        const struct resp_value *row = value_array_at(servers, i);
+        if (bytes_equal(value_text(value_map_get(row, "region")), region) &&
+            bytes_equal(value_text(value_map_get(row, "state")), BYTES_OF("active")))
             return true;
     }
     return false;
@@ -276,19 +287,21 @@ static bool has_region(const struct value *servers, struct bytes region)
 
 /* Returns whether `servers`, a reply to SERVER LIST, has every region that keyspace `k`
  * will get from the backup. Otherwise prints the first missing region. */
-static bool gets_its_regions(const struct run *r, const struct manifest_keyspace_entry *k,
-                             const struct value *servers)
+static bool check_regions_exist(const struct restore_run *r,
+                                const struct manifest_keyspace_entry *k,
+                                const struct resp_value *servers)
 {
     static const char option[] = " REGIONS ";
     const char *at = strstr(k->policy, option);
 
-    if (at == NULL || r->opts->without_regions || policy_in_force(r, k) != k->policy) return true;
+    if (at == NULL || r->opts->without_regions || policy_after_restore(r, k) != k->policy)
+        return true;
     for (at += sizeof option - 1;; at++) {
         const int len = (int)strcspn(at, ":, ");
-        if (!has_region(servers, (struct bytes){(const uint8_t *)at, (size_t)len})) {
-            problem("keyspace %s has replicas in region '%.*s', but this cluster has no "
-                    "server there; add one, or pass --no-regions",
-                    k->name, len, at);
+        if (!has_server_in_region(servers, (struct bytes){(const uint8_t *)at, (size_t)len})) {
+            print_problem("keyspace %s has replicas in region '%.*s', but this cluster has no "
+                          "server there; add one, or pass --no-regions",
+                          k->name, len, at);
             return false;
         }
         at += strcspn(at, ", ");
@@ -296,29 +309,30 @@ static bool gets_its_regions(const struct run *r, const struct manifest_keyspace
     }
 }
 
-static bool can_be_finished(struct run *r)
+static bool check_cluster_requirements(struct restore_run *r)
 {
     static const char *const list[] = {"SERVER", "LIST"};
-    const struct value *servers = link_ask(&r->link, 2, list);
-    if (servers == NULL || servers->kind != VALUE_ARRAY) return fail(r, r->link.error);
+    const struct resp_value *servers = link_call_checked(&r->link, 2, list);
+    if (servers == NULL || servers->kind != VALUE_ARRAY) return report_failure(r, r->link.error);
     const uint32_t n = servers->n;
 
     /* The next request invalidates `servers`, so this check comes first. */
     for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++)
-        if (is_wanted(r, i) && !gets_its_regions(r, &r->manifest.keyspaces[i], servers))
+        if (is_keyspace_selected(r, i) &&
+            !check_regions_exist(r, &r->manifest.keyspaces[i], servers))
             return false;
     for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++) {
         const struct manifest_keyspace_entry *k = &r->manifest.keyspaces[i];
-        const unsigned acks = number_of(policy_in_force(r, k), "ACK");
-        if (!is_wanted(r, i)) continue;
+        const unsigned acks = policy_option_number(policy_after_restore(r, k), "ACK");
+        if (!is_keyspace_selected(r, i)) continue;
         if (acks >= n) {
-            problem("keyspace %s needs %u servers for each write (ACK %u), but this "
-                    "cluster has %u; add servers, or set a smaller ACK with `sennit "
-                    "keyspace create` or `alter`",
-                    k->name, acks + 1, acks, n);
+            print_problem("keyspace %s needs %u servers for each write (ACK %u), but this "
+                          "cluster has %u; add servers, or set a smaller ACK with `sennit "
+                          "keyspace create` or `alter`",
+                          k->name, acks + 1, acks, n);
             return false;
         }
-        if (!gets_its_database(r, k) || !takes_writes(r, k)) return false;
+        if (!check_database_matches(r, k) || !check_keyspace_writable(r, k)) return false;
     }
     return true;
 }
@@ -326,57 +340,61 @@ static bool can_be_finished(struct run *r)
 /* Returns the name of the keyspace that `key` will belong to after the restore. This is
  * the text before the first ':' if such a keyspace exists or will be created, and
  * otherwise "default". */
-static struct bytes keyspace_of(const struct run *r, struct bytes key)
+static struct bytes keyspace_name_after_restore(const struct restore_run *r, struct bytes key)
 {
     const struct bytes name = manifest_key_prefix(key);
-    const uint32_t at = manifest_keyspace(&r->manifest, name);
-    const bool comes = at < r->manifest.n_keyspaces && is_wanted(r, at) &&
-                       manifest_has_prefix(&r->manifest.keyspaces[at]);
-    const uint32_t old = manifest_keyspace(&r->before, name);
-    const bool there = old < r->before.n_keyspaces &&
-                       manifest_has_prefix(&r->before.keyspaces[old]);
-    return comes || there ? name : BYTES_OF("default");
+    const uint32_t at = manifest_find_keyspace(&r->manifest, name);
+    const bool will_be_created = at < r->manifest.n_keyspaces && is_keyspace_selected(r, at) &&
+                                 manifest_keyspace_has_prefix(&r->manifest.keyspaces[at]);
+    const uint32_t old = manifest_find_keyspace(&r->initial_layout, name);
+    const bool exists = old < r->initial_layout.n_keyspaces &&
+                        manifest_keyspace_has_prefix(&r->initial_layout.keyspaces[old]);
+    return will_be_created || exists ? name : BYTES_OF("default");
 }
 
-static bool keeps_its_keyspace(struct run *r, const struct manifest_keyspace_entry *home,
-                               struct bytes key)
+static bool check_key_stays_in_keyspace(struct restore_run *r,
+                                        const struct manifest_keyspace_entry *original,
+                                        struct bytes key)
 {
-    const struct bytes goes = keyspace_of(r, key);
-    char text[LOAD_KEY_TEXT];
+    const struct bytes new_keyspace = keyspace_name_after_restore(r, key);
+    char text[LOAD_KEY_TEXT_MAX];
 
-    if (bytes_equal(goes, bytes_of_str(home->name)) || is_numbered(home)) return true;
+    if (bytes_equal(new_keyspace, bytes_of_str(original->name)) || is_numbered_database(original))
+        return true;
     progress_hide(&r->progress);
-    problem("key '%s' of keyspace %s would belong to keyspace %.*s in this cluster; "
-            "restore into a cluster with the same keyspaces",
-            load_key_text(key, text), home->name, (int)goes.len, (const char *)goes.at);
+    print_problem("key '%s' of keyspace %s would belong to keyspace %.*s in this cluster; "
+                  "restore into a cluster with the same keyspaces",
+                  load_format_key(key, text), original->name, (int)new_keyspace.len,
+                  (const char *)new_keyspace.at);
     return false;
 }
 
-static bool check_shard(struct run *r, const struct manifest_shard *shard)
+static bool verify_shard_file(struct restore_run *r, const struct manifest_shard *shard)
 {
-    struct shard_reader source;
+    struct shard_reader reader;
     struct backup_record record;
-    uint64_t told = 0;
+    uint64_t reported_offset = 0;
     bool end = false;
-    bool good = shard_reader_open(&source, &r->dir, shard) || fail(r, r->dir.error);
+    bool ok = shard_reader_open(&reader, &r->dir, shard) || report_failure(r, r->dir.error);
 
-    while (good && !end) {
-        good = shard_reader_next(&source, &record, &end) || fail(r, r->dir.error);
-        if (!good || end) break;
+    while (ok && !end) {
+        ok = shard_reader_next(&reader, &record, &end) || report_failure(r, r->dir.error);
+        if (!ok || end) break;
         const bool is_key = record.kind == BACKUP_KEY;
         if (is_key)
-            good = keeps_its_keyspace(r, &r->manifest.keyspaces[shard->keyspace], record.key);
-        progress_add(&r->progress, is_key, source.at.offset - told);
-        told = source.at.offset;
+            ok = check_key_stays_in_keyspace(r, &r->manifest.keyspaces[shard->keyspace],
+                                             record.key);
+        progress_add(&r->progress, is_key, reader.position.offset - reported_offset);
+        reported_offset = reader.position.offset;
     }
-    shard_reader_close(&source);
-    return good;
+    shard_reader_close(&reader);
+    return ok;
 }
 
 /* ---- keyspaces ---- */
 
 /* Decodes a hex string in place. */
-static void plain_text(struct mem *mem, char *digits)
+static void hex_decode_in_place(struct mem *mem, char *digits)
 {
     struct buf text = buf_new(mem);
 
@@ -388,24 +406,25 @@ static void plain_text(struct mem *mem, char *digits)
 }
 
 /* Returns whether the restore leaves out `option` from the backup's policy of `k`. */
-static bool is_omitted(const struct run *r, const struct manifest_keyspace_entry *k,
-                       const char *option)
+static bool is_option_omitted(const struct restore_run *r, const struct manifest_keyspace_entry *k,
+                              const char *option)
 {
-    const uint32_t at = place_in(&r->before, k);
+    const uint32_t at = find_keyspace_in_layout(&r->initial_layout, k);
 
     if (strcmp(option, "REGIONS") == 0 || strcmp(option, "SURVIVE") == 0)
         return r->opts->without_regions;
-    if (at == r->before.n_keyspaces) return false;
+    if (at == r->initial_layout.n_keyspaces) return false;
     /* A restore must not lift the limit on where an existing keyspace stores its keys. */
     if (strcmp(option, "REPLICAS") == 0 || strcmp(option, "LEARNERS") == 0)
-        return strstr(r->before.keyspaces[at].policy, " REGIONS ") != NULL;
+        return strstr(r->initial_layout.keyspaces[at].policy, " REGIONS ") != NULL;
     return strcmp(option, "SHARDS") == 0 || strcmp(option, "DATABASE") == 0;
 }
 
 /* Builds the arguments of KEYSPACE CREATE or ALTER, and returns their number. Splits
  * `policy`, a copy of k->policy, in place. */
-static int keyspace_words(struct run *r, const char *verb, const struct manifest_keyspace_entry *k,
-                          char *policy, const char *args[LINK_WORDS_MAX])
+static int build_keyspace_args(struct restore_run *r, const char *verb,
+                               const struct manifest_keyspace_entry *k, char *policy,
+                               const char *args[LINK_ARGS_MAX])
 {
     char *rest = NULL;
     int n = 3;
@@ -416,9 +435,9 @@ static int keyspace_words(struct run *r, const char *verb, const struct manifest
     for (const char *option = strtok_r(policy, " ", &rest); option != NULL;
          option = strtok_r(NULL, " ", &rest)) {
         char *value = strtok_r(NULL, " ", &rest);
-        if (value == NULL || n + 2 > LINK_WORDS_MAX) break;
-        if (is_omitted(r, k, option)) continue;
-        if (strcmp(option, "SCRIPT") == 0) plain_text(&r->mem, value);
+        if (value == NULL || n + 2 > LINK_ARGS_MAX) break;
+        if (is_option_omitted(r, k, option)) continue;
+        if (strcmp(option, "SCRIPT") == 0) hex_decode_in_place(&r->mem, value);
         args[n++] = option;
         args[n++] = value;
     }
@@ -428,80 +447,85 @@ static int keyspace_words(struct run *r, const char *verb, const struct manifest
 /* Returns whether keyspace `k` exists. The caller needs this when a retried KEYSPACE
  * CREATE fails, because the earlier attempt may have succeeded although its reply was
  * lost. Preserves link.error. */
-static bool was_made(struct run *r, const struct manifest_keyspace_entry *k)
+static bool keyspace_exists(struct restore_run *r, const struct manifest_keyspace_entry *k)
 {
     const char *const args[] = {"KEYSPACE", "INFO", k->name};
     char error[LINK_ERROR_MAX];
 
     memcpy(error, r->link.error, sizeof error);
-    const bool made = link_ask(&r->link, 3, args) != NULL;
+    const bool exists = link_call_checked(&r->link, 3, args) != NULL;
     memcpy(r->link.error, error, sizeof error);
-    return made;
+    return exists;
 }
 
-static bool keyspace_command(struct run *r, const char *verb,
-                             const struct manifest_keyspace_entry *k)
+static bool send_keyspace_command(struct restore_run *r, const char *verb,
+                                  const struct manifest_keyspace_entry *k)
 {
     char policy[MANIFEST_POLICY_MAX + 1];
-    const char *args[LINK_WORDS_MAX];
-    const uint64_t began_ms = clock_ms();
-    bool unknown = false;
+    const char *args[LINK_ARGS_MAX];
+    const uint64_t start_ms = clock_ms();
+    bool is_outcome_unknown = false;
 
     memcpy(policy, k->policy, strlen(k->policy) + 1);
-    const int n = keyspace_words(r, verb, k, policy, args);
+    const int n = build_keyspace_args(r, verb, k, policy, args);
     for (;;) {
-        const struct value *reply = r->link.open || link_reconnect(&r->link)
-                                        ? link_call(&r->link, n, args)
-                                        : NULL;
+        const struct resp_value *reply = r->link.is_open || link_reconnect(&r->link)
+                                             ? link_call(&r->link, n, args)
+                                             : NULL;
         if (reply != NULL && reply->kind != VALUE_ERROR) return true;
-        const bool passing = reply == NULL || is_transient_error(reply);
-        unknown = unknown || reply == NULL || is_code(reply, "UNCERTAIN");
+        const bool is_transient = reply == NULL || is_transient_error(reply);
+        is_outcome_unknown = is_outcome_unknown || reply == NULL ||
+                             has_error_code(reply, "UNCERTAIN");
         if (reply != NULL)
             snprintf(r->link.error, sizeof r->link.error, "%.*s", (int)reply->text.len,
                      (const char *)reply->text.at);
-        if (!passing && unknown && was_made(r, k)) return true;
-        if (!passing || clock_ms() - began_ms > TRY_FOR_MS) break;
-        sleep_ms(PAUSE_MS);
+        if (!is_transient && is_outcome_unknown && keyspace_exists(r, k)) return true;
+        if (!is_transient || clock_ms() - start_ms > RETRY_TIMEOUT_MS) break;
+        sleep_ms(RETRY_PAUSE_MS);
     }
-    problem("keyspace %s: %s", k->name, r->link.error);
+    print_problem("keyspace %s: %s", k->name, r->link.error);
     return false;
 }
 
-static bool make_keyspace(struct run *r, const struct manifest_keyspace_entry *k)
+static bool create_or_alter_keyspace(struct restore_run *r, const struct manifest_keyspace_entry *k)
 {
-    const uint32_t at = place_in(&r->before, k);
+    const uint32_t at = find_keyspace_in_layout(&r->initial_layout, k);
 
-    if (at == r->before.n_keyspaces) return keyspace_command(r, "CREATE", k);
-    if (strcmp(r->before.keyspaces[at].policy, k->policy) == 0) return true;
+    if (at == r->initial_layout.n_keyspaces) return send_keyspace_command(r, "CREATE", k);
+    if (strcmp(r->initial_layout.keyspaces[at].policy, k->policy) == 0) return true;
     /* An existing keyspace normally keeps its policy, because the user created it on
      * purpose. But `default` exists in every cluster, so it gets the backup's policy. */
-    if (strcmp(k->name, "default") == 0) return keyspace_command(r, "ALTER", k);
+    if (strcmp(k->name, "default") == 0) return send_keyspace_command(r, "ALTER", k);
     fprintf(stderr, "sennit: keyspace %s already exists and keeps its policy: %s\n", k->name,
-            r->before.keyspaces[at].policy);
+            r->initial_layout.keyspaces[at].policy);
     return true;
 }
 
 /* ---- loading and counting the keys ---- */
 
-static bool load_one(struct run *r, const struct manifest_shard *shard)
+static bool restore_shard_keys(struct restore_run *r, const struct manifest_shard *shard)
 {
     const struct manifest_keyspace_entry *k = &r->manifest.keyspaces[shard->keyspace];
 
-    r->keys.load.tally = &r->tallies[shard->keyspace];
-    r->keys.strict = strstr(policy_in_force(r, k), " STRICT yes") != NULL;
-    return load_select(&r->keys.load, database_of(r, k)) && load_shard(&r->keys, shard);
+    r->loader.load.counts = &r->tallies[shard->keyspace];
+    r->loader.strict = strstr(policy_after_restore(r, k), " STRICT yes") != NULL;
+    return load_select_database(&r->loader.load, target_database_number(r, k)) &&
+           backup_load_shard(&r->loader, shard);
 }
 
-static bool each_shard(struct run *r, const char *what,
-                       bool (*visit)(struct run *r, const struct manifest_shard *shard))
+static bool visit_selected_shards(struct restore_run *r, const char *what,
+                                  bool (*visit)(struct restore_run *r,
+                                                const struct manifest_shard *shard))
 {
     uint64_t size = 0;
 
     for (uint32_t i = 0; i < r->manifest.n_shards; i++)
-        if (is_wanted(r, r->manifest.shards[i].keyspace)) size += r->manifest.shards[i].size;
+        if (is_keyspace_selected(r, r->manifest.shards[i].keyspace))
+            size += r->manifest.shards[i].file_bytes;
     r->progress = progress_begin(what, 0, size);
     for (uint32_t i = 0; i < r->manifest.n_shards; i++)
-        if (is_wanted(r, r->manifest.shards[i].keyspace) && !visit(r, &r->manifest.shards[i]))
+        if (is_keyspace_selected(r, r->manifest.shards[i].keyspace) &&
+            !visit(r, &r->manifest.shards[i]))
             return false;
     progress_hide(&r->progress);
     return true;
@@ -510,332 +534,345 @@ static bool each_shard(struct run *r, const char *what,
 /* Returns whether a keyspace's key count is plausible after the restore. Keys with a TTL
  * may have expired since. With --continue or --overwrite, the keyspace may also have
  * other keys. */
-static bool counts_fit(const struct run *r, const struct manifest *now, uint32_t keyspace)
+static bool is_key_count_plausible(const struct restore_run *r, const struct manifest *layout,
+                                   uint32_t keyspace)
 {
-    const struct load_tally *t = &r->tallies[keyspace];
-    const uint64_t keys = keys_in(now, &r->manifest.keyspaces[keyspace]);
+    const struct load_counts *t = &r->tallies[keyspace];
+    const uint64_t keys = count_keyspace_keys(layout, &r->manifest.keyspaces[keyspace]);
 
-    if (keys < t->plain) return false;
-    return keys <= t->set + t->there || r->opts->resume || r->opts->overwrite;
+    if (keys < t->without_ttl) return false;
+    return keys <= t->written + t->identical || r->opts->resume || r->opts->overwrite;
 }
 
-static bool count_all(struct run *r)
+static bool verify_key_counts(struct restore_run *r)
 {
-    const uint64_t began_ms = clock_ms();
+    const uint64_t start_ms = clock_ms();
 
     for (;;) {
-        struct manifest now;
-        uint32_t wrong = r->manifest.n_keyspaces;
-        const bool told = (r->link.open || link_reconnect(&r->link)) &&
-                          link_layout(&r->link, &r->mem, &now);
-        for (uint32_t i = 0; told && i < r->manifest.n_keyspaces; i++)
-            if (is_wanted(r, i) && !counts_fit(r, &now, i)) wrong = i;
-        if (told && wrong == r->manifest.n_keyspaces) {
-            manifest_free(&now);
+        struct manifest layout;
+        uint32_t mismatched = r->manifest.n_keyspaces;
+        const bool has_layout = (r->link.is_open || link_reconnect(&r->link)) &&
+                                link_fetch_layout(&r->link, &r->mem, &layout);
+        for (uint32_t i = 0; has_layout && i < r->manifest.n_keyspaces; i++)
+            if (is_keyspace_selected(r, i) && !is_key_count_plausible(r, &layout, i))
+                mismatched = i;
+        if (has_layout && mismatched == r->manifest.n_keyspaces) {
+            manifest_free(&layout);
             return true;
         }
-        if (clock_ms() - began_ms < COUNT_FOR_MS) {
-            if (told) manifest_free(&now);
-            sleep_ms(PAUSE_MS);
+        if (clock_ms() - start_ms < KEY_COUNT_TIMEOUT_MS) {
+            if (has_layout) manifest_free(&layout);
+            sleep_ms(RETRY_PAUSE_MS);
             continue;
         }
-        if (!told) return fail(r, r->link.error);
-        const struct manifest_keyspace_entry *k = &r->manifest.keyspaces[wrong];
-        const uint64_t keys = keys_in(&now, k);
-        const uint64_t wanted = r->tallies[wrong].set + r->tallies[wrong].there;
-        manifest_free(&now);
-        problem("keyspace %s holds %llu keys, but %llu were restored; either another "
-                "client is writing to it, or keys were lost",
-                k->name, (unsigned long long)keys, (unsigned long long)wanted);
+        if (!has_layout) return report_failure(r, r->link.error);
+        const struct manifest_keyspace_entry *k = &r->manifest.keyspaces[mismatched];
+        const uint64_t keys = count_keyspace_keys(&layout, k);
+        const uint64_t expected = r->tallies[mismatched].written + r->tallies[mismatched].identical;
+        manifest_free(&layout);
+        print_problem("keyspace %s holds %llu keys, but %llu were restored; either another "
+                      "client is writing to it, or keys were lost",
+                      k->name, (unsigned long long)keys, (unsigned long long)expected);
         return false;
     }
 }
 
-static struct load_tally sum_of(const struct run *r)
+static struct load_counts sum_tallies(const struct restore_run *r)
 {
-    struct load_tally sum = {0};
+    struct load_counts sum = {0};
 
     for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++) {
-        sum.set += r->tallies[i].set;
-        sum.there += r->tallies[i].there;
+        sum.written += r->tallies[i].written;
+        sum.identical += r->tallies[i].identical;
         sum.expired += r->tallies[i].expired;
         sum.conflicts += r->tallies[i].conflicts;
     }
     return sum;
 }
 
-static void print_tally(const char *name, const struct load_tally *t)
+static void print_tally_json(const char *name, const struct load_counts *t)
 {
     printf("{\"keyspace\":\"%s\",\"restored\":%llu,\"there\":%llu,\"expired\":%llu,"
            "\"conflicts\":%llu,\"already_present\":%llu}",
-           name, (unsigned long long)t->set, (unsigned long long)t->there,
+           name, (unsigned long long)t->written, (unsigned long long)t->identical,
            (unsigned long long)t->expired, (unsigned long long)t->conflicts,
-           (unsigned long long)t->there);
+           (unsigned long long)t->identical);
 }
 
-static void print_result(const struct run *r, double seconds)
+static void print_result(const struct restore_run *r, double seconds)
 {
-    const struct load_tally sum = sum_of(r);
+    const struct load_counts sum = sum_tallies(r);
     bool first = true;
 
     if (!r->opts->json) {
         printf("restored: %llu keys in %.1f s; %llu already present, %llu skipped as "
                "expired\n",
-               (unsigned long long)sum.set, seconds, (unsigned long long)sum.there,
+               (unsigned long long)sum.written, seconds, (unsigned long long)sum.identical,
                (unsigned long long)sum.expired);
         return;
     }
     fputs("{\"keyspaces\":[", stdout);
     for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++) {
-        if (!is_wanted(r, i)) continue;
+        if (!is_keyspace_selected(r, i)) continue;
         if (!first) putchar(',');
         first = false;
-        print_tally(r->manifest.keyspaces[i].name, &r->tallies[i]);
+        print_tally_json(r->manifest.keyspaces[i].name, &r->tallies[i]);
     }
     printf("],\"restored\":%llu,\"there\":%llu,\"expired\":%llu,\"conflicts\":%llu,"
            "\"already_present\":%llu,\"seconds\":%.3f}\n",
-           (unsigned long long)sum.set, (unsigned long long)sum.there,
+           (unsigned long long)sum.written, (unsigned long long)sum.identical,
            (unsigned long long)sum.expired, (unsigned long long)sum.conflicts,
-           (unsigned long long)sum.there, seconds);
+           (unsigned long long)sum.identical, seconds);
 }
 
-static bool load_functions(struct run *r)
+static bool restore_functions(struct restore_run *r)
 {
     if (r->manifest.functions.len == 0 || r->opts->keyspaces.n > 0) return true;
-    if (libraries_restore(&r->link, &r->manifest.functions, r->opts->overwrite)) return true;
-    problem("cannot restore the function libraries: %s; --overwrite replaces libraries "
-            "with the same name, and --keyspace skips all libraries",
-            r->link.error);
+    if (metadata_restore_functions(&r->link, &r->manifest.functions, r->opts->overwrite))
+        return true;
+    print_problem("cannot restore the function libraries: %s; --overwrite replaces libraries "
+                  "with the same name, and --keyspace skips all libraries",
+                  r->link.error);
     return false;
 }
 
-static bool wants_users(const struct run *r)
+static bool should_restore_users(const struct restore_run *r)
 {
     return r->manifest.users.len > 0 && r->opts->keyspaces.n == 0 && !r->opts->without_users;
 }
 
 /* Checks that the last step can succeed, before the restore changes anything. */
-static bool may_load_users(struct run *r)
+static bool check_can_restore_users(struct restore_run *r)
 {
     const struct buf no_users = buf_new(&r->mem);
 
-    if (!wants_users(r) || user_list_restore(&r->link, &no_users, false)) return true;
-    problem("cannot restore the backup's users: %s; --no-users restores only the data",
-            r->link.error);
+    if (!should_restore_users(r) || metadata_restore_users(&r->link, &no_users, false)) return true;
+    print_problem("cannot restore the backup's users: %s; --no-users restores only the data",
+                  r->link.error);
     return false;
 }
 
-static bool load_users(struct run *r)
+static bool restore_users(struct restore_run *r)
 {
     progress_hide(&r->progress);
-    if (!wants_users(r) || user_list_restore(&r->link, &r->manifest.users, r->opts->overwrite))
+    if (!should_restore_users(r) ||
+        metadata_restore_users(&r->link, &r->manifest.users, r->opts->overwrite))
         return true;
-    problem("cannot restore the users: %s", r->link.error);
+    print_problem("cannot restore the users: %s", r->link.error);
     return false;
 }
 
 /* Prints the side effects of restoring keyspace `i`. Returns whether there are any. */
-static bool warn_of_keyspace(struct run *r, uint32_t i)
+static bool warn_about_keyspace(struct restore_run *r, uint32_t i)
 {
     const struct manifest_keyspace_entry *k = &r->manifest.keyspaces[i];
-    const uint32_t at = place_in(&r->before, k);
-    const bool exists = at < r->before.n_keyspaces;
+    const uint32_t at = find_keyspace_in_layout(&r->initial_layout, k);
+    const bool exists = at < r->initial_layout.n_keyspaces;
     char policy[MANIFEST_POLICY_MAX + 1];
-    const char *args[LINK_WORDS_MAX];
+    const char *args[LINK_ARGS_MAX];
 
-    if (exists && strcmp(r->before.keyspaces[at].policy, k->policy) == 0) return false;
+    if (exists && strcmp(r->initial_layout.keyspaces[at].policy, k->policy) == 0) return false;
     if (exists && strcmp(k->name, "default") != 0)
-        return restore_warn_of_options(&r->manifest, i, r->before.keyspaces[at].policy,
-                                       r->opts->without_regions);
+        return restore_warn_about_policy(&r->manifest, i, r->initial_layout.keyspaces[at].policy,
+                                         r->opts->without_regions);
     memcpy(policy, k->policy, strlen(k->policy) + 1);
-    const int n = keyspace_words(r, exists ? "ALTER" : "CREATE", k, policy, args);
-    return r->link.open && warnings_print(&r->link.client, n, args);
+    const int n = build_keyspace_args(r, exists ? "ALTER" : "CREATE", k, policy, args);
+    return r->link.is_open && print_dry_run_warnings(&r->link.client, n, args);
 }
 
 /* Prints the side effects of the restore, and returns whether to proceed. */
-static bool is_confirmed(struct run *r)
+static bool confirm_restore(struct restore_run *r)
 {
-    const struct options *w = r->opts;
+    const struct restore_options *opts = r->opts;
     bool has_warned = false;
 
     for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++)
-        has_warned |= is_wanted(r, i) && warn_of_keyspace(r, i);
-    has_warned |= wants_users(r) &&
-                  restore_warn_of_users(&r->link, &r->manifest.users, w->overwrite);
-    if (!w->overwrite) return warnings_confirm(has_warned, w->yes);
-    return confirm(w->yes, "This replaces existing %s with the %s of the same name in %s.",
-                   wants_users(r) ? "keys and users" : "keys", wants_users(r) ? "ones" : "keys",
-                   w->dir);
+        has_warned |= is_keyspace_selected(r, i) && warn_about_keyspace(r, i);
+    has_warned |= should_restore_users(r) &&
+                  restore_warn_about_users(&r->link, &r->manifest.users, opts->overwrite);
+    if (!opts->overwrite) return confirm_if_warned(has_warned, opts->yes);
+    return confirm_action(opts->yes,
+                          "This replaces existing %s with the %s of the same name in %s.",
+                          should_restore_users(r) ? "keys and users" : "keys",
+                          should_restore_users(r) ? "ones" : "keys", opts->dir);
 }
 
-static bool load_all(struct run *r)
+static bool restore_keyspaces_and_keys(struct restore_run *r)
 {
     for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++)
-        if (is_wanted(r, i) && !make_keyspace(r, &r->manifest.keyspaces[i])) return false;
-    r->keys.dir = &r->dir;
-    r->keys.load = (struct load){.link = &r->link,
-                                 .mem = &r->mem,
-                                 .progress = &r->progress,
-                                 .overwrite = r->opts->overwrite};
-    const bool good = load_begin(&r->keys.load) && each_shard(r, "restored", load_one) &&
-                      count_all(r);
-    load_print_conflicts(&r->keys.load);
-    load_end(&r->keys.load);
-    return good;
+        if (is_keyspace_selected(r, i) && !create_or_alter_keyspace(r, &r->manifest.keyspaces[i]))
+            return false;
+    r->loader.dir = &r->dir;
+    r->loader.load = (struct key_loader){.link = &r->link,
+                                         .mem = &r->mem,
+                                         .progress = &r->progress,
+                                         .overwrite = r->opts->overwrite};
+    const bool ok = load_begin(&r->loader.load) &&
+                    visit_selected_shards(r, "restored", restore_shard_keys) &&
+                    verify_key_counts(r);
+    load_print_conflicts(&r->loader.load);
+    load_end(&r->loader.load);
+    return ok;
 }
 
 /* Says which time is restored, and which parts of the backup are from another time. */
-static void print_times(const struct run *r)
+static void print_restore_times(const struct restore_run *r)
 {
     const struct manifest *m = &r->manifest;
     const bool has_functions = m->functions.len > 0 && r->opts->keyspaces.n == 0;
     char time[TIMESTAMP_TEXT_MAX];
 
     fprintf(stderr, "sennit: restoring the state at %s\n",
-            timestamp_text(r->extract.time_ms, time));
-    timestamp_text(r->extract.base_time_ms, time);
-    for (uint32_t i = r->extract.first_of_base; i < m->n_keyspaces; i++) {
-        const struct bytes mode = manifest_option(m->keyspaces[i].policy, "MODE");
+            timestamp_format(r->extract.time_ms, time));
+    timestamp_format(r->extract.base_time_ms, time);
+    for (uint32_t i = r->extract.first_base_keyspace; i < m->n_keyspaces; i++) {
+        const struct bytes mode = manifest_policy_option(m->keyspaces[i].policy, "MODE");
         fprintf(stderr,
                 "sennit: keyspace %s is MODE %.*s, and is restored as of the full backup at "
                 "%s\n",
                 m->keyspaces[i].name, (int)mode.len, (const char *)mode.at, time);
     }
-    if (has_functions || wants_users(r))
+    if (has_functions || should_restore_users(r))
         fprintf(stderr, "sennit: %s are restored as of the full backup at %s\n",
-                !has_functions   ? "the users"
-                : wants_users(r) ? "the functions and users"
-                                 : "the functions",
+                !has_functions            ? "the users"
+                : should_restore_users(r) ? "the functions and users"
+                                          : "the functions",
                 time);
 }
 
 /* Reads the manifest, or builds one for a continuous backup. */
-static bool open_backup(struct run *r)
+static bool open_backup(struct restore_run *r)
 {
-    const struct options *w = r->opts;
+    const struct restore_options *opts = r->opts;
 
-    r->is_continuous = archive_dir_exists(w->dir);
+    r->is_continuous = archive_dir_exists(opts->dir);
     if (r->is_continuous) {
-        if (!extract_plan(&r->extract, &r->mem, w->dir, w->time_ms, &w->keyspaces, &r->manifest))
-            return fail(r, "nothing was restored");
-        print_times(r);
-    } else if (!backup_dir_open(&r->dir, &r->mem, w->dir, &r->manifest)) {
-        return fail(r, r->dir.error);
-    } else if (w->time_ms != 0) {
-        problem("%s is not a continuous backup; omit --to", w->dir);
+        if (!extract_plan_restore(&r->extract, &r->mem, opts->dir, opts->time_ms, &opts->keyspaces,
+                                  &r->manifest))
+            return report_failure(r, "nothing was restored");
+        print_restore_times(r);
+    } else if (!backup_dir_open(&r->dir, &r->mem, opts->dir, &r->manifest)) {
+        return report_failure(r, r->dir.error);
+    } else if (opts->time_ms != 0) {
+        print_problem("%s is not a continuous backup; omit --to", opts->dir);
         return false;
     }
-    if (!has_keyspaces(r)) return false;
-    if (w->new_name != NULL) rename_keyspace(r);
+    if (!check_selected_keyspaces_exist(r)) return false;
+    if (opts->new_name != NULL) rename_keyspace(r);
     return true;
 }
 
 /* Makes the shard files readable, and verifies them. */
-static bool prepare_shards(struct run *r)
+static bool prepare_shard_files(struct restore_run *r)
 {
-    if (r->is_continuous && !extract_run(&r->extract, r->opts->work_dir, &r->manifest, &r->dir))
+    if (r->is_continuous &&
+        !extract_write_shard_files(&r->extract, r->opts->work_dir, &r->manifest, &r->dir))
         return false;
     r->dir.new_prefix = r->opts->new_name;
     r->dir.has_old_prefix = r->had_prefix;
-    return each_shard(r, "verified", check_shard);
+    return visit_selected_shards(r, "verified", verify_shard_file);
 }
 
-static int restore(struct run *r)
+static int run_restore(struct restore_run *r)
 {
-    const uint64_t began_ms = clock_ms();
+    const uint64_t start_ms = clock_ms();
 
     if (!open_backup(r)) return 1;
     if (!link_open(&r->link, &r->opts->target, LINK_TIMEOUT_MS) ||
-        !link_layout(&r->link, &r->mem, &r->before))
-        return problem("%s", r->link.error);
+        !link_fetch_layout(&r->link, &r->mem, &r->initial_layout))
+        return print_problem("%s", r->link.error);
     r->tallies = mem_alloc_zeroed(&r->mem, r->manifest.n_keyspaces * sizeof *r->tallies);
-    if (!may_begin(r)) return 1;
-    if (!can_be_finished(r) || !may_load_users(r)) return problem("nothing was restored");
-    if (!is_confirmed(r)) return 1;
-    if (!prepare_shards(r)) return problem("nothing was restored");
-    if (!load_functions(r)) return problem("no key was restored");
-    if (!load_all(r) || !load_users(r)) {
-        const struct load_tally sum = sum_of(r);
+    if (!check_target_keyspaces_empty(r)) return 1;
+    if (!check_cluster_requirements(r) || !check_can_restore_users(r))
+        return print_problem("nothing was restored");
+    if (!confirm_restore(r)) return 1;
+    if (!prepare_shard_files(r)) return print_problem("nothing was restored");
+    if (!restore_functions(r)) return print_problem("no key was restored");
+    if (!restore_keyspaces_and_keys(r) || !restore_users(r)) {
+        const struct load_counts sum = sum_tallies(r);
         progress_hide(&r->progress);
-        return problem("the restore is not complete: %llu keys were set; run it again "
-                       "with %s to resume",
-                       (unsigned long long)sum.set,
-                       r->opts->overwrite ? "--overwrite" : "--continue");
+        return print_problem("the restore is not complete: %llu keys were set; run it again "
+                             "with %s to resume",
+                             (unsigned long long)sum.written,
+                             r->opts->overwrite ? "--overwrite" : "--continue");
     }
-    print_result(r, (double)(clock_ms() - began_ms) / 1000);
-    const uint64_t conflicts = sum_of(r).conflicts;
+    print_result(r, (double)(clock_ms() - start_ms) / 1000);
+    const uint64_t conflicts = sum_tallies(r).conflicts;
     if (conflicts == 0) return 0;
-    return problem("%llu keys were not restored: they already exist with a different value or TTL, "
-                   "or have too many sibling values; --overwrite replaces existing keys",
-                   (unsigned long long)conflicts);
+    return print_problem(
+        "%llu keys were not restored: they already exist with a different value or TTL, "
+        "or have too many sibling values; --overwrite replaces existing keys",
+        (unsigned long long)conflicts);
 }
 
 /* ---- the command line ---- */
 
-static int check_new_name(const struct options *w)
+static int check_new_name(const struct restore_options *opts)
 {
-    if (w->new_name == NULL) return 0;
-    if (w->keyspaces.n != 1) return usage_error("restore: --as needs exactly one --keyspace");
-    if (!manifest_is_name(bytes_of_str(w->new_name)) || strcmp(w->new_name, "default") == 0)
+    if (opts->new_name == NULL) return 0;
+    if (opts->keyspaces.n != 1) return usage_error("restore: --as needs exactly one --keyspace");
+    if (!manifest_is_valid_name(bytes_of_str(opts->new_name)) ||
+        strcmp(opts->new_name, "default") == 0)
         return usage_error("restore: invalid --as '%s': expected the name of a keyspace other "
                            "than default",
-                           w->new_name);
+                           opts->new_name);
     return 0;
 }
 
-static int read_options(struct options *w, int n, const char *const *args)
+static int parse_restore_options(struct restore_options *opts, int n, const char *const *args)
 {
     const char *time = NULL;
-    const struct option options[] = {{"--to", .value = &time, .wants = "a time"},
-                                     {"--as", .value = &w->new_name, .wants = "a name"},
-                                     {"--work-dir", .value = &w->work_dir, .wants = "a directory"},
-                                     {"--continue", .set = &w->resume},
-                                     {"--overwrite", .set = &w->overwrite},
-                                     {"--keyspace", .values = &w->keyspaces, .wants = "a name"},
-                                     {"--yes", .set = &w->yes},
-                                     {"--no-users", .set = &w->without_users},
-                                     {"--no-regions", .set = &w->without_regions},
-                                     {"--json", .set = &w->json}};
-    const struct grammar grammar = {"restore", options, sizeof options / sizeof *options,
-                                    &w->target};
-    struct words words;
+    const struct cli_option options[] = {
+        {"--to", .value = &time, .value_hint = "a time"},
+        {"--as", .value = &opts->new_name, .value_hint = "a name"},
+        {"--work-dir", .value = &opts->work_dir, .value_hint = "a directory"},
+        {"--continue", .flag = &opts->resume},
+        {"--overwrite", .flag = &opts->overwrite},
+        {"--keyspace", .values = &opts->keyspaces, .value_hint = "a name"},
+        {"--yes", .flag = &opts->yes},
+        {"--no-users", .flag = &opts->without_users},
+        {"--no-regions", .flag = &opts->without_regions},
+        {"--json", .flag = &opts->json}};
+    const struct command_syntax grammar = {"restore", options, sizeof options / sizeof *options,
+                                           &opts->target};
+    struct arg_list words;
 
-    const int wrong = read_words(&grammar, n, args, &words);
-    if (wrong != 0) return wrong;
+    const int exit_code = cli_parse_args(&grammar, n, args, &words);
+    if (exit_code != 0) return exit_code;
     if (words.n == 0) return usage_error("restore: missing directory; see `sennit restore --help`");
     if (words.n > 1) return usage_error("restore: too many arguments: expected one directory");
-    if (w->resume && w->overwrite)
+    if (opts->resume && opts->overwrite)
         return usage_error("restore: --continue keeps existing keys and --overwrite "
                            "replaces them; use only one");
-    const char *why = time != NULL ? timestamp_parse(time, &w->time_ms) : NULL;
+    const char *why = time != NULL ? timestamp_parse(time, &opts->time_ms) : NULL;
     if (why != NULL) return usage_error("restore: invalid --to '%s': %s", time, why);
-    w->dir = words.all[0];
-    return check_new_name(w);
+    opts->dir = words.items[0];
+    return check_new_name(opts);
 }
 
 int command_restore(int n, const char *const *args)
 {
-    static struct run run;
-    struct options opts = {.target = target_default()};
+    static struct restore_run run;
+    struct restore_options opts = {.target = cli_target_default()};
 
-    if (wants_help(n, args)) {
+    if (has_help_flag(n, args)) {
         fputs(help, stdout);
         return 0;
     }
-    const int wrong = read_options(&opts, n, args);
-    if (wrong != 0) return wrong;
+    const int exit_code = parse_restore_options(&opts, n, args);
+    if (exit_code != 0) return exit_code;
 
     run.opts = &opts;
     run.mem = memory_new_allocator(0);
     run.dir.fd = -1;
-    run.manifest = run.before = manifest_new(&run.mem);
-    const int code = restore(&run);
+    run.manifest = run.initial_layout = manifest_new(&run.mem);
+    const int code = run_restore(&run);
     if (run.tallies != NULL)
         mem_free(&run.mem, run.tallies, run.manifest.n_keyspaces * sizeof *run.tallies);
     link_close(&run.link);
     backup_dir_close(&run.dir);
     if (run.is_continuous) extract_free(&run.extract);
     manifest_free(&run.manifest);
-    manifest_free(&run.before);
+    manifest_free(&run.initial_layout);
     return code;
 }

@@ -13,51 +13,57 @@
 /* ---- keyspaces ---- */
 
 /* Returns a policy that has only the REGIONS of the manifest's policy `text`. */
-static struct policy regions_of(struct mem *mem, const char *text)
+static struct policy parse_policy_regions(struct mem *mem, const char *text)
 {
     struct policy p = policy_default(MODE_MULTI); /* This mode allows the most replicas. */
     struct buf why = buf_new(mem);
 
-    if (!regions_parse(&p, manifest_option(text, "REGIONS"), &why)) p.n_regions = 0;
+    if (!regions_parse(&p, manifest_policy_option(text, "REGIONS"), &why)) p.n_regions = 0;
     buf_free(&why);
     return p;
 }
 
-static bool warn_of_regions(struct mem *mem, const struct manifest_keyspace_entry *k,
-                            const char *policy)
+static bool warn_if_regions_widened(struct mem *mem, const struct manifest_keyspace_entry *k,
+                                    const char *policy)
 {
-    const struct policy saved = regions_of(mem, k->policy), existing = regions_of(mem, policy);
-    const struct bytes regions = manifest_option(k->policy, "REGIONS");
+    const struct policy saved = parse_policy_regions(mem, k->policy),
+                        existing = parse_policy_regions(mem, policy);
+    const struct bytes regions = manifest_policy_option(k->policy, "REGIONS");
 
     if (!regions_are_widened(&saved, &existing)) return false;
-    problem("warning: keyspace %s has REGIONS %.*s in the backup, but the existing keyspace "
-            "can store the keys in other regions",
-            k->name, (int)regions.len, (const char *)regions.at);
+    print_problem("warning: keyspace %s has REGIONS %.*s in the backup, but the existing keyspace "
+                  "can store the keys in other regions",
+                  k->name, (int)regions.len, (const char *)regions.at);
     return true;
 }
 
-static bool warn_of_limit(const struct manifest *backup, uint32_t keyspace, const char *policy)
+static bool warn_if_over_maxmemory(const struct manifest *backup, uint32_t keyspace,
+                                   const char *policy)
 {
     uint64_t bytes = 0, limit;
 
     for (uint32_t i = 0; i < backup->n_shards; i++)
         if (backup->shards[i].keyspace == keyspace)
-            bytes += backup->shards[i].bytes + backup->shards[i].keys * data_size_of_key(0, 0);
-    if (!parse_size(manifest_option(policy, "MAXMEMORY"), &limit) || limit == 0 || bytes <= limit)
+            bytes += backup->shards[i].value_bytes +
+                     backup->shards[i].n_keys * data_size_of_key(0, 0);
+    if (!parse_size(manifest_policy_option(policy, "MAXMEMORY"), &limit) || limit == 0 ||
+        bytes <= limit)
         return false;
-    problem("warning: keyspace %s has MAXMEMORY %llu, but the backup's keys need about %llu "
-            "bytes, so keys will be evicted or refused",
-            backup->keyspaces[keyspace].name, (unsigned long long)limit, (unsigned long long)bytes);
+    print_problem("warning: keyspace %s has MAXMEMORY %llu, but the backup's keys need about %llu "
+                  "bytes, so keys will be evicted or refused",
+                  backup->keyspaces[keyspace].name, (unsigned long long)limit,
+                  (unsigned long long)bytes);
     return true;
 }
 
-bool restore_warn_of_options(const struct manifest *backup, uint32_t keyspace, const char *policy,
-                             bool ignores_regions)
+bool restore_warn_about_policy(const struct manifest *backup, uint32_t keyspace, const char *policy,
+                               bool ignores_regions)
 {
     const bool leaves_regions = !ignores_regions &&
-                                warn_of_regions(backup->mem, &backup->keyspaces[keyspace], policy);
+                                warn_if_regions_widened(backup->mem, &backup->keyspaces[keyspace],
+                                                        policy);
 
-    return warn_of_limit(backup, keyspace, policy) || leaves_regions;
+    return warn_if_over_maxmemory(backup, keyspace, policy) || leaves_regions;
 }
 
 /* ---- users ---- */
@@ -73,22 +79,24 @@ static struct bytes find_user(const struct buf *dump, const char *name)
 }
 
 /* Returns whether the cluster lets clients in as `default` without a password. */
-static bool is_default_open(struct link *l)
+static bool is_default_user_passwordless(struct cluster_link *l)
 {
     static const char *const args[] = {"ACL", "GETUSER", "default"};
-    const struct value *user = l->open ? link_ask(l, 3, args) : NULL;
-    const struct value *flags = user != NULL && user->kind == VALUE_ARRAY ? value_of(user, "flags")
-                                                                          : NULL;
+    const struct resp_value *user = l->is_open ? link_call_checked(l, 3, args) : NULL;
+    const struct resp_value *flags = user != NULL && user->kind == VALUE_ARRAY
+                                         ? value_map_get(user, "flags")
+                                         : NULL;
 
     if (flags == NULL) return l->target.credentials->password.len == 0;
     for (uint32_t i = 0; i < flags->n; i++)
-        if (bytes_equal(value_text(value_at(flags, i)), BYTES_OF("nopass"))) return true;
+        if (bytes_equal(value_text(value_array_at(flags, i)), BYTES_OF("nopass"))) return true;
     return false;
 }
 
 /* Warns if the backup's user `name` differs from the existing one. The caller knows that
  * the restore replaces that user. */
-static bool warn_of_user(const struct buf *users, const struct buf *existing, const char *name)
+static bool warn_if_user_changes(const struct buf *users, const struct buf *existing,
+                                 const char *name)
 {
     const struct bytes encoded = find_user(users, name);
 
@@ -96,29 +104,29 @@ static bool warn_of_user(const struct buf *users, const struct buf *existing, co
     struct acl_user *user = acl_user_decode(users->mem, bytes_of_str(name), encoded);
     if (user == NULL) return false;
     /* A restore never opens `default` to clients without a password. */
-    const bool is_kept = user->enabled && user->nopass && strcmp(name, "default") == 0 &&
-                         find_user(existing, name).len > 0;
-    if (!is_kept)
-        problem("warning: the restore %s the user '%s' as in the backup, which can lock out "
-                "its clients; --no-users restores only the data",
-                user->enabled ? "sets the passwords and permissions of" : "disables", name);
+    const bool is_unchanged = user->enabled && user->nopass && strcmp(name, "default") == 0 &&
+                              find_user(existing, name).len > 0;
+    if (!is_unchanged)
+        print_problem("warning: the restore %s the user '%s' as in the backup, which can lock out "
+                      "its clients; --no-users restores only the data",
+                      user->enabled ? "sets the passwords and permissions of" : "disables", name);
     acl_user_free(user);
-    return !is_kept;
+    return !is_unchanged;
 }
 
-bool restore_warn_of_users(struct link *l, const struct buf *users, bool overwrite)
+bool restore_warn_about_users(struct cluster_link *l, const struct buf *users, bool overwrite)
 {
-    const char *own = l->target.credentials->user;
+    const char *own_user = l->target.credentials->user;
     struct buf existing = buf_new(users->mem);
     bool has_warned = false, is_denied;
 
     /* Without the existing users, each user of the backup counts as different. */
-    if (!user_list_dump(l, &existing, &is_denied)) existing.len = 0;
+    if (!metadata_dump_users(l, &existing, &is_denied)) existing.len = 0;
     /* A user `default` that nobody has configured does not count as an existing user. */
-    if (overwrite || (find_user(&existing, "default").len == 0 && is_default_open(l)))
-        has_warned = warn_of_user(users, &existing, "default");
-    if (overwrite && own != NULL && strcmp(own, "default") != 0)
-        has_warned |= warn_of_user(users, &existing, own);
+    if (overwrite || (find_user(&existing, "default").len == 0 && is_default_user_passwordless(l)))
+        has_warned = warn_if_user_changes(users, &existing, "default");
+    if (overwrite && own_user != NULL && strcmp(own_user, "default") != 0)
+        has_warned |= warn_if_user_changes(users, &existing, own_user);
     buf_free(&existing);
     return has_warned;
 }

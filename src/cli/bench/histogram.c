@@ -2,7 +2,7 @@
 /* Implements the log-linear latency histogram of histogram.h. */
 #include "cli/bench/histogram.h"
 
-enum { PARTS_IN_POWER = 1 << HISTOGRAM_PART_BITS };
+enum { BUCKETS_PER_POWER = 1 << HISTOGRAM_BUCKET_BITS };
 
 /* Only one thread writes to a histogram, so relaxed loads and stores are enough and no
  * atomic increment is needed. */
@@ -17,38 +17,38 @@ static void store_relaxed(_Atomic uint64_t *v, uint64_t to)
 }
 
 /* Returns the index of the bucket for `ns`, which is determined by the highest set bit
- * and the next HISTOGRAM_PART_BITS bits. Below 128 ns the shift is 0, and each bucket is
+ * and the next HISTOGRAM_BUCKET_BITS bits. Below 128 ns the shift is 0, and each bucket is
  * 1 ns wide. */
-static uint32_t part_of(uint64_t ns)
+static uint32_t bucket_index(uint64_t ns)
 {
-    if (ns >= HISTOGRAM_TOP) return HISTOGRAM_PARTS - 1;
-    const uint32_t top_bit = 63 - (uint32_t)__builtin_clzll(ns | PARTS_IN_POWER);
-    const uint32_t shift = top_bit - HISTOGRAM_PART_BITS;
-    return shift * PARTS_IN_POWER + (uint32_t)(ns >> shift);
+    if (ns >= HISTOGRAM_LIMIT_NS) return HISTOGRAM_BUCKETS - 1;
+    const uint32_t top_bit = 63 - (uint32_t)__builtin_clzll(ns | BUCKETS_PER_POWER);
+    const uint32_t shift = top_bit - HISTOGRAM_BUCKET_BITS;
+    return shift * BUCKETS_PER_POWER + (uint32_t)(ns >> shift);
 }
 
-static uint64_t middle_of(uint32_t part)
+static uint64_t bucket_midpoint_ns(uint32_t bucket)
 {
-    if (part < 2 * PARTS_IN_POWER) return part;
-    const uint32_t shift = part / PARTS_IN_POWER - 1;
-    const uint64_t first = (uint64_t)(part % PARTS_IN_POWER + PARTS_IN_POWER) << shift;
+    if (bucket < 2 * BUCKETS_PER_POWER) return bucket;
+    const uint32_t shift = bucket / BUCKETS_PER_POWER - 1;
+    const uint64_t first = (uint64_t)(bucket % BUCKETS_PER_POWER + BUCKETS_PER_POWER) << shift;
     return first + (UINT64_C(1) << shift) / 2;
 }
 
 void histogram_add(struct histogram *h, uint64_t ns)
 {
-    _Atomic uint64_t *part = &h->parts[part_of(ns)];
+    _Atomic uint64_t *bucket = &h->buckets[bucket_index(ns)];
 
-    store_relaxed(part, load_relaxed(part) + 1);
+    store_relaxed(bucket, load_relaxed(bucket) + 1);
     store_relaxed(&h->sum_ns, load_relaxed(&h->sum_ns) + ns);
     if (ns > load_relaxed(&h->max_ns)) store_relaxed(&h->max_ns, ns);
 }
 
 void histogram_merge(struct histogram *into, const struct histogram *from)
 {
-    for (uint32_t i = 0; i < HISTOGRAM_PARTS; i++)
-        store_relaxed(&into->parts[i],
-                      load_relaxed(&into->parts[i]) + load_relaxed(&from->parts[i]));
+    for (uint32_t i = 0; i < HISTOGRAM_BUCKETS; i++)
+        store_relaxed(&into->buckets[i],
+                      load_relaxed(&into->buckets[i]) + load_relaxed(&from->buckets[i]));
     store_relaxed(&into->sum_ns, load_relaxed(&into->sum_ns) + load_relaxed(&from->sum_ns));
     if (load_relaxed(&from->max_ns) > load_relaxed(&into->max_ns))
         store_relaxed(&into->max_ns, load_relaxed(&from->max_ns));
@@ -56,9 +56,9 @@ void histogram_merge(struct histogram *into, const struct histogram *from)
 
 void histogram_subtract(struct histogram *from, const struct histogram *earlier)
 {
-    for (uint32_t i = 0; i < HISTOGRAM_PARTS; i++)
-        store_relaxed(&from->parts[i],
-                      load_relaxed(&from->parts[i]) - load_relaxed(&earlier->parts[i]));
+    for (uint32_t i = 0; i < HISTOGRAM_BUCKETS; i++)
+        store_relaxed(&from->buckets[i],
+                      load_relaxed(&from->buckets[i]) - load_relaxed(&earlier->buckets[i]));
     store_relaxed(&from->sum_ns, load_relaxed(&from->sum_ns) - load_relaxed(&earlier->sum_ns));
 }
 
@@ -66,8 +66,8 @@ uint64_t histogram_count(const struct histogram *h)
 {
     uint64_t n = 0;
 
-    for (uint32_t i = 0; i < HISTOGRAM_PARTS; i++)
-        n += load_relaxed(&h->parts[i]);
+    for (uint32_t i = 0; i < HISTOGRAM_BUCKETS; i++)
+        n += load_relaxed(&h->buckets[i]);
     return n;
 }
 
@@ -75,8 +75,8 @@ uint64_t histogram_count_below(const struct histogram *h, uint64_t ns)
 {
     uint64_t n = 0;
 
-    for (uint32_t i = 0; i < HISTOGRAM_PARTS && middle_of(i) < ns; i++)
-        n += load_relaxed(&h->parts[i]);
+    for (uint32_t i = 0; i < HISTOGRAM_BUCKETS && bucket_midpoint_ns(i) < ns; i++)
+        n += load_relaxed(&h->buckets[i]);
     return n;
 }
 
@@ -87,17 +87,17 @@ double histogram_mean(const struct histogram *h)
     return n == 0 ? 0 : (double)load_relaxed(&h->sum_ns) / (double)n;
 }
 
-uint64_t histogram_quantile(const struct histogram *h, double share)
+uint64_t histogram_quantile(const struct histogram *h, double quantile)
 {
     const uint64_t n = histogram_count(h), max = load_relaxed(&h->max_ns);
-    const double wanted = share * (double)n;
+    const double wanted = quantile * (double)n;
     uint64_t seen = 0;
 
     if (n == 0) return 0;
-    for (uint32_t i = 0; i < HISTOGRAM_PARTS - 1; i++) {
-        seen += load_relaxed(&h->parts[i]);
+    for (uint32_t i = 0; i < HISTOGRAM_BUCKETS - 1; i++) {
+        seen += load_relaxed(&h->buckets[i]);
         if (seen == 0 || (double)seen < wanted) continue;
-        return middle_of(i) < max ? middle_of(i) : max;
+        return bucket_midpoint_ns(i) < max ? bucket_midpoint_ns(i) : max;
     }
     /* The quantile is in the last bucket, which has no upper limit and so no midpoint.
      * Return the largest recorded value. */

@@ -4,7 +4,7 @@
  *
  * Each power of two is divided into 64 equal buckets, called parts. A part is represented
  * by its midpoint, so the error is at most 1/128. Values below 128 ns are exact. Values
- * of HISTOGRAM_TOP (18 minutes) or more go into the last part.
+ * of HISTOGRAM_LIMIT_NS (18 minutes) or more go into the last part.
  *
  * Only one thread may add values. Other threads may read concurrently, and may see
  * slightly stale counts. */
@@ -14,15 +14,15 @@
 #include <stdint.h>
 
 enum {
-    HISTOGRAM_PART_BITS = 6,
-    HISTOGRAM_TOP_BITS = 40,
-    HISTOGRAM_PARTS = (HISTOGRAM_TOP_BITS - HISTOGRAM_PART_BITS + 1) << HISTOGRAM_PART_BITS,
+    HISTOGRAM_BUCKET_BITS = 6,
+    HISTOGRAM_LIMIT_BITS = 40,
+    HISTOGRAM_BUCKETS = (HISTOGRAM_LIMIT_BITS - HISTOGRAM_BUCKET_BITS + 1) << HISTOGRAM_BUCKET_BITS,
 };
-#define HISTOGRAM_TOP (UINT64_C(1) << HISTOGRAM_TOP_BITS)
+#define HISTOGRAM_LIMIT_NS (UINT64_C(1) << HISTOGRAM_LIMIT_BITS)
 
 /* A zeroed struct is an empty histogram. */
 struct histogram {
-    _Atomic uint64_t parts[HISTOGRAM_PARTS];
+    _Atomic uint64_t buckets[HISTOGRAM_BUCKETS];
     _Atomic uint64_t sum_ns, max_ns; /* Exact sum and maximum of the values. */
 };
 
@@ -40,6 +40,6 @@ uint64_t histogram_count(const struct histogram *h);
 uint64_t histogram_count_below(const struct histogram *h, uint64_t ns);
 /* Returns the mean, or 0 if the histogram is empty. */
 double histogram_mean(const struct histogram *h);
-/* Returns the latency at quantile `share` (0.99 for p99), or 0 if the histogram is
+/* Returns the latency at quantile `quantile` (0.99 for p99), or 0 if the histogram is
  * empty. */
-uint64_t histogram_quantile(const struct histogram *h, double share);
+uint64_t histogram_quantile(const struct histogram *h, double quantile);

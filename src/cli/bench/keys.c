@@ -6,25 +6,25 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-static const double theta_usual = 0.99;
+static const double theta_default = 0.99;
 
-bool distribution_parse(struct bytes text, struct distribution *out)
+bool distribution_parse(struct bytes text, struct key_distribution *out)
 {
     static const struct bytes zipf = {(const uint8_t *)"zipf", 4};
     char number[DISTRIBUTION_TEXT_MAX];
     char *end;
 
     if (bytes_equal(text, BYTES_OF("uniform"))) {
-        *out = (struct distribution){.order = KEYS_UNIFORM};
+        *out = (struct key_distribution){.kind = KEYS_UNIFORM};
         return true;
     }
     if (bytes_equal(text, BYTES_OF("sequential"))) {
-        *out = (struct distribution){.order = KEYS_SEQUENTIAL};
+        *out = (struct key_distribution){.kind = KEYS_SEQUENTIAL};
         return true;
     }
     if (text.len < zipf.len || memcmp(text.at, zipf.at, zipf.len) != 0) return false;
     if (text.len == zipf.len) {
-        *out = (struct distribution){KEYS_ZIPF, theta_usual};
+        *out = (struct key_distribution){KEYS_ZIPF, theta_default};
         return true;
     }
     const struct bytes theta = {text.at + zipf.len + 1, text.len - zipf.len - 1};
@@ -33,17 +33,17 @@ bool distribution_parse(struct bytes text, struct distribution *out)
     number[theta.len] = 0;
     const double v = strtod(number, &end);
     if (*end != 0 || !(v > 0 && v <= DISTRIBUTION_THETA_MAX)) return false;
-    *out = (struct distribution){KEYS_ZIPF, v};
+    *out = (struct key_distribution){KEYS_ZIPF, v};
     return true;
 }
 
-const char *distribution_text(const struct distribution *d, char text[DISTRIBUTION_TEXT_MAX])
+const char *distribution_format(const struct key_distribution *d, char text[DISTRIBUTION_TEXT_MAX])
 {
-    if (d->order == KEYS_ZIPF)
+    if (d->kind == KEYS_ZIPF)
         snprintf(text, DISTRIBUTION_TEXT_MAX, "zipf:%g", d->theta);
     else
         snprintf(text, DISTRIBUTION_TEXT_MAX, "%s",
-                 d->order == KEYS_UNIFORM ? "uniform" : "sequential");
+                 d->kind == KEYS_UNIFORM ? "uniform" : "sequential");
     return text;
 }
 
@@ -56,17 +56,17 @@ const char *distribution_text(const struct distribution *d, char text[DISTRIBUTI
  *
  * The area around rank k is slightly larger than k^-theta, so a value in the excess is
  * rejected and drawn again. The area of rank 1 is trimmed to its exact weight, which
- * makes rejections rare. A point at most `near` below its rank is accepted without the
+ * makes rejections rare. A point at most `accept_distance` below its rank is accepted without the
  * exact test. */
 
-static double area(double x, double theta)
+static double zipf_integral(double x, double theta)
 {
     const double log_x = log(x), t = (1 - theta) * log_x;
 
     return fabs(t) < 1e-8 ? log_x * (1 + t / 2) : log_x * expm1(t) / t;
 }
 
-static double area_inverse(double a, double theta)
+static double zipf_integral_inverse(double a, double theta)
 {
     const double t = (1 - theta) * a;
 
@@ -74,36 +74,40 @@ static double area_inverse(double a, double theta)
     return t <= -1 ? INFINITY : exp(a * log1p(t) / t);
 }
 
-static uint64_t zipf_next(const struct keys *k, struct prng *prng)
+static uint64_t zipf_next(const struct key_generator *k, struct prng *prng)
 {
-    const double theta = k->how.theta;
+    const double theta = k->distribution.theta;
 
     for (;;) {
-        const double part = (double)(prng_next(prng) >> 11) * 0x1p-53;
-        const double a = k->area_last + part * (k->area_first - k->area_last);
-        const double x = area_inverse(a, theta);
+        const double uniform = (double)(prng_next(prng) >> 11) * 0x1p-53;
+        const double a = k->area_last + uniform * (k->area_first - k->area_last);
+        const double x = zipf_integral_inverse(a, theta);
         const double rank = fmin(fmax(floor(x + 0.5), 1), (double)k->n);
-        if (rank - x <= k->near || a >= area(rank + 0.5, theta) - pow(rank, -theta))
+        if (rank - x <= k->accept_distance ||
+            a >= zipf_integral(rank + 0.5, theta) - pow(rank, -theta))
             return (uint64_t)rank - 1;
     }
 }
 
-struct keys keys_begin(struct distribution how, uint64_t n, uint64_t first)
+struct key_generator key_generator_new(struct key_distribution distribution, uint64_t n,
+                                       uint64_t first)
 {
-    struct keys k = {.how = how, .n = n, .next = first % n};
+    struct key_generator k = {.distribution = distribution, .n = n, .next = first % n};
 
-    if (how.order == KEYS_ZIPF) {
-        k.area_first = area(1.5, how.theta) - 1;
-        k.area_last = area((double)n + 0.5, how.theta);
-        k.near = 2 - area_inverse(area(2.5, how.theta) - pow(2, -how.theta), how.theta);
+    if (distribution.kind == KEYS_ZIPF) {
+        k.area_first = zipf_integral(1.5, distribution.theta) - 1;
+        k.area_last = zipf_integral((double)n + 0.5, distribution.theta);
+        k.accept_distance = 2 - zipf_integral_inverse(zipf_integral(2.5, distribution.theta) -
+                                                          pow(2, -distribution.theta),
+                                                      distribution.theta);
     }
     return k;
 }
 
-uint64_t keys_next(struct keys *k, struct prng *prng)
+uint64_t key_generator_next(struct key_generator *k, struct prng *prng)
 {
-    if (k->how.order == KEYS_UNIFORM) return prng_below(prng, k->n);
-    if (k->how.order == KEYS_ZIPF) return zipf_next(k, prng);
+    if (k->distribution.kind == KEYS_UNIFORM) return prng_below(prng, k->n);
+    if (k->distribution.kind == KEYS_ZIPF) return zipf_next(k, prng);
     const uint64_t key = k->next;
     k->next = key + 1 < k->n ? key + 1 : 0;
     return key;

@@ -6,7 +6,7 @@
 
 #include "base/text.h"
 
-const char plan_help[] =
+const char bench_help[] =
     "usage: sennit bench [options]\n"
     "\n"
     "  Measures the throughput and latency of any server that speaks the Redis\n"
@@ -60,19 +60,19 @@ enum {
     VALUE_MAX = 512 << 20, /* The largest value that servers accept. */
 };
 static const uint64_t rate_max = 100000000, requests_max = UINT64_C(1) << 53,
-                      keys_max = 1000000000000, length_max_ns = 365 * 86400000000000,
-                      unsent_max = UINT64_C(2) << 30;
+                      keys_max = 1000000000000, duration_max_ns = 365 * 86400000000000,
+                      unsent_bytes_max = UINT64_C(2) << 30;
 
 /* The unparsed text of each option that takes a value. */
 struct raw_options {
     const char *mix, *commands, *keys, *distribution, *value, *clients, *threads, *pipeline, *rate,
         *seconds, *requests, *warmup, *color;
-    struct words keyspaces, servers;
+    struct arg_list keyspaces, servers;
 };
 
 /* ---- single values ---- */
 
-static int read_number(const char *name, const char *text, uint64_t max, uint64_t *out)
+static int parse_u64_option(const char *name, const char *text, uint64_t max, uint64_t *out)
 {
     int64_t v;
 
@@ -84,23 +84,23 @@ static int read_number(const char *name, const char *text, uint64_t max, uint64_
     return 0;
 }
 
-static int read_count(const char *name, const char *text, uint32_t max, uint32_t *out)
+static int parse_u32_option(const char *name, const char *text, uint32_t max, uint32_t *out)
 {
     uint64_t v = *out;
-    const int wrong = read_number(name, text, max, &v);
+    const int rc = parse_u64_option(name, text, max, &v);
 
     *out = (uint32_t)v;
-    return wrong;
+    return rc;
 }
 
-static int read_time(const char *name, const char *text, uint64_t *out_ns)
+static int parse_duration_option(const char *name, const char *text, uint64_t *out_ns)
 {
     if (text == NULL) return 0;
-    if (parse_duration(bytes_of_str(text), out_ns) && *out_ns <= length_max_ns) return 0;
+    if (parse_duration(bytes_of_str(text), out_ns) && *out_ns <= duration_max_ns) return 0;
     return usage_error("bench: %s must be a time such as 10, 500ms or 2m, not '%s'", name, text);
 }
 
-static int read_value(const char *text, struct traffic *t)
+static int parse_value_size_option(const char *text, struct bench_traffic *t)
 {
     if (text == NULL) return 0;
     const struct bytes all = bytes_of_str(text);
@@ -122,17 +122,17 @@ static int read_value(const char *text, struct traffic *t)
 
 /* ---- lists ---- */
 
-/* Calls `take` for each item of each comma-separated list. Stops at the first nonzero
+/* Calls `add_item` for each item of each comma-separated list. Stops at the first nonzero
  * result and returns that result. */
-static int each_word(struct plan *p, const struct words *lists,
-                     int (*take)(struct plan *p, struct bytes word))
+static int for_each_list_item(struct bench_options *p, const struct arg_list *lists,
+                              int (*add_item)(struct bench_options *p, struct bytes word))
 {
     for (int i = 0; i < lists->n; i++) {
-        const char *at = lists->all[i];
+        const char *at = lists->items[i];
         for (bool last = false; !last;) {
             const size_t len = strcspn(at, ",");
-            const int wrong = take(p, (struct bytes){(const uint8_t *)at, len});
-            if (wrong != 0) return wrong;
+            const int rc = add_item(p, (struct bytes){(const uint8_t *)at, len});
+            if (rc != 0) return rc;
             last = at[len] == 0;
             at += len + 1;
         }
@@ -140,17 +140,17 @@ static int each_word(struct plan *p, const struct words *lists,
     return 0;
 }
 
-static int take_server(struct plan *p, struct bytes word)
+static int add_server_option(struct bench_options *p, struct bytes word)
 {
-    if (p->n_servers == PLAN_SERVERS_MAX)
-        return usage_error("bench: at most %d servers", PLAN_SERVERS_MAX);
-    return read_server_address(word, &p->servers[p->n_servers++]);
+    if (p->n_servers == BENCH_SERVERS_MAX)
+        return usage_error("bench: at most %d servers", BENCH_SERVERS_MAX);
+    return parse_server_address(word, &p->servers[p->n_servers++]);
 }
 
-static int take_keyspace(struct plan *p, struct bytes word)
+static int add_keyspace_option(struct bench_options *p, struct bytes word)
 {
-    if (p->n_keyspaces == PLAN_KEYSPACES_MAX)
-        return usage_error("bench: at most %d keyspaces", PLAN_KEYSPACES_MAX);
+    if (p->n_keyspaces == BENCH_KEYSPACES_MAX)
+        return usage_error("bench: at most %d keyspaces", BENCH_KEYSPACES_MAX);
     if (word.len == 0 || word.len > CONFIG_NAME_MAX || memchr(word.at, ':', word.len))
         return usage_error(
             "bench: --keyspace takes names of at most %d bytes without ':', not '%.*s'",
@@ -161,50 +161,51 @@ static int take_keyspace(struct plan *p, struct bytes word)
 
 /* ---- the whole plan ---- */
 
-static int read_traffic(struct traffic *t, const struct raw_options *w)
+static int parse_traffic_options(struct bench_traffic *t, const struct raw_options *raw)
 {
-    t->commands = w->commands;
-    if (w->commands != NULL && w->mix != NULL)
+    t->commands = raw->commands;
+    if (raw->commands != NULL && raw->mix != NULL)
         return usage_error("bench: use --mix or --commands, not both");
-    if (w->commands != NULL && commands_count(w->commands) == 0)
+    if (raw->commands != NULL && count_request_commands(raw->commands) == 0)
         return usage_error(
-            "bench: --commands must be non-empty commands separated by ';', not '%s'", w->commands);
-    if (!mix_parse(bytes_of_str(w->mix != NULL ? w->mix : "set"), &t->mix))
+            "bench: --commands must be non-empty commands separated by ';', not '%s'",
+            raw->commands);
+    if (!mix_parse(bytes_of_str(raw->mix != NULL ? raw->mix : "set"), &t->mix))
         return usage_error("bench: --mix must list operations from %s, each at most "
                            "once, such as get=95,set=5, not '%s'",
-                           mix_names, w->mix);
-    if (w->distribution != NULL &&
-        !distribution_parse(bytes_of_str(w->distribution), &t->distribution))
+                           mix_operation_names, raw->mix);
+    if (raw->distribution != NULL &&
+        !distribution_parse(bytes_of_str(raw->distribution), &t->distribution))
         return usage_error("bench: --distribution must be uniform, sequential, zipf, or "
                            "zipf:THETA with THETA at most %d, not '%s'",
-                           DISTRIBUTION_THETA_MAX, w->distribution);
-    const int wrong = read_number("--keys", w->keys, keys_max, &t->keys);
-    return wrong != 0 ? wrong : read_value(w->value, t);
+                           DISTRIBUTION_THETA_MAX, raw->distribution);
+    const int rc = parse_u64_option("--keys", raw->keys, keys_max, &t->keys);
+    return rc != 0 ? rc : parse_value_size_option(raw->value, t);
 }
 
-static int read_load(struct plan *p, const struct raw_options *w)
+static int parse_load_options(struct bench_options *p, const struct raw_options *raw)
 {
-    int wrong = read_count("--clients", w->clients, PLAN_CLIENTS_MAX, &p->clients);
+    int rc = parse_u32_option("--clients", raw->clients, BENCH_CLIENTS_MAX, &p->clients);
 
-    if (wrong == 0) wrong = read_count("--threads", w->threads, THREADS_MAX, &p->threads);
-    if (wrong == 0) wrong = read_count("--pipeline", w->pipeline, PIPELINE_MAX, &p->pipeline);
-    if (wrong == 0) wrong = read_number("--rate", w->rate, rate_max, &p->rate);
-    if (wrong == 0) wrong = read_number("--requests", w->requests, requests_max, &p->requests);
-    if (wrong == 0) wrong = read_time("--seconds", w->seconds, &p->length_ns);
-    if (wrong == 0) wrong = read_time("--warmup", w->warmup, &p->warmup_ns);
-    return wrong;
+    if (rc == 0) rc = parse_u32_option("--threads", raw->threads, THREADS_MAX, &p->threads);
+    if (rc == 0) rc = parse_u32_option("--pipeline", raw->pipeline, PIPELINE_MAX, &p->pipeline);
+    if (rc == 0) rc = parse_u64_option("--rate", raw->rate, rate_max, &p->rate);
+    if (rc == 0) rc = parse_u64_option("--requests", raw->requests, requests_max, &p->requests);
+    if (rc == 0) rc = parse_duration_option("--seconds", raw->seconds, &p->duration_ns);
+    if (rc == 0) rc = parse_duration_option("--warmup", raw->warmup, &p->warmup_ns);
+    return rc;
 }
 
-static int check_together(struct plan *p, const struct raw_options *w)
+static int check_option_combinations(struct bench_options *p, const struct raw_options *raw)
 {
-    if (w->requests != NULL && w->seconds != NULL)
+    if (raw->requests != NULL && raw->seconds != NULL)
         return usage_error("bench: use --seconds or --requests, not both");
-    if (w->requests != NULL)
-        p->length_ns = 0;
-    else if (p->length_ns == 0)
+    if (raw->requests != NULL)
+        p->duration_ns = 0;
+    else if (p->duration_ns == 0)
         return usage_error("bench: --seconds must be more than 0");
     if (p->open_loop && p->rate == 0) return usage_error("bench: --open-loop needs --rate");
-    if (p->open_loop && w->pipeline != NULL)
+    if (p->open_loop && raw->pipeline != NULL)
         return usage_error("bench: --open-loop cannot be combined with --pipeline");
     if (p->threads > p->clients)
         return usage_error("bench: %u threads need at least as many --clients", p->threads);
@@ -212,58 +213,59 @@ static int check_together(struct plan *p, const struct raw_options *w)
         return usage_error("bench: --histogram cannot be combined with --json");
     /* Limit memory use. Bytes that a socket does not accept are buffered, in the worst
      * case a full pipeline for every connection. */
-    if (traffic_request_max(&p->traffic) * p->pipeline * p->clients > unsent_max)
+    if (traffic_request_bytes_max(&p->traffic) * p->pipeline * p->clients > unsent_bytes_max)
         return usage_error("bench: value size x --pipeline x --clients must be at most "
                            "%llu GB; reduce one of them",
-                           (unsigned long long)(unsent_max >> 30));
+                           (unsigned long long)(unsent_bytes_max >> 30));
     return 0;
 }
 
-int plan_read(struct plan *p, int n, const char *const *args)
+int bench_options_parse(struct bench_options *p, int n, const char *const *args)
 {
-    struct raw_options w = {.mix = NULL};
+    struct raw_options raw = {.mix = NULL};
     const char *const number = "a number", *const time = "a time";
-    const struct option options[] = {
-        {"--mix", .value = &w.mix, .wants = "operations, such as get=95,set=5"},
-        {"--commands", .value = &w.commands, .wants = "commands, such as 'GET __key__'"},
-        {"--keys", .value = &w.keys, .wants = number},
-        {"--keyspace", .values = &w.keyspaces, .wants = "a name"},
-        {"--distribution", .value = &w.distribution, .wants = "uniform, zipf or sequential"},
-        {"--value", .value = &w.value, .wants = number},
-        {"--fill", .set = &p->fill},
-        {"--clients", .value = &w.clients, .wants = number},
-        {"--threads", .value = &w.threads, .wants = number},
-        {"--pipeline", .value = &w.pipeline, .wants = number},
-        {"--rate", .value = &w.rate, .wants = number},
-        {"--open-loop", .set = &p->open_loop},
-        {"--seconds", .value = &w.seconds, .wants = time},
-        {"--requests", .value = &w.requests, .wants = number},
-        {"--warmup", .value = &w.warmup, .wants = time},
-        {"--histogram", .set = &p->histogram},
-        {"--json", .set = &p->json},
-        {"--color", .value = &w.color, .wants = "auto, always or never"},
-        {"--server", .values = &w.servers, .wants = "HOST:PORT"}};
-    struct target target = target_default();
-    const struct grammar grammar = {"bench", options, sizeof options / sizeof *options, &target};
-    struct words words;
+    const struct cli_option options[] = {
+        {"--mix", .value = &raw.mix, .value_hint = "operations, such as get=95,set=5"},
+        {"--commands", .value = &raw.commands, .value_hint = "commands, such as 'GET __key__'"},
+        {"--keys", .value = &raw.keys, .value_hint = number},
+        {"--keyspace", .values = &raw.keyspaces, .value_hint = "a name"},
+        {"--distribution", .value = &raw.distribution, .value_hint = "uniform, zipf or sequential"},
+        {"--value", .value = &raw.value, .value_hint = number},
+        {"--fill", .flag = &p->fill},
+        {"--clients", .value = &raw.clients, .value_hint = number},
+        {"--threads", .value = &raw.threads, .value_hint = number},
+        {"--pipeline", .value = &raw.pipeline, .value_hint = number},
+        {"--rate", .value = &raw.rate, .value_hint = number},
+        {"--open-loop", .flag = &p->open_loop},
+        {"--seconds", .value = &raw.seconds, .value_hint = time},
+        {"--requests", .value = &raw.requests, .value_hint = number},
+        {"--warmup", .value = &raw.warmup, .value_hint = time},
+        {"--histogram", .flag = &p->histogram},
+        {"--json", .flag = &p->json},
+        {"--color", .value = &raw.color, .value_hint = "auto, always or never"},
+        {"--server", .values = &raw.servers, .value_hint = "HOST:PORT"}};
+    struct cli_target target = cli_target_default();
+    const struct command_syntax syntax = {"bench", options, sizeof options / sizeof *options,
+                                          &target};
+    struct arg_list words;
 
-    *p = (struct plan){.threads = 1,
-                       .clients = 50,
-                       .pipeline = 1,
-                       .length_ns = 10000000000,
-                       .traffic = {.distribution = {.order = KEYS_UNIFORM},
-                                   .keys = 1000000,
-                                   .value_min = 100,
-                                   .value_max = 100}};
-    int wrong = read_words(&grammar, n, args, &words);
-    if (wrong == 0 && words.n > 0) wrong = unknown_flag("bench", words.all[0], NULL, 0);
-    if (wrong == 0) wrong = read_traffic(&p->traffic, &w);
-    if (wrong == 0) wrong = read_load(p, &w);
-    if (wrong == 0) wrong = check_together(p, &w);
-    if (wrong == 0) wrong = each_word(p, &w.keyspaces, take_keyspace);
-    if (wrong == 0) wrong = each_word(p, &w.servers, take_server);
-    if (wrong == 0) wrong = color_choose("bench", w.color, &p->coloured);
+    *p = (struct bench_options){.threads = 1,
+                                .clients = 50,
+                                .pipeline = 1,
+                                .duration_ns = 10000000000,
+                                .traffic = {.distribution = {.kind = KEYS_UNIFORM},
+                                            .keys = 1000000,
+                                            .value_min = 100,
+                                            .value_max = 100}};
+    int rc = cli_parse_args(&syntax, n, args, &words);
+    if (rc == 0 && words.n > 0) rc = report_unknown_flag("bench", words.items[0], NULL, 0);
+    if (rc == 0) rc = parse_traffic_options(&p->traffic, &raw);
+    if (rc == 0) rc = parse_load_options(p, &raw);
+    if (rc == 0) rc = check_option_combinations(p, &raw);
+    if (rc == 0) rc = for_each_list_item(p, &raw.keyspaces, add_keyspace_option);
+    if (rc == 0) rc = for_each_list_item(p, &raw.servers, add_server_option);
+    if (rc == 0) rc = parse_color_option("bench", raw.color, &p->coloured);
     if (p->n_servers == 0) p->servers[p->n_servers++] = target.server;
     p->credentials = target.credentials;
-    return wrong;
+    return rc;
 }

@@ -5,24 +5,24 @@
 #include "cli/bench/requests.h"
 #include "cli/cli.h"
 
-enum { PLAN_SERVERS_MAX = 64, PLAN_KEYSPACES_MAX = 64, PLAN_CLIENTS_MAX = 10000 };
+enum { BENCH_SERVERS_MAX = 64, BENCH_KEYSPACES_MAX = 64, BENCH_CLIENTS_MAX = 10000 };
 
-struct plan {
-    struct endpoint servers[PLAN_SERVERS_MAX];
+struct bench_options {
+    struct endpoint servers[BENCH_SERVERS_MAX];
     uint32_t n_servers;
-    const struct credentials *credentials;
-    char keyspaces[PLAN_KEYSPACES_MAX][CONFIG_NAME_MAX + 1];
+    const struct cli_credentials *credentials;
+    char keyspaces[BENCH_KEYSPACES_MAX][CONFIG_NAME_MAX + 1];
     uint32_t n_keyspaces; /* Number of --keyspace names. With 0, keys have no prefix. */
     uint32_t threads, clients, pipeline;
     uint64_t rate; /* Target requests per second, or 0 for unlimited. */
-    /* The measurement ends after `requests` requests or after `length_ns` nanoseconds.
+    /* The measurement ends after `requests` requests or after `duration_ns` nanoseconds.
      * The limit that is not used is 0. */
-    uint64_t requests, length_ns;
+    uint64_t requests, duration_ns;
     uint64_t warmup_ns;
-    struct traffic traffic; /* The request pattern, without a keyspace prefix. */
+    struct bench_traffic traffic; /* The request pattern, without a keyspace prefix. */
     bool open_loop, fill, histogram, json, coloured;
 };
 
 /* Parses the command line into *p. Returns 0, or 2 after printing a usage error. */
-int plan_read(struct plan *p, int n, const char *const *args);
-extern const char plan_help[];
+int bench_options_parse(struct bench_options *p, int n, const char *const *args);
+extern const char bench_help[];

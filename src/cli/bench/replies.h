@@ -10,36 +10,36 @@
 /* The result of scanning one reply from the server. A reply with several values, such as
  * an array, gets the worst result among them: ERROR is worse than NIL, and NIL is worse
  * than GOOD. */
-enum reply {
-    REPLY_MORE = 0, /* The input ended before the reply was complete. */
-    REPLY_GOOD,
-    REPLY_NIL,
+enum reply_scan_result {
+    REPLY_SCAN_INCOMPLETE = 0, /* The input ended before the reply was complete. */
+    REPLY_SCAN_OK,
+    REPLY_SCAN_NIL,
     /* The reply is or contains an error. The message is in replies.error until the next
-     * call of replies_next(). */
-    REPLY_ERROR,
-    REPLY_BROKEN, /* Invalid RESP2; the stream cannot be read further. */
+     * call of reply_scanner_next(). */
+    REPLY_SCAN_ERROR,
+    REPLY_SCAN_INVALID, /* Invalid RESP2; the stream cannot be read further. */
 };
 
 /* Maximum number of bytes kept of one reply line. Longer error messages are truncated. */
 enum { REPLY_LINE_MAX = 160 };
 
 /* The scanner's state. Zero the struct at the start of a stream. */
-struct replies {
+struct reply_scanner {
     /* Number of consecutive RESP replies that are scanned as one result, because a
      * benchmark request may consist of several commands. 0 means 1. */
-    uint32_t each;
+    uint32_t replies_per_request;
     /* Number of RESP values that must still be read to complete the current reply. */
-    uint64_t due;
-    enum reply worst;
-    uint64_t skip; /* Bytes left in the current bulk string, including CRLF. */
-    uint32_t len;  /* Bytes of an incomplete line that are saved in `line`. */
+    uint64_t values_left;
+    enum reply_scan_result worst;
+    uint64_t bulk_bytes_left; /* Bytes left in the current bulk string, including CRLF. */
+    uint32_t line_len;        /* Bytes of an incomplete line that are saved in `line`. */
     uint8_t line[REPLY_LINE_MAX];
-    uint8_t why[REPLY_LINE_MAX];
+    uint8_t error_storage[REPLY_LINE_MAX];
     /* The first error message in the current reply. The bytes are stored in the array
-     * `why`. */
+     * `error_storage`. */
     struct bytes error;
 };
 
 /* Consumes input up to the end of the next reply, and returns that reply's result.
- * Returns REPLY_MORE if `in` ends first. */
-enum reply replies_next(struct replies *r, struct cursor *in);
+ * Returns REPLY_SCAN_INCOMPLETE if `in` ends first. */
+enum reply_scan_result reply_scanner_next(struct reply_scanner *r, struct cursor *in);

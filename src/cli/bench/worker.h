@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A worker is one benchmark thread with its share of the connections.
  *
- *   worker_begin()
- *   worker_open() ─► worker_take() ─► worker_run() ─► worker_join()    once per task
- *   worker_end()
+ *   bench_worker_new()
+ *   bench_worker_connect() ─► bench_worker_assign_phase() ─► bench_worker_start() ─► bench_worker_join()    once per task
+ *   bench_worker_free()
  *
  * A task is one phase: fill, warm-up or measurement. A connection sends a batch of up to
  * `pipeline` requests in one write, and sends the next batch when all replies have
@@ -38,9 +38,9 @@
 enum { WORKER_ERROR_MAX = 400 };
 
 /* The resolved address of a server. */
-struct place {
+struct bench_server {
     struct sockaddr_storage address;
-    socklen_t len;
+    socklen_t address_len;
     char name[300]; /* HOST:PORT, for messages. */
     SSL_CTX *tls;   /* NULL for plain text. */
     /* The name that the server's certificate must have. */
@@ -50,8 +50,8 @@ struct place {
 };
 
 /* One benchmark phase, shared by all workers. */
-struct task {
-    struct traffic traffic;
+struct bench_phase {
+    struct bench_traffic traffic;
     uint32_t pipeline;
     uint64_t rate; /* Requests per second for all workers together, or 0 for unlimited. */
     /* True if each request is sent at its scheduled time, without waiting for earlier
@@ -60,55 +60,56 @@ struct task {
     /* Number of requests that all workers together send in this phase, or 0 for no
      * limit. */
     uint64_t requests;
-    uint64_t length_ns; /* Duration of this benchmark phase, or 0 for no limit. */
+    uint64_t duration_ns; /* Duration of this benchmark phase, or 0 for no limit. */
     /* The time at which all workers start this phase. Set this field after calling
-     * worker_take() for all workers, and before the first worker_run(). */
-    uint64_t begin_ns;
-    atomic_bool stop;    /* Set by the main thread to stop early. */
-    atomic_uint n_ended; /* Number of workers that have finished. */
+     * bench_worker_assign_phase() for all workers, and before the first bench_worker_start(). */
+    uint64_t start_at_ns;
+    atomic_bool stop;           /* Set by the main thread to stop early. */
+    atomic_uint n_workers_done; /* Number of workers that have finished. */
 };
 
 /* The results of one worker, or the merged results of all workers. */
-struct outcome {
+struct bench_result {
     struct histogram latency; /* Latencies of the successful requests. */
     /* Total number of errors, which is the sum of the counts per error code in
-     * `faults`. */
+     * `error_counts`. */
     _Atomic uint64_t errors;
-    struct faults faults;
+    struct error_counts error_counts;
     uint64_t misses;           /* Number of nil replies. */
     uint64_t connections_lost; /* Number of times that a connection broke. */
     /* Elapsed time until the last reply, and CPU time. Merging takes the maximum of
      * took_ns and the sum of cpu_ns. */
     uint64_t took_ns, cpu_ns;
     /* With --rate, how far the worker had fallen behind its sending schedule when the
-     * phase ended. outcome_merge() takes the maximum over the workers. */
-    uint64_t late_ns;
+     * phase ended. bench_result_merge() takes the maximum over the workers. */
+    uint64_t behind_schedule_ns;
     /* True if the benchmark phase ended because the servers stopped replying. */
     bool gave_up;
 };
 /* Adds the results of `from` to `into`. */
-void outcome_merge(struct outcome *into, const struct outcome *from);
+void bench_result_merge(struct bench_result *into, const struct bench_result *from);
 
-/* A worker's share of the connections: numbers first to first + n - 1, out of `of` in
+/* A worker's share of the connections: numbers first to first + n - 1, out of `total` in
  * total. */
-struct share {
-    uint32_t first, n, of;
+struct connection_range {
+    uint32_t first, n, total;
 };
 
-struct worker; /* Defined in worker.c. */
+struct bench_worker; /* Defined in worker.c. */
 
-/* Creates a worker. `places` must outlive the worker. */
-struct worker *worker_begin(struct share share, const struct place *places, uint32_t n_places);
+/* Creates a worker. `servers` must outlive the worker. */
+struct bench_worker *bench_worker_new(struct connection_range share,
+                                      const struct bench_server *servers, uint32_t n_servers);
 /* Opens all of the worker's connections. On failure, returns false and sets `error`. */
-MUST_USE bool worker_open(struct worker *w, char error[WORKER_ERROR_MAX]);
+MUST_USE bool bench_worker_connect(struct bench_worker *w, char error[WORKER_ERROR_MAX]);
 /* Assigns the next benchmark phase (task) to the worker and resets the worker's
  * results. */
-void worker_take(struct worker *w, struct task *task);
+void bench_worker_assign_phase(struct bench_worker *w, struct bench_phase *phase);
 /* Starts the task on a new thread and returns immediately. */
-void worker_run(struct worker *w);
+void bench_worker_start(struct bench_worker *w);
 /* Waits for the worker's thread to finish. */
-void worker_join(struct worker *w);
+void bench_worker_join(struct bench_worker *w);
 /* Returns the results of the current or last task. */
-const struct outcome *worker_outcome(const struct worker *w);
+const struct bench_result *bench_worker_result(const struct bench_worker *w);
 /* Closes the connections and frees the worker. */
-void worker_end(struct worker *w);
+void bench_worker_free(struct bench_worker *w);

@@ -41,7 +41,7 @@ static const struct subcommand subcommands[] = {
      "  sennit cert show certs/s1.crt\n"},
 };
 
-static const struct family family = {
+static const struct subcommand_table subcommand_table = {
     "cert", subcommands, sizeof subcommands / sizeof *subcommands,
     "  --dir DIR                directory of the authority and the new files\n"
     "                           (default certs)\n"
@@ -55,7 +55,7 @@ static const struct family family = {
 
 /* ---- showing ---- */
 
-static const char *usage_of(X509 *c)
+static const char *certificate_usage_text(X509 *c)
 {
     const bool is_server = X509_check_purpose(c, X509_PURPOSE_SSL_SERVER, 0) == 1;
     const bool is_client = X509_check_purpose(c, X509_PURPOSE_SSL_CLIENT, 0) == 1;
@@ -71,7 +71,7 @@ static void print_certificate(X509 *c)
 
     printf("  subject  %s\n", certificate_subject(c).at);
     printf("  issuer   %s\n", certificate_issuer(c).at);
-    printf("  usage    %s\n", usage_of(c));
+    printf("  usage    %s\n", certificate_usage_text(c));
     if (X509_get_ext_by_NID(c, NID_subject_alt_name, -1) >= 0)
         printf("  covers   %s\n", certificate_alternative_names(c).at);
     printf("  serial   %s\n", certificate_serial(c).at);
@@ -82,13 +82,13 @@ static void print_certificate(X509 *c)
 }
 
 /* Prints the certificates in a file, and returns the exit code. */
-static int show(const char *path)
+static int show_certificate_file(const char *path)
 {
     struct config_error why;
     STACK_OF(X509) *all = pem_certificates_read(path, &why);
     int code = 0;
 
-    if (all == NULL) return problem("%s", why.text);
+    if (all == NULL) return print_problem("%s", why.text);
     for (int i = 0; i < sk_X509_num(all); i++) {
         if (sk_X509_num(all) == 1)
             printf("%s\n", path);
@@ -97,7 +97,7 @@ static int show(const char *path)
         print_certificate(sk_X509_value(all, i));
         fflush(stdout);
         if (!certificate_check_dates(sk_X509_value(all, i), path, &why))
-            code = problem("%s", why.text);
+            code = print_problem("%s", why.text);
     }
     pem_certificates_free(all);
     return code;
@@ -127,28 +127,28 @@ static void print_next_step(const struct cert_request *r)
                dir, dir, name, dir, name);
 }
 
-static int create(const struct cert_request *r)
+static int run_create_subcommand(const struct cert_request *r)
 {
     struct config_error why;
     char path[PATH_MAX];
 
     if (!cert_request_check(r, &why)) return usage_error("cert: %s", why.text);
-    if (!cert_issue(r, &why)) return problem("%s", why.text);
+    if (!cert_issue(r, &why)) return print_problem("%s", why.text);
     snprintf(path, sizeof path, "%s/%s.crt", r->dir, r->name != NULL ? r->name : "ca");
     printf("created %.*s.key and ", (int)strlen(path) - 4, path);
-    const int code = show(path);
+    const int code = show_certificate_file(path);
     print_next_step(r);
     return code;
 }
 
 /* Fills in the kind, the name and the hosts from the positional arguments. */
-static void read_arguments(const struct words *words, struct cert_request *r)
+static void parse_cert_arguments(const struct arg_list *words, struct cert_request *r)
 {
-    if (strcmp(words->all[0], "ca") == 0) return;
-    r->kind = strcmp(words->all[0], "server") == 0 ? CERT_SERVER : CERT_CLIENT;
-    r->name = words->all[1];
+    if (strcmp(words->items[0], "ca") == 0) return;
+    r->kind = strcmp(words->items[0], "server") == 0 ? CERT_SERVER : CERT_CLIENT;
+    r->name = words->items[1];
     const int first_host = r->kind == CERT_SERVER && words->n == 2 ? 1 : 2;
-    r->hosts = words->all + first_host;
+    r->hosts = words->items + first_host;
     r->n_hosts = (size_t)(words->n - first_host);
 }
 
@@ -156,22 +156,22 @@ int command_cert(int n, const char *const *args)
 {
     struct cert_request request = {.kind = CERT_AUTHORITY, .dir = "certs"};
     const char *days_text = NULL;
-    const struct option options[] = {
-        {"--dir", .value = &request.dir, .wants = "a directory"},
-        {"--days", .value = &days_text, .wants = "a number"},
-        {"--overwrite", .set = &request.overwrite},
+    const struct cli_option options[] = {
+        {"--dir", .value = &request.dir, .value_hint = "a directory"},
+        {"--days", .value = &days_text, .value_hint = "a number"},
+        {"--overwrite", .flag = &request.overwrite},
     };
-    const struct grammar grammar = {
+    const struct command_syntax syntax = {
         .command = "cert", .options = options, .n_options = sizeof options / sizeof *options};
-    struct words words;
+    struct arg_list words;
     int64_t days = 0;
 
-    if (family_help(&family, n, args)) return 0;
-    int code = read_words(&grammar, n, args, &words);
-    if (code != 0 || family_find(&family, &words) == NULL) return 2;
-    if (strcmp(words.all[0], "show") == 0) {
+    if (print_subcommand_help_if_requested(&subcommand_table, n, args)) return 0;
+    int code = cli_parse_args(&syntax, n, args, &words);
+    if (code != 0 || find_subcommand(&subcommand_table, &words) == NULL) return 2;
+    if (strcmp(words.items[0], "show") == 0) {
         for (int i = 1; i < words.n; i++)
-            code |= show(words.all[i]);
+            code |= show_certificate_file(words.items[i]);
         return code;
     }
     if (days_text != NULL &&
@@ -179,6 +179,6 @@ int command_cert(int n, const char *const *args)
         return usage_error("cert: --days must be a number from 1 to %d, not '%s'", CERT_DAYS_MAX,
                            days_text);
     request.days = (unsigned)days;
-    read_arguments(&words, &request);
-    return create(&request);
+    parse_cert_arguments(&words, &request);
+    return run_create_subcommand(&request);
 }

@@ -31,7 +31,7 @@ static bool consists_of(const char *text, const char *allowed, size_t len_max)
     return len > 0 && len <= len_max && strspn(text, allowed) == len;
 }
 
-static bool is_address(const char *host)
+static bool is_ip_address(const char *host)
 {
     ASN1_OCTET_STRING *address = a2i_IPADDRESS(host);
     const bool valid = address != NULL;
@@ -40,9 +40,9 @@ static bool is_address(const char *host)
     return valid;
 }
 
-static bool is_host(const char *host)
+static bool is_valid_host(const char *host)
 {
-    if (is_address(host)) return strspn(host, "0.:") < strlen(host);
+    if (is_ip_address(host)) return strspn(host, "0.:") < strlen(host);
     if (strncmp(host, "*.", 2) == 0) host += 2;
     return consists_of(host, ALPHANUMERIC "._-", CONFIG_HOST_MAX) &&
            !consists_of(host, "0123456789.", CONFIG_HOST_MAX) && host[0] != '.' &&
@@ -66,7 +66,7 @@ bool cert_request_check(const struct cert_request *r, struct config_error *why)
     if (strcasecmp(r->name, "ca") == 0)
         return config_error_set(why, "the name ca belongs to the authority; choose another");
     for (size_t i = 0; i < r->n_hosts; i++) {
-        if (r->kind == CERT_SERVER && !is_host(r->hosts[i]))
+        if (r->kind == CERT_SERVER && !is_valid_host(r->hosts[i]))
             return config_error_set(why,
                                     "'%.300s' is not a host name or the address of one "
                                     "machine; examples without a port: db1.example.com, "
@@ -80,9 +80,9 @@ bool cert_request_check(const struct cert_request *r, struct config_error *why)
 }
 
 /* Adds a subject alternative name, unless the list already has it. */
-static bool add_name(GENERAL_NAMES *names, enum cert_kind kind, const char *text)
+static bool add_alternative_name(GENERAL_NAMES *names, enum cert_kind kind, const char *text)
 {
-    const int type = kind == CERT_CLIENT ? GEN_URI : is_address(text) ? GEN_IPADD : GEN_DNS;
+    const int type = kind == CERT_CLIENT ? GEN_URI : is_ip_address(text) ? GEN_IPADD : GEN_DNS;
     GENERAL_NAME *name = a2i_GENERAL_NAME(NULL, NULL, NULL, type, text, 0);
 
     for (int i = 0; name != NULL && i < sk_GENERAL_NAME_num(names); i++) {
@@ -100,9 +100,9 @@ static bool add_alternative_names(X509 *c, const struct cert_request *r)
     bool ok = names != NULL;
 
     for (size_t i = 0; ok && i < r->n_hosts; i++)
-        ok = add_name(names, r->kind, r->hosts[i]);
+        ok = add_alternative_name(names, r->kind, r->hosts[i]);
     for (size_t i = 0; r->kind == CERT_SERVER && i < sizeof loopback / sizeof *loopback; i++)
-        ok = ok && add_name(names, r->kind, loopback[i]);
+        ok = ok && add_alternative_name(names, r->kind, loopback[i]);
     if (ok && sk_GENERAL_NAME_num(names) > 0)
         ok = X509_add1_ext_i2d(c, NID_subject_alt_name, names, 0, X509V3_ADD_DEFAULT) == 1;
     GENERAL_NAMES_free(names);
@@ -140,9 +140,9 @@ static bool set_serial(X509 *c)
 
 static bool set_lifetime(X509 *c, const struct cert_request *r, const X509 *issuer)
 {
-    const int64_t usual = r->kind == CERT_AUTHORITY ? CERT_AUTHORITY_DAYS : CERT_DAYS;
+    const int64_t default_days = r->kind == CERT_AUTHORITY ? CERT_AUTHORITY_DAYS : CERT_DAYS;
     const int64_t now = time(NULL);
-    int64_t expiry = now + (r->days > 0 ? r->days : usual) * DAY_S;
+    int64_t expiry = now + (r->days > 0 ? r->days : default_days) * DAY_S;
 
     if (issuer != c && certificate_expiry(issuer) < expiry) expiry = certificate_expiry(issuer);
     return ASN1_TIME_set(X509_getm_notBefore(c), (time_t)(now - BACKDATE_S)) != NULL &&
@@ -173,15 +173,16 @@ static bool add_extensions(X509 *c, X509 *issuer, enum cert_kind kind)
                          kind == CERT_SERVER ? "serverAuth,clientAuth" : "clientAuth");
 }
 
-/* Fills in and signs the certificate of `own`. An authority is its own `signer`. */
-static bool build(const struct cert_request *r, const struct tls_identity *own,
-                  const struct tls_identity *signer)
+/* Fills in and signs the certificate of `identity`. An authority is its own `signer`. */
+static bool build_and_sign_certificate(const struct cert_request *r,
+                                       const struct tls_identity *identity,
+                                       const struct tls_identity *signer)
 {
-    X509 *c = own->certificate, *issuer = signer->certificate;
+    X509 *c = identity->certificate, *issuer = signer->certificate;
 
     /* Without a digest, OpenSSL chooses the usual one for the type of the key. */
-    return c != NULL && own->key != NULL && X509_set_version(c, X509_VERSION_3) == 1 &&
-           X509_set_pubkey(c, own->key) == 1 && set_serial(c) && set_subject(c, r) &&
+    return c != NULL && identity->key != NULL && X509_set_version(c, X509_VERSION_3) == 1 &&
+           X509_set_pubkey(c, identity->key) == 1 && set_serial(c) && set_subject(c, r) &&
            X509_set_issuer_name(c, X509_get_subject_name(issuer)) == 1 &&
            set_lifetime(c, r, issuer) && add_extensions(c, issuer, r->kind) &&
            add_alternative_names(c, r) && X509_sign(c, signer->key, NULL) > 0;
@@ -205,19 +206,20 @@ static bool load_authority(const char *dir, struct tls_identity *out, struct con
            config_error_set(why, "%.400s is not the certificate of an authority", cert_file);
 }
 
-static bool create(const struct cert_request *r, const struct tls_identity *authority,
-                   struct config_error *why)
+static bool create_and_save_certificate(const struct cert_request *r,
+                                        const struct tls_identity *authority,
+                                        struct config_error *why)
 {
-    struct tls_identity own = {.certificate = X509_new(), .key = EVP_EC_gen("P-256")};
-    bool ok = build(r, &own, authority != NULL ? authority : &own);
+    struct tls_identity identity = {.certificate = X509_new(), .key = EVP_EC_gen("P-256")};
+    bool ok = build_and_sign_certificate(r, &identity, authority != NULL ? authority : &identity);
     const char *reason = ERR_reason_error_string(ERR_get_error());
 
     if (ok)
-        ok = cert_save(r->dir, authority != NULL ? r->name : "ca", &own, r->overwrite, why);
+        ok = cert_save(r->dir, authority != NULL ? r->name : "ca", &identity, r->overwrite, why);
     else
         config_error_set(why, "cannot create the certificate: %s",
                          reason != NULL ? reason : "unknown error");
-    tls_identity_free(&own);
+    tls_identity_free(&identity);
     return ok;
 }
 
@@ -232,9 +234,10 @@ bool cert_issue(const struct cert_request *r, struct config_error *why)
     if (r->kind == CERT_AUTHORITY) {
         if (mkdir(r->dir, 0755) != 0 && errno != EEXIST)
             return config_error_set(why, "cannot create %.400s: %s", r->dir, strerror(errno));
-        return create(r, NULL, why);
+        return create_and_save_certificate(r, NULL, why);
     }
-    const bool ok = load_authority(r->dir, &authority, why) && create(r, &authority, why);
+    const bool ok = load_authority(r->dir, &authority, why) &&
+                    create_and_save_certificate(r, &authority, why);
     tls_identity_free(&authority);
     return ok;
 }

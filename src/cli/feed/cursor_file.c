@@ -21,15 +21,15 @@
 
 enum { FILE_BYTES_MAX = 64 << 20 };
 
-static bool fail(const struct cursor_file *f, const char *action, int error)
+static bool report_file_error(const struct cursor_file *f, const char *action, int error)
 {
-    problem("cannot %s the cursor file %s: %s", action, f->name, strerror(error));
+    print_problem("cannot %s the cursor file %s: %s", action, f->name, strerror(error));
     return false;
 }
 
-static bool refuse(const struct cursor_file *f, const char *why)
+static bool report_unusable_file(const struct cursor_file *f, const char *why)
 {
-    problem("the cursor file %s %s", f->name, why);
+    print_problem("the cursor file %s %s", f->name, why);
     return false;
 }
 
@@ -39,18 +39,19 @@ bool cursor_file_open(struct cursor_file *f, const char *name)
 
     *f = (struct cursor_file){.name = name, .fd = -1};
     if (realpath(name, f->path) == NULL) {
-        if (errno != ENOENT) return fail(f, "open", errno);
-        if (lstat(name, &named) == 0) return refuse(f, "is a broken symbolic link");
+        if (errno != ENOENT) return report_file_error(f, "open", errno);
+        if (lstat(name, &named) == 0) return report_unusable_file(f, "is a broken symbolic link");
         return snprintf(f->path, sizeof f->path, "%s", name) < (int)sizeof f->path ||
-               fail(f, "open", ENAMETOOLONG);
+               report_file_error(f, "open", ENAMETOOLONG);
     }
     f->fd = open(f->path, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
-    if (f->fd < 0 || fstat(f->fd, &opened) != 0) return fail(f, "open", errno);
-    if (!S_ISREG(opened.st_mode)) return refuse(f, "is not a regular file");
+    if (f->fd < 0 || fstat(f->fd, &opened) != 0) return report_file_error(f, "open", errno);
+    if (!S_ISREG(opened.st_mode)) return report_unusable_file(f, "is not a regular file");
     /* If the name has another inode now, the owner of the lock has replaced the file. */
     if ((flock(f->fd, LOCK_EX | LOCK_NB) != 0 && errno == EWOULDBLOCK) ||
         (stat(f->path, &named) == 0 && named.st_ino != opened.st_ino))
-        return refuse(f, "is in use by another process; give each reader its own file");
+        return report_unusable_file(f,
+                                    "is in use by another process; give each reader its own file");
     return true;
 }
 
@@ -62,13 +63,13 @@ void cursor_file_close(struct cursor_file *f)
 
 /* ---- reading ---- */
 
-static bool read_all(const struct cursor_file *f, struct buf *out)
+static bool read_entire_file(const struct cursor_file *f, struct buf *out)
 {
     while (out->len <= FILE_BYTES_MAX) {
         buf_reserve(out, 4096);
         const ssize_t n = read(f->fd, out->at + out->len, out->cap - out->len);
         if (n == 0) break;
-        if (n < 0 && errno != EINTR) return fail(f, "read", errno);
+        if (n < 0 && errno != EINTR) return report_file_error(f, "read", errno);
         if (n > 0) out->len += (size_t)n;
     }
     return true;
@@ -76,7 +77,7 @@ static bool read_all(const struct cursor_file *f, struct buf *out)
 
 /* Rewrites a text as cursor_file_save() would have written it: without a byte order mark
  * or empty lines, with single spaces, and with '\n' after each line. */
-static void normalize(struct bytes text, struct buf *out)
+static void normalize_whitespace(struct bytes text, struct buf *out)
 {
     uint8_t separator = 0;
 
@@ -97,7 +98,7 @@ static void normalize(struct bytes text, struct buf *out)
 }
 
 /* Removes and returns the first line of a text that ends with '\n'. */
-static struct bytes take_line(struct bytes *rest)
+static struct bytes pop_line(struct bytes *rest)
 {
     const uint8_t *end = memchr(rest->at, '\n', rest->len);
     check(end != NULL);
@@ -107,49 +108,51 @@ static struct bytes take_line(struct bytes *rest)
     return line;
 }
 
-enum { END_BYTES = sizeof "end 12345678\n" - 1 };
+enum { CHECKSUM_LINE_BYTES = sizeof "end 12345678\n" - 1 };
 
-static void format_end(struct bytes lines, char end[END_BYTES + 1])
+static void format_checksum_line(struct bytes lines, char end[CHECKSUM_LINE_BYTES + 1])
 {
-    snprintf(end, END_BYTES + 1, "end %08x\n", (unsigned)hash64(lines));
+    snprintf(end, CHECKSUM_LINE_BYTES + 1, "end %08x\n", (unsigned)hash64(lines));
 }
 
 /* Checks the first and the last line of the normalized *text, and removes them. */
-static bool take_stream_lines(const struct cursor_file *f, struct bytes *text)
+static bool strip_header_and_checksum(const struct cursor_file *f, struct bytes *text)
 {
-    struct bytes first = take_line(text);
-    char end[END_BYTES + 1];
+    struct bytes first = pop_line(text);
+    char end[CHECKSUM_LINE_BYTES + 1];
 
-    if (!bytes_equal(feed_take_word(&first), BYTES_OF(MAGIC)))
-        return refuse(f, "was not written by `sennit feed`" ADVICE);
+    if (!bytes_equal(feed_pop_word(&first), BYTES_OF(MAGIC)))
+        return report_unusable_file(f, "was not written by `sennit feed`" ADVICE);
     if (!bytes_equal(first, BYTES_OF(" 1")))
-        return refuse(f, "has a format that this version of sennit cannot read" ADVICE);
-    if (text->len > END_BYTES) {
-        text->len -= END_BYTES;
-        format_end(*text, end);
-        if (memcmp(text->at + text->len, end, END_BYTES) == 0 && text->at[text->len - 1] == '\n')
+        return report_unusable_file(f,
+                                    "has a format that this version of sennit cannot read" ADVICE);
+    if (text->len > CHECKSUM_LINE_BYTES) {
+        text->len -= CHECKSUM_LINE_BYTES;
+        format_checksum_line(*text, end);
+        if (memcmp(text->at + text->len, end, CHECKSUM_LINE_BYTES) == 0 &&
+            text->at[text->len - 1] == '\n')
             return true;
     }
-    return refuse(f, "is corrupt: its checksum is wrong or missing" ADVICE);
+    return report_unusable_file(f, "is corrupt: its checksum is wrong or missing" ADVICE);
 }
 
-static bool add_stream(const struct cursor_file *f, struct feed_reader *r, struct bytes line,
-                       const struct feed_name *current)
+static bool add_saved_stream(const struct cursor_file *f, struct feed_reader *r, struct bytes line,
+                             const struct stream_name_parts *current)
 {
-    const struct bytes name = feed_take_word(&line), id = feed_take_word(&line);
+    const struct bytes name = feed_pop_word(&line), id = feed_pop_word(&line);
     const struct bytes after = line.len > 0 ? (struct bytes){line.at + 1, line.len - 1} : line;
-    struct feed_name saved;
+    struct stream_name_parts saved;
 
-    if (!feed_name_parse(name, &saved) || saved.is_raw ||
-        feed_reader_add(r, name, id, after) == NULL)
-        return refuse(f, "is corrupt: a stream or an id is invalid" ADVICE);
+    if (!parse_feed_stream_name(name, &saved) || saved.is_raw ||
+        feed_reader_add_stream(r, name, id, after) == NULL)
+        return report_unusable_file(f, "is corrupt: a stream or an id is invalid" ADVICE);
     const bool is_same_keyspace = bytes_equal(saved.keyspace, current->keyspace);
     if (is_same_keyspace && bytes_equal(saved.cluster, current->cluster)) return true;
     const struct bytes theirs = is_same_keyspace ? saved.cluster : saved.keyspace;
     const struct bytes ours = is_same_keyspace ? current->cluster : current->keyspace;
-    problem("the cursor file %s belongs to %s '%.*s', not to '%.*s'" ADVICE, f->name,
-            is_same_keyspace ? "cluster" : "keyspace", (int)theirs.len, (const char *)theirs.at,
-            (int)ours.len, (const char *)ours.at);
+    print_problem("the cursor file %s belongs to %s '%.*s', not to '%.*s'" ADVICE, f->name,
+                  is_same_keyspace ? "cluster" : "keyspace", (int)theirs.len,
+                  (const char *)theirs.at, (int)ours.len, (const char *)ours.at);
     return false;
 }
 
@@ -157,41 +160,42 @@ bool cursor_file_load(const struct cursor_file *f, struct feed_reader *r)
 {
     struct mem mem = memory_malloc_allocator();
     struct buf raw = buf_new(&mem), text = buf_new(&mem), name = buf_new(&mem);
-    struct feed_name current;
+    struct stream_name_parts current;
 
     buf_putf(&name, "%s", r->streams[0]->name);
-    bool good = feed_name_parse(buf_bytes(&name), &current) && read_all(f, &raw);
+    bool ok = parse_feed_stream_name(buf_bytes(&name), &current) && read_entire_file(f, &raw);
     while (r->n_streams > 0)
-        feed_reader_remove(r, r->streams[0]);
-    normalize(buf_bytes(&raw), &text);
+        feed_reader_remove_stream(r, r->streams[0]);
+    normalize_whitespace(buf_bytes(&raw), &text);
     struct bytes lines = buf_bytes(&text);
-    good = good && take_stream_lines(f, &lines);
-    while (good && lines.len > 0)
-        good = add_stream(f, r, take_line(&lines), &current);
+    ok = ok && strip_header_and_checksum(f, &lines);
+    while (ok && lines.len > 0)
+        ok = add_saved_stream(f, r, pop_line(&lines), &current);
     buf_free(&raw);
     buf_free(&text);
     buf_free(&name);
-    return good;
+    return ok;
 }
 
 /* ---- writing ---- */
 
-static void format_file(const struct feed_reader *r, struct buf *out)
+static void format_cursor_file(const struct feed_reader *r, struct buf *out)
 {
-    char end[END_BYTES + 1];
+    char end[CHECKSUM_LINE_BYTES + 1];
 
     buf_putf(out, MAGIC " 1\n");
     const size_t start = out->len;
     for (uint32_t i = 0; i < r->n_streams; i++) {
         const struct feed_stream *s = r->streams[i];
         if (s->is_finished) continue;
-        buf_putf(out, "%s %s%s%s\n", s->name, s->id, s->after[0] != 0 ? " " : "", s->after);
+        buf_putf(out, "%s %s%s%s\n", s->name, s->id, s->pending_sources[0] != 0 ? " " : "",
+                 s->pending_sources);
     }
-    format_end((struct bytes){out->at + start, out->len - start}, end);
-    buf_put(out, end, END_BYTES);
+    format_checksum_line((struct bytes){out->at + start, out->len - start}, end);
+    buf_put(out, end, CHECKSUM_LINE_BYTES);
 }
 
-static bool write_all(int fd, struct bytes text)
+static bool write_all_and_sync(int fd, struct bytes text)
 {
     while (text.len > 0) {
         const ssize_t n = write(fd, text.at, text.len);
@@ -209,9 +213,9 @@ static bool sync_directory(const struct cursor_file *f)
 
     memcpy(path, f->path, sizeof path);
     const int fd = open(dirname(path), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    const bool good = (fd >= 0 && fsync(fd) == 0) || fail(f, "sync", errno);
+    const bool ok = (fd >= 0 && fsync(fd) == 0) || report_file_error(f, "sync", errno);
     if (fd >= 0) close(fd);
-    return good;
+    return ok;
 }
 
 bool cursor_file_save(struct cursor_file *f, const struct feed_reader *r)
@@ -224,14 +228,14 @@ bool cursor_file_save(struct cursor_file *f, const struct feed_reader *r)
 
     snprintf(temporary, sizeof temporary, "%s.partial", f->path);
     const int fd = open(temporary, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW | O_CLOEXEC, 0666);
-    if (fd < 0) return fail(f, "write", errno);
+    if (fd < 0) return report_file_error(f, "write", errno);
     flock(fd, LOCK_EX | LOCK_NB);
     if (!is_new && fstat(f->fd, &old) == 0) fchmod(fd, old.st_mode & 0777);
-    format_file(r, &text);
-    const bool good = (write_all(fd, buf_bytes(&text)) && rename(temporary, f->path) == 0) ||
-                      fail(f, "write", errno);
+    format_cursor_file(r, &text);
+    const bool ok = (write_all_and_sync(fd, buf_bytes(&text)) && rename(temporary, f->path) == 0) ||
+                    report_file_error(f, "write", errno);
     buf_free(&text);
-    if (!good) {
+    if (!ok) {
         unlink(temporary);
         close(fd);
         return false;

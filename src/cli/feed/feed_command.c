@@ -49,23 +49,23 @@ struct feed_job {
     struct feed_reader reader;
     struct cursor_file file; /* `name` is NULL without --cursor-file. */
     struct buf lines;
-    bool is_unsaved;
+    bool has_unsaved_position;
     uint64_t save_due_ms, warning_due_ms;
 };
 
 /* ---- signals ---- */
 
-static volatile sig_atomic_t is_stopping, is_overdue;
+static volatile sig_atomic_t is_stopping, is_exit_overdue;
 
 /* Requests the exit. The alarm interrupts a system call that blocks after the signal. */
 static void on_signal(int number)
 {
-    if (number == SIGALRM) is_overdue = 1;
+    if (number == SIGALRM) is_exit_overdue = 1;
     is_stopping = 1;
     alarm(STOP_WAIT_S);
 }
 
-static void handle_signals(void)
+static void install_signal_handlers(void)
 {
     const struct sigaction action = {.sa_handler = on_signal};
 
@@ -81,7 +81,7 @@ static void handle_signals(void)
 static void remove_stream(struct feed_job *job, struct feed_stream *s)
 {
     free(s->context);
-    feed_reader_remove(&job->reader, s);
+    feed_reader_remove_stream(&job->reader, s);
 }
 
 static void remove_all_streams(struct feed_job *job)
@@ -90,23 +90,23 @@ static void remove_all_streams(struct feed_job *job)
         remove_stream(job, job->reader.streams[0]);
 }
 
-static bool add_streams(struct feed_job *job, const char *id)
+static bool add_keyspace_streams(struct feed_job *job, const char *id)
 {
     return feed_reader_add_keyspace(&job->reader, job->keyspace, id) ||
-           problem("%s", job->reader.link.error) == 0;
+           print_problem("%s", job->reader.link.error) == 0;
 }
 
-static bool save(struct feed_job *job)
+static bool save_position(struct feed_job *job)
 {
-    job->is_unsaved = false;
-    const bool good = job->file.name == NULL ||
-                      (feed_lines_sync() && cursor_file_save(&job->file, &job->reader));
+    job->has_unsaved_position = false;
+    const bool ok = job->file.name == NULL ||
+                    (feed_lines_sync() && cursor_file_save(&job->file, &job->reader));
     job->save_due_ms = clock_ms() + SAVE_INTERVAL_MS;
-    return good;
+    return ok;
 }
 
 /* Ends the start of --from now if every stream has an id. */
-static bool finish_start(struct feed_job *job)
+static bool finish_start_from_now(struct feed_job *job)
 {
     const struct feed_reader *r = &job->reader;
 
@@ -115,43 +115,43 @@ static bool finish_start(struct feed_job *job)
     for (uint32_t i = 0; i < r->n_streams; i++)
         r->streams[i]->is_paused = false;
     job->is_starting = false;
-    return save(job);
+    return save_position(job);
 }
 
 /* Starts a new snapshot of a stream, or of all current streams if a resharding has
  * replaced the stream. */
-static bool resnapshot(struct feed_job *job, struct feed_stream *s)
+static bool start_new_snapshot(struct feed_job *job, struct feed_stream *s)
 {
     const char *const args[] = {"KEYSPACE", "FEED", job->keyspace};
-    const struct value *names = feed_reader_ask(&job->reader, 3, args);
+    const struct resp_value *names = feed_reader_query(&job->reader, 3, args);
 
-    if (names == NULL) return problem("%s", job->reader.link.error) == 0;
+    if (names == NULL) return print_problem("%s", job->reader.link.error) == 0;
     for (uint32_t i = 0; i < names->n; i++) {
-        if (!bytes_equal(value_text(value_at(names, i)), bytes_of_str(s->name))) continue;
+        if (!bytes_equal(value_text(value_array_at(names, i)), bytes_of_str(s->name))) continue;
         feed_stream_rewind(s, BYTES_OF("0"));
         s->wants_info = job->is_once;
         return true;
     }
     remove_all_streams(job);
-    return add_streams(job, "0");
+    return add_keyspace_streams(job, "0");
 }
 
 /* ---- events ---- */
 
 /* Records where --once stops. MODE multi, whose XINFO has no field `prepared`, can compare
  * only the first number of two ids. */
-static void note_end(struct feed_stream *s, const struct value *info)
+static void record_stop_id(struct feed_stream *s, const struct resp_value *info)
 {
-    char *end = feed_copy_text(value_text(value_of(info, "last-generated-id")));
+    char *end = feed_copy_text(value_text(value_map_get(info, "last-generated-id")));
 
-    if (value_of(info, "prepared") == NULL) end[strcspn(end, "-")] = 0;
+    if (value_map_get(info, "prepared") == NULL) end[strcspn(end, "-")] = 0;
     free(s->context);
     s->context = end;
 }
 
 /* Returns whether --once may stop reading the stream. A MODE multi stream must also be
  * current, because its keys may otherwise be from different points in time. */
-static bool is_at_end(const struct feed_stream *s, bool is_current)
+static bool has_reached_stop_id(const struct feed_stream *s, bool is_current)
 {
     const char *end = s->context;
     const bool is_in_log = s->id[0] != '0' && s->id[0] != '$';
@@ -168,39 +168,40 @@ static bool print_entries(struct feed_job *job, const struct feed_event *e)
     job->lines.len = 0;
     for (uint32_t i = 0; i < e->n_entries; i++)
         feed_lines_format(&job->lines, s->shard, &e->entries[i]);
-    if (!feed_lines_write(buf_bytes(&job->lines), &is_overdue)) return false;
-    job->is_unsaved = true;
-    s->is_paused = job->is_starting || is_at_end(s, value_of(last->fields, "current") != NULL);
+    if (!feed_lines_write(buf_bytes(&job->lines), &is_exit_overdue)) return false;
+    job->has_unsaved_position = true;
+    s->is_paused = job->is_starting ||
+                   has_reached_stop_id(s, value_map_get(last->fields, "current") != NULL);
     if (s->is_finished) remove_stream(job, s);
     return true;
 }
 
 static bool handle_retry(struct feed_job *job, const struct feed_event *e)
 {
-    if (job->is_once && e->stream->failures >= ONCE_FAILURES_MAX)
-        return problem("cannot read shard %u: %s", e->stream->shard, e->error) == 0;
+    if (job->is_once && e->stream->n_failures >= ONCE_FAILURES_MAX)
+        return print_problem("cannot read shard %u: %s", e->stream->shard, e->error) == 0;
     if (clock_ms() < job->warning_due_ms) return true;
     job->warning_due_ms = clock_ms() + WARNING_INTERVAL_MS;
-    problem("warning: cannot read shard %u, retrying: %s", e->stream->shard, e->error);
+    print_problem("warning: cannot read shard %u, retrying: %s", e->stream->shard, e->error);
     return true;
 }
 
 /* Starts a new snapshot, or saves the position and returns false. */
 static bool handle_failure(struct feed_job *job, const struct feed_event *e)
 {
-    const bool is_gap = is_code(e->reply, "GONE") || is_code(e->reply, "LOST");
+    const bool is_gap = has_error_code(e->reply, "GONE") || has_error_code(e->reply, "LOST");
 
     if (is_gap && job->may_resnapshot) {
-        problem("warning: starting a new snapshot after a gap in shard %u: %s", e->stream->shard,
-                e->error);
-        return resnapshot(job, e->stream);
+        print_problem("warning: starting a new snapshot after a gap in shard %u: %s",
+                      e->stream->shard, e->error);
+        return start_new_snapshot(job, e->stream);
     }
-    problem("cannot read shard %u: %s", e->stream->shard, e->error);
+    print_problem("cannot read shard %u: %s", e->stream->shard, e->error);
     if (is_gap)
         fputs("        add --resnapshot to continue with a new snapshot\n", stderr);
-    else if (is_code(e->reply, "NOKEYSPACE") && job->file.name != NULL)
+    else if (has_error_code(e->reply, "NOKEYSPACE") && job->file.name != NULL)
         fprintf(stderr, "        if the keyspace was created again, remove %s\n", job->file.name);
-    if (job->is_unsaved && !job->is_starting) save(job);
+    if (job->has_unsaved_position && !job->is_starting) save_position(job);
     return false;
 }
 
@@ -208,8 +209,8 @@ static bool handle_event(struct feed_job *job, const struct feed_event *e)
 {
     switch (e->kind) {
     case FEED_STARTING: e->stream->wants_info = job->is_once; break;
-    case FEED_INFO: note_end(e->stream, e->reply); break;
-    case FEED_IDLE: e->stream->is_paused = is_at_end(e->stream, true); break;
+    case FEED_INFO: record_stop_id(e->stream, e->reply); break;
+    case FEED_IDLE: e->stream->is_paused = has_reached_stop_id(e->stream, true); break;
     case FEED_ENTRIES: return print_entries(job, e);
     case FEED_RETRYING: return handle_retry(job, e);
     case FEED_FAILED: return handle_failure(job, e);
@@ -219,87 +220,90 @@ static bool handle_event(struct feed_job *job, const struct feed_event *e)
 }
 
 /* Returns whether --once has paused every stream that does not wait for a source. */
-static bool is_done(const struct feed_job *job)
+static bool are_all_streams_done(const struct feed_job *job)
 {
     for (uint32_t i = 0; i < job->reader.n_streams; i++) {
         const struct feed_stream *s = job->reader.streams[i];
-        if (!s->is_paused && s->after[0] == 0) return false;
+        if (!s->is_paused && s->pending_sources[0] == 0) return false;
     }
     return true;
 }
 
-static bool follow(struct feed_job *job)
+static bool run_feed_loop(struct feed_job *job)
 {
     /* Without events, poll() still reports that the consumer has closed the pipe. */
     struct pollfd output = {.fd = STDOUT_FILENO};
 
-    while (is_stopping == 0 && !is_done(job)) {
-        const bool must_save = job->is_unsaved && !job->is_starting;
+    while (is_stopping == 0 && !are_all_streams_done(job)) {
+        const bool must_save = job->has_unsaved_position && !job->is_starting;
         const uint64_t now = clock_ms();
         if (must_save && now >= job->save_due_ms) {
-            if (!save(job)) return false;
+            if (!save_position(job)) return false;
             continue;
         }
         const struct feed_event e = feed_reader_wait(
             &job->reader, &output, 1, must_save ? (int)(job->save_due_ms - now) : -1);
         if (output.revents != 0) {
             raise(SIGPIPE);
-            return feed_lines_fail(EPIPE);
+            return feed_lines_report_error(EPIPE);
         }
-        if (!handle_event(job, &e) || (job->is_starting && !finish_start(job))) return false;
+        if (!handle_event(job, &e) || (job->is_starting && !finish_start_from_now(job)))
+            return false;
     }
-    return !job->is_unsaved || job->is_starting || save(job);
+    return !job->has_unsaved_position || job->is_starting || save_position(job);
 }
 
 /* ---- the command line ---- */
 
-static bool start(struct feed_job *job, const struct target *target, bool is_from_now)
+static bool start_feed_job(struct feed_job *job, const struct cli_target *target, bool is_from_now)
 {
-    const struct feed_options options = {.block_ms = job->is_once ? ONCE_BLOCK_MS : FEED_BLOCK_MS,
-                                         .count = FEED_COUNT};
+    const struct feed_reader_options options = {
+        .block_ms = job->is_once ? ONCE_BLOCK_MS : FEED_BLOCK_MS, .count = FEED_XREAD_COUNT};
 
-    if (fcntl(STDOUT_FILENO, F_GETFD) < 0) return feed_lines_fail(errno);
+    if (fcntl(STDOUT_FILENO, F_GETFD) < 0) return feed_lines_report_error(errno);
     if (job->file.name != NULL && !cursor_file_open(&job->file, job->file.name)) return false;
     if (!feed_reader_open(&job->reader, target, &options))
-        return problem("%s", job->reader.link.error) == 0;
-    if (!add_streams(job, is_from_now ? "$" : "0")) return false;
-    handle_signals();
+        return print_problem("%s", job->reader.link.error) == 0;
+    if (!add_keyspace_streams(job, is_from_now ? "$" : "0")) return false;
+    install_signal_handlers();
     if (job->file.fd >= 0) return cursor_file_load(&job->file, &job->reader);
     job->is_starting = is_from_now;
     /* A file that cannot be written is reported before the first line. */
-    return is_from_now || save(job);
+    return is_from_now || save_position(job);
 }
 
 int command_feed(int n, const char *const *args)
 {
     static struct feed_job job = {.file.fd = -1};
     static struct mem mem;
-    struct target target = target_default();
+    struct cli_target target = cli_target_default();
     const char *from = "snapshot";
-    struct words words;
-    const struct option options[] = {{"--cursor-file", .value = &job.file.name, .wants = "a file"},
-                                     {"--from", .value = &from, .wants = "snapshot or now"},
-                                     {"--once", .set = &job.is_once},
-                                     {"--resnapshot", .set = &job.may_resnapshot}};
-    const struct grammar grammar = {"feed", options, sizeof options / sizeof *options, &target};
+    struct arg_list words;
+    const struct cli_option options[] = {
+        {"--cursor-file", .value = &job.file.name, .value_hint = "a file"},
+        {"--from", .value = &from, .value_hint = "snapshot or now"},
+        {"--once", .flag = &job.is_once},
+        {"--resnapshot", .flag = &job.may_resnapshot}};
+    const struct command_syntax syntax = {"feed", options, sizeof options / sizeof *options,
+                                          &target};
 
-    if (wants_help(n, args)) {
+    if (has_help_flag(n, args)) {
         fputs(help, stdout);
         return 0;
     }
-    const int wrong = read_words(&grammar, n, args, &words);
-    if (wrong != 0) return wrong;
+    const int rc = cli_parse_args(&syntax, n, args, &words);
+    if (rc != 0) return rc;
     if (words.n != 1) return usage_error("feed: expected one keyspace; see `sennit feed --help`");
     if (strcmp(from, "now") != 0 && strcmp(from, "snapshot") != 0)
         return usage_error("feed: --from must be snapshot or now");
 
     mem = memory_malloc_allocator();
-    job.keyspace = words.all[0];
+    job.keyspace = words.items[0];
     job.lines = buf_new(&mem);
-    const bool good = start(&job, &target, strcmp(from, "now") == 0) && follow(&job);
+    const bool ok = start_feed_job(&job, &target, strcmp(from, "now") == 0) && run_feed_loop(&job);
     remove_all_streams(&job);
     feed_reader_close(&job.reader);
     cursor_file_close(&job.file);
     buf_free(&job.lines);
-    return good ? 0 : 1;
+    return ok ? 0 : 1;
 }

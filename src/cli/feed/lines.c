@@ -14,8 +14,8 @@ static const struct {
     const char *name, *open, *close;
 } json_fields[] = {{"time", "", ""}, {"shards", "[", "]"}, {"prepared", "", ""}, {"next", "", ""}};
 
-static void put_json(struct buf *out, const char *name, const char *open, struct bytes text,
-                     const char *close)
+static void append_raw_json_field(struct buf *out, const char *name, const char *open,
+                                  struct bytes text, const char *close)
 {
     json_put_name(out, name);
     buf_put(out, open, strlen(open));
@@ -25,32 +25,33 @@ static void put_json(struct buf *out, const char *name, const char *open, struct
 
 void feed_lines_format(struct buf *out, uint32_t shard, const struct feed_entry *entry)
 {
-    const struct bytes txn = value_text(value_of(entry->fields, "txn"));
+    const struct bytes txn = value_text(value_map_get(entry->fields, "txn"));
 
     json_open(out, NULL, '{');
     json_add_uint(out, "shard", shard);
     json_add_text(out, "id", entry->id);
-    put_json(out, "changes", "", entry->data, "");
+    append_raw_json_field(out, "changes", "", entry->data, "");
     if (entry->snapshot.len > 0) json_add_text(out, "snapshot", entry->snapshot);
-    if (value_of(entry->fields, "current") != NULL) json_add_bool(out, "current", true);
+    if (value_map_get(entry->fields, "current") != NULL) json_add_bool(out, "current", true);
     if (txn.len > 0) json_add_text(out, "txn", txn);
     for (size_t i = 0; i < sizeof json_fields / sizeof *json_fields; i++) {
-        const struct bytes text = value_text(value_of(entry->fields, json_fields[i].name));
+        const struct bytes text = value_text(value_map_get(entry->fields, json_fields[i].name));
         if (text.len > 0)
-            put_json(out, json_fields[i].name, json_fields[i].open, text, json_fields[i].close);
+            append_raw_json_field(out, json_fields[i].name, json_fields[i].open, text,
+                                  json_fields[i].close);
     }
     json_close(out, '}');
     buf_put_u8(out, '\n');
 }
 
-bool feed_lines_fail(int error)
+bool feed_lines_report_error(int error)
 {
-    problem("cannot write to standard output: %s",
-            error == EINTR ? "the consumer does not read" : strerror(error));
+    print_problem("cannot write to standard output: %s",
+                  error == EINTR ? "the consumer does not read" : strerror(error));
     return false;
 }
 
-static bool is_regular_file(struct stat *st)
+static bool is_stdout_regular_file(struct stat *st)
 {
     return fstat(STDOUT_FILENO, st) == 0 && S_ISREG(st->st_mode);
 }
@@ -63,7 +64,7 @@ static void remove_incomplete_line(struct bytes written)
     const off_t len = (off_t)written.len - (newline != NULL ? newline + 1 - written.at : 0);
     struct stat st;
 
-    if (len == 0 || !is_regular_file(&st) || lseek(STDOUT_FILENO, 0, SEEK_CUR) != st.st_size)
+    if (len == 0 || !is_stdout_regular_file(&st) || lseek(STDOUT_FILENO, 0, SEEK_CUR) != st.st_size)
         return;
     if (ftruncate(STDOUT_FILENO, st.st_size - len) == 0) lseek(STDOUT_FILENO, 0, SEEK_END);
 }
@@ -80,7 +81,7 @@ bool feed_lines_write(struct bytes lines, const volatile sig_atomic_t *is_overdu
         if (error == 0 && done < lines.len && *is_overdue != 0) error = EINTR;
         if (error == 0) continue;
         remove_incomplete_line((struct bytes){lines.at, done});
-        return feed_lines_fail(error);
+        return feed_lines_report_error(error);
     }
     return true;
 }
@@ -89,5 +90,6 @@ bool feed_lines_sync(void)
 {
     struct stat st;
 
-    return !is_regular_file(&st) || fdatasync(STDOUT_FILENO) == 0 || feed_lines_fail(errno);
+    return !is_stdout_regular_file(&st) || fdatasync(STDOUT_FILENO) == 0 ||
+           feed_lines_report_error(errno);
 }

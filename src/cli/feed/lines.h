@@ -16,4 +16,4 @@ MUST_USE bool feed_lines_write(struct bytes lines, const volatile sig_atomic_t *
 /* Makes the written lines durable, if standard output is a regular file. */
 MUST_USE bool feed_lines_sync(void);
 /* Reports that standard output has failed with the errno `error`. Returns false. */
-bool feed_lines_fail(int error);
+bool feed_lines_report_error(int error);

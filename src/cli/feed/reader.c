@@ -11,34 +11,34 @@
 #include "cli/feed/streams.h"
 
 enum {
-    CONNECT_MS = 2000,
+    CONNECT_TIMEOUT_MS = 2000,
     /* A server is hung if it sends nothing for this long after BLOCK has expired. The time
      * doubles with each attempt, because a server may need long to encode a large entry. */
-    SILENCE_MS = 6000,
-    SILENCE_DOUBLINGS_MAX = 5,
+    HANG_TIMEOUT_MS = 6000,
+    HANG_TIMEOUT_DOUBLINGS_MAX = 5,
     RETRY_STEP_MS = 25,
     RETRY_MAX_MS = 1000,
     NODES_INTERVAL_MS = 60000,
-    INPUT_KEPT_BYTES = 8 << 20, /* A larger input buffer is freed after its reply. */
+    INPUT_RETAINED_BYTES_MAX = 8 << 20, /* A larger input buffer is freed after its reply. */
 };
 #define REPLY_MAX_BYTES ((size_t)4 << 30)
 
 static const struct feed_event no_event = {.kind = FEED_WOKEN};
 
-bool feed_reader_open(struct feed_reader *r, const struct target *target,
-                      const struct feed_options *options)
+bool feed_reader_open(struct feed_reader *r, const struct cli_target *target,
+                      const struct feed_reader_options *options)
 {
     *r = (struct feed_reader){.options = *options, .nodes_due_ms = clock_ms() + NODES_INTERVAL_MS};
     /* A user who may not run CLUSTER NODES can still read through one server. */
-    const bool good = link_open(&r->link, target, CALL_TIMEOUT_MS) || r->link.open;
-    r->link.timeout_ms = CONNECT_MS;
-    return good;
+    const bool ok = link_open(&r->link, target, CALL_TIMEOUT_MS) || r->link.is_open;
+    r->link.timeout_ms = CONNECT_TIMEOUT_MS;
+    return ok;
 }
 
 void feed_reader_close(struct feed_reader *r)
 {
     while (r->n_streams > 0)
-        feed_reader_remove(r, r->streams[0]);
+        feed_reader_remove_stream(r, r->streams[0]);
     link_close(&r->link);
     free(r->streams);
     free(r->entries);
@@ -47,25 +47,25 @@ void feed_reader_close(struct feed_reader *r)
 }
 
 /* Makes the next connection go to another server than `server`. */
-static void avoid_server(struct link *l, uint32_t server)
+static void avoid_server(struct cluster_link *l, uint32_t server)
 {
-    if (l->at != server) return;
+    if (l->current != server) return;
     link_close(l);
-    l->at = (server + 1) % l->n_servers;
+    l->current = (server + 1) % l->n_servers;
 }
 
-const struct value *feed_reader_ask(struct feed_reader *r, int n, const char *const *args)
+const struct resp_value *feed_reader_query(struct feed_reader *r, int n, const char *const *args)
 {
-    struct link *l = &r->link;
+    struct cluster_link *l = &r->link;
 
     /* The extra attempt is for a connection that has failed while it was unused. */
     for (uint32_t i = 0; i <= l->n_servers; i++) {
-        if (l->open || link_to(l, l->at)) {
-            const struct value *reply = link_ask(l, n, args);
+        if (l->is_open || link_connect_by_index(l, l->current)) {
+            const struct resp_value *reply = link_call_checked(l, n, args);
             if (reply != NULL) return reply;
-            if (l->open && !is_transient_error(l->client.values)) return NULL;
+            if (l->is_open && !is_transient_error(l->client.values)) return NULL;
         }
-        avoid_server(l, l->at);
+        avoid_server(l, l->current);
     }
     return NULL;
 }
@@ -73,32 +73,33 @@ const struct value *feed_reader_ask(struct feed_reader *r, int n, const char *co
 /* ---- failures ---- */
 
 /* Stops the stream. `code` precedes `text` in the event's error reply. */
-static struct feed_event fail(struct feed_reader *r, struct feed_stream *s, const char *code,
-                              struct bytes text)
+static struct feed_event fail_stream(struct feed_reader *r, struct feed_stream *s, const char *code,
+                                     struct bytes text)
 {
     char *error = feed_copy_text(text);
 
     snprintf(r->link.error, sizeof r->link.error, "%s%s", code, error);
     free(error);
-    r->failure = (struct value){VALUE_ERROR, bytes_of_str(r->link.error), .span = 1};
+    r->failure = (struct resp_value){VALUE_ERROR, bytes_of_str(r->link.error), .span = 1};
     feed_stream_disconnect(s);
     s->has_failed = true;
     return (struct feed_event){FEED_FAILED, s, .reply = &r->failure, .error = r->link.error};
 }
 
 /* Schedules another attempt, on another server. */
-static struct feed_event retry(struct feed_reader *r, struct feed_stream *s, struct bytes why)
+static struct feed_event schedule_stream_retry(struct feed_reader *r, struct feed_stream *s,
+                                               struct bytes why)
 {
-    const uint64_t pause_ms = (uint64_t)s->failures++ * RETRY_STEP_MS;
+    const uint64_t pause_ms = (uint64_t)s->n_failures++ * RETRY_STEP_MS;
     char address[CONFIG_ENDPOINT_TEXT_MAX];
     char *error = feed_copy_text(why);
 
-    endpoint_format(&r->link.servers[s->server], address);
+    endpoint_format(&r->link.servers[s->server_index], address);
     snprintf(r->link.error, sizeof r->link.error, "%s%s%.600s", s->is_connected ? address : "",
              s->is_connected ? ": " : "", error);
     free(error);
     feed_stream_disconnect(s);
-    avoid_server(&r->link, s->server);
+    avoid_server(&r->link, s->server_index);
     s->due_ms = clock_ms() + (pause_ms < RETRY_MAX_MS ? pause_ms : RETRY_MAX_MS);
     return (struct feed_event){FEED_RETRYING, s, .error = r->link.error};
 }
@@ -107,33 +108,35 @@ static struct feed_event retry(struct feed_reader *r, struct feed_stream *s, str
 
 static struct feed_event connect_stream(struct feed_reader *r, struct feed_stream *s)
 {
-    struct link *l = &r->link;
+    struct cluster_link *l = &r->link;
 
-    s->server = l->at;
-    if (!l->open && !link_to(l, l->at)) {
+    s->server_index = l->current;
+    if (!l->is_open && !link_connect_by_index(l, l->current)) {
         /* The credentials may be wrong for one server only, such as for its name in TLS. */
-        r->denials = l->is_denied ? r->denials + 1 : 0;
-        return r->denials >= l->n_servers ? fail(r, s, "ERR ", bytes_of_str(l->error))
-                                          : retry(r, s, bytes_of_str(l->error));
+        r->n_auth_failures = l->is_denied ? r->n_auth_failures + 1 : 0;
+        return r->n_auth_failures >= l->n_servers
+                   ? fail_stream(r, s, "ERR ", bytes_of_str(l->error))
+                   : schedule_stream_retry(r, s, bytes_of_str(l->error));
     }
-    r->denials = 0;
+    r->n_auth_failures = 0;
     s->client = l->client; /* The stream takes over the link's connection. */
-    l->open = false;
+    l->is_open = false;
     s->client.reply_max = REPLY_MAX_BYTES;
-    client_set_blocking(&s->client, false);
+    resp_client_set_blocking(&s->client, false);
     s->is_connected = true;
     return no_event;
 }
 
-static uint64_t silence_ms(const struct feed_reader *r, const struct feed_stream *s)
+static uint64_t hang_timeout_ms(const struct feed_reader *r, const struct feed_stream *s)
 {
-    const uint32_t doublings = s->timeouts < SILENCE_DOUBLINGS_MAX ? s->timeouts
-                                                                   : SILENCE_DOUBLINGS_MAX;
+    const uint32_t doublings = s->n_timeouts < HANG_TIMEOUT_DOUBLINGS_MAX
+                                   ? s->n_timeouts
+                                   : HANG_TIMEOUT_DOUBLINGS_MAX;
 
-    return r->options.block_ms + ((uint64_t)SILENCE_MS << doublings);
+    return r->options.block_ms + ((uint64_t)HANG_TIMEOUT_MS << doublings);
 }
 
-static bool send_read(const struct feed_reader *r, struct feed_stream *s)
+static bool send_xread(const struct feed_reader *r, struct feed_stream *s)
 {
     char count[16], block[16];
     const char *const blocking[] = {"XREAD", "COUNT",   count,   "BLOCK",
@@ -144,15 +147,15 @@ static bool send_read(const struct feed_reader *r, struct feed_stream *s)
     snprintf(block, sizeof block, "%u", r->options.block_ms);
     /* A MODE multi id may be too long for the socket's buffer. */
     const bool is_long = strlen(s->id) > 4096;
-    if (is_long) client_set_blocking(&s->client, true);
-    const bool sent = r->options.block_ms > 0 ? client_send_command(&s->client, 8, blocking)
-                                              : client_send_command(&s->client, 6, plain);
-    if (is_long) client_set_blocking(&s->client, false);
+    if (is_long) resp_client_set_blocking(&s->client, true);
+    const bool sent = r->options.block_ms > 0 ? resp_client_send_command(&s->client, 8, blocking)
+                                              : resp_client_send_command(&s->client, 6, plain);
+    if (is_long) resp_client_set_blocking(&s->client, false);
     return sent;
 }
 
 /* Sends the stream's next request. A failure sets no request as outstanding. */
-static bool send_request(struct feed_reader *r, struct feed_stream *s)
+static bool send_next_request(struct feed_reader *r, struct feed_stream *s)
 {
     const char *const info[] = {"XINFO", "STREAM", s->name};
     const char *const nodes[] = {"CLUSTER", "NODES"};
@@ -161,48 +164,49 @@ static bool send_request(struct feed_reader *r, struct feed_stream *s)
 
     if (s->wants_info) {
         s->request = FEED_REQUEST_INFO;
-        sent = client_send_command(&s->client, 3, info);
+        sent = resp_client_send_command(&s->client, 3, info);
     } else if (now >= r->nodes_due_ms) {
         r->nodes_due_ms = now + NODES_INTERVAL_MS;
         s->request = FEED_REQUEST_NODES;
-        sent = client_send_command(&s->client, 2, nodes);
+        sent = resp_client_send_command(&s->client, 2, nodes);
     } else {
         s->request = FEED_REQUEST_READ;
-        sent = send_read(r, s);
+        sent = send_xread(r, s);
     }
     if (!sent) s->request = FEED_REQUEST_NONE;
-    s->due_ms = now + silence_ms(r, s);
+    s->due_ms = now + hang_timeout_ms(r, s);
     return sent;
 }
 
 /* ---- replies ---- */
 
-static bool is_pair(const struct value *v)
+static bool is_pair(const struct resp_value *v)
 {
     return v->kind == VALUE_ARRAY && v->n == 2;
 }
 
-static bool parse_entry(const struct value *v, struct feed_entry *out)
+static bool parse_entry(const struct resp_value *v, struct feed_entry *out)
 {
     if (!is_pair(v)) return false;
-    const struct value *fields = value_at(v, 1), *data = value_of(fields, "changes");
-    if (data == NULL) data = value_of(fields, "effects");
-    *out = (struct feed_entry){.id = value_text(value_at(v, 0)),
+    const struct resp_value *fields = value_array_at(v, 1),
+                            *data = value_map_get(fields, "changes");
+    if (data == NULL) data = value_map_get(fields, "effects");
+    *out = (struct feed_entry){.id = value_text(value_array_at(v, 0)),
                                .data = value_text(data),
-                               .snapshot = value_text(value_of(fields, "snapshot")),
-                               .next = value_text(value_of(fields, "next")),
+                               .snapshot = value_text(value_map_get(fields, "snapshot")),
+                               .next = value_text(value_map_get(fields, "next")),
                                .fields = fields};
     return data != NULL && feed_id_is_valid(out->id) &&
-           (out->next.len == 0 || feed_next_is_valid(out->next));
+           (out->next.len == 0 || feed_next_field_is_valid(out->next));
 }
 
 /* Fills r->entries from the reply to XREAD. Returns false if the reply is malformed. */
-static bool parse_entries(struct feed_reader *r, const struct value *reply, uint32_t *n)
+static bool parse_entries(struct feed_reader *r, const struct resp_value *reply, uint32_t *n)
 {
     *n = 0;
     if (reply->kind == VALUE_NULL) return true;
     if (reply->kind != VALUE_ARRAY || reply->n != 1 || !is_pair(reply + 1)) return false;
-    const struct value *list = value_at(reply + 1, 1), *v = list + 1;
+    const struct resp_value *list = value_array_at(reply + 1, 1), *v = list + 1;
     if (list->kind != VALUE_ARRAY) return false;
     if (list->n > r->entries_cap) {
         r->entries_cap = list->n;
@@ -214,16 +218,16 @@ static bool parse_entries(struct feed_reader *r, const struct value *reply, uint
     return true;
 }
 
-static struct feed_event take_entries(struct feed_reader *r, struct feed_stream *s,
-                                      const struct value *reply)
+static struct feed_event handle_xread_reply(struct feed_reader *r, struct feed_stream *s,
+                                            const struct resp_value *reply)
 {
     uint32_t n;
 
     if (!parse_entries(r, reply, &n))
-        return fail(r, s, "ERR ",
-                    BYTES_OF("unexpected reply to XREAD; the server may run an "
-                             "incompatible version"));
-    s->failures = s->timeouts = 0;
+        return fail_stream(r, s, "ERR ",
+                           BYTES_OF("unexpected reply to XREAD; the server may run an "
+                                    "incompatible version"));
+    s->n_failures = s->n_timeouts = 0;
     if (n == 0) return (struct feed_event){.kind = FEED_IDLE, .stream = s};
 
     const struct feed_entry *last = &r->entries[n - 1];
@@ -233,12 +237,12 @@ static struct feed_event take_entries(struct feed_reader *r, struct feed_stream 
     if (last->next.len > 0)
         feed_stream_finish(r, s, last->next);
     else
-        send_request(r, s); /* After a failure, serve_stream() sends the request again. */
+        send_next_request(r, s); /* After a failure, serve_stream() sends the request again. */
     return (struct feed_event){FEED_ENTRIES, s, r->entries, n, .previous_id = r->previous_id};
 }
 
-static struct feed_event take_reply(struct feed_reader *r, struct feed_stream *s,
-                                    const struct value *reply)
+static struct feed_event handle_stream_reply(struct feed_reader *r, struct feed_stream *s,
+                                             const struct resp_value *reply)
 {
     const enum feed_request request = s->request;
 
@@ -247,45 +251,46 @@ static struct feed_event take_reply(struct feed_reader *r, struct feed_stream *s
         if (reply->kind == VALUE_BULK) link_add_servers(&r->link, reply->text);
         return no_event;
     }
-    if (is_transient_error(reply) || is_code(reply, "FULL") || is_code(reply, "BUSY"))
-        return retry(r, s, reply->text);
-    if (reply->kind == VALUE_ERROR) return fail(r, s, "", reply->text);
-    if (request == FEED_REQUEST_READ) return take_entries(r, s, reply);
+    if (is_transient_error(reply) || has_error_code(reply, "FULL") || has_error_code(reply, "BUSY"))
+        return schedule_stream_retry(r, s, reply->text);
+    if (reply->kind == VALUE_ERROR) return fail_stream(r, s, "", reply->text);
+    if (request == FEED_REQUEST_READ) return handle_xread_reply(r, s, reply);
     s->wants_info = false;
     return (struct feed_event){FEED_INFO, s, .reply = reply};
 }
 
-static struct feed_event receive(struct feed_reader *r, struct feed_stream *s)
+static struct feed_event receive_stream_reply(struct feed_reader *r, struct feed_stream *s)
 {
-    struct client *c = &s->client;
-    const struct value *reply;
+    struct resp_client *c = &s->client;
+    const struct resp_value *reply;
 
-    if (c->used == c->len && c->cap > INPUT_KEPT_BYTES) {
+    if (c->consumed == c->len && c->cap > INPUT_RETAINED_BYTES_MAX) {
         struct owned_reply large;
-        client_take(c, &large);
+        resp_client_take_reply(c, &large);
         owned_reply_free(&large);
     }
-    const size_t pending = c->len - c->used;
+    const size_t pending = c->len - c->consumed;
     s->is_readable = false;
-    if (!client_try_receive(c, &reply)) return retry(r, s, bytes_of_str(c->error));
-    if (reply != NULL) return take_reply(r, s, reply);
+    if (!resp_client_try_receive(c, &reply))
+        return schedule_stream_retry(r, s, bytes_of_str(c->error));
+    if (reply != NULL) return handle_stream_reply(r, s, reply);
 
     const uint64_t now = clock_ms();
-    if (c->len - c->used > pending) s->due_ms = now + silence_ms(r, s);
+    if (c->len - c->consumed > pending) s->due_ms = now + hang_timeout_ms(r, s);
     if (now < s->due_ms) return no_event;
-    s->timeouts++;
-    return retry(r, s, BYTES_OF("timed out waiting for a reply"));
+    s->n_timeouts++;
+    return schedule_stream_retry(r, s, BYTES_OF("timed out waiting for a reply"));
 }
 
 /* ---- the poll loop ---- */
 
-static bool is_active(const struct feed_stream *s)
+static bool is_stream_active(const struct feed_stream *s)
 {
-    return !s->is_paused && !s->is_finished && !s->has_failed && s->after[0] == 0;
+    return !s->is_paused && !s->is_finished && !s->has_failed && s->pending_sources[0] == 0;
 }
 
 /* Returns whether serve_stream() has something to do for an active stream. */
-static bool is_due(const struct feed_stream *s, uint64_t now)
+static bool has_stream_work(const struct feed_stream *s, uint64_t now)
 {
     return s->is_readable || s->is_outdated || now >= s->due_ms ||
            (s->is_connected && s->request == FEED_REQUEST_NONE);
@@ -298,20 +303,22 @@ static struct feed_event serve_stream(struct feed_reader *r, struct feed_stream 
         return (struct feed_event){.kind = FEED_STARTING, .stream = s};
     }
     if (s->is_outdated) feed_stream_disconnect(s);
-    if (s->request != FEED_REQUEST_NONE) return receive(r, s);
+    if (s->request != FEED_REQUEST_NONE) return receive_stream_reply(r, s);
     if (!s->is_connected) {
         const struct feed_event failure = connect_stream(r, s);
         if (!s->is_connected) return failure;
     }
-    return send_request(r, s) ? no_event : retry(r, s, bytes_of_str(s->client.error));
+    return send_next_request(r, s) ? no_event
+                                   : schedule_stream_retry(r, s, bytes_of_str(s->client.error));
 }
 
 /* Waits until a stream is due, one of the caller's descriptors is ready, or the timeout
  * expires. */
-static void poll_all(struct feed_reader *r, struct pollfd *own, size_t n_own, int timeout_ms)
+static void poll_streams_and_caller_fds(struct feed_reader *r, struct pollfd *caller_fds,
+                                        size_t n_caller_fds, int timeout_ms)
 {
     const uint64_t now = clock_ms();
-    const size_t n = r->n_streams + n_own;
+    const size_t n = r->n_streams + n_caller_fds;
 
     if (n > r->fds_cap) {
         r->fds_cap = n;
@@ -322,28 +329,28 @@ static void poll_all(struct feed_reader *r, struct pollfd *own, size_t n_own, in
         struct feed_stream *s = r->streams[i];
         if (s->is_finished) feed_stream_disconnect(s);
         r->fds[i] = (struct pollfd){.fd = -1, .events = POLLIN};
-        if (!is_active(s)) continue;
+        if (!is_stream_active(s)) continue;
         if (s->is_connected) r->fds[i].fd = s->client.transport.fd;
-        const int left_ms = is_due(s, now) ? 0 : (int)(s->due_ms - now);
+        const int left_ms = has_stream_work(s, now) ? 0 : (int)(s->due_ms - now);
         if (timeout_ms < 0 || left_ms < timeout_ms) timeout_ms = left_ms;
     }
-    for (size_t i = 0; i < n_own; i++)
-        r->fds[r->n_streams + i] = (struct pollfd){own[i].fd, own[i].events, 0};
+    for (size_t i = 0; i < n_caller_fds; i++)
+        r->fds[r->n_streams + i] = (struct pollfd){caller_fds[i].fd, caller_fds[i].events, 0};
     poll(r->fds, n, timeout_ms);
     for (uint32_t i = 0; i < r->n_streams; i++)
         if (r->fds[i].revents != 0) r->streams[i]->is_readable = true;
-    for (size_t i = 0; i < n_own; i++)
-        own[i].revents = r->fds[r->n_streams + i].revents;
+    for (size_t i = 0; i < n_caller_fds; i++)
+        caller_fds[i].revents = r->fds[r->n_streams + i].revents;
 }
 
-struct feed_event feed_reader_wait(struct feed_reader *r, struct pollfd *own, size_t n_own,
-                                   int timeout_ms)
+struct feed_event feed_reader_wait(struct feed_reader *r, struct pollfd *caller_fds,
+                                   size_t n_caller_fds, int timeout_ms)
 {
-    poll_all(r, own, n_own, timeout_ms);
+    poll_streams_and_caller_fds(r, caller_fds, n_caller_fds, timeout_ms);
     const uint64_t now = clock_ms();
     for (uint32_t i = 0; i < r->n_streams; i++) {
-        struct feed_stream *s = r->streams[r->turn++ % r->n_streams];
-        if (is_active(s) && is_due(s, now)) return serve_stream(r, s);
+        struct feed_stream *s = r->streams[r->next_stream++ % r->n_streams];
+        if (is_stream_active(s) && has_stream_work(s, now)) return serve_stream(r, s);
     }
     return no_event;
 }

@@ -3,219 +3,226 @@
  * streamed from its file, and is read again for each attempt and for a comparison. */
 #include "cli/load/attempt.h"
 
-struct large {
-    struct load *load;
+struct large_value {
+    struct key_loader *load;
     const struct load_key *key;
     const struct load_value *value;
-    uint64_t before; /* For a part: the number of elements in the earlier parts. */
+    uint64_t element_offset; /* For a part: the number of elements in the earlier parts. */
     /* The state of a comparison. */
     uint64_t offset;
     bool is_same;
-    enum try_result result;
+    enum attempt_result result;
 };
 
-static bool read_value(struct large *v, load_take_piece *take)
+static bool stream_value(struct large_value *v, load_chunk_fn *on_chunk)
 {
-    if (v->value->read != NULL) return v->value->read(v->value->source, take, v);
-    take(v, v->value->whole);
+    if (v->value->read != NULL) return v->value->read(v->value->source, on_chunk, v);
+    on_chunk(v, v->value->bytes);
     return true;
 }
 
-static bool send_piece(void *context, struct bytes piece)
+static bool send_chunk(void *context, struct bytes chunk)
 {
-    const struct large *v = context;
+    const struct large_value *v = context;
 
-    return load_send(v->load, piece);
+    return load_send(v->load, chunk);
 }
 
-/* Sends the SET or RESTORE. Sets *reply if the result is TRY_DONE. */
-static enum try_result write_value(struct large *v, int64_t at, const struct value **reply)
+/* Sends the SET or RESTORE. Sets *reply if the result is ATTEMPT_DONE. */
+static enum attempt_result write_value(struct large_value *v, int64_t element_offset,
+                                       const struct resp_value **reply)
 {
-    struct load *l = v->load;
-    struct reply out = load_commands(l);
+    struct key_loader *l = v->load;
+    struct reply out = load_reset_commands(l);
 
-    load_put_write_begin(l, &out, v->key, at);
+    load_encode_write_prefix(l, &out, v->key, element_offset);
     buf_putf(&l->commands, "$%llu\r\n", (unsigned long long)v->value->length);
     load_send_commands(l);
     /* The server discards a command whose end never arrives. */
-    if (!read_value(v, send_piece) || !load_may_send(l)) return TRY_FAILED;
-    out = load_commands(l);
+    if (!stream_value(v, send_chunk) || !load_check_before_send(l)) return ATTEMPT_FAILED;
+    out = load_reset_commands(l);
     buf_put(&l->commands, "\r\n", 2);
-    load_put_write_end(l, &out, v->key, at);
+    load_encode_write_suffix(l, &out, v->key, element_offset);
     load_send_commands(l);
     *reply = load_receive(l);
-    if (*reply == NULL) return TRY_AGAIN;
-    if ((*reply)->kind != VALUE_ERROR || load_says_exists(*reply)) return TRY_DONE;
-    return load_refused(l, *reply, v->key->name);
+    if (*reply == NULL) return ATTEMPT_RETRY;
+    if ((*reply)->kind != VALUE_ERROR || load_reply_is_key_exists(*reply)) return ATTEMPT_DONE;
+    return load_handle_error_reply(l, *reply, v->key->name);
 }
 
-/* Sends a query about the key. Sets *reply if the result is TRY_DONE. */
-static enum try_result query(struct large *v, const struct value **reply)
+/* Sends a query about the key. Sets *reply if the result is ATTEMPT_DONE. */
+static enum attempt_result send_key_query(struct large_value *v, const struct resp_value **reply)
 {
     load_send_commands(v->load);
     *reply = load_receive(v->load);
-    if (*reply == NULL) return TRY_AGAIN;
-    if ((*reply)->kind != VALUE_ERROR || is_code(*reply, "WRONGTYPE")) return TRY_DONE;
-    return load_refused(v->load, *reply, v->key->name);
+    if (*reply == NULL) return ATTEMPT_RETRY;
+    if ((*reply)->kind != VALUE_ERROR || has_error_code(*reply, "WRONGTYPE")) return ATTEMPT_DONE;
+    return load_handle_error_reply(v->load, *reply, v->key->name);
 }
 
 /* Sets *exists, and sets v->is_same if the key has the right TTL. */
-static enum try_result look_up(struct large *v, bool *exists)
+static enum attempt_result look_up_key(struct large_value *v, bool *exists)
 {
-    struct reply out = load_commands(v->load);
-    const struct value *reply;
+    struct reply out = load_reset_commands(v->load);
+    const struct resp_value *reply;
 
-    load_put_query(&out, "PEXPIRETIME", v->key->name);
-    const enum try_result result = query(v, &reply);
-    if (result != TRY_DONE) return result;
-    *exists = !load_says_missing(reply);
-    if (!*exists && v->load->compares_only) *v->key->missing_size += v->key->size;
-    v->is_same = load_says_expiry(reply, v->key->expiry_ms);
-    return TRY_DONE;
+    load_encode_key_command(&out, "PEXPIRETIME", v->key->name);
+    const enum attempt_result result = send_key_query(v, &reply);
+    if (result != ATTEMPT_DONE) return result;
+    *exists = !load_reply_is_key_missing(reply);
+    if (!*exists && v->load->compare_only) *v->key->missing_size += v->key->size;
+    v->is_same = load_reply_matches_expiry(reply, v->key->expiry_ms);
+    return ATTEMPT_DONE;
 }
 
 /* ---- strings ---- */
 
-static bool compare_piece(void *context, struct bytes piece)
+static bool compare_chunk(void *context, struct bytes chunk)
 {
-    struct large *v = context;
-    struct reply out = load_commands(v->load);
-    const struct value *reply;
+    struct large_value *v = context;
+    struct reply out = load_reset_commands(v->load);
+    const struct resp_value *reply;
     /* One more byte reveals an existing string that is longer. */
-    const bool is_last = v->offset + piece.len == v->value->length;
+    const bool is_last = v->offset + chunk.len == v->value->length;
 
-    load_put_range(&out, v->key->name, v->offset, piece.len + is_last);
-    v->offset += piece.len;
-    v->result = query(v, &reply);
-    if (v->result != TRY_DONE) return false;
-    v->is_same = reply->kind == VALUE_BULK && bytes_equal(reply->text, piece);
+    load_encode_getrange(&out, v->key->name, v->offset, chunk.len + is_last);
+    v->offset += chunk.len;
+    v->result = send_key_query(v, &reply);
+    if (v->result != ATTEMPT_DONE) return false;
+    v->is_same = reply->kind == VALUE_BULK && bytes_equal(reply->text, chunk);
     return v->is_same;
 }
 
 /* Counts a key that differs. The key may have expired during the comparison. */
-static void count_difference(struct load *l, const struct load_key *key)
+static void count_differing_key(struct key_loader *l, const struct load_key *key)
 {
     if (load_is_expired(l, key->expiry_ms))
-        load_count(l, &l->tally->expired, true);
+        load_count_key(l, &l->counts->expired, true);
     else
         load_count_conflict(l, key->name);
 }
 
-static enum try_result compare_string(struct large *v)
+static enum attempt_result compare_string(struct large_value *v)
 {
-    struct load *l = v->load;
+    struct key_loader *l = v->load;
 
     v->offset = 0;
-    v->result = TRY_DONE;
-    if (v->is_same && !read_value(v, compare_piece)) return TRY_FAILED;
-    if (v->result != TRY_DONE) return v->result;
+    v->result = ATTEMPT_DONE;
+    if (v->is_same && !stream_value(v, compare_chunk)) return ATTEMPT_FAILED;
+    if (v->result != ATTEMPT_DONE) return v->result;
     if (v->is_same)
-        load_count(l, &l->tally->there, v->key->expiry_ms != 0);
+        load_count_key(l, &l->counts->identical, v->key->expiry_ms != 0);
     else
-        count_difference(l, v->key);
-    return TRY_DONE;
+        count_differing_key(l, v->key);
+    return ATTEMPT_DONE;
 }
 
 /* Looks the key up first, because that costs little beside sending the value. */
-static enum try_result try_string(struct large *v)
+static enum attempt_result try_load_string(struct large_value *v)
 {
-    struct load *l = v->load;
-    const struct value *reply;
+    struct key_loader *l = v->load;
+    const struct resp_value *reply;
     bool exists = false;
-    enum try_result result = l->overwrite ? TRY_DONE : look_up(v, &exists);
+    enum attempt_result result = l->overwrite ? ATTEMPT_DONE : look_up_key(v, &exists);
 
-    if (result != TRY_DONE) return result;
+    if (result != ATTEMPT_DONE) return result;
     if (exists) return compare_string(v);
-    if (!l->compares_only) {
-        result = write_value(v, LOAD_WHOLE, &reply);
-        if (result != TRY_DONE) return result;
-        if (load_says_exists(reply)) return TRY_AGAIN;
+    if (!l->compare_only) {
+        result = write_value(v, LOAD_ENTIRE_VALUE, &reply);
+        if (result != ATTEMPT_DONE) return result;
+        if (load_reply_is_key_exists(reply)) return ATTEMPT_RETRY;
     }
-    load_count(l, &l->tally->set, v->key->expiry_ms != 0);
-    return TRY_DONE;
+    load_count_key(l, &l->counts->written, v->key->expiry_ms != 0);
+    return ATTEMPT_DONE;
 }
 
 /* ---- parts of collections ---- */
 
 /* Counts the collection under `counter`. A collection counts as one key from its first part
  * on, and moves to another counter if a later part has a different result. */
-static void recount(struct load *l, const struct load_key *key, uint64_t *counter)
+static void recount_collection(struct key_loader *l, const struct load_key *key, uint64_t *counter)
 {
     const bool may_expire = key->expiry_ms != 0 || key->has_field_ttls;
 
-    if (l->counted != NULL) {
-        --*l->counted;
-        l->tally->plain -= !may_expire;
+    if (l->collection_counter != NULL) {
+        --*l->collection_counter;
+        l->counts->without_ttl -= !may_expire;
     }
-    l->counted = counter;
+    l->collection_counter = counter;
     if (counter != NULL)
-        load_count(l, counter, may_expire);
+        load_count_key(l, counter, may_expire);
     else
-        count_difference(l, key);
+        count_differing_key(l, key);
 }
 
 /* Decides, without writing, whether the server would add this part or compare it. Sets
  * *adds if the server might add the part. */
-static enum try_result would_add(struct large *v, bool *adds)
+static enum attempt_result would_add_part(struct large_value *v, bool *adds)
 {
     bool exists = false;
 
-    *adds = v->before >= v->load->existing;
-    if (v->before > 0) return TRY_DONE;
-    const enum try_result result = look_up(v, &exists);
+    *adds = v->element_offset >= v->load->existing_elements;
+    if (v->element_offset > 0) return ATTEMPT_DONE;
+    const enum attempt_result result = look_up_key(v, &exists);
     *adds = !exists;
     return result;
 }
 
-static enum try_result try_part(struct large *v)
+static enum attempt_result try_load_part(struct large_value *v)
 {
-    struct load *l = v->load;
-    const bool replaces = v->before == 0 && l->overwrite;
-    const struct value *reply;
+    struct key_loader *l = v->load;
+    const bool replaces = v->element_offset == 0 && l->overwrite;
+    const struct resp_value *reply;
     bool adds = false;
-    enum try_result result = l->compares_only ? would_add(v, &adds) : TRY_DONE;
+    enum attempt_result result = l->compare_only ? would_add_part(v, &adds) : ATTEMPT_DONE;
 
-    if (result != TRY_DONE) return result;
+    if (result != ATTEMPT_DONE) return result;
     if (adds) {
-        recount(l, v->key, &l->tally->set);
-        l->counted = NULL;
-        return TRY_DONE;
+        recount_collection(l, v->key, &l->counts->written);
+        l->collection_counter = NULL;
+        return ATTEMPT_DONE;
     }
-    result = write_value(v, replaces ? LOAD_WHOLE : (int64_t)v->before, &reply);
-    if (result != TRY_DONE) return result;
+    result = write_value(v, replaces ? LOAD_ENTIRE_VALUE : (int64_t)v->element_offset, &reply);
+    if (result != ATTEMPT_DONE) return result;
     /* An integer is the size of a collection that already has this part. */
     const bool had_part = reply->kind == VALUE_INTEGER;
-    l->existing = had_part ? (uint64_t)reply->integer : 0;
-    if (load_says_exists(reply) || l->existing > v->key->elements)
-        recount(l, v->key, NULL);
-    else if (had_part && l->counted != &l->tally->set)
-        recount(l, v->key, &l->tally->there);
+    l->existing_elements = had_part ? (uint64_t)reply->integer : 0;
+    if (load_reply_is_key_exists(reply) || l->existing_elements > v->key->elements)
+        recount_collection(l, v->key, NULL);
+    else if (had_part && l->collection_counter != &l->counts->written)
+        recount_collection(l, v->key, &l->counts->identical);
     else
-        recount(l, v->key, &l->tally->set);
+        recount_collection(l, v->key, &l->counts->written);
     /* Fields expire, so the size of such a hash does not tell which parts it has. */
-    if (l->compares_only && v->key->has_field_ttls) l->counted = NULL;
-    return TRY_DONE;
+    if (l->compare_only && v->key->has_field_ttls) l->collection_counter = NULL;
+    return ATTEMPT_DONE;
 }
 
-static bool run(struct large *v, enum try_result (*attempt)(struct large *v))
+static bool run_with_retries(struct large_value *v,
+                             enum attempt_result (*attempt)(struct large_value *v))
 {
-    enum try_result result;
+    enum attempt_result result;
 
     if (!load_flush(v->load)) return false;
     do {
         result = attempt(v);
-    } while (result == TRY_AGAIN && load_wait(v->load));
-    return result == TRY_DONE;
+    } while (result == ATTEMPT_RETRY && load_wait_before_retry(v->load));
+    return result == ATTEMPT_DONE;
 }
 
-bool load_string(struct load *l, const struct load_key *key, const struct load_value *value)
+bool load_large_string(struct key_loader *l, const struct load_key *key,
+                       const struct load_value *value)
 {
-    return run(&(struct large){.load = l, .key = key, .value = value}, try_string);
+    return run_with_retries(&(struct large_value){.load = l, .key = key, .value = value},
+                            try_load_string);
 }
 
-bool load_part(struct load *l, const struct load_key *key, uint64_t before,
-               const struct load_value *value)
+bool load_collection_part(struct key_loader *l, const struct load_key *key, uint64_t element_offset,
+                          const struct load_value *value)
 {
-    if (before == 0) l->counted = NULL;
-    return run(&(struct large){.load = l, .key = key, .value = value, .before = before}, try_part);
+    if (element_offset == 0) l->collection_counter = NULL;
+    return run_with_retries(
+        &(struct large_value){
+            .load = l, .key = key, .value = value, .element_offset = element_offset},
+        try_load_part);
 }

@@ -12,67 +12,68 @@ enum { PAUSE_MS = 200 };
 
 /* ---- counting and reporting ---- */
 
-const char *load_key_text(struct bytes key, char text[LOAD_KEY_TEXT])
+const char *load_format_key(struct bytes key, char text[LOAD_KEY_TEXT_MAX])
 {
     size_t len = 0;
 
-    for (size_t i = 0; i < key.len && i < LOAD_KEY_SHOWN; i++) {
+    for (size_t i = 0; i < key.len && i < LOAD_KEY_SHOWN_BYTES; i++) {
         const uint8_t c = key.at[i];
         if (c >= ' ' && c < 0x7f && c != '\\')
             text[len++] = (char)c;
         else
             len += (size_t)snprintf(text + len, 5, "\\x%02x", c);
     }
-    snprintf(text + len, 4, "%s", key.len > LOAD_KEY_SHOWN ? "..." : "");
+    snprintf(text + len, 4, "%s", key.len > LOAD_KEY_SHOWN_BYTES ? "..." : "");
     return text;
 }
 
-bool load_fail(struct load *l, const char *text)
+bool load_report_error(struct key_loader *l, const char *text)
 {
     progress_hide(l->progress);
-    problem("%s", text);
+    print_problem("%s", text);
     return false;
 }
 
-void load_count(struct load *l, uint64_t *counter, bool may_expire)
+void load_count_key(struct key_loader *l, uint64_t *counter, bool may_expire)
 {
     ++*counter;
-    l->tally->plain += !may_expire;
-    l->stalled_ms = 0;
+    l->counts->without_ttl += !may_expire;
+    l->stalled_since_ms = 0;
 }
 
-void load_count_conflict(struct load *l, struct bytes key)
+void load_count_conflict(struct key_loader *l, struct bytes key)
 {
-    load_count(l, &l->tally->conflicts, true);
-    if (l->n_conflicts < LOAD_CONFLICTS_SHOWN) load_key_text(key, l->conflicts[l->n_conflicts]);
+    load_count_key(l, &l->counts->conflicts, true);
+    if (l->n_conflicts < LOAD_CONFLICTS_SHOWN)
+        load_format_key(key, l->conflict_keys[l->n_conflicts]);
     l->n_conflicts++;
 }
 
-void load_print_conflicts(const struct load *l)
+void load_print_conflicts(const struct key_loader *l)
 {
     for (uint64_t i = 0; i < l->n_conflicts && i < LOAD_CONFLICTS_SHOWN; i++)
         fprintf(stderr,
                 "sennit: key '%s' already exists with a different value or TTL, and was "
                 "left unchanged\n",
-                l->conflicts[i]);
+                l->conflict_keys[i]);
 }
 
 /* ---- commands and replies ---- */
 
-struct reply load_commands(struct load *l)
+struct reply load_reset_commands(struct key_loader *l)
 {
     l->commands.len = 0;
     return (struct reply){&l->commands, 2};
 }
 
-void load_put_query(struct reply *out, const char *command, struct bytes key)
+void load_encode_key_command(struct reply *out, const char *command, struct bytes key)
 {
     reply_array(out, 2);
     reply_bulk_str(out, command);
     reply_bulk(out, key);
 }
 
-void load_put_range(struct reply *out, struct bytes key, uint64_t offset, uint64_t length)
+void load_encode_getrange(struct reply *out, struct bytes key, uint64_t offset, uint64_t length)
 {
     reply_array(out, 4);
     reply_bulk_str(out, "GETRANGE");
@@ -81,170 +82,174 @@ void load_put_range(struct reply *out, struct bytes key, uint64_t offset, uint64
     reply_bulk_int(out, (int64_t)(offset + length) - 1);
 }
 
-static bool sets_new_only(const struct load *l, const struct load_key *key)
+static bool should_set_nx(const struct key_loader *l, const struct load_key *key)
 {
-    return !key->strict && !l->overwrite;
+    return !key->is_strict && !l->overwrite;
 }
 
-void load_put_write_begin(const struct load *l, struct reply *out, const struct load_key *key,
-                          int64_t at)
+void load_encode_write_prefix(const struct key_loader *l, struct reply *out,
+                              const struct load_key *key, int64_t element_offset)
 {
     if (key->type == ITEM_STRING) {
-        reply_array(out, 3U + (key->expiry_ms != 0 ? 2U : 0U) + sets_new_only(l, key));
+        reply_array(out, 3U + (key->expiry_ms != 0 ? 2U : 0U) + should_set_nx(l, key));
         reply_bulk(out, BYTES_OF("SET"));
         reply_bulk(out, key->name);
         return;
     }
-    reply_array(out, at != LOAD_WHOLE ? 7U : 5U + l->overwrite);
+    reply_array(out, element_offset != LOAD_ENTIRE_VALUE ? 7U : 5U + l->overwrite);
     reply_bulk(out, BYTES_OF("RESTORE"));
     reply_bulk(out, key->name);
     reply_bulk_int(out, key->expiry_ms);
 }
 
-void load_put_write_end(const struct load *l, struct reply *out, const struct load_key *key,
-                        int64_t at)
+void load_encode_write_suffix(const struct key_loader *l, struct reply *out,
+                              const struct load_key *key, int64_t element_offset)
 {
     if (key->type == ITEM_STRING) {
         if (key->expiry_ms != 0) {
             reply_bulk(out, BYTES_OF("PXAT"));
             reply_bulk_int(out, key->expiry_ms);
         }
-        if (sets_new_only(l, key)) reply_bulk(out, BYTES_OF("NX"));
+        if (should_set_nx(l, key)) reply_bulk(out, BYTES_OF("NX"));
         return;
     }
     reply_bulk(out, BYTES_OF("ABSTTL"));
-    if (at != LOAD_WHOLE) {
+    if (element_offset != LOAD_ENTIRE_VALUE) {
         reply_bulk(out, BYTES_OF("AT"));
-        reply_bulk_int(out, at);
+        reply_bulk_int(out, element_offset);
     } else if (l->overwrite) {
         reply_bulk(out, BYTES_OF("REPLACE"));
     }
 }
 
-bool load_looks_first(const struct load *l, const struct load_key *key)
+bool load_needs_lookup(const struct key_loader *l, const struct load_key *key)
 {
-    return l->compares_only || (key->strict && !l->overwrite);
+    return l->compare_only || (key->is_strict && !l->overwrite);
 }
 
-bool load_says_exists(const struct value *reply)
+bool load_reply_is_key_exists(const struct resp_value *reply)
 {
-    return reply->kind == VALUE_NULL || is_code(reply, "BUSYKEY");
+    return reply->kind == VALUE_NULL || has_error_code(reply, "BUSYKEY");
 }
 
-bool load_says_missing(const struct value *reply)
+bool load_reply_is_key_missing(const struct resp_value *reply)
 {
     return reply->kind == VALUE_INTEGER && reply->integer == -2;
 }
 
-bool load_says_expiry(const struct value *reply, int64_t expiry_ms)
+bool load_reply_matches_expiry(const struct resp_value *reply, int64_t expiry_ms)
 {
     return reply->kind == VALUE_INTEGER && reply->integer == (expiry_ms == 0 ? -1 : expiry_ms);
 }
 
-bool load_is_expired(const struct load *l, int64_t expiry_ms)
+bool load_is_expired(const struct key_loader *l, int64_t expiry_ms)
 {
-    return expiry_ms != 0 && !l->keeps_expired &&
+    return expiry_ms != 0 && !l->keep_expired &&
            expiry_ms <= l->clock_offset_ms + (int64_t)clock_ms();
 }
 
 /* ---- sending, errors and retries ---- */
 
-static void lose_link(struct load *l)
+static void close_failed_link(struct key_loader *l)
 {
     /* A server that hangs still accepts connections, so try the others first. */
-    if (errno == EAGAIN && !l->keeps_server) l->link->at = (l->link->at + 1) % l->link->n_servers;
+    if (errno == EAGAIN && !l->same_server_only)
+        l->link->current = (l->link->current + 1) % l->link->n_servers;
     snprintf(l->link->error, sizeof l->link->error, "%s", l->link->client.error);
     link_close(l->link);
 }
 
-bool load_may_send(struct load *l)
+bool load_check_before_send(struct key_loader *l)
 {
-    return l->may_send == NULL || l->may_send(l->context);
+    return l->before_send == NULL || l->before_send(l->context);
 }
 
-bool load_send(struct load *l, struct bytes bytes)
+bool load_send(struct key_loader *l, struct bytes bytes)
 {
-    if (l->link->open && !client_send(&l->link->client, bytes)) lose_link(l);
-    return l->link->open;
+    if (l->link->is_open && !resp_client_send(&l->link->client, bytes)) close_failed_link(l);
+    return l->link->is_open;
 }
 
-bool load_send_commands(struct load *l)
+bool load_send_commands(struct key_loader *l)
 {
     return load_send(l, buf_bytes(&l->commands));
 }
 
-const struct value *load_receive(struct load *l)
+const struct resp_value *load_receive(struct key_loader *l)
 {
-    const struct value *reply = NULL;
+    const struct resp_value *reply = NULL;
 
     errno = 0;
-    if (l->link->open && !client_receive(&l->link->client, &reply)) lose_link(l);
-    return l->link->open ? reply : NULL;
+    if (l->link->is_open && !resp_client_receive(&l->link->client, &reply)) close_failed_link(l);
+    return l->link->is_open ? reply : NULL;
 }
 
-enum try_result load_refused(struct load *l, const struct value *reply, struct bytes key)
+enum attempt_result load_handle_error_reply(struct key_loader *l, const struct resp_value *reply,
+                                            struct bytes key)
 {
-    char text[LOAD_KEY_TEXT];
+    char text[LOAD_KEY_TEXT_MAX];
 
     snprintf(l->link->error, sizeof l->link->error, "%.*s", (int)reply->text.len,
              (const char *)reply->text.at);
-    if (is_transient_error(reply)) return TRY_AGAIN;
+    if (is_transient_error(reply)) return ATTEMPT_RETRY;
     progress_hide(l->progress);
-    problem("key '%s' could not be set: %s", load_key_text(key, text), l->link->error);
-    return TRY_FAILED;
+    print_problem("key '%s' could not be set: %s", load_format_key(key, text), l->link->error);
+    return ATTEMPT_FAILED;
 }
 
-static bool reconnect(struct load *l)
+static bool reconnect_loader(struct key_loader *l)
 {
-    return l->keeps_server ? link_to(l->link, l->link->at) : link_reconnect(l->link);
+    return l->same_server_only ? link_connect_by_index(l->link, l->link->current)
+                               : link_reconnect(l->link);
 }
 
-bool load_wait(struct load *l)
+bool load_wait_before_retry(struct key_loader *l)
 {
-    if (l->stalled_ms == 0) l->stalled_ms = clock_ms();
+    if (l->stalled_since_ms == 0) l->stalled_since_ms = clock_ms();
     do {
-        if (clock_ms() - l->stalled_ms >= LOAD_TRY_MS) {
+        if (clock_ms() - l->stalled_since_ms >= LOAD_STALL_TIMEOUT_MS) {
             progress_hide(l->progress);
-            problem("no progress for %d s: %s", LOAD_TRY_MS / 1000, l->link->error);
+            print_problem("no progress for %d s: %s", LOAD_STALL_TIMEOUT_MS / 1000, l->link->error);
             return false;
         }
         sleep_ms(PAUSE_MS);
-    } while (!l->link->open && !reconnect(l));
+    } while (!l->link->is_open && !reconnect_loader(l));
     return true;
 }
 
 /* ---- setup and cleanup ---- */
 
-bool load_select(struct load *l, unsigned database)
+bool load_select_database(struct key_loader *l, unsigned database)
 {
     if (l->link->database == database) return true;
     if (!load_flush(l)) return false;
     l->link->database = database;
-    return reconnect(l) || load_wait(l);
+    return reconnect_loader(l) || load_wait_before_retry(l);
 }
 
-bool load_begin(struct load *l)
+bool load_begin(struct key_loader *l)
 {
     static const char *const args[] = {"TIME"};
-    const struct value *reply = NULL;
+    const struct resp_value *reply = NULL;
     int64_t s, us;
 
     l->commands = buf_new(l->mem);
     l->filling = load_batch_new(l->mem);
     l->sent = load_batch_new(l->mem);
-    while (!l->link->open || (reply = link_ask(l->link, 1, args)) == NULL) {
-        if (l->link->open) return load_fail(l, l->link->error);
-        if (!load_wait(l)) return false;
+    while (!l->link->is_open || (reply = link_call_checked(l->link, 1, args)) == NULL) {
+        if (l->link->is_open) return load_report_error(l, l->link->error);
+        if (!load_wait_before_retry(l)) return false;
     }
     if (reply->kind != VALUE_ARRAY || reply->n != 2 ||
-        !parse_i64(value_text(value_at(reply, 0)), &s) ||
-        !parse_i64(value_text(value_at(reply, 1)), &us))
-        return load_fail(l, "unexpected reply to TIME; the server may run an incompatible version");
+        !parse_i64(value_text(value_array_at(reply, 0)), &s) ||
+        !parse_i64(value_text(value_array_at(reply, 1)), &us))
+        return load_report_error(
+            l, "unexpected reply to TIME; the server may run an incompatible version");
     l->clock_offset_ms = s * 1000 + us / 1000 - (int64_t)clock_ms();
     return true;
 }
 
-void load_end(struct load *l)
+void load_end(struct key_loader *l)
 {
     buf_free(&l->commands);
     load_batch_free(l->filling);

@@ -8,9 +8,14 @@
 #include "cli/backup/load.h"
 #include "cli/migrate/apply_state.h"
 
-enum { RETRY_PAUSE_MS = 20, RETRY_MS = 120000, WORDS_MAX = 8, ERROR_SHOWN = 400 };
+enum {
+    RETRY_PAUSE_MS = 20,
+    RETRY_TIMEOUT_MS = 120000,
+    CALL_ARGS_MAX = 8,
+    ERROR_SHOWN_BYTES_MAX = 400
+};
 
-enum apply_result apply_fail(struct apply *a, const char *format, ...)
+enum apply_result apply_fail(struct applier *a, const char *format, ...)
 {
     char text[sizeof a->error];
     va_list args;
@@ -23,9 +28,10 @@ enum apply_result apply_fail(struct apply *a, const char *format, ...)
 }
 
 /* An error reply may quote a key, so unprintable bytes are replaced. */
-static void set_error(struct apply *a, const struct value *reply)
+static void set_error_from_reply(struct applier *a, const struct resp_value *reply)
 {
-    const size_t len = reply->text.len < ERROR_SHOWN ? reply->text.len : ERROR_SHOWN;
+    const size_t len = reply->text.len < ERROR_SHOWN_BYTES_MAX ? reply->text.len
+                                                               : ERROR_SHOWN_BYTES_MAX;
 
     for (size_t i = 0; i < len; i++) {
         const uint8_t byte = reply->text.at[i];
@@ -34,29 +40,29 @@ static void set_error(struct apply *a, const struct value *reply)
     a->error[len] = 0;
 }
 
-static bool is_error(const struct value *reply, enum error_code code)
+static bool reply_matches_error(const struct resp_value *reply, enum error_code code)
 {
     const struct bytes text = bytes_of_str(error_by_code(code)->text);
 
     return reply->text.len >= text.len && memcmp(reply->text.at, text.at, text.len) == 0;
 }
 
-bool apply_mark_connection(struct link *l)
+bool apply_enable_import_mode(struct cluster_link *l)
 {
-    return link_ask(l, 3, (const char *const[]){"CLIENT", "IMPORT", "ON"}) != NULL;
+    return link_call_checked(l, 3, (const char *const[]){"CLIENT", "IMPORT", "ON"}) != NULL;
 }
 
-bool apply_pause(struct apply *a)
+bool apply_wait_to_retry(struct applier *a)
 {
-    if (a->retry_end_ms == 0) a->retry_end_ms = clock_ms() + RETRY_MS;
-    if (a->target.link.is_denied || clock_ms() > a->retry_end_ms) return false;
+    if (a->retry_deadline_ms == 0) a->retry_deadline_ms = clock_ms() + RETRY_TIMEOUT_MS;
+    if (a->target.link.is_denied || clock_ms() > a->retry_deadline_ms) return false;
     sleep_ms(RETRY_PAUSE_MS);
     return true;
 }
 
 /* ---- requests ---- */
 
-static void put_args(struct apply *a, const struct bytes *args, uint32_t n_args)
+static void append_command(struct applier *a, const struct bytes *args, uint32_t n_args)
 {
     struct reply r = {&a->request, 2};
 
@@ -66,189 +72,192 @@ static void put_args(struct apply *a, const struct bytes *args, uint32_t n_args)
     a->n_replies++;
 }
 
-void batch_select(struct apply *a, unsigned database)
+void apply_txn_select_database(struct applier *a, unsigned database)
 {
     char number[16];
 
     snprintf(number, sizeof number, "%u", database);
-    put_args(a, (const struct bytes[]){BYTES_OF("SELECT"), bytes_of_str(number)}, 2);
+    append_command(a, (const struct bytes[]){BYTES_OF("SELECT"), bytes_of_str(number)}, 2);
 }
 
-static void request_begin(struct apply *a, unsigned database)
+static void begin_request(struct applier *a, unsigned database)
 {
     a->request.len = a->n_replies = 0;
-    batch_select(a, database);
+    apply_txn_select_database(a, database);
 }
 
-static void lose_connection(struct apply *a)
+static void close_failed_connection(struct applier *a)
 {
     (void)apply_fail(a, "%s", a->target.link.client.error);
     link_close(&a->target.link);
 }
 
-static void request_send(struct apply *a)
+static void send_request(struct applier *a)
 {
-    struct link *l = &a->target.link;
+    struct cluster_link *l = &a->target.link;
 
-    if (!l->open && !link_reconnect(l))
+    if (!l->is_open && !link_reconnect(l))
         (void)apply_fail(a, "%s", l->error);
-    else if (!client_send(&l->client, buf_bytes(&a->request)))
-        lose_connection(a);
+    else if (!resp_client_send(&l->client, buf_bytes(&a->request)))
+        close_failed_connection(a);
 }
 
 /* Returns the last reply to the request, or NULL if the connection has failed. Sets the
  * error, and *outcome, according to the first error reply. */
-static const struct value *request_receive(struct apply *a, enum batch_outcome *outcome)
+static const struct resp_value *receive_replies(struct applier *a, enum batch_outcome *outcome)
 {
-    struct link *l = &a->target.link;
-    const struct value *reply = NULL;
+    struct cluster_link *l = &a->target.link;
+    const struct resp_value *reply = NULL;
 
     *outcome = BATCH_COMMITTED;
-    for (uint32_t i = 0; l->open && i < a->n_replies; i++) {
-        if (!client_receive(&l->client, &reply)) {
-            lose_connection(a);
+    for (uint32_t i = 0; l->is_open && i < a->n_replies; i++) {
+        if (!resp_client_receive(&l->client, &reply)) {
+            close_failed_connection(a);
         } else if (reply->kind == VALUE_ERROR && *outcome == BATCH_COMMITTED) {
-            set_error(a, reply);
-            *outcome = is_transient_error(reply)               ? BATCH_UNKNOWN
-                       : is_error(reply, ERROR_POSITION_MOVED) ? BATCH_MOVED
-                       : is_error(reply, ERROR_NOT_MIRROR)     ? BATCH_NOT_MIRROR
-                                                               : BATCH_REFUSED;
+            set_error_from_reply(a, reply);
+            *outcome = is_transient_error(reply)                          ? BATCH_UNKNOWN
+                       : reply_matches_error(reply, ERROR_POSITION_MOVED) ? BATCH_POSITION_MOVED
+                       : reply_matches_error(reply, ERROR_NOT_MIRROR)     ? BATCH_NOT_MIRROR
+                                                                          : BATCH_REFUSED;
         }
     }
-    if (!l->open) *outcome = BATCH_UNKNOWN;
+    if (!l->is_open) *outcome = BATCH_UNKNOWN;
     /* The server may be cut off from the others, so try the next one. */
-    if (l->open && *outcome == BATCH_UNKNOWN && a->retry_end_ms != 0) {
+    if (l->is_open && *outcome == BATCH_UNKNOWN && a->retry_deadline_ms != 0) {
         link_close(l);
-        l->at = (l->at + 1) % l->n_servers;
+        l->current = (l->current + 1) % l->n_servers;
     }
-    return l->open ? reply : NULL;
+    return l->is_open ? reply : NULL;
 }
 
-const struct value *apply_ask(struct apply *a, unsigned database, const struct bytes *args,
-                              uint32_t n_args)
+const struct resp_value *apply_call(struct applier *a, unsigned database, const struct bytes *args,
+                                    uint32_t n_args)
 {
-    const uint64_t retry_end_ms = a->retry_end_ms;
-    const struct value *reply;
+    const uint64_t retry_end_ms = a->retry_deadline_ms;
+    const struct resp_value *reply;
     enum batch_outcome outcome;
 
-    request_begin(a, database);
-    put_args(a, args, n_args);
+    begin_request(a, database);
+    append_command(a, args, n_args);
     do {
-        request_send(a);
-        reply = request_receive(a, &outcome);
-    } while (outcome == BATCH_UNKNOWN && apply_pause(a));
-    a->retry_end_ms = retry_end_ms;
+        send_request(a);
+        reply = receive_replies(a, &outcome);
+    } while (outcome == BATCH_UNKNOWN && apply_wait_to_retry(a));
+    a->retry_deadline_ms = retry_end_ms;
     return outcome == BATCH_COMMITTED ? reply : NULL;
 }
 
-const struct value *apply_ask_words(struct apply *a, unsigned database, const char *const *words)
+const struct resp_value *apply_call_strings(struct applier *a, unsigned database,
+                                            const char *const *words)
 {
-    struct bytes args[WORDS_MAX];
+    struct bytes args[CALL_ARGS_MAX];
     uint32_t n = 0;
 
     for (; words[n] != NULL; n++) {
-        check(n < WORDS_MAX);
+        check(n < CALL_ARGS_MAX);
         args[n] = bytes_of_str(words[n]);
     }
-    return apply_ask(a, database, args, n);
+    return apply_call(a, database, args, n);
 }
 
 /* ---- transactions ---- */
 
-void batch_begin(struct apply *a, const char *next)
+void apply_txn_begin(struct applier *a, const char *next)
 {
-    request_begin(a, a->home_database);
-    put_args(a, (const struct bytes[]){BYTES_OF("MULTI")}, 1);
-    put_args(a,
-             (const struct bytes[]){BYTES_OF("MIRROR"), BYTES_OF("ADVANCE"),
-                                    bytes_of_str(a->position_name), bytes_of_str(a->position),
-                                    bytes_of_str(next)},
-             5);
+    begin_request(a, a->position_database);
+    append_command(a, (const struct bytes[]){BYTES_OF("MULTI")}, 1);
+    append_command(a,
+                   (const struct bytes[]){BYTES_OF("MIRROR"), BYTES_OF("ADVANCE"),
+                                          bytes_of_str(a->position_name),
+                                          bytes_of_str(a->position_text), bytes_of_str(next)},
+                   5);
 }
 
-void batch_send(struct apply *a)
+void apply_txn_send(struct applier *a)
 {
-    put_args(a, (const struct bytes[]){BYTES_OF("EXEC")}, 1);
-    request_send(a);
+    append_command(a, (const struct bytes[]){BYTES_OF("EXEC")}, 1);
+    send_request(a);
 }
 
-enum batch_outcome batch_receive(struct apply *a)
+enum batch_outcome apply_txn_receive(struct applier *a)
 {
     enum batch_outcome outcome;
 
-    (void)request_receive(a, &outcome);
-    if (outcome == BATCH_COMMITTED) a->retry_end_ms = 0;
+    (void)receive_replies(a, &outcome);
+    if (outcome == BATCH_COMMITTED) a->retry_deadline_ms = 0;
     return outcome;
 }
 
-enum apply_result apply_commit(struct apply *a, const char *next, unsigned database,
-                               struct bytes command)
+enum apply_result apply_commit_position(struct applier *a, const char *next, unsigned database,
+                                        struct bytes command)
 {
-    char stored[POSITION_TEXT];
+    char stored[POSITION_TEXT_MAX];
     enum batch_outcome outcome;
     bool is_mirror;
 
     do {
-        batch_begin(a, next);
-        if (database != a->home_database) batch_select(a, database);
+        apply_txn_begin(a, next);
+        if (database != a->position_database) apply_txn_select_database(a, database);
         buf_put(&a->request, command.at, command.len);
         a->n_replies += command.len > 0;
-        batch_send(a);
-        outcome = batch_receive(a);
-        if (outcome == BATCH_MOVED) {
-            if (!position_read(a, stored, &is_mirror)) return APPLY_FAILED;
-            if (strcmp(stored, a->position) == 0)
+        apply_txn_send(a);
+        outcome = apply_txn_receive(a);
+        if (outcome == BATCH_POSITION_MOVED) {
+            if (!apply_fetch_position(a, stored, &is_mirror)) return APPLY_FAILED;
+            if (strcmp(stored, a->position_text) == 0)
                 outcome = BATCH_UNKNOWN; /* A SWAPDB has moved the home. */
             else if (strcmp(stored, next) == 0)
                 outcome = BATCH_COMMITTED;
             else
-                return APPLY_MOVED;
+                return APPLY_POSITION_MOVED;
         }
-    } while (outcome == BATCH_UNKNOWN && apply_pause(a));
+    } while (outcome == BATCH_UNKNOWN && apply_wait_to_retry(a));
     if (outcome == BATCH_NOT_MIRROR) return APPLY_PROMOTED;
     if (outcome != BATCH_COMMITTED) return APPLY_FAILED;
-    position_set(a, next);
+    apply_cache_position(a, next);
     return APPLY_OK;
 }
 
 /* ---- the position ---- */
 
-void position_format(char text[POSITION_TEXT], const char *id, uint64_t offset, uint32_t database)
+void apply_format_position(char text[POSITION_TEXT_MAX], const char *id, uint64_t offset,
+                           uint32_t database)
 {
-    snprintf(text, POSITION_TEXT, "%s %" PRIu64 " %" PRIu32, id, offset, database);
+    snprintf(text, POSITION_TEXT_MAX, "%s %" PRIu64 " %" PRIu32, id, offset, database);
 }
 
-void position_set(struct apply *a, const char *text)
+void apply_cache_position(struct applier *a, const char *text)
 {
     const char *space = strchr(text, ' ');
-    struct apply_state *state = &a->committed;
+    struct import_position *state = &a->committed;
     char *rest;
 
-    *state = (struct apply_state){.phase = text[0] == 0 ? PHASE_NONE : PHASE_LOADING};
-    if (space != NULL && space - text == APPLY_ID_TEXT - 1) {
-        state->phase = PHASE_FOLLOWING;
-        memcpy(state->id, text, APPLY_ID_TEXT - 1);
+    *state = (struct import_position){.phase = text[0] == 0 ? APPLY_PHASE_NONE
+                                                            : APPLY_PHASE_LOADING};
+    if (space != NULL && space - text == REPLICATION_ID_TEXT_MAX - 1) {
+        state->phase = APPLY_PHASE_FOLLOWING;
+        memcpy(state->replication_id, text, REPLICATION_ID_TEXT_MAX - 1);
         state->offset = strtoull(space, &rest, 10);
         state->database = (uint32_t)strtoul(rest, NULL, 10);
     }
-    memmove(a->position, text, strlen(text) + 1);
+    memmove(a->position_text, text, strlen(text) + 1);
 }
 
-bool position_read(struct apply *a, char text[POSITION_TEXT], bool *is_mirror)
+bool apply_fetch_position(struct applier *a, char text[POSITION_TEXT_MAX], bool *is_mirror)
 {
-    const struct value *reply = APPLY_ASK(a, 0, "KEYSPACE", "INFO", a->home);
+    const struct resp_value *reply = APPLY_CALL(a, 0, "KEYSPACE", "INFO", a->position_keyspace);
 
     if (reply == NULL) return false;
-    *is_mirror = value_of(reply, "mirror") != NULL;
-    const struct value *database = value_of(reply, "database");
+    *is_mirror = value_map_get(reply, "mirror") != NULL;
+    const struct resp_value *database = value_map_get(reply, "database");
     /* A keyspace with a prefix is in the database of `default`. */
-    if (database == NULL && strcmp(a->home, "default") != 0) {
-        if ((reply = APPLY_ASK(a, 0, "KEYSPACE", "INFO", "default")) == NULL) return false;
-        database = value_of(reply, "database");
+    if (database == NULL && strcmp(a->position_keyspace, "default") != 0) {
+        if ((reply = APPLY_CALL(a, 0, "KEYSPACE", "INFO", "default")) == NULL) return false;
+        database = value_map_get(reply, "database");
     }
-    a->home_database = database != NULL ? (unsigned)database->integer : 0;
-    reply = APPLY_ASK(a, a->home_database, "MIRROR", "POSITION", a->position_name);
+    a->position_database = database != NULL ? (unsigned)database->integer : 0;
+    reply = APPLY_CALL(a, a->position_database, "MIRROR", "POSITION", a->position_name);
     if (reply == NULL) return false;
-    snprintf(text, POSITION_TEXT, "%.*s", (int)reply->text.len, (const char *)reply->text.at);
+    snprintf(text, POSITION_TEXT_MAX, "%.*s", (int)reply->text.len, (const char *)reply->text.at);
     return true;
 }

@@ -13,34 +13,36 @@ struct keyspace_capacity {
     char name[MANIFEST_NAME_MAX + 1];
     bool evicts;
     /* From KEYSPACE INFO, before the import. */
-    uint64_t limit, existing, evicted;
-    uint64_t total;   /* The size of the file's keys. */
-    uint64_t missing; /* The size of those that the cluster lacks. Set by the loader. */
+    uint64_t limit_bytes, existing_bytes, evicted_keys;
+    uint64_t file_bytes;    /* The size of the file's keys. */
+    uint64_t missing_bytes; /* The size of those that the cluster lacks. Set by the loader. */
 };
 
-struct capacity {
+struct import_capacity {
     struct import_target *target;
     struct keyspace_capacity *keyspaces; /* In the order of target->keyspaces. */
-    uint32_t n;
+    uint32_t n_keyspaces;
 };
 
 /* Reads the limits and sizes of the target's keyspaces. */
-struct capacity capacity_new(struct import_target *target);
-void capacity_free(struct capacity *c);
+struct import_capacity capacity_new(struct import_target *target);
+void capacity_free(struct import_capacity *c);
 
 /* Returns the entry of a key's keyspace. The target must not have been refreshed since
  * capacity_new(). */
-struct keyspace_capacity *capacity_of(const struct capacity *c, const struct placed_key *key);
+struct keyspace_capacity *capacity_for_key(const struct import_capacity *c,
+                                           const struct mapped_key *key);
 /* Returns the data size of a key. */
-uint64_t capacity_key_size(const struct rdb_record *r, const struct placed_key *key);
+uint64_t capacity_key_size(const struct rdb_record *r, const struct mapped_key *key);
 /* Counts a key of the file. */
-void capacity_add(struct capacity *c, const struct rdb_record *r, const struct placed_key *key);
+void capacity_add_key(struct import_capacity *c, const struct rdb_record *r,
+                      const struct mapped_key *key);
 
 /* Checks that the file's keys would fit into empty keyspaces. */
-MUST_USE bool capacity_check_file(const struct capacity *c);
+MUST_USE bool capacity_check_file_fits(const struct import_capacity *c);
 /* Returns whether the file's keys fit beside the existing keys only if some are the same. */
-bool capacity_is_tight(const struct capacity *c);
+bool capacity_may_be_exceeded(const struct import_capacity *c);
 /* Checks that the missing keys fit beside the existing keys. */
-MUST_USE bool capacity_check_missing(const struct capacity *c);
+MUST_USE bool capacity_check_missing_keys_fit(const struct import_capacity *c);
 /* Warns about the keyspaces that have evicted keys since capacity_new(). */
-void capacity_report_evictions(const struct capacity *c);
+void capacity_report_evictions(const struct import_capacity *c);

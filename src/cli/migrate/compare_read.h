@@ -11,29 +11,29 @@
 
 enum { FINGERPRINT_KEYS_MAX = 256 };
 
-struct fingerprint {
+struct key_fingerprint {
     char type[24]; /* The reply to TYPE. */
     /* A hash of the value. For a stream, it includes the last id, the consumer groups and
      * their pending entries. */
-    uint64_t value;
-    uint64_t field_ttls; /* A hash of the expiry times of hash fields. */
-    int64_t expiry_ms;   /* Negative if the key has no TTL. */
-    bool has_changed;    /* The key was deleted or replaced while it was read. */
+    uint64_t value_hash;
+    uint64_t field_ttls_hash; /* A hash of the expiry times of hash fields. */
+    int64_t expiry_ms;        /* Negative if the key has no TTL. */
+    bool has_changed;         /* The key was deleted or replaced while it was read. */
 };
 
 /* What to read, and where. */
 struct fingerprint_reader {
-    struct client *client;
+    struct resp_client *client;
     struct mem *mem;
     unsigned database;
     const char *prefix; /* Put before every key. */
     bool only_type;
     /* The commands that the source has. Without PEXPIRETIME, the expiry time is estimated
      * from PTTL and this machine's monotonic clock. */
-    bool has_expiry_time, has_field_ttls;
+    bool has_pexpiretime, has_hpexpiretime;
 };
 
 /* Reads the fingerprints of at most FINGERPRINT_KEYS_MAX keys. On failure, returns false and
  * sets the client's error. */
-MUST_USE bool fingerprints_read(const struct fingerprint_reader *r, const struct bytes *keys,
-                                uint32_t n, struct fingerprint *out);
+MUST_USE bool fingerprint_read_keys(const struct fingerprint_reader *r, const struct bytes *keys,
+                                    uint32_t n, struct key_fingerprint *out);

@@ -11,28 +11,29 @@
 #include "host/config/text_file.h"
 #include "host/os/memory.h"
 
-enum { COLUMNS = 88 };
+enum { LINE_COLUMNS_MAX = 88 };
 
 /* Returns whether the arguments of a line, separated by spaces, are `value`. */
-static bool has_value(const struct redis_line *line, const char *value)
+static bool line_args_equal(const struct redis_conf_line *line, const char *value)
 {
-    for (uint32_t i = 0; i < line->n; i++) {
+    for (uint32_t i = 0; i < line->n_args; i++) {
         const size_t len = line->args[i].len;
-        if (strlen(value) < len || strncasecmp(value, line_text(line, i), len) != 0) return false;
+        if (strlen(value) < len || strncasecmp(value, conf_line_arg(line, i), len) != 0)
+            return false;
         value += len + (value[len] == ' ');
     }
     return value[0] == 0;
 }
 
-static void warn_about_unsupported(struct conversion *c)
+static void warn_about_unsupported(struct config_conversion *c)
 {
-    for (struct redis_line *l = c->lines; l != NULL; l = l->next) {
+    for (struct redis_conf_line *l = c->lines; l != NULL; l = l->next) {
         const struct redis_directive *d = l->directive;
         if (d == NULL) {
             convert_warn(c, l,
                          "unknown directive, ignored; it may be misspelt, or belong to a module");
-        } else if (d->kind == DIRECTIVE_UNSUPPORTED && !line_is_repeated(l) &&
-                   !has_value(l, d->harmless_value)) {
+        } else if (d->kind == DIRECTIVE_UNSUPPORTED && !conf_line_is_overridden(l) &&
+                   !line_args_equal(l, d->harmless_value)) {
             convert_warn(c, l, "not supported; %s", d->text);
             l->is_translated = true;
         }
@@ -40,11 +41,11 @@ static void warn_about_unsupported(struct conversion *c)
 }
 
 /* Appends a word to a comment that lists words, and wraps the line if necessary. */
-static void put_listed(struct buf *out, size_t *column, const char *word)
+static void append_wrapped_word(struct buf *out, size_t *column, const char *word)
 {
     const struct bytes text = bytes_of_str(word);
 
-    if (*column == 0 || *column + 1 + text.len > COLUMNS) {
+    if (*column == 0 || *column + 1 + text.len > LINE_COLUMNS_MAX) {
         buf_putf(out, "\n#    ");
         *column = strlen("#    ");
     }
@@ -55,23 +56,24 @@ static void put_listed(struct buf *out, size_t *column, const char *word)
 
 /* Lists the directives that are `translated` or not, and belong to the row `only` or, if
  * that is NULL, to any row of a kind in the bit set `kinds`. */
-static void put_list(const struct conversion *c, struct buf *out, const char *title,
-                     const struct redis_directive *only, unsigned kinds, bool translated)
+static void append_directive_list(const struct config_conversion *c, struct buf *out,
+                                  const char *title, const struct redis_directive *only,
+                                  unsigned kinds, bool translated)
 {
     size_t column = 0;
 
-    for (const struct redis_line *l = c->lines; l != NULL; l = l->next) {
+    for (const struct redis_conf_line *l = c->lines; l != NULL; l = l->next) {
         if (l->directive == NULL || l->is_translated != translated ||
             (only != NULL ? l->directive != only : !(kinds >> l->directive->kind & 1)) ||
-            line_is_repeated(l))
+            conf_line_is_overridden(l))
             continue;
         if (column == 0) buf_putf(out, "# %s:", title);
-        put_listed(out, &column, l->name);
+        append_wrapped_word(out, &column, l->name);
     }
     if (column > 0) buf_put_u8(out, '\n');
 }
 
-static void put_lines(struct buf *out, const char *prefix, const struct buf *lines)
+static void append_prefixed_lines(struct buf *out, const char *prefix, const struct buf *lines)
 {
     struct bytes rest = buf_bytes(lines), line;
 
@@ -79,71 +81,72 @@ static void put_lines(struct buf *out, const char *prefix, const struct buf *lin
         buf_putf(out, "%s%.*s\n", prefix, (int)line.len, (const char *)line.at);
 }
 
-static void put_config_file(const struct conversion *c, const char *path, struct buf *out)
+static void append_config_file(const struct config_conversion *c, const char *path, struct buf *out)
 {
     buf_putf(out, "# Translated by `sennit config convert` from ");
-    convert_put_printable(out, path);
+    convert_append_printable(out, path);
     buf_putf(out, "\n\n%.*s", (int)c->settings.len, (const char *)c->settings.at);
     if (c->warnings.len > 0) {
         buf_putf(out, "# ---- Differences from Redis ----\n");
-        put_lines(out, "# ", &c->warnings);
+        append_prefixed_lines(out, "# ", &c->warnings);
         buf_put_u8(out, '\n');
     }
     buf_putf(out, "# ---- Unnecessary directives ----\n");
     for (size_t i = 0; redis_directive_at(i) != NULL; i++)
         if (redis_directive_at(i)->kind == DIRECTIVE_UNNECESSARY)
-            put_list(c, out, redis_directive_at(i)->text, redis_directive_at(i), 0, false);
-    put_list(c, out, "the value has no effect here, or is sennit's behavior", NULL,
-             ~(1u << DIRECTIVE_UNNECESSARY), false);
+            append_directive_list(c, out, redis_directive_at(i)->text, redis_directive_at(i), 0,
+                                  false);
+    append_directive_list(c, out, "the value has no effect here, or is sennit's behavior", NULL,
+                          ~(1u << DIRECTIVE_UNNECESSARY), false);
 
     buf_putf(out, "\n# ---- Commands ----\n");
-    put_list(c, out, "The commands replace", NULL, 1u << DIRECTIVE_COMMAND, true);
+    append_directive_list(c, out, "The commands replace", NULL, 1u << DIRECTIVE_COMMAND, true);
     buf_putf(out, "# Run the commands once, through DATA/admin.sock; --commands prints them "
                   "alone.\n"
                   "# The KEYSPACE command gives the guarantees of Redis, so a failure can lose "
                   "recent\n"
                   "# writes. Without it, `default` stays in MODE raft and loses no acknowledged "
                   "write.\n");
-    put_lines(out, "#> ", &c->keyspace_command);
-    put_lines(out, "#> ", &c->acl_commands);
+    append_prefixed_lines(out, "#> ", &c->keyspace_command);
+    append_prefixed_lines(out, "#> ", &c->acl_commands);
 }
 
-static int print_result(struct conversion *c, const char *path)
+static int print_result(struct config_conversion *c, const char *path)
 {
     struct buf out = buf_new(c->mem), warnings = buf_new(c->mem);
 
     if (c->options->only_commands) {
-        put_lines(&out, "", &c->keyspace_command);
-        put_lines(&out, "", &c->acl_commands);
+        append_prefixed_lines(&out, "", &c->keyspace_command);
+        append_prefixed_lines(&out, "", &c->acl_commands);
     } else {
-        if (c->has_hashes)
+        if (c->has_password_hashes)
             convert_warn(c, NULL,
                          "the ACL commands contain password hashes; keep the "
                          "output private, or delete them after you have run them");
-        put_config_file(c, path, &out);
-        put_lines(&warnings, "sennit: warning: ", &c->warnings);
+        append_config_file(c, path, &out);
+        append_prefixed_lines(&warnings, "sennit: warning: ", &c->warnings);
     }
     const bool written = fwrite(out.at, 1, out.len, stdout) == out.len && fflush(stdout) == 0;
     const int error = errno;
     if (warnings.len > 0) fwrite(warnings.at, 1, warnings.len, stderr);
     buf_free(&out);
     buf_free(&warnings);
-    return written ? 0 : problem("cannot write the result: %s", strerror(error));
+    return written ? 0 : print_problem("cannot write the result: %s", strerror(error));
 }
 
-int convert_main(const char *path, const struct convert_options *options)
+int config_convert_main(const char *path, const struct convert_options *options)
 {
     struct mem mem = memory_new_allocator(0);
-    struct conversion c = {.options = options,
-                           .mem = &mem,
-                           .last = &c.lines,
-                           .settings = buf_new(&mem),
-                           .keyspace_command = buf_new(&mem),
-                           .acl_commands = buf_new(&mem),
-                           .warnings = buf_new(&mem)};
+    struct config_conversion c = {.options = options,
+                                  .mem = &mem,
+                                  .tail = &c.lines,
+                                  .settings = buf_new(&mem),
+                                  .keyspace_command = buf_new(&mem),
+                                  .acl_commands = buf_new(&mem),
+                                  .warnings = buf_new(&mem)};
 
-    convert_read(&c, path);
-    if (c.errors == 0) {
+    convert_read_config(&c, path);
+    if (c.n_errors == 0) {
         if (c.lines == NULL)
             convert_warn(&c, NULL, "%s has no directives, so Redis' defaults apply", path);
         convert_users(&c);
@@ -151,8 +154,8 @@ int convert_main(const char *path, const struct convert_options *options)
         convert_settings(&c);
         warn_about_unsupported(&c);
     }
-    const int code = c.errors > 0 ? 2 : print_result(&c, path);
-    for (struct redis_line *l = c.lines, *next; l != NULL; l = next) {
+    const int code = c.n_errors > 0 ? 2 : print_result(&c, path);
+    for (struct redis_conf_line *l = c.lines, *next; l != NULL; l = next) {
         next = l->next;
         free(l);
     }

@@ -10,4 +10,4 @@ struct convert_options {
 };
 
 /* Translates the file at `path` and prints the result. Returns the exit code. */
-int convert_main(const char *path, const struct convert_options *options);
+int config_convert_main(const char *path, const struct convert_options *options);

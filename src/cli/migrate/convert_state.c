@@ -9,11 +9,11 @@
 #include "cli/cli.h"
 #include "host/config/text_file.h"
 
-enum { ERRORS_SHOWN = 20 };
+enum { ERRORS_SHOWN_MAX = 20 };
 
 /* ---- messages ---- */
 
-void convert_put_printable(struct buf *out, const char *text)
+void convert_append_printable(struct buf *out, const char *text)
 {
     const bool is_utf8 = text_is_printable(bytes_of_str(text));
 
@@ -26,37 +26,39 @@ void convert_put_printable(struct buf *out, const char *text)
 }
 
 PRINTF_LIKE(3, 0)
-static void put_message(struct buf *out, const struct redis_line *line, const char *format,
-                        va_list args)
+static void append_message(struct buf *out, const struct redis_conf_line *line, const char *format,
+                           va_list args)
 {
     char text[CONFIG_ERROR_MAX];
 
     if (line != NULL) {
-        convert_put_printable(out, line->file);
-        buf_putf(out, ":%u: %s%s", line->number, line->name, line->name[0] != 0 ? ": " : "");
+        convert_append_printable(out, line->file);
+        buf_putf(out, ":%u: %s%s", line->line_number, line->name, line->name[0] != 0 ? ": " : "");
     }
     vsnprintf(text, sizeof text, format, args);
-    convert_put_printable(out, text);
+    convert_append_printable(out, text);
 }
 
-void convert_warn(struct conversion *c, const struct redis_line *line, const char *format, ...)
+void convert_warn(struct config_conversion *c, const struct redis_conf_line *line,
+                  const char *format, ...)
 {
     va_list args;
 
     va_start(args, format);
-    put_message(&c->warnings, line, format, args);
+    append_message(&c->warnings, line, format, args);
     va_end(args);
     buf_put_u8(&c->warnings, '\n');
 }
 
-void convert_fail(struct conversion *c, const struct redis_line *line, const char *format, ...)
+void convert_fail(struct config_conversion *c, const struct redis_conf_line *line,
+                  const char *format, ...)
 {
     struct buf text = buf_new(c->mem);
     va_list args;
 
-    if (c->errors++ >= ERRORS_SHOWN) return;
+    if (c->n_errors++ >= ERRORS_SHOWN_MAX) return;
     va_start(args, format);
-    put_message(&text, line, format, args);
+    append_message(&text, line, format, args);
     va_end(args);
     usage_error("%.*s", (int)text.len, (const char *)text.at);
     buf_free(&text);
@@ -64,14 +66,14 @@ void convert_fail(struct conversion *c, const struct redis_line *line, const cha
 
 /* ---- lines ---- */
 
-bool line_is_repeated(const struct redis_line *line)
+bool conf_line_is_overridden(const struct redis_conf_line *line)
 {
-    for (const struct redis_line *l = line->next; l != NULL; l = l->next)
+    for (const struct redis_conf_line *l = line->next; l != NULL; l = l->next)
         if (l->directive == line->directive && strcmp(l->name, line->name) == 0) return true;
     return false;
 }
 
-static const struct redis_directive *directive_named(const char *name)
+static const struct redis_directive *directive_by_name(const char *name)
 {
     const struct redis_directive *d = redis_directive_find(
         (struct bytes){(const uint8_t *)name, strcspn(name, " ")});
@@ -80,70 +82,72 @@ static const struct redis_directive *directive_named(const char *name)
     return d;
 }
 
-static struct redis_line *first_of(struct redis_line *line, const struct redis_directive *d)
+static struct redis_conf_line *find_first_line(struct redis_conf_line *line,
+                                               const struct redis_directive *d)
 {
     while (line != NULL && line->directive != d)
         line = line->next;
     return line;
 }
 
-struct redis_line *convert_next(const struct conversion *c, const struct redis_line *after,
-                                const char *name)
+struct redis_conf_line *convert_next_line(const struct config_conversion *c,
+                                          const struct redis_conf_line *after, const char *name)
 {
-    return after != NULL ? first_of(after->next, after->directive)
-                         : first_of(c->lines, directive_named(name));
+    return after != NULL ? find_first_line(after->next, after->directive)
+                         : find_first_line(c->lines, directive_by_name(name));
 }
 
-static struct redis_line *last_of(const struct conversion *c, const char *name)
+static struct redis_conf_line *find_last_line(const struct config_conversion *c, const char *name)
 {
-    struct redis_line *last = NULL;
+    struct redis_conf_line *last = NULL;
 
-    for (struct redis_line *l = NULL; (l = convert_next(c, l, name)) != NULL;)
+    for (struct redis_conf_line *l = NULL; (l = convert_next_line(c, l, name)) != NULL;)
         last = l;
     return last;
 }
 
-struct redis_line *convert_find(struct conversion *c, const char *name)
+struct redis_conf_line *convert_find_line(struct config_conversion *c, const char *name)
 {
-    struct redis_line *line = last_of(c, name);
+    struct redis_conf_line *line = find_last_line(c, name);
 
-    if (line == NULL || line->n == 1) return line;
+    if (line == NULL || line->n_args == 1) return line;
     convert_fail(c, line,
                  "expected one argument, but found %u; put quotes around a value with "
                  "spaces, and put a comment on its own line",
-                 line->n);
+                 line->n_args);
     return NULL;
 }
 
-bool convert_switch(struct conversion *c, const char *name, bool otherwise)
+bool convert_get_bool(struct config_conversion *c, const char *name, bool fallback)
 {
-    const struct redis_line *line = convert_find(c, name);
+    const struct redis_conf_line *line = convert_find_line(c, name);
 
-    if (line == NULL) return otherwise;
+    if (line == NULL) return fallback;
     if (bytes_equal_nocase(line->args[0], "yes")) return true;
     if (!bytes_equal_nocase(line->args[0], "no"))
         convert_fail(c, line, "the value must be yes or no");
     return false;
 }
 
-int64_t convert_number(struct conversion *c, const char *name, int64_t most, int64_t otherwise)
+int64_t convert_get_number(struct config_conversion *c, const char *name, int64_t max,
+                           int64_t fallback)
 {
-    const struct redis_line *line = convert_find(c, name);
+    const struct redis_conf_line *line = convert_find_line(c, name);
     int64_t v;
 
-    if (line == NULL) return otherwise;
-    if (parse_i64(line->args[0], &v) && v >= 0 && v <= most) return v;
-    convert_fail(c, line, "the value must be a number from 0 to %lld", (long long)most);
-    return otherwise;
+    if (line == NULL) return fallback;
+    if (parse_i64(line->args[0], &v) && v >= 0 && v <= max) return v;
+    convert_fail(c, line, "the value must be a number from 0 to %lld", (long long)max);
+    return fallback;
 }
 
-void convert_mark(struct conversion *c, const char *name)
+void convert_mark_translated(struct config_conversion *c, const char *name)
 {
-    for (struct redis_line *l = NULL; (l = convert_next(c, l, name)) != NULL;)
+    for (struct redis_conf_line *l = NULL; (l = convert_next_line(c, l, name)) != NULL;)
         l->is_translated = true;
 }
 
-void convert_path(struct conversion *c, const struct redis_line *line, const char *path,
+void convert_path(struct config_conversion *c, const struct redis_conf_line *line, const char *path,
                   char out[CONFIG_PATH_MAX + 1])
 {
     const size_t len = path[0] == '/' ? 0 : strlen(c->directory);
@@ -159,7 +163,7 @@ void convert_path(struct conversion *c, const struct redis_line *line, const cha
 /* ---- settings ---- */
 
 /* Appends a value so that text_parse_value() reads it back. */
-static void put_value(struct buf *out, const char *value)
+static void append_setting_value(struct buf *out, const char *value)
 {
     if (text_is_printable(bytes_of_str(value)) && value[0] != 0 &&
         strpbrk(value, " \t#;\"'\xc2\xe2\xef") == NULL) {
@@ -175,15 +179,15 @@ static void put_value(struct buf *out, const char *value)
 }
 
 /* Returns whether a config file can give `value` to the setting `name`. */
-static bool is_accepted(struct conversion *c, const char *name, const char *value,
-                        struct config_error *why)
+static bool is_valid_setting_value(struct config_conversion *c, const char *name, const char *value,
+                                   struct config_error *why)
 {
     const struct setting *at = setting_find(bytes_of_str(name));
     const struct config_source source = {CONFIG_FROM_FLAG, 0};
     struct buf shown = buf_new(c->mem);
     struct config scratch;
 
-    convert_put_printable(&shown, value);
+    convert_append_printable(&shown, value);
     const bool is_text = bytes_equal(buf_bytes(&shown), bytes_of_str(value));
     buf_free(&shown);
     if (!is_text) return config_error_set(why, "--%s must be UTF-8 text on one line", name);
@@ -192,24 +196,26 @@ static bool is_accepted(struct conversion *c, const char *name, const char *valu
                             why);
 }
 
-void convert_set(struct conversion *c, const char *from, const char *name, const char *value)
+void convert_add_setting(struct config_conversion *c, const char *directives, const char *name,
+                         const char *value)
 {
-    const struct redis_line *first = NULL;
+    const struct redis_conf_line *first = NULL;
     struct config_error why;
 
-    for (; *from != 0; from += strcspn(from, " "), from += *from == ' ') {
-        if (first == NULL) first = last_of(c, from);
-        for (struct redis_line *l = NULL; (l = convert_next(c, l, from)) != NULL;) {
+    for (; *directives != 0;
+         directives += strcspn(directives, " "), directives += *directives == ' ') {
+        if (first == NULL) first = find_last_line(c, directives);
+        for (struct redis_conf_line *l = NULL; (l = convert_next_line(c, l, directives)) != NULL;) {
             l->is_translated = true;
-            if (line_is_repeated(l)) continue;
+            if (conf_line_is_overridden(l)) continue;
             buf_putf(&c->settings, "# ");
-            convert_put_printable(&c->settings, l->file);
-            buf_putf(&c->settings, ":%u: %s\n", l->number, l->name);
+            convert_append_printable(&c->settings, l->file);
+            buf_putf(&c->settings, ":%u: %s\n", l->line_number, l->name);
         }
     }
-    if (is_accepted(c, name, value, &why)) {
+    if (is_valid_setting_value(c, name, value, &why)) {
         buf_putf(&c->settings, "%s = ", name);
-        put_value(&c->settings, value);
+        append_setting_value(&c->settings, value);
         buf_putf(&c->settings, "\n\n");
         return;
     }

@@ -18,12 +18,12 @@
 #include "host/os/entropy.h"
 #include "meta/users.h"
 
-#define USUAL_PASSWORD_FILE "/etc/sennit/password"
+#define DEFAULT_PASSWORD_FILE "/etc/sennit/password"
 
-struct users {
-    struct conversion *c;
-    bool all_channels;  /* Users and selectors start with the rule `allchannels`. */
-    struct buf denials; /* The rules for `rename-command`, each after a space. */
+struct user_conversion {
+    struct config_conversion *c;
+    bool all_channels;     /* Users and selectors start with the rule `allchannels`. */
+    struct buf deny_rules; /* The rules for `rename-command`, each after a space. */
 };
 
 /* ---- rules ---- */
@@ -40,31 +40,31 @@ static bool is_valid_rule(struct mem *mem, struct bytes rule)
 }
 
 /* Returns the rules for sennit's own commands that would get around `rule`. */
-static const char *further_denials(struct bytes rule)
+static const char *extra_deny_rules(struct bytes rule)
 {
     return bytes_equal_nocase(rule, "-flushall") || bytes_equal_nocase(rule, "-flushdb")
                ? " -keyspace|flush -keyspace|drop"
                : "";
 }
 
-static void deny_renamed(struct users *u)
+static void deny_renamed_commands(struct user_conversion *u)
 {
     static const char name[] = "rename-command";
-    struct conversion *c = u->c;
+    struct config_conversion *c = u->c;
 
-    convert_mark(c, name);
-    for (const struct redis_line *l = NULL; (l = convert_next(c, l, name)) != NULL;) {
+    convert_mark_translated(c, name);
+    for (const struct redis_conf_line *l = NULL; (l = convert_next_line(c, l, name)) != NULL;) {
         char rule[64];
-        if (l->n != 2) {
+        if (l->n_args != 2) {
             convert_fail(c, l, "expected a command and its new name");
             continue;
         }
-        snprintf(rule, sizeof rule, "-%s", line_text(l, 0));
+        snprintf(rule, sizeof rule, "-%s", conf_line_arg(l, 0));
         if (!is_valid_rule(c->mem, bytes_of_str(rule))) {
             convert_warn(c, l, "ignored, because sennit does not have this command");
             continue;
         }
-        buf_putf(&u->denials, " %s%s", rule, further_denials(bytes_of_str(rule)));
+        buf_putf(&u->deny_rules, " %s%s", rule, extra_deny_rules(bytes_of_str(rule)));
         convert_warn(c, l,
                      "the ACL commands deny %s to every user%s; the admin socket can "
                      "still run it, and ACL SETUSER can allow it again",
@@ -74,7 +74,7 @@ static void deny_renamed(struct users *u)
 
 /* Returns whether a rule can be dropped without granting anything, because it names a
  * command or category that sennit does not have. */
-static bool names_unknown_command(struct mem *mem, struct bytes rule)
+static bool is_rule_for_unknown_command(struct mem *mem, struct bytes rule)
 {
     return rule.len > 1 && (rule.at[0] == '+' || rule.at[0] == '-') &&
            rule.at[rule.len - 1] != ')' && memchr(rule.at, ' ', rule.len) == NULL &&
@@ -82,22 +82,22 @@ static bool names_unknown_command(struct mem *mem, struct bytes rule)
 }
 
 /* Returns the user that a `user` line defines. */
-static struct acl_user *build_user(struct users *u, const struct redis_line *line)
+static struct acl_user *build_user(struct user_conversion *u, const struct redis_conf_line *line)
 {
-    struct conversion *c = u->c;
+    struct config_conversion *c = u->c;
     struct acl_user *user = acl_user_new(c->mem, line->args[0]);
-    struct bytes *rules = calloc(3 * (size_t)line->n, sizeof *rules);
+    struct bytes *rules = calloc(3 * (size_t)line->n_args, sizeof *rules);
     struct buf why = buf_new(c->mem);
     uint32_t n = 0, dropped = 0;
 
     exit_unless_allocated(rules);
-    for (uint32_t i = 0; i < line->n; i++) {
+    for (uint32_t i = 0; i < line->n_args; i++) {
         struct bytes rule = line->args[i];
         if (i > 0 && u->all_channels && rule.at[0] == '(') {
             rules[n++] = BYTES_OF("(allchannels");
             rule = (struct bytes){rule.at + 1, rule.len - 1};
         }
-        if (i > 0 && names_unknown_command(c->mem, rule))
+        if (i > 0 && is_rule_for_unknown_command(c->mem, rule))
             dropped++;
         else if (i > 0 && !bytes_equal_nocase(rule, "alldbs"))
             rules[n++] = rule;
@@ -106,14 +106,14 @@ static struct acl_user *build_user(struct users *u, const struct redis_line *lin
     }
     if (!acl_user_apply_rules(user, rules, n, &why)) {
         convert_warn(c, line, "%s is disabled, because a rule cannot be translated: %.*s",
-                     line_text(line, 0), (int)why.len, (const char *)why.at);
+                     conf_line_arg(line, 0), (int)why.len, (const char *)why.at);
         acl_user_free(user);
         user = acl_user_new(c->mem, line->args[0]);
     } else if (dropped > 0) {
         convert_warn(c, line,
                      "%s: dropped %u rules for commands or categories that sennit does "
                      "not have",
-                     line_text(line, 0), dropped);
+                     conf_line_arg(line, 0), dropped);
     }
     free(rules);
     buf_free(&why);
@@ -123,7 +123,7 @@ static struct acl_user *build_user(struct users *u, const struct redis_line *lin
 /* ---- commands ---- */
 
 /* Appends a space and one argument, quoted for redis-cli if necessary. */
-static void put_argument(struct buf *out, struct bytes word)
+static void append_quoted_argument(struct buf *out, struct bytes word)
 {
     bool is_plain = word.len > 0;
 
@@ -142,13 +142,14 @@ static void put_argument(struct buf *out, struct bytes word)
 }
 
 /* Appends the ACL SETUSER command of a user. The denials follow each set of rules. */
-static void put_user(struct users *u, const struct acl_user *user, bool has_password_file)
+static void append_setuser_command(struct user_conversion *u, const struct acl_user *user,
+                                   bool has_password_file)
 {
     struct buf *out = &u->c->acl_commands, rules = buf_new(u->c->mem);
     bool in_selector = false;
 
     buf_putf(out, "ACL SETUSER");
-    put_argument(out, user->name);
+    append_quoted_argument(out, user->name);
     /* `reset` would change the passwords, which is refused if they come from a file. */
     buf_putf(out, has_password_file ? " clearselectors resetkeys resetchannels" : " reset");
     acl_user_describe(user, &rules);
@@ -157,16 +158,16 @@ static void put_user(struct users *u, const struct acl_user *user, bool has_pass
         struct bytes word = {rules.at + start, end - start};
         start = end + 1;
         in_selector |= word.at[0] == '(';
-        const bool closes = in_selector && word.at[word.len - 1] == ')';
-        word.len -= closes;
+        const bool ends_selector = in_selector && word.at[word.len - 1] == ')';
+        word.len -= ends_selector;
         if (has_password_file && (word.at[0] == '#' || bytes_equal_nocase(word, "nopass")))
             continue;
-        if (!bytes_equal_nocase(word, "sanitize-payload")) put_argument(out, word);
-        buf_putf(out, "%s", further_denials(word));
-        if (closes || (!in_selector && (end == rules.len || rules.at[start] == '(')))
-            buf_put(out, u->denials.at, u->denials.len);
-        if (closes) buf_put_u8(out, ')');
-        in_selector &= !closes;
+        if (!bytes_equal_nocase(word, "sanitize-payload")) append_quoted_argument(out, word);
+        buf_putf(out, "%s", extra_deny_rules(word));
+        if (ends_selector || (!in_selector && (end == rules.len || rules.at[start] == '(')))
+            buf_put(out, u->deny_rules.at, u->deny_rules.len);
+        if (ends_selector) buf_put_u8(out, ')');
+        in_selector &= !ends_selector;
     }
     buf_put_u8(out, '\n');
     buf_free(&rules);
@@ -179,18 +180,18 @@ static bool create_secret_file(const char *path, struct bytes content)
     const int fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
 
     if (fd < 0) return false;
-    const bool good = dprintf(fd, "%.*s\n", (int)content.len, (const char *)content.at) > 0 &&
-                      fsync(fd) == 0;
+    const bool ok = dprintf(fd, "%.*s\n", (int)content.len, (const char *)content.at) > 0 &&
+                    fsync(fd) == 0;
     const int error = errno;
     close(fd);
-    if (!good) unlink(path);
+    if (!ok) unlink(path);
     errno = error;
-    return good;
+    return ok;
 }
 
 /* Creates the password file, with a random password if `password` is empty. An existing
  * file is never changed, but it must have the same password. */
-static void write_password(struct conversion *c, struct bytes password)
+static void write_password_file(struct config_conversion *c, struct bytes password)
 {
     const char *path = c->options->password_file;
     char random[65];
@@ -222,20 +223,21 @@ static void write_password(struct conversion *c, struct bytes password)
 }
 
 /* Makes the server require `password`, which is empty if only its hash is known. */
-static void set_password(struct conversion *c, const struct redis_line *line, struct bytes password)
+static void add_password_setting(struct config_conversion *c, const struct redis_conf_line *line,
+                                 struct bytes password)
 {
-    const char *given = c->options->password_file;
+    const char *path = c->options->password_file;
 
-    if (given == NULL) {
+    if (path == NULL) {
         convert_warn(c, line,
-                     "the server does not start until " USUAL_PASSWORD_FILE " has the "
+                     "the server does not start until " DEFAULT_PASSWORD_FILE " has the "
                      "password of `default`; --write-password FILE creates such a file");
-    } else if (c->errors == 0) {
-        write_password(c, password);
+    } else if (c->n_errors == 0) {
+        write_password_file(c, password);
     }
-    char *absolute = given != NULL ? realpath(given, NULL) : NULL;
-    convert_set(c, "requirepass", "password-file",
-                absolute != NULL ? absolute : USUAL_PASSWORD_FILE);
+    char *absolute = path != NULL ? realpath(path, NULL) : NULL;
+    convert_add_setting(c, "requirepass", "password-file",
+                        absolute != NULL ? absolute : DEFAULT_PASSWORD_FILE);
     free(absolute);
 }
 
@@ -248,11 +250,12 @@ static bool has_password(const struct acl_user *user, struct bytes password)
 }
 
 /* Returns the text of one of the user's passwords, or nothing if only hashes are known. */
-static struct bytes known_password(const struct acl_user *user, const struct redis_line *line,
-                                   struct bytes requirepass)
+static struct bytes find_plaintext_password(const struct acl_user *user,
+                                            const struct redis_conf_line *line,
+                                            struct bytes requirepass)
 {
     if (has_password(user, requirepass)) return requirepass;
-    for (uint32_t i = line->n - 1; i > 0; i--) {
+    for (uint32_t i = line->n_args - 1; i > 0; i--) {
         const struct bytes rule = line->args[i];
         if (rule.at[0] != '>') continue;
         const struct bytes text = {rule.at + 1, rule.len - 1};
@@ -262,17 +265,17 @@ static struct bytes known_password(const struct acl_user *user, const struct red
 }
 
 /* Translates the `user` line of `default`. As in Redis, it overrides `requirepass`. */
-static void convert_default_line(struct users *u, const struct redis_line *line,
-                                 struct bytes requirepass)
+static void convert_default_user_line(struct user_conversion *u, const struct redis_conf_line *line,
+                                      struct bytes requirepass)
 {
-    struct conversion *c = u->c;
+    struct config_conversion *c = u->c;
     struct acl_user *user = build_user(u, line);
-    const struct bytes password = known_password(user, line, requirepass);
+    const struct bytes password = find_plaintext_password(user, line, requirepass);
 
-    c->is_open = user->enabled && user->nopass;
+    c->needs_no_password = user->enabled && user->nopass;
     if (requirepass.len > 0 && !has_password(user, requirepass)) {
-        convert_mark(c, "requirepass");
-        convert_warn(c, convert_find(c, "requirepass"),
+        convert_mark_translated(c, "requirepass");
+        convert_warn(c, convert_find_line(c, "requirepass"),
                      "ignored, as in Redis, because the user `default` is defined");
     }
     if (user->enabled && user->n_passwords > 0 && password.len == 0)
@@ -284,76 +287,78 @@ static void convert_default_line(struct users *u, const struct redis_line *line,
                      "`default` keeps one of its %u passwords; `second-password-file` "
                      "adds another",
                      user->n_passwords);
-    if (!c->is_open) set_password(c, line, user->enabled ? password : BYTES_OF(""));
+    if (!c->needs_no_password)
+        add_password_setting(c, line, user->enabled ? password : BYTES_OF(""));
     if (!user->unrestricted || !user->enabled)
         convert_warn(c, line, "`default` has all permissions until you run the ACL commands");
-    put_user(u, user, !c->is_open);
+    append_setuser_command(u, user, !c->needs_no_password);
     acl_user_free(user);
 }
 
-static void convert_default(struct users *u, const struct redis_line *line)
+static void convert_default_user(struct user_conversion *u, const struct redis_conf_line *line)
 {
-    struct conversion *c = u->c;
-    const struct redis_line *required = convert_find(c, "requirepass");
+    struct config_conversion *c = u->c;
+    const struct redis_conf_line *required = convert_find_line(c, "requirepass");
     const struct bytes password = required != NULL ? required->args[0] : BYTES_OF("");
 
     if (line != NULL) {
-        convert_default_line(u, line, password);
+        convert_default_user_line(u, line, password);
         return;
     }
-    c->is_open = password.len == 0;
-    if (!c->is_open) set_password(c, required, password);
-    const struct redis_line *acl_file = convert_find(c, "aclfile");
-    if (!c->is_open && acl_file != NULL && acl_file->args[0].len > 0)
+    c->needs_no_password = password.len == 0;
+    if (!c->needs_no_password) add_password_setting(c, required, password);
+    const struct redis_conf_line *acl_file = convert_find_line(c, "aclfile");
+    if (!c->needs_no_password && acl_file != NULL && acl_file->args[0].len > 0)
         convert_warn(c, required,
                      "Redis ignores this password because of `aclfile`, but sennit "
                      "requires it; check that the clients send the password");
-    if (u->denials.len > 0)
-        buf_putf(&c->acl_commands, "ACL SETUSER default%.*s\n", (int)u->denials.len,
-                 (const char *)u->denials.at);
+    if (u->deny_rules.len > 0)
+        buf_putf(&c->acl_commands, "ACL SETUSER default%.*s\n", (int)u->deny_rules.len,
+                 (const char *)u->deny_rules.at);
 }
 
 /* Returns whether a `user` line has a valid name that no later line repeats. */
-static bool check_name(struct conversion *c, const struct redis_line *line)
+static bool check_user_name(struct config_conversion *c, const struct redis_conf_line *line)
 {
-    const char *wrong = line->n == 0 ? "expected a name" : acl_name_error(line->args[0]);
+    const char *error = line->n_args == 0 ? "expected a name" : acl_name_error(line->args[0]);
 
-    for (const struct redis_line *l = line;
-         wrong == NULL && (l = convert_next(c, l, "user")) != NULL;)
-        if (l->n > 0 && bytes_equal(l->args[0], line->args[0]))
-            wrong = "a later line defines the same user, which Redis refuses";
-    if (wrong != NULL) convert_fail(c, line, "%s", wrong);
-    return wrong == NULL;
+    for (const struct redis_conf_line *l = line;
+         error == NULL && (l = convert_next_line(c, l, "user")) != NULL;)
+        if (l->n_args > 0 && bytes_equal(l->args[0], line->args[0]))
+            error = "a later line defines the same user, which Redis refuses";
+    if (error != NULL) convert_fail(c, line, "%s", error);
+    return error == NULL;
 }
 
-void convert_users(struct conversion *c)
+void convert_users(struct config_conversion *c)
 {
-    const struct redis_line *channels = convert_find(c, "acl-pubsub-default");
-    const struct redis_line *default_line = NULL;
-    struct users u = {c, channels != NULL && bytes_equal_nocase(channels->args[0], "allchannels"),
-                      buf_new(c->mem)};
+    const struct redis_conf_line *channels = convert_find_line(c, "acl-pubsub-default");
+    const struct redis_conf_line *default_line = NULL;
+    struct user_conversion u = {
+        c, channels != NULL && bytes_equal_nocase(channels->args[0], "allchannels"),
+        buf_new(c->mem)};
     uint32_t n = 0;
 
-    convert_mark(c, "user");
-    convert_mark(c, "acl-pubsub-default");
-    deny_renamed(&u);
-    for (const struct redis_line *l = NULL; (l = convert_next(c, l, "user")) != NULL;) {
+    convert_mark_translated(c, "user");
+    convert_mark_translated(c, "acl-pubsub-default");
+    deny_renamed_commands(&u);
+    for (const struct redis_conf_line *l = NULL; (l = convert_next_line(c, l, "user")) != NULL;) {
         if (++n > META_USERS_MAX) {
             convert_fail(c, l, "too many users: at most %d", META_USERS_MAX);
             break;
         }
-        if (!check_name(c, l)) continue;
+        if (!check_user_name(c, l)) continue;
         if (bytes_equal(l->args[0], BYTES_OF("default"))) {
             default_line = l;
             continue;
         }
         struct acl_user *user = build_user(&u, l);
         if (user->enabled && user->nopass) c->nopass_user = l;
-        if (user->n_passwords > 0) c->has_hashes = true;
-        put_user(&u, user, false);
+        if (user->n_passwords > 0) c->has_password_hashes = true;
+        append_setuser_command(&u, user, false);
         acl_user_free(user);
     }
     /* This command is last, because it can take away the permission to run the others. */
-    convert_default(&u, default_line);
-    buf_free(&u.denials);
+    convert_default_user(&u, default_line);
+    buf_free(&u.deny_rules);
 }

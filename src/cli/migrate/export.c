@@ -39,28 +39,30 @@ static const char *const format_names[] = {[EXPORT_REDIS_7_0] = "redis-7.0",
 
 /* ---- the result ---- */
 
-static void warn_about(uint64_t n, const char *what)
+static void warn_if_nonzero(uint64_t n, const char *what)
 {
-    if (n > 0) problem("warning: %s: %llu", what, (unsigned long long)n);
+    if (n > 0) print_problem("warning: %s: %llu", what, (unsigned long long)n);
 }
 
 /* Warns about the things in the cluster that an RDB file cannot hold. */
-static void warn_about_cluster(const struct target *target)
+static void warn_about_locks_and_users(const struct cli_target *target)
 {
-    static struct link link;
+    static struct cluster_link link;
 
     if (!link_open(&link, target, CALL_TIMEOUT_MS)) {
-        problem("warning: cannot check for locks and users: %s", link.error);
+        print_problem("warning: cannot check for locks and users: %s", link.error);
         return;
     }
-    const struct value *reply = link_ask(&link, 2, (const char *const[]){"LOCK", "LIST"});
+    const struct resp_value *reply = link_call_checked(&link, 2,
+                                                       (const char *const[]){"LOCK", "LIST"});
     if (reply == NULL)
-        problem("warning: cannot check for locks, which are not exported: %s", link.error);
+        print_problem("warning: cannot check for locks, which are not exported: %s", link.error);
     else
-        warn_about(reply->n, "held locks (LOCK ACQUIRE) that are not exported");
-    reply = link.open ? link_ask(&link, 2, (const char *const[]){"ACL", "USERS"}) : NULL;
+        warn_if_nonzero(reply->n, "held locks (LOCK ACQUIRE) that are not exported");
+    reply = link.is_open ? link_call_checked(&link, 2, (const char *const[]){"ACL", "USERS"})
+                         : NULL;
     if (reply != NULL && reply->n > 1)
-        problem("warning: users are not exported; save ACL LIST as the aclfile of Redis");
+        print_problem("warning: users are not exported; save ACL LIST as the aclfile of Redis");
     link_close(&link);
 }
 
@@ -69,19 +71,19 @@ static void print_result(const struct export_job *job)
     const struct export_options *o = job->options;
     const struct export_counts *n = &job->counts;
     const uint64_t bytes = export_file_size(job->out);
-    const double seconds = (double)(clock_ms() - job->begun_ms) / 1000;
+    const double seconds = (double)(clock_ms() - job->start_ms) / 1000;
     char size[UNIT_TEXT_MAX];
 
-    warn_about(n->without_field_ttls, "hashes that lost their field TTLs");
-    warn_about(n->without_siblings, "keys that kept only their latest sibling");
-    warn_about(n->without_active_times,
-               "streams whose consumers lost the time `inactive` of XINFO, which Redis "
-               "7.0 does not have");
-    if (o->backup == NULL) warn_about_cluster(&o->target);
+    warn_if_nonzero(n->without_field_ttls, "hashes that lost their field TTLs");
+    warn_if_nonzero(n->without_siblings, "keys that kept only their latest sibling");
+    warn_if_nonzero(n->without_active_times,
+                    "streams whose consumers lost the time `inactive` of XINFO, which Redis "
+                    "7.0 does not have");
+    if (o->backup_path == NULL) warn_about_locks_and_users(&o->target);
     if (!o->json) {
         printf("exported: %llu keys in %s for %s or later, in %.1f s; %llu skipped as "
                "expired\n",
-               (unsigned long long)n->keys, size_text(bytes, size), format_names[o->format],
+               (unsigned long long)n->keys, format_human_size(bytes, size), format_names[o->format],
                seconds, (unsigned long long)n->expired);
         return;
     }
@@ -96,102 +98,102 @@ static void print_result(const struct export_job *job)
 
 /* ---- the export ---- */
 
-static bool write_file(struct export_job *job, struct export_dir *dir)
+static bool write_rdb_file(struct export_job *job, struct export_dir *dir)
 {
-    struct export_file out = {.fd = -1, .buffer = buf_new(job->dir->mem)}, spare = out;
+    struct export_file out = {.fd = -1, .buffer = buf_new(job->dir->mem)}, scratch = out;
 
     job->out = &out;
-    job->spare = &spare;
+    job->scratch = &scratch;
     *job->progress = progress_begin("exported", 0, 0);
     for (uint32_t i = 0; i < job->manifest->n_shards; i++)
-        job->progress->of_bytes += job->manifest->shards[i].size;
-    const bool good = export_dir_create_files(dir, &out.fd, &spare.fd) && export_keys(job) &&
-                      (out.error == 0 || export_dir_fail(dir, out.error)) &&
-                      export_dir_publish(dir, out.fd, job->options->overwrite);
-    if (good) print_result(job);
+        job->progress->total_bytes += job->manifest->shards[i].file_bytes;
+    const bool ok = export_dir_create_files(dir, &out.fd, &scratch.fd) && export_write_rdb(job) &&
+                    (out.error == 0 || export_dir_report_error(dir, out.error)) &&
+                    export_dir_publish(dir, out.fd, job->options->overwrite);
+    if (ok) print_result(job);
     if (out.fd >= 0) close(out.fd);
-    if (spare.fd >= 0) close(spare.fd);
+    if (scratch.fd >= 0) close(scratch.fd);
     buf_free(&out.buffer);
-    buf_free(&spare.buffer);
-    job->out = job->spare = NULL;
-    return good;
+    buf_free(&scratch.buffer);
+    job->out = job->scratch = NULL;
+    return ok;
 }
 
-static bool export(const struct export_options *o, struct export_dir *dir)
+static bool run_export(const struct export_options *o, struct export_dir *dir)
 {
     struct mem mem = memory_new_allocator(0);
-    struct progress progress;
+    struct progress_line progress;
     struct backup_dir backup;
     struct manifest manifest;
-    struct export_job job = {o, &backup, &manifest, .progress = &progress, .begun_ms = clock_ms()};
+    struct export_job job = {o, &backup, &manifest, .progress = &progress, .start_ms = clock_ms()};
 
-    if (o->backup == NULL && !backup_take(&o->target, dir->path)) return false;
-    bool good = backup_dir_open(&backup, &mem, o->backup != NULL ? o->backup : dir->path,
-                                &manifest);
-    if (!good) problem("%s", backup.error);
-    good = good && write_file(&job, dir);
+    if (o->backup_path == NULL && !backup_create(&o->target, dir->path)) return false;
+    bool ok = backup_dir_open(&backup, &mem, o->backup_path != NULL ? o->backup_path : dir->path,
+                              &manifest);
+    if (!ok) print_problem("%s", backup.error);
+    ok = ok && write_rdb_file(&job, dir);
     backup_dir_close(&backup);
     manifest_free(&manifest);
-    return good;
+    return ok;
 }
 
 /* ---- the command line ---- */
 
-static int read_format(const char *name, enum export_format *out)
+static int parse_export_format(const char *name, enum export_format *out)
 {
     for (*out = 0; *out <= EXPORT_VALKEY_9; ++*out)
         if (strcmp(name, format_names[*out]) == 0) return 0;
     return usage_error("export: --format must be redis-7.0, redis-7.4 or valkey-9");
 }
 
-static int read_options(struct export_options *o, int n, const char *const *args)
+static int parse_export_options(struct export_options *o, int n, const char *const *args)
 {
     const char *format = format_names[EXPORT_REDIS_7_0];
-    struct words words, databases = {.n = 0};
-    const struct option options[] = {
-        {"--format", .value = &format, .wants = "redis-7.0, redis-7.4 or valkey-9"},
-        {"--db", .values = &databases, .wants = "N=KEYSPACE"},
-        {"--drop-field-ttls", .set = &o->drop_field_ttls},
-        {"--latest-sibling", .set = &o->latest_sibling},
-        {"--old-stream-encoding", .set = &o->old_stream_encoding},
-        {"--backup", .value = &o->backup, .wants = "a directory"},
-        {"--overwrite", .set = &o->overwrite},
-        {"--json", .set = &o->json}};
-    const struct grammar grammar = {"export", options, sizeof options / sizeof *options,
-                                    &o->target};
+    struct arg_list words, databases = {.n = 0};
+    const struct cli_option options[] = {
+        {"--format", .value = &format, .value_hint = "redis-7.0, redis-7.4 or valkey-9"},
+        {"--db", .values = &databases, .value_hint = "N=KEYSPACE"},
+        {"--drop-field-ttls", .flag = &o->drop_field_ttls},
+        {"--latest-sibling", .flag = &o->latest_sibling},
+        {"--old-stream-encoding", .flag = &o->old_stream_encoding},
+        {"--backup", .value = &o->backup_path, .value_hint = "a directory"},
+        {"--overwrite", .flag = &o->overwrite},
+        {"--json", .flag = &o->json}};
+    const struct command_syntax grammar = {"export", options, sizeof options / sizeof *options,
+                                           &o->target};
 
-    int wrong = read_words(&grammar, n, args, &words);
-    if (wrong == 0) wrong = read_format(format, &o->format);
-    for (int i = 0; i < databases.n && wrong == 0; i++)
-        wrong = database_rule_add("export", databases.all[i], o->rules, &o->n_rules);
-    if (wrong != 0) return wrong;
+    int exit_code = cli_parse_args(&grammar, n, args, &words);
+    if (exit_code == 0) exit_code = parse_export_format(format, &o->format);
+    for (int i = 0; i < databases.n && exit_code == 0; i++)
+        exit_code = database_rule_add("export", databases.items[i], o->rules, &o->n_rules);
+    if (exit_code != 0) return exit_code;
     for (int i = 0; i < o->n_rules; i++)
         for (int k = 0; k < i; k++)
             if (strcmp(o->rules[i].destination, o->rules[k].destination) == 0)
                 return usage_error("export: --db names %s twice", o->rules[i].destination);
-    if (words.n != 1 || strcmp(words.all[0], "-") == 0)
+    if (words.n != 1 || strcmp(words.items[0], "-") == 0)
         return usage_error("export: expected one file name; see `sennit export --help`");
     if (o->drop_field_ttls && o->format != EXPORT_REDIS_7_0)
         return usage_error("export: --format %s keeps field TTLs; omit --drop-field-ttls", format);
     if (o->old_stream_encoding && o->format == EXPORT_VALKEY_9)
         return usage_error("export: --old-stream-encoding contradicts --format valkey-9");
-    o->file = words.all[0];
+    o->file = words.items[0];
     return 0;
 }
 
 int command_export(int n, const char *const *args)
 {
-    struct export_options options = {.target = target_default()};
+    struct export_options options = {.target = cli_target_default()};
     struct export_dir dir;
 
-    if (wants_help(n, args)) {
+    if (has_help_flag(n, args)) {
         fputs(help, stdout);
         return 0;
     }
-    const int wrong = read_options(&options, n, args);
-    if (wrong != 0) return wrong;
+    const int exit_code = parse_export_options(&options, n, args);
+    if (exit_code != 0) return exit_code;
     if (!export_dir_open(&dir, options.file, options.overwrite)) return 1;
-    const bool good = export(&options, &dir);
+    const bool ok = run_export(&options, &dir);
     export_dir_remove(&dir);
-    return good ? 0 : problem("%s was not written", options.file);
+    return ok ? 0 : print_problem("%s was not written", options.file);
 }

@@ -13,7 +13,7 @@
 #include "base/bytes.h"
 
 struct export_dir {
-    const char *file; /* The final name of the RDB file. */
+    const char *final_path; /* The final name of the RDB file. */
     char path[PATH_MAX];
     int fd;
 };
@@ -21,10 +21,10 @@ struct export_dir {
 /* Creates the directory. Fails if `file` exists, unless `overwrite` is set. */
 MUST_USE bool export_dir_open(struct export_dir *d, const char *file, bool overwrite);
 /* Creates the RDB file and a spare file, and returns their descriptors. */
-MUST_USE bool export_dir_create_files(struct export_dir *d, int *rdb, int *spare);
-/* Syncs the RDB file, whose descriptor is `rdb`, and gives it its final name. */
-MUST_USE bool export_dir_publish(struct export_dir *d, int rdb, bool overwrite);
+MUST_USE bool export_dir_create_files(struct export_dir *d, int *rdb_fd, int *scratch_fd);
+/* Syncs the RDB file, whose descriptor is `rdb_fd`, and gives it its final name. */
+MUST_USE bool export_dir_publish(struct export_dir *d, int rdb_fd, bool overwrite);
 /* Reports that writing failed with the errno `error`. */
-bool export_dir_fail(const struct export_dir *d, int error);
+bool export_dir_report_error(const struct export_dir *d, int error);
 /* Removes the directory that export_dir_open() has created. */
 void export_dir_remove(struct export_dir *d);

@@ -10,30 +10,30 @@
 
 struct export_file {
     int fd, error;
-    uint64_t flushed;  /* The offset in the file at which `buffer` begins. */
-    struct buf buffer; /* Callers may append a few bytes directly. */
+    uint64_t flushed_bytes; /* The offset in the file at which `buffer` begins. */
+    struct buf buffer;      /* Callers may append a few bytes directly. */
 };
 
 /* A count whose value is written later. */
-struct export_count {
+struct reserved_count {
     uint64_t offset, n;
 };
 
 /* Returns the size of the file, including the buffer. */
 uint64_t export_file_size(const struct export_file *f);
 /* Appends bytes, and writes the buffer to the file if the buffer is full. */
-void export_file_put(struct export_file *f, struct bytes bytes);
+void export_file_append(struct export_file *f, struct bytes bytes);
 /* Writes the buffer to the file. */
 void export_file_flush(struct export_file *f);
 /* Writes the buffer to the file if the buffer is full. */
 void export_file_flush_if_full(struct export_file *f);
 /* Reserves space for a count in RDB's encoding of lengths. */
-struct export_count export_file_begin_count(struct export_file *f);
+struct reserved_count export_file_reserve_count(struct export_file *f);
 /* Writes count->n into the reserved space. */
-void export_file_end_count(struct export_file *f, const struct export_count *count);
+void export_file_patch_count(struct export_file *f, const struct reserved_count *count);
 /* Discards everything from `offset` on. */
 void export_file_truncate(struct export_file *f, uint64_t offset);
 /* Appends the contents of `from` to `to`, and empties `from`. */
-void export_file_move(struct export_file *from, struct export_file *to);
+void export_file_move_contents(struct export_file *from, struct export_file *to);
 /* Reads the whole file again, and returns its CRC64. */
 uint64_t export_file_crc(struct export_file *f);

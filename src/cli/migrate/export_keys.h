@@ -10,9 +10,9 @@
 enum export_format { EXPORT_REDIS_7_0 = 0, EXPORT_REDIS_7_4, EXPORT_VALKEY_9 };
 
 struct export_options {
-    struct target target;
+    struct cli_target target;
     const char *file;
-    const char *backup; /* An existing backup to convert, or NULL. */
+    const char *backup_path; /* An existing backup to convert, or NULL. */
     enum export_format format;
     /* The values of --db. A rule's `source` is the database in the RDB file. */
     struct database_rule rules[CLI_ARGS_MAX];
@@ -26,17 +26,17 @@ struct export_counts {
     uint64_t without_field_ttls, without_siblings, without_active_times;
 };
 
-/* What export_keys() needs. `spare` is an empty file for temporary data. */
+/* What export_write_rdb() needs. `scratch` is an empty file for temporary data. */
 struct export_job {
     const struct export_options *options;
     struct backup_dir *dir;
     const struct manifest *manifest;
-    struct export_file *out, *spare;
-    struct progress *progress;
-    uint64_t begun_ms; /* When the export began, before the backup. */
+    struct export_file *out, *scratch;
+    struct progress_line *progress;
+    uint64_t start_ms; /* When the export began, before the backup. */
     struct export_counts counts;
 };
 
 /* Writes the whole RDB file to job->out. Prints the error and returns false if the backup
  * cannot be read or converted. Stops early, but returns true, if job->out->error is set. */
-MUST_USE bool export_keys(struct export_job *job);
+MUST_USE bool export_write_rdb(struct export_job *job);

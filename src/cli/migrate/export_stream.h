@@ -11,20 +11,20 @@
 struct export_stream {
     struct export_file *out, *consumer_file;
     /* The parts have the consumers' active times, and the output has them. */
-    bool reads_active, writes_active;
+    bool reads_active_time, writes_active_time;
     /* The entries are complete, a group is open, and a consumer of that group is open. */
-    bool has_groups, in_group, in_consumer;
-    uint64_t entries;
+    bool entries_ended, in_group, in_consumer;
+    uint64_t n_entries;
     struct buf counters;              /* The stream's IDs and counters, which every part repeats. */
     struct buf group, consumer, name; /* The open group and consumer; the last name read. */
-    struct export_count nodes, groups, pending, owned;
-    uint64_t consumers;
+    struct reserved_count node_count, group_count, group_pending_count, consumer_pending_count;
+    uint64_t n_consumers;
 };
 
 /* Starts a value. The caller must first set the files and the two active flags, and zero
  * the other fields. */
 void export_stream_begin(struct export_stream *s);
 /* Adds a part, whose first byte has been read. */
-void export_stream_part(struct export_stream *s, struct export_input *in);
+void export_stream_add_part(struct export_stream *s, struct export_input *in);
 /* Completes the value and frees the buffers. */
 void export_stream_end(struct export_stream *s);

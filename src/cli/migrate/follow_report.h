@@ -14,7 +14,7 @@ struct follow_report {
     uint64_t shown_ms, shown_commands;
     /* To measure the lag, the report notes a received offset and the time, and waits
      * until that offset is committed. */
-    uint64_t mark_offset, mark_ms, lag_ms;
+    uint64_t sample_offset, sample_ms, lag_ms;
 };
 
 /* Updates the report, and shows it if it is due. `committed` is the offset that is

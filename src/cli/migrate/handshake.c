@@ -7,17 +7,19 @@
 #include "base/text.h"
 
 /* Sends a command of three short words without waiting for a reply. */
-static bool send_command(struct source *s, const char *name, const char *word, int64_t number)
+static bool send_command(struct import_source *s, const char *name, const char *word,
+                         int64_t number)
 {
     char digits[I64_TEXT_MAX], text[160];
     const size_t len = format_i64(digits, number);
 
     snprintf(text, sizeof text, "*3\r\n$%zu\r\n%s\r\n$%zu\r\n%s\r\n$%zu\r\n%.*s\r\n", strlen(name),
              name, strlen(word), word, len, (int)len, digits);
-    return client_send(&s->client, bytes_of_str(text)) || source_lose(s);
+    return resp_client_send(&s->client, bytes_of_str(text)) || source_close_on_error(s);
 }
 
-bool handshake_send(struct source *s, const char *id, uint64_t offset, bool snapshot_only)
+bool handshake_start_psync(struct import_source *s, const char *id, uint64_t offset,
+                           bool snapshot_only)
 {
     struct source_info info;
 
@@ -34,7 +36,7 @@ bool handshake_send(struct source *s, const char *id, uint64_t offset, bool snap
                       : send_command(s, "PSYNC", id, (int64_t)(offset + 1));
 }
 
-bool handshake_acknowledge(struct source *s, uint64_t offset)
+bool handshake_send_ack(struct import_source *s, uint64_t offset)
 {
     return send_command(s, "REPLCONF", "ACK", (int64_t)offset);
 }

@@ -8,6 +8,7 @@
 /* Introduces an open connection as a replica and sends PSYNC, without reading PSYNC's
  * reply. Asks for the commands after `offset` of the history `id`, or for a snapshot if
  * `id` is empty. With `snapshot_only`, the master need not buffer any commands. */
-MUST_USE bool handshake_send(struct source *s, const char *id, uint64_t offset, bool snapshot_only);
+MUST_USE bool handshake_start_psync(struct import_source *s, const char *id, uint64_t offset,
+                                    bool snapshot_only);
 /* Reports that the commands up to `offset` are committed. The master does not reply. */
-MUST_USE bool handshake_acknowledge(struct source *s, uint64_t offset);
+MUST_USE bool handshake_send_ack(struct import_source *s, uint64_t offset);

@@ -6,10 +6,10 @@
 #include "cli/migrate/options.h"
 
 /* Imports one snapshot and, for IMPORT_FOLLOW, the writes after that snapshot. */
-int follow_main(const struct import_options *options);
+int import_follow_main(const struct import_options *options);
 /* Moves the writes from the Redis server to sennit. */
-int switch_main(const struct import_options *options);
+int import_switch_main(const struct import_options *options);
 /* Makes the Redis server writable again after a switch. */
-int rollback_main(const struct import_options *options);
+int import_rollback_main(const struct import_options *options);
 /* Lists the keys that differ between the Redis server and sennit. */
-int compare_main(const struct import_options *options);
+int import_compare_main(const struct import_options *options);

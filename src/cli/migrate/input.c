@@ -14,30 +14,30 @@
 
 enum { HEAD_BYTES = 512, COPY_BYTES = 64 << 10 };
 
-#define IS_COMPRESSED(program)                                                                     \
+#define MESSAGE_COMPRESSED(program)                                                                \
     "is compressed with " program "; use `" program " -dc FILE | sennit import -`"
-#define IS_BACKUP "is part of a sennit backup; use `sennit restore` on its directory"
+#define MESSAGE_BACKUP "is part of a sennit backup; use `sennit restore` on its directory"
 
 /* Returns what the input with these first bytes is and what to do, or NULL if the RDB
  * reader should judge the input. */
-static const char *other_format(struct bytes head)
+static const char *describe_non_rdb_format(struct bytes head)
 {
     static const struct {
         size_t offset;
         const char *magic, *text;
     } formats[] = {
-        {0, "\x1f\x8b", IS_COMPRESSED("gzip")},
-        {0, "\x28\xb5\x2f\xfd", IS_COMPRESSED("zstd")},
-        {0, "\xfd\x37zXZ", IS_COMPRESSED("xz")},
-        {0, "BZh", IS_COMPRESSED("bzip2")},
-        {0, "\x04\x22\x4d\x18", IS_COMPRESSED("lz4")},
+        {0, "\x1f\x8b", MESSAGE_COMPRESSED("gzip")},
+        {0, "\x28\xb5\x2f\xfd", MESSAGE_COMPRESSED("zstd")},
+        {0, "\xfd\x37zXZ", MESSAGE_COMPRESSED("xz")},
+        {0, "BZh", MESSAGE_COMPRESSED("bzip2")},
+        {0, "\x04\x22\x4d\x18", MESSAGE_COMPRESSED("lz4")},
         {0, "PK\x03\x04", "is a zip archive; extract the RDB file from it"},
         {257, "ustar", "is a tar archive; extract the RDB file from it"},
         {0, "*", "is an append-only file (AOF), not an RDB file; " ADVICE_AOF},
         {0, "#TS:", "is an append-only file (AOF), not an RDB file; " ADVICE_AOF},
         {0, "file ", "is the manifest of append-only files (AOF); " ADVICE_AOF},
-        {0, "sennit-backup ", IS_BACKUP},
-        {5, "SNTCOPY", IS_BACKUP},
+        {0, "sennit-backup ", MESSAGE_BACKUP},
+        {5, "SNTCOPY", MESSAGE_BACKUP},
     };
 
     if (head.len == 0) return "is empty; check the command that wrote it";
@@ -49,29 +49,29 @@ static const char *other_format(struct bytes head)
     return NULL;
 }
 
-static bool may_be_rdb(const char *name, struct bytes head)
+static bool check_rdb_magic(const char *name, struct bytes head)
 {
     const bool has_magic = head.len >= 6 &&
                            (memcmp(head.at, "REDIS", 5) == 0 || memcmp(head.at, "VALKEY", 6) == 0);
-    const char *text = has_magic ? NULL : other_format(head);
+    const char *text = has_magic ? NULL : describe_non_rdb_format(head);
 
     if (text == NULL && !has_magic && head.len >= 6)
         text = "is not an RDB file: it does not start with REDIS or VALKEY (offset 0)";
-    if (text != NULL) problem("%s %s", name, text);
+    if (text != NULL) print_problem("%s %s", name, text);
     return text == NULL;
 }
 
-static void explain_directory(int fd, const char *name)
+static void report_directory_input(int fd, const char *name)
 {
     if (faccessat(fd, "manifest", F_OK, 0) == 0)
-        problem("%s is a sennit backup, not an RDB file; use `sennit restore`", name);
+        print_problem("%s is a sennit backup, not an RDB file; use `sennit restore`", name);
     else if (faccessat(fd, "dump.rdb", F_OK, 0) == 0)
-        problem("%s is a directory; did you mean the file dump.rdb in it?", name);
+        print_problem("%s is a directory; did you mean the file dump.rdb in it?", name);
     else if (faccessat(fd, "appendonly.aof.manifest", F_OK, 0) == 0 ||
              faccessat(fd, "appendonlydir", F_OK, 0) == 0)
-        problem("%s is a directory with append-only files (AOF); " ADVICE_AOF, name);
+        print_problem("%s is a directory with append-only files (AOF); " ADVICE_AOF, name);
     else
-        problem("%s is a directory; give the path of an RDB file", name);
+        print_problem("%s is a directory; give the path of an RDB file", name);
 }
 
 /* Reads until `size` bytes or the end have arrived. Returns -1 after printing an error. */
@@ -84,20 +84,20 @@ static ssize_t read_fully(int fd, const char *name, uint8_t *into, size_t size)
         if (n == 0) break;
         if (n > 0) len += (size_t)n;
         if (n > 0 || errno == EINTR) continue;
-        problem("cannot read %s: %s", name, strerror(errno));
+        print_problem("cannot read %s: %s", name, strerror(errno));
         return -1;
     }
     return (ssize_t)len;
 }
 
-static int spool(int from, const char *name, const char *dir)
+static int copy_pipe_to_temp_file(int from, const char *name, const char *dir)
 {
     static uint8_t chunk[COPY_BYTES];
-    struct progress progress = progress_begin("received", 0, 0);
+    struct progress_line progress = progress_begin("received", 0, 0);
     uint64_t end = 0;
     ssize_t n = read_fully(from, name, chunk, HEAD_BYTES);
 
-    if (n < 0 || !may_be_rdb(name, (struct bytes){chunk, (size_t)n})) return -1;
+    if (n < 0 || !check_rdb_magic(name, (struct bytes){chunk, (size_t)n})) return -1;
     const int fd = spool_file_create(dir);
     while (n > 0 && fd >= 0 && spool_file_append(fd, &end, (struct bytes){chunk, (size_t)n})) {
         progress_add(&progress, 0, (uint64_t)n);
@@ -107,36 +107,36 @@ static int spool(int from, const char *name, const char *dir)
     progress_hide(&progress);
     if (n == 0) return fd;
     if (n > 0)
-        problem("cannot copy %s to a temporary file in %s: %s; choose another directory "
-                "with --spool-dir",
-                name, dir, strerror(error));
+        print_problem("cannot copy %s to a temporary file in %s: %s; choose another directory "
+                      "with --spool-dir",
+                      name, dir, strerror(error));
     if (fd >= 0) close(fd);
     return -1;
 }
 
-static bool has_rdb_header(int fd, const char *name)
+static bool check_rdb_header(int fd, const char *name)
 {
     uint8_t head[HEAD_BYTES];
     const ssize_t n = read_fully(fd, name, head, sizeof head);
 
-    return n >= 0 && may_be_rdb(name, (struct bytes){head, (size_t)n});
+    return n >= 0 && check_rdb_magic(name, (struct bytes){head, (size_t)n});
 }
 
-int input_open(const char *path, const char *name, const char *spool_dir)
+int import_open_input(const char *path, const char *name, const char *spool_dir)
 {
     const int fd = strcmp(path, "-") == 0 ? dup(STDIN_FILENO) : open(path, O_RDONLY | O_CLOEXEC);
     struct stat status;
     int result = -1;
 
     if (fd < 0 || fstat(fd, &status) != 0)
-        problem("cannot open %s: %s", name, strerror(errno));
+        print_problem("cannot open %s: %s", name, strerror(errno));
     else if (S_ISDIR(status.st_mode))
-        explain_directory(fd, name);
+        report_directory_input(fd, name);
     else if (isatty(fd) != 0)
-        problem("%s is a terminal; pipe an RDB file into `sennit import -`", name);
+        print_problem("%s is a terminal; pipe an RDB file into `sennit import -`", name);
     else if (!S_ISREG(status.st_mode))
-        result = spool(fd, name, spool_dir);
-    else if (has_rdb_header(fd, name))
+        result = copy_pipe_to_temp_file(fd, name, spool_dir);
+    else if (check_rdb_header(fd, name))
         return fd;
     if (fd >= 0) close(fd);
     return result;

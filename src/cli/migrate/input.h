@@ -9,7 +9,7 @@
  * standard input. A pipe is first copied to an unnamed file in `spool_dir`, because the
  * import reads its input several times. `name` is used in messages. Returns -1 after
  * printing an error. */
-MUST_USE int input_open(const char *path, const char *name, const char *spool_dir);
+MUST_USE int import_open_input(const char *path, const char *name, const char *spool_dir);
 
 /* How to import an append-only file. */
 #define ADVICE_AOF                                                                                 \

@@ -32,34 +32,35 @@ bool import_libraries_add(struct import_libraries *f, struct bytes code, struct 
         return false;
     }
     rdb_put_function(&f->dump, code);
-    f->n++;
+    f->n_libraries++;
     return true;
 }
 
-bool import_libraries_check(struct import_libraries *f, struct link *link, bool overwrite)
+bool import_libraries_check(struct import_libraries *f, struct cluster_link *link, bool overwrite)
 {
-    if (f->n == 0) return true;
+    if (f->n_libraries == 0) return true;
     struct buf dump = buf_new(f->dump.mem), why = buf_new(f->dump.mem);
-    bool good = libraries_dump(link, &dump);
+    bool ok = metadata_dump_functions(link, &dump);
 
-    if (!good) buf_putf(&why, "%s", link->error);
-    if (good && dump.len > 0)
-        good = library_check_against_existing(f->check, buf_bytes(&dump), overwrite, &why);
+    if (!ok) buf_putf(&why, "%s", link->error);
+    if (ok && dump.len > 0)
+        ok = library_check_against_existing(f->check, buf_bytes(&dump), overwrite, &why);
     make_printable(&why);
-    if (!good)
-        problem("cannot import the function libraries: %.*s%s", (int)why.len, (const char *)why.at,
-                dump.len > 0 && !overwrite ? "; --overwrite replaces libraries with the same name"
-                                           : "");
+    if (!ok)
+        print_problem(
+            "cannot import the function libraries: %.*s%s", (int)why.len, (const char *)why.at,
+            dump.len > 0 && !overwrite ? "; --overwrite replaces libraries with the same name"
+                                       : "");
     dump_put_footer(&f->dump, KIND_STRING, crc64(0, buf_bytes(&f->dump)));
     buf_free(&dump);
     buf_free(&why);
-    return good;
+    return ok;
 }
 
-bool import_libraries_load(struct import_libraries *f, struct link *link)
+bool import_libraries_load(struct import_libraries *f, struct cluster_link *link)
 {
     /* After import_libraries_check(), replacing a library is either allowed or harmless. */
-    if (f->n == 0 || libraries_restore(link, &f->dump, true)) return true;
-    problem("cannot import the function libraries: %s", link->error);
+    if (f->n_libraries == 0 || metadata_restore_functions(link, &f->dump, true)) return true;
+    print_problem("cannot import the function libraries: %s", link->error);
     return false;
 }

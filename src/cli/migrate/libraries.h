@@ -8,7 +8,7 @@
 struct import_libraries {
     struct library_check *check;
     struct buf dump; /* The file's libraries, for FUNCTION RESTORE. */
-    uint64_t n;
+    uint64_t n_libraries;
 };
 
 struct import_libraries import_libraries_new(struct mem *mem);
@@ -21,6 +21,7 @@ MUST_USE bool import_libraries_add(struct import_libraries *f, struct bytes code
 /* Checks that the file's libraries fit beside those of the cluster. Without `overwrite`, an
  * existing library with the same name must have the same code. Call this once, after the
  * last import_libraries_add(). */
-MUST_USE bool import_libraries_check(struct import_libraries *f, struct link *link, bool overwrite);
+MUST_USE bool import_libraries_check(struct import_libraries *f, struct cluster_link *link,
+                                     bool overwrite);
 /* Loads all libraries in one step. */
-MUST_USE bool import_libraries_load(struct import_libraries *f, struct link *link);
+MUST_USE bool import_libraries_load(struct import_libraries *f, struct cluster_link *link);

@@ -22,33 +22,33 @@ struct import_request {
     /* The next two functions may be NULL. If one returns false, the import stops without a
      * message of its own. */
     /* Called before each batch of keys is sent. */
-    bool (*tick)(void *context);
+    bool (*before_batch)(void *context);
     /* Called once, before step 3 and not in a dry run. May use and refresh the target, for
      * example to flush keyspaces. */
-    bool (*validated)(void *context);
+    bool (*on_validated)(void *context);
     void *context;
 };
 
-enum { IMPORT_DATABASES_MAX = TARGET_DATABASES + CLI_ARGS_MAX };
+enum { IMPORT_DATABASES_MAX = N_TARGET_DATABASES + CLI_ARGS_MAX };
 
 /* The keys in one database of the file that have not expired. */
-struct database_count {
-    uint64_t source;
+struct database_key_counts {
+    uint64_t source_database;
     uint64_t keys[ITEM_STREAM + 1]; /* Indexed by enum item_type. */
 };
 
 struct import_result {
     uint64_t imported; /* Keys that were written, or would be written in a dry run. */
     uint64_t already_present, expired, libraries;
-    uint64_t bytes; /* Size of the file. */
+    uint64_t file_bytes; /* Size of the file. */
     double seconds;
-    struct database_count databases[IMPORT_DATABASES_MAX];
+    struct database_key_counts databases[IMPORT_DATABASES_MAX];
     uint32_t n_databases;
 };
 
 /* Validates and loads the file. Shows progress on a terminal. On failure, prints the error
  * and returns false. Leaves t->link in any database. */
-MUST_USE bool import_load(struct import_target *t, const struct import_request *request,
-                          struct import_result *out);
+MUST_USE bool import_load_rdb(struct import_target *t, const struct import_request *request,
+                              struct import_result *out);
 /* Prints the result to stdout, as text or as JSON (result.c). */
 void import_print_result(const struct import_options *options, const struct import_result *result);

@@ -47,11 +47,11 @@ static const char help[] =
     "  sennit import --server 10.0.0.9:6379 --db 1=cache dump.rdb\n";
 
 /* The options as they were typed. */
-struct given {
+struct raw_import_options {
     const char *from;
     struct credential_options login;
-    struct words databases;
-    bool follow, switches, compare, rollback;
+    struct arg_list databases;
+    bool follow, switch_over, compare, rollback;
 };
 
 void import_print_help(void)
@@ -72,17 +72,17 @@ int database_rule_add(const char *command, const char *text, struct database_rul
                            "such as --db 1=cache",
                            command);
     for (int i = 0; i < *n_rules; i++)
-        if (rules[i].source == (uint64_t)source)
+        if (rules[i].source_database == (uint64_t)source)
             return usage_error("%s: --db names database %lld twice", command, (long long)source);
     struct database_rule *rule = &rules[(*n_rules)++];
-    rule->source = (uint64_t)source;
+    rule->source_database = (uint64_t)source;
     snprintf(rule->destination, sizeof rule->destination, "%s", equals + 1);
     return 0;
 }
 
 static int read_source_password(const char *file, struct secret *out)
 {
-    const char *variable = environment_value("SENNIT_FROM_PASSWORD");
+    const char *variable = getenv_trimmed("SENNIT_FROM_PASSWORD");
     struct config_error why;
 
     if (file != NULL)
@@ -95,13 +95,13 @@ static int read_source_password(const char *file, struct secret *out)
     return 0;
 }
 
-static int read_source(const struct given *g, struct target *out)
+static int parse_source_options(const struct raw_import_options *raw, struct cli_target *out)
 {
-    static struct credentials credentials;
-    const struct credential_options *o = &g->login;
+    static struct cli_credentials credentials;
+    const struct credential_options *o = &raw->login;
     char why[1024];
 
-    if (!endpoint_parse(bytes_of_str(g->from), &out->server))
+    if (!endpoint_parse(bytes_of_str(raw->from), &out->server))
         return usage_error("import: --from must be HOST:PORT, such as 127.0.0.1:6379");
     out->credentials = &credentials;
     credentials.user = o->user;
@@ -115,71 +115,73 @@ static int read_source(const struct given *g, struct target *out)
     return read_source_password(o->password_file, &credentials.password);
 }
 
-static int read_file_action(const struct given *g, const struct words *files,
-                            struct import_options *out)
+static int parse_file_action(const struct raw_import_options *raw, const struct arg_list *files,
+                             struct import_options *out)
 {
-    if (g->follow || g->switches || g->compare || g->rollback || g->login.user != NULL ||
-        g->login.password_file != NULL || credentials_imply_tls(&g->login))
+    if (raw->follow || raw->switch_over || raw->compare || raw->rollback ||
+        raw->login.user != NULL || raw->login.password_file != NULL ||
+        credentials_imply_tls(&raw->login))
         return usage_error("import: missing --from HOST:PORT, the address of the Redis "
                            "server; see `sennit import --help`");
     if (files->n == 0)
         return usage_error("import: missing FILE or --from; see `sennit import --help`");
     if (files->n > 1) return usage_error("import: too many arguments: expected one file");
     out->action = IMPORT_FILE;
-    out->file = files->all[0];
+    out->file = files->items[0];
     return 0;
 }
 
-static int read_server_action(const struct given *g, const struct words *files,
-                              struct import_options *out)
+static int parse_server_action(const struct raw_import_options *raw, const struct arg_list *files,
+                               struct import_options *out)
 {
     if (files->n > 0) return usage_error("import: use either FILE or --from, not both");
-    if (g->follow + g->switches + g->compare + g->rollback > 1)
+    if (raw->follow + raw->switch_over + raw->compare + raw->rollback > 1)
         return usage_error("import: use only one of --follow, --compare, --switch and "
                            "--rollback");
-    out->action = g->follow     ? IMPORT_FOLLOW
-                  : g->switches ? IMPORT_SWITCH
-                  : g->compare  ? IMPORT_COMPARE
-                  : g->rollback ? IMPORT_ROLLBACK
-                                : IMPORT_SNAPSHOT;
+    out->action = raw->follow        ? IMPORT_FOLLOW
+                  : raw->switch_over ? IMPORT_SWITCH
+                  : raw->compare     ? IMPORT_COMPARE
+                  : raw->rollback    ? IMPORT_ROLLBACK
+                                     : IMPORT_SNAPSHOT;
     if (out->dry_run && out->action != IMPORT_SNAPSHOT)
         return usage_error("import: --dry-run works only with FILE, or with --from alone");
-    return read_source(g, &out->source);
+    return parse_source_options(raw, &out->source);
 }
 
-int import_options_read(int n, const char *const *args, struct import_options *out)
+int import_options_parse(int n, const char *const *args, struct import_options *out)
 {
-    struct given g = {0};
-    const struct option options[] = {
-        {"--db", .values = &g.databases, .wants = "N=KEYSPACE"},
-        {"--overwrite", .set = &out->overwrite},
-        {"--yes", .set = &out->yes},
-        {"--dry-run", .set = &out->dry_run},
-        {"--spool-dir", .value = &out->spool_dir, .wants = "a directory"},
-        {"--json", .set = &out->json},
-        {"--from", .value = &g.from, .wants = "HOST:PORT"},
-        {"--follow", .set = &g.follow},
-        {"--switch", .set = &g.switches},
-        {"--compare", .set = &g.compare},
-        {"--rollback", .set = &g.rollback},
-        {"--from-user", .value = &g.login.user, .wants = "a name"},
-        {"--from-password-file", .value = &g.login.password_file, .wants = "a file"},
-        {"--from-tls", .set = &g.login.tls},
-        {"--from-cacert", .value = &g.login.cacert, .wants = "a file"},
-        {"--from-cert", .value = &g.login.cert, .wants = "a file"},
-        {"--from-key", .value = &g.login.key, .wants = "a file"},
-        {"--from-sni", .value = &g.login.sni, .wants = "a host name"}};
-    const struct grammar grammar = {"import", options, sizeof options / sizeof *options,
-                                    &out->target};
-    struct words files;
+    struct raw_import_options raw = {0};
+    const struct cli_option options[] = {
+        {"--db", .values = &raw.databases, .value_hint = "N=KEYSPACE"},
+        {"--overwrite", .flag = &out->overwrite},
+        {"--yes", .flag = &out->yes},
+        {"--dry-run", .flag = &out->dry_run},
+        {"--spool-dir", .value = &out->spool_dir, .value_hint = "a directory"},
+        {"--json", .flag = &out->json},
+        {"--from", .value = &raw.from, .value_hint = "HOST:PORT"},
+        {"--follow", .flag = &raw.follow},
+        {"--switch", .flag = &raw.switch_over},
+        {"--compare", .flag = &raw.compare},
+        {"--rollback", .flag = &raw.rollback},
+        {"--from-user", .value = &raw.login.user, .value_hint = "a name"},
+        {"--from-password-file", .value = &raw.login.password_file, .value_hint = "a file"},
+        {"--from-tls", .flag = &raw.login.tls},
+        {"--from-cacert", .value = &raw.login.cacert, .value_hint = "a file"},
+        {"--from-cert", .value = &raw.login.cert, .value_hint = "a file"},
+        {"--from-key", .value = &raw.login.key, .value_hint = "a file"},
+        {"--from-sni", .value = &raw.login.sni, .value_hint = "a host name"}};
+    const struct command_syntax grammar = {"import", options, sizeof options / sizeof *options,
+                                           &out->target};
+    struct arg_list files;
 
-    *out = (struct import_options){.target = target_default(),
-                                   .spool_dir = environment_value("TMPDIR")};
+    *out = (struct import_options){.target = cli_target_default(),
+                                   .spool_dir = getenv_trimmed("TMPDIR")};
     /* /tmp is often in memory, and a snapshot is as large as the data. */
     if (out->spool_dir == NULL) out->spool_dir = "/var/tmp";
-    int wrong = read_words(&grammar, n, args, &files);
-    for (int i = 0; wrong == 0 && i < g.databases.n; i++)
-        wrong = database_rule_add("import", g.databases.all[i], out->rules, &out->n_rules);
-    if (wrong != 0) return wrong;
-    return g.from == NULL ? read_file_action(&g, &files, out) : read_server_action(&g, &files, out);
+    int exit_code = cli_parse_args(&grammar, n, args, &files);
+    for (int i = 0; exit_code == 0 && i < raw.databases.n; i++)
+        exit_code = database_rule_add("import", raw.databases.items[i], out->rules, &out->n_rules);
+    if (exit_code != 0) return exit_code;
+    return raw.from == NULL ? parse_file_action(&raw, &files, out)
+                            : parse_server_action(&raw, &files, out);
 }

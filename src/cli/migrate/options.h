@@ -16,16 +16,16 @@ enum import_action {
 
 /* One value of --db. */
 struct database_rule {
-    uint64_t source;
+    uint64_t source_database;
     /* The name of a keyspace, or the number of a database. */
     char destination[MANIFEST_NAME_MAX + 1];
 };
 
 struct import_options {
     enum import_action action;
-    struct target target; /* The sennit cluster. */
-    struct target source; /* The Redis server of --from. Not set for IMPORT_FILE. */
-    const char *file;     /* For IMPORT_FILE. "-" is the standard input. */
+    struct cli_target target; /* The sennit cluster. */
+    struct cli_target source; /* The Redis server of --from. Not set for IMPORT_FILE. */
+    const char *file;         /* For IMPORT_FILE. "-" is the standard input. */
     /* The directory for the temporary copy of a snapshot or a pipe. Never NULL. */
     const char *spool_dir;
     struct database_rule rules[CLI_ARGS_MAX];
@@ -40,4 +40,4 @@ int database_rule_add(const char *command, const char *text, struct database_rul
 /* Prints the help text to stdout. */
 void import_print_help(void);
 /* Parses the arguments into *out. Returns 0, or 2 after printing a usage error. */
-int import_options_read(int n, const char *const *args, struct import_options *out);
+int import_options_parse(int n, const char *const *args, struct import_options *out);

@@ -11,7 +11,7 @@
 #include "cli/migrate/options.h"
 #include "cli/migrate/source.h"
 
-struct receiver;
+struct psync_receiver;
 
 enum receiver_event {
     RECEIVER_NOTHING = 1,
@@ -24,13 +24,13 @@ enum receiver_event {
 
 struct receiver_item {
     int snapshot_fd;
-    char id[APPLY_ID_TEXT];
+    char id[REPLICATION_ID_TEXT_MAX];
     uint64_t offset; /* The offset of the snapshot. */
 };
 
 struct receiver_status {
     bool is_connected;
-    /* The source has begun a snapshot that receiver_next() has not returned yet. */
+    /* The source has begun a snapshot that receiver_next_event() has not returned yet. */
     bool has_new_snapshot;
     bool has_failed;
     uint64_t snapshot_bytes; /* The received bytes of that snapshot. */
@@ -39,14 +39,14 @@ struct receiver_status {
 
 /* Starts the thread. The receiver continues from `position`, or asks for a snapshot if
  * `position` is NULL. Returns NULL after printing an error. */
-struct receiver *receiver_start(const struct import_options *options,
-                                const struct apply_state *position);
+struct psync_receiver *receiver_start(const struct import_options *options,
+                                      const struct import_position *position);
 /* Stops the thread, and frees the receiver and its files. */
-void receiver_stop(struct receiver *r);
+void receiver_stop(struct psync_receiver *r);
 /* Returns the next event, after waiting at most `wait_ms` for one. */
-enum receiver_event receiver_next(struct receiver *r, unsigned wait_ms, struct receiver_item *item,
-                                  struct buf *commands);
+enum receiver_event receiver_next_event(struct psync_receiver *r, unsigned wait_ms,
+                                        struct receiver_item *item, struct buf *commands);
 /* Sets the offset that the receiver acknowledges, which must be committed in sennit. */
-void receiver_acknowledge(struct receiver *r, uint64_t offset);
+void receiver_set_ack_offset(struct psync_receiver *r, uint64_t offset);
 /* Returns the receiver's current state. */
-struct receiver_status receiver_status(struct receiver *r);
+struct receiver_status receiver_status(struct psync_receiver *r);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Prints the result of import_load() as a table or as JSON. */
+/* Prints the result of import_load_rdb() as a table or as JSON. */
 #include <stdio.h>
 
 #include "cli/grid.h"
@@ -8,19 +8,19 @@
 
 static const enum item_type types[] = {ITEM_STRING, ITEM_HASH, ITEM_LIST,
                                        ITEM_SET,    ITEM_ZSET, ITEM_STREAM};
-enum { TYPES = sizeof types / sizeof *types };
+enum { N_TYPES = sizeof types / sizeof *types };
 
-static void print_json(const struct import_options *options, const struct import_result *r)
+static void print_result_json(const struct import_options *options, const struct import_result *r)
 {
     printf("{\"dry_run\":%s,\"imported\":%llu,\"already_present\":%llu,\"expired\":%llu,"
            "\"libraries\":%llu,\"bytes\":%llu,\"seconds\":%.3f,\"databases\":[",
            options->dry_run ? "true" : "false", (unsigned long long)r->imported,
            (unsigned long long)r->already_present, (unsigned long long)r->expired,
-           (unsigned long long)r->libraries, (unsigned long long)r->bytes, r->seconds);
+           (unsigned long long)r->libraries, (unsigned long long)r->file_bytes, r->seconds);
     for (uint32_t i = 0; i < r->n_databases; i++) {
         printf("%s{\"database\":%llu", i > 0 ? "," : "",
-               (unsigned long long)r->databases[i].source);
-        for (size_t k = 0; k < TYPES; k++)
+               (unsigned long long)r->databases[i].source_database);
+        for (size_t k = 0; k < N_TYPES; k++)
             printf(",\"%s\":%llu", eval_type_name(types[k]),
                    (unsigned long long)r->databases[i].keys[types[k]]);
         putchar('}');
@@ -28,31 +28,32 @@ static void print_json(const struct import_options *options, const struct import
     puts("]}");
 }
 
-static void print_table(const struct import_result *r)
+static void print_database_table(const struct import_result *r)
 {
-    static const struct grid_column columns[1 + TYPES] = {
-        {"DATABASE", GRID_NUMBER}, {"STRINGS", GRID_NUMBER}, {"HASHES", GRID_NUMBER},
-        {"LISTS", GRID_NUMBER},    {"SETS", GRID_NUMBER},    {"SORTED SETS", GRID_NUMBER},
-        {"STREAMS", GRID_NUMBER}};
-    struct grid grid = grid_new(columns, 1 + TYPES);
+    static const struct text_column columns[1 + N_TYPES] = {
+        {"DATABASE", COLUMN_NUMBER}, {"STRINGS", COLUMN_NUMBER}, {"HASHES", COLUMN_NUMBER},
+        {"LISTS", COLUMN_NUMBER},    {"SETS", COLUMN_NUMBER},    {"SORTED SETS", COLUMN_NUMBER},
+        {"STREAMS", COLUMN_NUMBER}};
+    struct text_table grid = text_table_new(columns, 1 + N_TYPES);
 
     for (uint32_t i = 0; i < r->n_databases; i++) {
-        grid_putf(&grid, TONE_PLAIN, "%llu", (unsigned long long)r->databases[i].source);
-        for (size_t k = 0; k < TYPES; k++)
-            grid_putf(&grid, TONE_PLAIN, "%llu",
-                      (unsigned long long)r->databases[i].keys[types[k]]);
+        text_table_addf(&grid, STYLE_PLAIN, "%llu",
+                        (unsigned long long)r->databases[i].source_database);
+        for (size_t k = 0; k < N_TYPES; k++)
+            text_table_addf(&grid, STYLE_PLAIN, "%llu",
+                            (unsigned long long)r->databases[i].keys[types[k]]);
     }
-    grid_print(&grid, stdout, false);
-    grid_free(&grid);
+    text_table_print(&grid, stdout, false);
+    text_table_free(&grid);
 }
 
 void import_print_result(const struct import_options *options, const struct import_result *result)
 {
     if (options->json) {
-        print_json(options, result);
+        print_result_json(options, result);
         return;
     }
-    if (result->n_databases > 0) print_table(result);
+    if (result->n_databases > 0) print_database_table(result);
     printf("%s: %llu keys", options->dry_run ? "would import" : "imported",
            (unsigned long long)result->imported);
     if (result->libraries > 0)

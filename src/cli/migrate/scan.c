@@ -34,83 +34,83 @@ static void exit_on_bus_error(int signal_number)
     _exit(1);
 }
 
-bool scan_open(struct scan *s, int fd, const char *name, struct mem *mem)
+bool rdb_scan_open(struct rdb_scan *s, int fd, const char *name, struct mem *mem)
 {
     void *at = MAP_FAILED;
 
-    *s = (struct scan){.fd = fd, .name = name, .mem = mem};
-    if (fstat(fd, &s->status) == 0)
-        at = mmap(NULL, (size_t)s->status.st_size, PROT_READ, MAP_SHARED, fd, 0);
+    *s = (struct rdb_scan){.fd = fd, .name = name, .mem = mem};
+    if (fstat(fd, &s->file_stat) == 0)
+        at = mmap(NULL, (size_t)s->file_stat.st_size, PROT_READ, MAP_SHARED, fd, 0);
     if (at == MAP_FAILED) {
-        problem("cannot map %s into memory: %s", name, strerror(errno));
+        print_problem("cannot map %s into memory: %s", name, strerror(errno));
         return false;
     }
-    s->all = (struct bytes){at, (size_t)s->status.st_size};
-    madvise(at, s->all.len, MADV_SEQUENTIAL);
+    s->contents = (struct bytes){at, (size_t)s->file_stat.st_size};
+    madvise(at, s->contents.len, MADV_SEQUENTIAL);
     signal(SIGBUS, exit_on_bus_error);
     return true;
 }
 
-static void *address_of(const struct scan *s, uint64_t offset)
+static void *mapped_address(const struct rdb_scan *s, uint64_t offset)
 {
-    return (void *)(uintptr_t)(s->all.at + offset);
+    return (void *)(uintptr_t)(s->contents.at + offset);
 }
 
-void scan_close(struct scan *s)
+void rdb_scan_close(struct rdb_scan *s)
 {
-    if (s->all.len > 0) munmap(address_of(s, 0), s->all.len);
-    s->all.len = 0;
+    if (s->contents.len > 0) munmap(mapped_address(s, 0), s->contents.len);
+    s->contents.len = 0;
     signal(SIGBUS, SIG_DFL);
 }
 
-bool scan_is_unchanged(struct scan *s)
+bool rdb_scan_check_unchanged(struct rdb_scan *s)
 {
     struct stat now;
 
     progress_add(&s->progress, 0, 0);
-    if (fstat(s->fd, &now) == 0 && now.st_size == s->status.st_size &&
-        now.st_mtim.tv_sec == s->status.st_mtim.tv_sec &&
-        now.st_mtim.tv_nsec == s->status.st_mtim.tv_nsec)
+    if (fstat(s->fd, &now) == 0 && now.st_size == s->file_stat.st_size &&
+        now.st_mtim.tv_sec == s->file_stat.st_mtim.tv_sec &&
+        now.st_mtim.tv_nsec == s->file_stat.st_mtim.tv_nsec)
         return true;
     progress_hide(&s->progress);
-    problem("%s changed during the import; " ADVICE_CHANGED, s->name);
+    print_problem("%s changed during the import; " ADVICE_CHANGED, s->name);
     return false;
 }
 
-void scan_report(struct scan *s, uint64_t offset, const struct rdb_record *record,
-                 const char *cause)
+void rdb_scan_report_error(struct rdb_scan *s, uint64_t offset, const struct rdb_record *record,
+                           const char *cause)
 {
-    char text[LOAD_KEY_TEXT];
+    char text[LOAD_KEY_TEXT_MAX];
 
     progress_hide(&s->progress);
     if (record->kind == RDB_KEY)
-        problem("%s: offset %llu: key '%s' in database %llu: %s", s->name,
-                (unsigned long long)offset, load_key_text(record->key, text),
-                (unsigned long long)record->database, cause);
+        print_problem("%s: offset %llu: key '%s' in database %llu: %s", s->name,
+                      (unsigned long long)offset, load_format_key(record->key, text),
+                      (unsigned long long)record->database, cause);
     else
-        problem("%s: offset %llu: %s", s->name, (unsigned long long)offset, cause);
+        print_problem("%s: offset %llu: %s", s->name, (unsigned long long)offset, cause);
 }
 
 /* Updates the progress line if the scan has not reached `offset` before. */
-static void show_progress(struct scan *s, uint64_t offset)
+static void show_progress(struct rdb_scan *s, uint64_t offset)
 {
     if (offset > s->progress.bytes) progress_add(&s->progress, 0, offset - s->progress.bytes);
 }
 
 /* Releases the pages before `offset`, and shows the progress. The offset goes back when a
  * large value is read again. */
-static void advance(void *scan, uint64_t offset)
+static void release_read_pages(void *scan, uint64_t offset)
 {
-    struct scan *s = scan;
+    struct rdb_scan *s = scan;
     const uint64_t end = offset - offset % RELEASE_BYTES;
-    const uint64_t last = s->released < end ? s->released : end;
+    const uint64_t last = s->released_offset < end ? s->released_offset : end;
     const uint64_t start = last < RELEASE_BYTES ? 0 : last - RELEASE_BYTES;
-    const uint64_t stop = s->released > end ? s->released + RELEASE_BYTES : end;
+    const uint64_t stop = s->released_offset > end ? s->released_offset + RELEASE_BYTES : end;
 
-    if (end != s->released)
-        madvise(address_of(s, start), (stop < s->all.len ? stop : s->all.len) - start,
+    if (end != s->released_offset)
+        madvise(mapped_address(s, start), (stop < s->contents.len ? stop : s->contents.len) - start,
                 MADV_DONTNEED);
-    s->released = end;
+    s->released_offset = end;
     show_progress(s, offset);
 }
 
@@ -123,44 +123,47 @@ static bool is_eof_mark(struct bytes tail)
 
 /* Checks the bytes after the checksum. `redis-cli --rdb -` cannot remove the end mark from
  * its output. */
-static bool ends_well(struct scan *s, const struct rdb_record *end)
+static bool check_trailing_bytes(struct rdb_scan *s, const struct rdb_record *end)
 {
     const uint64_t offset = end->offset + 1 + sizeof(uint64_t);
-    if (offset >= s->all.len) return true;
-    const struct bytes tail = {s->all.at + offset, s->all.len - offset};
+    if (offset >= s->contents.len) return true;
+    const struct bytes tail = {s->contents.at + offset, s->contents.len - offset};
 
     if (is_eof_mark(tail)) return true;
-    scan_report(s, offset, end,
-                tail.at[0] == '*' || tail.at[0] == '#'
-                    ? "commands follow the RDB data, so this is an append-only file "
-                      "(AOF); " ADVICE_AOF
-                    : "unexpected bytes follow the checksum; copy the file again");
+    rdb_scan_report_error(s, offset, end,
+                          tail.at[0] == '*' || tail.at[0] == '#'
+                              ? "commands follow the RDB data, so this is an append-only file "
+                                "(AOF); " ADVICE_AOF
+                              : "unexpected bytes follow the checksum; copy the file again");
     return false;
 }
 
-static bool visit_all(struct scan *s, scan_visit *visit, void *context)
+static bool visit_all_records(struct rdb_scan *s, rdb_scan_visitor *visit, void *context)
 {
     struct rdb_record record;
 
     while (rdb_file_next(&s->file, &record)) {
-        if (record.kind == RDB_END) return scan_is_unchanged(s) && ends_well(s, &record);
+        if (record.kind == RDB_END)
+            return rdb_scan_check_unchanged(s) && check_trailing_bytes(s, &record);
         show_progress(s, record.offset);
         if (!visit(context, &record)) return false;
         s->progress.keys += record.kind == RDB_KEY;
     }
-    if (scan_is_unchanged(s)) scan_report(s, s->file.error.offset, &record, s->file.error.text);
+    if (rdb_scan_check_unchanged(s))
+        rdb_scan_report_error(s, s->file.error.offset, &record, s->file.error.text);
     return false;
 }
 
-bool scan_run(struct scan *s, const char *verb, scan_visit *visit, void *context)
+bool rdb_scan_visit_records(struct rdb_scan *s, const char *verb, rdb_scan_visitor *visit,
+                            void *context)
 {
-    s->progress = progress_begin(verb, 0, s->all.len);
-    if (!scan_is_unchanged(s)) return false;
-    rdb_file_open(&s->file, s->all, s->mem);
-    s->file.progress = advance;
+    s->progress = progress_begin(verb, 0, s->contents.len);
+    if (!rdb_scan_check_unchanged(s)) return false;
+    rdb_file_open(&s->file, s->contents, s->mem);
+    s->file.progress = release_read_pages;
     s->file.ctx = s;
     s->file.is_validated = s->is_validated;
-    s->is_validated = visit_all(s, visit, context);
+    s->is_validated = visit_all_records(s, visit, context);
     rdb_file_close(&s->file);
     progress_hide(&s->progress);
     return s->is_validated;

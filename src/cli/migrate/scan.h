@@ -12,31 +12,32 @@
 #include "cli/progress.h"
 #include "data/rdb/file.h"
 
-struct scan {
+struct rdb_scan {
     int fd;
     const char *name; /* Names the file in messages. */
     struct mem *mem;
-    struct stat status;
-    struct bytes all;
+    struct stat file_stat;
+    struct bytes contents;
     bool is_validated; /* A scan has reached the end. */
     struct rdb_file file;
-    uint64_t released; /* The pages before this offset are not resident. */
-    struct progress progress;
+    uint64_t released_offset; /* The pages before this offset are not resident. */
+    struct progress_line progress;
 };
 
 /* Receives a record. Returns false, after printing an error, to stop the scan. */
-typedef bool scan_visit(void *context, const struct rdb_record *record);
+typedef bool rdb_scan_visitor(void *context, const struct rdb_record *record);
 
 /* The functions that return bool print an error and return false on failure. */
 
-/* Maps the regular file `fd`. Call scan_close() in either case. */
-MUST_USE bool scan_open(struct scan *s, int fd, const char *name, struct mem *mem);
-void scan_close(struct scan *s);
+/* Maps the regular file `fd`. Call rdb_scan_close() in either case. */
+MUST_USE bool rdb_scan_open(struct rdb_scan *s, int fd, const char *name, struct mem *mem);
+void rdb_scan_close(struct rdb_scan *s);
 /* Passes every record but the end to `visit`. `verb` starts the progress line. */
-MUST_USE bool scan_run(struct scan *s, const char *verb, scan_visit *visit, void *context);
-/* Checks that the file is as it was at scan_open(). */
-MUST_USE bool scan_is_unchanged(struct scan *s);
+MUST_USE bool rdb_scan_visit_records(struct rdb_scan *s, const char *verb, rdb_scan_visitor *visit,
+                                     void *context);
+/* Checks that the file is as it was at rdb_scan_open(). */
+MUST_USE bool rdb_scan_check_unchanged(struct rdb_scan *s);
 /* Prints an error about the file's contents at `offset`. Names the key of `record`, if it
  * has one. */
-void scan_report(struct scan *s, uint64_t offset, const struct rdb_record *record,
-                 const char *cause);
+void rdb_scan_report_error(struct rdb_scan *s, uint64_t offset, const struct rdb_record *record,
+                           const char *cause);

@@ -49,7 +49,7 @@ void spool_close(struct spool *s)
 
 bool spool_clear(struct spool *s)
 {
-    s->read_at = s->read_end = s->write_end = 0;
+    s->read_offset = s->read_end = s->write_end = 0;
     return ftruncate(s->read_fd, 0) == 0 && ftruncate(s->write_fd, 0) == 0;
 }
 
@@ -62,32 +62,32 @@ bool spool_write(struct spool *s, struct bytes data)
  * as it is, which saves a system call for each batch of commands. */
 static bool swap_files(struct spool *s)
 {
-    enum { REUSE_MAX = 4 << 20 };
+    enum { REUSE_BYTES_MAX = 4 << 20 };
 
-    if (s->read_end > REUSE_MAX && ftruncate(s->read_fd, REUSE_MAX) != 0) return false;
+    if (s->read_end > REUSE_BYTES_MAX && ftruncate(s->read_fd, REUSE_BYTES_MAX) != 0) return false;
     *s = (struct spool){.read_fd = s->write_fd, .write_fd = s->read_fd, .read_end = s->write_end};
     return true;
 }
 
-bool spool_read(struct spool *s, struct buf *out, size_t most)
+bool spool_read(struct spool *s, struct buf *out, size_t max_bytes)
 {
-    while (most > 0 && spool_length(s) > 0) {
-        if (s->read_at == s->read_end && !swap_files(s)) return false;
-        const uint64_t left = s->read_end - s->read_at;
-        const size_t len = left < most ? (size_t)left : most;
+    while (max_bytes > 0 && spool_unread_bytes(s) > 0) {
+        if (s->read_offset == s->read_end && !swap_files(s)) return false;
+        const uint64_t left = s->read_end - s->read_offset;
+        const size_t len = left < max_bytes ? (size_t)left : max_bytes;
         buf_reserve(out, len);
-        const ssize_t n = pread(s->read_fd, out->at + out->len, len, (off_t)s->read_at);
+        const ssize_t n = pread(s->read_fd, out->at + out->len, len, (off_t)s->read_offset);
         if (n < 0 && errno == EINTR) continue;
         if (n == 0) errno = EIO;
         if (n <= 0) return false;
         out->len += (size_t)n;
-        s->read_at += (uint64_t)n;
-        most -= (size_t)n;
+        s->read_offset += (uint64_t)n;
+        max_bytes -= (size_t)n;
     }
     return true;
 }
 
-uint64_t spool_length(const struct spool *s)
+uint64_t spool_unread_bytes(const struct spool *s)
 {
-    return s->read_end - s->read_at + s->write_end;
+    return s->read_end - s->read_offset + s->write_end;
 }

@@ -13,7 +13,7 @@
 
 struct spool {
     int read_fd, write_fd;
-    uint64_t read_at, read_end, write_end;
+    uint64_t read_offset, read_end, write_end;
 };
 
 /* Creates an empty file without a name in `directory`. Returns the descriptor, or -1. */
@@ -29,7 +29,7 @@ void spool_close(struct spool *s);
 MUST_USE bool spool_clear(struct spool *s);
 /* Appends `data`. Returns false on failure. */
 MUST_USE bool spool_write(struct spool *s, struct bytes data);
-/* Moves at most `most` bytes to the end of `out`. Returns false on failure. */
-MUST_USE bool spool_read(struct spool *s, struct buf *out, size_t most);
+/* Moves at most `max_bytes` bytes to the end of `out`. Returns false on failure. */
+MUST_USE bool spool_read(struct spool *s, struct buf *out, size_t max_bytes);
 /* Returns the number of unread bytes. */
-uint64_t spool_length(const struct spool *s);
+uint64_t spool_unread_bytes(const struct spool *s);

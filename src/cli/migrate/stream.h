@@ -15,43 +15,43 @@
 
 #include "resp/parse.h"
 
-enum { STREAM_ID_BYTES = 40, STREAM_MARKER_BYTES = 40, STREAM_LINE_MAX = 1024 };
+enum { PSYNC_ID_BYTES = 40, PSYNC_MARKER_BYTES = 40, PSYNC_LINE_MAX = 1024 };
 
-enum stream_event {
-    STREAM_MORE = 1,      /* The decoder needs more input. */
-    STREAM_FULL,          /* A snapshot follows. The decoder has its `id` and `offset`. */
-    STREAM_CONTINUE,      /* Commands follow. `id` is empty if the master sent none. */
-    STREAM_REFUSED,       /* `data` is the master's error text. */
-    STREAM_SNAPSHOT_DATA, /* `data` is the next part of the RDB file. */
-    STREAM_SNAPSHOT_END,
-    STREAM_COMMAND_DATA, /* `data` is the next input for stream_parse_command(). */
-    STREAM_BROKEN,       /* `data` describes how the input violates the protocol. */
+enum psync_event {
+    PSYNC_NEED_INPUT = 1, /* The decoder needs more input. */
+    PSYNC_FULL_RESYNC,    /* A snapshot follows. The decoder has its `id` and `offset`. */
+    PSYNC_CONTINUE,       /* Commands follow. `id` is empty if the master sent none. */
+    PSYNC_REFUSED,        /* `data` is the master's error text. */
+    PSYNC_SNAPSHOT_DATA,  /* `data` is the next part of the RDB file. */
+    PSYNC_SNAPSHOT_END,
+    PSYNC_COMMAND_DATA,   /* `data` is the next input for psync_parse_command(). */
+    PSYNC_PROTOCOL_ERROR, /* `data` describes how the input violates the protocol. */
 };
 
-enum stream_state {
-    STREAM_AT_REPLY,
-    STREAM_AT_SNAPSHOT_HEADER,
-    STREAM_IN_SIZED_SNAPSHOT,
-    STREAM_IN_MARKED_SNAPSHOT,
-    STREAM_IN_COMMANDS,
+enum psync_state {
+    PSYNC_AT_REPLY,
+    PSYNC_AT_SNAPSHOT_HEADER,
+    PSYNC_IN_SIZED_SNAPSHOT,
+    PSYNC_IN_MARKED_SNAPSHOT,
+    PSYNC_IN_COMMANDS,
 };
 
 /* A zeroed decoder expects the reply to PSYNC. */
-struct stream_decoder {
-    enum stream_state state;
-    char id[STREAM_ID_BYTES + 1];
+struct psync_decoder {
+    enum psync_state state;
+    char id[PSYNC_ID_BYTES + 1];
     uint64_t offset;
-    uint64_t snapshot_left; /* The missing bytes of a snapshot with a length. */
-    uint8_t marker[STREAM_MARKER_BYTES];
+    uint64_t snapshot_remaining_bytes; /* The missing bytes of a snapshot with a length. */
+    uint8_t eof_marker[PSYNC_MARKER_BYTES];
 };
 
-/* Decodes the next event and advances *in past the consumed bytes. After STREAM_MORE,
- * fewer than STREAM_LINE_MAX bytes remain, and the next input must start with them.
- * Decoding cannot continue after STREAM_REFUSED or STREAM_BROKEN. */
-MUST_USE enum stream_event stream_decode(struct stream_decoder *d, struct cursor *in,
-                                         struct bytes *data);
+/* Decodes the next event and advances *in past the consumed bytes. After PSYNC_NEED_INPUT,
+ * fewer than PSYNC_LINE_MAX bytes remain, and the next input must start with them.
+ * Decoding cannot continue after PSYNC_REFUSED or PSYNC_PROTOCOL_ERROR. */
+MUST_USE enum psync_event psync_decode(struct psync_decoder *d, struct cursor *in,
+                                       struct bytes *data);
 
 /* Works like resp_parse(), but accepts only non-empty arrays, because a master sends
  * nothing else. Never returns RESP_EMPTY. */
-MUST_USE enum resp_result stream_parse_command(struct resp_parser *p, struct bytes in,
-                                               struct resp_parsed *out);
+MUST_USE enum resp_result psync_parse_command(struct resp_parser *p, struct bytes in,
+                                              struct resp_parsed *out);

@@ -9,9 +9,9 @@
 #define PAUSE_MS "30000"
 #define TEN_YEARS_MS "315360000000"
 
-static bool sennit_replied(const struct switch_master *m, enum apply_result result)
+static bool check_apply_result(const struct switch_master *m, enum apply_result result)
 {
-    if (result != APPLY_OK) problem("%s", apply_error(m->apply));
+    if (result != APPLY_OK) print_problem("%s", apply_error(m->applier));
     return result == APPLY_OK;
 }
 
@@ -19,69 +19,71 @@ static bool sennit_replied(const struct switch_master *m, enum apply_result resu
 
 static bool open_master(struct switch_session *s, const struct source_master *found)
 {
-    const struct target target = {found->address, s->options->source.credentials};
+    const struct cli_target target = {found->address, s->options->source.credentials};
     struct switch_master *m = &s->masters[s->n_masters++];
 
-    if (!source_open(&m->source, &target) || !source_fence(&m->source, CONNECTION_NAME))
-        return source_report(&m->source);
-    m->apply = apply_open(s->options, found->name, NULL);
-    return m->apply != NULL;
+    if (!source_open(&m->source, &target) ||
+        !source_fence_old_connections(&m->source, CONNECTION_NAME))
+        return source_print_error(&m->source);
+    m->applier = apply_open(s->options, found->position_name, NULL);
+    return m->applier != NULL;
 }
 
 bool switch_open(struct switch_session *s, const struct import_options *options)
 {
     struct source_master *found = NULL;
-    struct source source;
+    struct import_source source;
     struct source_info info;
     uint32_t n;
 
     *s = (struct switch_session){.options = options};
-    if (source_open(&source, &options->source) && source_inspect(&source, &info))
-        found = source_masters(&source, &info, &n);
+    if (source_open(&source, &options->source) && source_check_importable(&source, &info))
+        found = source_list_masters(&source, &info, &n);
     source_close(&source);
-    if (found == NULL) return source_report(&source);
+    if (found == NULL) return source_print_error(&source);
     s->is_cluster = info.is_cluster;
     s->masters = calloc(n, sizeof *s->masters);
     check(s->masters != NULL);
 
-    bool good = link_open(&s->link, &options->target, CALL_TIMEOUT_MS);
-    if (!good) problem("%s", s->link.error);
+    bool ok = link_open(&s->link, &options->target, CALL_TIMEOUT_MS);
+    if (!ok) print_problem("%s", s->link.error);
     link_close(&s->link);
-    for (uint32_t i = 0; good && i < n; i++)
-        good = open_master(s, &found[i]);
+    for (uint32_t i = 0; ok && i < n; i++)
+        ok = open_master(s, &found[i]);
     free(found);
-    return good && switch_read_sources(s) && switch_read_positions(s);
+    return ok && switch_read_master_info(s) && switch_read_positions(s);
 }
 
 void switch_close(struct switch_session *s)
 {
     for (uint32_t i = 0; i < s->n_masters; i++) {
         source_close(&s->masters[i].source);
-        if (s->masters[i].apply != NULL) apply_close(s->masters[i].apply);
+        if (s->masters[i].applier != NULL) apply_close(s->masters[i].applier);
     }
     free(s->masters);
 }
 
 /* ---- reading the state ---- */
 
-bool switch_read_sources(struct switch_session *s)
+bool switch_read_master_info(struct switch_session *s)
 {
     for (struct switch_master *m = s->masters; m < s->masters + s->n_masters; m++)
-        if (!source_read_info(&m->source, &m->info)) return source_report(&m->source);
+        if (!source_read_info(&m->source, &m->info)) return source_print_error(&m->source);
     return true;
 }
 
 bool switch_read_positions(struct switch_session *s)
 {
     for (struct switch_master *m = s->masters; m < s->masters + s->n_masters; m++)
-        if (!sennit_replied(m, apply_read(m->apply, &m->position))) return false;
+        if (!check_apply_result(m, apply_read_position(m->applier, &m->position))) return false;
     return true;
 }
 
-const struct switch_master *switch_find_lagging(const struct switch_session *s)
+const struct switch_master *switch_find_lagging_master(const struct switch_session *s)
 {
     for (const struct switch_master *m = s->masters; m < s->masters + s->n_masters; m++)
-        if (m->position.phase < PHASE_FOLLOWING || strcmp(m->position.id, m->info.id) != 0 ||
+        if (m->position.phase < APPLY_PHASE_FOLLOWING ||
+            strcmp(m->position.replication_id, m->info.replication_id) != 0 ||
             m->position.offset < m->info.offset)
             return m;
     return NULL;
@@ -103,7 +105,7 @@ bool switch_is_replica_of_sennit(const struct switch_session *s, const struct sw
 
 /* Returns the address for REPLICAOF. The link lists the address of --server first, so the
  * search runs backwards, to prefer an address that a server announces. */
-static struct endpoint sennit_address(const struct switch_session *s)
+static struct endpoint choose_replicaof_address(const struct switch_session *s)
 {
     const bool is_local = endpoint_is_loopback(&s->options->source.server);
 
@@ -116,74 +118,75 @@ static struct endpoint sennit_address(const struct switch_session *s)
     return (struct endpoint){.host = "127.0.0.1", .port = 0};
 }
 
-static bool pause_for(struct switch_session *s, const char *ms)
+static bool send_client_pause(struct switch_session *s, const char *ms)
 {
     for (struct switch_master *m = s->masters; m < s->masters + s->n_masters; m++)
         if (SOURCE_CALL(&m->source, "CLIENT", "PAUSE", ms, "WRITE") == NULL)
-            return source_report(&m->source);
+            return source_print_error(&m->source);
     return true;
 }
 
-bool switch_pause(struct switch_session *s)
+bool switch_pause_writers(struct switch_session *s)
 {
-    return pause_for(s, PAUSE_MS);
+    return send_client_pause(s, PAUSE_MS);
 }
 
-bool switch_unpause(struct switch_session *s)
+bool switch_unpause_writers(struct switch_session *s)
 {
-    bool good = true;
+    bool ok = true;
 
     for (struct switch_master *m = s->masters; m < s->masters + s->n_masters; m++) {
         if (SOURCE_CALL(&m->source, "CLIENT", "UNPAUSE") != NULL) continue;
         if (s->is_cluster) {
-            good = source_report(&m->source);
+            ok = source_print_error(&m->source);
             continue;
         }
-        struct source again;
-        if (!source_open(&again, &m->source.target) ||
-            SOURCE_CALL(&again, "CLIENT", "UNPAUSE") == NULL)
-            good = source_report(&again);
-        source_close(&again);
+        struct import_source reconnected;
+        if (!source_open(&reconnected, &m->source.target) ||
+            SOURCE_CALL(&reconnected, "CLIENT", "UNPAUSE") == NULL)
+            ok = source_print_error(&reconnected);
+        source_close(&reconnected);
     }
-    return good;
+    return ok;
 }
 
-bool switch_freeze(struct switch_session *s)
+bool switch_freeze_masters(struct switch_session *s)
 {
-    const struct endpoint address = sennit_address(s);
-    struct source *source = &s->masters->source;
+    const struct endpoint address = choose_replicaof_address(s);
+    struct import_source *source = &s->masters->source;
     char port[8];
 
-    if (s->is_cluster) return pause_for(s, TEN_YEARS_MS);
+    if (s->is_cluster) return send_client_pause(s, TEN_YEARS_MS);
     snprintf(port, sizeof port, "%u", (unsigned)address.port);
-    return SOURCE_CALL(source, "REPLICAOF", address.host, port) != NULL || source_report(source);
+    return SOURCE_CALL(source, "REPLICAOF", address.host, port) != NULL ||
+           source_print_error(source);
 }
 
-bool switch_unfreeze(struct switch_session *s)
+bool switch_unfreeze_masters(struct switch_session *s)
 {
     struct switch_master *m = s->masters;
 
-    if (s->is_cluster) return switch_unpause(s);
-    const bool good = m->source.is_open && switch_read_sources(s) &&
-                      (!m->info.is_replica ||
-                       SOURCE_CALL(&m->source, "REPLICAOF", "NO", "ONE") != NULL ||
-                       source_report(&m->source));
-    return switch_unpause(s) && good;
+    if (s->is_cluster) return switch_unpause_writers(s);
+    const bool ok = m->source.is_open && switch_read_master_info(s) &&
+                    (!m->info.is_replica ||
+                     SOURCE_CALL(&m->source, "REPLICAOF", "NO", "ONE") != NULL ||
+                     source_print_error(&m->source));
+    return switch_unpause_writers(s) && ok;
 }
 
 /* ---- changing sennit; all masters share the same keyspaces ---- */
 
-bool switch_promote(struct switch_session *s)
+bool switch_promote_sennit(struct switch_session *s)
 {
-    return sennit_replied(s->masters, apply_promote(s->masters->apply));
+    return check_apply_result(s->masters, apply_promote_keyspaces(s->masters->applier));
 }
 
-bool switch_demote(struct switch_session *s)
+bool switch_demote_sennit(struct switch_session *s)
 {
-    return sennit_replied(s->masters, apply_demote(s->masters->apply));
+    return check_apply_result(s->masters, apply_demote_keyspaces(s->masters->applier));
 }
 
-bool switch_was_written(struct switch_session *s, bool *written)
+bool switch_check_client_writes(struct switch_session *s, bool *written)
 {
-    return sennit_replied(s->masters, apply_was_written(s->masters->apply, written));
+    return check_apply_result(s->masters, apply_check_client_writes(s->masters->applier, written));
 }

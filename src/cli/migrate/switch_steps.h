@@ -13,15 +13,15 @@
 #include "cli/migrate/source.h"
 
 struct switch_master {
-    struct source source;
-    struct source_info info; /* As of the last switch_read_sources(). */
-    struct apply *apply;
-    struct apply_state position; /* As of the last switch_read_positions(). */
+    struct import_source source;
+    struct source_info info; /* As of the last switch_read_master_info(). */
+    struct applier *applier;
+    struct import_position position; /* As of the last switch_read_positions(). */
 };
 
 struct switch_session {
     const struct import_options *options;
-    struct link link; /* Knows the addresses of the sennit servers. */
+    struct cluster_link link; /* Knows the addresses of the sennit servers. */
     bool is_cluster;
     struct switch_master *masters;
     uint32_t n_masters;
@@ -33,28 +33,28 @@ MUST_USE bool switch_open(struct switch_session *s, const struct import_options 
 void switch_close(struct switch_session *s);
 
 /* Reads each master's role and offset. */
-MUST_USE bool switch_read_sources(struct switch_session *s);
+MUST_USE bool switch_read_master_info(struct switch_session *s);
 /* Reads each master's position from sennit. */
 MUST_USE bool switch_read_positions(struct switch_session *s);
 /* Returns the first master whose offset is not committed in sennit, or NULL. */
-const struct switch_master *switch_find_lagging(const struct switch_session *s);
+const struct switch_master *switch_find_lagging_master(const struct switch_session *s);
 /* Returns whether a switch has made the master a replica of sennit. */
 bool switch_is_replica_of_sennit(const struct switch_session *s, const struct switch_master *m);
 
 /* Makes the masters' writers wait, for at most 30 seconds. */
-MUST_USE bool switch_pause(struct switch_session *s);
+MUST_USE bool switch_pause_writers(struct switch_session *s);
 /* Ends a pause. That also unfreezes a Redis Cluster. For a standalone master, the step
  * uses a new connection if the old one is lost. */
-bool switch_unpause(struct switch_session *s);
+bool switch_unpause_writers(struct switch_session *s);
 /* Freezes the masters. After a failure, a master may be frozen or not. */
-MUST_USE bool switch_freeze(struct switch_session *s);
+MUST_USE bool switch_freeze_masters(struct switch_session *s);
 /* Makes the masters writable. The caller must know that sennit is read-only. Never
  * reconnects, because a later switch may have closed the connection to exclude this one. */
-MUST_USE bool switch_unfreeze(struct switch_session *s);
+MUST_USE bool switch_unfreeze_masters(struct switch_session *s);
 
 /* Makes sennit writable. */
-MUST_USE bool switch_promote(struct switch_session *s);
+MUST_USE bool switch_promote_sennit(struct switch_session *s);
 /* Makes sennit read-only. */
-MUST_USE bool switch_demote(struct switch_session *s);
+MUST_USE bool switch_demote_sennit(struct switch_session *s);
 /* Sets *written if sennit has accepted a write from a client. */
-MUST_USE bool switch_was_written(struct switch_session *s, bool *written);
+MUST_USE bool switch_check_client_writes(struct switch_session *s, bool *written);

@@ -11,7 +11,7 @@
 #include "cli/link.h"
 #include "cli/migrate/options.h"
 
-enum { TARGET_DATABASES = 16 };
+enum { N_TARGET_DATABASES = 16 };
 
 enum target_mode { TARGET_RAFT = 1, TARGET_PRIMARY, TARGET_MULTI, TARGET_PAXOS };
 
@@ -25,13 +25,13 @@ struct target_keyspace {
     bool exists;
     bool strict, evicts;
     uint64_t max_memory; /* 0 means unlimited. */
-    uint64_t keys;       /* Number of keys at the last refresh. */
-    bool is_empty;       /* `keys` is 0, and no shard's count is missing. */
+    uint64_t n_keys;     /* Number of keys at the last refresh. */
+    bool is_empty;       /* `n_keys` is 0, and no shard's count is missing. */
     uint32_t n_shards;
 };
 
 /* Where the keys of one source database go. */
-struct destination {
+struct import_destination {
     unsigned database;
     char prefix[MANIFEST_NAME_MAX + 2]; /* Put before every key. May be empty. */
 };
@@ -39,14 +39,14 @@ struct destination {
 struct import_target {
     const struct import_options *options;
     struct mem *mem;
-    struct link link;
+    struct cluster_link link;
     struct manifest layout; /* The existing keyspaces and their shards. */
     /* First the keyspaces of `layout` in the same order, then those that do not exist. */
     struct target_keyspace *keyspaces;
     uint32_t n_keyspaces;
     /* For each database, the index of the keyspace that holds keys without a prefix. */
-    uint32_t of_database[TARGET_DATABASES];
-    struct destination destinations[CLI_ARGS_MAX]; /* One for each of options->rules. */
+    uint32_t keyspace_of_database[N_TARGET_DATABASES];
+    struct import_destination destinations[CLI_ARGS_MAX]; /* One for each of options->rules. */
 };
 
 /* Connects to options->target, reads the keyspaces and resolves --db. On failure, prints
@@ -60,33 +60,33 @@ void import_target_close(struct import_target *t);
 
 /* Finds the destination of a database of the source. Returns false if the number is 16 or
  * more and has no --db. */
-MUST_USE bool import_target_map(const struct import_target *t, uint64_t source,
-                                struct destination *out);
+MUST_USE bool import_target_map_database(const struct import_target *t, uint64_t source,
+                                         struct import_destination *out);
 /* Returns the keyspace of `key` in a database of the target. `key` includes the prefix of
  * its destination. */
-const struct target_keyspace *import_target_keyspace(const struct import_target *t,
-                                                     unsigned database, struct bytes key);
+const struct target_keyspace *import_target_key_keyspace(const struct import_target *t,
+                                                         unsigned database, struct bytes key);
 
-struct placed_key {
+struct mapped_key {
     struct bytes name; /* With the prefix of its destination. */
     const struct target_keyspace *keyspace;
 };
 /* Finds the name and the keyspace of a key of database `source`. The name may point into
- * `scratch`. Returns false if import_target_map() does. */
-MUST_USE bool import_target_place(const struct import_target *t, uint64_t source, struct bytes key,
-                                  struct buf *scratch, struct placed_key *out);
+ * `scratch`. Returns false if import_target_map_database() does. */
+MUST_USE bool import_target_map_key(const struct import_target *t, uint64_t source,
+                                    struct bytes key, struct buf *scratch, struct mapped_key *out);
 
 /* Returns the highest shard number in the layout. */
 uint32_t import_target_newest_shard(const struct import_target *t);
 /* Returns a number that differs between two refreshes if a MODE primary shard has had an
  * election, other than its first. The number also differs if a resharding has replaced such
  * a shard whose number is at most `newest`, because its elections are then unknown. */
-uint64_t import_target_primary_terms(const struct import_target *t, uint32_t newest);
+uint64_t import_target_hash_primary_terms(const struct import_target *t, uint32_t newest);
 /* Returns the prefix that --db has put before a key of the target, or an empty text. */
-const char *import_target_prefix(const struct import_target *t, unsigned database,
-                                 struct bytes key);
+const char *import_target_key_prefix(const struct import_target *t, unsigned database,
+                                     struct bytes key);
 /* Returns whether --db sends the keys of another database to the destination of `source`,
  * or sends the keys of `source` to those of database 0. */
-bool import_target_is_shared(const struct import_target *t, uint64_t source);
+bool import_target_merges_database(const struct import_target *t, uint64_t source);
 /* Returns the mode's name, such as "raft". */
 const char *target_mode_name(enum target_mode mode);

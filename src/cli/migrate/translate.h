@@ -12,40 +12,41 @@
 
 struct translation {
     const struct import_target *target;
-    struct destination to; /* Of the database that the stream has selected. */
-    struct buf *out;       /* Receives the commands, encoded as RESP. */
-    struct buf args;       /* Temporary storage for an array of struct bytes. */
-    uint32_t n_commands;   /* Increased for each command in `out`. */
+    struct import_destination destination; /* Of the database that the stream has selected. */
+    struct buf *out;                       /* Receives the commands, encoded as RESP. */
+    struct buf args;                       /* Temporary storage for an array of struct bytes. */
+    uint32_t n_commands;                   /* Increased for each command in `out`. */
     /* Set if a command probably moves data between shards, which can cost the transaction
      * another attempt. */
-    bool moves_data;
+    bool is_cross_shard;
 };
 
 /* Appends the translation of one command, which may be empty. `c` is the result of
  * command_find(). Returns NULL, or the reason why the command cannot be translated. */
-const char *translate(struct translation *t, const struct command *c, const struct bytes *args,
-                      uint32_t n_args);
+const char *translate_command(struct translation *t, const struct command *c,
+                              const struct bytes *args, uint32_t n_args);
 
 /* ---- for the files that translate groups of commands ---- */
 
-#define TRANSLATE_SYNTAX "its arguments are not understood"
+#define TRANSLATE_SYNTAX_ERROR "its arguments are not understood"
 
 /* Appends a valid sennit command, and puts the prefix before each of its keys. */
-void translate_put(struct translation *t, const struct bytes *args, uint32_t n_args);
-#define TRANSLATE_PUT(t, ...)                                                                      \
-    translate_put(t, (const struct bytes[]){__VA_ARGS__},                                          \
-                  sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes))
+void translate_emit_command(struct translation *t, const struct bytes *args, uint32_t n_args);
+#define TRANSLATE_EMIT_COMMAND(t, ...)                                                             \
+    translate_emit_command(t, (const struct bytes[]){__VA_ARGS__},                                 \
+                           sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes))
 /* Adds `n` arguments to the command that is being built in t->args. */
-void translate_add(struct translation *t, const struct bytes *args, uint32_t n);
-#define TRANSLATE_ADD(t, ...)                                                                      \
-    translate_add(t, (const struct bytes[]){__VA_ARGS__},                                          \
-                  sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes))
-/* Passes the command in t->args to translate_put(), and empties t->args. Returns NULL, or
+void translate_add_args(struct translation *t, const struct bytes *args, uint32_t n);
+#define TRANSLATE_ADD_ARGS(t, ...)                                                                 \
+    translate_add_args(t, (const struct bytes[]){__VA_ARGS__},                                     \
+                       sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes))
+/* Passes the command in t->args to translate_emit_command(), and empties t->args. Returns NULL, or
  * an error if the command has too few arguments. */
-const char *translate_finish(struct translation *t);
+const char *translate_finish_command(struct translation *t);
 
-/* These functions work like translate(). The first is for XADD and XTRIM, and the second
+/* These functions work like translate_command(). The first is for XADD and XTRIM, and the second
  * for XDELEX and XACKDEL (translate_stream.c). */
-const char *translate_trim(struct translation *t, const struct bytes *args, uint32_t n_args);
-const char *translate_entry_delete(struct translation *t, const struct bytes *args,
-                                   uint32_t n_args);
+const char *translate_xadd_or_xtrim(struct translation *t, const struct bytes *args,
+                                    uint32_t n_args);
+const char *translate_xdelex_or_xackdel(struct translation *t, const struct bytes *args,
+                                        uint32_t n_args);

@@ -52,12 +52,12 @@ static const char delete_script[] =
     "end\n"
     "if policy == 'delref' then redis.call('XTRIM', key, what, ARGV[3]) end\n";
 
-static void add_script(struct translation *t, struct bytes key, struct bytes policy)
+static void add_delete_script_args(struct translation *t, struct bytes key, struct bytes policy)
 {
-    TRANSLATE_ADD(t, BYTES_OF("EVAL"), BYTES_OF(delete_script), BYTES_OF("1"), key, policy);
+    TRANSLATE_ADD_ARGS(t, BYTES_OF("EVAL"), BYTES_OF(delete_script), BYTES_OF("1"), key, policy);
 }
 
-static bool is_policy(struct bytes word)
+static bool is_reference_policy(struct bytes word)
 {
     return bytes_equal_nocase(word, "keepref") || bytes_equal_nocase(word, "delref") ||
            bytes_equal_nocase(word, "acked");
@@ -72,14 +72,14 @@ struct trim_options {
 
 /* A master replaces approximate trimming with the exact result, and its replicas ignore
  * LIMIT. NOMKSTREAM does not matter, because the entry was added. */
-static struct trim_options trim_options_read(const struct bytes *args, uint32_t n_args)
+static struct trim_options parse_trim_options(const struct bytes *args, uint32_t n_args)
 {
     struct trim_options o = {.policy = BYTES_OF("keepref"), .end = 2};
 
     for (uint32_t i = 2; i < n_args; o.end = ++i) {
         const struct bytes word = args[i];
         const bool is_idmp = bytes_equal_nocase(word, "idmp");
-        if (is_policy(word)) {
+        if (is_reference_policy(word)) {
             o.policy = word;
         } else if (is_idmp || bytes_equal_nocase(word, "idmpauto")) {
             o.is_idempotent = true;
@@ -99,28 +99,30 @@ static struct trim_options trim_options_read(const struct bytes *args, uint32_t 
     return o;
 }
 
-const char *translate_trim(struct translation *t, const struct bytes *args, uint32_t n_args)
+const char *translate_xadd_or_xtrim(struct translation *t, const struct bytes *args,
+                                    uint32_t n_args)
 {
-    const struct trim_options o = trim_options_read(args, n_args);
-    const bool adds = bytes_equal_nocase(args[0], "xadd");
+    const struct trim_options o = parse_trim_options(args, n_args);
+    const bool is_xadd = bytes_equal_nocase(args[0], "xadd");
     const bool needs_script = o.strategy.len > 0 && !bytes_equal_nocase(o.policy, "keepref");
 
-    if (adds ? o.end >= n_args : o.end != n_args) return TRANSLATE_SYNTAX;
+    if (is_xadd ? o.end >= n_args : o.end != n_args) return TRANSLATE_SYNTAX_ERROR;
     /* A master replaces `*` with the new id, unless the entry was a duplicate. */
-    if (adds && o.is_idempotent && bytes_equal(args[o.end], BYTES_OF("*"))) return NULL;
-    if (adds || !needs_script) {
-        translate_add(t, args, 2);
-        if (o.strategy.len > 0 && !needs_script) TRANSLATE_ADD(t, o.strategy, o.threshold);
-        translate_add(t, args + o.end, n_args - o.end);
-        const char *error = translate_finish(t);
+    if (is_xadd && o.is_idempotent && bytes_equal(args[o.end], BYTES_OF("*"))) return NULL;
+    if (is_xadd || !needs_script) {
+        translate_add_args(t, args, 2);
+        if (o.strategy.len > 0 && !needs_script) TRANSLATE_ADD_ARGS(t, o.strategy, o.threshold);
+        translate_add_args(t, args + o.end, n_args - o.end);
+        const char *error = translate_finish_command(t);
         if (error != NULL || !needs_script) return error;
     }
-    add_script(t, args[1], o.policy);
-    TRANSLATE_ADD(t, o.strategy, o.threshold);
-    return translate_finish(t);
+    add_delete_script_args(t, args[1], o.policy);
+    TRANSLATE_ADD_ARGS(t, o.strategy, o.threshold);
+    return translate_finish_command(t);
 }
 
-const char *translate_entry_delete(struct translation *t, const struct bytes *args, uint32_t n_args)
+const char *translate_xdelex_or_xackdel(struct translation *t, const struct bytes *args,
+                                        uint32_t n_args)
 {
     const bool acknowledges = bytes_equal_nocase(args[0], "xackdel");
     struct bytes policy = BYTES_OF("keepref");
@@ -128,21 +130,21 @@ const char *translate_entry_delete(struct translation *t, const struct bytes *ar
     int64_t n = 0;
 
     for (uint32_t i = 2 + acknowledges; i < n_args; i++) {
-        if (is_policy(args[i])) {
+        if (is_reference_policy(args[i])) {
             policy = args[i];
             continue;
         }
         first = i + 2;
         if (!bytes_equal_nocase(args[i], "ids") || first >= n_args || !parse_i64(args[i + 1], &n) ||
             n < 1 || n > n_args - first)
-            return TRANSLATE_SYNTAX;
+            return TRANSLATE_SYNTAX_ERROR;
         i += 1 + (uint32_t)n;
     }
-    add_script(t, args[1], policy);
+    add_delete_script_args(t, args[1], policy);
     if (acknowledges)
-        TRANSLATE_ADD(t, BYTES_OF("ack"), args[2]);
+        TRANSLATE_ADD_ARGS(t, BYTES_OF("ack"), args[2]);
     else
-        TRANSLATE_ADD(t, BYTES_OF("ids"));
-    translate_add(t, args + first, (uint32_t)n);
-    return translate_finish(t);
+        TRANSLATE_ADD_ARGS(t, BYTES_OF("ids"));
+    translate_add_args(t, args + first, (uint32_t)n);
+    return translate_finish_command(t);
 }

@@ -11,20 +11,20 @@
 #include "data/rdb/key.h"
 
 enum {
-    REFUSALS_SHOWN = 10,
+    REFUSALS_SHOWN_MAX = 10,
     /* Older servers cannot decode all payloads, nor store collections in every mode. */
     FEATURE_LEVEL_NEEDED = 4,
 };
 
 /* What the file has for one keyspace of the target. */
-struct usage {
+struct keyspace_use {
     bool is_used;
-    uint64_t source; /* The database from which the keys come. */
+    uint64_t source_database; /* The database from which the keys come. */
 };
 
-struct checker {
-    struct validation *v;
-    struct usage *usages; /* One for each keyspace of the target. */
+struct record_checker {
+    struct rdb_validation *v;
+    struct keyspace_use *usages; /* One for each keyspace of the target. */
     struct buf name, cause;
     uint64_t value_max; /* The cluster's proto-max-bulk-len. */
     uint64_t n_refused;
@@ -32,23 +32,23 @@ struct checker {
 };
 
 /* Reports a record that cannot be imported. The scan continues, to find the others. */
-static PRINTF_LIKE(3, 4) void refuse(struct checker *c, const struct rdb_record *r,
-                                     const char *format, ...)
+static PRINTF_LIKE(3, 4) void refuse_record(struct record_checker *c, const struct rdb_record *r,
+                                            const char *format, ...)
 {
     char cause[512];
     va_list args;
 
-    if (c->n_refused++ >= REFUSALS_SHOWN) return;
+    if (c->n_refused++ >= REFUSALS_SHOWN_MAX) return;
     va_start(args, format);
     vsnprintf(cause, sizeof cause, format, args);
     va_end(args);
-    scan_report(c->v->scan, r->offset, r, cause);
+    rdb_scan_report_error(c->v->scan, r->offset, r, cause);
 }
 
 /* ---- one key ---- */
 
 /* Returns the size of a collection as MODE paxos limits it (acceptor_collection.c). */
-static uint64_t paxos_size(const struct rdb_record *r, struct bytes name)
+static uint64_t paxos_collection_size(const struct rdb_record *r, struct bytes name)
 {
     const uint64_t per_element = 1 + (r->type == ITEM_ZSET || r->has_field_ttls ? 8 : 0);
 
@@ -56,7 +56,8 @@ static uint64_t paxos_size(const struct rdb_record *r, struct bytes name)
 }
 
 /* Returns what the keyspace's mode does not support about this key, or NULL. */
-static const char *mode_refusal(const struct rdb_record *r, const struct placed_key *key)
+static const char *unsupported_by_mode_reason(const struct rdb_record *r,
+                                              const struct mapped_key *key)
 {
     const enum target_mode mode = key->keyspace->mode;
 
@@ -64,7 +65,7 @@ static const char *mode_refusal(const struct rdb_record *r, const struct placed_
     if (r->type == ITEM_STREAM) return "streams are not supported";
     if (mode == TARGET_PAXOS)
         return r->n_elements > PAXOS_ELEMENTS_MAX ||
-                       paxos_size(r, key->name) > PAXOS_COLLECTION_BYTES_MAX
+                       paxos_collection_size(r, key->name) > PAXOS_COLLECTION_BYTES_MAX
                    ? "a collection can have at most 10000 elements and 8 MB"
                    : NULL;
     if (r->has_field_ttls) return "TTLs on hash fields are not supported";
@@ -74,45 +75,47 @@ static const char *mode_refusal(const struct rdb_record *r, const struct placed_
 }
 
 /* Returns an upper limit on the longest argument that loading the key takes. */
-static uint64_t argument_size(const struct rdb_record *r)
+static uint64_t max_argument_size(const struct rdb_record *r)
 {
     if (r->type == ITEM_STRING) return r->decoded_bytes;
     if (rdb_key_is_small(r)) return r->value.len + RDB_PAYLOAD_OVERHEAD_BYTES;
     return r->longest_element_bytes + (uint64_t)RDB_PART_BYTES * 2;
 }
 
-static void check_limits(struct checker *c, const struct rdb_record *r,
-                         const struct placed_key *key)
+static void check_key_limits(struct record_checker *c, const struct rdb_record *r,
+                             const struct mapped_key *key)
 {
-    const char *unsupported = mode_refusal(r, key);
+    const char *unsupported = unsupported_by_mode_reason(r, key);
 
     if (key->name.len > KEY_MAX)
-        refuse(c, r, "key too long: %zu bytes with its prefix, at most %d", key->name.len, KEY_MAX);
+        refuse_record(c, r, "key too long: %zu bytes with its prefix, at most %d", key->name.len,
+                      KEY_MAX);
     else if (unsupported != NULL)
-        refuse(c, r,
-               "keyspace %s is MODE %s, where %s; import the key into a MODE raft or "
-               "primary keyspace",
-               key->keyspace->name, target_mode_name(key->keyspace->mode), unsupported);
-    else if (argument_size(r) > c->value_max)
-        refuse(c, r,
-               "value too large: needs %llu bytes, but proto-max-bulk-len is %llu; raise "
-               "that setting",
-               (unsigned long long)argument_size(r), (unsigned long long)c->value_max);
+        refuse_record(c, r,
+                      "keyspace %s is MODE %s, where %s; import the key into a MODE raft or "
+                      "primary keyspace",
+                      key->keyspace->name, target_mode_name(key->keyspace->mode), unsupported);
+    else if (max_argument_size(r) > c->value_max)
+        refuse_record(c, r,
+                      "value too large: needs %llu bytes, but proto-max-bulk-len is %llu; raise "
+                      "that setting",
+                      (unsigned long long)max_argument_size(r), (unsigned long long)c->value_max);
 }
 
 static void count_key(struct import_result *result, const struct rdb_record *r)
 {
     uint32_t i = 0;
 
-    while (i < result->n_databases && result->databases[i].source != r->database)
+    while (i < result->n_databases && result->databases[i].source_database != r->database)
         i++;
     check(i < IMPORT_DATABASES_MAX);
-    if (i == result->n_databases) result->databases[result->n_databases++].source = r->database;
+    if (i == result->n_databases)
+        result->databases[result->n_databases++].source_database = r->database;
     result->databases[i].keys[r->type]++;
 }
 
 /* Returns true if the database of `r` has not been reported yet. */
-static bool is_new_refusal(struct checker *c, const struct rdb_record *r)
+static bool should_report_database(struct record_checker *c, const struct rdb_record *r)
 {
     const bool is_new = c->refused_database != r->database;
 
@@ -121,34 +124,34 @@ static bool is_new_refusal(struct checker *c, const struct rdb_record *r)
     return is_new;
 }
 
-static void check_key(struct checker *c, const struct rdb_record *r)
+static void check_key(struct record_checker *c, const struct rdb_record *r)
 {
-    struct validation *v = c->v;
-    struct placed_key key;
+    struct rdb_validation *v = c->v;
+    struct mapped_key key;
 
     if (load_is_expired(v->load, r->expiry_ms)) {
         v->result->expired++;
         return;
     }
-    if (!import_target_place(v->target, r->database, r->key, &c->name, &key)) {
-        if (is_new_refusal(c, r))
-            refuse(c, r, "sennit has the databases 0 to %d; add --db %llu=KEYSPACE",
-                   TARGET_DATABASES - 1, (unsigned long long)r->database);
+    if (!import_target_map_key(v->target, r->database, r->key, &c->name, &key)) {
+        if (should_report_database(c, r))
+            refuse_record(c, r, "sennit has the databases 0 to %d; add --db %llu=KEYSPACE",
+                          N_TARGET_DATABASES - 1, (unsigned long long)r->database);
         return;
     }
-    struct usage *usage = &c->usages[key.keyspace - v->target->keyspaces];
-    if (usage->is_used && usage->source != r->database) {
-        if (is_new_refusal(c, r))
-            refuse(c, r,
-                   "keyspace %s also receives keys of database %llu, which may have the "
-                   "same names; use --db to give each database its own keyspace",
-                   key.keyspace->name, (unsigned long long)usage->source);
+    struct keyspace_use *usage = &c->usages[key.keyspace - v->target->keyspaces];
+    if (usage->is_used && usage->source_database != r->database) {
+        if (should_report_database(c, r))
+            refuse_record(c, r,
+                          "keyspace %s also receives keys of database %llu, which may have the "
+                          "same names; use --db to give each database its own keyspace",
+                          key.keyspace->name, (unsigned long long)usage->source_database);
         return;
     }
     usage->is_used = true;
-    usage->source = r->database;
-    check_limits(c, r, &key);
-    capacity_add(v->capacity, r, &key);
+    usage->source_database = r->database;
+    check_key_limits(c, r, &key);
+    capacity_add_key(v->capacity, r, &key);
     count_key(v->result, r);
     v->may_have_conflicts |= !key.keyspace->is_empty;
     v->has_multi_lists |= r->type == ITEM_LIST && key.keyspace->mode == TARGET_MULTI;
@@ -156,19 +159,19 @@ static void check_key(struct checker *c, const struct rdb_record *r)
 
 static bool check_record(void *checker, const struct rdb_record *r)
 {
-    struct checker *c = checker;
+    struct record_checker *c = checker;
 
     c->cause.len = 0;
     if (r->kind == RDB_KEY) {
         check_key(c, r);
     } else if (r->kind == RDB_FUNCTION) {
         if (!import_libraries_add(c->v->libraries, r->value, &c->cause))
-            refuse(c, r, "cannot load this function library: %.*s", (int)c->cause.len,
-                   (const char *)c->cause.at);
+            refuse_record(c, r, "cannot load this function library: %.*s", (int)c->cause.len,
+                          (const char *)c->cause.at);
     } else if (bytes_equal(r->key, BYTES_OF("aof-base")) && bytes_equal(r->value, BYTES_OF("1"))) {
-        problem("warning: %s is the base of an append-only file (AOF), and lacks the "
-                "writes in the .incr.aof files; to import those too, " ADVICE_AOF,
-                c->v->scan->name);
+        print_problem("warning: %s is the base of an append-only file (AOF), and lacks the "
+                      "writes in the .incr.aof files; to import those too, " ADVICE_AOF,
+                      c->v->scan->name);
     }
     return true;
 }
@@ -176,70 +179,73 @@ static bool check_record(void *checker, const struct rdb_record *r)
 /* ---- the cluster and its keyspaces ---- */
 
 /* Returns proto-max-bulk-len, or its default if the user may not read the setting. */
-static uint64_t read_value_max(struct link *link)
+static uint64_t read_proto_max_bulk_len(struct cluster_link *link)
 {
     static const char *const args[] = {"CONFIG", "GET", "proto-max-bulk-len"};
-    const struct value *reply = link->open ? link_call(link, 3, args) : NULL;
+    const struct resp_value *reply = link->is_open ? link_call(link, 3, args) : NULL;
     uint64_t size;
 
-    return reply != NULL && parse_size(value_text(value_of(reply, args[2])), &size) ? size
-                                                                                    : VALUE_MAX;
+    return reply != NULL && parse_size(value_text(value_map_get(reply, args[2])), &size)
+               ? size
+               : VALUE_MAX;
 }
 
-static bool servers_are_current(struct link *link)
+static bool check_server_feature_levels(struct cluster_link *link)
 {
     static const char *const args[] = {"SERVER", "LIST"};
-    const struct value *rows = link->open ? link_call(link, 2, args) : NULL;
+    const struct resp_value *rows = link->is_open ? link_call(link, 2, args) : NULL;
 
     for (uint32_t i = 0; rows != NULL && i < rows->n; i++) {
-        const struct value *row = value_at(rows, i), *level = value_of(row, "level");
-        const struct bytes name = value_text(value_of(row, "name"));
+        const struct resp_value *row = value_array_at(rows, i),
+                                *level = value_map_get(row, "level");
+        const struct bytes name = value_text(value_map_get(row, "name"));
         if (level == NULL || level->integer <= 0 || level->integer >= FEATURE_LEVEL_NEEDED)
             continue;
-        problem("server %.*s has feature level %lld, but an import needs level %d; "
-                "upgrade all servers first",
-                (int)name.len, (const char *)name.at, (long long)level->integer,
-                FEATURE_LEVEL_NEEDED);
+        print_problem("server %.*s has feature level %lld, but an import needs level %d; "
+                      "upgrade all servers first",
+                      (int)name.len, (const char *)name.at, (long long)level->integer,
+                      FEATURE_LEVEL_NEEDED);
         return false;
     }
     return true;
 }
 
 /* Returns false if a live migration owns the keyspace, and this is another import. */
-static bool is_writable(const struct validation *v, const struct target_keyspace *k)
+static bool check_keyspace_writable(const struct rdb_validation *v, const struct target_keyspace *k)
 {
-    struct link *link = &v->target->link;
+    struct cluster_link *link = &v->target->link;
     const char *const args[] = {"KEYSPACE", "INFO", k->exists ? k->name : "default"};
-    const struct value *info = link->open ? link_call(link, 3, args) : NULL;
+    const struct resp_value *info = link->is_open ? link_call(link, 3, args) : NULL;
 
-    if (v->load->keeps_expired || info == NULL ||
-        !bytes_equal(value_text(value_of(info, "mirror")), BYTES_OF("yes")))
+    if (v->load->keep_expired || info == NULL ||
+        !bytes_equal(value_text(value_map_get(info, "mirror")), BYTES_OF("yes")))
         return true;
-    problem("keyspace %s has MIRROR yes, so only `sennit import --follow` may write to it",
-            args[2]);
+    print_problem("keyspace %s has MIRROR yes, so only `sennit import --follow` may write to it",
+                  args[2]);
     return false;
 }
 
-bool validate_file(struct validation *v)
+bool validate_rdb_file(struct rdb_validation *v)
 {
     struct import_target *t = v->target;
-    struct checker c = {.v = v,
-                        .usages = mem_alloc_zeroed(t->mem, t->n_keyspaces * sizeof *c.usages),
-                        .name = buf_new(t->mem),
-                        .cause = buf_new(t->mem),
-                        .value_max = read_value_max(&t->link),
-                        .refused_database = UINT64_MAX};
-    const bool is_whole = servers_are_current(&t->link) &&
-                          scan_run(v->scan, "validated", check_record, &c);
-    bool good = is_whole && c.n_refused == 0;
+    struct record_checker c = {
+        .v = v,
+        .usages = mem_alloc_zeroed(t->mem, t->n_keyspaces * sizeof *c.usages),
+        .name = buf_new(t->mem),
+        .cause = buf_new(t->mem),
+        .value_max = read_proto_max_bulk_len(&t->link),
+        .refused_database = UINT64_MAX};
+    const bool is_complete = check_server_feature_levels(&t->link) &&
+                             rdb_scan_visit_records(v->scan, "validated", check_record, &c);
+    bool ok = is_complete && c.n_refused == 0;
 
-    if (is_whole && c.n_refused > 1)
-        problem("%llu keys or libraries cannot be stored", (unsigned long long)c.n_refused);
-    for (uint32_t i = 0; is_whole && i < t->n_keyspaces; i++)
-        if (c.usages[i].is_used) good = is_writable(v, &t->keyspaces[i]) && good;
-    good = is_whole && capacity_check_file(v->capacity) && good;
+    if (is_complete && c.n_refused > 1)
+        print_problem("%llu keys or libraries cannot be stored", (unsigned long long)c.n_refused);
+    for (uint32_t i = 0; is_complete && i < t->n_keyspaces; i++)
+        if (c.usages[i].is_used) ok = check_keyspace_writable(v, &t->keyspaces[i]) && ok;
+    ok = is_complete && capacity_check_file_fits(v->capacity) && ok;
     mem_free(t->mem, c.usages, t->n_keyspaces * sizeof *c.usages);
     buf_free(&c.name);
     buf_free(&c.cause);
-    return good;
+    return ok;
 }

@@ -11,13 +11,13 @@
 #include "cli/migrate/loader.h"
 #include "cli/migrate/scan.h"
 
-struct validation {
+struct rdb_validation {
     /* The caller sets these fields. */
     struct import_target *target;
-    struct scan *scan;
-    const struct load *load; /* Decides which keys have expired. */
+    struct rdb_scan *scan;
+    const struct key_loader *load; /* Decides which keys have expired. */
     struct import_libraries *libraries;
-    struct capacity *capacity;
+    struct import_capacity *capacity;
     struct import_result *result; /* Receives the numbers of keys by database and type. */
 
     bool may_have_conflicts; /* A keyspace that receives keys is not empty. */
@@ -25,4 +25,4 @@ struct validation {
 };
 
 /* Returns whether the file can be imported. Otherwise prints the first few causes. */
-MUST_USE bool validate_file(struct validation *v);
+MUST_USE bool validate_rdb_file(struct rdb_validation *v);

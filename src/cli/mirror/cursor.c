@@ -4,8 +4,8 @@
 
 bool mirror_cursor_parse(struct bytes text, struct mirror_cursor *out)
 {
-    out->stream = feed_take_word(&text);
-    out->id = feed_take_word(&text);
-    return feed_name_parse(out->stream, &out->name) && out->name.is_raw &&
+    out->stream = feed_pop_word(&text);
+    out->id = feed_pop_word(&text);
+    return parse_feed_stream_name(out->stream, &out->name) && out->name.is_raw &&
            feed_id_is_valid(out->id) && out->id.at[0] != '$' && text.len == 0;
 }

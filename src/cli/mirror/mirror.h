@@ -23,8 +23,8 @@
 #include "data/mirror_cursor.h"
 
 struct mirror_options {
-    struct target from, to;
-    bool resnapshots, replaces, switches;
+    struct cli_target from, to;
+    bool may_resnapshot, may_replace, is_switchover;
     uint64_t timeout_ms; /* For how long a switchover may keep the source read-only. */
 };
 
@@ -41,11 +41,11 @@ struct mirror {
     const char *keyspace;
     struct mem mem;
     struct feed_reader source;
-    struct link target;        /* Its connections have sent CLIENT IMPORT ON. */
-    bool has_started;          /* The setup has succeeded at least once. */
-    bool made_read_only;       /* The setup has set MIRROR yes on an existing keyspace. */
-    bool must_restart;         /* The next setup starts a new snapshot of every shard. */
-    struct owned_reply shards; /* The target's MIRROR STATUS at the end of the setup. */
+    struct cluster_link target;       /* Its connections have sent CLIENT IMPORT ON. */
+    bool has_started;                 /* The setup has succeeded at least once. */
+    bool made_read_only;              /* The setup has set MIRROR yes on an existing keyspace. */
+    bool needs_new_snapshots;         /* The next setup starts a new snapshot of every shard. */
+    struct owned_reply target_shards; /* The target's MIRROR STATUS at the end of the setup. */
     char error[LINK_ERROR_MAX + 256];
     /* 0 while the keyspace's thread runs, and then the thread's enum mirror_result. */
     atomic_int result;
@@ -59,42 +59,42 @@ enum mirror_result mirror_open(struct mirror *m, const struct mirror_options *op
 void mirror_close(struct mirror *m);
 /* Sets m->error and returns `result`. */
 PRINTF_LIKE(3, 4)
-enum mirror_result mirror_error(struct mirror *m, enum mirror_result result, const char *format,
-                                ...);
+enum mirror_result mirror_set_error(struct mirror *m, enum mirror_result result, const char *format,
+                                    ...);
 /* Prints a line about the keyspace to stdout. */
-PRINTF_LIKE(2, 3) void mirror_report(const struct mirror *m, const char *format, ...);
+PRINTF_LIKE(2, 3) void mirror_print_status(const struct mirror *m, const char *format, ...);
 /* Returns whether repeating the command may succeed after this error reply. */
-bool mirror_is_temporary(const struct value *reply);
+bool mirror_is_retryable_error(const struct resp_value *reply);
 /* Returns whether `reply` is exactly the error `code`. */
-bool mirror_is_error(const struct value *reply, enum error_code code);
+bool mirror_reply_is_error(const struct resp_value *reply, enum error_code code);
 /* Returns whether the error reply means that the target's options, shards or cursors are not
  * those that the setup has found. */
-bool mirror_has_target_changed(const struct value *reply);
+bool mirror_has_target_changed(const struct resp_value *reply);
 /* Closes the link's connection, so that the next connection goes to another server. */
-void mirror_avoid_server(struct link *l);
+void mirror_avoid_server(struct cluster_link *l);
 
 /* Sends a command, whose last argument is followed by NULL, to &m->source.link or to
  * &m->target. Replaces *out with the reply, which is an error reply or NULL unless the
  * result is MIRROR_OK. `out` may be NULL. */
-enum mirror_result mirror_call(struct mirror *m, struct link *l, struct owned_reply *out,
+enum mirror_result mirror_call(struct mirror *m, struct cluster_link *l, struct owned_reply *out,
                                const char *const *args);
 #define MIRROR_CALL(m, l, out, ...) mirror_call(m, l, out, (const char *const[]){__VA_ARGS__, NULL})
 
 /* Returns whether a reply to KEYSPACE INFO shows MIRROR yes. */
-bool mirror_is_read_only(const struct value *info);
+bool mirror_is_read_only(const struct resp_value *info);
 
 /* ---- cursor.c ---- */
 
 struct mirror_cursor {
     struct bytes stream, id;
-    struct feed_name name; /* The parts of `stream`. */
+    struct stream_name_parts name; /* The parts of `stream`. */
 };
 /* Returns false if `text` is not a cursor of `sennit mirror`. */
 MUST_USE bool mirror_cursor_parse(struct bytes text, struct mirror_cursor *out);
 
 /* ---- setup.c ---- */
 
-/* Prepares the target and fills m->shards, in which every shard then has a cursor. */
+/* Prepares the target and fills m->target_shards, in which every shard then has a cursor. */
 enum mirror_result mirror_set_up(struct mirror *m);
 /* Gives the target one shard for each of the `n` successors of a resharded source, which
  * are in slot order. The target must have applied all entries of the former streams. */
@@ -103,11 +103,11 @@ enum mirror_result mirror_follow_resharding(struct mirror *m, struct feed_stream
 
 /* ---- follow.c ---- */
 
-/* Copies the feeds into the shards in m->shards. The result is never MIRROR_OK. */
+/* Copies the feeds into the shards in m->target_shards. The result is never MIRROR_OK. */
 enum mirror_result mirror_follow(struct mirror *m);
 
 /* ---- switchover.c ---- */
 
 /* Makes the sources read-only, waits for the `n` mirrors and promotes them. The mirrors'
  * threads must be running, unless their result is set. Returns the exit code. */
-int mirror_switch(struct mirror *mirrors, uint32_t n);
+int mirror_run_switchover(struct mirror *mirrors, uint32_t n);

@@ -57,119 +57,123 @@ static const char help[] =
 struct side_options {
     const char *address;
     struct credential_options login;
-    struct credentials credentials;
+    struct cli_credentials credentials;
 };
 
 /* clang-format off */
-#define SIDE_OPTIONS(flag, o) \
-    {flag, .value = &(o)->address, .wants = "HOST:PORT"}, \
-    {flag "-user", .value = &(o)->login.user, .wants = "a name"}, \
-    {flag "-password-file", .value = &(o)->login.password_file, .wants = "a file"}, \
-    {flag "-tls", .set = &(o)->login.tls}, \
-    {flag "-cacert", .value = &(o)->login.cacert, .wants = "a file"}, \
-    {flag "-cert", .value = &(o)->login.cert, .wants = "a file"}, \
-    {flag "-key", .value = &(o)->login.key, .wants = "a file"}, \
-    {flag "-sni", .value = &(o)->login.sni, .wants = "a host name"}
+#define SIDE_OPTIONS(prefix, o) \
+    {prefix, .value = &(o)->address, .value_hint = "HOST:PORT"}, \
+    {prefix "-user", .value = &(o)->login.user, .value_hint = "a name"}, \
+    {prefix "-password-file", .value = &(o)->login.password_file, .value_hint = "a file"}, \
+    {prefix "-tls", .flag = &(o)->login.tls}, \
+    {prefix "-cacert", .value = &(o)->login.cacert, .value_hint = "a file"}, \
+    {prefix "-cert", .value = &(o)->login.cert, .value_hint = "a file"}, \
+    {prefix "-key", .value = &(o)->login.key, .value_hint = "a file"}, \
+    {prefix "-sni", .value = &(o)->login.sni, .value_hint = "a host name"}
 /* clang-format on */
 
-static bool read_side(struct side_options *given, struct target *out)
+static bool load_side_options(struct side_options *side, struct cli_target *out)
 {
-    out->credentials = &given->credentials;
-    return read_server_address(bytes_of_str(given->address), &out->server) == 0 &&
-           credentials_read(&given->login, &given->credentials);
+    out->credentials = &side->credentials;
+    return parse_server_address(bytes_of_str(side->address), &out->server) == 0 &&
+           credentials_load_into(&side->login, &side->credentials);
 }
 
-static int read_options(int n, const char *const *args, struct side_options sides[2],
-                        struct mirror_options *o, struct words *keyspaces)
+static int parse_mirror_options(int n, const char *const *args, struct side_options sides[2],
+                                struct mirror_options *o, struct arg_list *keyspaces)
 {
     const char *timeout = NULL;
     int64_t seconds = 30;
-    const struct option options[] = {
+    const struct cli_option options[] = {
         SIDE_OPTIONS("--from", &sides[0]),
         SIDE_OPTIONS("--to", &sides[1]),
-        {"--resnapshot", .set = &o->resnapshots},
-        {"--replace", .set = &o->replaces},
-        {"--switch", .set = &o->switches},
-        {"--timeout", .value = &timeout, .wants = "a number of seconds"}};
-    const struct grammar grammar = {"mirror", options, sizeof options / sizeof *options, NULL};
+        {"--resnapshot", .flag = &o->may_resnapshot},
+        {"--replace", .flag = &o->may_replace},
+        {"--switch", .flag = &o->is_switchover},
+        {"--timeout", .value = &timeout, .value_hint = "a number of seconds"}};
+    const struct command_syntax syntax = {"mirror", options, sizeof options / sizeof *options,
+                                          NULL};
 
-    if (read_words(&grammar, n, args, keyspaces) != 0) return 2;
+    if (cli_parse_args(&syntax, n, args, keyspaces) != 0) return 2;
     if (sides[0].address == NULL || sides[1].address == NULL || keyspaces->n == 0)
         return usage_error("mirror: --from, --to and a keyspace are required; see `sennit "
                            "mirror --help`");
-    for (struct words earlier = *keyspaces; --earlier.n > 0;)
-        if (words_have(&earlier, keyspaces->all[earlier.n]))
-            return usage_error("mirror: keyspace '%s' is named twice", keyspaces->all[earlier.n]);
-    if (timeout != NULL && !o->switches) return usage_error("mirror: --timeout requires --switch");
+    for (struct arg_list earlier = *keyspaces; --earlier.n > 0;)
+        if (arg_list_contains(&earlier, keyspaces->items[earlier.n]))
+            return usage_error("mirror: keyspace '%s' is named twice", keyspaces->items[earlier.n]);
+    if (timeout != NULL && !o->is_switchover)
+        return usage_error("mirror: --timeout requires --switch");
     if (timeout != NULL &&
         (!parse_i64(bytes_of_str(timeout), &seconds) || seconds < 1 || seconds > TIMEOUT_S_MAX))
         return usage_error("mirror: --timeout must be 1 to %d seconds", TIMEOUT_S_MAX);
     o->timeout_ms = (uint64_t)seconds * 1000;
-    return read_side(&sides[0], &o->from) && read_side(&sides[1], &o->to) ? 0 : 2;
+    return load_side_options(&sides[0], &o->from) && load_side_options(&sides[1], &o->to) ? 0 : 2;
 }
 
 /* ---- one keyspace ---- */
 
 /* Repeats the setup until it succeeds or cannot succeed. Prints the first reason to wait. */
-static enum mirror_result set_up_patiently(struct mirror *m)
+static enum mirror_result set_up_with_retries(struct mirror *m)
 {
     enum mirror_result result;
     bool has_warned = false;
 
     while ((result = mirror_set_up(m)) == MIRROR_RETRY) {
-        if (!has_warned && m->error[0] != 0) problem("%s: %s; retrying", m->keyspace, m->error);
+        if (!has_warned && m->error[0] != 0)
+            print_problem("%s: %s; retrying", m->keyspace, m->error);
         has_warned |= m->error[0] != 0;
         sleep_ms(RETRY_MS);
     }
     return result;
 }
 
-static void *run_keyspace(void *arg)
+static void *keyspace_thread_main(void *arg)
 {
     struct mirror *m = arg;
     enum mirror_result result = MIRROR_OK;
 
     while (result == MIRROR_OK && (result = mirror_follow(m)) == MIRROR_RETRY) {
-        if (m->error[0] != 0) problem("%s: %s; retrying", m->keyspace, m->error);
+        if (m->error[0] != 0) print_problem("%s: %s; retrying", m->keyspace, m->error);
         sleep_ms(RETRY_MS);
-        result = set_up_patiently(m);
+        result = set_up_with_retries(m);
     }
-    if (result == MIRROR_FAILED) problem("%s: stopped: %s", m->keyspace, m->error);
-    if (result == MIRROR_PROMOTED && !m->options->switches)
-        mirror_report(m, "stopped, because the target has been promoted");
+    if (result == MIRROR_FAILED) print_problem("%s: stopped: %s", m->keyspace, m->error);
+    if (result == MIRROR_PROMOTED && !m->options->is_switchover)
+        mirror_print_status(m, "stopped, because the target has been promoted");
     m->result = (int)result;
     return NULL;
 }
 
 /* Connects and checks one keyspace. Returns 0, or an exit code after printing an error. */
-static int start_keyspace(struct mirror *m, const struct mirror_options *options,
-                          const char *keyspace)
+static int open_keyspace_mirror(struct mirror *m, const struct mirror_options *options,
+                                const char *keyspace)
 {
     enum mirror_result result = mirror_open(m, options, keyspace);
 
-    if (result == MIRROR_OK) result = set_up_patiently(m);
-    if (result == MIRROR_FAILED) return problem("%s: %s", keyspace, m->error);
+    if (result == MIRROR_OK) result = set_up_with_retries(m);
+    if (result == MIRROR_FAILED) return print_problem("%s: %s", keyspace, m->error);
     if (result == MIRROR_OK) return 0;
     m->result = MIRROR_PROMOTED;
-    if (options->switches) return 0;
-    return problem("%s: the target has been promoted; to delete its data, set MIRROR yes on "
-                   "the target and use --replace",
-                   keyspace);
+    if (options->is_switchover) return 0;
+    return print_problem("%s: the target has been promoted; to delete its data, set MIRROR yes on "
+                         "the target and use --replace",
+                         keyspace);
 }
 
 /* ---- all keyspaces ---- */
 
 /* A keyspace that fails does not stop the others. */
-static int run_all(struct mirror *all, uint32_t n)
+static int run_all_mirrors(struct mirror *mirrors, uint32_t n)
 {
     pthread_t threads[CLI_ARGS_MAX] = {0};
     int code = 0;
 
     for (uint32_t i = 0; i < n && code == 0; i++)
-        if (all[i].result == 0 && pthread_create(&threads[i], NULL, run_keyspace, &all[i]) != 0)
-            code = problem("cannot start a thread; mirror fewer keyspaces in one process");
-    if (code != 0 || all[0].options->switches) {
-        if (code == 0) code = mirror_switch(all, n);
+        if (mirrors[i].result == 0 &&
+            pthread_create(&threads[i], NULL, keyspace_thread_main, &mirrors[i]) != 0)
+            code = print_problem("cannot start a thread; mirror fewer keyspaces in one process");
+    if (code != 0 || mirrors[0].options->is_switchover) {
+        if (code == 0) code = mirror_run_switchover(mirrors, n);
         /* The threads may be waiting for a server, and have nothing to save. */
         for (uint32_t i = 0; i < n; i++)
             if (threads[i] != 0) pthread_detach(threads[i]);
@@ -178,7 +182,7 @@ static int run_all(struct mirror *all, uint32_t n)
     }
     for (uint32_t i = 0; i < n; i++) {
         pthread_join(threads[i], NULL);
-        if (all[i].result == MIRROR_FAILED) code = 1;
+        if (mirrors[i].result == MIRROR_FAILED) code = 1;
     }
     return code;
 }
@@ -187,22 +191,22 @@ int command_mirror(int n, const char *const *args)
 {
     static struct side_options sides[2];
     struct mirror_options options = {0};
-    struct words keyspaces;
+    struct arg_list keyspaces;
     uint32_t n_open = 0;
 
-    if (wants_help(n, args)) {
+    if (has_help_flag(n, args)) {
         fputs(help, stdout);
         return 0;
     }
-    int code = read_options(n, args, sides, &options, &keyspaces);
+    int code = parse_mirror_options(n, args, sides, &options, &keyspaces);
     if (code != 0) return code;
-    struct mirror *all = calloc((size_t)keyspaces.n, sizeof *all);
-    check(all != NULL);
+    struct mirror *mirrors = calloc((size_t)keyspaces.n, sizeof *mirrors);
+    check(mirrors != NULL);
     for (; n_open < (uint32_t)keyspaces.n && code == 0; n_open++)
-        code = start_keyspace(&all[n_open], &options, keyspaces.all[n_open]);
-    if (code == 0) code = run_all(all, n_open);
+        code = open_keyspace_mirror(&mirrors[n_open], &options, keyspaces.items[n_open]);
+    if (code == 0) code = run_all_mirrors(mirrors, n_open);
     for (uint32_t i = 0; i < n_open; i++)
-        mirror_close(&all[i]);
-    free(all);
+        mirror_close(&mirrors[i]);
+    free(mirrors);
     return code;
 }

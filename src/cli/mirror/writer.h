@@ -12,42 +12,44 @@
 
 #include "cli/mirror/mirror.h"
 
-struct batch;
+struct apply_batch;
 
-struct writer {
+struct mirror_writer {
     struct mirror *m;
     struct feed_stream *stream;
-    char name[MIRROR_NAME_MAX];
-    char stored[MIRROR_CURSOR_MAX + 1]; /* The last cursor that the target has reported. */
-    enum writer_state {
-        WRITER_DOWN = 1,
-        WRITER_ASKING,  /* Awaits the reply to MIRROR POSITION. */
-        WRITER_WAITING, /* Stands by until `due_ms`. */
+    char cursor_name[MIRROR_NAME_MAX];
+    char stored_cursor[MIRROR_CURSOR_MAX + 1]; /* The last cursor that the target has reported. */
+    enum mirror_writer_state {
+        WRITER_DISCONNECTED = 1,
+        WRITER_FETCHING_CURSOR, /* Awaits the reply to MIRROR POSITION. */
+        WRITER_STANDBY,         /* Stands by until `due_ms`. */
         WRITER_WRITING,
     } state;
-    bool stands_by;
-    struct client client;
-    uint32_t server;   /* The index in m->target.servers of the connection. */
-    uint32_t failures; /* Failures since the last successful batch. */
+    bool is_standing_by;
+    struct resp_client client;
+    uint32_t server_index; /* The index in m->target.servers of the connection. */
+    uint32_t n_failures;   /* Failures since the last successful batch. */
     /* When to connect or to ask again, or when the server counts as hung. */
     uint64_t due_ms;
     /* The batches without a reply. `unsent` is the first that is not completely sent. */
-    struct batch *first, *last, *unsent;
+    struct apply_batch *first, *last, *unsent;
     size_t sent_bytes; /* Of `unsent`. */
     uint32_t n_batches;
-    size_t bytes, bytes_max;
+    size_t queued_bytes, queued_bytes_max;
 };
 
 /* Starts the writer for a row of MIRROR STATUS, and adds its stream to m->source. */
-enum mirror_result writer_open(struct writer *w, struct mirror *m, const struct value *row);
+enum mirror_result mirror_writer_open(struct mirror_writer *w, struct mirror *m,
+                                      const struct resp_value *row);
 /* Closes the connection and frees the batches. */
-void writer_close(struct writer *w);
+void mirror_writer_close(struct mirror_writer *w);
 /* Queues the stream's next entries. */
-void writer_add(struct writer *w, const struct feed_entry *entries, uint32_t n);
+void mirror_writer_add_entries(struct mirror_writer *w, const struct feed_entry *entries,
+                               uint32_t n);
 /* Queues a batch that only records the contact with the source, if no batch is queued. */
-void writer_add_heartbeat(struct writer *w);
+void mirror_writer_add_heartbeat(struct mirror_writer *w);
 /* Connects, receives and sends as far as possible without waiting. `fd` has the events
  * since the last step, and receives the events to wait for. */
-enum mirror_result writer_step(struct writer *w, struct pollfd *fd);
+enum mirror_result mirror_writer_do_io(struct mirror_writer *w, struct pollfd *fd);
 /* Returns whether the target has applied all entries that the writer has received. */
-bool writer_is_idle(const struct writer *w);
+bool mirror_writer_is_idle(const struct mirror_writer *w);

@@ -13,45 +13,47 @@
 #include "cli/grid.h"
 
 /* Replication lag of at least this many milliseconds is shown as a problem. */
-enum { SITE_LATE_MS = 10000 };
+enum { SITE_LAG_WARN_MS = 10000 };
 
-struct site_pair {
+struct site_backlog {
     struct bytes from, to;
     /* Number of writes that server `from` has and server `to` lacks, or -1 if unknown. */
     int64_t writes;
     /* The largest replication lag from server `from` to server `to` in any shard, and the
      * total bytes sent in that direction. */
-    int64_t behind_ms, bytes;
+    int64_t lag_ms, bytes_sent;
 };
 
-struct sites {
-    struct site_pair *pairs;
+struct site_backlogs {
+    struct site_backlog *pairs;
     uint32_t n;
 };
 
 /* Adds to *s the MODE multi replication backlog between each pair of servers, from the
- * SHARD LIST reply `shards`. If `only` is not empty, only the rows of the server with
+ * SHARD LIST reply `shards`. If `only_server` is not empty, only the rows of the server with
  * that name are used. */
-void sites_take(struct sites *s, const struct value *shards, struct bytes only);
-/* Frees the list of server pairs that sites_take() built. */
-void sites_free(struct sites *s);
+void site_backlogs_collect(struct site_backlogs *s, const struct resp_value *shards,
+                           struct bytes only_server);
+/* Frees the list of server pairs that site_backlogs_collect() built. */
+void site_backlogs_free(struct site_backlogs *s);
 /* Prints a table of the MODE multi replication backlog between each pair of servers. If
  * there are many pairs and `all` is false, pairs without a backlog are omitted. Returns
  * false if columns were omitted. */
-bool sites_print(const struct sites *s, FILE *out, bool all, bool coloured);
+bool site_backlogs_print(const struct site_backlogs *s, FILE *out, bool all, bool coloured);
 /* Prints the MODE multi replication backlog of each pair of servers as a JSON array. */
-void sites_json(const struct sites *s, FILE *out);
+void site_backlogs_print_json(const struct site_backlogs *s, FILE *out);
 
-struct site_sums {
-    int64_t conflicts, conflicts_minute, tombstones, tombstone_age_ms;
+struct multi_keyspace_totals {
+    int64_t conflicts, conflicts_last_minute, tombstones, tombstone_age_ms;
     /* The server that must still confirm the deletes before their tombstones can be
      * removed, or empty. */
     struct bytes waits_for;
 };
 /* Returns the conflict and tombstone totals of `keyspace` from a SHARD LIST reply. */
-struct site_sums sites_sum(const struct value *shards, struct bytes keyspace);
+struct multi_keyspace_totals sum_conflicts_and_tombstones(const struct resp_value *shards,
+                                                          struct bytes keyspace);
 
 /* Prints the reply to CONFLICTS as a table. */
-void conflicts_print(const struct value *conflicts, FILE *out, bool coloured);
+void conflicts_print_table(const struct resp_value *conflicts, FILE *out, bool coloured);
 /* Prints the reply to CONFLICTS as a JSON array. */
-void conflicts_json(const struct value *conflicts, FILE *out);
+void conflicts_print_json(const struct resp_value *conflicts, FILE *out);

@@ -6,113 +6,120 @@
 
 #include "cli/units.h"
 
-static const char *const fields[ACCEPTOR_FIGURES] = {
-    [ACCEPTOR_BUCKETS] = "buckets",
+static const char *const stat_field_names[N_ACCEPTOR_STATS] = {
+    [ACCEPTOR_OWNED_SLOTS] = "buckets",
     [ACCEPTOR_BALLOTS] = "ballots",
     [ACCEPTOR_BALLOT_CONFLICTS] = "duels-minute",
     [ACCEPTOR_WRITES] = "writes",
-    [ACCEPTOR_TRIPS] = "round-trips",
-    [ACCEPTOR_AGAIN] = "reads-again",
+    [ACCEPTOR_WRITE_ROUND_TRIPS] = "round-trips",
+    [ACCEPTOR_READ_RETRIES] = "reads-again",
     [ACCEPTOR_WAITING] = "waiting",
 };
 
-static struct acceptor *acceptor_of(struct acceptors *a, const struct value *row)
+static struct acceptor_summary *find_or_add_acceptor(struct acceptor_summaries *a,
+                                                     const struct resp_value *row)
 {
-    const struct bytes server = value_text(value_of(row, "name")),
-                       keyspace = value_text(value_of(row, "keyspace"));
+    const struct bytes server = value_text(value_map_get(row, "name")),
+                       keyspace = value_text(value_map_get(row, "keyspace"));
 
     for (uint32_t i = 0; i < a->n; i++)
-        if (bytes_equal(a->all[i].server, server) && bytes_equal(a->all[i].keyspace, keyspace))
-            return &a->all[i];
-    a->all = realloc(a->all, (a->n + 1) * sizeof *a->all);
-    check(a->all != NULL);
-    a->all[a->n] = (struct acceptor){.server = server, .keyspace = keyspace};
-    return &a->all[a->n++];
+        if (bytes_equal(a->items[i].server, server) && bytes_equal(a->items[i].keyspace, keyspace))
+            return &a->items[i];
+    a->items = realloc(a->items, (a->n + 1) * sizeof *a->items);
+    check(a->items != NULL);
+    a->items[a->n] = (struct acceptor_summary){.server = server, .keyspace = keyspace};
+    return &a->items[a->n++];
 }
 
-static void add(struct acceptor *a, const struct value *row)
+static void accumulate_acceptor_stats(struct acceptor_summary *a, const struct resp_value *row)
 {
-    const struct value *reaches = value_of(row, "reaches");
+    const struct resp_value *reaches = value_map_get(row, "reaches");
 
-    for (uint32_t i = 0; i < ACCEPTOR_FIGURES; i++) {
-        const struct value *v = value_of(row, fields[i]);
+    for (uint32_t i = 0; i < N_ACCEPTOR_STATS; i++) {
+        const struct resp_value *v = value_map_get(row, stat_field_names[i]);
         if (v == NULL || v->kind != VALUE_INTEGER || v->integer < 0)
-            a->silent = true;
+            a->has_missing_stats = true;
         else
-            a->sums[i] += v->integer;
+            a->totals[i] += v->integer;
     }
     if (reaches == NULL || reaches->kind != VALUE_ARRAY) return;
-    if (a->reaches == NULL || reaches->n < a->reaches->n) a->reaches = reaches;
+    if (a->reachable_peers == NULL || reaches->n < a->reachable_peers->n)
+        a->reachable_peers = reaches;
 }
 
-struct acceptors acceptors_of(const struct value *shards)
+struct acceptor_summaries acceptor_summaries_collect(const struct resp_value *shards)
 {
     const uint32_t n = shards->kind == VALUE_ARRAY ? shards->n : 0;
-    const struct value *row = shards + 1;
-    struct acceptors a = {NULL, 0};
+    const struct resp_value *row = shards + 1;
+    struct acceptor_summaries a = {NULL, 0};
 
     for (uint32_t i = 0; i < n; i++, row += row->span)
-        if (bytes_equal(value_text(value_of(row, "role")), BYTES_OF("acceptor")))
-            add(acceptor_of(&a, row), row);
+        if (bytes_equal(value_text(value_map_get(row, "role")), BYTES_OF("acceptor")))
+            accumulate_acceptor_stats(find_or_add_acceptor(&a, row), row);
     return a;
 }
 
-void acceptors_free(struct acceptors *a)
+void acceptor_summaries_free(struct acceptor_summaries *a)
 {
-    free(a->all);
-    *a = (struct acceptors){NULL, 0};
+    free(a->items);
+    *a = (struct acceptor_summaries){NULL, 0};
 }
 
-static void put_reaches(struct grid *g, const struct value *reaches)
+static void add_reachable_peers_cell(struct text_table *table, const struct resp_value *reaches)
 {
     char text[256] = "";
     size_t len = 0;
 
     for (uint32_t i = 0; reaches != NULL && i < reaches->n && len < sizeof text; i++) {
-        const struct bytes name = value_text(value_at(reaches, i));
+        const struct bytes name = value_text(value_array_at(reaches, i));
         len += (size_t)snprintf(text + len, sizeof text - len, "%s%.*s", i > 0 ? ", " : "",
                                 (int)name.len, (const char *)name.at);
     }
-    grid_putf(g, len > 0 ? TONE_PLAIN : TONE_BAD, "%s", len > 0 ? text : "none");
+    text_table_addf(table, len > 0 ? STYLE_PLAIN : STYLE_ERROR, "%s", len > 0 ? text : "none");
 }
 
-static void put_acceptor(struct grid *g, const struct acceptor *a)
+static void add_acceptor_row(struct text_table *table, const struct acceptor_summary *a)
 {
-    const int64_t writes = a->sums[ACCEPTOR_WRITES];
+    const int64_t writes = a->totals[ACCEPTOR_WRITES];
     char text[UNIT_TEXT_MAX];
 
-    grid_put(g, a->server, TONE_PLAIN);
-    grid_put(g, a->keyspace, TONE_PLAIN);
-    if (a->silent) {
+    text_table_add(table, a->server, STYLE_PLAIN);
+    text_table_add(table, a->keyspace, STYLE_PLAIN);
+    if (a->has_missing_stats) {
         for (int i = 0; i < 7; i++)
-            grid_put(g, BYTES_OF(""), TONE_PLAIN);
+            text_table_add(table, BYTES_OF(""), STYLE_PLAIN);
         return;
     }
-    put_reaches(g, a->reaches);
-    for (uint32_t i = ACCEPTOR_BUCKETS; i <= ACCEPTOR_BALLOTS; i++)
-        grid_putf(g, TONE_PLAIN, "%s", count_text((uint64_t)a->sums[i], text));
-    grid_putf(g, TONE_PLAIN, "%lld/min", (long long)a->sums[ACCEPTOR_BALLOT_CONFLICTS]);
+    add_reachable_peers_cell(table, a->reachable_peers);
+    for (uint32_t i = ACCEPTOR_OWNED_SLOTS; i <= ACCEPTOR_BALLOTS; i++)
+        text_table_addf(table, STYLE_PLAIN, "%s", format_human_count((uint64_t)a->totals[i], text));
+    text_table_addf(table, STYLE_PLAIN, "%lld/min",
+                    (long long)a->totals[ACCEPTOR_BALLOT_CONFLICTS]);
     if (writes > 0)
-        grid_putf(g, TONE_PLAIN, "%.2f", (double)a->sums[ACCEPTOR_TRIPS] / (double)writes);
+        text_table_addf(table, STYLE_PLAIN, "%.2f",
+                        (double)a->totals[ACCEPTOR_WRITE_ROUND_TRIPS] / (double)writes);
     else
-        grid_put(g, BYTES_OF(""), TONE_PLAIN);
-    for (uint32_t i = ACCEPTOR_AGAIN; i <= ACCEPTOR_WAITING; i++)
-        grid_putf(g, TONE_PLAIN, "%s", count_text((uint64_t)a->sums[i], text));
+        text_table_add(table, BYTES_OF(""), STYLE_PLAIN);
+    for (uint32_t i = ACCEPTOR_READ_RETRIES; i <= ACCEPTOR_WAITING; i++)
+        text_table_addf(table, STYLE_PLAIN, "%s", format_human_count((uint64_t)a->totals[i], text));
 }
 
-bool acceptors_print(const struct acceptors *a, FILE *out, bool all, bool coloured)
+bool acceptor_summaries_print(const struct acceptor_summaries *a, FILE *out, bool all,
+                              bool coloured)
 {
-    static const struct grid_column columns[] = {
-        {"SERVER", GRID_TEXT},        {"KEYSPACE", GRID_TEXT},       {"REACHES", GRID_TEXT},
-        {"SLOTS", GRID_NUMBER},       {"BALLOTS", GRID_NUMBER},      {"CONFLICTS", GRID_NUMBER},
-        {"TRIPS/WRITE", GRID_NUMBER}, {"READ RETRIES", GRID_NUMBER}, {"WAITING", GRID_NUMBER}};
-    struct grid g = grid_new(columns, sizeof columns / sizeof columns[0]);
+    static const struct text_column columns[] = {
+        {"SERVER", COLUMN_TEXT},        {"KEYSPACE", COLUMN_TEXT},
+        {"REACHES", COLUMN_TEXT},       {"SLOTS", COLUMN_NUMBER},
+        {"BALLOTS", COLUMN_NUMBER},     {"CONFLICTS", COLUMN_NUMBER},
+        {"TRIPS/WRITE", COLUMN_NUMBER}, {"READ RETRIES", COLUMN_NUMBER},
+        {"WAITING", COLUMN_NUMBER}};
+    struct text_table table = text_table_new(columns, sizeof columns / sizeof columns[0]);
 
-    g.all = all;
-    g.n_names = 2;
+    table.show_all = all;
+    table.n_id_columns = 2;
     for (uint32_t i = 0; i < a->n; i++)
-        put_acceptor(&g, &a->all[i]);
-    const bool whole = grid_print(&g, out, coloured);
-    grid_free(&g);
-    return whole;
+        add_acceptor_row(&table, &a->items[i]);
+    const bool shows_all_columns = text_table_print(&table, out, coloured);
+    text_table_free(&table);
+    return shows_all_columns;
 }

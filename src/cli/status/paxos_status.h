@@ -8,42 +8,43 @@
 #include "cli/client.h"
 #include "cli/grid.h"
 
-enum acceptor_figure {
+enum acceptor_stat {
     /* Number of hash slots (buckets) for which this server is currently the Paxos
      * proposer. */
-    ACCEPTOR_BUCKETS,
+    ACCEPTOR_OWNED_SLOTS,
     ACCEPTOR_BALLOTS,
     ACCEPTOR_BALLOT_CONFLICTS, /* Ballot conflicts in the last minute. */
     ACCEPTOR_WRITES,
     /* Number of network round trips that MODE paxos writes have needed. */
-    ACCEPTOR_TRIPS,
+    ACCEPTOR_WRITE_ROUND_TRIPS,
     /* Number of MODE paxos reads that had to be retried. */
-    ACCEPTOR_AGAIN,
+    ACCEPTOR_READ_RETRIES,
     /* Number of requests that are waiting for replies from the shard's other replicas
      * (acceptors). */
     ACCEPTOR_WAITING,
-    ACCEPTOR_FIGURES,
+    N_ACCEPTOR_STATS,
 };
 
-struct acceptor {
+struct acceptor_summary {
     struct bytes server, keyspace;
     /* The other replicas that this server can reach (the "reaches" field of SHARD LIST).
      * Of the keyspace's shards, the shard that reaches the fewest supplies the value. */
-    const struct value *reaches;
-    int64_t sums[ACCEPTOR_FIGURES];
+    const struct resp_value *reachable_peers;
+    int64_t totals[N_ACCEPTOR_STATS];
     /* True if the server reported no Paxos statistics for at least one shard of the
      * keyspace. */
-    bool silent;
+    bool has_missing_stats;
 };
 
-struct acceptors {
-    struct acceptor *all;
+struct acceptor_summaries {
+    struct acceptor_summary *items;
     uint32_t n;
 };
 
 /* Returns the per-server totals for the acceptor rows of a SHARD LIST reply. */
-struct acceptors acceptors_of(const struct value *shards);
+struct acceptor_summaries acceptor_summaries_collect(const struct resp_value *shards);
 /* Frees the list of acceptors. */
-void acceptors_free(struct acceptors *a);
+void acceptor_summaries_free(struct acceptor_summaries *a);
 /* Prints the acceptors as a table. Returns false if columns were omitted. */
-bool acceptors_print(const struct acceptors *a, FILE *out, bool all, bool coloured);
+bool acceptor_summaries_print(const struct acceptor_summaries *a, FILE *out, bool all,
+                              bool coloured);

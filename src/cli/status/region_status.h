@@ -8,6 +8,6 @@
 
 /* Adds the problems that concern regions: missing replicas, replicas that have not left
  * an unlisted region yet, and a region whose loss would prevent a forced failover. */
-void regions_note(struct cluster_snapshot *snap);
+void add_region_problems(struct cluster_snapshot *snap);
 /* Prints an empty line and the table of region failures, if the cluster has regions. */
 void region_table_print(FILE *out, const struct cluster_snapshot *snap, bool coloured);

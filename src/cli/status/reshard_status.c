@@ -4,10 +4,10 @@
 
 #include "cli/units.h"
 
-bool reshard_describe(const struct value *info, char text[RESHARD_TEXT_MAX])
+bool reshard_format_progress(const struct resp_value *info, char text[RESHARD_TEXT_MAX])
 {
-    const struct bytes phase = row_text(info, "reshard_phase");
-    const long long percent = row_number(info, "reshard_progress");
+    const struct bytes phase = row_get_text(info, "reshard_phase");
+    const long long percent = row_get_integer(info, "reshard_progress");
     char lag[UNIT_TEXT_MAX];
 
     if (phase.len == 0) return false;
@@ -17,27 +17,27 @@ bool reshard_describe(const struct value *info, char text[RESHARD_TEXT_MAX])
         snprintf(text, RESHARD_TEXT_MAX, "cutting over");
     else
         snprintf(text, RESHARD_TEXT_MAX, "%lld %% copied, %s of new writes pending", percent,
-                 size_text((uint64_t)row_number(info, "reshard_lag_bytes"), lag));
+                 format_human_size((uint64_t)row_get_integer(info, "reshard_lag_bytes"), lag));
     return true;
 }
 
-static void print_resharding(FILE *out, const struct value *info, const char *progress)
+static void print_resharding(FILE *out, const struct resp_value *info, const char *progress)
 {
-    const struct bytes name = row_text(info, "reshard_keyspace"),
-                       failure = row_text(info, "reshard_last_failure");
-    const long long shards = row_number(info, "reshard_shards");
-    char text[NOTE_TEXT_MAX];
+    const struct bytes name = row_get_text(info, "reshard_keyspace"),
+                       failure = row_get_text(info, "reshard_last_failure");
+    const long long shards = row_get_integer(info, "reshard_shards");
+    char text[STATUS_TEXT_MAX];
 
     fputc('\n', out);
     snprintf(text, sizeof text, "resharding %.*s into %lld new shard%s: %s", (int)name.len,
              (const char *)name.at, shards, shards == 1 ? "" : "s", progress);
-    print_wrapped(out, screen_width(), 2, text);
+    print_wrapped(out, terminal_width(), 2, text);
     fputc('\n', out);
     if (failure.len == 0) return;
     snprintf(text, sizeof text, "  attempt %lld; the previous attempt ended because %.*s",
-             (long long)row_number(info, "reshard_attempt"), (int)failure.len,
+             (long long)row_get_integer(info, "reshard_attempt"), (int)failure.len,
              (const char *)failure.at);
-    print_wrapped(out, screen_width(), 2, text);
+    print_wrapped(out, terminal_width(), 2, text);
     fputc('\n', out);
 }
 
@@ -46,8 +46,8 @@ void reshard_status_print(FILE *out, const struct cluster_snapshot *snap)
     char progress[RESHARD_TEXT_MAX];
 
     for (uint32_t i = 0; i < snap->n_keyspaces; i++)
-        if (reshard_describe(snap->infos[i].reply, progress)) {
-            print_resharding(out, snap->infos[i].reply, progress);
+        if (reshard_format_progress(snap->keyspace_infos[i].reply, progress)) {
+            print_resharding(out, snap->keyspace_infos[i].reply, progress);
             return;
         }
 }

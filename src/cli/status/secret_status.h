@@ -7,11 +7,11 @@
 #include "cli/status/cluster_snapshot.h"
 
 /* Writes a warning and returns true if other servers do not accept the secret of `s`. */
-bool secrets_disagreement(const struct cluster_snapshot *snap, const struct snapshot_server *s,
-                          char out[NOTE_TEXT_MAX]);
+bool secrets_find_mismatch(const struct cluster_snapshot *snap, const struct snapshot_server *s,
+                           char out[STATUS_TEXT_MAX]);
 /* Prints an empty line and the table of fingerprints, if any server has a secret. With
  * `only_rotation`, prints them only while a server accepts two different secrets. */
-void secrets_print(FILE *out, const struct cluster_snapshot *snap, bool only_rotation,
-                   bool coloured);
+void secrets_print_table(FILE *out, const struct cluster_snapshot *snap, bool only_rotation,
+                         bool coloured);
 /* Prints the field "cluster_secret" of a server's JSON object, and a comma. */
-void secrets_json(FILE *out, const struct snapshot_server *s);
+void secrets_print_json(FILE *out, const struct snapshot_server *s);

@@ -26,19 +26,19 @@
 #include "cli/units.h"
 
 enum {
-    WATCH_MS = 1000,
+    WATCH_INTERVAL_DEFAULT_MS = 1000,
     /* Timeout of each query under --watch. Long enough for SHARD LIST, which may wait one
      * second for an unreachable server. */
     WATCH_TIMEOUT_MS = 3000,
     /* Timeout for each additional server that is queried when the first server cannot
      * reach a majority. The timeout is short, because those servers may well be down. */
-    ELSEWHERE_MS = 1000,
+    OTHER_SERVER_TIMEOUT_MS = 1000,
     /* In the short output for a healthy cluster, tables omit optional columns to fit this
      * width, even if the output is a pipe. */
-    COMPACT_COLUMNS = 100,
+    COMPACT_WIDTH = 100,
     /* If the cluster has more replicas than this, the shard table lists the healthy
      * replicas only with --all. */
-    ROWS_SHOWN = 48,
+    SHARD_ROWS_SHOWN_MAX = 48,
 };
 
 static const char help[] =
@@ -66,362 +66,386 @@ static const char help[] =
     "  sennit status --json | jq '.shards[] | select(.problem != \"\")'\n";
 
 struct options {
-    struct target target;
+    struct cli_target target;
     bool json, watch, all, coloured;
-    unsigned pause_ms;
+    unsigned interval_ms;
 };
 
 /* ---- servers ---- */
 
 /* Returns the rate per second of an INFO counter between two snapshots, as text. The text
  * is empty if the rate is not known yet. */
-static struct bytes rate_of(const struct cluster_snapshot *snap,
-                            const struct cluster_snapshot *before, const struct snapshot_server *s,
-                            const char *field, char text[UNIT_TEXT_MAX])
+static struct bytes format_counter_rate(const struct cluster_snapshot *snap,
+                                        const struct cluster_snapshot *before,
+                                        const struct snapshot_server *s, const char *field,
+                                        char text[UNIT_TEXT_MAX])
 {
     for (uint32_t i = 0; before != NULL && i < before->n_servers; i++) {
-        const struct snapshot_server *then = &before->servers[i];
-        if (!bytes_equal(then->name, s->name) || then->info.reply == NULL) continue;
-        const uint64_t now = snapshot_info_number(s, field),
-                       old = snapshot_info_number(then, field);
-        if (s->info.reply == NULL || now < old || snap->at_ms <= before->at_ms) break;
-        return bytes_of_str(
-            rate_text((double)(now - old) * 1000 / (double)(snap->at_ms - before->at_ms), text));
+        const struct snapshot_server *earlier = &before->servers[i];
+        if (!bytes_equal(earlier->name, s->name) || earlier->info.reply == NULL) continue;
+        const uint64_t now = server_info_number(s, field), old = server_info_number(earlier, field);
+        if (s->info.reply == NULL || now < old || snap->taken_at_ms <= before->taken_at_ms) break;
+        return bytes_of_str(format_human_rate(
+            (double)(now - old) * 1000 / (double)(snap->taken_at_ms - before->taken_at_ms), text));
     }
     return BYTES_OF("");
 }
 
-static struct bytes state_of(const struct snapshot_server *s)
+static struct bytes server_state_text(const struct snapshot_server *s)
 {
-    if (s->connected) return row_text(s->row, "state");
+    if (s->connected) return row_get_text(s->row, "state");
     return s->info.reply != NULL ? BYTES_OF("partitioned") : BYTES_OF("unreachable");
 }
 
 /* Adds a cell with an INFO counter. Zero becomes an empty cell, so that a column of zeros
  * is omitted. */
-static void put_count(struct grid *g, const struct snapshot_server *s, const char *field,
-                      enum grid_tone tone)
+static void add_counter_cell(struct text_table *table, const struct snapshot_server *s,
+                             const char *field, enum text_style style)
 {
-    const uint64_t n = snapshot_info_number(s, field);
+    const uint64_t n = server_info_number(s, field);
 
     if (n > 0)
-        grid_putf(g, tone, "%llu", (unsigned long long)n);
+        text_table_addf(table, style, "%llu", (unsigned long long)n);
     else
-        grid_put(g, BYTES_OF(""), TONE_PLAIN);
+        text_table_add(table, BYTES_OF(""), STYLE_PLAIN);
 }
 
-static void put_server(struct grid *g, const struct cluster_snapshot *snap,
-                       const struct cluster_snapshot *before, const struct snapshot_server *s)
+static void add_server_row(struct text_table *table, const struct cluster_snapshot *snap,
+                           const struct cluster_snapshot *before, const struct snapshot_server *s)
 {
-    const bool stays = bytes_equal(row_text(s->row, "state"), BYTES_OF("active"));
-    const int64_t level = row_number(s->row, "level");
+    const bool is_active = bytes_equal(row_get_text(s->row, "state"), BYTES_OF("active"));
+    const int64_t level = row_get_integer(s->row, "level");
     char text[UNIT_TEXT_MAX];
 
-    grid_put(g, s->name, TONE_PLAIN);
-    grid_put(g, s->address, TONE_PLAIN);
-    grid_put(g, state_of(s), !s->connected ? TONE_BAD : stays ? TONE_PLAIN : TONE_WARN);
-    grid_put(g, row_text(s->row, "region"), TONE_PLAIN);
-    grid_put(g, row_text(s->row, "zone"), TONE_PLAIN);
-    grid_put(g, row_text(s->row, "replicas"), TONE_PLAIN);
-    grid_putf(g, TONE_PLAIN, "%u", s->leads);
-    grid_put(g, stays ? BYTES_OF("") : row_text(s->row, "to-go"), TONE_WARN);
-    grid_put(g, level > 0 ? row_text(s->row, "level") : BYTES_OF(""), TONE_PLAIN);
+    text_table_add(table, s->name, STYLE_PLAIN);
+    text_table_add(table, s->address, STYLE_PLAIN);
+    text_table_add(table, server_state_text(s),
+                   !s->connected ? STYLE_ERROR
+                   : is_active   ? STYLE_PLAIN
+                                 : STYLE_WARNING);
+    text_table_add(table, row_get_text(s->row, "region"), STYLE_PLAIN);
+    text_table_add(table, row_get_text(s->row, "zone"), STYLE_PLAIN);
+    text_table_add(table, row_get_text(s->row, "replicas"), STYLE_PLAIN);
+    text_table_addf(table, STYLE_PLAIN, "%u", s->n_led_shards);
+    text_table_add(table, is_active ? BYTES_OF("") : row_get_text(s->row, "to-go"), STYLE_WARNING);
+    text_table_add(table, level > 0 ? row_get_text(s->row, "level") : BYTES_OF(""), STYLE_PLAIN);
     if (s->info.reply == NULL) {
         for (int i = 0; i < 9; i++)
-            grid_put(g, BYTES_OF(""), TONE_PLAIN);
+            text_table_add(table, BYTES_OF(""), STYLE_PLAIN);
         return;
     }
-    grid_putf(g, TONE_PLAIN, "%llu",
-              (unsigned long long)snapshot_info_number(s, "connected_clients"));
-    grid_put(g, rate_of(snap, before, s, "total_commands_processed", text), TONE_PLAIN);
-    grid_putf(g, TONE_PLAIN, "%s", size_text(snapshot_info_number(s, "used_memory"), text));
-    grid_putf(g, TONE_PLAIN, "%s",
-              time_text(snapshot_info_number(s, "uptime_in_seconds") * 1000, text));
-    const uint64_t log_s = snapshot_info_number(s, "wal_retention_seconds");
-    grid_putf(g, TONE_PLAIN, "%s",
-              snapshot_info_text(s, "wal_retention_seconds").len > 0 ? time_text(log_s * 1000, text)
-                                                                     : "");
-    put_count(g, s, "locks_held", TONE_PLAIN);
-    put_count(g, s, "locks_waiting", TONE_PLAIN);
-    put_count(g, s, "transactions_in_doubt", TONE_WARN);
-    put_count(g, s, "rollback_files", TONE_WARN);
+    text_table_addf(table, STYLE_PLAIN, "%llu",
+                    (unsigned long long)server_info_number(s, "connected_clients"));
+    text_table_add(table, format_counter_rate(snap, before, s, "total_commands_processed", text),
+                   STYLE_PLAIN);
+    text_table_addf(table, STYLE_PLAIN, "%s",
+                    format_human_size(server_info_number(s, "used_memory"), text));
+    text_table_addf(table, STYLE_PLAIN, "%s",
+                    format_human_duration(server_info_number(s, "uptime_in_seconds") * 1000, text));
+    const uint64_t log_s = server_info_number(s, "wal_retention_seconds");
+    text_table_addf(table, STYLE_PLAIN, "%s",
+                    server_info_text(s, "wal_retention_seconds").len > 0
+                        ? format_human_duration(log_s * 1000, text)
+                        : "");
+    add_counter_cell(table, s, "locks_held", STYLE_PLAIN);
+    add_counter_cell(table, s, "locks_waiting", STYLE_PLAIN);
+    add_counter_cell(table, s, "transactions_in_doubt", STYLE_WARNING);
+    add_counter_cell(table, s, "rollback_files", STYLE_WARNING);
 }
 
 /* Lists the servers that are connected to the cluster but that the CLI cannot reach. Only
  * their load figures are missing, because the queried server reports their replicas. */
-static void print_not_dialled(FILE *out, const struct cluster_snapshot *snap, uint32_t width)
+static void print_servers_without_info(FILE *out, const struct cluster_snapshot *snap,
+                                       uint32_t width)
 {
-    char text[NOTE_TEXT_MAX];
-    const char *denial = "";
+    char text[STATUS_TEXT_MAX];
+    const char *access_error = "";
     size_t len = 0;
 
     for (uint32_t i = 0; i < snap->n_servers && len < sizeof text; i++) {
         const struct snapshot_server *s = &snap->servers[i];
         if (!s->connected || s->info.reply != NULL) continue;
-        if (denial[0] == 0) denial = s->denial;
+        if (access_error[0] == 0) access_error = s->access_error;
         len += (size_t)snprintf(text + len, sizeof text - len, "%s%.*s",
-                                len > 0          ? ", "
-                                : denial[0] != 0 ? "no load figures for "
-                                                 : "no load figures, because the client address is "
-                                                   "unreachable from here or needs a password: ",
+                                len > 0 ? ", "
+                                : access_error[0] != 0
+                                    ? "no load figures for "
+                                    : "no load figures, because the client address is "
+                                      "unreachable from here or needs a password: ",
                                 (int)s->name.len, (const char *)s->name.at);
     }
     if (len == 0) return;
-    if (denial[0] != 0 && len < sizeof text)
-        snprintf(text + len, sizeof text - len, ": %s", denial);
+    if (access_error[0] != 0 && len < sizeof text)
+        snprintf(text + len, sizeof text - len, ": %s", access_error);
     fputs("  ", out);
     print_wrapped(out, width, 2, text);
     fputc('\n', out);
-    hints_print(out, denial);
+    hints_print(out, access_error);
 }
 
 static bool print_servers(FILE *out, const struct cluster_snapshot *snap,
                           const struct cluster_snapshot *before, const struct options *opts,
                           bool compact)
 {
-    static const struct grid_column columns[] = {{"SERVER", GRID_TEXT},
-                                                 {"ADDRESS", GRID_TEXT},
-                                                 {"STATE", GRID_TEXT},
-                                                 {"REGION", GRID_TEXT},
-                                                 {"ZONE", GRID_TEXT},
-                                                 {"REPLICAS", GRID_NUMBER | GRID_EXTRA},
-                                                 {"LEADS", GRID_NUMBER},
-                                                 {"TO MOVE", GRID_NUMBER},
-                                                 {"LEVEL", GRID_NUMBER | GRID_EXTRA},
-                                                 {"CLIENTS", GRID_NUMBER},
-                                                 {"COMMANDS", GRID_NUMBER},
-                                                 {"MEMORY", GRID_NUMBER},
-                                                 {"UPTIME", GRID_NUMBER | GRID_EXTRA},
-                                                 {"LOG", GRID_NUMBER | GRID_EXTRA},
-                                                 {"LOCKS", GRID_NUMBER | GRID_EXTRA},
-                                                 {"WAITING", GRID_NUMBER | GRID_EXTRA},
-                                                 {"IN DOUBT", GRID_NUMBER},
-                                                 {"ROLLBACK", GRID_NUMBER}};
-    struct grid g = grid_new(columns, sizeof columns / sizeof columns[0]);
+    static const struct text_column columns[] = {{"SERVER", COLUMN_TEXT},
+                                                 {"ADDRESS", COLUMN_TEXT},
+                                                 {"STATE", COLUMN_TEXT},
+                                                 {"REGION", COLUMN_TEXT},
+                                                 {"ZONE", COLUMN_TEXT},
+                                                 {"REPLICAS", COLUMN_NUMBER | COLUMN_OPTIONAL},
+                                                 {"LEADS", COLUMN_NUMBER},
+                                                 {"TO MOVE", COLUMN_NUMBER},
+                                                 {"LEVEL", COLUMN_NUMBER | COLUMN_OPTIONAL},
+                                                 {"CLIENTS", COLUMN_NUMBER},
+                                                 {"COMMANDS", COLUMN_NUMBER},
+                                                 {"MEMORY", COLUMN_NUMBER},
+                                                 {"UPTIME", COLUMN_NUMBER | COLUMN_OPTIONAL},
+                                                 {"LOG", COLUMN_NUMBER | COLUMN_OPTIONAL},
+                                                 {"LOCKS", COLUMN_NUMBER | COLUMN_OPTIONAL},
+                                                 {"WAITING", COLUMN_NUMBER | COLUMN_OPTIONAL},
+                                                 {"IN DOUBT", COLUMN_NUMBER},
+                                                 {"ROLLBACK", COLUMN_NUMBER}};
+    struct text_table table = text_table_new(columns, sizeof columns / sizeof columns[0]);
 
-    g.all = opts->all;
-    if (compact) g.extras_width = COMPACT_COLUMNS;
+    table.show_all = opts->all;
+    if (compact) table.optional_width_max = COMPACT_WIDTH;
     for (uint32_t i = 0; i < snap->n_servers; i++)
-        put_server(&g, snap, before, &snap->servers[i]);
-    const bool whole = grid_print(&g, out, opts->coloured);
-    print_not_dialled(out, snap, g.width);
-    grid_free(&g);
-    return whole;
+        add_server_row(&table, snap, before, &snap->servers[i]);
+    const bool shows_all_columns = text_table_print(&table, out, opts->coloured);
+    print_servers_without_info(out, snap, table.width_max);
+    text_table_free(&table);
+    return shows_all_columns;
 }
 
 /* ---- keyspaces ---- */
 
-static void put_health(struct grid *g, const struct value *health)
+static void add_health_cells(struct text_table *table, const struct resp_value *health)
 {
-    const int64_t left = row_number(health, "failures_left"),
-                  most = row_number(health, "failures_most");
-    const bool reads = row_number(health, "readable") == 1,
-               writes = row_number(health, "writable") == 1;
+    const int64_t failures_left = row_get_integer(health, "failures_left"),
+                  failures_max = row_get_integer(health, "failures_most");
+    const bool is_readable = row_get_integer(health, "readable") == 1,
+               is_writable = row_get_integer(health, "writable") == 1;
 
     /* Older servers do not support KEYSPACE HEALTH, so leave the three health cells
      * empty. */
     if (health == NULL) {
         for (int i = 0; i < 3; i++)
-            grid_put(g, BYTES_OF(""), TONE_PLAIN);
+            text_table_add(table, BYTES_OF(""), STYLE_PLAIN);
         return;
     }
-    grid_put(g, reads ? BYTES_OF("yes") : BYTES_OF("no"), reads ? TONE_PLAIN : TONE_BAD);
-    grid_put(g, writes ? BYTES_OF("yes") : BYTES_OF("no"), writes ? TONE_PLAIN : TONE_BAD);
-    grid_put(g, left >= 0 ? row_text(health, "failures_left") : BYTES_OF(""),
-             left == 0 && most > 0 ? TONE_WARN : TONE_PLAIN);
+    text_table_add(table, is_readable ? BYTES_OF("yes") : BYTES_OF("no"),
+                   is_readable ? STYLE_PLAIN : STYLE_ERROR);
+    text_table_add(table, is_writable ? BYTES_OF("yes") : BYTES_OF("no"),
+                   is_writable ? STYLE_PLAIN : STYLE_ERROR);
+    text_table_add(table, failures_left >= 0 ? row_get_text(health, "failures_left") : BYTES_OF(""),
+                   failures_left == 0 && failures_max > 0 ? STYLE_WARNING : STYLE_PLAIN);
 }
 
 /* Adds two table cells for a keyspace: its CONFLICT option, and its rate of conflicting
  * writes. Both cells are empty unless the keyspace is MODE multi. */
-static void put_conflicts(struct grid *g, const struct cluster_snapshot *snap,
-                          const struct value *info)
+static void add_conflict_cells(struct text_table *table, const struct cluster_snapshot *snap,
+                               const struct resp_value *info)
 {
-    const struct site_sums sums = sites_sum(snap->shards.reply, row_text(info, "name"));
+    const struct multi_keyspace_totals sums = sum_conflicts_and_tombstones(
+        snap->shards.reply, row_get_text(info, "name"));
 
-    grid_put(g, row_text(info, "conflict"), TONE_PLAIN);
-    if (row_text(info, "conflict").len > 0)
-        grid_putf(g, TONE_PLAIN, "%lld/min", (long long)sums.conflicts_minute);
+    text_table_add(table, row_get_text(info, "conflict"), STYLE_PLAIN);
+    if (row_get_text(info, "conflict").len > 0)
+        text_table_addf(table, STYLE_PLAIN, "%lld/min", (long long)sums.conflicts_last_minute);
     else
-        grid_put(g, BYTES_OF(""), TONE_PLAIN);
+        text_table_add(table, BYTES_OF(""), STYLE_PLAIN);
 }
 
-static void put_policy(struct grid *g, const struct cluster_snapshot *snap,
-                       const struct value *info)
+static void add_keyspace_row(struct text_table *table, const struct cluster_snapshot *snap,
+                             const struct resp_value *info)
 {
-    const bool primary = bytes_equal(row_text(info, "mode"), BYTES_OF("primary"));
-    const bool multi = bytes_equal(row_text(info, "mode"), BYTES_OF("multi"));
-    const bool paxos = bytes_equal(row_text(info, "mode"), BYTES_OF("paxos"));
-    const struct bytes state = row_text(info, "state");
-    const int64_t maxlag = row_number(info, "maxlag"), learners = row_number(info, "learners"),
-                  unsettled = row_number(info, "unsettled");
+    const bool primary = bytes_equal(row_get_text(info, "mode"), BYTES_OF("primary"));
+    const bool multi = bytes_equal(row_get_text(info, "mode"), BYTES_OF("multi"));
+    const bool paxos = bytes_equal(row_get_text(info, "mode"), BYTES_OF("paxos"));
+    const struct bytes state = row_get_text(info, "state");
+    const int64_t maxlag = row_get_integer(info, "maxlag"),
+                  learners = row_get_integer(info, "learners"),
+                  unsettled = row_get_integer(info, "unsettled");
     char text[UNIT_TEXT_MAX];
 
-    grid_put(g, row_text(info, "name"), TONE_PLAIN);
-    put_health(g, snapshot_health(snap, row_text(info, "name")));
-    grid_put(g, row_text(info, "mode"), TONE_PLAIN);
-    grid_put(g,
-             primary ? row_text(info, "ack")
-             : multi ? BYTES_OF("one server")
-                     : BYTES_OF("majority"),
-             TONE_PLAIN);
-    grid_put(g, primary || multi ? row_text(info, "durability") : BYTES_OF("fsync"), TONE_PLAIN);
-    grid_put(g, row_text(info, "failover"), TONE_PLAIN);
-    grid_put(g, paxos ? BYTES_OF("linearizable") : row_text(info, "read"), TONE_PLAIN);
-    grid_put(g, maxlag > 0 ? bytes_of_str(time_text((uint64_t)maxlag, text)) : BYTES_OF(""),
-             TONE_PLAIN);
-    grid_put(g, row_text(info, "replicas"), TONE_PLAIN);
-    grid_put(g, learners > 0 ? row_text(info, "learners") : BYTES_OF(""), TONE_PLAIN);
-    grid_put(g, row_text(info, "shards"), TONE_PLAIN);
-    put_conflicts(g, snap, info);
-    grid_put(g, unsettled > 0 ? row_text(info, "unsettled") : BYTES_OF(""), TONE_WARN);
+    text_table_add(table, row_get_text(info, "name"), STYLE_PLAIN);
+    add_health_cells(table, cluster_snapshot_health_row(snap, row_get_text(info, "name")));
+    text_table_add(table, row_get_text(info, "mode"), STYLE_PLAIN);
+    text_table_add(table,
+                   primary ? row_get_text(info, "ack")
+                   : multi ? BYTES_OF("one server")
+                           : BYTES_OF("majority"),
+                   STYLE_PLAIN);
+    text_table_add(table, primary || multi ? row_get_text(info, "durability") : BYTES_OF("fsync"),
+                   STYLE_PLAIN);
+    text_table_add(table, row_get_text(info, "failover"), STYLE_PLAIN);
+    text_table_add(table, paxos ? BYTES_OF("linearizable") : row_get_text(info, "read"),
+                   STYLE_PLAIN);
+    text_table_add(table,
+                   maxlag > 0 ? bytes_of_str(format_human_duration((uint64_t)maxlag, text))
+                              : BYTES_OF(""),
+                   STYLE_PLAIN);
+    text_table_add(table, row_get_text(info, "replicas"), STYLE_PLAIN);
+    text_table_add(table, learners > 0 ? row_get_text(info, "learners") : BYTES_OF(""),
+                   STYLE_PLAIN);
+    text_table_add(table, row_get_text(info, "shards"), STYLE_PLAIN);
+    add_conflict_cells(table, snap, info);
+    text_table_add(table, unsettled > 0 ? row_get_text(info, "unsettled") : BYTES_OF(""),
+                   STYLE_WARNING);
     if (!bytes_equal(state, BYTES_OF("active")))
-        grid_put(g, state, TONE_WARN);
+        text_table_add(table, state, STYLE_WARNING);
     else
-        grid_put(g, bytes_of_str(row_text(info, "mirror").len > 0 ? "mirror (read-only)" : ""),
-                 TONE_PLAIN);
+        text_table_add(
+            table, bytes_of_str(row_get_text(info, "mirror").len > 0 ? "mirror (read-only)" : ""),
+            STYLE_PLAIN);
 }
 
 static bool print_keyspaces(FILE *out, const struct cluster_snapshot *snap,
                             const struct options *opts, bool compact)
 {
-    static const struct grid_column columns[] = {{"KEYSPACE", GRID_TEXT},
-                                                 {"READS", GRID_TEXT},
-                                                 {"WRITES", GRID_TEXT},
-                                                 {"MAY FAIL", GRID_NUMBER},
-                                                 {"MODE", GRID_TEXT},
-                                                 {"ACK", GRID_TEXT},
-                                                 {"DURABILITY", GRID_TEXT | GRID_EXTRA},
-                                                 {"FAILOVER", GRID_TEXT | GRID_EXTRA},
-                                                 {"READ", GRID_TEXT | GRID_EXTRA},
-                                                 {"MAXLAG", GRID_NUMBER | GRID_EXTRA},
-                                                 {"REPLICAS", GRID_NUMBER | GRID_EXTRA},
-                                                 {"LEARNERS", GRID_NUMBER | GRID_EXTRA},
-                                                 {"SHARDS", GRID_NUMBER | GRID_EXTRA},
-                                                 {"CONFLICT", GRID_TEXT | GRID_EXTRA},
-                                                 {"CONFLICTS", GRID_NUMBER},
-                                                 {"PENDING SHARDS", GRID_NUMBER},
-                                                 {"STATE", GRID_TEXT}};
-    struct grid g = grid_new(columns, sizeof columns / sizeof columns[0]);
+    static const struct text_column columns[] = {{"KEYSPACE", COLUMN_TEXT},
+                                                 {"READS", COLUMN_TEXT},
+                                                 {"WRITES", COLUMN_TEXT},
+                                                 {"MAY FAIL", COLUMN_NUMBER},
+                                                 {"MODE", COLUMN_TEXT},
+                                                 {"ACK", COLUMN_TEXT},
+                                                 {"DURABILITY", COLUMN_TEXT | COLUMN_OPTIONAL},
+                                                 {"FAILOVER", COLUMN_TEXT | COLUMN_OPTIONAL},
+                                                 {"READ", COLUMN_TEXT | COLUMN_OPTIONAL},
+                                                 {"MAXLAG", COLUMN_NUMBER | COLUMN_OPTIONAL},
+                                                 {"REPLICAS", COLUMN_NUMBER | COLUMN_OPTIONAL},
+                                                 {"LEARNERS", COLUMN_NUMBER | COLUMN_OPTIONAL},
+                                                 {"SHARDS", COLUMN_NUMBER | COLUMN_OPTIONAL},
+                                                 {"CONFLICT", COLUMN_TEXT | COLUMN_OPTIONAL},
+                                                 {"CONFLICTS", COLUMN_NUMBER},
+                                                 {"PENDING SHARDS", COLUMN_NUMBER},
+                                                 {"STATE", COLUMN_TEXT}};
+    struct text_table table = text_table_new(columns, sizeof columns / sizeof columns[0]);
 
-    g.all = opts->all;
-    if (compact) g.extras_width = COMPACT_COLUMNS;
+    table.show_all = opts->all;
+    if (compact) table.optional_width_max = COMPACT_WIDTH;
     for (uint32_t i = 0; i < snap->n_keyspaces; i++)
-        put_policy(&g, snap, snap->infos[i].reply);
-    const bool whole = grid_print(&g, out, opts->coloured);
-    grid_free(&g);
-    return whole;
+        add_keyspace_row(&table, snap, snap->keyspace_infos[i].reply);
+    const bool shows_all_columns = text_table_print(&table, out, opts->coloured);
+    text_table_free(&table);
+    return shows_all_columns;
 }
 
 /* ---- shards ---- */
 
-static bool row_is_healthy(const struct value *row)
+static bool is_replica_healthy(const struct resp_value *row)
 {
-    const struct bytes role = row_text(row, "role");
-    const bool is_led = row_number(row, "leader") > 0 || row_is_authoritative(row);
+    const struct bytes role = row_get_text(row, "role");
+    const bool has_leader = row_get_integer(row, "leader") > 0 || shard_row_is_authoritative(row);
 
-    return row_text(row, "trouble").len == 0 && row_number(row, "lag") < LAG_WARN && is_led &&
+    return row_get_text(row, "trouble").len == 0 &&
+           row_get_integer(row, "lag") < LAG_WARN_ENTRIES && has_leader &&
            !bytes_equal(role, BYTES_OF("candidate")) && !bytes_equal(role, BYTES_OF("unknown"));
 }
 
-static void put_number(struct grid *g, const struct value *row, const char *name, int64_t from,
-                       enum grid_tone tone)
+static void add_number_cell(struct text_table *table, const struct resp_value *row,
+                            const char *name, int64_t min_shown, enum text_style style)
 {
-    const int64_t v = row_number(row, name);
+    const int64_t v = row_get_integer(row, name);
 
-    grid_put(g, v >= from ? row_text(row, name) : BYTES_OF(""), tone);
+    text_table_add(table, v >= min_shown ? row_get_text(row, name) : BYTES_OF(""), style);
 }
 
 /* Returns the problem text of a replica. The text is empty if the replica's server is
  * unreachable, because that is reported once per server. */
-static struct bytes problem_of(const struct cluster_snapshot *snap, const struct value *row)
+static struct bytes replica_problem_text(const struct cluster_snapshot *snap,
+                                         const struct resp_value *row)
 {
-    const struct snapshot_server *s = snapshot_server_named(snap, row_text(row, "name"));
+    const struct snapshot_server *s = cluster_snapshot_find_server(snap, row_get_text(row, "name"));
 
-    return s != NULL && !s->connected ? BYTES_OF("") : row_text(row, "trouble");
+    return s != NULL && !s->connected ? BYTES_OF("") : row_get_text(row, "trouble");
 }
 
-static void put_replica(struct grid *g, const struct cluster_snapshot *snap,
-                        const struct value *row)
+static void add_replica_row(struct text_table *table, const struct cluster_snapshot *snap,
+                            const struct resp_value *row)
 {
-    const struct bytes role = row_text(row, "role");
-    const bool behind = row_number(row, "lag") >= LAG_WARN;
+    const struct bytes role = row_get_text(row, "role");
+    const bool is_lagging = row_get_integer(row, "lag") >= LAG_WARN_ENTRIES;
     char text[UNIT_TEXT_MAX];
 
-    grid_put(g, row_text(row, "shard"), TONE_PLAIN);
-    grid_put(g, row_text(row, "name"), TONE_PLAIN);
-    grid_put(g, row_text(row, "keyspace"), TONE_PLAIN);
-    grid_put(g, row_text(row, "slots"), TONE_PLAIN);
-    grid_put(g, role,
-             bytes_equal(role, BYTES_OF("unknown")) || bytes_equal(role, BYTES_OF("candidate"))
-                 ? TONE_WARN
-                 : TONE_PLAIN);
-    put_number(g, row, "epoch", 1, TONE_PLAIN);
-    put_number(g, row, "term", 1, TONE_PLAIN);
-    put_number(g, row, "applied", 0, TONE_PLAIN);
-    put_number(g, row, "lag", 0, behind ? TONE_WARN : TONE_PLAIN);
-    const int64_t keys = row_number(row, "keys");
-    grid_put(g, keys >= 0 ? bytes_of_str(count_text((uint64_t)keys, text)) : BYTES_OF(""),
-             TONE_PLAIN);
-    grid_put(g, problem_of(snap, row), TONE_BAD);
+    text_table_add(table, row_get_text(row, "shard"), STYLE_PLAIN);
+    text_table_add(table, row_get_text(row, "name"), STYLE_PLAIN);
+    text_table_add(table, row_get_text(row, "keyspace"), STYLE_PLAIN);
+    text_table_add(table, row_get_text(row, "slots"), STYLE_PLAIN);
+    text_table_add(table, role,
+                   bytes_equal(role, BYTES_OF("unknown")) ||
+                           bytes_equal(role, BYTES_OF("candidate"))
+                       ? STYLE_WARNING
+                       : STYLE_PLAIN);
+    add_number_cell(table, row, "epoch", 1, STYLE_PLAIN);
+    add_number_cell(table, row, "term", 1, STYLE_PLAIN);
+    add_number_cell(table, row, "applied", 0, STYLE_PLAIN);
+    add_number_cell(table, row, "lag", 0, is_lagging ? STYLE_WARNING : STYLE_PLAIN);
+    const int64_t keys = row_get_integer(row, "keys");
+    text_table_add(
+        table, keys >= 0 ? bytes_of_str(format_human_count((uint64_t)keys, text)) : BYTES_OF(""),
+        STYLE_PLAIN);
+    text_table_add(table, replica_problem_text(snap, row), STYLE_ERROR);
 }
 
 static bool print_shards(FILE *out, const struct cluster_snapshot *snap, const struct options *opts)
 {
-    static const struct grid_column columns[] = {{"SHARD", GRID_NUMBER},
-                                                 {"SERVER", GRID_TEXT},
-                                                 {"KEYSPACE", GRID_TEXT},
-                                                 {"SLOTS", GRID_TEXT | GRID_EXTRA},
-                                                 {"ROLE", GRID_TEXT},
-                                                 {"EPOCH", GRID_NUMBER | GRID_EXTRA},
-                                                 {"TERM", GRID_NUMBER | GRID_EXTRA},
-                                                 {"APPLIED", GRID_NUMBER},
-                                                 {"LAG", GRID_NUMBER},
-                                                 {"KEYS", GRID_NUMBER},
-                                                 {"PROBLEM", GRID_TEXT}};
-    struct grid g = grid_new(columns, sizeof columns / sizeof columns[0]);
+    static const struct text_column columns[] = {{"SHARD", COLUMN_NUMBER},
+                                                 {"SERVER", COLUMN_TEXT},
+                                                 {"KEYSPACE", COLUMN_TEXT},
+                                                 {"SLOTS", COLUMN_TEXT | COLUMN_OPTIONAL},
+                                                 {"ROLE", COLUMN_TEXT},
+                                                 {"EPOCH", COLUMN_NUMBER | COLUMN_OPTIONAL},
+                                                 {"TERM", COLUMN_NUMBER | COLUMN_OPTIONAL},
+                                                 {"APPLIED", COLUMN_NUMBER},
+                                                 {"LAG", COLUMN_NUMBER},
+                                                 {"KEYS", COLUMN_NUMBER},
+                                                 {"PROBLEM", COLUMN_TEXT}};
+    struct text_table table = text_table_new(columns, sizeof columns / sizeof columns[0]);
     const uint32_t n = snap->shards.reply->kind == VALUE_ARRAY ? snap->shards.reply->n : 0;
-    const struct value *row = snap->shards.reply + 1;
-    uint32_t left_out = 0;
-    bool whole = true;
+    const struct resp_value *row = snap->shards.reply + 1;
+    uint32_t n_omitted = 0;
+    bool shows_all_columns = true;
 
-    g.all = opts->all;
-    g.n_names = 2;
+    table.show_all = opts->all;
+    table.n_id_columns = 2;
     for (uint32_t i = 0; i < n; i++, row += row->span) {
-        if (n > ROWS_SHOWN && !opts->all && row_is_healthy(row))
-            left_out++;
+        if (n > SHARD_ROWS_SHOWN_MAX && !opts->all && is_replica_healthy(row))
+            n_omitted++;
         else
-            put_replica(&g, snap, row);
+            add_replica_row(&table, snap, row);
     }
-    if (left_out < n) whole = grid_print(&g, out, opts->coloured);
-    if (left_out > 0)
-        fprintf(out, "  %u of %u replicas are healthy and not shown; --all shows them\n", left_out,
+    if (n_omitted < n) shows_all_columns = text_table_print(&table, out, opts->coloured);
+    if (n_omitted > 0)
+        fprintf(out, "  %u of %u replicas are healthy and not shown; --all shows them\n", n_omitted,
                 n);
-    grid_free(&g);
-    return whole;
+    text_table_free(&table);
+    return shows_all_columns;
 }
 
 /* ---- the screen ---- */
 
-static void print_toned(FILE *out, const struct options *opts, enum grid_tone tone, uint32_t indent,
-                        const char *text)
+static void print_styled_line(FILE *out, const struct options *opts, enum text_style style,
+                              uint32_t indent, const char *text)
 {
-    tone_set(out, opts->coloured && tone != TONE_PLAIN, tone);
-    print_wrapped(out, screen_width(), indent, text);
-    tone_set(out, opts->coloured && tone != TONE_PLAIN, TONE_PLAIN);
+    set_text_style(out, opts->coloured && style != STYLE_PLAIN, style);
+    print_wrapped(out, terminal_width(), indent, text);
+    set_text_style(out, opts->coloured && style != STYLE_PLAIN, STYLE_PLAIN);
     fputc('\n', out);
 }
 
-static void print_notes(FILE *out, const struct cluster_snapshot *snap, const struct options *opts)
+static void print_problem_list(FILE *out, const struct cluster_snapshot *snap,
+                               const struct options *opts)
 {
     uint32_t shown = 0;
 
-    for (uint32_t i = 0; i < snap->n_notes; i++) {
-        char text[NOTE_TEXT_MAX + 8];
-        if (strcmp(snap->notes[i].text, snap->summary) == 0)
+    for (uint32_t i = 0; i < snap->n_problems; i++) {
+        char text[STATUS_TEXT_MAX + 8];
+        if (strcmp(snap->problems[i].text, snap->summary) == 0)
             /* Skip a problem that the summary line already states. */
             continue;
-        snprintf(text, sizeof text, "  ! %s", snap->notes[i].text);
-        print_toned(out, opts, snap->notes[i].tone, 4, text);
+        snprintf(text, sizeof text, "  ! %s", snap->problems[i].text);
+        print_styled_line(out, opts, snap->problems[i].style, 4, text);
         shown++;
     }
     if (shown > 0) fputc('\n', out);
@@ -436,14 +460,15 @@ static const char *plural(uint32_t n)
 static void print_summary(FILE *out, const struct options *opts,
                           const struct cluster_snapshot *snap)
 {
-    char text[NOTE_TEXT_MAX + 32];
+    char text[STATUS_TEXT_MAX + 32];
 
     snprintf(text, sizeof text, "%s%s",
-             snap->code == STATUS_HEALTHY && snap->n_notes == 0 ? "healthy: " : "", snap->summary);
-    print_toned(out, opts, snap->tone, 2, text);
+             snap->code == STATUS_HEALTHY && snap->n_problems == 0 ? "healthy: " : "",
+             snap->summary);
+    print_styled_line(out, opts, snap->summary_style, 2, text);
     if (snap->help[0] == 0) return;
     snprintf(text, sizeof text, "  to do: %s", snap->help);
-    print_toned(out, opts, TONE_PLAIN, 9, text);
+    print_styled_line(out, opts, STYLE_PLAIN, 9, text);
     hints_print(out, snap->help);
     if (snap->command.len == 0) return;
     /* The command is not wrapped, so that it can be copied. */
@@ -454,15 +479,15 @@ static void print_summary(FILE *out, const struct options *opts,
 
 /* Writes the URL of the dashboard on the queried server, or else on any connected server.
  * The text is empty if no such server has an HTTP address. */
-static const char *dashboard_url(const struct cluster_snapshot *snap, char url[NOTE_TEXT_MAX])
+static const char *dashboard_url(const struct cluster_snapshot *snap, char url[STATUS_TEXT_MAX])
 {
     url[0] = 0;
     for (uint32_t i = 0; i < snap->n_servers; i++) {
         const struct snapshot_server *s = &snap->servers[i];
-        const struct bytes http = row_text(s->row, "http");
+        const struct bytes http = row_get_text(s->row, "http");
         const bool is_queried = s->flags.len >= 6 && memcmp(s->flags.at, "myself", 6) == 0;
         if (http.len > 0 && s->connected && (url[0] == 0 || is_queried))
-            snprintf(url, NOTE_TEXT_MAX, "%s%.*s/",
+            snprintf(url, STATUS_TEXT_MAX, "%s%.*s/",
                      memchr(http.at, '/', http.len) != NULL ? "" : "http://", (int)http.len,
                      (const char *)http.at);
     }
@@ -472,45 +497,49 @@ static const char *dashboard_url(const struct cluster_snapshot *snap, char url[N
 /* Returns whether the snapshot has any problem, in which case the details are printed. */
 static bool has_problem(const struct cluster_snapshot *snap)
 {
-    const struct value *shards = snap->shards.reply;
+    const struct resp_value *shards = snap->shards.reply;
 
-    if (snap->tone != TONE_PLAIN || snap->n_notes > 0) return true;
-    for (const struct value *row = shards + 1; row != shards + shards->span; row += row->span)
-        if (!row_is_healthy(row)) return true;
+    if (snap->summary_style != STYLE_PLAIN || snap->n_problems > 0) return true;
+    for (const struct resp_value *row = shards + 1; row != shards + shards->span; row += row->span)
+        if (!is_replica_healthy(row)) return true;
     for (uint32_t i = 0; i < snap->sites.n; i++)
-        if (snap->sites.pairs[i].behind_ms >= SITE_LATE_MS) return true;
+        if (snap->sites.pairs[i].lag_ms >= SITE_LAG_WARN_MS) return true;
     return false;
 }
 
-static void print_screen(FILE *out, const struct options *opts, const struct link *link,
-                         const struct cluster_snapshot *snap, const struct cluster_snapshot *before)
+static void print_status_screen(FILE *out, const struct options *opts,
+                                const struct cluster_link *link,
+                                const struct cluster_snapshot *snap,
+                                const struct cluster_snapshot *before)
 {
-    char from[CONFIG_ENDPOINT_TEXT_MAX], named[CONFIG_ENDPOINT_TEXT_MAX], took[UNIT_TEXT_MAX];
-    char text[NOTE_TEXT_MAX];
+    char queried_address[CONFIG_ENDPOINT_TEXT_MAX], target_address[CONFIG_ENDPOINT_TEXT_MAX],
+        took[UNIT_TEXT_MAX];
+    char text[STATUS_TEXT_MAX];
 
     print_summary(out, opts, snap);
-    endpoint_format(&link->servers[link->at], from);
-    endpoint_format(&opts->target.server, named);
+    endpoint_format(&link->servers[link->current], queried_address);
+    endpoint_format(&opts->target.server, target_address);
     snprintf(text, sizeof text,
              "%u of %u servers connected, %u keyspace%s, %u shard%s, feature level %llu "
              "(via %s in %s%s%s%s)",
              snap->n_connected, snap->n_servers, snap->n_keyspaces, plural(snap->n_keyspaces),
              snap->n_shards, plural(snap->n_shards),
-             (unsigned long long)snapshot_feature_level(snap), from, time_text(snap->took_ms, took),
-             link->at != 0 ? "; " : "", link->at != 0 ? named : "",
-             link->at != 0 ? " is unreachable or has no majority" : "");
-    print_toned(out, opts, TONE_PLAIN, 2, text);
+             (unsigned long long)cluster_snapshot_feature_level(snap), queried_address,
+             format_human_duration(snap->took_ms, took), link->current != 0 ? "; " : "",
+             link->current != 0 ? target_address : "",
+             link->current != 0 ? " is unreachable or has no majority" : "");
+    print_styled_line(out, opts, STYLE_PLAIN, 2, text);
     if (dashboard_url(snap, text)[0] != 0) {
         fputs("dashboard: ", out);
-        print_toned(out, opts, TONE_PLAIN, 2, text);
+        print_styled_line(out, opts, STYLE_PLAIN, 2, text);
     }
     fputc('\n', out);
-    print_notes(out, snap, opts);
+    print_problem_list(out, snap, opts);
     const bool compact = !opts->all && !has_problem(snap);
-    bool whole = print_servers(out, snap, before, opts, compact);
-    secrets_print(out, snap, compact, opts->coloured);
+    bool shows_all_columns = print_servers(out, snap, before, opts, compact);
+    secrets_print_table(out, snap, compact, opts->coloured);
     fputc('\n', out);
-    whole = print_keyspaces(out, snap, opts, compact) && whole;
+    shows_all_columns = print_keyspaces(out, snap, opts, compact) && shows_all_columns;
     reshard_status_print(out, snap);
     eviction_table_print(out, snap, opts->coloured);
     mirror_table_print(out, snap, opts->coloured);
@@ -520,274 +549,282 @@ static void print_screen(FILE *out, const struct options *opts, const struct lin
         return;
     }
     fputc('\n', out);
-    whole = print_shards(out, snap, opts) && whole;
+    shows_all_columns = print_shards(out, snap, opts) && shows_all_columns;
     if (snap->sites.n > 0) {
         fputc('\n', out);
-        whole = sites_print(&snap->sites, out, opts->all, opts->coloured) && whole;
+        shows_all_columns = site_backlogs_print(&snap->sites, out, opts->all, opts->coloured) &&
+                            shows_all_columns;
     }
-    struct acceptors acceptors = acceptors_of(snap->shards.reply);
+    struct acceptor_summaries acceptors = acceptor_summaries_collect(snap->shards.reply);
     if (acceptors.n > 0) {
         fputc('\n', out);
-        whole = acceptors_print(&acceptors, out, opts->all, opts->coloured) && whole;
+        shows_all_columns = acceptor_summaries_print(&acceptors, out, opts->all, opts->coloured) &&
+                            shows_all_columns;
     }
-    acceptors_free(&acceptors);
-    if (!whole) fputs("\n  --all shows more columns\n", out);
+    acceptor_summaries_free(&acceptors);
+    if (!shows_all_columns) fputs("\n  --all shows more columns\n", out);
 }
 
 /* ---- JSON output ---- */
 
 /* Prints the "broken_links" field. `links` is NULL if the queried server is too old to
  * report broken links. */
-static void json_broken_links(FILE *out, const struct value *links)
+static void print_broken_links_json(FILE *out, const struct resp_value *links)
 {
     fputs("\"broken_links\":", out);
     if (links == NULL)
         fputs("[]", out);
     else
-        json_rows(out, links);
+        json_print_rows(out, links);
     fputc(',', out);
 }
 
 /* Prints one server as a JSON object. "to_go" and "dialled" are the old names of
  * "shards_remaining" and "client_reachable", and are kept for existing scripts. */
-static void json_server(FILE *out, const struct snapshot_server *s)
+static void print_server_json(FILE *out, const struct snapshot_server *s)
 {
     fputc('{', out);
-    json_field(out, "name", s->name);
-    json_field(out, "address", s->address);
-    json_field(out, "http", row_text(s->row, "http"));
-    json_field(out, "id", s->id);
-    json_field(out, "flags", s->flags);
-    json_field(out, "state", row_text(s->row, "state"));
-    json_field(out, "region", row_text(s->row, "region"));
-    json_field(out, "zone", row_text(s->row, "zone"));
+    json_print_field(out, "name", s->name);
+    json_print_field(out, "address", s->address);
+    json_print_field(out, "http", row_get_text(s->row, "http"));
+    json_print_field(out, "id", s->id);
+    json_print_field(out, "flags", s->flags);
+    json_print_field(out, "state", row_get_text(s->row, "state"));
+    json_print_field(out, "region", row_get_text(s->row, "region"));
+    json_print_field(out, "zone", row_get_text(s->row, "zone"));
     fprintf(out, "\"to_go\":%lld,\"rollback_files\":%llu,\"rollback_entries\":%llu,",
-            (long long)row_number(s->row, "to-go"),
-            (unsigned long long)snapshot_info_number(s, "rollback_files"),
-            (unsigned long long)snapshot_info_number(s, "rollback_entries"));
+            (long long)row_get_integer(s->row, "to-go"),
+            (unsigned long long)server_info_number(s, "rollback_files"),
+            (unsigned long long)server_info_number(s, "rollback_entries"));
     fprintf(out, "\"wal_retention_seconds\":%llu,",
-            (unsigned long long)snapshot_info_number(s, "wal_retention_seconds"));
+            (unsigned long long)server_info_number(s, "wal_retention_seconds"));
     fprintf(out, "\"level\":%lld,\"used_memory\":%llu,\"connected\":%s,",
-            (long long)row_number(s->row, "level"),
-            (unsigned long long)snapshot_info_number(s, "used_memory"),
+            (long long)row_get_integer(s->row, "level"),
+            (unsigned long long)server_info_number(s, "used_memory"),
             s->connected ? "true" : "false");
     fprintf(out, "\"shards_remaining\":%lld,\"client_reachable\":%s,",
-            (long long)row_number(s->row, "to-go"), s->info.reply != NULL ? "true" : "false");
-    secrets_json(out, s);
-    json_broken_links(out, value_of(s->row, "broken-links"));
+            (long long)row_get_integer(s->row, "to-go"), s->info.reply != NULL ? "true" : "false");
+    secrets_print_json(out, s);
+    print_broken_links_json(out, value_map_get(s->row, "broken-links"));
     fprintf(out, "\"transactions_in_doubt\":%llu,",
-            (unsigned long long)snapshot_info_number(s, "transactions_in_doubt"));
+            (unsigned long long)server_info_number(s, "transactions_in_doubt"));
     fprintf(out, "\"leads\":%u,\"locks_held\":%llu,\"locks_waiting\":%llu,\"dialled\":%s}",
-            s->leads, (unsigned long long)snapshot_info_number(s, "locks_held"),
-            (unsigned long long)snapshot_info_number(s, "locks_waiting"),
+            s->n_led_shards, (unsigned long long)server_info_number(s, "locks_held"),
+            (unsigned long long)server_info_number(s, "locks_waiting"),
             s->info.reply != NULL ? "true" : "false");
 }
 
-static void json_health(FILE *out, const struct value *health)
+static void print_health_json(FILE *out, const struct resp_value *health)
 {
     /* `health` is NULL if the server is too old to support KEYSPACE HEALTH. */
     if (health == NULL)
         fputs("null", out);
     else
-        json_map(out, health);
+        json_print_map(out, health);
 }
 
-static void print_json(FILE *out, const struct cluster_snapshot *snap)
+static void print_status_json(FILE *out, const struct cluster_snapshot *snap)
 {
-    char url[NOTE_TEXT_MAX];
+    char url[STATUS_TEXT_MAX];
 
-    fprintf(out, "{\"level\":%llu,\"servers\":[", (unsigned long long)snapshot_feature_level(snap));
+    fprintf(out, "{\"level\":%llu,\"servers\":[",
+            (unsigned long long)cluster_snapshot_feature_level(snap));
     for (uint32_t i = 0; i < snap->n_servers; i++) {
         if (i > 0) fputc(',', out);
-        json_server(out, &snap->servers[i]);
+        print_server_json(out, &snap->servers[i]);
     }
     fputs("],\"keyspaces\":[", out);
     for (uint32_t i = 0; i < snap->n_keyspaces; i++) {
         fputs(i > 0 ? ",{" : "{", out);
-        json_field(out, "name", row_text(snap->infos[i].reply, "name"));
+        json_print_field(out, "name", row_get_text(snap->keyspace_infos[i].reply, "name"));
         fputs("\"policy\":", out);
-        json_map(out, snap->infos[i].reply);
+        json_print_map(out, snap->keyspace_infos[i].reply);
         fputs(",\"health\":", out);
-        json_health(out, snapshot_health(snap, row_text(snap->infos[i].reply, "name")));
+        print_health_json(out, cluster_snapshot_health_row(
+                                   snap, row_get_text(snap->keyspace_infos[i].reply, "name")));
         fputc('}', out);
     }
     fputs("],\"attention\":[", out);
-    for (uint32_t i = 0; i < snap->n_notes; i++) {
+    for (uint32_t i = 0; i < snap->n_problems; i++) {
         if (i > 0) fputc(',', out);
-        json_text(out, bytes_of_str(snap->notes[i].text));
+        json_print_string(out, bytes_of_str(snap->problems[i].text));
     }
     fputs("],\"shards\":", out);
-    json_rows(out, snap->shards.reply);
+    json_print_rows(out, snap->shards.reply);
     fputs(",\"sites\":", out);
-    sites_json(&snap->sites, out);
+    site_backlogs_print_json(&snap->sites, out);
     fputs(",\"replication\":", out);
-    sites_json(&snap->sites, out);
+    site_backlogs_print_json(&snap->sites, out);
     fprintf(out, ",\"code\":%d,", snap->code);
-    json_field(out, "summary", bytes_of_str(snap->summary));
-    json_field(out, "help", bytes_of_str(snap->help));
-    json_field(out, "command", hints_adapt_command(snap->command));
-    json_field(out, "dashboard", bytes_of_str(dashboard_url(snap, url)));
+    json_print_field(out, "summary", bytes_of_str(snap->summary));
+    json_print_field(out, "help", bytes_of_str(snap->help));
+    json_print_field(out, "command", hints_adapt_command(snap->command));
+    json_print_field(out, "dashboard", bytes_of_str(dashboard_url(snap, url)));
     fprintf(out, "\"since_ms\":%lld,", (long long)snap->since_ms);
     fputs("\"members\":", out);
-    json_health(out, snapshot_health(snap, BYTES_OF("(meta)")));
+    print_health_json(out, cluster_snapshot_health_row(snap, BYTES_OF("(meta)")));
     fputs("}\n", out);
 }
 
 /* ---- running once or with --watch ---- */
 
-static void print_snapshot(FILE *out, const struct options *opts, const struct link *link,
+static void print_snapshot(FILE *out, const struct options *opts, const struct cluster_link *link,
                            const struct cluster_snapshot *snap,
                            const struct cluster_snapshot *before)
 {
     if (opts->json)
-        print_json(out, snap);
+        print_status_json(out, snap);
     else
-        print_screen(out, opts, link, snap, before);
+        print_status_screen(out, opts, link, snap, before);
 }
 
 /* Replaces *snap with the cluster state as seen by the first other server that can reach
  * a majority, if there is such a server. The queried server may be partitioned while the
  * rest of the cluster works. */
-static void query_other_servers(struct link *link, struct cluster_snapshot *snap)
+static void query_other_servers(struct cluster_link *link, struct cluster_snapshot *snap)
 {
-    const uint32_t asked = link->at;
+    const uint32_t first_server = link->current;
     const unsigned timeout_ms = link->timeout_ms;
 
-    link->timeout_ms = ELSEWHERE_MS;
+    link->timeout_ms = OTHER_SERVER_TIMEOUT_MS;
     for (uint32_t i = 0; i < link->n_servers; i++) {
         struct cluster_snapshot other;
-        if (i == asked || !link_to(link, i) || !snapshot_take(&other, link)) continue;
-        if (snapshot_has_majority(&other)) {
-            snapshot_free(snap);
+        if (i == first_server || !link_connect_by_index(link, i) ||
+            !cluster_snapshot_fetch(&other, link))
+            continue;
+        if (cluster_snapshot_has_majority(&other)) {
+            cluster_snapshot_free(snap);
             *snap = other;
             link->timeout_ms = timeout_ms;
             return;
         }
-        snapshot_free(&other);
+        cluster_snapshot_free(&other);
     }
     link_close(link);
-    link->at = asked;
+    link->current = first_server;
     link->timeout_ms = timeout_ms;
 }
 
-static int report_no_reply(const struct options *opts, const struct link *link)
+static int report_no_reply(const struct options *opts, const struct cluster_link *link)
 {
     if (opts->json) {
         printf("{\"code\":%d,\"error\":", STATUS_UNAVAILABLE);
-        json_text(stdout, bytes_of_str(link->error));
+        json_print_string(stdout, bytes_of_str(link->error));
         puts("}");
     }
-    problem("%s", link->error);
+    print_problem("%s", link->error);
     return STATUS_UNAVAILABLE;
 }
 
-static int run_once(const struct options *opts, struct link *link)
+static int print_status_once(const struct options *opts, struct cluster_link *link)
 {
     struct cluster_snapshot snap;
 
-    if (!link_open(link, &opts->target, CALL_TIMEOUT_MS) || !snapshot_take(&snap, link))
+    if (!link_open(link, &opts->target, CALL_TIMEOUT_MS) || !cluster_snapshot_fetch(&snap, link))
         return report_no_reply(opts, link);
-    if (!snapshot_has_majority(&snap)) query_other_servers(link, &snap);
+    if (!cluster_snapshot_has_majority(&snap)) query_other_servers(link, &snap);
     print_snapshot(stdout, opts, link, &snap, NULL);
     const int code = (int)snap.code;
-    snapshot_free(&snap);
+    cluster_snapshot_free(&snap);
     return code;
 }
 
-static void print_no_reply(FILE *out, const struct options *opts, const struct link *link)
+static void print_no_reply(FILE *out, const struct options *opts, const struct cluster_link *link)
 {
     if (opts->json) {
         fputs("{\"error\":", out);
-        json_text(out, bytes_of_str(link->error));
+        json_print_string(out, bytes_of_str(link->error));
         fputs("}\n", out);
         return;
     }
-    tone_set(out, opts->coloured, TONE_BAD);
+    set_text_style(out, opts->coloured, STYLE_ERROR);
     fputs("no server replies: ", out);
     print_escaped(out, bytes_of_str(link->error));
-    tone_set(out, opts->coloured, TONE_PLAIN);
+    set_text_style(out, opts->coloured, STYLE_PLAIN);
     fprintf(out, "\n\nretrying this server and %u other known server%s\n", link->n_servers - 1,
             plural(link->n_servers - 1));
 }
 
 /* Fetches the cluster's state through the current server, or through each other known
  * server until one replies. Returns false if no server replies. */
-static bool query_any_server(struct link *link, struct cluster_snapshot *snap)
+static bool query_any_server(struct cluster_link *link, struct cluster_snapshot *snap)
 {
     for (uint32_t i = 0; i < link->n_servers; i++) {
-        if ((link->open || link_reconnect(link)) && snapshot_take(snap, link)) {
-            if (!snapshot_has_majority(snap)) query_other_servers(link, snap);
+        if ((link->is_open || link_reconnect(link)) && cluster_snapshot_fetch(snap, link)) {
+            if (!cluster_snapshot_has_majority(snap)) query_other_servers(link, snap);
             return true;
         }
         link_close(link);
-        link->at = (link->at + 1) % link->n_servers;
+        link->current = (link->current + 1) % link->n_servers;
     }
     return false;
 }
 
-static int run_watch(const struct options *opts, struct link *link)
+static int print_status_repeatedly(const struct options *opts, struct cluster_link *link)
 {
     struct cluster_snapshot before = {.n_servers = 0}, now;
-    struct watch watch;
+    struct watch_screen watch;
 
     /* The first connection must succeed, so that a wrong address is reported instead of
      * retried forever. */
     if (!link_open(link, &opts->target, WATCH_TIMEOUT_MS)) return report_no_reply(opts, link);
-    watch_begin(&watch, !opts->json && isatty(STDOUT_FILENO) != 0);
-    for (bool known = false;;) {
-        const bool seen = query_any_server(link, &now);
-        FILE *out = watch_frame(&watch);
-        if (seen)
-            print_snapshot(out, opts, link, &now, known ? &before : NULL);
+    watch_screen_init(&watch, !opts->json && isatty(STDOUT_FILENO) != 0);
+    for (bool has_previous = false;;) {
+        const bool has_snapshot = query_any_server(link, &now);
+        FILE *out = watch_screen_begin_frame(&watch);
+        if (has_snapshot)
+            print_snapshot(out, opts, link, &now, has_previous ? &before : NULL);
         else
             print_no_reply(out, opts, link);
         if (!opts->json && !watch.in_place) fputc('\n', out);
-        watch_show(&watch, opts->pause_ms);
-        if (!seen) continue;
-        snapshot_free(&before);
+        watch_screen_draw_and_sleep(&watch, opts->interval_ms);
+        if (!has_snapshot) continue;
+        cluster_snapshot_free(&before);
         before = now;
-        known = true;
+        has_previous = true;
     }
 }
 
-static int read_pause(struct options *opts, const struct words *words)
+static int parse_watch_interval(struct options *opts, const struct arg_list *words)
 {
     if (words->n == 0) return 0;
     char *end = NULL;
-    const double s = opts->watch ? strtod(words->all[0], &end) : 0;
+    const double s = opts->watch ? strtod(words->items[0], &end) : 0;
 
     if (!opts->watch || words->n > 1)
         return usage_error("status: unknown argument '%s'; see `sennit status --help`",
-                           words->all[words->n - 1]);
-    if (end == words->all[0] || *end != 0 || !(s >= 0.1 && s <= 3600))
+                           words->items[words->n - 1]);
+    if (end == words->items[0] || *end != 0 || !(s >= 0.1 && s <= 3600))
         return usage_error("status: --watch takes seconds from 0.1 to 3600, not '%s'",
-                           words->all[0]);
-    opts->pause_ms = (unsigned)(s * 1000);
+                           words->items[0]);
+    opts->interval_ms = (unsigned)(s * 1000);
     return 0;
 }
 
 int command_status(int n, const char *const *args)
 {
-    static struct link link; /* Static because it is too large for the stack. */
-    struct options opts = {.target = target_default(), .pause_ms = WATCH_MS};
+    static struct cluster_link link; /* Static because it is too large for the stack. */
+    struct options opts = {.target = cli_target_default(),
+                           .interval_ms = WATCH_INTERVAL_DEFAULT_MS};
     const char *color = NULL;
-    const struct option options[] = {
-        {"--json", .set = &opts.json},
-        {"--watch", .set = &opts.watch},
-        {"--all", .set = &opts.all},
-        {"--color", .value = &color, .wants = "auto, always or never"}};
-    const struct grammar grammar = {"status", options, 4, &opts.target};
-    struct words words;
+    const struct cli_option options[] = {
+        {"--json", .flag = &opts.json},
+        {"--watch", .flag = &opts.watch},
+        {"--all", .flag = &opts.all},
+        {"--color", .value = &color, .value_hint = "auto, always or never"}};
+    const struct command_syntax syntax = {"status", options, 4, &opts.target};
+    struct arg_list words;
 
-    if (wants_help(n, args)) {
+    if (has_help_flag(n, args)) {
         fputs(help, stdout);
         return 0;
     }
-    int wrong = read_words(&grammar, n, args, &words);
-    if (wrong == 0) wrong = read_pause(&opts, &words);
-    if (wrong == 0) wrong = color_choose("status", color, &opts.coloured);
-    if (wrong != 0) return wrong;
-    const int code = opts.watch ? run_watch(&opts, &link) : run_once(&opts, &link);
+    int rc = cli_parse_args(&syntax, n, args, &words);
+    if (rc == 0) rc = parse_watch_interval(&opts, &words);
+    if (rc == 0) rc = parse_color_option("status", color, &opts.coloured);
+    if (rc != 0) return rc;
+    const int code = opts.watch ? print_status_repeatedly(&opts, &link)
+                                : print_status_once(&opts, &link);
     link_close(&link);
     return code;
 }

@@ -13,39 +13,41 @@
 
 /* Escape sequences. The first hides the cursor, disables line wrapping and clears the
  * screen. The second restores wrapping and the cursor. */
-static const char begin_text[] = "\033[?25l\033[?7l\033[H\033[2J";
-static const char end_text[] = "\033[?7h\033[?25h\n";
+static const char terminal_setup_codes[] = "\033[?25l\033[?7l\033[H\033[2J";
+static const char terminal_restore_codes[] = "\033[?7h\033[?25h\n";
 static bool drawn_in_place;
 
-static void on_end(int number)
+static void on_exit_signal(int number)
 {
     (void)number;
-    if (drawn_in_place && write(STDOUT_FILENO, end_text, sizeof end_text - 1) < 0) _exit(1);
+    if (drawn_in_place &&
+        write(STDOUT_FILENO, terminal_restore_codes, sizeof terminal_restore_codes - 1) < 0)
+        _exit(1);
     _exit(0);
 }
 
-static void hold_signals(bool hold)
+static void block_exit_signals(bool is_blocked)
 {
     sigset_t set;
 
     sigemptyset(&set);
     sigaddset(&set, SIGINT);
     sigaddset(&set, SIGTERM);
-    sigprocmask(hold ? SIG_BLOCK : SIG_UNBLOCK, &set, NULL);
+    sigprocmask(is_blocked ? SIG_BLOCK : SIG_UNBLOCK, &set, NULL);
 }
 
-void watch_begin(struct watch *w, bool in_place)
+void watch_screen_init(struct watch_screen *w, bool in_place)
 {
-    const struct sigaction action = {.sa_handler = on_end};
+    const struct sigaction action = {.sa_handler = on_exit_signal};
 
-    *w = (struct watch){.in_place = in_place};
+    *w = (struct watch_screen){.in_place = in_place};
     drawn_in_place = in_place;
     sigaction(SIGINT, &action, NULL);
     sigaction(SIGTERM, &action, NULL);
-    if (in_place) fputs(begin_text, stdout);
+    if (in_place) fputs(terminal_setup_codes, stdout);
 }
 
-FILE *watch_frame(struct watch *w)
+FILE *watch_screen_begin_frame(struct watch_screen *w)
 {
     w->out = open_memstream(&w->text, &w->len);
     check(w->out != NULL);
@@ -61,7 +63,7 @@ static unsigned window_rows(void)
 
 /* Draws the frame over the previous frame. Erases the rest of each line, and everything
  * below the last line. */
-static void draw(const struct watch *w)
+static void draw_frame_in_place(const struct watch_screen *w)
 {
     const char *at = w->text, *end = w->text + w->len;
 
@@ -79,16 +81,16 @@ static void draw(const struct watch *w)
     fputs("\033[J", stdout);
 }
 
-void watch_show(struct watch *w, unsigned pause_ms)
+void watch_screen_draw_and_sleep(struct watch_screen *w, unsigned pause_ms)
 {
     fclose(w->out);
-    hold_signals(true); /* Do not exit in the middle of a frame. */
+    block_exit_signals(true); /* Do not exit in the middle of a frame. */
     if (w->in_place)
-        draw(w);
+        draw_frame_in_place(w);
     else
         fwrite(w->text, 1, w->len, stdout);
     fflush(stdout);
-    hold_signals(false);
+    block_exit_signals(false);
     free(w->text);
     if (ferror(stdout)) exit(1); /* The reader has closed the pipe. */
     sleep_ms(pause_ms);

@@ -9,7 +9,7 @@
 #include <stdbool.h>
 #include <stdio.h>
 
-struct watch {
+struct watch_screen {
     bool in_place;
     char *text; /* Buffer for the frame being built. */
     size_t len;
@@ -17,8 +17,8 @@ struct watch {
 };
 
 /* Installs the signal handlers, and clears the screen if `in_place` is set. */
-void watch_begin(struct watch *w, bool in_place);
+void watch_screen_init(struct watch_screen *w, bool in_place);
 /* Starts a frame and returns the stream to write the frame to. */
-FILE *watch_frame(struct watch *w);
+FILE *watch_screen_begin_frame(struct watch_screen *w);
 /* Draws the frame, then sleeps for `pause_ms`. */
-void watch_show(struct watch *w, unsigned pause_ms);
+void watch_screen_draw_and_sleep(struct watch_screen *w, unsigned pause_ms);

@@ -14,29 +14,29 @@
 #include "host/tls/certificate.h"
 #include "host/tls/pem_file.h"
 
-static bool issue(const struct cert_request *request)
+static bool issue_certificate(const struct cert_request *request)
 {
     struct config_error why;
 
     if (cert_issue(request, &why)) return true;
-    problem("up: %s", why.text);
+    print_problem("up: %s", why.text);
     return false;
 }
 
-static bool is_missing(const char *path)
+static bool is_file_missing(const char *path)
 {
     return access(path, F_OK) != 0 && errno == ENOENT;
 }
 
 /* Returns whether a server needs a new certificate. A file that is not a certificate is
  * kept, and the server reports the error. */
-static bool needs_certificate(const struct up *up, const struct up_server *s)
+static bool needs_certificate(const struct local_cluster *up, const struct up_server *s)
 {
     char path[PATH_MAX + 16];
     struct config_error why;
 
-    snprintf(path, sizeof path, "%s/%s.crt", up->certs, s->name);
-    if (is_missing(path)) return true;
+    snprintf(path, sizeof path, "%s/%s.crt", up->certs_dir, s->name);
+    if (is_file_missing(path)) return true;
     STACK_OF(X509) *chain = pem_certificates_read(path, &why);
     const bool expires = chain != NULL &&
                          certificate_expiry(sk_X509_value(chain, 0)) <
@@ -45,27 +45,28 @@ static bool needs_certificate(const struct up *up, const struct up_server *s)
     return expires;
 }
 
-bool up_prepare_certificates(struct up *up)
+bool up_prepare_certificates(struct local_cluster *up)
 {
     char dir[PATH_MAX];
 
     /* The printed commands must also run in another directory. */
     if (realpath(up->dir, dir) == NULL) {
-        problem("up: cannot find --dir %s: %s", up->dir, strerror(errno));
+        print_problem("up: cannot find --dir %s: %s", up->dir, strerror(errno));
         return false;
     }
-    snprintf(up->certs, sizeof up->certs, "%.4000s/certs", dir);
-    snprintf(up->authority, sizeof up->authority, "%s/ca.crt", up->certs);
-    if (up->options.cacert == NULL) up->options.cacert = up->authority;
+    snprintf(up->certs_dir, sizeof up->certs_dir, "%.4000s/certs", dir);
+    snprintf(up->ca_file, sizeof up->ca_file, "%s/ca.crt", up->certs_dir);
+    if (up->credential_options.cacert == NULL) up->credential_options.cacert = up->ca_file;
 
-    const bool is_new = is_missing(up->authority);
-    if (is_new && !issue(&(struct cert_request){.kind = CERT_AUTHORITY, .dir = up->certs}))
+    const bool is_new = is_file_missing(up->ca_file);
+    if (is_new &&
+        !issue_certificate(&(struct cert_request){.kind = CERT_AUTHORITY, .dir = up->certs_dir}))
         return false;
-    for (uint32_t i = 0; i < up->n; i++) {
+    for (uint32_t i = 0; i < up->n_servers; i++) {
         const struct up_server *s = &up->servers[i];
         const struct cert_request request = {
-            .kind = CERT_SERVER, .dir = up->certs, .name = s->name, .overwrite = true};
-        if ((is_new || needs_certificate(up, s)) && !issue(&request)) return false;
+            .kind = CERT_SERVER, .dir = up->certs_dir, .name = s->name, .overwrite = true};
+        if ((is_new || needs_certificate(up, s)) && !issue_certificate(&request)) return false;
     }
     return true;
 }

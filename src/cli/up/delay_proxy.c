@@ -26,49 +26,49 @@ enum {
     CONNECTIONS_MAX = UP_NODES_MAX * (UP_NODES_MAX + 1),
     READ_BYTES = 64 << 10,
     /* The proxy stops reading from a socket while it holds this much of its data. */
-    HELD_MAX = 32 << 20,
+    QUEUED_BYTES_MAX = 32 << 20,
 };
 
-struct chunk {
-    struct chunk *next;
-    uint64_t due_ns;
+struct delayed_chunk {
+    struct delayed_chunk *next;
+    uint64_t send_at_ns;
     size_t len, sent; /* A chunk of length 0 marks the end of the stream. */
     uint8_t bytes[];
 };
 
 /* One socket of a connection, and the data that was read from it. */
-struct end {
+struct proxy_socket {
     int fd;
-    struct chunk *first, *last;
-    size_t held;
+    struct delayed_chunk *first, *last;
+    size_t queued_bytes;
 };
 
-struct connection {
-    struct end ends[2]; /* ends[0] leads to the server that opened the connection. */
+struct proxy_connection {
+    struct proxy_socket sockets[2]; /* ends[0] leads to the server that opened the connection. */
     uint32_t target;
     bool is_identified;
     uint64_t delay_ns;
 };
 
-struct proxy {
-    const struct up *up; /* The thread reads only fields that no longer change. */
+struct delay_proxy {
+    const struct local_cluster *up; /* The thread reads only fields that no longer change. */
     uint32_t n_connections;
-    struct connection connections[CONNECTIONS_MAX];
+    struct proxy_connection connections[CONNECTIONS_MAX];
     /* The listening sockets, followed by the two sockets of each connection. */
-    struct pollfd polled[UP_NODES_MAX + 2 * CONNECTIONS_MAX];
+    struct pollfd poll_fds[UP_NODES_MAX + 2 * CONNECTIONS_MAX];
 };
 
-static struct sockaddr_in loopback(uint16_t port)
+static struct sockaddr_in loopback_address(uint16_t port)
 {
     return (struct sockaddr_in){
         .sin_family = AF_INET, .sin_port = htons(port), .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
 }
 
-static void accept_connection(struct proxy *p, uint32_t target)
+static void accept_connection(struct delay_proxy *p, uint32_t target)
 {
     const int one = 1, flags = SOCK_NONBLOCK | SOCK_CLOEXEC;
-    const int from = accept4(p->polled[target].fd, NULL, NULL, flags);
-    const struct sockaddr_in at = loopback(up_peer_port(p->up, target));
+    const int from = accept4(p->poll_fds[target].fd, NULL, NULL, flags);
+    const struct sockaddr_in at = loopback_address(up_peer_port(p->up, target));
 
     if (from < 0) return;
     const int to = socket(AF_INET, SOCK_STREAM | flags, 0);
@@ -80,31 +80,31 @@ static void accept_connection(struct proxy *p, uint32_t target)
     }
     setsockopt(from, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
     setsockopt(to, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
-    p->connections[p->n_connections++] = (struct connection){
-        .ends = {{.fd = from}, {.fd = to}}, .target = target, .delay_ns = p->up->rtt_ns / 2};
+    p->connections[p->n_connections++] = (struct proxy_connection){
+        .sockets = {{.fd = from}, {.fd = to}}, .target = target, .delay_ns = p->up->rtt_ns / 2};
 }
 
-static void drop_first_chunk(struct end *e)
+static void drop_first_chunk(struct proxy_socket *e)
 {
-    struct chunk *first = e->first;
+    struct delayed_chunk *first = e->first;
 
-    e->held -= first->len;
+    e->queued_bytes -= first->len;
     e->first = first->next;
     if (e->first == NULL) e->last = NULL;
     free(first);
 }
 
-static void close_connection(struct connection *c)
+static void close_connection(struct proxy_connection *c)
 {
     for (int side = 0; side < 2; side++) {
-        close(c->ends[side].fd);
-        while (c->ends[side].first != NULL)
-            drop_first_chunk(&c->ends[side]);
+        close(c->sockets[side].fd);
+        while (c->sockets[side].first != NULL)
+            drop_first_chunk(&c->sockets[side]);
     }
 }
 
 /* Returns whether `input` begins with the HELLO of a server in the target's region. */
-static bool is_from_same_region(const struct up *up, uint32_t target, struct bytes input)
+static bool is_from_same_region(const struct local_cluster *up, uint32_t target, struct bytes input)
 {
     struct frame frame;
     struct hello hello;
@@ -113,16 +113,17 @@ static bool is_from_same_region(const struct up *up, uint32_t target, struct byt
     if (frame_decode(input, &used, &want, &frame) != FRAME_OK || frame.kind != FRAME_HELLO ||
         !hello_decode(frame.body, &hello))
         return false;
-    for (uint32_t i = 0; i < up->n; i++)
+    for (uint32_t i = 0; i < up->n_servers; i++)
         if (bytes_equal(hello.name, bytes_of_str(up->servers[i].name)))
             return i % up->n_regions == target % up->n_regions;
     return false;
 }
 
-static void receive(const struct up *up, struct connection *c, int side)
+static void read_and_queue_chunk(const struct local_cluster *up, struct proxy_connection *c,
+                                 int side)
 {
     uint8_t input[READ_BYTES];
-    struct end *e = &c->ends[side];
+    struct proxy_socket *e = &c->sockets[side];
     const ssize_t got = read(e->fd, input, sizeof input);
 
     if (got < 0 && (errno == EAGAIN || errno == EINTR)) return;
@@ -131,21 +132,21 @@ static void receive(const struct up *up, struct connection *c, int side)
         c->is_identified = true;
         if (is_from_same_region(up, c->target, (struct bytes){input, len})) c->delay_ns = 0;
     }
-    struct chunk *chunk = malloc(sizeof *chunk + len);
+    struct delayed_chunk *chunk = malloc(sizeof *chunk + len);
     check(chunk != NULL);
-    *chunk = (struct chunk){.due_ns = clock_monotonic_ns() + c->delay_ns, .len = len};
+    *chunk = (struct delayed_chunk){.send_at_ns = clock_monotonic_ns() + c->delay_ns, .len = len};
     memcpy(chunk->bytes, input, len);
     *(e->last != NULL ? &e->last->next : &e->first) = chunk;
     e->last = chunk;
-    e->held += len;
+    e->queued_bytes += len;
 }
 
 /* Sends the data of `from` that is due to socket `fd`. Returns false if the connection
  * has ended. */
-static bool deliver(struct end *from, int fd, uint64_t now_ns)
+static bool forward_due_chunks(struct proxy_socket *from, int fd, uint64_t now_ns)
 {
-    while (from->first != NULL && from->first->due_ns <= now_ns) {
-        struct chunk *chunk = from->first;
+    while (from->first != NULL && from->first->send_at_ns <= now_ns) {
+        struct delayed_chunk *chunk = from->first;
         if (chunk->len == 0) return false;
         const ssize_t sent = send(fd, chunk->bytes + chunk->sent, chunk->len - chunk->sent,
                                   MSG_NOSIGNAL);
@@ -158,47 +159,47 @@ static bool deliver(struct end *from, int fd, uint64_t now_ns)
 
 /* Returns what to wait for on one socket of `c`, and lowers *wake_ns to the time at which
  * the next data for that socket is due. */
-static struct pollfd interest(const struct connection *c, int side, uint64_t now_ns,
-                              uint64_t *wake_ns)
+static struct pollfd poll_request_for_socket(const struct proxy_connection *c, int side,
+                                             uint64_t now_ns, uint64_t *wake_ns)
 {
-    const struct end *e = &c->ends[side];
-    const struct chunk *next = c->ends[1 - side].first;
+    const struct proxy_socket *e = &c->sockets[side];
+    const struct delayed_chunk *next = c->sockets[1 - side].first;
     const bool has_ended = e->last != NULL && e->last->len == 0;
-    short events = !has_ended && e->held < HELD_MAX ? POLLIN : 0;
+    short events = !has_ended && e->queued_bytes < QUEUED_BYTES_MAX ? POLLIN : 0;
 
-    if (next != NULL && next->due_ns <= now_ns)
+    if (next != NULL && next->send_at_ns <= now_ns)
         events |= POLLOUT;
-    else if (next != NULL && next->due_ns < *wake_ns)
-        *wake_ns = next->due_ns;
+    else if (next != NULL && next->send_at_ns < *wake_ns)
+        *wake_ns = next->send_at_ns;
     /* A closed socket is always ready, so it is polled only if there is work for it. */
     return (struct pollfd){.fd = events != 0 ? e->fd : -1, .events = events};
 }
 
-static void run_iteration(struct proxy *p)
+static void run_iteration(struct delay_proxy *p)
 {
     const uint64_t now_ns = clock_monotonic_ns();
-    struct pollfd *sockets = p->polled + p->up->n;
+    struct pollfd *sockets = p->poll_fds + p->up->n_servers;
     uint64_t wake_ns = now_ns + 999 * NS_PER_MS;
 
     for (uint32_t i = 0; i < p->n_connections;) {
-        struct connection *c = &p->connections[i];
-        if (!deliver(&c->ends[0], c->ends[1].fd, now_ns) ||
-            !deliver(&c->ends[1], c->ends[0].fd, now_ns)) {
+        struct proxy_connection *c = &p->connections[i];
+        if (!forward_due_chunks(&c->sockets[0], c->sockets[1].fd, now_ns) ||
+            !forward_due_chunks(&c->sockets[1], c->sockets[0].fd, now_ns)) {
             close_connection(c);
             *c = p->connections[--p->n_connections];
             continue;
         }
         for (int side = 0; side < 2; side++)
-            sockets[2 * i + (uint32_t)side] = interest(c, side, now_ns, &wake_ns);
+            sockets[2 * i + (uint32_t)side] = poll_request_for_socket(c, side, now_ns, &wake_ns);
         i++;
     }
     const struct timespec timeout = {0, (long)(wake_ns - now_ns)};
-    if (ppoll(p->polled, p->up->n + 2 * p->n_connections, &timeout, NULL) <= 0) return;
+    if (ppoll(p->poll_fds, p->up->n_servers + 2 * p->n_connections, &timeout, NULL) <= 0) return;
     for (uint32_t i = 0; i < 2 * p->n_connections; i++)
         if ((sockets[i].events & POLLIN) != 0 && (sockets[i].revents & ~POLLOUT) != 0)
-            receive(p->up, &p->connections[i / 2], (int)(i % 2));
-    for (uint32_t i = 0; i < p->up->n; i++)
-        if (p->polled[i].revents != 0) accept_connection(p, i);
+            read_and_queue_chunk(p->up, &p->connections[i / 2], (int)(i % 2));
+    for (uint32_t i = 0; i < p->up->n_servers; i++)
+        if (p->poll_fds[i].revents != 0) accept_connection(p, i);
 }
 
 static void *run_proxy(void *proxy)
@@ -210,21 +211,21 @@ static void *run_proxy(void *proxy)
 
 static int listen_on(uint16_t port)
 {
-    const struct sockaddr_in at = loopback(port);
+    const struct sockaddr_in at = loopback_address(port);
     const int one = 1;
     const int fd = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
 
     if (fd >= 0 && setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &one, sizeof one) == 0 &&
         bind(fd, (const struct sockaddr *)&at, sizeof at) == 0 && listen(fd, SOMAXCONN) == 0)
         return fd;
-    problem("up: the delay proxy cannot listen on port %u: %s", port, strerror(errno));
+    print_problem("up: the delay proxy cannot listen on port %u: %s", port, strerror(errno));
     if (fd >= 0) close(fd);
     return -1;
 }
 
-bool up_start_delay_proxy(const struct up *up)
+bool up_start_delay_proxy(const struct local_cluster *up)
 {
-    static struct proxy proxy;
+    static struct delay_proxy proxy;
     struct rlimit files;
     pthread_t thread;
 
@@ -234,14 +235,14 @@ bool up_start_delay_proxy(const struct up *up)
         setrlimit(RLIMIT_NOFILE, &files);
     }
     proxy.up = up;
-    for (uint32_t i = 0; i < up->n; i++) {
+    for (uint32_t i = 0; i < up->n_servers; i++) {
         const int fd = listen_on((uint16_t)(up->servers[i].port + CONFIG_PEER_PORT_OFFSET));
         if (fd < 0) return false;
-        proxy.polled[i] = (struct pollfd){.fd = fd, .events = POLLIN};
+        proxy.poll_fds[i] = (struct pollfd){.fd = fd, .events = POLLIN};
     }
     const int error = pthread_create(&thread, NULL, run_proxy, &proxy);
     if (error != 0)
-        problem("up: cannot start the delay proxy: %s", strerror(error));
+        print_problem("up: cannot start the delay proxy: %s", strerror(error));
     else
         pthread_detach(thread);
     return error == 0;

@@ -10,12 +10,12 @@
 #include "cli/up/up.h"
 #include "host/net/port_offer.h"
 
-bool up_has_data(const struct up *up, const struct up_server *s)
+bool up_server_has_data(const struct local_cluster *up, const struct up_server *s)
 {
     char path[PATH_MAX];
     bool found = false;
 
-    up_path(up, s, "/wal", path);
+    up_server_path(up, s, "/wal", path);
     DIR *dir = opendir(path);
     if (dir == NULL) return false;
     for (struct dirent *e; !found && (e = readdir(dir)) != NULL;)
@@ -26,7 +26,7 @@ bool up_has_data(const struct up *up, const struct up_server *s)
 
 /* Returns whether a directory entry is a hidden file or was created by `sennit up`, such
  * as "s1", "s1.log" or "certs". */
-static bool is_ours(const char *name)
+static bool is_own_dir_entry(const char *name)
 {
     const size_t digits = name[0] == 's' ? strspn(name + 1, "0123456789") : 0;
 
@@ -34,14 +34,14 @@ static bool is_ours(const char *name)
            (digits > 0 && (name[1 + digits] == 0 || strcmp(name + 1 + digits, ".log") == 0));
 }
 
-void up_hide_from_git(const struct up *up)
+void up_write_gitignore(const struct local_cluster *up)
 {
     char path[PATH_MAX];
     DIR *dir = opendir(up->dir);
     bool ours = dir != NULL;
 
     for (struct dirent *e; ours && (e = readdir(dir)) != NULL;)
-        ours = is_ours(e->d_name);
+        ours = is_own_dir_entry(e->d_name);
     if (dir != NULL) closedir(dir);
     snprintf(path, sizeof path, "%.2900s/.gitignore", up->dir);
     FILE *f = ours ? fopen(path, "wxe") : NULL;
@@ -75,9 +75,9 @@ static bool port_is_available(uint16_t port)
     return port_is_free(port) || (port_offer_request(port) && port_is_free(port));
 }
 
-bool up_choose_http_ports(struct up *up)
+bool up_choose_http_ports(struct local_cluster *up)
 {
-    for (uint32_t i = 0; i < up->n && !up->http_off; i++) {
+    for (uint32_t i = 0; i < up->n_servers && !up->http_off; i++) {
         struct up_server *s = &up->servers[i];
 
         if (up->http_port == 0) {
@@ -87,25 +87,25 @@ bool up_choose_http_ports(struct up *up)
         }
         s->http_port = (uint16_t)(up->http_port + i);
         if (port_is_available(s->http_port)) continue;
-        problem("up: port %u is in use; choose other HTTP ports with --http",
-                (unsigned)s->http_port);
+        print_problem("up: port %u is in use; choose other HTTP ports with --http",
+                      (unsigned)s->http_port);
         return false;
     }
     return true;
 }
 
-bool up_ports_are_free(const struct up *up)
+bool up_ports_are_free(const struct local_cluster *up)
 {
-    for (uint32_t i = 0; i < 3 * up->n; i++) {
+    for (uint32_t i = 0; i < 3 * up->n_servers; i++) {
         const uint16_t client = up->servers[i / 3].port;
         const uint16_t ports[] = {client, (uint16_t)(client + CONFIG_PEER_PORT_OFFSET),
                                   up_peer_port(up, i / 3)};
         const uint16_t port = ports[i % 3];
         if (port_is_available(port)) continue;
-        problem("up: port %u is in use; stop the program that uses it, or choose other "
-                "ports with --port (%u servers need that many consecutive client ports, "
-                "and peer ports %d higher)",
-                port, up->n, CONFIG_PEER_PORT_OFFSET);
+        print_problem("up: port %u is in use; stop the program that uses it, or choose other "
+                      "ports with --port (%u servers need that many consecutive client ports, "
+                      "and peer ports %d higher)",
+                      port, up->n_servers, CONFIG_PEER_PORT_OFFSET);
         return false;
     }
     return true;

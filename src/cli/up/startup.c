@@ -10,7 +10,7 @@
 
 /* The example keyspaces, which cover every replication mode. If a server refuses to
  * create a keyspace, the summary omits that keyspace. */
-const struct example_keyspace example_keyspaces[EXAMPLE_KEYSPACES] = {
+const struct example_keyspace example_keyspaces[N_EXAMPLE_KEYSPACES] = {
     {"default", "greeting", "raft: on a majority, linearizable", {NULL}, EXAMPLE_HOME},
     {"cache",
      "cache:page",
@@ -41,177 +41,183 @@ const struct example_keyspace example_keyspaces[EXAMPLE_KEYSPACES] = {
 
 /* ---- querying the servers ---- */
 
-static bool open_server(const struct up *up, const struct up_server *s, struct client *c)
+static bool connect_to_server(const struct local_cluster *up, const struct up_server *s,
+                              struct resp_client *c)
 {
     struct endpoint to = {"127.0.0.1", s->port};
 
-    if (client_open(c, &to, UP_ASK_MS + (unsigned)(8 * up->rtt_ns / NS_PER_MS), up->credentials)) {
+    if (resp_client_open(c, &to, UP_QUERY_TIMEOUT_MS + (unsigned)(8 * up->rtt_ns / NS_PER_MS),
+                         up->credentials)) {
         /* Fail at the timeout instead of waiting longer. The callers retry, and a long
          * wait would delay the handling of Ctrl-C. */
         c->strict_timeout = true;
         return true;
     }
-    client_close(c);
+    resp_client_close(c);
     return false;
 }
 
 /* Returns whether server `s` is ready, which means that it is connected to all running
  * members. */
-static bool is_ready(const struct up *up, const struct up_server *s)
+static bool is_server_ready(const struct local_cluster *up, const struct up_server *s)
 {
     static const char *const nodes[] = {"CLUSTER", "NODES"};
-    const struct value *reply;
-    struct client c;
-    uint32_t seen = 0;
+    const struct resp_value *reply;
+    struct resp_client c;
+    uint32_t n_connected = 0;
 
-    if (!open_server(up, s, &c)) return false;
-    if (client_call(&c, 2, nodes, &reply) && reply->kind == VALUE_BULK)
+    if (!connect_to_server(up, s, &c)) return false;
+    if (resp_client_call(&c, 2, nodes, &reply) && reply->kind == VALUE_BULK)
         for (size_t at = 0; at + 10 <= reply->text.len; at++)
-            seen += memcmp(reply->text.at + at, " connected", 10) == 0;
-    client_close(&c);
-    return seen >= up_count_members(up);
+            n_connected += memcmp(reply->text.at + at, " connected", 10) == 0;
+    resp_client_close(&c);
+    return n_connected >= up_count_members(up);
 }
 
 /* Returns whether the cluster already has a member with the name of server `s`. */
-static bool is_known(const struct up *up, const struct up_server *s)
+static bool is_in_server_list(const struct local_cluster *up, const struct up_server *s)
 {
     static const char *const list[] = {"SERVER", "LIST"};
-    const struct value *reply;
-    struct client c;
+    const struct resp_value *reply;
+    struct resp_client c;
     bool found = false;
 
-    if (!open_server(up, up_first_member(up), &c)) return false;
-    if (client_call(&c, 2, list, &reply))
+    if (!connect_to_server(up, up_first_member(up), &c)) return false;
+    if (resp_client_call(&c, 2, list, &reply))
         for (uint32_t i = 0; !found && i < reply->n; i++)
-            found = bytes_equal(value_text(value_of(value_at(reply, i), "name")),
+            found = bytes_equal(value_text(value_map_get(value_array_at(reply, i), "name")),
                                 bytes_of_str(s->name));
-    client_close(&c);
+    resp_client_close(&c);
     return found;
 }
 
 /* Returns whether `s` is a member whose data directory has been lost. Such a server waits
  * for `sennit cluster replace`, because the cluster relies on its data. A joining server
- * is also briefly a member without data, so the condition must hold for UP_LOST_MS. */
-static bool has_lost_data(const struct up *up, struct up_server *s)
+ * is also briefly a member without data, so the condition must hold for UP_LOST_DATA_GRACE_MS. */
+static bool has_lost_data(const struct local_cluster *up, struct up_server *s)
 {
     const uint64_t now_ns = clock_monotonic_ns();
 
-    if (!s->joins || up_has_data(up, s) || !is_known(up, s))
-        s->lost_ns = 0;
-    else if (s->lost_ns == 0)
-        s->lost_ns = now_ns;
-    return s->lost_ns != 0 && now_ns >= s->lost_ns + UP_LOST_MS * NS_PER_MS;
+    if (!s->is_joining || up_server_has_data(up, s) || !is_in_server_list(up, s))
+        s->data_lost_since_ns = 0;
+    else if (s->data_lost_since_ns == 0)
+        s->data_lost_since_ns = now_ns;
+    return s->data_lost_since_ns != 0 &&
+           now_ns >= s->data_lost_since_ns + UP_LOST_DATA_GRACE_MS * NS_PER_MS;
 }
 
 /* Returns whether startup can continue after some servers have exited. This requires a
  * running majority of servers with existing data. A new cluster must start completely. */
-static bool can_continue(const struct up *up)
+static bool can_continue_startup(const struct local_cluster *up)
 {
-    uint32_t back = 0;
+    uint32_t n_restarted = 0;
 
-    for (uint32_t i = 0; i < up->n; i++)
-        back += up->servers[i].pid != 0 && up->servers[i].had_data;
-    return back > up->n / 2;
+    for (uint32_t i = 0; i < up->n_servers; i++)
+        n_restarted += up->servers[i].pid != 0 && up->servers[i].had_data;
+    return n_restarted > up->n_servers / 2;
 }
 
 /* Returns whether server `s` refuses the credentials of this process, and if so prints
  * why. The caller then need not wait for the timeout. */
-static bool refuses_access(const struct up *up, const struct up_server *s)
+static bool refuses_credentials(const struct local_cluster *up, const struct up_server *s)
 {
     static const char *const nodes[] = {"CLUSTER", "NODES"};
-    const struct value *reply;
-    struct client c;
+    const struct resp_value *reply;
+    struct resp_client c;
 
-    const bool replied = open_server(up, s, &c) && client_call(&c, 2, nodes, &reply);
-    const bool refused = replied && (is_code(reply, "NOAUTH") || is_code(reply, "NOPERM"));
+    const bool replied = connect_to_server(up, s, &c) && resp_client_call(&c, 2, nodes, &reply);
+    const bool refused = replied &&
+                         (has_error_code(reply, "NOAUTH") || has_error_code(reply, "NOPERM"));
     if (refused) print_error_reply(reply);
-    if (c.is_denied) problem("up: %s", c.error);
-    client_close(&c);
+    if (c.is_denied) print_problem("up: %s", c.error);
+    resp_client_close(&c);
     return refused || c.is_denied;
 }
 
-int up_wait_ready(struct up *up)
+int up_wait_ready(struct local_cluster *up)
 {
-    const uint64_t give_up_ns = clock_monotonic_ns() + UP_READY_MS * NS_PER_MS;
+    const uint64_t deadline_ns = clock_monotonic_ns() + UP_READY_TIMEOUT_MS * NS_PER_MS;
     uint32_t ready = 0;
 
-    while (ready < up->n) {
+    while (ready < up->n_servers) {
         struct up_server *s = &up->servers[ready];
-        const bool opened = s->pid != 0 && is_ready(up, s);
-        if (opened) s->joins = false;
-        if (opened || s->pid == 0 || has_lost_data(up, s)) {
+        const bool is_now_ready = s->pid != 0 && is_server_ready(up, s);
+        if (is_now_ready) s->is_joining = false;
+        if (is_now_ready || s->pid == 0 || has_lost_data(up, s)) {
             ready++;
             continue;
         }
         /* A server that is still joining does not know the cluster's users. */
-        if (s->had_data && refuses_access(up, s)) return 1;
+        if (s->had_data && refuses_credentials(up, s)) return 1;
         if (up_is_stop_signal(up_wait_signal(up, UP_POLL_MS))) return 2;
-        if (up_reap(up, true) > 0 && !can_continue(up)) return 1;
-        if (clock_monotonic_ns() < give_up_ns) continue;
-        problem("up: %s was not ready after %d s", s->name, UP_READY_MS / 1000);
+        if (up_reap_exited_servers(up, true) > 0 && !can_continue_startup(up)) return 1;
+        if (clock_monotonic_ns() < deadline_ns) continue;
+        print_problem("up: %s was not ready after %d s", s->name, UP_READY_TIMEOUT_MS / 1000);
         up_print_log_tail(up, s);
         return 1;
     }
     return 0;
 }
 
-int up_wait_open(struct up *up, const struct up_server *s)
+int up_wait_port_open(struct local_cluster *up, const struct up_server *s)
 {
-    const uint64_t give_up_ns = clock_monotonic_ns() + UP_READY_MS * NS_PER_MS;
-    struct client c;
+    const uint64_t deadline_ns = clock_monotonic_ns() + UP_READY_TIMEOUT_MS * NS_PER_MS;
+    struct resp_client c;
 
-    while (!open_server(up, s, &c)) {
-        if (c.is_denied) return problem("up: %s", c.error);
+    while (!connect_to_server(up, s, &c)) {
+        if (c.is_denied) return print_problem("up: %s", c.error);
         if (up_is_stop_signal(up_wait_signal(up, UP_POLL_MS))) return 2;
-        if (up_reap(up, true) > 0) return 1;
-        if (clock_monotonic_ns() < give_up_ns) continue;
-        problem("up: %s did not open its port within %d s", s->name, UP_READY_MS / 1000);
+        if (up_reap_exited_servers(up, true) > 0) return 1;
+        if (clock_monotonic_ns() < deadline_ns) continue;
+        print_problem("up: %s did not open its port within %d s", s->name,
+                      UP_READY_TIMEOUT_MS / 1000);
         return 1;
     }
-    client_close(&c);
+    resp_client_close(&c);
     return 0;
 }
 
-static bool has_keyspace(const struct up *up, const char *name)
+static bool has_keyspace(const struct local_cluster *up, const char *name)
 {
     const char *const args[] = {"KEYSPACE", "INFO", name};
-    const struct value *reply;
-    struct client c;
+    const struct resp_value *reply;
+    struct resp_client c;
 
-    if (!open_server(up, up_first_member(up), &c)) return false;
-    const bool found = client_call(&c, 3, args, &reply) && reply->kind == VALUE_ARRAY;
-    client_close(&c);
+    if (!connect_to_server(up, up_first_member(up), &c)) return false;
+    const bool found = resp_client_call(&c, 3, args, &reply) && reply->kind == VALUE_ARRAY;
+    resp_client_close(&c);
     return found;
 }
 
-bool up_create_keyspace(const struct up *up, size_t which)
+bool up_create_example_keyspace(const struct local_cluster *up, size_t example_index)
 {
-    const char *args[20] = {"KEYSPACE", "CREATE", example_keyspaces[which].name};
-    const struct value *reply;
-    struct client c;
-    char regions[UP_REGIONS_TEXT];
+    const char *args[20] = {"KEYSPACE", "CREATE", example_keyspaces[example_index].name};
+    const struct resp_value *reply;
+    struct resp_client c;
+    char regions[UP_REGIONS_TEXT_MAX];
     int n = 3;
 
     /* `default` always exists. It is placed once, when a cluster with regions is new. */
-    const bool is_default = example_keyspaces[which].policy[0] == NULL;
+    const bool is_default = example_keyspaces[example_index].policy[0] == NULL;
     if (is_default && (up->n_regions == 0 || up->servers[0].had_data))
-        return has_keyspace(up, example_keyspaces[which].name);
+        return has_keyspace(up, example_keyspaces[example_index].name);
     if (is_default)
         args[1] = "ALTER";
-    else if (has_keyspace(up, example_keyspaces[which].name))
+    else if (has_keyspace(up, example_keyspaces[example_index].name))
         return true;
-    for (size_t i = 0; example_keyspaces[which].policy[i] != NULL; i++)
-        args[n++] = example_keyspaces[which].policy[i];
-    if (up->n_regions > 0) n += up_region_options(up, &example_keyspaces[which], regions, args + n);
+    for (size_t i = 0; example_keyspaces[example_index].policy[i] != NULL; i++)
+        args[n++] = example_keyspaces[example_index].policy[i];
+    if (up->n_regions > 0)
+        n += up_append_region_options(up, &example_keyspaces[example_index], regions, args + n);
     for (int i = 0; i < 10; i++) {
-        if (!open_server(up, up_first_member(up), &c)) return false;
-        const bool answered = client_call(&c, n, args, &reply);
-        const bool made = answered && reply->kind != VALUE_ERROR;
-        const bool refused = answered && reply->kind == VALUE_ERROR &&
+        if (!connect_to_server(up, up_first_member(up), &c)) return false;
+        const bool replied = resp_client_call(&c, n, args, &reply);
+        const bool created = replied && reply->kind != VALUE_ERROR;
+        const bool refused = replied && reply->kind == VALUE_ERROR &&
                              strncmp((const char *)reply->text.at, "NO", 2) != 0 &&
                              strncmp((const char *)reply->text.at, "UNCERTAIN", 9) != 0;
-        client_close(&c);
-        if (made) return true;
+        resp_client_close(&c);
+        if (created) return true;
         if (refused) break;
         const int number = up_wait_signal(up, UP_POLL_MS * 10);
         if (up_is_stop_signal(number)) {
@@ -220,7 +226,7 @@ bool up_create_keyspace(const struct up *up, size_t which)
             raise(number);
             return false;
         }
-        if (!is_default && has_keyspace(up, example_keyspaces[which].name)) return true;
+        if (!is_default && has_keyspace(up, example_keyspaces[example_index].name)) return true;
     }
     return is_default;
 }
@@ -234,85 +240,86 @@ uint32_t up_expected_voters(uint32_t servers)
 
 /* Returns the keyspace's REPLICAS option, limited to the number of servers. Returns the
  * number of servers if the query fails. */
-static uint32_t replicas_wanted(const struct up *up, struct bytes keyspace)
+static uint32_t configured_replica_count(const struct local_cluster *up, struct bytes keyspace)
 {
     char name[CONFIG_NAME_MAX + 1];
     const char *const args[] = {"KEYSPACE", "INFO", name};
-    const struct value *reply;
-    struct client c;
-    uint32_t wanted = up->n;
+    const struct resp_value *reply;
+    struct resp_client c;
+    uint32_t wanted = up->n_servers;
 
     snprintf(name, sizeof name, "%.*s", (int)keyspace.len, (const char *)keyspace.at);
-    if (!open_server(up, up_first_member(up), &c)) return wanted;
-    if (client_call(&c, 3, args, &reply)) {
-        const struct value *replicas = value_of(reply, "replicas");
+    if (!connect_to_server(up, up_first_member(up), &c)) return wanted;
+    if (resp_client_call(&c, 3, args, &reply)) {
+        const struct resp_value *replicas = value_map_get(reply, "replicas");
         if (replicas != NULL && replicas->kind == VALUE_INTEGER && replicas->integer >= 0 &&
             replicas->integer < wanted)
             wanted = (uint32_t)replicas->integer;
     }
-    client_close(&c);
+    resp_client_close(&c);
     return wanted;
 }
 
-static bool is_voter(const struct value *replica)
+static bool is_voter(const struct resp_value *replica)
 {
-    return row_is_authoritative(replica) ||
-           bytes_equal(value_text(value_of(replica, "role")), BYTES_OF("follower"));
+    return shard_row_is_authoritative(replica) ||
+           bytes_equal(value_text(value_map_get(replica, "role")), BYTES_OF("follower"));
 }
 
 /* Returns whether every shard in a SHARD LIST reply has its expected number of voters.
  * The reply has one row per replica, and the rows of a shard are consecutive. */
-static bool shards_have_voters(const struct up *up, const struct value *rows)
+static bool shards_have_voters(const struct local_cluster *up, const struct resp_value *rows)
 {
     uint32_t i = 0;
 
     if (rows->kind != VALUE_ARRAY || rows->n == 0) return false;
     while (i < rows->n) {
-        const struct value *first = value_at(rows, i);
-        const struct bytes shard = value_text(value_of(first, "shard"));
+        const struct resp_value *first = value_array_at(rows, i);
+        const struct bytes shard = value_text(value_map_get(first, "shard"));
         uint32_t voters = 0;
         for (; i < rows->n; i++) {
-            const struct value *replica = value_at(rows, i);
-            if (!bytes_equal(value_text(value_of(replica, "shard")), shard)) break;
+            const struct resp_value *replica = value_array_at(rows, i);
+            if (!bytes_equal(value_text(value_map_get(replica, "shard")), shard)) break;
             voters += is_voter(replica);
         }
-        if (voters >= up_expected_voters(up->n)) continue;
-        const struct bytes keyspace = value_text(value_of(first, "keyspace"));
-        if (voters < up_expected_voters(replicas_wanted(up, keyspace))) return false;
+        if (voters >= up_expected_voters(up->n_servers)) continue;
+        const struct bytes keyspace = value_text(value_map_get(first, "keyspace"));
+        if (voters < up_expected_voters(configured_replica_count(up, keyspace))) return false;
     }
     return true;
 }
 
-static bool is_replicated(const struct up *up)
+static bool query_is_fully_replicated(const struct local_cluster *up)
 {
     static const char *const list[] = {"SHARD", "LIST"};
-    const struct value *reply;
-    struct client c;
+    const struct resp_value *reply;
+    struct resp_client c;
 
-    if (!open_server(up, up_first_member(up), &c)) return false;
-    const bool whole = client_call(&c, 2, list, &reply) && shards_have_voters(up, reply);
-    client_close(&c);
-    return whole;
+    if (!connect_to_server(up, up_first_member(up), &c)) return false;
+    const bool is_fully_replicated = resp_client_call(&c, 2, list, &reply) &&
+                                     shards_have_voters(up, reply);
+    resp_client_close(&c);
+    return is_fully_replicated;
 }
 
-int up_wait_replicated(struct up *up, bool *whole)
+int up_wait_replicated(struct local_cluster *up, bool *is_fully_replicated)
 {
-    const uint64_t give_up_ns = clock_monotonic_ns() + UP_WHOLE_MS * NS_PER_MS;
-    uint32_t looks = 0;
+    const uint64_t deadline_ns = clock_monotonic_ns() + UP_REPLICATED_TIMEOUT_MS * NS_PER_MS;
+    uint32_t n_passed_checks = 0;
 
-    while (looks < 2) {
+    while (n_passed_checks < 2) {
         /* Stop waiting if a server is missing from the cluster, because the shards then
          * cannot get all their voters. */
-        if (up_count_members(up) < up->n) return 0;
-        looks = is_replicated(up) ? looks + 1 : 0;
+        if (up_count_members(up) < up->n_servers) return 0;
+        n_passed_checks = query_is_fully_replicated(up) ? n_passed_checks + 1 : 0;
         if (up_is_stop_signal(up_wait_signal(up, UP_POLL_MS))) return 2;
-        if (up_reap(up, true) > 0 && !can_continue(up)) return 1;
-        if (clock_monotonic_ns() < give_up_ns) continue;
-        problem("up: after %d s some shards still have too few voters, and may become "
-                "unavailable if a server stops; `sennit status` shows them",
-                UP_WHOLE_MS / 1000);
+        if (up_reap_exited_servers(up, true) > 0 && !can_continue_startup(up)) return 1;
+        if (clock_monotonic_ns() < deadline_ns) continue;
+        print_problem("up: after %d s some shards still have too few voters, and may become "
+                      "unavailable if a server stops; `sennit status` shows them",
+                      UP_REPLICATED_TIMEOUT_MS / 1000);
         break;
     }
-    *whole = looks == 2;
+    *is_fully_replicated = n_passed_checks == 2;
     return 0;
 }

@@ -11,75 +11,79 @@
 #include "host/os/memory.h"
 
 /* Returns the connection options of a printed command, which `storage` holds. */
-static const char *options_text(const struct up *up, bool for_redis_cli, struct buf *storage)
+static const char *format_connection_options(const struct local_cluster *up, bool for_redis_cli,
+                                             struct buf *storage)
 {
-    hints_put_options(storage, &up->options, for_redis_cli);
+    hints_append_options(storage, &up->credential_options, for_redis_cli);
     buf_put_u8(storage, 0);
     return (const char *)storage->at;
 }
 
-static void print_servers(const struct up *up, bool coloured)
+static void print_servers(const struct local_cluster *up, bool coloured)
 {
-    static const struct grid_column columns[] = {{"SERVER", GRID_TEXT},
-                                                 {"REGION", GRID_TEXT},
-                                                 {"ADDRESS", GRID_TEXT},
-                                                 {"PID", GRID_NUMBER},
-                                                 {"LOG", GRID_TEXT}};
-    struct grid g = grid_new(columns, 5);
+    static const struct text_column columns[] = {{"SERVER", COLUMN_TEXT},
+                                                 {"REGION", COLUMN_TEXT},
+                                                 {"ADDRESS", COLUMN_TEXT},
+                                                 {"PID", COLUMN_NUMBER},
+                                                 {"LOG", COLUMN_TEXT}};
+    struct text_table table = text_table_new(columns, 5);
 
-    for (uint32_t i = 0; i < up->n; i++) {
+    for (uint32_t i = 0; i < up->n_servers; i++) {
         const struct up_server *s = &up->servers[i];
         char log[PATH_MAX];
 
         if (!up_is_member(s)) continue;
-        up_path(up, s, ".log", log);
-        grid_put(&g, bytes_of_str(s->name), TONE_PLAIN);
-        grid_put(&g, bytes_of_str(up_region_of(up, s)), TONE_PLAIN);
-        grid_putf(&g, TONE_PLAIN, "127.0.0.1:%u", (unsigned)s->port);
-        grid_putf(&g, TONE_PLAIN, "%ld", (long)s->pid);
-        grid_put(&g, bytes_of_str(log), TONE_PLAIN);
+        up_server_path(up, s, ".log", log);
+        text_table_add(&table, bytes_of_str(s->name), STYLE_PLAIN);
+        text_table_add(&table, bytes_of_str(up_server_region(up, s)), STYLE_PLAIN);
+        text_table_addf(&table, STYLE_PLAIN, "127.0.0.1:%u", (unsigned)s->port);
+        text_table_addf(&table, STYLE_PLAIN, "%ld", (long)s->pid);
+        text_table_add(&table, bytes_of_str(log), STYLE_PLAIN);
     }
-    grid_print(&g, stdout, coloured);
-    grid_free(&g);
+    text_table_print(&table, stdout, coloured);
+    text_table_free(&table);
 }
 
 /* Returns where a write to the keyspace is stored before the client gets OK. The text is
  * empty if the cluster has no regions. */
-static const char *commits_in(const struct up *up, const struct example_keyspace *k)
+static const char *commit_location_text(const struct local_cluster *up,
+                                        const struct example_keyspace *k)
 {
     if (up->n_regions == 0) return "";
     if (k->placement == EXAMPLE_EVERYWHERE) return "any region";
-    return up_spreads_votes(up, k) ? "2 regions" : up->regions[0];
+    return up_has_multi_region_voters(up, k) ? "2 regions" : up->regions[0];
 }
 
-static void print_keyspaces(const struct up *up, const bool there[EXAMPLE_KEYSPACES],
-                            const char *options, bool coloured)
+static void print_keyspaces(const struct local_cluster *up,
+                            const bool keyspace_exists[N_EXAMPLE_KEYSPACES], const char *options,
+                            bool coloured)
 {
-    static const struct grid_column columns[] = {{"KEYSPACE", GRID_TEXT},
-                                                 {"REPLICATION", GRID_TEXT},
-                                                 {"COMMITS IN", GRID_TEXT},
-                                                 {"TRY", GRID_TEXT}};
-    struct grid g = grid_new(columns, 4);
+    static const struct text_column columns[] = {{"KEYSPACE", COLUMN_TEXT},
+                                                 {"REPLICATION", COLUMN_TEXT},
+                                                 {"COMMITS IN", COLUMN_TEXT},
+                                                 {"TRY", COLUMN_TEXT}};
+    struct text_table table = text_table_new(columns, 4);
 
-    for (size_t i = 0; i < EXAMPLE_KEYSPACES; i++) {
-        if (!there[i]) continue;
+    for (size_t i = 0; i < N_EXAMPLE_KEYSPACES; i++) {
+        if (!keyspace_exists[i]) continue;
         /* Vary the port in the examples, to show that any server accepts any command. */
-        const struct up_server *s = &up->servers[i % up->n];
+        const struct up_server *s = &up->servers[i % up->n_servers];
         if (!up_is_member(s)) s = up_first_member(up);
-        grid_put(&g, bytes_of_str(example_keyspaces[i].name), TONE_PLAIN);
-        grid_put(&g, bytes_of_str(example_keyspaces[i].what), TONE_PLAIN);
-        grid_put(&g, bytes_of_str(commits_in(up, &example_keyspaces[i])), TONE_PLAIN);
-        grid_putf(&g, TONE_PLAIN, "redis-cli -p %u%s SET %s hello", (unsigned)s->port, options,
-                  example_keyspaces[i].key);
+        text_table_add(&table, bytes_of_str(example_keyspaces[i].name), STYLE_PLAIN);
+        text_table_add(&table, bytes_of_str(example_keyspaces[i].description), STYLE_PLAIN);
+        text_table_add(&table, bytes_of_str(commit_location_text(up, &example_keyspaces[i])),
+                       STYLE_PLAIN);
+        text_table_addf(&table, STYLE_PLAIN, "redis-cli -p %u%s SET %s hello", (unsigned)s->port,
+                        options, example_keyspaces[i].key);
     }
-    grid_print(&g, stdout, coloured);
-    grid_free(&g);
+    text_table_print(&table, stdout, coloured);
+    text_table_free(&table);
 }
 
 /* Returns the name of this executable for use in printed commands. This is "sennit" if
  * PATH resolves that name to this executable. Otherwise it is the full path, shell-quoted
  * if necessary. */
-static const char *program_word(const struct up *up, char out[PROGRAM_WORD])
+static const char *program_name_for_shell(const struct local_cluster *up, char out[QUOTED_PATH_MAX])
 {
     static const char plain[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
                                 "/._-+,:@%";
@@ -111,12 +115,12 @@ static const char *program_word(const struct up *up, char out[PROGRAM_WORD])
     return out;
 }
 
-static void print_missing(const struct up *up, const char *options)
+static void print_missing_servers(const struct local_cluster *up, const char *options)
 {
-    char word[PROGRAM_WORD];
-    const char *program = program_word(up, word);
+    char word[QUOTED_PATH_MAX];
+    const char *program = program_name_for_shell(up, word);
 
-    for (uint32_t i = 0; i < up->n; i++) {
+    for (uint32_t i = 0; i < up->n_servers; i++) {
         const struct up_server *s = &up->servers[i];
         if (up_is_member(s)) continue;
         if (s->pid != 0) {
@@ -133,14 +137,14 @@ static void print_missing(const struct up *up, const char *options)
     }
 }
 
-static void print_dashboard(const struct up *up, bool coloured)
+static void print_dashboard_url(const struct local_cluster *up, bool coloured)
 {
     if (up->http_off) return;
-    for (uint32_t i = 0; i < up->n; i++) {
+    for (uint32_t i = 0; i < up->n_servers; i++) {
         const struct up_server *s = &up->servers[i];
         if (!up_is_member(s) || s->http_port == 0) continue;
         printf("  %sDashboard: %s://127.0.0.1:%u/%s\n\n", coloured ? "\033[1m" : "",
-               up->options.tls ? "https" : "http", (unsigned)s->http_port,
+               up->credential_options.tls ? "https" : "http", (unsigned)s->http_port,
                coloured ? "\033[0m" : "");
         return;
     }
@@ -148,10 +152,11 @@ static void print_dashboard(const struct up *up, bool coloured)
 }
 
 /* Prints the commands that measure a write to each keyspace from two regions. */
-static void print_distance(const struct up *up, const bool there[EXAMPLE_KEYSPACES],
-                           const char *options)
+static void print_region_bench_commands(const struct local_cluster *up,
+                                        const bool keyspace_exists[N_EXAMPLE_KEYSPACES],
+                                        const char *options)
 {
-    char word[PROGRAM_WORD];
+    char word[QUOTED_PATH_MAX];
 
     if (up->rtt_ns == 0) return;
     printf("  Regions are %g ms apart (round trip). Time a write in each mode, from %s "
@@ -160,9 +165,9 @@ static void print_distance(const struct up *up, const bool there[EXAMPLE_KEYSPAC
     for (uint32_t region = 0; region < 2; region++) {
         const char *separator = "";
         printf("    %s bench --clients 1 --keys 1 --requests 10 --keyspace ",
-               program_word(up, word));
-        for (size_t i = 1; i < EXAMPLE_KEYSPACES; i++) {
-            if (!there[i]) continue;
+               program_name_for_shell(up, word));
+        for (size_t i = 1; i < N_EXAMPLE_KEYSPACES; i++) {
+            if (!keyspace_exists[i]) continue;
             printf("%s%s", separator, example_keyspaces[i].name);
             separator = ",";
         }
@@ -170,26 +175,28 @@ static void print_distance(const struct up *up, const bool there[EXAMPLE_KEYSPAC
     }
 }
 
-void up_print_summary(const struct up *up, const bool there[EXAMPLE_KEYSPACES], bool whole)
+void up_print_summary(const struct local_cluster *up,
+                      const bool keyspace_exists[N_EXAMPLE_KEYSPACES], bool is_fully_replicated)
 {
     const bool coloured = color_is_supported();
     const uint32_t n = up_count_members(up);
-    char word[PROGRAM_WORD];
+    char word[QUOTED_PATH_MAX];
     struct mem mem = memory_new_allocator(0);
     struct buf for_sennit = buf_new(&mem), for_redis_cli = buf_new(&mem);
-    const char *options = options_text(up, false, &for_sennit);
+    const char *options = format_connection_options(up, false, &for_sennit);
 
     printf("sennit %s: %u server%s ready, data in %s\n\n", SENNIT_VERSION, n,
            n == 1 ? " is" : "s are", up->dir);
-    print_dashboard(up, coloured);
-    print_missing(up, options);
+    print_dashboard_url(up, coloured);
+    print_missing_servers(up, options);
     print_servers(up, coloured);
     putchar('\n');
-    print_keyspaces(up, there, options_text(up, true, &for_redis_cli), coloured);
+    print_keyspaces(up, keyspace_exists, format_connection_options(up, true, &for_redis_cli),
+                    coloured);
     printf("\n  Show the cluster status:\n    %s status --server 127.0.0.1:%u%s\n",
-           program_word(up, word), (unsigned)up_first_member(up)->port, options);
-    print_distance(up, there, options);
-    if (whole && up_expected_voters(up->n) >= 3)
+           program_name_for_shell(up, word), (unsigned)up_first_member(up)->port, options);
+    print_region_bench_commands(up, keyspace_exists, options);
+    if (is_fully_replicated && up_expected_voters(up->n_servers) >= 3)
         printf("  Test a failover: kill a server, then connect to another port:\n    "
                "kill -9 %ld\n",
                (long)up->servers[0].pid);

@@ -6,7 +6,7 @@
  *    2. Create the example keyspaces.
  *    3. Wait until every shard has its voters.
  *    4. Print the summary and wait for a signal.
- *    5. On Ctrl-C, send SIGTERM to all servers, and SIGKILL after UP_STOP_MS.
+ *    5. On Ctrl-C, send SIGTERM to all servers, and SIGKILL after UP_STOP_TIMEOUT_MS.
  *
  * Each server has its own process group, so that Ctrl-C reaches only this process. If
  * this process is killed, the kernel sends SIGTERM to the servers (PR_SET_PDEATHSIG). */
@@ -57,52 +57,52 @@ static const char help[] =
     "  sennit up --regions eu,us,ap --rtt 80ms --dir ./regions\n";
 
 /* Prepares the directory and the ports. Prints a notice if the directory has the data of
- * more than `asked` servers. */
-static bool prepare(struct up *up, uint32_t asked)
+ * more than `n_requested` servers. */
+static bool prepare_dir_and_ports(struct local_cluster *up, uint32_t n_requested)
 {
     const ssize_t len = readlink("/proc/self/exe", up->program, sizeof up->program - 1);
 
     if (len <= 0) {
-        problem("up: cannot find this program in /proc: %s", strerror(errno));
+        print_problem("up: cannot find this program in /proc: %s", strerror(errno));
         return false;
     }
     up->program[len] = 0;
     if (mkdir(up->dir, 0700) != 0 && errno != EEXIST) {
-        problem("up: cannot create --dir %s: %s", up->dir, strerror(errno));
+        print_problem("up: cannot create --dir %s: %s", up->dir, strerror(errno));
         return false;
     }
     for (uint32_t i = 0; i < UP_NODES_MAX; i++) {
         struct up_server *s = &up->servers[i];
         s->port = (uint16_t)(up->port + i);
         snprintf(s->name, sizeof s->name, "s%u", i + 1);
-        s->had_data = up_has_data(up, s);
-        if (s->had_data && i >= up->n) up->n = i + 1;
+        s->had_data = up_server_has_data(up, s);
+        if (s->had_data && i >= up->n_servers) up->n_servers = i + 1;
     }
     /* Start every server that has data, even if that is more than --nodes asks for. Fewer
      * servers might not form a majority. */
-    if (up->n > asked)
-        printf("%s holds the data of %u servers; starting all of them\n", up->dir, up->n);
-    up_hide_from_git(up);
+    if (up->n_servers > n_requested)
+        printf("%s holds the data of %u servers; starting all of them\n", up->dir, up->n_servers);
+    up_write_gitignore(up);
     return up_ports_are_free(up) && up_choose_http_ports(up) && up_save_regions(up) &&
-           (!up->options.tls || up_prepare_certificates(up)) &&
+           (!up->credential_options.tls || up_prepare_certificates(up)) &&
            (up->rtt_ns == 0 || up_start_delay_proxy(up));
 }
 
-static void catch_signals(struct up *up)
+static void block_awaited_signals(struct local_cluster *up)
 {
     sigemptyset(&up->signals);
     sigaddset(&up->signals, SIGINT);
     sigaddset(&up->signals, SIGTERM);
     sigaddset(&up->signals, SIGHUP);
     sigaddset(&up->signals, SIGCHLD);
-    sigprocmask(SIG_BLOCK, &up->signals, &up->before);
+    sigprocmask(SIG_BLOCK, &up->signals, &up->original_mask);
 }
 
-/* Returns the index of the first server at or after `from` that had data, or up->n if
+/* Returns the index of the first server at or after `from` that had data, or up->n_servers if
  * there is none. */
-static uint32_t with_data(const struct up *up, uint32_t from)
+static uint32_t next_server_with_data(const struct local_cluster *up, uint32_t from)
 {
-    while (from < up->n && !up->servers[from].had_data)
+    while (from < up->n_servers && !up->servers[from].had_data)
         from++;
     return from;
 }
@@ -114,55 +114,56 @@ static uint32_t with_data(const struct up *up, uint32_t from)
  * no server has data, the first server founds the cluster, and the others start once its
  * port is open. The first server with data also gets --join, because an interrupted first
  * start may have left a log without any membership. */
-static int start_all(struct up *up)
+static int start_all_servers(struct local_cluster *up)
 {
-    const uint32_t first = with_data(up, 0);
-    const uint32_t founder = first < up->n ? first : 0;
-    const uint32_t second = with_data(up, founder + 1);
+    const uint32_t first = next_server_with_data(up, 0);
+    const uint32_t founder = first < up->n_servers ? first : 0;
+    const uint32_t second = next_server_with_data(up, founder + 1);
 
-    if (!up_start_server(up, &up->servers[founder], second < up->n ? &up->servers[second] : NULL))
+    if (!up_start_server(up, &up->servers[founder],
+                         second < up->n_servers ? &up->servers[second] : NULL))
         return 1;
-    if (first == up->n) {
-        const int waited = up_wait_open(up, &up->servers[founder]);
-        if (waited != 0) return waited;
+    if (first == up->n_servers) {
+        const int rc = up_wait_port_open(up, &up->servers[founder]);
+        if (rc != 0) return rc;
     }
-    for (uint32_t i = 0; i < up->n; i++) {
+    for (uint32_t i = 0; i < up->n_servers; i++) {
         if (i == founder) continue;
-        up->servers[i].joins = first < up->n && !up->servers[i].had_data;
+        up->servers[i].is_joining = first < up->n_servers && !up->servers[i].had_data;
         if (!up_start_server(up, &up->servers[i], &up->servers[founder])) return 1;
     }
     return up_wait_ready(up);
 }
 
-static int run(struct up *up)
+static int run_local_cluster(struct local_cluster *up)
 {
-    bool there[EXAMPLE_KEYSPACES], whole = false;
-    int started = start_all(up);
+    bool keyspace_exists[N_EXAMPLE_KEYSPACES], is_fully_replicated = false;
+    int rc = start_all_servers(up);
 
-    for (size_t i = 0; started == 0 && i < EXAMPLE_KEYSPACES; i++)
-        there[i] = up_create_keyspace(up, i);
-    if (started == 0) started = up_wait_replicated(up, &whole);
-    if (started != 0) {
+    for (size_t i = 0; rc == 0 && i < N_EXAMPLE_KEYSPACES; i++)
+        keyspace_exists[i] = up_create_example_keyspace(up, i);
+    if (rc == 0) rc = up_wait_replicated(up, &is_fully_replicated);
+    if (rc != 0) {
         up_stop_all(up);
-        return started == 2 ? 0 : 1;
+        return rc == 2 ? 0 : 1;
     }
-    up_print_summary(up, there, whole);
+    up_print_summary(up, keyspace_exists, is_fully_replicated);
     for (;;) {
         const int number = up_wait_signal(up, 1000);
         if (up_is_stop_signal(number)) break;
-        if (up_reap(up, true) > 0 && up_count_running(up) > 0)
-            problem("up: %u of %u servers are still running; restart `sennit up` to "
-                    "start all of them",
-                    up_count_running(up), up->n);
+        if (up_reap_exited_servers(up, true) > 0 && up_count_running(up) > 0)
+            print_problem("up: %u of %u servers are still running; restart `sennit up` to "
+                          "start all of them",
+                          up_count_running(up), up->n_servers);
         if (up_count_running(up) > 0) continue;
-        return up_all_exited_cleanly(up) ? 0 : problem("up: all servers have exited");
+        return up_all_exited_cleanly(up) ? 0 : print_problem("up: all servers have exited");
     }
     printf("\nstopping %u servers\n", up_count_running(up));
     fflush(stdout);
     return up_stop_all(up);
 }
 
-static bool parse_number(const char *text, int64_t lo, int64_t hi, int64_t *out)
+static bool parse_number_in_range(const char *text, int64_t lo, int64_t hi, int64_t *out)
 {
     return parse_i64(bytes_of_str(text), out) && *out >= lo && *out <= hi;
 }
@@ -179,24 +180,25 @@ static void unset_server_variables(void)
         config_env_variable_name(id, name);
         const bool is_shared = settings[id].may_set && settings[id].reloads == RELOAD_NONE;
         if (!settings[id].is_flag || is_shared || getenv(name) == NULL) continue;
-        problem("up: ignoring %s, which applies only to `sennit server`", name);
+        print_problem("up: ignoring %s, which applies only to `sennit server`", name);
         unsetenv(name);
     }
-    credentials_unset_variables();
+    credentials_unset_env();
 }
 
 /* Returns the number of servers to start without --nodes. An existing cluster with
- * regions keeps its size, which prepare() finds. */
-static uint32_t default_nodes(const struct up *up)
+ * regions keeps its size, which prepare_dir_and_ports() finds. */
+static uint32_t default_server_count(const struct local_cluster *up)
 {
     if (up->n_regions == 0) return UP_NODES_PER_REGION;
-    return up_has_data(up, &(struct up_server){.name = "s1"}) ? up->n_regions
-                                                              : up->n_regions * UP_NODES_PER_REGION;
+    return up_server_has_data(up, &(struct up_server){.name = "s1"})
+               ? up->n_regions
+               : up->n_regions * UP_NODES_PER_REGION;
 }
 
 /* Sets up->rtt_ns from the value of --rtt. Returns 0, or the exit code after printing an
  * error. */
-static int read_rtt(struct up *up, const char *text)
+static int parse_rtt_option(struct local_cluster *up, const char *text)
 {
     const unsigned port_max = 65535 - CONFIG_PEER_PORT_OFFSET - 2 * UP_NODES_MAX;
 
@@ -207,7 +209,7 @@ static int read_rtt(struct up *up, const char *text)
                            UP_RTT_MAX_MS);
     if (up->n_regions < 2)
         return usage_error("up: --rtt needs at least two regions; add --regions eu,us,ap");
-    if (up->options.tls)
+    if (up->credential_options.tls)
         return usage_error("up: --rtt cannot be combined with TLS, because the delay "
                            "proxy must read which server opened a connection");
     if (up->port > port_max)
@@ -217,51 +219,52 @@ static int read_rtt(struct up *up, const char *text)
 
 int command_up(int n, const char *const *args)
 {
-    static struct up up; /* The delay proxy's thread outlives this function. */
+    static struct local_cluster up; /* The delay proxy's thread outlives this function. */
     const char *nodes_text = NULL, *port_text = "6379", *dir = "./sennit-cluster";
     const char *http_text = NULL, *regions = NULL, *rtt_text = NULL;
-    const struct option options[] = {
-        {"--nodes", .value = &nodes_text, .wants = "a value"},
-        {"--dir", .value = &dir, .wants = "a value"},
-        {"--http", .value = &http_text, .wants = "a port, or off"},
-        {"--port", .value = &port_text, .wants = "a value"},
-        {"--regions", .value = &regions, .wants = "a list such as eu,us,ap"},
-        {"--rtt", .value = &rtt_text, .wants = "a time such as 80ms"},
-        CREDENTIAL_OPTIONS(&up.options)};
-    const struct grammar grammar = {"up", options, sizeof options / sizeof *options, NULL};
-    struct words words;
+    const struct cli_option options[] = {
+        {"--nodes", .value = &nodes_text, .value_hint = "a value"},
+        {"--dir", .value = &dir, .value_hint = "a value"},
+        {"--http", .value = &http_text, .value_hint = "a port, or off"},
+        {"--port", .value = &port_text, .value_hint = "a value"},
+        {"--regions", .value = &regions, .value_hint = "a list such as eu,us,ap"},
+        {"--rtt", .value = &rtt_text, .value_hint = "a time such as 80ms"},
+        CREDENTIAL_OPTIONS(&up.credential_options)};
+    const struct command_syntax syntax = {"up", options, sizeof options / sizeof *options, NULL};
+    struct arg_list words;
     int64_t nodes = 0, port, http_port = 0;
 
-    if (wants_help(n, args)) {
+    if (has_help_flag(n, args)) {
         fputs(help, stdout);
         return 0;
     }
-    int wrong = read_words(&grammar, n, args, &words);
-    if (wrong != 0) return wrong;
-    if (words.n > 0) return usage_error("up: unknown argument '%s'", words.all[0]);
+    int rc = cli_parse_args(&syntax, n, args, &words);
+    if (rc != 0) return rc;
+    if (words.n > 0) return usage_error("up: unknown argument '%s'", words.items[0]);
     unset_server_variables();
-    if (nodes_text != NULL && !parse_number(nodes_text, 1, UP_NODES_MAX, &nodes))
+    if (nodes_text != NULL && !parse_number_in_range(nodes_text, 1, UP_NODES_MAX, &nodes))
         return usage_error("up: --nodes must be from 1 to %d", UP_NODES_MAX);
     if (strlen(dir) > 2900) return usage_error("up: --dir is too long: at most 2900 bytes");
-    if (!parse_number(port_text, 1, 65535 - CONFIG_PEER_PORT_OFFSET - UP_NODES_MAX, &port))
+    if (!parse_number_in_range(port_text, 1, 65535 - CONFIG_PEER_PORT_OFFSET - UP_NODES_MAX, &port))
         return usage_error("up: --port must be from 1 to %d",
                            65535 - CONFIG_PEER_PORT_OFFSET - UP_NODES_MAX);
     up.http_off = http_text != NULL && strcmp(http_text, "off") == 0;
     if (http_text != NULL && !up.http_off &&
-        !parse_number(http_text, 1, 65535 - UP_NODES_MAX, &http_port))
+        !parse_number_in_range(http_text, 1, 65535 - UP_NODES_MAX, &http_port))
         return usage_error("up: --http must be off, or a port from 1 to %d", 65535 - UP_NODES_MAX);
     up.http_port = (uint16_t)http_port;
     snprintf(up.dir, sizeof up.dir, "%s", dir);
     up.port = (uint16_t)port;
-    up.options.tls = credentials_imply_tls(&up.options);
-    wrong = up_choose_regions(&up, regions);
-    if (wrong == 0) wrong = read_rtt(&up, rtt_text);
-    if (wrong != 0) return wrong;
-    up.n = nodes > 0 ? (uint32_t)nodes : default_nodes(&up);
-    if (up.n < up.n_regions)
+    up.credential_options.tls = credentials_imply_tls(&up.credential_options);
+    rc = up_choose_regions(&up, regions);
+    if (rc == 0) rc = parse_rtt_option(&up, rtt_text);
+    if (rc != 0) return rc;
+    up.n_servers = nodes > 0 ? (uint32_t)nodes : default_server_count(&up);
+    if (up.n_servers < up.n_regions)
         return usage_error("up: --nodes must be at least the number of regions, %u", up.n_regions);
-    catch_signals(&up);
-    if (!prepare(&up, nodes > 0 || up.n_regions == 0 ? up.n : UP_NODES_MAX)) return 1;
-    up.credentials = credentials_load(&up.options, true);
-    return up.credentials != NULL ? run(&up) : 2;
+    block_awaited_signals(&up);
+    if (!prepare_dir_and_ports(&up, nodes > 0 || up.n_regions == 0 ? up.n_servers : UP_NODES_MAX))
+        return 1;
+    up.credentials = credentials_load(&up.credential_options, true);
+    return up.credentials != NULL ? run_local_cluster(&up) : 2;
 }

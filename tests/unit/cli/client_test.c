@@ -80,15 +80,15 @@ static int end(void **state)
 static bool ask(bool strict_timeout)
 {
     static const char *const slow[] = {"SLOW"};
-    const struct value *reply;
-    struct client c;
+    const struct resp_value *reply;
+    struct resp_client c;
 
-    assert_true(client_open(&c, &at, TIMEOUT_MS, NULL));
+    assert_true(resp_client_open(&c, &at, TIMEOUT_MS, NULL));
     c.strict_timeout = strict_timeout;
-    const bool answered = client_call(&c, 1, slow, &reply);
+    const bool answered = resp_client_call(&c, 1, slow, &reply);
     if (answered) assert_int_equal(reply->kind, VALUE_SIMPLE);
     if (!answered) assert_string_equal(c.error, "timed out waiting for a reply");
-    client_close(&c);
+    resp_client_close(&c);
     return answered;
 }
 

@@ -7,8 +7,8 @@
 
 #include "unit.h"
 
-static const struct grid_column columns[] = {
-    {"NAME", GRID_TEXT}, {"NONE", GRID_TEXT}, {"N", GRID_NUMBER}, {"LAST", GRID_TEXT}};
+static const struct text_column columns[] = {
+    {"NAME", COLUMN_TEXT}, {"NONE", COLUMN_TEXT}, {"N", COLUMN_NUMBER}, {"LAST", COLUMN_TEXT}};
 
 enum { TEXT_MAX = 512 };
 
@@ -20,29 +20,29 @@ static const char *read_back(FILE *out, char text[TEXT_MAX])
     return text;
 }
 
-static const char *printed(const struct grid *g, bool coloured, char text[TEXT_MAX])
+static const char *printed(const struct text_table *g, bool coloured, char text[TEXT_MAX])
 {
     FILE *out = tmpfile();
 
     assert_non_null(out);
-    grid_print(g, out, coloured);
+    text_table_print(g, out, coloured);
     return read_back(out, text);
 }
 
-static struct grid sample(void)
+static struct text_table sample(void)
 {
-    struct grid g = grid_new(columns, 4);
+    struct text_table g = text_table_new(columns, 4);
 
-    g.width = 0;
+    g.width_max = 0;
 
-    grid_put(&g, BYTES_OF("a"), TONE_PLAIN);
-    grid_put(&g, BYTES_OF(""), TONE_PLAIN);
-    grid_putf(&g, TONE_PLAIN, "%d", 7);
-    grid_put(&g, BYTES_OF("x"), TONE_PLAIN);
-    grid_put(&g, BYTES_OF("longer"), TONE_BAD);
-    grid_put(&g, BYTES_OF(""), TONE_WARN);
-    grid_putf(&g, TONE_PLAIN, "%d", 1234);
-    grid_put(&g, BYTES_OF(""), TONE_PLAIN);
+    text_table_add(&g, BYTES_OF("a"), STYLE_PLAIN);
+    text_table_add(&g, BYTES_OF(""), STYLE_PLAIN);
+    text_table_addf(&g, STYLE_PLAIN, "%d", 7);
+    text_table_add(&g, BYTES_OF("x"), STYLE_PLAIN);
+    text_table_add(&g, BYTES_OF("longer"), STYLE_ERROR);
+    text_table_add(&g, BYTES_OF(""), STYLE_WARNING);
+    text_table_addf(&g, STYLE_PLAIN, "%d", 1234);
+    text_table_add(&g, BYTES_OF(""), STYLE_PLAIN);
     return g;
 }
 
@@ -50,45 +50,45 @@ static void columns_are_as_wide_as_their_widest_cell_and_empty_ones_left_out(voi
 {
     (void)state;
     /* The sample has no width limit, as when the output goes to a pipe. */
-    struct grid g = sample();
+    struct text_table g = sample();
     char text[TEXT_MAX];
 
     assert_string_equal(printed(&g, false, text), "  NAME       N  LAST\n"
                                                   "  a          7  x\n"
                                                   "  longer  1234  -\n");
-    grid_free(&g);
+    text_table_free(&g);
 }
 
 static void only_what_has_a_tone_is_coloured(void **state)
 {
     (void)state;
-    struct grid g = sample();
+    struct text_table g = sample();
     char text[TEXT_MAX];
 
     assert_string_equal(printed(&g, true, text),
                         "  \033[2mNAME  \033[0m  \033[2m   N\033[0m  \033[2mLAST\033[0m\n"
                         "  a          7  x\n"
                         "  \033[31mlonger\033[0m  1234  -\n");
-    grid_free(&g);
+    text_table_free(&g);
 }
 
 static void without_rows_all_heads_are_there(void **state)
 {
     (void)state;
-    struct grid g = grid_new(columns, 4);
+    struct text_table g = text_table_new(columns, 4);
 
-    g.width = 0;
+    g.width_max = 0;
     char text[TEXT_MAX];
 
     assert_string_equal(printed(&g, false, text), "  NAME  NONE  N  LAST\n");
-    grid_free(&g);
+    text_table_free(&g);
 }
 
-static const struct grid_column wide[] = {{"NAME", GRID_TEXT},
-                                          {"HOST", GRID_TEXT},
-                                          {"N", GRID_NUMBER},
-                                          {"MORE", GRID_EXTRA},
-                                          {"TROUBLE", GRID_TEXT}};
+static const struct text_column wide[] = {{"NAME", COLUMN_TEXT},
+                                          {"HOST", COLUMN_TEXT},
+                                          {"N", COLUMN_NUMBER},
+                                          {"MORE", COLUMN_OPTIONAL},
+                                          {"TROUBLE", COLUMN_TEXT}};
 
 /* Prints a table of two servers, one of which has a problem, for a terminal of `width`
  * columns. If `all` is true, optional columns are kept. Returns `text`, which receives
@@ -97,14 +97,14 @@ static const char *on_a_terminal(uint32_t width, bool all, char text[TEXT_MAX])
 {
     static const char *const cells[] = {"s1", "10.0.0.1", "7",  "extra", "its disk is full",
                                         "s2", "10.0.0.2", "12", "extra", ""};
-    struct grid g = grid_new(wide, 5);
+    struct text_table g = text_table_new(wide, 5);
 
-    g.width = width;
-    g.all = all;
+    g.width_max = width;
+    g.show_all = all;
     for (size_t i = 0; i < 10; i++)
-        grid_put(&g, bytes_of_str(cells[i]), TONE_PLAIN);
+        text_table_add(&g, bytes_of_str(cells[i]), STYLE_PLAIN);
     printed(&g, false, text);
-    grid_free(&g);
+    text_table_free(&g);
     for (const char *line = text; *line != 0; line += strcspn(line, "\n") + 1)
         assert_true(width < 30 || strcspn(line, "\n") <= width);
     return text;

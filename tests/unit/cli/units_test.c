@@ -9,11 +9,11 @@ static void sizes_are_in_powers_of_1024(void **state)
     (void)state;
     char text[UNIT_TEXT_MAX];
 
-    assert_string_equal(size_text(0, text), "0 bytes");
-    assert_string_equal(size_text(1023, text), "1023 bytes");
-    assert_string_equal(size_text(1536, text), "1.5 KB");
-    assert_string_equal(size_text(UINT64_C(12) << 30, text), "12.0 GB");
-    assert_string_equal(size_text(UINT64_MAX, text), "16777216.0 TB");
+    assert_string_equal(format_human_size(0, text), "0 bytes");
+    assert_string_equal(format_human_size(1023, text), "1023 bytes");
+    assert_string_equal(format_human_size(1536, text), "1.5 KB");
+    assert_string_equal(format_human_size(UINT64_C(12) << 30, text), "12.0 GB");
+    assert_string_equal(format_human_size(UINT64_MAX, text), "16777216.0 TB");
 }
 
 static void times_keep_two_of_the_unit_below(void **state)
@@ -21,12 +21,12 @@ static void times_keep_two_of_the_unit_below(void **state)
     (void)state;
     char text[UNIT_TEXT_MAX];
 
-    assert_string_equal(time_text(0, text), "0 ms");
-    assert_string_equal(time_text(1999, text), "1999 ms");
-    assert_string_equal(time_text(2000, text), "2 s");
-    assert_string_equal(time_text(119999, text), "119 s");
-    assert_string_equal(time_text(7200000, text), "2 h");
-    assert_string_equal(time_text(UINT64_C(10) * 24 * 3600000, text), "10 d");
+    assert_string_equal(format_human_duration(0, text), "0 ms");
+    assert_string_equal(format_human_duration(1999, text), "1999 ms");
+    assert_string_equal(format_human_duration(2000, text), "2 s");
+    assert_string_equal(format_human_duration(119999, text), "119 s");
+    assert_string_equal(format_human_duration(7200000, text), "2 h");
+    assert_string_equal(format_human_duration(UINT64_C(10) * 24 * 3600000, text), "10 d");
 }
 
 static void counts_and_rates_are_in_powers_of_1000(void **state)
@@ -34,11 +34,11 @@ static void counts_and_rates_are_in_powers_of_1000(void **state)
     (void)state;
     char text[UNIT_TEXT_MAX];
 
-    assert_string_equal(count_text(999, text), "999");
-    assert_string_equal(count_text(12345, text), "12.3 k");
-    assert_string_equal(rate_text(0, text), "0/s");
-    assert_string_equal(rate_text(1234, text), "1.2 k/s");
-    assert_string_equal(rate_text(2.5e6, text), "2.5 M/s");
+    assert_string_equal(format_human_count(999, text), "999");
+    assert_string_equal(format_human_count(12345, text), "12.3 k");
+    assert_string_equal(format_human_rate(0, text), "0/s");
+    assert_string_equal(format_human_rate(1234, text), "1.2 k/s");
+    assert_string_equal(format_human_rate(2.5e6, text), "2.5 M/s");
 }
 
 int main(void)

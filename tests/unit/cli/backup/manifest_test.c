@@ -31,9 +31,9 @@ static struct manifest sample(void)
             .term = {term_of_epoch(i).v + 5},
             .index = {INT64_MAX},
             .time_ms = i,
-            .keys = i * 1000,
-            .bytes = UINT64_C(1) << 40,
-            .size = i,
+            .n_keys = i * 1000,
+            .value_bytes = UINT64_C(1) << 40,
+            .file_bytes = i,
             .checksum = UINT64_MAX - i,
         };
     }
@@ -48,7 +48,7 @@ static void what_is_printed_is_read_back(void **state)
     struct buf text = buf_new(&mem);
 
     buf_put(&m.functions, "a \n\0b", 5);
-    manifest_print(&m, &text);
+    manifest_encode(&m, &text);
     assert_int_equal(manifest_parse(&mem, buf_bytes(&text), &back), MANIFEST_OK);
     assert_true(bytes_equal(buf_bytes(&back.functions), buf_bytes(&m.functions)));
     assert_int_equal(back.cluster.v, m.cluster.v);
@@ -61,7 +61,7 @@ static void what_is_printed_is_read_back(void **state)
         assert_string_equal(back.keyspaces[i].policy, m.keyspaces[i].policy);
     }
     struct buf again = buf_new(&mem);
-    manifest_print(&back, &again);
+    manifest_encode(&back, &again);
     assert_true(bytes_equal(buf_bytes(&again), buf_bytes(&text)));
     buf_free(&again);
     buf_free(&text);
@@ -77,7 +77,7 @@ static void a_changed_or_cut_one_is_refused(void **state)
     struct manifest m = sample(), back;
     struct buf text = buf_new(&mem);
 
-    manifest_print(&m, &text);
+    manifest_encode(&m, &text);
     manifest_free(&m);
     for (size_t len = 0; len < text.len; len++)
         assert_true(manifest_parse(&mem, (struct bytes){text.at, len}, &back) != MANIFEST_OK);
@@ -87,7 +87,7 @@ static void a_changed_or_cut_one_is_refused(void **state)
         text.at[at] ^= 1;
     }
     buf_put(&text, "\n", 1);
-    assert_int_equal(manifest_parse(&mem, buf_bytes(&text), &back), MANIFEST_BROKEN);
+    assert_int_equal(manifest_parse(&mem, buf_bytes(&text), &back), MANIFEST_CORRUPT);
     buf_free(&text);
     assert_int_equal(mem.used, 0);
 }
@@ -138,7 +138,7 @@ static void what_checks_but_makes_no_sense_is_refused(void **state)
         HEAD DEFAULT "end xxh3 0123456789abcdef\n",
     };
     for (size_t i = 0; i < sizeof wrong / sizeof wrong[0]; i++)
-        if (parse_lines(wrong[i]) != MANIFEST_BROKEN) fail_msg("%s", wrong[i]);
+        if (parse_lines(wrong[i]) != MANIFEST_CORRUPT) fail_msg("%s", wrong[i]);
     assert_int_equal(mem.used, 0);
 }
 
@@ -146,10 +146,10 @@ static void other_formats_are_told_from_damage(void **state)
 {
     (void)state;
     mem = mem_for_test();
-    assert_int_equal(parse_lines("sennit-backup 4\nwhat may come\n"), MANIFEST_NEWER);
-    assert_int_equal(parse_lines("sennit-backup 0\n"), MANIFEST_BROKEN);
-    assert_int_equal(parse_lines("sennit-backup x\n"), MANIFEST_FOREIGN);
-    assert_int_equal(parse_lines("something else\n"), MANIFEST_FOREIGN);
+    assert_int_equal(parse_lines("sennit-backup 4\nwhat may come\n"), MANIFEST_NEWER_FORMAT);
+    assert_int_equal(parse_lines("sennit-backup 0\n"), MANIFEST_CORRUPT);
+    assert_int_equal(parse_lines("sennit-backup x\n"), MANIFEST_UNRECOGNIZED);
+    assert_int_equal(parse_lines("something else\n"), MANIFEST_UNRECOGNIZED);
 }
 
 int main(void)

@@ -64,14 +64,14 @@ static void every_single_time_is_told_within_1_percent(void **state)
 {
     (void)state;
 
-    for (uint64_t power = 1; power < HISTOGRAM_TOP; power *= 2)
-        for (uint64_t ns = power - 1; ns <= power + 1 && ns < HISTOGRAM_TOP; ns++) {
+    for (uint64_t power = 1; power < HISTOGRAM_LIMIT_NS; power *= 2)
+        for (uint64_t ns = power - 1; ns <= power + 1 && ns < HISTOGRAM_LIMIT_NS; ns++) {
             static struct histogram h;
             h = (struct histogram){.sum_ns = 0};
             histogram_add(&h, ns);
             /* Add a larger value, so that the recorded maximum cannot make the quantile
              * exact. */
-            histogram_add(&h, HISTOGRAM_TOP);
+            histogram_add(&h, HISTOGRAM_LIMIT_NS);
             assert_within_1_percent(histogram_quantile(&h, 0.5), ns);
         }
 }
@@ -113,7 +113,7 @@ static void two_merged_are_one_that_saw_all(void **state)
     histogram_merge(&sum, &b);
     assert_memory_equal(&sum, &both, sizeof sum);
     histogram_subtract(&sum, &a);
-    assert_memory_equal(sum.parts, b.parts, sizeof sum.parts);
+    assert_memory_equal(sum.buckets, b.buckets, sizeof sum.buckets);
     assert_int_equal(sum.sum_ns, b.sum_ns);
 }
 

@@ -9,14 +9,14 @@
 
 enum { DRAWS = 400000, KEYS = 1000 };
 
-static void draw(struct distribution how, uint32_t counts[KEYS])
+static void draw(struct key_distribution how, uint32_t counts[KEYS])
 {
     struct prng prng = prng_seed(1);
-    struct keys keys = keys_begin(how, KEYS, 0);
+    struct key_generator keys = key_generator_new(how, KEYS, 0);
 
     memset(counts, 0, KEYS * sizeof counts[0]);
     for (uint32_t i = 0; i < DRAWS; i++) {
-        const uint64_t key = keys_next(&keys, &prng);
+        const uint64_t key = key_generator_next(&keys, &prng);
         assert_true(key < KEYS);
         counts[key]++;
     }
@@ -40,7 +40,7 @@ static void each_key_is_as_frequent_as_the_law_says(void **state)
         double sum = 0;
         for (uint32_t k = 1; k <= KEYS; k++)
             sum += pow(k, -thetas[i]);
-        draw((struct distribution){KEYS_ZIPF, thetas[i]}, counts);
+        draw((struct key_distribution){KEYS_ZIPF, thetas[i]}, counts);
         for (uint32_t k = 1; k <= KEYS; k++)
             assert_near(counts[k - 1], DRAWS * pow(k, -thetas[i]) / sum);
     }
@@ -51,7 +51,7 @@ static void uniform_keys_are_equally_frequent(void **state)
     (void)state;
     uint32_t counts[KEYS];
 
-    draw((struct distribution){.order = KEYS_UNIFORM}, counts);
+    draw((struct key_distribution){.kind = KEYS_UNIFORM}, counts);
     for (uint32_t k = 0; k < KEYS; k++)
         assert_near(counts[k], (double)DRAWS / KEYS);
 }
@@ -60,10 +60,11 @@ static void sequential_keys_come_in_turn_and_begin_again(void **state)
 {
     (void)state;
     struct prng prng = prng_seed(1);
-    struct keys keys = keys_begin((struct distribution){.order = KEYS_SEQUENTIAL}, 3, 1);
+    struct key_generator keys = key_generator_new(
+        (struct key_distribution){.kind = KEYS_SEQUENTIAL}, 3, 1);
 
     for (uint64_t i = 1; i < 10; i++)
-        assert_int_equal(keys_next(&keys, &prng), i % 3);
+        assert_int_equal(key_generator_next(&keys, &prng), i % 3);
 }
 
 static void the_extremes_of_zipf_stay_within_the_keys(void **state)
@@ -75,10 +76,10 @@ static void the_extremes_of_zipf_stay_within_the_keys(void **state)
 
     for (size_t i = 0; i < sizeof ns / sizeof ns[0]; i++)
         for (size_t t = 0; t < sizeof thetas / sizeof thetas[0]; t++) {
-            const struct distribution how = {KEYS_ZIPF, thetas[t]};
-            struct keys keys = keys_begin(how, ns[i], 0);
+            const struct key_distribution how = {KEYS_ZIPF, thetas[t]};
+            struct key_generator keys = key_generator_new(how, ns[i], 0);
             for (uint32_t k = 0; k < 10000; k++)
-                assert_true(keys_next(&keys, &prng) < ns[i]);
+                assert_true(key_generator_next(&keys, &prng) < ns[i]);
         }
 }
 
@@ -89,15 +90,15 @@ static void a_distribution_is_read_as_it_is_written(void **state)
     static const char *const bad[] = {
         "",        "Uniform",  "zip",     "zipf:",   "zipf:0",   "zipf:-1",
         "zipf:11", "zipf:nan", "zipf0.9", "zipf:1x", "uniform:1"};
-    struct distribution d;
+    struct key_distribution d;
     char text[DISTRIBUTION_TEXT_MAX];
 
     for (size_t i = 0; i < sizeof good / sizeof good[0]; i++) {
         assert_true(distribution_parse(bytes_of_str(good[i]), &d));
-        assert_string_equal(distribution_text(&d, text), good[i]);
+        assert_string_equal(distribution_format(&d, text), good[i]);
     }
     assert_true(distribution_parse(BYTES_OF("zipf"), &d));
-    assert_string_equal(distribution_text(&d, text), "zipf:0.99");
+    assert_string_equal(distribution_format(&d, text), "zipf:0.99");
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++)
         assert_false(distribution_parse(bytes_of_str(bad[i]), &d));
 }

@@ -20,24 +20,25 @@ static const char stream[] = "+OK\r\n"
                              "*-1\r\n"
                              "*3\r\n-NOLEADER shard 1 has none\r\n-ERR\r\n$-1\r\n"
                              "+OK\r\n";
-static const enum reply replies[] = {REPLY_GOOD, REPLY_GOOD, REPLY_NIL,   REPLY_GOOD, REPLY_ERROR,
-                                     REPLY_GOOD, REPLY_GOOD, REPLY_GOOD,  REPLY_GOOD, REPLY_GOOD,
-                                     REPLY_NIL,  REPLY_NIL,  REPLY_ERROR, REPLY_GOOD};
+static const enum reply_scan_result replies[] = {
+    REPLY_SCAN_OK,  REPLY_SCAN_OK,  REPLY_SCAN_NIL,   REPLY_SCAN_OK, REPLY_SCAN_ERROR,
+    REPLY_SCAN_OK,  REPLY_SCAN_OK,  REPLY_SCAN_OK,    REPLY_SCAN_OK, REPLY_SCAN_OK,
+    REPLY_SCAN_NIL, REPLY_SCAN_NIL, REPLY_SCAN_ERROR, REPLY_SCAN_OK};
 enum { STREAM = sizeof stream - 1, REPLIES = sizeof replies / sizeof replies[0] };
 
-static uint32_t take(struct replies *r, size_t from, size_t to, uint32_t n)
+static uint32_t take(struct reply_scanner *r, size_t from, size_t to, uint32_t n)
 {
     /* Parse a copy of only these bytes, so that the parser cannot see the rest of the
      * stream. */
     uint8_t piece[STREAM + 1];
     memcpy(piece, stream + from, to - from);
     struct cursor in = {piece, piece + (to - from)};
-    enum reply reply;
+    enum reply_scan_result reply;
 
-    while ((reply = replies_next(r, &in)) != REPLY_MORE) {
+    while ((reply = reply_scanner_next(r, &in)) != REPLY_SCAN_INCOMPLETE) {
         assert_true(n < REPLIES);
         assert_int_equal(reply, replies[n]);
-        if (reply == REPLY_ERROR)
+        if (reply == REPLY_SCAN_ERROR)
             assert_true(bytes_equal(r->error, BYTES_OF("NOLEADER shard 1 has none")));
         n++;
     }
@@ -51,7 +52,7 @@ static void replies_are_found_wherever_the_stream_is_cut(void **state)
 
     for (size_t a = 0; a <= STREAM; a++)
         for (size_t b = a; b <= STREAM; b++) {
-            struct replies r = {.skip = 0};
+            struct reply_scanner r = {.bulk_bytes_left = 0};
             uint32_t n = take(&r, 0, a, 0);
             n = take(&r, a, b, n);
             assert_int_equal(take(&r, b, STREAM, n), REPLIES);
@@ -61,7 +62,7 @@ static void replies_are_found_wherever_the_stream_is_cut(void **state)
 static void replies_are_found_in_single_bytes(void **state)
 {
     (void)state;
-    struct replies r = {.skip = 0};
+    struct reply_scanner r = {.bulk_bytes_left = 0};
     uint32_t n = 0;
 
     for (size_t i = 0; i < STREAM; i++)
@@ -72,38 +73,38 @@ static void replies_are_found_in_single_bytes(void **state)
 static void several_replies_are_taken_for_one(void **state)
 {
     (void)state;
-    struct replies r = {.each = 3};
+    struct reply_scanner r = {.replies_per_request = 3};
     static const char text[] = "+OK\r\n+QUEUED\r\n*1\r\n-ERR\r\n"
                                "+OK\r\n:1\r\n*-1\r\n+OK\r\n:1\r\n";
     struct cursor in = cursor_of(bytes_of_str(text));
 
-    assert_int_equal(replies_next(&r, &in), REPLY_ERROR);
-    assert_int_equal(replies_next(&r, &in), REPLY_NIL);
-    assert_int_equal(replies_next(&r, &in), REPLY_MORE);
+    assert_int_equal(reply_scanner_next(&r, &in), REPLY_SCAN_ERROR);
+    assert_int_equal(reply_scanner_next(&r, &in), REPLY_SCAN_NIL);
+    assert_int_equal(reply_scanner_next(&r, &in), REPLY_SCAN_INCOMPLETE);
 }
 
-static enum reply first_of(struct replies *r, const char *text)
+static enum reply_scan_result first_of(struct reply_scanner *r, const char *text)
 {
     struct cursor in = cursor_of(bytes_of_str(text));
 
-    return replies_next(r, &in);
+    return reply_scanner_next(r, &in);
 }
 
 static void of_a_long_error_the_beginning_is_kept(void **state)
 {
     (void)state;
-    struct replies r = {.skip = 0};
+    struct reply_scanner r = {.bulk_bytes_left = 0};
     char piece[101];
 
     memset(piece, 'x', 100);
     piece[100] = 0;
-    assert_int_equal(first_of(&r, "-ERR "), REPLY_MORE);
+    assert_int_equal(first_of(&r, "-ERR "), REPLY_SCAN_INCOMPLETE);
     for (int i = 0; i < 10; i++)
-        assert_int_equal(first_of(&r, piece), REPLY_MORE);
-    assert_int_equal(first_of(&r, "end\r\n"), REPLY_ERROR);
+        assert_int_equal(first_of(&r, piece), REPLY_SCAN_INCOMPLETE);
+    assert_int_equal(first_of(&r, "end\r\n"), REPLY_SCAN_ERROR);
     assert_int_equal(r.error.len, REPLY_LINE_MAX - 1);
     assert_memory_equal(r.error.at, "ERR xxx", 7);
-    assert_int_equal(first_of(&r, "+OK\r\n"), REPLY_GOOD);
+    assert_int_equal(first_of(&r, "+OK\r\n"), REPLY_SCAN_OK);
 }
 
 static void what_is_no_reply_to_a_request_of_ours_is_broken(void **state)
@@ -120,8 +121,8 @@ static void what_is_no_reply_to_a_request_of_ours_is_broken(void **state)
                                       "_\r\n"};
 
     for (size_t i = 0; i < sizeof all / sizeof all[0]; i++) {
-        struct replies r = {.skip = 0};
-        assert_int_equal(first_of(&r, all[i]), REPLY_BROKEN);
+        struct reply_scanner r = {.bulk_bytes_left = 0};
+        assert_int_equal(first_of(&r, all[i]), REPLY_SCAN_INVALID);
     }
 }
 

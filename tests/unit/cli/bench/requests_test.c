@@ -11,13 +11,13 @@
 
 static const struct resp_limits limits = {512 << 20, 1024, 65536};
 
-static struct traffic traffic_of(const char *mix, uint64_t value_min, uint64_t value_max)
+static struct bench_traffic traffic_of(const char *mix, uint64_t value_min, uint64_t value_max)
 {
-    struct traffic t = {.distribution = {.order = KEYS_SEQUENTIAL},
-                        .keys = 1000000000000,
-                        .value_min = value_min,
-                        .value_max = value_max,
-                        .prefix = "bank:"};
+    struct bench_traffic t = {.distribution = {.kind = KEYS_SEQUENTIAL},
+                              .keys = 1000000000000,
+                              .value_min = value_min,
+                              .value_max = value_max,
+                              .prefix = "bank:"};
 
     assert_true(mix_parse(bytes_of_str(mix), &t.mix));
     return t;
@@ -29,18 +29,18 @@ static void requests_are_whole_commands_of_no_more_than_their_bound(void **state
 {
     (void)state;
     struct mem mem = mem_for_test();
-    const struct traffic t = traffic_of("set=2,get=2,del,incr", 0, 2000);
-    uint8_t *out = malloc(traffic_request_max(&t));
-    struct requests r;
+    const struct bench_traffic t = traffic_of("set=2,get=2,del,incr", 0, 2000);
+    uint8_t *out = malloc(traffic_request_bytes_max(&t));
+    struct request_generator r;
     struct resp_parser parser;
     struct resp_parsed parsed;
 
-    requests_begin(&r, &t, 1, t.keys - 500);
+    request_generator_init(&r, &t, 1, t.keys - 500);
     resp_parser_init(&parser, &mem);
     for (uint32_t i = 0; i < 1000; i++) {
-        const uint8_t *end = requests_put(&r, out);
+        const uint8_t *end = request_generator_encode_next(&r, out);
         const size_t len = (size_t)(end - out);
-        assert_true(len <= traffic_request_max(&t));
+        assert_true(len <= traffic_request_bytes_max(&t));
         assert_int_equal(resp_parse(&parser, &limits, (struct bytes){out, len}, &parsed),
                          RESP_COMMAND);
         assert_int_equal(parsed.used, len);
@@ -53,61 +53,61 @@ static void requests_are_whole_commands_of_no_more_than_their_bound(void **state
         }
     }
     resp_parser_free(&parser);
-    requests_end(&r);
+    request_generator_free(&r);
     free(out);
 }
 
 static void a_request_is_as_redis_benchmark_writes_it(void **state)
 {
     (void)state;
-    struct traffic t = traffic_of("set", 3, 3);
-    struct requests r;
+    struct bench_traffic t = traffic_of("set", 3, 3);
+    struct request_generator r;
     uint8_t out[200];
     static const char head[] = "*3\r\n$3\r\nSET\r\n$16\r\nkey:000000000042\r\n$3\r\n";
 
     t.prefix[0] = 0;
-    requests_begin(&r, &t, 1, 42);
-    const uint8_t *end = requests_put(&r, out);
+    request_generator_init(&r, &t, 1, 42);
+    const uint8_t *end = request_generator_encode_next(&r, out);
     assert_int_equal(end - out, strlen(head) + 5);
     assert_memory_equal(out, head, strlen(head));
-    requests_end(&r);
+    request_generator_free(&r);
 }
 
 static void commands_are_sent_as_they_are_written(void **state)
 {
     (void)state;
-    struct traffic t = traffic_of("set", 3, 3);
-    struct requests r;
+    struct bench_traffic t = traffic_of("set", 3, 3);
+    struct request_generator r;
     static const char wanted[] = "*1\r\n$5\r\nMULTI\r\n"
                                  "*3\r\n$3\r\nSET\r\n$26\r\nbank:{a}key:000000000042:x\r\n$3\r\n";
     static const char last[] = "\r\n*2\r\n$3\r\nGET\r\n$21\r\nbank:key:000000000043\r\n";
 
     t.commands = " MULTI;SET {a}__key__:x  __data__ ; GET __key__";
-    uint8_t *out = malloc(traffic_request_max(&t));
-    requests_begin(&r, &t, 1, 42);
-    assert_int_equal(r.replies, 3);
-    const uint8_t *end = requests_put(&r, out);
+    uint8_t *out = malloc(traffic_request_bytes_max(&t));
+    request_generator_init(&r, &t, 1, 42);
+    assert_int_equal(r.replies_per_request, 3);
+    const uint8_t *end = request_generator_encode_next(&r, out);
     assert_int_equal(end - out, strlen(wanted) + 3 + strlen(last));
     assert_memory_equal(out, wanted, strlen(wanted));
     assert_memory_equal(end - strlen(last), last, strlen(last));
-    requests_end(&r);
+    request_generator_free(&r);
     free(out);
 }
 
 static void a_number_is_below_that_of_the_keys(void **state)
 {
     (void)state;
-    struct traffic t = traffic_of("set", 3, 3);
-    struct requests r;
+    struct bench_traffic t = traffic_of("set", 3, 3);
+    struct request_generator r;
     static const char wanted[] = "*2\r\n$4\r\nECHO\r\n$1\r\n0\r\n";
 
     t.commands = "ECHO __number__";
     t.keys = 1;
-    uint8_t *out = malloc(traffic_request_max(&t));
-    requests_begin(&r, &t, 1, 0);
-    assert_int_equal(requests_put(&r, out) - out, strlen(wanted));
+    uint8_t *out = malloc(traffic_request_bytes_max(&t));
+    request_generator_init(&r, &t, 1, 0);
+    assert_int_equal(request_generator_encode_next(&r, out) - out, strlen(wanted));
     assert_memory_equal(out, wanted, strlen(wanted));
-    requests_end(&r);
+    request_generator_free(&r);
     free(out);
 }
 
@@ -117,25 +117,25 @@ static void an_empty_command_is_found(void **state)
     static const char *const bad[] = {"", " ", ";", "PING;", ";PING", "PING; ;PING"};
 
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++)
-        assert_int_equal(commands_count(bad[i]), 0);
-    assert_int_equal(commands_count("PING"), 1);
+        assert_int_equal(count_request_commands(bad[i]), 0);
+    assert_int_equal(count_request_commands("PING"), 1);
 }
 
 static void operations_come_in_the_proportions_of_the_mix(void **state)
 {
     (void)state;
-    const struct traffic t = traffic_of("get=95,set=5", 0, 0);
-    struct requests r;
+    const struct bench_traffic t = traffic_of("get=95,set=5", 0, 0);
+    struct request_generator r;
     uint8_t out[200];
     uint32_t sets = 0;
 
-    requests_begin(&r, &t, 1, 0);
+    request_generator_init(&r, &t, 1, 0);
     for (uint32_t i = 0; i < 100000; i++) {
-        requests_put(&r, out);
+        request_generator_encode_next(&r, out);
         sets += out[1] == '3';
     }
     assert_true(sets > 4500 && sets < 5500);
-    requests_end(&r);
+    request_generator_free(&r);
 }
 
 static void a_mix_is_read_as_it_is_written(void **state)
@@ -145,12 +145,12 @@ static void a_mix_is_read_as_it_is_written(void **state)
     static const char *const bad[] = {"",        "SET",   "set,",        ",set",
                                       "set=",    "set=0", "set=-1",      "set=1x",
                                       "set,set", "lpush", "get=5 set=5", "set=1000001"};
-    struct mix m;
+    struct operation_mix m;
     char text[MIX_TEXT_MAX];
 
     for (size_t i = 0; i < sizeof good / sizeof good[0]; i++) {
         assert_true(mix_parse(bytes_of_str(good[i]), &m));
-        assert_string_equal(mix_text(&m, text), good[i]);
+        assert_string_equal(mix_format(&m, text), good[i]);
     }
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++)
         assert_false(mix_parse(bytes_of_str(bad[i]), &m));

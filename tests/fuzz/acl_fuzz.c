@@ -11,7 +11,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 enum { WORDS_MAX = 1024 };
 
-static uint32_t split(struct bytes text, uint8_t separator, struct bytes words[WORDS_MAX])
+static uint32_t split_words(struct bytes text, uint8_t separator, struct bytes words[WORDS_MAX])
 {
     uint32_t n = 0;
     size_t start = 0;
@@ -24,7 +24,7 @@ static uint32_t split(struct bytes text, uint8_t separator, struct bytes words[W
     return n;
 }
 
-static void check_same(const struct acl_user *a, const struct acl_user *b)
+static void check_users_equal(const struct acl_user *a, const struct acl_user *b)
 {
     struct buf x = buf_new(a->mem), y = buf_new(a->mem);
 
@@ -44,21 +44,21 @@ static void check_copy(const struct acl_user *user)
 {
     struct acl_user *copy = acl_user_copy(user);
 
-    check_same(user, copy);
+    check_users_equal(user, copy);
     acl_user_free(copy);
 }
 
 static void check_description(const struct acl_user *user)
 {
     struct acl_user *parsed = acl_user_new(user->mem, user->name);
-    struct buf text = buf_new(user->mem), why = buf_new(user->mem);
+    struct buf text = buf_new(user->mem), error = buf_new(user->mem);
     struct bytes words[WORDS_MAX];
 
     acl_user_describe(user, &text);
-    const uint32_t n = split(buf_bytes(&text), ' ', words);
+    const uint32_t n = split_words(buf_bytes(&text), ' ', words);
     if (n < WORDS_MAX) {
-        check(acl_user_apply_rules(parsed, words, n, &why));
-        check_same(user, parsed);
+        check(acl_user_apply_rules(parsed, words, n, &error));
+        check_users_equal(user, parsed);
     }
     acl_user_free(parsed);
     buf_free(&text);
@@ -85,9 +85,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     const struct bytes input = {data, size};
     struct mem mem = mem_for_test();
-    struct buf why = buf_new(&mem);
+    struct buf error = buf_new(&mem);
     struct bytes words[WORDS_MAX];
-    const uint32_t n = split(input, '\n', words);
+    const uint32_t n = split_words(input, '\n', words);
     uint32_t n_rules = 0;
 
     struct acl_user *user = acl_user_decode(&mem, BYTES_OF("u"), input);
@@ -97,17 +97,17 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     while (n_rules < n && words[n_rules].len > 0)
         n_rules++;
     user = acl_user_new(&mem, BYTES_OF("u"));
-    if (acl_user_apply_rules(user, words, n_rules, &why)) {
+    if (acl_user_apply_rules(user, words, n_rules, &error)) {
         check_copy(user);
         check_description(user);
         if (n_rules < n) check_command(user, words + n_rules + 1, n - n_rules - 1);
     } else {
-        check(why.len > 0 && why.len < 1024);
-        for (size_t i = 0; i < why.len; i++)
-            check(why.at[i] != 0 && why.at[i] != '\r' && why.at[i] != '\n');
+        check(error.len > 0 && error.len < 1024);
+        for (size_t i = 0; i < error.len; i++)
+            check(error.at[i] != 0 && error.at[i] != '\r' && error.at[i] != '\n');
     }
     acl_user_free(user);
-    buf_free(&why);
+    buf_free(&error);
     check(mem.used == 0);
     return 0;
 }

@@ -90,7 +90,7 @@ static void check_catalog(const struct archive_catalog *c)
     }
 }
 
-static bool load(struct mem *mem, struct bytes segment)
+static bool try_load_generation(struct mem *mem, struct bytes segment)
 {
     struct archive_generation g;
 
@@ -144,11 +144,11 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         buf_put_u64(&segment, checksum);
     }
     write_end(segment.len, checksum);
-    if (segment.len > 0 && load(&mem, buf_bytes(&segment))) {
+    if (segment.len > 0 && try_load_generation(&mem, buf_bytes(&segment))) {
         const size_t at = checksum % segment.len;
-        check(!load(&mem, (struct bytes){segment.at, at}));
+        check(!try_load_generation(&mem, (struct bytes){segment.at, at}));
         segment.at[at] ^= 1 << (checksum >> 61);
-        check(!load(&mem, buf_bytes(&segment)));
+        check(!try_load_generation(&mem, buf_bytes(&segment)));
     }
     buf_free(&segment);
     replay_entries(&mem, (struct bytes){data, size});

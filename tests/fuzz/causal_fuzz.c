@@ -8,24 +8,24 @@
 #include "mem_test_alloc.h"
 #include "replication/multi/causal_state.h"
 
-enum { ENTRIES_MAX = 1000, SITES = 3 };
+enum { ENTRIES_MAX = 1000, N_SITES = 3 };
 
 struct site {
     struct mem mem;
     struct causal *core;
     struct buf log[ENTRIES_MAX + 1];
-    uint64_t last;
+    uint64_t last_index;
 };
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 static void log_add(struct site *s, struct bytes payload, const struct stamp *stamp)
 {
-    struct buf *e = &s->log[++s->last];
+    struct buf *e = &s->log[++s->last_index];
 
     *e = buf_new(&s->mem);
     buf_put(e, payload.at, payload.len);
-    causal_on_logged(s->core, (struct log_index){s->last}, stamp);
+    causal_on_logged(s->core, (struct log_index){s->last_index}, stamp);
 }
 
 static void put_payload(struct buf *out, const struct stamp *stamp)
@@ -38,12 +38,12 @@ static void put_payload(struct buf *out, const struct stamp *stamp)
     buf_free(&meta);
 }
 
-static bool take(void *ctx, const struct causal_entry *e)
+static bool on_deliver(void *ctx, const struct causal_entry *e)
 {
     struct site *s = ctx;
     struct buf again = buf_new(&s->mem);
 
-    if (s->last == ENTRIES_MAX) return false;
+    if (s->last_index == ENTRIES_MAX) return false;
     put_payload(&again, &e->stamp);
     check(bytes_equal(buf_bytes(&again), (struct bytes){e->payload.at, again.len}));
     buf_free(&again);
@@ -60,24 +60,24 @@ static enum causal_lookup_result entry_at(void *ctx, struct log_index index,
     return CAUSAL_ENTRY_FOUND;
 }
 
-static void write_one(struct site *s, struct wall_time wall)
+static void log_local_write(struct site *s, struct wall_time wall)
 {
     struct buf payload = buf_new(&s->mem);
     struct stamp stamp;
 
-    if (s->last == ENTRIES_MAX) return;
+    if (s->last_index == ENTRIES_MAX) return;
     causal_next_stamp(s->core, wall, &stamp);
     put_payload(&payload, &stamp);
     log_add(s, buf_bytes(&payload), &stamp);
     buf_free(&payload);
 }
 
-static void check_saved(struct site *s, const struct causal_config *config)
+static void check_save_round_trip(struct site *s, const struct causal_config *config)
 {
     struct buf saved = buf_new(&s->mem), again = buf_new(&s->mem);
 
     causal_save(s->core, &saved);
-    struct causal *c = causal_new(config, buf_bytes(&saved), (struct log_index){s->last});
+    struct causal *c = causal_new(config, buf_bytes(&saved), (struct log_index){s->last_index});
     check(c != NULL);
     causal_save(c, &again);
     check(bytes_equal(buf_bytes(&saved), buf_bytes(&again)));
@@ -88,7 +88,7 @@ static void check_saved(struct site *s, const struct causal_config *config)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-    const struct server_id ids[SITES] = {{1}, {2}, {3}};
+    const struct server_id ids[N_SITES] = {{1}, {2}, {3}};
     struct site s = {.mem = mem_for_test()};
     const struct causal_config config = {
         .mem = &s.mem,
@@ -102,7 +102,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         .in_flight_bytes_max = 4096,
         .message_bytes_max = 1024,
         .span_entries_max = 2,
-        .deliver = take,
+        .deliver = on_deliver,
         .entry_at = entry_at,
         .ctx = &s,
     };
@@ -115,21 +115,21 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 
     s.core = causal_new(&config, (struct bytes){0}, (struct log_index){0});
     causal_finish_recovery(s.core, now);
-    causal_set_members(s.core, 1, ids, SITES, true);
-    for (uint32_t i = 0; i < SITES; i++)
+    causal_set_members(s.core, 1, ids, N_SITES, true);
+    for (uint32_t i = 0; i < N_SITES; i++)
         causal_on_peer_connected(s.core, ids[i], now);
     while (get_u8(&in, &from) && get_blob(&in, &body)) {
         now.ns += 200 * NS_PER_MS;
         wall.ms += 200;
         const struct server_id peer = {from % 4u + 1};
-        if (!causal_receive(s.core, peer, body, NULL, now, wall)) write_one(&s, wall);
-        if (from & 4) causal_on_durable(s.core, (struct log_index){s.last});
+        if (!causal_receive(s.core, peer, body, NULL, now, wall)) log_local_write(&s, wall);
+        if (from & 4) causal_on_durable(s.core, (struct log_index){s.last_index});
         causal_end_iteration(s.core, now, wall, (from & 8) != 0, &out);
     }
-    causal_on_durable(s.core, (struct log_index){s.last});
-    check_saved(&s, &config);
+    causal_on_durable(s.core, (struct log_index){s.last_index});
+    check_save_round_trip(&s, &config);
     causal_free(s.core);
-    for (uint64_t i = 1; i <= s.last; i++)
+    for (uint64_t i = 1; i <= s.last_index; i++)
         buf_free(&s.log[i]);
     check(s.mem.used == 0);
     return 0;

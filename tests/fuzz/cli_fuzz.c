@@ -23,12 +23,13 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 /* ---- a transport that receives the input, and never sends ---- */
 
 static struct cursor unreceived;
-static struct prng *splits; /* Chooses the size of each read, unless NULL. */
+static struct prng *read_size_prng; /* Chooses the size of each read, unless NULL. */
 
 ssize_t transport_receive(struct transport *c, void *into, size_t size)
 {
-    const size_t most = splits != NULL ? prng_range(splits, 1, 32) : size;
-    const size_t len = most < cursor_remaining(&unreceived) ? most : cursor_remaining(&unreceived);
+    const size_t len_max = read_size_prng != NULL ? prng_range(read_size_prng, 1, 32) : size;
+    const size_t len = len_max < cursor_remaining(&unreceived) ? len_max
+                                                               : cursor_remaining(&unreceived);
 
     (void)c;
     memcpy(into, unreceived.at, len);
@@ -95,7 +96,7 @@ static void receive_all(struct bytes in, struct prng *sizes, struct buf *out)
     const struct resp_value *reply;
 
     unreceived = cursor_of(in);
-    splits = sizes;
+    read_size_prng = sizes;
     while (resp_client_receive(&c, &reply))
         put_reply(out, reply);
     check(c.error[0] != 0);
@@ -103,7 +104,7 @@ static void receive_all(struct bytes in, struct prng *sizes, struct buf *out)
 }
 
 /* Appends the result of each reply that `sennit bench` finds in `in`. */
-static void scan_all(struct bytes in, size_t read_bytes, struct buf *out)
+static void scan_bench_replies(struct bytes in, size_t read_bytes, struct buf *out)
 {
     struct reply_scanner r = {.replies_per_request = 1};
 
@@ -131,8 +132,8 @@ static void fuzz_replies(struct mem *mem, struct bytes in)
     for (size_t i = 0; i < unsplit.len; i++)
         check(unsplit.at[i] == in.at[i] || (unsplit.at[i] == '$' && in.at[i] == '*'));
     unsplit.len = split.len = 0;
-    scan_all(in, in.len, &unsplit);
-    scan_all(in, prng_range(&sizes, 1, 32), &split);
+    scan_bench_replies(in, in.len, &unsplit);
+    scan_bench_replies(in, prng_range(&sizes, 1, 32), &split);
     check(bytes_equal(buf_bytes(&unsplit), buf_bytes(&split)));
     buf_free(&unsplit);
     buf_free(&split);

@@ -12,12 +12,12 @@
 #include "base/text.h"
 #include "memory_cluster.h"
 
-enum { CONNECTIONS = CLUSTER_SERVERS + 1, PAUSES_MAX = 20, PAUSE_MS = 100 };
+enum { N_CONNECTIONS = CLUSTER_SERVERS + 1, PAUSES_MAX = 20, PAUSE_MS = 100 };
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 /* Removes the first line from `in`. The result includes the '\n', if there is one. */
-static struct bytes take_line(struct cursor *in)
+static struct bytes next_line(struct cursor *in)
 {
     const uint8_t *start = in->at, *end = memchr(start, '\n', cursor_remaining(in));
 
@@ -30,7 +30,7 @@ static struct bytes take_line(struct cursor *in)
 static void check_replies(struct bytes replies)
 {
     for (struct cursor in = cursor_of(replies); cursor_remaining(&in) > 0;) {
-        const struct bytes line = take_line(&in);
+        const struct bytes line = next_line(&in);
         struct bytes bulk;
         int64_t n;
 
@@ -46,7 +46,7 @@ static void check_replies(struct bytes replies)
     }
 }
 
-static void send_token(struct socket *client, struct bytes positions)
+static void send_token(struct memory_socket *client, struct bytes positions)
 {
     struct buf token = buf_new(client->unread.mem), command = buf_new(token.mem);
 
@@ -57,32 +57,32 @@ static void send_token(struct socket *client, struct bytes positions)
     buf_putf(&command, "SESSION RESUME ");
     hex_encode(&command, buf_bytes(&token));
     buf_put_u8(&command, '\n');
-    socket_send(client, buf_bytes(&command));
+    memory_socket_send(client, buf_bytes(&command));
     buf_free(&token);
     buf_free(&command);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-    struct socket *clients[CONNECTIONS];
+    struct memory_socket *clients[N_CONNECTIONS];
     uint32_t current = 0, pauses = 0;
 
     memory_cluster_begin();
-    for (uint32_t i = 0; i < CONNECTIONS; i++)
+    for (uint32_t i = 0; i < N_CONNECTIONS; i++)
         clients[i] = memory_cluster_connect(i % CLUSTER_SERVERS, false);
     for (struct cursor in = cursor_of((struct bytes){data, size}); cursor_remaining(&in) > 0;) {
-        const struct bytes line = take_line(&in);
+        const struct bytes line = next_line(&in);
         if (line.len < 3 || line.at[0] != '@') {
-            socket_send(clients[current], line);
+            memory_socket_send(clients[current], line);
         } else if (line.at[1] == 't') {
             send_token(clients[current], (struct bytes){line.at + 2, line.len - 3});
         } else if (pauses++ < PAUSES_MAX) {
             memory_cluster_run(PAUSE_MS);
-            current = line.at[1] % CONNECTIONS;
+            current = line.at[1] % N_CONNECTIONS;
         }
     }
     memory_cluster_run(PAUSE_MS);
-    for (uint32_t i = 0; i < CONNECTIONS; i++)
+    for (uint32_t i = 0; i < N_CONNECTIONS; i++)
         check_replies(buf_bytes(&clients[i]->unread));
     memory_cluster_end();
     return 0;

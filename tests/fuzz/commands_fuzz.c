@@ -6,10 +6,10 @@
  * The input selects a command by name, followed by a space, so that the corpus survives
  * changes of the command table, or otherwise by two bytes. The next byte sets the number
  * of arguments. One more byte selects each argument: either a word from the command's
- * synopsis, or a word from the array `usual`.
+ * synopsis, or a word from the array `common_words`.
  *
  * An input that starts with "effects " has the effects of a MIRROR APPLY instead. If the
- * effects are accepted, the commands in `afterwards` must work on the changed keys. */
+ * effects are accepted, the commands in `followup_commands` must work on the changed keys. */
 #include <stdint.h>
 
 #include "data/mirror_effects.h"
@@ -18,17 +18,17 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-enum { WORDS_MAX = 128, COMMANDS_MAX = 24, KEYS = 8, MEMORY_BYTES = 4 << 20 };
+enum { WORDS_MAX = 128, COMMANDS_MAX = 24, N_KEY_WORDS = 8, MEMORY_BYTES = 4 << 20 };
 
 /* Arguments that often cause errors, preceded by the key names. A tilde stands for a long
  * value. Three long values make a collection large enough to need pages. */
-static const char usual[] =
+static const char common_words[] =
     "text hash set zset list stream hll none a b c ~ ~~ 0 1 2 3 -1 -2 7 100 -100 1.5 "
     "1e308 inf -inf nan "
     "9223372036854775807 -9223372036854775808 4611686018427387904 4294967296 (1 [a (b - "
     "+ * $ > # "
     "1-1 2-* 18446744073709551615-18446744073709551615 i8 u63 i64 #3 km";
-static const char *const beginning[] = {
+static const char *const setup_commands[] = {
     "SET text 12",
     "HSET hash a 1 b ~ c ~ 1 ~ 2 ~~",
     "SADD set a b 1 ~ ~~",
@@ -41,7 +41,7 @@ static const char *const beginning[] = {
     "PFADD hll a b",
 };
 
-static const char *const afterwards[] = {
+static const char *const followup_commands[] = {
     "HGETALL hash",
     "HTTL hash FIELDS 1 a",
     "HSET hash d ~",
@@ -73,37 +73,38 @@ static const char *const afterwards[] = {
     "DEL text hash set zset list stream hll none",
 };
 
-static uint32_t split(const char *text, const char *between, struct bytes out[WORDS_MAX])
+static uint32_t split_words(const char *text, const char *separators, struct bytes out[WORDS_MAX])
 {
     static const uint8_t filler[1800];
     uint32_t n = 0;
 
-    for (; *(text += strspn(text, between)) != 0 && n < WORDS_MAX; n++) {
-        const size_t len = strcspn(text, between);
+    for (; *(text += strspn(text, separators)) != 0 && n < WORDS_MAX; n++) {
+        const size_t len = strcspn(text, separators);
         out[n] = (struct bytes){(const uint8_t *)text, len};
-        if (*text == '~' && between[1] == 0)
+        if (*text == '~' && separators[1] == 0)
             out[n] = (struct bytes){filler, len * sizeof filler / 2};
         text += len;
     }
     return n;
 }
 
-static void run(struct scratch_store *w, const struct bytes *args, uint32_t n, struct reply *reply)
+static void run_and_check(struct scratch_store *store, const struct bytes *args, uint32_t n,
+                          struct reply *reply)
 {
     const struct command *container, *c = command_find(args, n, &container);
-    const uint64_t effects = scratch_store_effect_count(w);
-    struct bytes whole;
+    const uint64_t effects = scratch_store_effect_count(store);
+    struct bytes value;
 
     if (c == NULL || !command_arity_ok(c, n)) return;
     reply->out->len = 0;
-    scratch_store_run_command(w, c, args, n, reply);
+    scratch_store_run_command(store, c, args, n, reply);
     struct cursor in = cursor_of(buf_bytes(reply->out));
-    check(reply_read_any(&in, &whole) && cursor_remaining(&in) == 0);
-    if (whole.at[0] == '-' || (c->flags & CF_WRITE) == 0)
-        check(scratch_store_effect_count(w) == effects);
+    check(reply_read_any(&in, &value) && cursor_remaining(&in) == 0);
+    if (value.at[0] == '-' || (c->flags & CF_WRITE) == 0)
+        check(scratch_store_effect_count(store) == effects);
 }
 
-static const struct command *choose(struct cursor *in)
+static const struct command *choose_command(struct cursor *in)
 {
     uint16_t id;
 
@@ -123,20 +124,22 @@ static const struct command *choose(struct cursor *in)
     return command_by_id((enum command_id)(1 + id % (COMMAND_MULTI - 1)));
 }
 
-static uint32_t draw(struct cursor *in, const struct command *c, struct bytes *args)
+static uint32_t choose_arguments(struct cursor *in, const struct command *c, struct bytes *args)
 {
-    struct bytes words[WORDS_MAX], own[WORDS_MAX];
-    const uint32_t n_words = split(usual, " ", words), n_own = split(c->arguments, " []<>|.", own);
-    uint32_t n = split(c->name, "|", args);
-    uint8_t more, byte;
+    struct bytes words[WORDS_MAX], synopsis_words[WORDS_MAX];
+    const uint32_t n_words = split_words(common_words, " ", words),
+                   n_synopsis_words = split_words(c->arguments, " []<>|.", synopsis_words);
+    uint32_t n = split_words(c->name, "|", args);
+    uint8_t n_extra, byte;
 
-    if (!get_u8(in, &more)) return n;
-    const uint32_t end = c->arity > 0 ? (uint32_t)c->arity : (uint32_t)-c->arity + more % 8;
+    if (!get_u8(in, &n_extra)) return n;
+    const uint32_t end = c->arity > 0 ? (uint32_t)c->arity : (uint32_t)-c->arity + n_extra % 8;
     for (; n < end && get_u8(in, &byte); n++) {
         if (n == (uint32_t)c->first_key)
-            args[n] = words[byte % KEYS];
+            args[n] = words[byte % N_KEY_WORDS];
         else
-            args[n] = byte >= 192 && n_own > 0 ? own[byte % n_own] : words[byte % n_words];
+            args[n] = byte >= 192 && n_synopsis_words > 0 ? synopsis_words[byte % n_synopsis_words]
+                                                          : words[byte % n_words];
     }
     return n;
 }
@@ -154,24 +157,24 @@ static void eval_effects(const struct command_call *call)
     reply_int(call->reply, mirror_effects_emit(&m, call->args[1]) == ERROR_NONE);
 }
 
-static void apply_effects(struct scratch_store *w, struct bytes effects, struct reply *reply)
+static void apply_effects(struct scratch_store *store, struct bytes effects, struct reply *reply)
 {
     struct command apply = *command_by_id(COMMAND_FLUSHDB); /* A write that has no keys. */
     struct bytes args[WORDS_MAX] = {BYTES_OF("apply"), effects};
 
     apply.eval = eval_effects;
     reply->out->len = 0;
-    scratch_store_run_command(w, &apply, args, 2, reply);
+    scratch_store_run_command(store, &apply, args, 2, reply);
     /* A server undoes the accepted part of refused effects, which a workbench cannot do. */
     if (!bytes_equal(buf_bytes(reply->out), BYTES_OF(":1\r\n"))) return;
-    for (size_t i = 0; i < sizeof afterwards / sizeof *afterwards; i++)
-        run(w, args, split(afterwards[i], " ", args), reply);
+    for (size_t i = 0; i < sizeof followup_commands / sizeof *followup_commands; i++)
+        run_and_check(store, args, split_words(followup_commands[i], " ", args), reply);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct mem mem = mem_for_test();
-    struct scratch_store *w = scratch_store_new(&mem, (struct wall_time){1000});
+    struct scratch_store *store = scratch_store_new(&mem, (struct wall_time){1000});
     struct cursor in = cursor_of((struct bytes){data, size});
     struct buf out = buf_new(&mem);
     struct reply reply = {&out, size % 2 == 0 ? 2 : 3};
@@ -180,16 +183,17 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     const struct command *c;
 
     mem.limit = MEMORY_BYTES;
-    for (size_t i = 0; i < sizeof beginning / sizeof *beginning; i++)
-        run(w, args, split(beginning[i], " ", args), &reply);
+    for (size_t i = 0; i < sizeof setup_commands / sizeof *setup_commands; i++)
+        run_and_check(store, args, split_words(setup_commands[i], " ", args), &reply);
     if (size >= prefix.len && memcmp(data, prefix.at, prefix.len) == 0) {
-        apply_effects(w, (struct bytes){data + prefix.len, size - prefix.len}, &reply);
+        apply_effects(store, (struct bytes){data + prefix.len, size - prefix.len}, &reply);
         in.at = in.end;
     }
-    for (uint32_t i = 0; i < COMMANDS_MAX && (c = choose(&in)) != NULL; i++)
-        if ((c->flags & CF_SHARD) != 0) run(w, args, draw(&in, c, args), &reply);
+    for (uint32_t i = 0; i < COMMANDS_MAX && (c = choose_command(&in)) != NULL; i++)
+        if ((c->flags & CF_SHARD) != 0)
+            run_and_check(store, args, choose_arguments(&in, c, args), &reply);
     buf_free(&out);
-    scratch_store_free(w);
+    scratch_store_free(store);
     check(mem.used == 0);
     return 0;
 }

@@ -17,13 +17,13 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 static struct config_problems problems;
 
-static void begin(struct config *c)
+static void reset_config(struct config *c)
 {
     problems.n_listed = problems.n_errors = problems.n_warnings = 0;
     config_init_defaults(c);
 }
 
-static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
+static void *heap_resize(void *ctx, void *old, size_t size_old, size_t size_new)
 {
     (void)ctx;
     (void)size_old;
@@ -44,7 +44,7 @@ static void check_endpoint(const struct endpoint *e)
     check(e->port == back.port);
 }
 
-static void finish(struct config *c)
+static void validate_and_check(struct config *c)
 {
     check(memchr(c->join, 0, sizeof c->join) != NULL);
     config_derive_and_validate(c, &problems);
@@ -68,7 +68,7 @@ static void check_edit(const struct config *c, struct bytes text, struct mem *me
     struct buf edited = buf_new(mem);
 
     check(!config_edit_setting(text, &change, &edited));
-    begin(&after);
+    reset_config(&after);
     config_parse_text(&after, buf_bytes(&edited), &problems);
     check(problems.n_errors == 0 && after.clients_max == 77);
     for (enum setting_id id = 0; id < SETTINGS; id++)
@@ -76,22 +76,22 @@ static void check_edit(const struct config *c, struct bytes text, struct mem *me
     buf_free(&edited);
 }
 
-static void read_file(struct config *c, struct bytes file)
+static void check_as_file(struct config *c, struct bytes file)
 {
-    struct mem mem = {.resize = resize};
+    struct mem mem = {.resize = heap_resize};
     struct buf encoded = buf_new(&mem);
     uint8_t *decoded = malloc(TEXT_DECODED_BYTES_MAX(file.len));
     struct bytes text = {decoded, 0};
 
     check(decoded != NULL);
-    begin(c);
+    reset_config(c);
     if (text_file_decode(file, decoded, &text.len) == NULL) {
         check(text.len <= TEXT_DECODED_BYTES_MAX(file.len));
         text_file_encode_like(file, text, &encoded);
         check(bytes_equal(buf_bytes(&encoded), file));
         config_parse_text(c, text, &problems);
         if (problems.n_errors == 0 && text.len < CONFIG_LINE_MAX) check_edit(c, text, &mem);
-        finish(c);
+        validate_and_check(c);
     }
     buf_free(&encoded);
     free(decoded);
@@ -107,7 +107,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 
     check(c != NULL && file != NULL && words != NULL);
     if (size > 0) memcpy(file, data, size);
-    read_file(c, (struct bytes){file, size});
+    check_as_file(c, (struct bytes){file, size});
 
     if (size > 0) memcpy(words, data, size);
     words[size] = 0;
@@ -117,12 +117,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         flags[n++] = at;
         at = end;
     }
-    begin(c);
+    reset_config(c);
     config_parse_args(c, n, flags, &problems);
-    finish(c);
-    begin(c);
+    validate_and_check(c);
+    reset_config(c);
     config_parse_environment(c, flags, &problems);
-    finish(c);
+    validate_and_check(c);
 
     free(words);
     free(file);

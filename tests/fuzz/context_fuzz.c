@@ -11,7 +11,7 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static void look_at(const struct shard *s, struct bytes text)
+static void check_context_text(const struct shard *s, struct bytes text)
 {
     struct buf again = buf_new(s->config.mem);
     struct site_context context;
@@ -31,11 +31,11 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     const struct shard s = {.config = {.mem = &mem, .group = {7}}};
     struct buf body = buf_new(&mem), text = buf_new(&mem);
 
-    look_at(&s, (struct bytes){data, size});
+    check_context_text(&s, (struct bytes){data, size});
     buf_put(&body, data, size);
     buf_put_u64(&body, hash64_seed(buf_bytes(&body), hash64_seed(BYTES_OF("key"), 7)));
     hex_encode(&text, buf_bytes(&body));
-    look_at(&s, buf_bytes(&text));
+    check_context_text(&s, buf_bytes(&text));
     buf_free(&text);
     buf_free(&body);
     check(mem.used == 0);

@@ -29,7 +29,7 @@ void __wrap_convert_path(struct config_conversion *c, const struct redis_conf_li
 /* NOLINTEND(bugprone-reserved-identifier) */
 
 /* Returns the exit code, and sets *text to the output, which the caller frees. */
-static int convert(const char *path, char **text, size_t *len)
+static int run_conversion(const char *path, char **text, size_t *len)
 {
     FILE *const real_stdout = stdout, *const real_stderr = stderr;
     FILE *const warnings = fopen("/dev/null", "we");
@@ -67,7 +67,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     size_t len;
 
     second_file = memory_file_new((struct bytes){data + size - rest, rest});
-    if (convert(file.path, &text, &len) == 0)
+    if (run_conversion(file.path, &text, &len) == 0)
         check_config_file((struct bytes){(const uint8_t *)text, len});
     else
         check(len == 0);

@@ -11,7 +11,7 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static void put_again(struct backup_writer *w, struct buf *out, const struct backup_record *r)
+static void reencode_record(struct backup_writer *w, struct buf *out, const struct backup_record *r)
 {
     switch (r->kind) {
     case BACKUP_HEAD:
@@ -28,7 +28,7 @@ static void put_again(struct backup_writer *w, struct buf *out, const struct bac
     check(false);
 }
 
-static void read_all(struct mem *mem, struct bytes in)
+static void check_stream(struct mem *mem, struct bytes in)
 {
     struct backup_reader r = {0};
     struct backup_writer w = {0};
@@ -47,7 +47,7 @@ static void read_all(struct mem *mem, struct bytes in)
             break;
         }
         again.len = 0;
-        put_again(&w, &again, &record);
+        reencode_record(&w, &again, &record);
         check(bytes_equal(buf_bytes(&again), (struct bytes){in.at, used}));
         in = (struct bytes){in.at + used, in.len - used};
     }
@@ -56,7 +56,7 @@ static void read_all(struct mem *mem, struct bytes in)
 
 /* Splits `in` into record bodies, each preceded by a two-byte length, and appends the
  * bodies to `out` with valid lengths and checksums. */
-static void frame(struct buf *out, struct bytes in)
+static void add_framing(struct buf *out, struct bytes in)
 {
     uint64_t chain = 0;
 
@@ -77,9 +77,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct mem mem = mem_for_test();
     struct buf framed = buf_new(&mem);
 
-    read_all(&mem, (struct bytes){data, size});
-    frame(&framed, (struct bytes){data, size});
-    read_all(&mem, buf_bytes(&framed));
+    check_stream(&mem, (struct bytes){data, size});
+    add_framing(&framed, (struct bytes){data, size});
+    check_stream(&mem, buf_bytes(&framed));
     buf_free(&framed);
     check(mem.used == 0);
     return 0;

@@ -8,13 +8,13 @@
 #include "crdt/mass.h"
 #include "mem_test_alloc.h"
 
-enum { VECTOR, COUNTER, REG, REG_LWW, CELL, CELL_LWW, MASS, KINDS };
+enum { VECTOR, COUNTER, REG, REG_LWW, CELL, CELL_LWW, BULK, N_KINDS };
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static void check_vector(struct mem *mem, struct bytes of)
+static void check_vector(struct mem *mem, struct bytes input)
 {
-    struct cursor in = cursor_of(of);
+    struct cursor in = cursor_of(input);
     struct version_vector v = version_vector_new(mem);
     struct buf again = buf_new(mem);
 
@@ -22,134 +22,134 @@ static void check_vector(struct mem *mem, struct bytes of)
         version_vector_merge(&v, &v);
         version_vector_encode(&again, &v);
     }
-    check(bytes_equal(buf_bytes(&again), (struct bytes){of.at, (size_t)(in.at - of.at)}));
+    check(bytes_equal(buf_bytes(&again), (struct bytes){input.at, (size_t)(in.at - input.at)}));
     buf_free(&again);
     version_vector_free(&v);
 }
 
-static void check_counter(struct mem *mem, struct writer_table *w, struct bytes of)
+static void check_counter(struct mem *mem, struct writer_table *w, struct bytes input)
 {
-    struct cursor in = cursor_of(of);
+    struct cursor in = cursor_of(input);
     const struct version_vector seen = version_vector_new(mem);
-    struct counter c = counter_new(mem), twice = counter_new(mem);
+    struct counter c = counter_new(mem), merged = counter_new(mem);
     struct buf again = buf_new(mem);
 
     if (counter_decode(&in, w, &c)) {
-        counter_merge(&twice, &c, &seen, &c, &seen);
-        counter_encode(&again, &twice, w);
+        counter_merge(&merged, &c, &seen, &c, &seen);
+        counter_encode(&again, &merged, w);
         bool bounded;
         amount_clamp_i64(counter_sum(&c), &bounded);
     }
-    check(bytes_equal(buf_bytes(&again), (struct bytes){of.at, (size_t)(in.at - of.at)}));
+    check(bytes_equal(buf_bytes(&again), (struct bytes){input.at, (size_t)(in.at - input.at)}));
     buf_free(&again);
-    counter_free(&twice);
+    counter_free(&merged);
     counter_free(&c);
 }
 
-static void check_reg(struct mem *mem, struct writer_table *w, struct bytes of, bool lww)
+static void check_register(struct mem *mem, struct writer_table *w, struct bytes input, bool lww)
 {
-    struct cursor in = cursor_of(of);
+    struct cursor in = cursor_of(input);
     struct bytes meta;
     if (!get_blob(&in, &meta)) return;
 
     const struct bytes value = {in.at, cursor_remaining(&in)};
     const struct version_vector seen = version_vector_new(mem);
-    struct reg r = reg_new(mem, lww), twice = reg_new(mem, lww);
-    struct buf again = buf_new(mem), room = buf_new(mem);
+    struct reg r = reg_new(mem, lww), merged = reg_new(mem, lww);
+    struct buf again = buf_new(mem), scratch = buf_new(mem);
     if (reg_decode(meta, value, w, &r)) {
-        reg_merge(&twice, &r, &seen, &r, &seen);
-        check(bytes_equal(reg_encode(&again, &room, &twice, w), value));
+        reg_merge(&merged, &r, &seen, &r, &seen);
+        check(bytes_equal(reg_encode(&again, &scratch, &merged, w), value));
         check(bytes_equal(buf_bytes(&again), meta));
         check(r.n > 0 || reg_visible_version(&r, 0) == NULL);
     }
     buf_free(&again);
-    buf_free(&room);
-    reg_free(&twice);
+    buf_free(&scratch);
+    reg_free(&merged);
     reg_free(&r);
 }
 
 static void check_cell_bytes(const struct cell *c, struct writer_table *w, struct bytes meta,
                              struct bytes value)
 {
-    struct buf again = buf_new(w->mem), room = buf_new(w->mem);
+    struct buf again = buf_new(w->mem), scratch = buf_new(w->mem);
 
-    check(bytes_equal(cell_encode(&again, &room, c, w), value));
+    check(bytes_equal(cell_encode(&again, &scratch, c, w), value));
     check(bytes_equal(buf_bytes(&again), meta));
     buf_free(&again);
-    buf_free(&room);
+    buf_free(&scratch);
 }
 
-/* Applies the write `by` to the cell. An accepted write must leave a cell that can be
+/* Applies the write `op` to the cell. An accepted write must leave a cell that can be
  * encoded and decoded, and must be idempotent. A refused write must change nothing. */
-static void check_write(struct cell *c, struct writer_table *w, const struct cell_write *by,
+static void check_write(struct cell *c, struct writer_table *w, const struct cell_write *op,
                         struct bytes meta, struct bytes value)
 {
-    struct buf after = buf_new(w->mem), room = buf_new(w->mem);
-    struct cell back = cell_new(w->mem, c->reg.lww);
-    struct write_conflict clash;
+    struct buf after = buf_new(w->mem), scratch = buf_new(w->mem);
+    struct cell decoded = cell_new(w->mem, c->reg.lww);
+    struct write_conflict conflict;
 
-    if (cell_apply_write(c, by, &clash)) {
-        value = cell_encode(&after, &room, c, w);
+    if (cell_apply_write(c, op, &conflict)) {
+        value = cell_encode(&after, &scratch, c, w);
         meta = buf_bytes(&after);
-        check(cell_decode(meta, value, w, &back));
-        check(cell_apply_write(c, by, NULL));
+        check(cell_decode(meta, value, w, &decoded));
+        check(cell_apply_write(c, op, NULL));
     }
     check_cell_bytes(c, w, meta, value);
-    cell_free(&back);
+    cell_free(&decoded);
     buf_free(&after);
-    buf_free(&room);
+    buf_free(&scratch);
 }
 
-/* Decodes a cell and applies a write. The layout of `of` is: blob metadata, blob value,
+/* Decodes a cell and applies a write. The layout of `input` is: blob metadata, blob value,
  * u8 kind of the write, and then the write's `seen` bytes. */
-static void check_cell(struct mem *mem, struct writer_table *w, struct bytes of, bool lww)
+static void check_cell(struct mem *mem, struct writer_table *w, struct bytes input, bool lww)
 {
-    struct cursor in = cursor_of(of);
+    struct cursor in = cursor_of(input);
     struct bytes meta, value;
     uint8_t kind;
     if (!get_blob(&in, &meta) || !get_blob(&in, &value) || !get_u8(&in, &kind)) return;
 
     const struct version_vector seen = version_vector_new(mem);
-    struct cell c = cell_new(mem, lww), twice = cell_new(mem, lww);
-    struct cell_write by = {.kind = kind % WRITE_EXPIRY + 1, .dot = {UINT64_C(7) << 32, 9}};
-    by.time = by.expires_at_ms = kind;
-    by.seen = (struct bytes){in.at, cursor_remaining(&in)};
+    struct cell c = cell_new(mem, lww), merged = cell_new(mem, lww);
+    struct cell_write op = {.kind = kind % WRITE_EXPIRY + 1, .dot = {UINT64_C(7) << 32, 9}};
+    op.time = op.expires_at_ms = kind;
+    op.seen = (struct bytes){in.at, cursor_remaining(&in)};
     if (cell_decode(meta, value, w, &c)) {
-        struct visible_state shown;
-        check(!cell_visible_state(&c, 0, &shown) || cell_counts_as_key(&c));
-        cell_merge(&twice, &c, &seen, &c, &seen);
-        check_cell_bytes(&twice, w, meta, value);
-        check_write(&c, w, &by, meta, value);
+        struct visible_state visible;
+        check(!cell_visible_state(&c, 0, &visible) || cell_counts_as_key(&c));
+        cell_merge(&merged, &c, &seen, &c, &seen);
+        check_cell_bytes(&merged, w, meta, value);
+        check_write(&c, w, &op, meta, value);
     }
-    cell_free(&twice);
+    cell_free(&merged);
     cell_free(&c);
 }
 
 /* Decodes a mass write, and applies it to the cell in the next two blobs. The result must be a
  * cell that can be encoded and decoded. */
-static void check_mass(struct mem *mem, struct writer_table *w, struct bytes of)
+static void check_bulk_write(struct mem *mem, struct writer_table *w, struct bytes input)
 {
-    struct cursor in = cursor_of(of);
-    struct bulk_write by = bulk_write_new(mem);
-    struct cell c = cell_new(mem, false), back = cell_new(mem, false);
-    struct buf again = buf_new(mem), room = buf_new(mem);
+    struct cursor in = cursor_of(input);
+    struct bulk_write op = bulk_write_new(mem);
+    struct cell c = cell_new(mem, false), decoded = cell_new(mem, false);
+    struct buf again = buf_new(mem), scratch = buf_new(mem);
     struct bytes meta, value;
 
-    if (bulk_write_decode(&in, &by)) {
-        bulk_write_encode(&again, &by);
-        check(bytes_equal(buf_bytes(&again), (struct bytes){of.at, (size_t)(in.at - of.at)}));
+    if (bulk_write_decode(&in, &op)) {
+        bulk_write_encode(&again, &op);
+        check(bytes_equal(buf_bytes(&again), (struct bytes){input.at, (size_t)(in.at - input.at)}));
         again.len = 0;
         if (get_blob(&in, &meta) && get_blob(&in, &value) && cell_decode(meta, value, w, &c) &&
-            bulk_write_apply(&by, &c)) {
-            value = cell_encode(&again, &room, &c, w);
-            check(cell_decode(buf_bytes(&again), value, w, &back));
+            bulk_write_apply(&op, &c)) {
+            value = cell_encode(&again, &scratch, &c, w);
+            check(cell_decode(buf_bytes(&again), value, w, &decoded));
         }
     }
     buf_free(&again);
-    buf_free(&room);
-    cell_free(&back);
+    buf_free(&scratch);
+    cell_free(&decoded);
     cell_free(&c);
-    bulk_write_free(&by);
+    bulk_write_free(&op);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -158,18 +158,18 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct writer_table w = writer_table_new(&mem);
     if (size == 0) return 0;
 
-    const struct bytes of = {data + 1, size - 1};
+    const struct bytes input = {data + 1, size - 1};
     for (uint64_t i = 0; i < 40; i++)
         /* Fill the writer table in an order that differs from the order of the writer
          * ids. */
         writer_table_intern(&w, i * 7 % 40 << 32);
-    switch (data[0] % KINDS) {
-    case VECTOR: check_vector(&mem, of); break;
-    case COUNTER: check_counter(&mem, &w, of); break;
-    case MASS: check_mass(&mem, &w, of); break;
+    switch (data[0] % N_KINDS) {
+    case VECTOR: check_vector(&mem, input); break;
+    case COUNTER: check_counter(&mem, &w, input); break;
+    case BULK: check_bulk_write(&mem, &w, input); break;
     case REG:
-    case REG_LWW: check_reg(&mem, &w, of, data[0] % KINDS == REG_LWW); break;
-    default: check_cell(&mem, &w, of, data[0] % KINDS == CELL_LWW); break;
+    case REG_LWW: check_register(&mem, &w, input, data[0] % N_KINDS == REG_LWW); break;
+    default: check_cell(&mem, &w, input, data[0] % N_KINDS == CELL_LWW); break;
     }
     writer_table_free(&w);
     check(mem.used == 0);

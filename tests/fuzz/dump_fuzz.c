@@ -10,33 +10,33 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static void check_elements(enum item_type type, struct bytes all)
+static void check_elements(enum item_type type, struct bytes elements)
 {
-    struct cursor in = cursor_of(all);
+    struct cursor in = cursor_of(elements);
     struct effect e = {.kind = EFFECT_PUT, .type = type};
 
-    check(type == ITEM_STRING || all.len > 0);
+    check(type == ITEM_STRING || elements.len > 0);
     while (type != ITEM_STRING && cursor_remaining(&in) > 0) {
         check(get_blob(&in, &e.field) && get_blob(&in, &e.value));
         check(effect_is_valid(&e));
     }
 }
 
-static void restore(struct mem *mem, struct bytes input)
+static void check_restore_payload(struct mem *mem, struct bytes input)
 {
     struct buf payload = buf_new(mem);
-    struct decoded_payload u = {.value = buf_new(mem)};
+    struct decoded_payload decoded = {.value = buf_new(mem)};
 
     buf_put(&payload, input.at, input.len);
     dump_put_footer(&payload, KIND_STRING, crc64(0, input));
     check(dump_footer_is_valid(buf_bytes(&payload)) == (input.len > 0));
-    if (input.len > 0 && dump_decode_payload(buf_bytes(&payload), &u) == ERROR_NONE)
-        check_elements(u.type, buf_bytes(&u.value));
+    if (input.len > 0 && dump_decode_payload(buf_bytes(&payload), &decoded) == ERROR_NONE)
+        check_elements(decoded.type, buf_bytes(&decoded.value));
     buf_free(&payload);
-    buf_free(&u.value);
+    buf_free(&decoded.value);
 }
 
-static void walk(struct bytes content)
+static void check_page(struct bytes content)
 {
     struct page_entry e = {0}, back;
 
@@ -59,9 +59,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     /* Without a memory limit, a short input can decompress (LZF) to a huge, slow one. */
     mem.limit = 16 << 20;
     if (size > 0 && data[0] == 0xFF)
-        walk((struct bytes){data + 1, size - 1});
+        check_page((struct bytes){data + 1, size - 1});
     else
-        restore(&mem, (struct bytes){data, size});
+        check_restore_payload(&mem, (struct bytes){data, size});
     check(mem.used == 0);
     return 0;
 }

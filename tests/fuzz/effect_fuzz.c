@@ -27,25 +27,25 @@ static struct cursor skip_meta(struct mem *mem, struct bytes payload)
     return in;
 }
 
-static enum feed_result encode_changes(struct bytes payload, size_t each, struct buf *out)
+static enum feed_result encode_changes(struct bytes payload, size_t step_budget, struct buf *out)
 {
     struct feed_encoder enc;
     enum feed_result result = FEED_MORE;
 
     feed_encoder_begin(&enc, FEED_JSON, (struct feed_filter){0}, out);
     feed_encoder_add(&enc, payload);
-    for (size_t budget = each; result == FEED_MORE; budget = each)
+    for (size_t budget = step_budget; result == FEED_MORE; budget = step_budget)
         result = feed_encoder_step(&enc, &budget, out);
     return result;
 }
 
 static void compare_budgets(struct mem *mem, struct bytes payload)
 {
-    struct buf whole = buf_new(mem), in_steps = buf_new(mem);
+    struct buf in_one_step = buf_new(mem), in_steps = buf_new(mem);
 
-    check(encode_changes(payload, SIZE_MAX, &whole) == encode_changes(payload, 1, &in_steps));
-    check(bytes_equal(buf_bytes(&whole), buf_bytes(&in_steps)));
-    buf_free(&whole);
+    check(encode_changes(payload, SIZE_MAX, &in_one_step) == encode_changes(payload, 1, &in_steps));
+    check(bytes_equal(buf_bytes(&in_one_step), buf_bytes(&in_steps)));
+    buf_free(&in_one_step);
     buf_free(&in_steps);
 }
 

@@ -27,7 +27,7 @@ static void *heap_resize(void *ctx, void *old, size_t size_old, size_t size_new)
 }
 
 /* Checks that a meta command that decodes from `args` encodes to the same arguments. */
-static void walk_order(const struct bytes *args, uint32_t n_args, struct mem *mem)
+static void check_meta_command(const struct bytes *args, uint32_t n_args, struct mem *mem)
 {
     struct buf command = buf_new(mem), again = buf_new(mem);
     struct meta_command o;
@@ -41,7 +41,7 @@ static void walk_order(const struct bytes *args, uint32_t n_args, struct mem *me
     buf_free(&again);
 }
 
-static void walk_forward(struct bytes in, struct buf *again)
+static void check_forward(struct bytes in, struct buf *again)
 {
     struct forward f;
 
@@ -58,14 +58,14 @@ static void walk_forward(struct bytes in, struct buf *again)
         check(args != NULL);
         forward_next_command(&f, args);
         forward_put_command(again, args, n_args);
-        if (f.kind == FORWARD_META) walk_order(args, n_args, again->mem);
+        if (f.kind == FORWARD_META) check_meta_command(args, n_args, again->mem);
         free(args);
     }
     check(cursor_remaining(&f.watches) == 0 && cursor_remaining(&f.commands) == 0);
     check(bytes_equal(buf_bytes(again), in));
 }
 
-static void walk_forward_reply(struct bytes in, struct buf *again)
+static void check_forward_reply(struct bytes in, struct buf *again)
 {
     struct forward_reply r;
 
@@ -87,7 +87,7 @@ static void check_json(struct bytes text, struct mem *mem)
     buf_free(&object);
 }
 
-static void walk_status_records(struct bytes in, struct mem *mem)
+static void check_status_records(struct bytes in, struct mem *mem)
 {
     struct cursor c = cursor_of(in);
     struct buf again = buf_new(mem);
@@ -102,12 +102,12 @@ static void walk_status_records(struct bytes in, struct mem *mem)
     buf_free(&again);
 }
 
-static void walk_report(struct bytes in, struct buf *again)
+static void check_report(struct bytes in, struct buf *again)
 {
     struct report r;
 
     if (!report_decode(in, &r)) return;
-    walk_status_records(r.records, again->mem);
+    check_status_records(r.records, again->mem);
     report_encode(again, &r);
     for (uint32_t i = 0; i < r.n_rows; i++) {
         struct report_row row;
@@ -118,7 +118,7 @@ static void walk_report(struct bytes in, struct buf *again)
     check(bytes_equal(buf_bytes(again), in));
 }
 
-static void walk_feed(struct bytes in, struct buf *again)
+static void check_feed_message(struct bytes in, struct buf *again)
 {
     struct feed_message m, second;
 
@@ -130,7 +130,7 @@ static void walk_feed(struct bytes in, struct buf *again)
     check(bytes_equal(second.outcome.bytes, m.outcome.bytes));
 }
 
-static void walk_messages(struct bytes in, struct mem *mem)
+static void check_messages(struct bytes in, struct mem *mem)
 {
     struct cursor c = cursor_of(in);
     struct message m;
@@ -139,11 +139,11 @@ static void walk_messages(struct bytes in, struct mem *mem)
         struct buf again = buf_new(mem);
         switch (m.kind) {
         case MESSAGE_RAFT: break; /* Covered by raft_msg_fuzz.c. */
-        case MESSAGE_FORWARD: walk_forward(m.body, &again); break;
-        case MESSAGE_FORWARD_REPLY: walk_forward_reply(m.body, &again); break;
-        case MESSAGE_FEED: walk_feed(m.body, &again); break;
+        case MESSAGE_FORWARD: check_forward(m.body, &again); break;
+        case MESSAGE_FORWARD_REPLY: check_forward_reply(m.body, &again); break;
+        case MESSAGE_FEED: check_feed_message(m.body, &again); break;
         case MESSAGE_STATUS: break;
-        case MESSAGE_REPORT: walk_report(m.body, &again); break;
+        case MESSAGE_REPORT: check_report(m.body, &again); break;
         case MESSAGE_IDLE: break;    /* The body is one number. */
         case MESSAGE_MOVED: break;   /* The body is a number and a blob. */
         case MESSAGE_CLOCK: break;   /* The body contains only numbers. */
@@ -168,7 +168,7 @@ static void walk_messages(struct bytes in, struct mem *mem)
     }
 }
 
-static void walk_body(const struct frame *f, struct mem *mem)
+static void check_frame_body(const struct frame *f, struct mem *mem)
 {
     struct buf again = buf_new(mem);
     union {
@@ -178,30 +178,30 @@ static void walk_body(const struct frame *f, struct mem *mem)
         struct piece piece;
         struct probe_body probe;
     } got;
-    bool known = false;
+    bool is_decoded = false;
 
     switch (f->kind) {
     case FRAME_HELLO:
-        known = hello_decode(f->body, &got.hello);
-        if (known) hello_encode(&again, &got.hello);
+        is_decoded = hello_decode(f->body, &got.hello);
+        if (is_decoded) hello_encode(&again, &got.hello);
         break;
     case FRAME_JOIN:
-        known = join_request_decode(f->body, &got.join);
-        if (known) join_request_encode(&again, &got.join);
+        is_decoded = join_request_decode(f->body, &got.join);
+        if (is_decoded) join_request_encode(&again, &got.join);
         break;
     case FRAME_JOINED:
-        known = join_reply_decode(f->body, &got.joined);
-        if (known) join_reply_encode(&again, &got.joined);
+        is_decoded = join_reply_decode(f->body, &got.joined);
+        if (is_decoded) join_reply_encode(&again, &got.joined);
         break;
     case FRAME_PIECE:
-        known = piece_decode(f->body, &got.piece);
-        if (known) piece_encode(&again, &got.piece);
+        is_decoded = piece_decode(f->body, &got.piece);
+        if (is_decoded) piece_encode(&again, &got.piece);
         break;
     case FRAME_PROBE:
-        known = probe_decode(f->body, &got.probe);
-        if (known) probe_encode(&again, &got.probe);
+        is_decoded = probe_decode(f->body, &got.probe);
+        if (is_decoded) probe_encode(&again, &got.probe);
         break;
-    case FRAME_BATCH: walk_messages(f->body, mem); break;
+    case FRAME_BATCH: check_messages(f->body, mem); break;
     case FRAME_PROOF:
     case FRAME_BUSY:
     case FRAME_PING:
@@ -211,11 +211,11 @@ static void walk_body(const struct frame *f, struct mem *mem)
     case FRAME_REFUSED: break;
     case FRAME_KIND_END: check(false);
     }
-    if (known) check(bytes_equal(buf_bytes(&again), f->body));
+    if (is_decoded) check(bytes_equal(buf_bytes(&again), f->body));
     buf_free(&again);
 }
 
-static void as_it_stands(struct bytes in, struct mem *mem)
+static void check_raw_frames(struct bytes in, struct mem *mem)
 {
     struct frame f;
     size_t used, want;
@@ -225,12 +225,12 @@ static void as_it_stands(struct bytes in, struct mem *mem)
         if (r == FRAME_INCOMPLETE) check(want > in.len);
         if (r != FRAME_OK) return;
         check(used >= FRAME_HEADER_BYTES && used <= in.len);
-        walk_body(&f, mem);
+        check_frame_body(&f, mem);
         in = (struct bytes){in.at + used, in.len - used};
     }
 }
 
-static void put_right(struct bytes in, struct mem *mem)
+static void check_with_valid_header(struct bytes in, struct mem *mem)
 {
     if (in.len < FRAME_HEADER_BYTES || in.len > FRAME_BYTES_MAX) return;
     const uint8_t kind = (uint8_t)(in.at[7] % (FRAME_KIND_END - 1) + 1);
@@ -243,7 +243,7 @@ static void put_right(struct bytes in, struct mem *mem)
     struct frame f;
     size_t used = 0, want;
     check(frame_decode(buf_bytes(&b), &used, &want, &f) == FRAME_OK && used == b.len);
-    walk_body(&f, mem);
+    check_frame_body(&f, mem);
     buf_free(&b);
 }
 
@@ -251,8 +251,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct mem mem = {.resize = heap_resize};
 
-    as_it_stands((struct bytes){data, size}, &mem);
-    put_right((struct bytes){data, size}, &mem);
+    check_raw_frames((struct bytes){data, size}, &mem);
+    check_with_valid_header((struct bytes){data, size}, &mem);
     check(mem.used == 0);
     return 0;
 }

@@ -21,7 +21,7 @@ static struct mem map_mem;
 static struct hmap allocations;
 static bool is_saved;
 
-static void *allocate(size_t size)
+static void *tracked_alloc(size_t size)
 {
     void *at = malloc(size);
 
@@ -34,7 +34,7 @@ static void *allocate(size_t size)
     return at;
 }
 
-static void release(void *at)
+static void tracked_free(void *at)
 {
     struct allocation *a = hmap_find(&allocations, (uintptr_t)at);
 
@@ -48,14 +48,14 @@ static void release(void *at)
     free(at);
 }
 
-static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
+static void *tracked_resize(void *ctx, void *old, size_t size_old, size_t size_new)
 {
-    void *at = size_new > 0 ? allocate(size_new) : NULL;
+    void *at = size_new > 0 ? tracked_alloc(size_new) : NULL;
 
     (void)ctx;
     if (old == NULL) return at;
     if (at != NULL) memcpy(at, old, size_old < size_new ? size_old : size_new);
-    release(old);
+    tracked_free(old);
     return at;
 }
 
@@ -65,7 +65,7 @@ struct mem heap_snapshot_mem(void)
         map_mem = mem_for_test();
         allocations = hmap_new(&map_mem);
     }
-    return (struct mem){.resize = resize};
+    return (struct mem){.resize = tracked_resize};
 }
 
 static struct allocation *next_allocation(uint64_t *position)

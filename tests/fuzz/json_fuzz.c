@@ -11,7 +11,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 /* Calls a `cjson` function, and replaces the argument on top of the Lua stack with the
  * result. */
-static void call(lua_State *L, const char *function)
+static void call_cjson(lua_State *L, const char *function)
 {
     lua_getglobal(L, "cjson");
     lua_getfield(L, -1, function);
@@ -20,16 +20,16 @@ static void call(lua_State *L, const char *function)
     lua_call(L, 1, 1);
 }
 
-static int run(lua_State *L)
+static int check_round_trip(lua_State *L)
 {
     const struct bytes *text = lua_touserdata(L, 1);
 
     lua_pushlstring(L, (const char *)text->at, text->len);
-    call(L, "decode");
-    call(L, "encode");
+    call_cjson(L, "decode");
+    call_cjson(L, "encode");
     const size_t len = lua_objlen(L, -1);
-    call(L, "decode");
-    call(L, "encode");
+    call_cjson(L, "decode");
+    call_cjson(L, "encode");
     /* Compare only the lengths, because the order of keys may differ. */
     check(lua_objlen(L, -1) == len);
     return 0;
@@ -37,17 +37,17 @@ static int run(lua_State *L)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-    const struct sandbox_limits bound = {100 * 1000 * 1000, 1 << 30};
+    const struct sandbox_limits limits = {100 * 1000 * 1000, 1 << 30};
     struct mem mem = mem_for_test();
     struct sandbox *sandbox = sandbox_new(&mem);
-    struct buf why = buf_new(&mem);
+    struct buf error = buf_new(&mem);
     struct bytes text = {data, size};
 
     sandbox_add_globals(sandbox, cjson_open);
-    const bool done = sandbox_run(sandbox, bound, run, &text, &why);
-    check(done || why.len > 0);
+    const bool done = sandbox_run(sandbox, limits, check_round_trip, &text, &error);
+    check(done || error.len > 0);
     sandbox_free(sandbox);
-    buf_free(&why);
+    buf_free(&error);
     check(mem.used == 0);
     return 0;
 }

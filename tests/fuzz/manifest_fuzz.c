@@ -10,7 +10,7 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static void read_one(struct mem *mem, struct bytes text)
+static void check_manifest(struct mem *mem, struct bytes text)
 {
     struct manifest m;
 
@@ -26,14 +26,14 @@ static void read_one(struct mem *mem, struct bytes text)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-    struct mem mem = mem_for_test(), own = mem_for_test();
-    struct buf text = buf_new(&own);
+    struct mem mem = mem_for_test(), text_mem = mem_for_test();
+    struct buf text = buf_new(&text_mem);
 
-    read_one(&mem, (struct bytes){data, size});
+    check_manifest(&mem, (struct bytes){data, size});
     buf_put(&text, data, size);
     buf_putf(&text, "end xxh3 %016llx\n", (unsigned long long)hash64((struct bytes){data, size}));
-    read_one(&mem, buf_bytes(&text));
+    check_manifest(&mem, buf_bytes(&text));
     buf_free(&text);
-    check(own.used == 0);
+    check(text_mem.used == 0);
     return 0;
 }

@@ -20,7 +20,7 @@ enum {
 
 int LLVMFuzzerInitialize(int *argc, char ***argv);
 
-static const char *const names[] = {"s0", "s1", "s2"};
+static const char *const server_names[] = {"s0", "s1", "s2"};
 static const char *const client_addresses[] = {"s0:6379", "s1:6379", "s2:6379"};
 static const char *const peer_addresses[] = {"s0:7379", "s1:7379", "s2:7379"};
 
@@ -30,7 +30,7 @@ struct machine {
     struct kv_memory *engine;
     struct buf files[FILES_MAX]; /* The write-ahead log, by file number. */
     struct buf pending;          /* The struct server_action whose result is due. */
-    struct instant wake;
+    struct instant wake_at;
     bool has_input, has_exited;
 };
 
@@ -38,63 +38,63 @@ static struct cluster {
     struct mem mem;
     struct instant now;
     struct machine machines[CLUSTER_SERVERS];
-    struct socket sockets[SOCKETS_MAX];
+    struct memory_socket sockets[SOCKETS_MAX];
     uint32_t n_sockets, rounds_left;
-} cluster, saved;
+} cluster, saved_cluster;
 
 /* ---- connections ---- */
 
-static void wake_owner(const struct socket *s)
+static void wake_owner(const struct memory_socket *s)
 {
     if (s->owner < CLUSTER_SERVERS) cluster.machines[s->owner].has_input = true;
 }
 
-static struct socket *add_socket(uint32_t owner, uint64_t conn, bool is_peer)
+static struct memory_socket *add_socket(uint32_t owner, uint64_t conn, bool is_peer)
 {
-    struct socket *s = &cluster.sockets[cluster.n_sockets++];
+    struct memory_socket *s = &cluster.sockets[cluster.n_sockets++];
 
-    *s = (struct socket){.unread = buf_new(&cluster.mem),
-                         .owner = owner,
-                         .conn = {conn},
-                         .is_peer = is_peer,
-                         .is_open = true};
+    *s = (struct memory_socket){.unread = buf_new(&cluster.mem),
+                                .owner = owner,
+                                .conn = {conn},
+                                .is_peer = is_peer,
+                                .is_open = true};
     wake_owner(s);
     return s;
 }
 
-static struct socket *add_connection(uint32_t from, uint64_t conn, uint32_t to, bool is_peer)
+static struct memory_socket *add_connection(uint32_t from, uint64_t conn, uint32_t to, bool is_peer)
 {
     check(cluster.n_sockets + 2 <= SOCKETS_MAX);
-    struct socket *dialed = add_socket(from, conn, is_peer);
+    struct memory_socket *dialed = add_socket(from, conn, is_peer);
 
-    dialed->other = add_socket(to, cluster.n_sockets, is_peer); /* The id is odd. */
-    dialed->other->other = dialed;
+    dialed->other_end = add_socket(to, cluster.n_sockets, is_peer); /* The id is odd. */
+    dialed->other_end->other_end = dialed;
     return dialed;
 }
 
-struct socket *memory_cluster_connect(uint32_t server, bool is_peer)
+struct memory_socket *memory_cluster_connect(uint32_t server, bool is_peer)
 {
     return add_connection(CLUSTER_SERVERS, 0, server, is_peer);
 }
 
-struct socket *memory_cluster_link(uint32_t from, uint32_t to)
+struct memory_socket *memory_cluster_find_link(uint32_t from, uint32_t to)
 {
-    for (struct socket *s = cluster.sockets; s < cluster.sockets + cluster.n_sockets; s++)
-        if (s->is_open && s->owner == from && s->other->owner == to) return s;
+    for (struct memory_socket *s = cluster.sockets; s < cluster.sockets + cluster.n_sockets; s++)
+        if (s->is_open && s->owner == from && s->other_end->owner == to) return s;
     return NULL;
 }
 
-static struct socket *find_socket(uint32_t owner, struct conn_id conn)
+static struct memory_socket *find_socket(uint32_t owner, struct conn_id conn)
 {
-    for (struct socket *s = cluster.sockets; s < cluster.sockets + cluster.n_sockets; s++)
+    for (struct memory_socket *s = cluster.sockets; s < cluster.sockets + cluster.n_sockets; s++)
         if (s->is_open && s->owner == owner && s->conn.v == conn.v) return s;
     return NULL;
 }
 
-void socket_send(struct socket *from, struct bytes bytes)
+void memory_socket_send(struct memory_socket *from, struct bytes bytes)
 {
-    buf_put(&from->other->unread, bytes.at, bytes.len);
-    wake_owner(from->other);
+    buf_put(&from->other_end->unread, bytes.at, bytes.len);
+    wake_owner(from->other_end);
 }
 
 /* An unknown address never replies. Half of the sockets are left for the fuzz target. */
@@ -107,7 +107,7 @@ static void dial(uint32_t from, const struct server_action *a)
 
 /* ---- events ---- */
 
-static void report_input(struct server *server, struct socket *s)
+static void report_input(struct server *server, struct memory_socket *s)
 {
     size_t space;
     uint8_t *to = s->is_peer ? server_peer_read_buffer(server, s->conn, &space)
@@ -120,7 +120,7 @@ static void report_input(struct server *server, struct socket *s)
     wake_owner(s);
 }
 
-static void report_socket(struct server *server, struct socket *s)
+static void report_socket(struct server *server, struct memory_socket *s)
 {
     const struct bytes address = BYTES_OF("127.0.0.1:40000");
 
@@ -131,7 +131,7 @@ static void report_socket(struct server *server, struct socket *s)
     if (s->is_paused) return;
     if (s->unread.len > 0) {
         report_input(server, s);
-    } else if (!s->other->is_open) {
+    } else if (!s->other_end->is_open) {
         s->is_open = false;
         server_peer_closed(server, s->conn, "closed by the other end");
     }
@@ -178,7 +178,7 @@ static void complete_pending(struct machine *m)
 
 /* ---- actions ---- */
 
-static void perform_send(struct socket *s, struct bytes bytes)
+static void perform_send(struct memory_socket *s, struct bytes bytes)
 {
     struct frame f;
     size_t used, want;
@@ -188,7 +188,7 @@ static void perform_send(struct socket *s, struct bytes bytes)
         s->incarnation = f.incarnation;
     }
     s->sent_bytes += bytes.len;
-    socket_send(s, bytes);
+    memory_socket_send(s, bytes);
 }
 
 static void perform_exit(struct machine *m, const struct server_action *a)
@@ -200,10 +200,10 @@ static void perform_exit(struct machine *m, const struct server_action *a)
     m->has_exited = true;
 }
 
-static void perform(uint32_t server, const struct server_action *a)
+static void perform_action(uint32_t server, const struct server_action *a)
 {
     struct machine *m = &cluster.machines[server];
-    struct socket *s = find_socket(server, a->conn);
+    struct memory_socket *s = find_socket(server, a->conn);
 
     switch (a->kind) {
     case SERVER_SEND:
@@ -211,7 +211,7 @@ static void perform(uint32_t server, const struct server_action *a)
         break;
     case SERVER_CLOSE:
         if (s != NULL) s->is_open = false;
-        if (s != NULL) wake_owner(s->other);
+        if (s != NULL) wake_owner(s->other_end);
         break;
     case SERVER_PAUSE:
     case SERVER_RESUME:
@@ -243,21 +243,21 @@ static struct wall_time wall_now(void)
 void memory_cluster_iterate(uint32_t server)
 {
     struct machine *m = &cluster.machines[server];
-    struct socket *const end = cluster.sockets + cluster.n_sockets;
+    struct memory_socket *const end = cluster.sockets + cluster.n_sockets;
     struct server_actions actions;
 
     if (m->server == NULL || m->has_exited) return;
     m->has_input = false;
     server_set_time(m->server, cluster.now, wall_now());
     complete_pending(m);
-    for (struct socket *s = cluster.sockets; s < end; s++)
+    for (struct memory_socket *s = cluster.sockets; s < end; s++)
         if (s->is_open && s->owner == server) report_socket(m->server, s);
     server_end_iteration(m->server, &actions);
     check(m->mem.temporary->used == 0);
-    m->wake = actions.wake_at;
+    m->wake_at = actions.wake_at;
     for (uint32_t i = 0; i < actions.n; i++)
-        perform(server, &actions.at[i]);
-    for (struct socket *s = cluster.sockets; s < end && !m->has_exited; s++) {
+        perform_action(server, &actions.at[i]);
+    for (struct memory_socket *s = cluster.sockets; s < end && !m->has_exited; s++) {
         if (s->owner != server || s->sent_bytes == 0) continue;
         m->has_input |= server_on_sent(m->server, s->conn, s->sent_bytes);
         s->sent_bytes = 0;
@@ -271,7 +271,7 @@ static void run_until_idle(void)
         cluster.now.ns += ROUND_NS;
         for (uint32_t i = 0; i < CLUSTER_SERVERS; i++) {
             const struct machine *m = &cluster.machines[i];
-            const bool is_due = m->wake.ns != 0 && m->wake.ns <= cluster.now.ns;
+            const bool is_due = m->wake_at.ns != 0 && m->wake_at.ns <= cluster.now.ns;
             if (m->server == NULL || m->has_exited || !(m->has_input || is_due)) continue;
             memory_cluster_iterate(i);
             is_idle = false;
@@ -288,7 +288,7 @@ void memory_cluster_run(uint32_t ms)
 
 /* ---- setup ---- */
 
-static void mac(struct bytes secret, struct bytes message, uint8_t out[32])
+static void test_hmac(struct bytes secret, struct bytes message, uint8_t out[32])
 {
     for (uint64_t i = 0; i < 4; i++)
         store_u64le(out + i * 8, hash64_pair(secret, message, i + 1));
@@ -316,7 +316,7 @@ static void start_server(uint32_t i)
     for (uint32_t file = 0; file < FILES_MAX; file++)
         m->files[file] = buf_new(&cluster.mem);
     const struct server_config config = {
-        .name = bytes_of_str(names[i]),
+        .name = bytes_of_str(server_names[i]),
         .advertise_client = bytes_of_str(client_addresses[i]),
         .advertise_peer = bytes_of_str(peer_addresses[i]),
         .join = bytes_of_str(i == 0 ? "" : peer_addresses[0]),
@@ -327,7 +327,7 @@ static void start_server(uint32_t i)
         .limits = small_limits(),
         .kv = kv_memory_as_kv(m->engine),
         .mem = &m->mem,
-        .hmac = mac,
+        .hmac = test_hmac,
     };
     m->server = server_new(&config, cluster.now, wall_now());
     m->has_input = true;
@@ -340,9 +340,9 @@ static void run_seconds(uint32_t seconds)
 }
 
 /* Sends a command, which must return OK. */
-static void execute(struct socket *client, const char *command)
+static void execute_setup_command(struct memory_socket *client, const char *command)
 {
-    socket_send(client, bytes_of_str(command));
+    memory_socket_send(client, bytes_of_str(command));
     for (uint32_t i = 0; i < 100 && client->unread.len == 0; i++)
         memory_cluster_run(100);
     const bool is_ok = bytes_equal(buf_bytes(&client->unread), BYTES_OF("+OK\r\n"));
@@ -370,9 +370,9 @@ static void start_cluster(void)
         start_server(i);
         run_seconds(1);
     }
-    struct socket *client = memory_cluster_connect(0, false);
+    struct memory_socket *client = memory_cluster_connect(0, false);
     for (size_t i = 0; i < sizeof commands / sizeof *commands; i++)
-        execute(client, commands[i]);
+        execute_setup_command(client, commands[i]);
     run_seconds(3);
 }
 
@@ -383,7 +383,7 @@ int LLVMFuzzerInitialize(int *argc, char ***argv)
     start_cluster();
     cluster.rounds_left = ROUNDS_MAX;
     heap_snapshot_save();
-    saved = cluster;
+    saved_cluster = cluster;
     memory_cluster_end();
     return 0;
 }
@@ -391,7 +391,7 @@ int LLVMFuzzerInitialize(int *argc, char ***argv)
 void memory_cluster_begin(void)
 {
     heap_snapshot_restore();
-    cluster = saved;
+    cluster = saved_cluster;
 }
 
 struct cluster_id memory_cluster_id(void)

@@ -12,9 +12,9 @@
 enum { CLUSTER_SERVERS = 3 };
 
 /* One end of a connection. */
-struct socket {
+struct memory_socket {
     struct buf unread; /* Received from the other end. */
-    struct socket *other;
+    struct memory_socket *other_end;
 
     /* The remaining fields are private. */
     uint32_t owner; /* A server's index, or CLUSTER_SERVERS for the fuzz target. */
@@ -32,11 +32,11 @@ void memory_cluster_begin(void);
 void memory_cluster_end(void);
 
 /* Connects to the client port or peer port of a server, and returns the caller's end. */
-struct socket *memory_cluster_connect(uint32_t server, bool is_peer);
+struct memory_socket *memory_cluster_connect(uint32_t server, bool is_peer);
 /* Returns the end of server `from` of its connection to server `to`, or NULL. */
-struct socket *memory_cluster_link(uint32_t from, uint32_t to);
+struct memory_socket *memory_cluster_find_link(uint32_t from, uint32_t to);
 /* Sends bytes to the other end. */
-void socket_send(struct socket *from, struct bytes bytes);
+void memory_socket_send(struct memory_socket *from, struct bytes bytes);
 /* Returns the id of the cluster. */
 struct cluster_id memory_cluster_id(void);
 

@@ -10,38 +10,38 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static void run(struct merge_function *m, struct buf *said)
+static void run_merge(struct merge_function *m, struct buf *output)
 {
     const struct bytes values[] = {BYTES_OF("b=2,a=1"), BYTES_OF("10")};
-    struct buf why = buf_new(said->mem);
+    struct buf error = buf_new(output->mem);
 
-    said->len = 0;
-    if (!merge_function_run(m, BYTES_OF("key"), values, 2, said, &why)) {
-        check(said->len == 0 && why.len > 0);
-        buf_put(said, why.at, why.len);
+    output->len = 0;
+    if (!merge_function_run(m, BYTES_OF("key"), values, 2, output, &error)) {
+        check(output->len == 0 && error.len > 0);
+        buf_put(output, error.at, error.len);
     }
-    buf_free(&why);
+    buf_free(&error);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct mem mem = mem_for_test();
-    struct buf here = buf_new(&mem), there = buf_new(&mem);
-    struct merge_function *a = merge_function_new(&mem, (struct bytes){data, size}, &here);
-    struct merge_function *b = merge_function_new(&mem, (struct bytes){data, size}, &there);
+    struct buf output_a = buf_new(&mem), output_b = buf_new(&mem);
+    struct merge_function *a = merge_function_new(&mem, (struct bytes){data, size}, &output_a);
+    struct merge_function *b = merge_function_new(&mem, (struct bytes){data, size}, &output_b);
 
-    check(bytes_equal(buf_bytes(&here), buf_bytes(&there)));
-    check((a == NULL) == (here.len > 0));
+    check(bytes_equal(buf_bytes(&output_a), buf_bytes(&output_b)));
+    check((a == NULL) == (output_a.len > 0));
     if (a != NULL) {
-        run(a, &here);
-        run(a, &here);
-        run(b, &there);
-        check(bytes_equal(buf_bytes(&here), buf_bytes(&there)));
+        run_merge(a, &output_a);
+        run_merge(a, &output_a);
+        run_merge(b, &output_b);
+        check(bytes_equal(buf_bytes(&output_a), buf_bytes(&output_b)));
     }
     merge_function_free(a);
     merge_function_free(b);
-    buf_free(&here);
-    buf_free(&there);
+    buf_free(&output_a);
+    buf_free(&output_b);
     check(mem.used == 0);
     return 0;
 }

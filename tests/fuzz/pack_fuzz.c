@@ -24,7 +24,7 @@ static const char program[] =
     "local plain = again(again(input))\n"
     "return #again(plain) <= #plain";
 
-static int run(lua_State *L)
+static int run_program(lua_State *L)
 {
     const struct bytes *input = lua_touserdata(L, 1);
 
@@ -38,18 +38,18 @@ static int run(lua_State *L)
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     /* Long inputs reach both the step limit and the memory limit. */
-    const struct sandbox_limits bound = {100 * 1000, 1 << 20};
+    const struct sandbox_limits limits = {100 * 1000, 1 << 20};
     struct mem mem = mem_for_test();
     struct sandbox *sandbox = sandbox_new(&mem);
-    struct buf why = buf_new(&mem);
+    struct buf error = buf_new(&mem);
     struct bytes input = {data, size};
 
     sandbox_add_globals(sandbox, msgpack_open);
     sandbox_add_globals(sandbox, struct_open);
-    check(sandbox_compile(sandbox, "program", bytes_of_str(program), &why));
-    check(sandbox_run(sandbox, bound, run, &input, &why) || why.len > 0);
+    check(sandbox_compile(sandbox, "program", bytes_of_str(program), &error));
+    check(sandbox_run(sandbox, limits, run_program, &input, &error) || error.len > 0);
     sandbox_free(sandbox);
-    buf_free(&why);
+    buf_free(&error);
     check(mem.used == 0);
     return 0;
 }

@@ -11,49 +11,49 @@
 
 struct member {
     struct paxos *core;
-    uint64_t last;
+    uint64_t last_index;
 };
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static enum paxos_log_result log_it(void *ctx, const struct paxos_stamp *s)
+static enum paxos_log_result log_stamp(void *ctx, const struct paxos_stamp *s)
 {
     struct member *m = ctx;
 
-    paxos_on_logged(m->core, (struct log_index){++m->last}, s, s->ballot.number % 3 == 0);
+    paxos_on_logged(m->core, (struct log_index){++m->last_index}, s, s->ballot.number % 3 == 0);
     return PAXOS_LOG_OK;
 }
 
-static enum paxos_log_result take_write(void *ctx, const struct paxos_stamp *s,
-                                        struct bytes payload, struct block *block)
+static enum paxos_log_result log_write(void *ctx, const struct paxos_stamp *s, struct bytes payload,
+                                       struct block *block)
 {
     (void)block;
-    return payload.len % 7 == 6 ? PAXOS_LOG_MALFORMED : log_it(ctx, s);
+    return payload.len % 7 == 6 ? PAXOS_LOG_MALFORMED : log_stamp(ctx, s);
 }
 
-static enum paxos_log_result take_state(void *ctx, const struct paxos_stamp *s, struct bytes state)
+static enum paxos_log_result log_state(void *ctx, const struct paxos_stamp *s, struct bytes state)
 {
-    return state.len % 7 == 6 ? PAXOS_LOG_VALUE_MISSING : log_it(ctx, s);
+    return state.len % 7 == 6 ? PAXOS_LOG_VALUE_MISSING : log_stamp(ctx, s);
 }
 
-static void put_known(void *ctx, uint32_t bucket, struct buf *out)
-{
-    (void)ctx;
-    buf_put_u32(out, bucket);
-}
-
-static bool put_state(void *ctx, uint32_t bucket, struct bytes known, struct buf *out)
+static void put_known(void *ctx, uint32_t slot, struct buf *out)
 {
     (void)ctx;
-    (void)bucket;
+    buf_put_u32(out, slot);
+}
+
+static bool put_state(void *ctx, uint32_t slot, struct bytes known, struct buf *out)
+{
+    (void)ctx;
+    (void)slot;
     buf_put(out, known.at, known.len);
     return known.len % 5 != 4;
 }
 
-static bool agrees(void *ctx, uint32_t bucket, struct bytes looks)
+static bool versions_match(void *ctx, uint32_t slot, struct bytes lookups)
 {
     (void)ctx;
-    return looks.len % 2 == bucket % 2;
+    return lookups.len % 2 == slot % 2;
 }
 
 static bool is_busy(void *ctx)
@@ -62,15 +62,15 @@ static bool is_busy(void *ctx)
     return false;
 }
 
-static const struct paxos_log log_of_member = {log_it,    take_write, take_state, put_known,
-                                               put_state, agrees,     is_busy};
+static const struct paxos_log member_log = {log_stamp, log_write,      log_state, put_known,
+                                            put_state, versions_match, is_busy};
 
-static void ask(struct member *m, uint32_t bucket, struct instant now)
+static void read_and_write_slot(struct member *m, uint32_t slot, struct instant now)
 {
-    paxos_ticket_release(m->core, paxos_confirm_read(m->core, bucket, BYTES_OF("k"), now));
-    if (!paxos_try_acquire(m->core, bucket, now)) return;
-    const struct paxos_stamp s = paxos_next_stamp(m->core, bucket);
-    (void)log_it(m, &s);
+    paxos_ticket_release(m->core, paxos_confirm_read(m->core, slot, BYTES_OF("k"), now));
+    if (!paxos_try_acquire(m->core, slot, now)) return;
+    const struct paxos_stamp s = paxos_next_stamp(m->core, slot);
+    (void)log_stamp(m, &s);
     /* Keep the ticket, so that the write can become in doubt. paxos_free() frees it. */
     (void)paxos_propose_write(m->core, &s, BYTES_OF("w"), NULL);
 }
@@ -79,12 +79,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     static const struct server_id ids[] = {{1}, {2}, {3}};
     struct mem mem = mem_for_test();
-    struct member m = {.last = 0};
+    struct member m = {.last_index = 0};
     const struct paxos_config config = {.mem = &mem,
                                         .self = ids[0],
                                         .resend_ns = 100,
                                         .backoff_ns = 1,
-                                        .log = &log_of_member,
+                                        .log = &member_log,
                                         .ctx = &m};
     struct instant now = {1};
     struct paxos_out out;
@@ -97,13 +97,13 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct cursor in = {data, data + size};
     while (get_u8(&in, &from) && get_u8(&in, &len)) {
         const size_t n = len < cursor_remaining(&in) ? len : cursor_remaining(&in);
-        const struct bytes letter = {in.at, n};
+        const struct bytes message = {in.at, n};
         in.at += n;
         now.ns += from;
-        (void)paxos_receive(m.core, ids[1 + from % 2], letter, NULL, now);
-        ask(&m, from % 4, now);
+        (void)paxos_receive(m.core, ids[1 + from % 2], message, NULL, now);
+        read_and_write_slot(&m, from % 4, now);
         paxos_begin_iteration(m.core, &(struct paxos_network){.has_turns = from < 128}, now);
-        if (from % 8 != 0) paxos_on_durable(m.core, (struct log_index){m.last});
+        if (from % 8 != 0) paxos_on_durable(m.core, (struct log_index){m.last_index});
         paxos_end_iteration(m.core, now, &out);
         paxos_check_invariants(m.core);
     }

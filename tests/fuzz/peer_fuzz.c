@@ -14,7 +14,7 @@
 enum step {
     STEP_MESSAGE,  /* A message on the connection between two members. */
     STEP_FRAME,    /* A frame on that connection. */
-    STEP_STRANGER, /* A frame on a new connection, from server id `group` or from none. */
+    STEP_NEW_CONN, /* A frame on a new connection, from server id `group` or from none. */
     STEP_CLIENT,   /* Data from a client. */
     STEP_RUN,      /* All servers run. */
     STEP_END
@@ -28,14 +28,14 @@ struct step_header {
     uint8_t step, to, from, kind, group;
 };
 
-static void send_frame(struct socket *from, struct frame f)
+static void send_frame(struct memory_socket *from, struct frame f)
 {
     struct buf out = buf_new(from->unread.mem);
     const size_t start = frame_begin(&out, &f);
 
     buf_put(&out, f.body.at, f.body.len);
     frame_end(&out, start);
-    socket_send(from, buf_bytes(&out));
+    memory_socket_send(from, buf_bytes(&out));
     buf_free(&out);
 }
 
@@ -48,7 +48,7 @@ static enum frame_kind frame_kind_of(uint8_t byte)
 
 static void send_as_member(struct step_header h, struct bytes body)
 {
-    struct socket *link = memory_cluster_link(h.from, h.to);
+    struct memory_socket *link = memory_cluster_find_link(h.from, h.to);
     if (link == NULL) return;
 
     struct buf message = buf_new(link->unread.mem);
@@ -71,26 +71,25 @@ static void send_as_member(struct step_header h, struct bytes body)
     buf_free(&message);
 }
 
-static void send_as_stranger(struct socket *stranger, struct step_header h, struct bytes body)
+static void send_on_new_conn(struct memory_socket *conn, struct step_header h, struct bytes body)
 {
-    send_frame(stranger,
-               (struct frame){.kind = frame_kind_of(h.kind),
-                              .cluster.v = h.group == 0 ? 0 : memory_cluster_id().v + h.from,
-                              .from.v = h.group,
-                              .incarnation.v = 1,
-                              .body = body});
+    send_frame(conn, (struct frame){.kind = frame_kind_of(h.kind),
+                                    .cluster.v = h.group == 0 ? 0 : memory_cluster_id().v + h.from,
+                                    .from.v = h.group,
+                                    .incarnation.v = 1,
+                                    .body = body});
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct cursor in = cursor_of((struct bytes){data, size});
-    struct socket *clients[CLUSTER_SERVERS], *strangers[CLUSTER_SERVERS];
+    struct memory_socket *clients[CLUSTER_SERVERS], *new_conns[CLUSTER_SERVERS];
     struct bytes header, body;
 
     memory_cluster_begin();
     for (uint32_t i = 0; i < CLUSTER_SERVERS; i++) {
         clients[i] = memory_cluster_connect(i, false);
-        strangers[i] = memory_cluster_connect(i, true);
+        new_conns[i] = memory_cluster_connect(i, true);
     }
     for (uint32_t n = 0; n < STEPS_MAX && get_bytes(&in, 5, &header) && get_blob(&in, &body) &&
                          body.len <= FRAME_BYTES_MAX / 2;
@@ -98,8 +97,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         const struct step_header h = {header.at[0] % STEP_END, header.at[1] % CLUSTER_SERVERS,
                                       header.at[2] % CLUSTER_SERVERS, header.at[3], header.at[4]};
         if (h.step == STEP_MESSAGE || h.step == STEP_FRAME) send_as_member(h, body);
-        if (h.step == STEP_STRANGER) send_as_stranger(strangers[h.to], h, body);
-        if (h.step == STEP_CLIENT) socket_send(clients[h.to], body);
+        if (h.step == STEP_NEW_CONN) send_on_new_conn(new_conns[h.to], h, body);
+        if (h.step == STEP_CLIENT) memory_socket_send(clients[h.to], body);
         if (h.step == STEP_RUN) memory_cluster_run(RUN_MS);
         memory_cluster_iterate(h.to);
     }

@@ -8,11 +8,11 @@
 #include "mem_test_alloc.h"
 #include "replication/raft/raft.h"
 
-enum { ENTRIES_MAX = 64, CORES = 3 };
+enum { ENTRIES_MAX = 64, N_CORES = 3 };
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static void turn(struct raft *raft, struct raft_event event)
+static void run_iteration(struct raft *raft, struct raft_event event)
 {
     struct raft_out out;
 
@@ -25,9 +25,9 @@ static void turn(struct raft *raft, struct raft_event event)
     }
 }
 
-static void hear(struct raft *raft, struct instant now, const struct raft_msg *msg)
+static void deliver_message(struct raft *raft, struct instant now, const struct raft_msg *msg)
 {
-    turn(raft, (struct raft_event){.kind = RAFT_RECV, .now = now, .msg = msg});
+    run_iteration(raft, (struct raft_event){.kind = RAFT_RECV, .now = now, .msg = msg});
 }
 
 /* Creates the core of server 1 in a group of three. `votes` is the number of grants from
@@ -55,21 +55,23 @@ static struct raft *core_new(struct mem *mem, uint32_t votes)
     struct raft *raft = raft_new(&settings, &start);
     const struct raft_entry entry = {{1}, {1}, RAFT_COMMAND, BYTES_OF("one"), NULL};
 
-    hear(raft, start.now,
-         &(struct raft_msg){.kind = RAFT_APPEND,
-                            .from = {2},
-                            .to = {1},
-                            .term = {1},
-                            .n_entries = 1,
-                            .entries = &entry,
-                            .commit = {1}});
+    deliver_message(raft, start.now,
+                    &(struct raft_msg){.kind = RAFT_APPEND,
+                                       .from = {2},
+                                       .to = {1},
+                                       .term = {1},
+                                       .n_entries = 1,
+                                       .entries = &entry,
+                                       .commit = {1}});
     if (votes == 0) return raft;
-    turn(raft, (struct raft_event){.kind = RAFT_TICK, .now = now});
-    hear(raft, now,
-         &(struct raft_msg){.kind = RAFT_PREVOTE_REPLY, .from = {2}, .to = {1}, .term = {2}});
+    run_iteration(raft, (struct raft_event){.kind = RAFT_TICK, .now = now});
+    deliver_message(
+        raft, now,
+        &(struct raft_msg){.kind = RAFT_PREVOTE_REPLY, .from = {2}, .to = {1}, .term = {2}});
     if (votes == 1) return raft;
-    hear(raft, now,
-         &(struct raft_msg){.kind = RAFT_VOTE_REPLY, .from = {2}, .to = {1}, .term = {2}});
+    deliver_message(
+        raft, now,
+        &(struct raft_msg){.kind = RAFT_VOTE_REPLY, .from = {2}, .to = {1}, .term = {2}});
     return raft;
 }
 
@@ -77,28 +79,28 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct mem mem = mem_for_test();
     struct cursor in = {data, data + size};
-    struct raft *cores[CORES];
+    struct raft *cores[N_CORES];
     struct instant now = {20 * NS_PER_SEC};
-    struct bytes one;
+    struct bytes encoded;
 
-    for (uint32_t i = 0; i < CORES; i++)
+    for (uint32_t i = 0; i < N_CORES; i++)
         cores[i] = core_new(&mem, i);
-    while (get_blob(&in, &one)) {
+    while (get_blob(&in, &encoded)) {
         struct raft_entry entries[ENTRIES_MAX];
         struct raft_msg msg;
-        if (!raft_msg_decode(one, &msg, entries, ENTRIES_MAX)) continue;
+        if (!raft_msg_decode(encoded, &msg, entries, ENTRIES_MAX)) continue;
 
         struct buf again = buf_new(&mem);
         raft_msg_encode(&again, &msg);
-        check(bytes_equal(buf_bytes(&again), one));
+        check(bytes_equal(buf_bytes(&again), encoded));
         buf_free(&again);
 
         now.ns += NS_PER_SEC / 10;
         msg.to.v = 1;
-        for (uint32_t i = 0; i < CORES; i++)
-            hear(cores[i], now, &msg);
+        for (uint32_t i = 0; i < N_CORES; i++)
+            deliver_message(cores[i], now, &msg);
     }
-    for (uint32_t i = 0; i < CORES; i++)
+    for (uint32_t i = 0; i < N_CORES; i++)
         raft_free(cores[i]);
     check(mem.used == 0);
     return 0;

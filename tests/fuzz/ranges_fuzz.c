@@ -7,23 +7,23 @@
 #include "shard/catch_up/channel.h"
 #include "shard/catch_up/ranges.h"
 
-enum { RECORDS = 32, RANGE_BYTES = 16 };
+enum { N_RECORDS = 32, RANGE_BYTES = 16 };
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static bool next_record(void *ctx, uint64_t *place, struct bytes *record)
+static bool next_record(void *ctx, uint64_t *position, struct bytes *record)
 {
     uint32_t *n = ctx;
 
-    if (*n == RECORDS) return false;
-    *place = (uint64_t)(*n / 2) << 8;
+    if (*n == N_RECORDS) return false;
+    *position = (uint64_t)(*n / 2) << 8;
     *record = (struct bytes){(const uint8_t *)"0123456789abcdef", 1 + *n % 16};
     ++*n;
     return true;
 }
 
 /* Applies the edits to the old data, and returns the number of verified records. */
-static uint32_t decode(struct mem *mem, struct bytes edits)
+static uint32_t decode_edits(struct mem *mem, struct bytes edits)
 {
     uint32_t at = 0, n = 0;
     struct range_decoder d = range_decoder_new(mem, (struct record_source){next_record, &at},
@@ -38,7 +38,7 @@ static uint32_t decode(struct mem *mem, struct bytes edits)
     return n;
 }
 
-static void encode(struct mem *mem, struct bytes summaries)
+static void fuzz_summaries(struct mem *mem, struct bytes summaries)
 {
     struct cursor in = cursor_of(summaries);
     uint32_t at = 0;
@@ -48,12 +48,12 @@ static void encode(struct mem *mem, struct bytes summaries)
     struct buf edits = buf_new(mem);
     for (in = cursor_of(summaries); !e.is_done;)
         (void)range_encode_edits(&e, &in, true, 4, &edits);
-    check(decode(mem, buf_bytes(&edits)) <= RECORDS);
+    check(decode_edits(mem, buf_bytes(&edits)) <= N_RECORDS);
     range_encoder_free(&e);
     buf_free(&edits);
 }
 
-static void receive(struct mem *mem, struct bytes messages)
+static void fuzz_duplex(struct mem *mem, struct bytes messages)
 {
     struct duplex c = duplex_new(mem, false);
     struct buf reply = buf_new(mem);
@@ -76,9 +76,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct mem mem = mem_for_test();
     const struct bytes input = {data, size};
 
-    encode(&mem, input);
-    (void)decode(&mem, input);
-    receive(&mem, input);
+    fuzz_summaries(&mem, input);
+    (void)decode_edits(&mem, input);
+    fuzz_duplex(&mem, input);
     check(mem.used == 0);
     return 0;
 }

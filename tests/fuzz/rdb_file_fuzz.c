@@ -12,48 +12,48 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 /* Each part of a stream may repeat a group and a consumer. */
 enum { REPEATED_MAX = 2 };
 
-struct sum {
+struct part_totals {
     struct mem *mem;
     const struct rdb_record *key;
-    uint64_t least, most; /* The range of the number of elements or bytes so far. */
+    uint64_t size_min, size_max; /* The range of the number of elements or bytes so far. */
 };
 
 /* Decodes a payload as RESTORE does, and returns its size as RESTORE ... AT counts it. */
-static uint64_t restore(const struct sum *s, struct bytes payload)
+static uint64_t restored_size(const struct part_totals *s, struct bytes payload)
 {
-    struct decoded_payload u = {.value = buf_new(s->mem)};
+    struct decoded_payload decoded = {.value = buf_new(s->mem)};
     struct effect e = {.kind = EFFECT_PUT, .type = s->key->type};
     uint64_t n = 0;
 
-    check(dump_footer_is_valid(payload) && dump_decode_payload(payload, &u) == ERROR_NONE);
-    check(u.type == s->key->type && u.has_field_ttls == s->key->has_field_ttls);
-    struct cursor in = cursor_of(buf_bytes(&u.value));
-    while (u.type != ITEM_STRING && cursor_remaining(&in) > 0) {
+    check(dump_footer_is_valid(payload) && dump_decode_payload(payload, &decoded) == ERROR_NONE);
+    check(decoded.type == s->key->type && decoded.has_field_ttls == s->key->has_field_ttls);
+    struct cursor in = cursor_of(buf_bytes(&decoded.value));
+    while (decoded.type != ITEM_STRING && cursor_remaining(&in) > 0) {
         check(get_blob(&in, &e.field) && get_blob(&in, &e.value) && effect_is_valid(&e));
         const uint8_t part = e.field.at[0];
         if (part != PART_HEAD && part != PART_TTLS) n += part == PART_PENDING ? 2 : 1;
     }
-    if (u.type == ITEM_STRING) n = u.value.len;
-    buf_free(&u.value);
+    if (decoded.type == ITEM_STRING) n = decoded.value.len;
+    buf_free(&decoded.value);
     return n;
 }
 
-static bool take_piece(void *ctx, struct bytes piece)
+static bool on_string_piece(void *ctx, struct bytes piece)
 {
-    struct sum *s = ctx;
+    struct part_totals *s = ctx;
 
-    s->least = s->most += piece.len;
+    s->size_min = s->size_max += piece.len;
     return true;
 }
 
-static bool take_part(void *ctx, struct bytes payload, uint64_t before)
+static bool on_collection_part(void *ctx, struct bytes payload, uint64_t before)
 {
-    struct sum *s = ctx;
+    struct part_totals *s = ctx;
 
-    check(s->least <= before && before <= s->most);
-    s->least = s->most = before + restore(s, payload);
+    check(s->size_min <= before && before <= s->size_max);
+    s->size_min = s->size_max = before + restored_size(s, payload);
     if (s->key->type == ITEM_STREAM && before > 0)
-        s->least = s->most > REPEATED_MAX ? s->most - REPEATED_MAX : 0;
+        s->size_min = s->size_max > REPEATED_MAX ? s->size_max - REPEATED_MAX : 0;
     return true;
 }
 
@@ -61,15 +61,15 @@ static void check_key(struct rdb_file *f, const struct rdb_record *key, struct m
 {
     const bool is_string = key->type == ITEM_STRING;
     const uint64_t size = is_string ? key->decoded_bytes : key->n_elements;
-    struct sum s = {.mem = mem, .key = key};
+    struct part_totals s = {.mem = mem, .key = key};
     struct buf payload = buf_new(mem);
 
     rdb_key_append_payload(key, &payload);
-    check(restore(&s, buf_bytes(&payload)) == size);
+    check(restored_size(&s, buf_bytes(&payload)) == size);
     buf_free(&payload);
-    check(is_string ? rdb_key_read_string(f, key, take_piece, &s)
-                    : rdb_key_split_into_parts(f, key, take_part, &s));
-    check(s.least <= size && size <= s.most);
+    check(is_string ? rdb_key_read_string(f, key, on_string_piece, &s)
+                    : rdb_key_split_into_parts(f, key, on_collection_part, &s));
+    check(s.size_min <= size && size <= s.size_max);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -77,12 +77,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct mem mem = mem_for_test();
     struct rdb_record record;
     struct rdb_file f;
-    bool good;
+    bool is_valid;
 
     rdb_file_open(&f, (struct bytes){data, size}, &mem);
-    while ((good = rdb_file_next(&f, &record)) && record.kind != RDB_END)
+    while ((is_valid = rdb_file_next(&f, &record)) && record.kind != RDB_END)
         if (record.kind == RDB_KEY) check_key(&f, &record, &mem);
-    check(good == (f.error.text[0] == 0) && f.error.offset <= size);
+    check(is_valid == (f.error.text[0] == 0) && f.error.offset <= size);
     for (const char *c = f.error.text; *c != 0; c++)
         check(*c >= ' ' && *c <= '~');
     rdb_file_close(&f);

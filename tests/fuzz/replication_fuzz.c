@@ -32,7 +32,7 @@ static bool parse_commands(struct replica *r)
 }
 
 /* Decodes the unread input. Returns false if decoding cannot continue. */
-static bool decode(struct replica *r)
+static bool decode_unread(struct replica *r)
 {
     struct cursor in = cursor_of(buf_bytes(&r->unread));
     enum psync_event event;
@@ -55,15 +55,16 @@ static bool decode(struct replica *r)
     return true;
 }
 
-static void run(struct bytes input, size_t step, struct buf *trace)
+static void decode_in_reads(struct bytes input, size_t read_bytes, struct buf *trace)
 {
     struct replica r = {
         .unread = buf_new(trace->mem), .commands = buf_new(trace->mem), .trace = trace};
 
     resp_parser_init(&r.parser, trace->mem);
-    for (size_t at = 0; at < input.len; at += step) {
-        buf_put(&r.unread, input.at + at, input.len - at < step ? input.len - at : step);
-        if (!decode(&r)) break;
+    for (size_t at = 0; at < input.len; at += read_bytes) {
+        buf_put(&r.unread, input.at + at,
+                input.len - at < read_bytes ? input.len - at : read_bytes);
+        if (!decode_unread(&r)) break;
     }
     resp_parser_free(&r.parser);
     buf_free(&r.unread);
@@ -73,12 +74,12 @@ static void run(struct bytes input, size_t step, struct buf *trace)
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct mem mem = mem_for_test();
-    struct buf whole = buf_new(&mem), split = buf_new(&mem);
+    struct buf unsplit = buf_new(&mem), split = buf_new(&mem);
 
-    run((struct bytes){data, size}, size, &whole);
-    run((struct bytes){data, size}, 1 + size % 47, &split);
-    check(bytes_equal(buf_bytes(&whole), buf_bytes(&split)));
-    buf_free(&whole);
+    decode_in_reads((struct bytes){data, size}, size, &unsplit);
+    decode_in_reads((struct bytes){data, size}, 1 + size % 47, &split);
+    check(bytes_equal(buf_bytes(&unsplit), buf_bytes(&split)));
+    buf_free(&unsplit);
     buf_free(&split);
     check(mem.used == 0);
     return 0;

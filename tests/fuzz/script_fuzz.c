@@ -13,43 +13,43 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 /* Refuses every key access, which stops the script. Data commands are tested
  * elsewhere. */
-static enum error_code touch(void *ctx, struct bytes key, bool writes)
+static enum error_code refuse_key(void *ctx, struct bytes key, bool writes)
 {
     (void)ctx, (void)key, (void)writes;
     return ERROR_LUA_KEY_APART;
 }
 
-static bool walk(void *ctx, struct key_position from, uint32_t skip, struct key_position *place,
-                 struct bytes *key, struct item *out)
+static bool no_next_key(void *ctx, struct key_position from, uint32_t skip,
+                        struct key_position *position, struct bytes *key, struct item *out)
 {
-    (void)ctx, (void)from, (void)skip, (void)place, (void)key, (void)out;
+    (void)ctx, (void)from, (void)skip, (void)position, (void)key, (void)out;
     return false;
 }
 
-static void run(struct script_cache *s, enum command_id id, struct bytes program)
+static void run_and_check(struct script_cache *s, enum command_id id, struct bytes program)
 {
     const struct command *command = command_by_id(id);
     const struct bytes args[] = {bytes_of_str(command->name), program, BYTES_OF("0"),
                                  BYTES_OF("10")};
     struct buf out = buf_new(s->mem);
     struct prng prng = {0};
-    struct bytes whole;
-    bool stopped = false;
+    struct bytes value;
+    bool aborted = false;
 
     command_run(&(struct command_call){
         .command = command,
         .args = args,
         .n_args = sizeof args / sizeof *args,
         .prng = &prng,
-        .view = &(struct view){.check_undeclared_key = touch, .next_key = walk},
+        .view = &(struct view){.check_undeclared_key = refuse_key, .next_key = no_next_key},
         .reply = &(struct reply){&out, (uint8_t)(2 + program.len % 2)},
         .may_write = true,
         .scripts = s,
-        .aborted = &stopped,
+        .aborted = &aborted,
     });
     struct cursor in = cursor_of(buf_bytes(&out));
-    check(reply_read_any(&in, &whole) && cursor_remaining(&in) == 0);
-    check(!stopped || out.at[0] == '-');
+    check(reply_read_any(&in, &value) && cursor_remaining(&in) == 0);
+    check(!aborted || out.at[0] == '-');
     buf_free(&out);
 }
 
@@ -58,19 +58,19 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     const struct bytes input = {data, size};
     struct mem mem = mem_for_test();
     struct script_cache *s = command_new_script_cache(&mem);
-    struct buf dump = buf_new(&mem), why = buf_new(&mem);
+    struct buf dump = buf_new(&mem), error = buf_new(&mem);
 
     buf_put(&dump, data, size);
     dump_put_footer(&dump, KIND_STRING, crc64(0, input));
-    if (function_load_library(s, input, &s->functions, &why) ||
-        function_restore_libraries(s, buf_bytes(&dump), &s->functions, &why) ||
+    if (function_load_library(s, input, &s->functions, &error) ||
+        function_restore_libraries(s, buf_bytes(&dump), &s->functions, &error) ||
         library_set_put(&s->functions, input))
-        run(s, COMMAND_FCALL, BYTES_OF("f"));
+        run_and_check(s, COMMAND_FCALL, BYTES_OF("f"));
     else
-        run(s, COMMAND_EVAL, input);
+        run_and_check(s, COMMAND_EVAL, input);
     script_cache_free(s);
     buf_free(&dump);
-    buf_free(&why);
+    buf_free(&error);
     check(mem.used == 0);
     return 0;
 }

@@ -9,7 +9,7 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static struct buf restore(struct meta *m, struct bytes record, struct bytes payload)
+static struct buf run_acl_restore(struct meta *m, struct bytes record, struct bytes payload)
 {
     const struct bytes args[] = {BYTES_OF("ACL"), BYTES_OF("RESTORE"), payload};
     struct buf effects = buf_new(m->mem), reply = buf_new(m->mem);
@@ -29,11 +29,11 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct meta m;
 
     meta_init(&m, &mem, META_FEATURE_LEVEL_MAX);
-    struct buf effects = restore(&m, BYTES_OF(""), payload);
+    struct buf effects = run_acl_restore(&m, BYTES_OF(""), payload);
     struct cursor in = cursor_of(buf_bytes(&effects));
     if (effect_decode(&in, &stored) == EFFECT_OK) {
         check(meta_users_is_valid(stored.value) && meta_users_revision(stored.value) == 1);
-        struct buf again = restore(&m, stored.value, payload);
+        struct buf again = run_acl_restore(&m, stored.value, payload);
         check(again.len == 0);
         buf_free(&again);
     }

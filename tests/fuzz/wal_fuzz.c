@@ -13,15 +13,15 @@
 
 #include "base/hash.h"
 
-enum { FILES = 2, SEGMENT_BYTES = 1024, OPS_MAX = 100000, QUEUE_MAX = 64 };
+enum { N_FILES = 2, SEGMENT_BYTES = 1024, OPS_MAX = 100000, QUEUE_MAX = 64 };
 
-struct file {
+struct log_file {
     uint8_t *at;
     size_t len;
 };
 
-struct run {
-    struct file files[FILES];
+struct fuzz_state {
+    struct log_file files[N_FILES];
     /* Number of files from the input. Writes to files that the log creates later are
      * discarded. */
     uint32_t n_files;
@@ -31,7 +31,7 @@ struct run {
     bool opened;
 };
 
-static void heal(struct file *f)
+static void fix_checksums(struct log_file *f)
 {
     if (f->len < WAL_SEGMENT_HEADER_BYTES) return;
     store_u64le(f->at + 8, hash64_seed((struct bytes){f->at + 16, 48}, f->at[7]));
@@ -51,12 +51,12 @@ static void heal(struct file *f)
     }
 }
 
-static int perform(struct run *run, const struct wal_op *op, uint64_t *got)
+static int perform_op(struct fuzz_state *fuzz, const struct wal_op *op, uint64_t *got)
 {
     *got = 0;
-    if (op->file >= run->n_files) return 0;
+    if (op->file >= fuzz->n_files) return 0;
 
-    struct file *f = &run->files[op->file];
+    struct log_file *f = &fuzz->files[op->file];
     if (op->kind == WAL_OP_READ && op->offset < f->len) {
         *got = f->len - op->offset < op->length ? f->len - op->offset : op->length;
         if (*got > 0) memcpy(op->into, f->at + op->offset, *got);
@@ -68,11 +68,11 @@ static int perform(struct run *run, const struct wal_op *op, uint64_t *got)
     return 0;
 }
 
-static void out_take(struct run *run, const struct wal_out *out)
+static void collect_output(struct fuzz_state *fuzz, const struct wal_out *out)
 {
     for (uint32_t i = 0; i < out->n_ops; i++) {
-        check(run->n_queue < QUEUE_MAX);
-        run->queue[run->n_queue++] = out->ops[i];
+        check(fuzz->n_queue < QUEUE_MAX);
+        fuzz->queue[fuzz->n_queue++] = out->ops[i];
     }
     uint64_t sum = 0;
     for (uint32_t i = 0; i < out->n_recovered; i++) {
@@ -80,26 +80,26 @@ static void out_take(struct run *run, const struct wal_out *out)
         for (size_t k = 0; k < body.len; k++)
             sum += body.at[k];
     }
-    run->n_recovered += out->n_recovered + (sum & 0);
-    if (out->opened) run->opened = out->open_error == WAL_OPEN_OK;
+    fuzz->n_recovered += out->n_recovered + (sum & 0);
+    if (out->opened) fuzz->opened = out->open_error == WAL_OPEN_OK;
 }
 
-static void work(struct run *run, struct wal *wal)
+static void run_queued_ops(struct fuzz_state *fuzz, struct wal *wal)
 {
     struct wal_out out;
     uint64_t got;
 
-    for (uint32_t n = 0; run->n_queue > 0; n++) {
+    for (uint32_t n = 0; fuzz->n_queue > 0; n++) {
         check(n < OPS_MAX);
-        const struct wal_op op = run->queue[0];
-        memmove(run->queue, run->queue + 1, --run->n_queue * sizeof run->queue[0]);
-        const int error = perform(run, &op, &got);
+        const struct wal_op op = fuzz->queue[0];
+        memmove(fuzz->queue, fuzz->queue + 1, --fuzz->n_queue * sizeof fuzz->queue[0]);
+        const int error = perform_op(fuzz, &op, &got);
         wal_op_done(wal, op.id, error, got, (struct instant){1}, &out);
-        out_take(run, &out);
+        collect_output(fuzz, &out);
     }
 }
 
-static void use(struct run *run, struct wal *wal)
+static void append_and_read(struct fuzz_state *fuzz, struct wal *wal)
 {
     struct wal_out out;
 
@@ -110,8 +110,8 @@ static void use(struct run *run, struct wal *wal)
         wal_read(wal, i, (struct group_id){(uint32_t)i % 3}, (struct log_index){i},
                  (struct log_index){i + 5}, 1000);
         wal_end_iteration(wal, (struct instant){i}, &out);
-        out_take(run, &out);
-        work(run, wal);
+        collect_output(fuzz, &out);
+        run_queued_ops(fuzz, wal);
     }
     check(out.failed || out.durable.v > 0);
 }
@@ -122,16 +122,16 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     if (size < 1 || size > 1 << 16) return 0;
 
-    struct run run = {0};
+    struct fuzz_state fuzz = {0};
     const size_t n = size - 1;
     const size_t split = (data[0] & 0x7f) == 0 ? n : n * (data[0] & 0x7f) / 0x80 / 8 * 8;
-    run.files[0] = (struct file){malloc(split + 1), split};
-    run.files[1] = (struct file){malloc(n - split + 1), n - split};
-    memcpy(run.files[0].at, data + 1, split);
-    memcpy(run.files[1].at, data + 1 + split, n - split);
+    fuzz.files[0] = (struct log_file){malloc(split + 1), split};
+    fuzz.files[1] = (struct log_file){malloc(n - split + 1), n - split};
+    memcpy(fuzz.files[0].at, data + 1, split);
+    memcpy(fuzz.files[1].at, data + 1 + split, n - split);
     if (data[0] & 0x80)
-        for (uint32_t i = 0; i < FILES; i++)
-            heal(&run.files[i]);
+        for (uint32_t i = 0; i < N_FILES; i++)
+            fix_checksums(&fuzz.files[i]);
 
     struct mem mem = mem_for_test();
     const struct wal_config config = {
@@ -143,18 +143,18 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         .idle_watermark_ns = 10,
         .mem = &mem,
     };
-    const struct wal_file files[FILES] = {{0, split}, {1, n - split}};
+    const struct wal_file files[N_FILES] = {{0, split}, {1, n - split}};
     struct wal *wal = wal_new(&config);
     struct wal_out out;
-    run.n_files = n > split ? 2 : 1;
-    wal_open(wal, files, run.n_files, &out);
-    out_take(&run, &out);
-    work(&run, wal);
-    check(out.opened || run.opened || !out.failed);
-    if (run.opened) use(&run, wal);
+    fuzz.n_files = n > split ? 2 : 1;
+    wal_open(wal, files, fuzz.n_files, &out);
+    collect_output(&fuzz, &out);
+    run_queued_ops(&fuzz, wal);
+    check(out.opened || fuzz.opened || !out.failed);
+    if (fuzz.opened) append_and_read(&fuzz, wal);
     wal_free(wal);
     check(mem.used == 0);
-    free(run.files[0].at);
-    free(run.files[1].at);
+    free(fuzz.files[0].at);
+    free(fuzz.files[1].at);
     return 0;
 }

@@ -12,27 +12,28 @@
 #include <sys/time.h>
 #include <time.h>
 
-static const volatile int64_t *offset;
-static int (*real)(clockid_t id, struct timespec *t);
+static const volatile int64_t *offset_seconds;
+static int (*real_clock_gettime)(clockid_t id, struct timespec *t);
 
-__attribute__((constructor)) static void begin(void)
+__attribute__((constructor)) static void map_offset_file(void)
 {
     const char *path = getenv("CLOCK_OFFSET_FILE");
     const int fd = path == NULL ? -1 : open(path, O_RDONLY | O_CLOEXEC);
     void *at;
 
-    real = (int (*)(clockid_t, struct timespec *))dlsym(RTLD_NEXT, "clock_gettime");
+    real_clock_gettime = (int (*)(clockid_t, struct timespec *))dlsym(RTLD_NEXT, "clock_gettime");
     if (fd < 0) return;
-    at = mmap(NULL, sizeof *offset, PROT_READ, MAP_SHARED, fd, 0);
-    if (at != MAP_FAILED) offset = at;
+    at = mmap(NULL, sizeof *offset_seconds, PROT_READ, MAP_SHARED, fd, 0);
+    if (at != MAP_FAILED) offset_seconds = at;
 }
 
 int clock_gettime(clockid_t id, struct timespec *t)
 {
-    const int failed = real(id, t);
+    const int failed = real_clock_gettime(id, t);
 
-    if (failed == 0 && offset != NULL && (id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE))
-        t->tv_sec += *offset;
+    if (failed == 0 && offset_seconds != NULL &&
+        (id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE))
+        t->tv_sec += *offset_seconds;
     return failed;
 }
 

@@ -20,7 +20,7 @@ enum { HEADER_BYTES = 9 };
 
 #define REAL(name) ((__typeof__(&name))dlsym(RTLD_NEXT, #name))
 
-static bool path_of(const char *value, size_t len, char path[PATH_MAX])
+static bool format_replacement_path(const char *value, size_t len, char path[PATH_MAX])
 {
     if (len < HEADER_BYTES) return false;
     int at = snprintf(path, PATH_MAX, "%s/", getenv("CORRUPT_RECORDS_DIR"));
@@ -30,12 +30,13 @@ static bool path_of(const char *value, size_t len, char path[PATH_MAX])
 }
 
 /* Returns `value` or its corrupt version, which stays valid until the thread reads another. */
-static const char *after_read(const char *value, size_t len)
+static const char *substitute_corrupt_value(const char *value, size_t len)
 {
     static _Thread_local void *mapped;
     static _Thread_local size_t mapped_len;
     char path[PATH_MAX];
-    const int fd = path_of(value, len, path) ? open(path, O_RDONLY | O_CLOEXEC) : -1;
+    const int fd = format_replacement_path(value, len, path) ? open(path, O_RDONLY | O_CLOEXEC)
+                                                             : -1;
 
     if (fd < 0) return value;
     if (mapped != NULL) munmap(mapped, mapped_len);
@@ -45,37 +46,37 @@ static const char *after_read(const char *value, size_t len)
     return mapped;
 }
 
-static void before_write(const char *value, size_t len)
+static void remove_replacement(const char *value, size_t len)
 {
     char path[PATH_MAX];
 
-    if (path_of(value, len, path)) unlink(path);
+    if (format_replacement_path(value, len, path)) unlink(path);
 }
 
 const char *rocksdb_pinnableslice_value(const rocksdb_pinnableslice_t *slice, size_t *len)
 {
     const char *value = REAL(rocksdb_pinnableslice_value)(slice, len);
 
-    return after_read(value, *len);
+    return substitute_corrupt_value(value, *len);
 }
 
 const char *rocksdb_iter_value(const rocksdb_iterator_t *it, size_t *len)
 {
     const char *value = REAL(rocksdb_iter_value)(it, len);
 
-    return after_read(value, *len);
+    return substitute_corrupt_value(value, *len);
 }
 
 void rocksdb_writebatch_put(rocksdb_writebatch_t *batch, const char *key, size_t key_len,
                             const char *value, size_t len)
 {
-    before_write(value, len);
+    remove_replacement(value, len);
     REAL(rocksdb_writebatch_put)(batch, key, key_len, value, len);
 }
 
 void rocksdb_sstfilewriter_put(rocksdb_sstfilewriter_t *file, const char *key, size_t key_len,
                                const char *value, size_t len, char **error)
 {
-    before_write(value, len);
+    remove_replacement(value, len);
     REAL(rocksdb_sstfilewriter_put)(file, key, key_len, value, len, error);
 }

@@ -18,37 +18,37 @@
 
 enum { HANGS = -1 };
 
-struct order {
+struct fault_spec {
     int32_t error;
-    char call[12], part[48];
+    char call[12], path_substring[48];
 };
 
-static const volatile struct order *order;
+static const volatile struct fault_spec *fault;
 
-__attribute__((constructor)) static void begin(void)
+__attribute__((constructor)) static void map_fault_file(void)
 {
     const char *path = getenv("ERRNOS_FILE");
     const int fd = path == NULL ? -1 : open(path, O_RDONLY | O_CLOEXEC);
     void *at;
 
     if (fd < 0) return;
-    at = mmap(NULL, sizeof *order, PROT_READ, MAP_SHARED, fd, 0);
-    if (at != MAP_FAILED) order = at;
+    at = mmap(NULL, sizeof *fault, PROT_READ, MAP_SHARED, fd, 0);
+    if (at != MAP_FAILED) fault = at;
 }
 
-static int fails(const char *call, int fd)
+static int should_fail(const char *call, int fd)
 {
     char link[32], path[4096] = "";
 
     /* Read the shared value only once. If the value changed to 0 in between, a failed
      * write would look successful. */
-    const int error = order != NULL ? order->error : 0;
+    const int error = fault != NULL ? fault->error : 0;
     if (error == 0) return 0;
-    if (strcmp((const char *)order->call, call) != 0) return 0;
+    if (strcmp((const char *)fault->call, call) != 0) return 0;
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
     if (readlink(link, path, sizeof path - 1) < 0) return 0;
-    if (strstr(path, (const char *)order->part) == NULL) return 0;
-    while (error == HANGS && order->error == HANGS)
+    if (strstr(path, (const char *)fault->path_substring) == NULL) return 0;
+    while (error == HANGS && fault->error == HANGS)
         usleep(10000);
     errno = error;
     return error != HANGS;
@@ -58,50 +58,50 @@ static int fails(const char *call, int fd)
 
 ssize_t pread(int fd, void *into, size_t len, off_t offset)
 {
-    return fails("read", fd) ? -1 : REAL(pread)(fd, into, len, offset);
+    return should_fail("read", fd) ? -1 : REAL(pread)(fd, into, len, offset);
 }
 
 ssize_t pread64(int fd, void *into, size_t len, off64_t offset)
 {
-    return fails("read", fd) ? -1 : REAL(pread64)(fd, into, len, offset);
+    return should_fail("read", fd) ? -1 : REAL(pread64)(fd, into, len, offset);
 }
 
 ssize_t write(int fd, const void *at, size_t len)
 {
-    return fails("write", fd) ? -1 : REAL(write)(fd, at, len);
+    return should_fail("write", fd) ? -1 : REAL(write)(fd, at, len);
 }
 
 ssize_t pwrite(int fd, const void *at, size_t len, off_t offset)
 {
-    return fails("write", fd) ? -1 : REAL(pwrite)(fd, at, len, offset);
+    return should_fail("write", fd) ? -1 : REAL(pwrite)(fd, at, len, offset);
 }
 
 ssize_t pwrite64(int fd, const void *at, size_t len, off64_t offset)
 {
-    return fails("write", fd) ? -1 : REAL(pwrite64)(fd, at, len, offset);
+    return should_fail("write", fd) ? -1 : REAL(pwrite64)(fd, at, len, offset);
 }
 
 ssize_t writev(int fd, const struct iovec *parts, int n)
 {
-    return fails("write", fd) ? -1 : REAL(writev)(fd, parts, n);
+    return should_fail("write", fd) ? -1 : REAL(writev)(fd, parts, n);
 }
 
 int fdatasync(int fd)
 {
-    return fails("sync", fd) ? -1 : REAL(fdatasync)(fd);
+    return should_fail("sync", fd) ? -1 : REAL(fdatasync)(fd);
 }
 
 int fsync(int fd)
 {
-    return fails("sync", fd) ? -1 : REAL(fsync)(fd);
+    return should_fail("sync", fd) ? -1 : REAL(fsync)(fd);
 }
 
 int fallocate(int fd, int mode, off_t offset, off_t len)
 {
-    return fails("allocate", fd) ? -1 : REAL(fallocate)(fd, mode, offset, len);
+    return should_fail("allocate", fd) ? -1 : REAL(fallocate)(fd, mode, offset, len);
 }
 
 int fallocate64(int fd, int mode, off64_t offset, off64_t len)
 {
-    return fails("allocate", fd) ? -1 : REAL(fallocate64)(fd, mode, offset, len);
+    return should_fail("allocate", fd) ? -1 : REAL(fallocate64)(fd, mode, offset, len);
 }

@@ -63,14 +63,14 @@ int io_uring_submit_and_wait(struct io_uring *ring, unsigned count)
 
 __attribute__((constructor)) static void install_filter(void)
 {
-    const char *wanted = getenv("PLATFORM_FILTER");
-    if (wanted == NULL) return;
+    const char *spec = getenv("PLATFORM_FILTER");
+    if (spec == NULL) return;
 
-    const unsigned call = strstr(wanted, "setup") != NULL   ? SYS_io_uring_setup
-                          : strstr(wanted, "enter") != NULL ? SYS_io_uring_enter
-                                                            : ~0U;
-    const unsigned action = strstr(wanted, "kill") != NULL ? SECCOMP_RET_KILL_PROCESS
-                                                           : SECCOMP_RET_ERRNO | EPERM;
+    const unsigned call = strstr(spec, "setup") != NULL   ? SYS_io_uring_setup
+                          : strstr(spec, "enter") != NULL ? SYS_io_uring_enter
+                                                          : ~0U;
+    const unsigned action = strstr(spec, "kill") != NULL ? SECCOMP_RET_KILL_PROCESS
+                                                         : SECCOMP_RET_ERRNO | EPERM;
     struct sock_filter steps[] = {
         BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, nr)),
         BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, call, 0, 1),

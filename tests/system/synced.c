@@ -22,7 +22,7 @@
 
 static int log_fd = -1;
 
-__attribute__((constructor)) static void begin(void)
+__attribute__((constructor)) static void open_log(void)
 {
     const char *path = getenv("SYNCED_LOG");
 
@@ -31,9 +31,9 @@ __attribute__((constructor)) static void begin(void)
 
 /* Appends one line to the log, with the absolute path of `name`. Symbolic links in the
  * directory part are resolved. */
-static void note(char what, int dir, const char *name)
+static void log_change(char marker, int dir, const char *name)
 {
-    char path[PATH_MAX], whole[PATH_MAX], line[PATH_MAX + 8], from[64];
+    char path[PATH_MAX], resolved_dir[PATH_MAX], line[PATH_MAX + 8], from[64];
     const int error = errno;
 
     if (name[0] != '/' && dir != AT_FDCWD) {
@@ -50,14 +50,14 @@ static void note(char what, int dir, const char *name)
         path[strlen(path) - 1] = 0;
     char *last = strrchr(path, '/');
     if (last != NULL) *last++ = 0;
-    if (realpath(last == NULL ? "." : path[0] == 0 ? "/" : path, whole) == NULL) abort();
-    const int len = snprintf(line, sizeof line, "%c %s/%s\n", what, whole,
+    if (realpath(last == NULL ? "." : path[0] == 0 ? "/" : path, resolved_dir) == NULL) abort();
+    const int len = snprintf(line, sizeof line, "%c %s/%s\n", marker, resolved_dir,
                              last == NULL ? path : last);
     if (log_fd >= 0 && write(log_fd, line, (size_t)len) != len) abort();
     errno = error;
 }
 
-static int open_noting(int dir, const char *path, int flags, mode_t mode)
+static int open_and_log(int dir, const char *path, int flags, mode_t mode)
 {
     const int error = errno;
     const int is_new = (flags & O_CREAT) != 0 && faccessat(dir, path, F_OK, 0) != 0;
@@ -66,7 +66,7 @@ static int open_noting(int dir, const char *path, int flags, mode_t mode)
     const int fd = dir == AT_FDCWD ? REAL(open)(path, flags, mode)
                                    : REAL(openat)(dir, path, flags, mode);
 
-    if (fd >= 0 && is_new) note('+', dir, path);
+    if (fd >= 0 && is_new) log_change('+', dir, path);
     return fd;
 }
 
@@ -76,7 +76,7 @@ static int open_noting(int dir, const char *path, int flags, mode_t mode)
         va_start(args, flags);                                                                     \
         const mode_t mode = (flags & O_CREAT) != 0 ? va_arg(args, mode_t) : 0;                     \
         va_end(args);                                                                              \
-        return open_noting(dir, path, flags, mode);                                                \
+        return open_and_log(dir, path, flags, mode);                                               \
     }
 int open(const char *path, int flags, ...)
     OPEN(AT_FDCWD) int open64(const char *path, int flags, ...)
@@ -87,7 +87,7 @@ int open(const char *path, int flags, ...)
 {
     const int failed = REAL(mkdir)(path, mode);
 
-    if (!failed) note('+', AT_FDCWD, path);
+    if (!failed) log_change('+', AT_FDCWD, path);
     return failed;
 }
 
@@ -96,8 +96,8 @@ int renameat(int from_dir, const char *from, int to_dir, const char *to)
     const int failed = REAL(renameat)(from_dir, from, to_dir, to);
 
     if (!failed) {
-        note('-', from_dir, from);
-        note('+', to_dir, to);
+        log_change('-', from_dir, from);
+        log_change('+', to_dir, to);
     }
     return failed;
 }
@@ -111,7 +111,7 @@ int unlink(const char *path)
 {
     const int failed = REAL(unlink)(path);
 
-    if (!failed) note('-', AT_FDCWD, path);
+    if (!failed) log_change('-', AT_FDCWD, path);
     return failed;
 }
 
@@ -119,6 +119,6 @@ int fsync(int fd)
 {
     struct stat st;
 
-    if (fstat(fd, &st) == 0 && S_ISDIR(st.st_mode)) note('=', fd, ".");
+    if (fstat(fd, &st) == 0 && S_ISDIR(st.st_mode)) log_change('=', fd, ".");
     return REAL(fsync)(fd);
 }

@@ -7,18 +7,18 @@
 
 /* Always moves the allocation, so that the sanitizer immediately detects a pointer that
  * was kept across a resize. */
-static void *resize(void *ctx, void *old, size_t size_old, size_t size_new)
+static void *resize_by_moving(void *ctx, void *old, size_t size_old, size_t size_new)
 {
     (void)ctx;
-    void *fresh = size_new > 0 ? malloc(size_new) : NULL;
+    void *moved = size_new > 0 ? malloc(size_new) : NULL;
 
-    if (size_new > 0 && fresh == NULL) abort();
-    if (size_new > 0 && size_old > 0) memcpy(fresh, old, size_old < size_new ? size_old : size_new);
+    if (size_new > 0 && moved == NULL) abort();
+    if (size_new > 0 && size_old > 0) memcpy(moved, old, size_old < size_new ? size_old : size_new);
     free(old);
-    return fresh;
+    return moved;
 }
 
 struct mem mem_for_test(void)
 {
-    return (struct mem){.resize = resize};
+    return (struct mem){.resize = resize_by_moving};
 }

@@ -42,7 +42,7 @@ static void the_index_agrees_with_the_plain_match(void **state)
     (void)state;
     struct mem mem = mem_for_test();
     uint64_t matches = 0, tries = 0;
-    uint8_t space[TEXT_MAX];
+    uint8_t scratch[TEXT_MAX];
 
     for (uint64_t seed = 0; seed < 500; seed++) {
         struct prng prng = prng_seed(seed);
@@ -50,11 +50,11 @@ static void the_index_agrees_with_the_plain_match(void **state)
         const char *alphabet = seed % 2 ? "aaabbb::\x01\xff*?[]^-\\" : "aaaabbb::\x01\xff*";
         for (uint64_t n = prng_below(&prng, 60); n > 0; n--) {
             const uint32_t access = (uint32_t)prng_range(&prng, 1, 3);
-            pattern_set_add(&set, &mem, random_text(&prng, &set, alphabet, space), access);
+            pattern_set_add(&set, &mem, random_text(&prng, &set, alphabet, scratch), access);
         }
         pattern_set_build_index(&set, &mem);
         for (uint32_t i = 0; i < 300; i++, tries++) {
-            const struct bytes text = random_text(&prng, &set, "aabb:\x01\xff*", space);
+            const struct bytes text = random_text(&prng, &set, "aabb:\x01\xff*", scratch);
             const bool expected = plain_match(&set, text, i % 4);
             assert_int_equal(pattern_set_matches(&set, text, i % 4), expected);
             assert_true(expected || !pattern_set_matches_all(&set, i % 4));
@@ -86,7 +86,7 @@ static void only_a_final_wildcard_is_open_ended(void **state)
 }
 
 /* A matcher that backtracks to every "*" would not finish this test. */
-static void a_hostile_pattern_finishes(void **state)
+static void pattern_with_many_wildcards_matches_quickly(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -133,7 +133,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_index_agrees_with_the_plain_match),
         cmocka_unit_test(only_a_final_wildcard_is_open_ended),
-        cmocka_unit_test(a_hostile_pattern_finishes),
+        cmocka_unit_test(pattern_with_many_wildcards_matches_quickly),
         cmocka_unit_test(many_patterns_share_one_pass),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -14,36 +14,36 @@ static struct mem mem;
 static struct buf text;
 
 /* Splits a line at spaces. A "_" stands for a space inside a word. */
-static uint32_t split(const char *line, char space[256], struct bytes words[WORDS_MAX])
+static uint32_t split_words(const char *line, char scratch[256], struct bytes words[WORDS_MAX])
 {
     uint32_t n = 0;
     size_t start = 0;
 
     for (size_t i = 0; i <= strlen(line); i++) {
         assert_true(i < 256 && n < WORDS_MAX);
-        space[i] = line[i] == '_' ? ' ' : line[i];
+        scratch[i] = line[i] == '_' ? ' ' : line[i];
         if (line[i] != ' ' && line[i] != 0) continue;
-        words[n++] = (struct bytes){(const uint8_t *)space + start, i - start};
+        words[n++] = (struct bytes){(const uint8_t *)scratch + start, i - start};
         start = i + 1;
     }
     return n;
 }
 
-static const char *text_end(void)
+static const char *finish_text(void)
 {
     buf_put_u8(&text, 0);
     text.len = 0;
     return (const char *)text.at;
 }
 
-static struct acl_user *user_of(const char *rules)
+static struct acl_user *make_user(const char *rules)
 {
     struct acl_user *user = acl_user_new(&mem, BYTES_OF("u"));
     struct bytes words[WORDS_MAX];
-    char space[256];
+    char scratch[256];
 
-    if (!acl_user_apply_rules(user, words, split(rules, space, words), &text))
-        fail_msg("%s", text_end());
+    if (!acl_user_apply_rules(user, words, split_words(rules, scratch, words), &text))
+        fail_msg("%s", finish_text());
     return user;
 }
 
@@ -54,24 +54,24 @@ static const char *error_of_rules(const struct bytes *rules, uint32_t n)
 
     assert_int_equal(valid, text.len == 0);
     acl_user_free(user);
-    return text_end();
+    return finish_text();
 }
 
-static const char *error_of(const char *rules)
+static const char *error_of_rule_line(const char *rules)
 {
     struct bytes words[WORDS_MAX];
-    char space[256];
+    char scratch[256];
 
-    return error_of_rules(words, split(rules, space, words));
+    return error_of_rules(words, split_words(rules, scratch, words));
 }
 
 /* Returns the text of the denial, or "" if the call is permitted. */
 static const char *denial_of(const char *rules, const char *call)
 {
-    struct acl_user *user = user_of(rules);
+    struct acl_user *user = make_user(rules);
     struct bytes args[WORDS_MAX];
-    char space[256];
-    const uint32_t n = split(call, space, args);
+    char scratch[256];
+    const uint32_t n = split_words(call, scratch, args);
     const struct command *container, *c = command_find(args, n, &container);
     struct acl_denial denial;
 
@@ -79,10 +79,10 @@ static const char *denial_of(const char *rules, const char *call)
     if (!acl_check_command(user, c, args, n, &denial))
         acl_format_denial(user, c, &denial, true, &text);
     acl_user_free(user);
-    return text_end();
+    return finish_text();
 }
 
-static void sennits_commands_need_their_keys(void **state)
+static void sennit_commands_check_key_permissions(void **state)
 {
     (void)state;
     static const struct {
@@ -161,7 +161,7 @@ static void cluster_commands_are_admin_and_dangerous(void **state)
 static void keys_outside_the_arguments_need_the_commands_selector(void **state)
 {
     (void)state;
-    struct acl_user *user = user_of("+scan %R~a* &x* (+get %R~* &y)");
+    struct acl_user *user = make_user("+scan %R~a* &x* (+get %R~* &y)");
     const struct command *scan = command_by_id(COMMAND_SCAN);
 
     assert_true(acl_key_allowed(user, scan, BYTES_OF("a1"), 0));
@@ -177,7 +177,7 @@ static void keys_outside_the_arguments_need_the_commands_selector(void **state)
     acl_user_free(user);
 }
 
-static void unrestricted_means_that_no_check_can_fail(void **state)
+static void user_is_unrestricted_only_if_no_check_can_fail(void **state)
 {
     (void)state;
     static const char *const rules[] = {
@@ -186,7 +186,7 @@ static void unrestricted_means_that_no_check_can_fail(void **state)
         "+@all ~?* &*", "+@all &* (~* &*)", "+@all -select +select|0 ~* &*"};
 
     for (size_t i = 0; i < sizeof rules / sizeof *rules; i++) {
-        struct acl_user *user = user_of(rules[i]);
+        struct acl_user *user = make_user(rules[i]);
         assert_int_equal(user->unrestricted, i < 3);
         acl_user_free(user);
     }
@@ -201,66 +201,67 @@ static void errors_hide_passwords(void **state)
         "(~a '>hunter2')", "_>hunter2",      "+get_>hunter2"};
 
     for (size_t i = 0; i < sizeof rules / sizeof *rules; i++) {
-        const char *error = error_of(rules[i]);
+        const char *error = error_of_rule_line(rules[i]);
         assert_non_null(strstr(error, "(redacted)"));
         assert_null(strstr(error, "hunter2"));
     }
-    assert_string_equal(error_of(">a %X~b"), "Error in ACL SETUSER modifier '%X~b': Syntax error");
+    assert_string_equal(error_of_rule_line(">a %X~b"),
+                        "Error in ACL SETUSER modifier '%X~b': Syntax error");
 }
 
-/* Returns the error for `n` different rules of `bytes` bytes that begin with `sign`. */
-static const char *error_of_many(const char *sign, uint32_t n, size_t bytes)
+/* Returns the error for `n` different rules of `bytes` bytes that begin with `prefix`. */
+static const char *error_of_many_rules(const char *prefix, uint32_t n, size_t bytes)
 {
     struct bytes *rules = calloc(n, sizeof *rules);
-    char *space = malloc(n * bytes + 1);
+    char *scratch = malloc(n * bytes + 1);
 
     for (uint32_t i = 0; i < n; i++) {
-        char *rule = space + i * bytes;
-        snprintf(rule, bytes + 1, "%s%0*u", sign, (int)(bytes - strlen(sign)), i);
-        if (sign[0] == '(') rule[bytes - 1] = ')';
+        char *rule = scratch + i * bytes;
+        snprintf(rule, bytes + 1, "%s%0*u", prefix, (int)(bytes - strlen(prefix)), i);
+        if (prefix[0] == '(') rule[bytes - 1] = ')';
         rules[i] = (struct bytes){(const uint8_t *)rule, bytes};
     }
     const char *error = error_of_rules(rules, n);
     free(rules);
-    free(space);
+    free(scratch);
     return error;
 }
 
-static void limits_are_exact_and_named(void **state)
+static void rule_limits_are_exact_and_named_in_errors(void **state)
 {
     (void)state;
-    assert_string_equal(error_of_many("~", ACL_RULES_MAX, 8), "");
-    assert_non_null(strstr(error_of_many("~", ACL_RULES_MAX + 1, 8), "at most 2048"));
-    assert_string_equal(error_of_many(">", ACL_PASSWORDS_MAX, 8), "");
-    assert_non_null(strstr(error_of_many(">", ACL_PASSWORDS_MAX + 1, 8), "at most 32"));
-    assert_string_equal(error_of_many("(~", ACL_SELECTORS_MAX, 8), "");
-    assert_non_null(strstr(error_of_many("(~", ACL_SELECTORS_MAX + 1, 8), "at most 32"));
-    assert_string_equal(error_of_many("&", 15, ACL_RULE_BYTES_MAX), "");
-    assert_non_null(strstr(error_of_many("&", 16, ACL_RULE_BYTES_MAX), "at most 65536"));
-    assert_non_null(strstr(error_of_many("&", 1, ACL_RULE_BYTES_MAX + 1), "at most 4096"));
-    assert_non_null(strstr(error_of_many(">", 1, ACL_RULE_BYTES_MAX + 1), "at most 4096"));
-    assert_non_null(strstr(error_of_many("(~", 1, 1 << 20), "too long"));
+    assert_string_equal(error_of_many_rules("~", ACL_RULES_MAX, 8), "");
+    assert_non_null(strstr(error_of_many_rules("~", ACL_RULES_MAX + 1, 8), "at most 2048"));
+    assert_string_equal(error_of_many_rules(">", ACL_PASSWORDS_MAX, 8), "");
+    assert_non_null(strstr(error_of_many_rules(">", ACL_PASSWORDS_MAX + 1, 8), "at most 32"));
+    assert_string_equal(error_of_many_rules("(~", ACL_SELECTORS_MAX, 8), "");
+    assert_non_null(strstr(error_of_many_rules("(~", ACL_SELECTORS_MAX + 1, 8), "at most 32"));
+    assert_string_equal(error_of_many_rules("&", 15, ACL_RULE_BYTES_MAX), "");
+    assert_non_null(strstr(error_of_many_rules("&", 16, ACL_RULE_BYTES_MAX), "at most 65536"));
+    assert_non_null(strstr(error_of_many_rules("&", 1, ACL_RULE_BYTES_MAX + 1), "at most 4096"));
+    assert_non_null(strstr(error_of_many_rules(">", 1, ACL_RULE_BYTES_MAX + 1), "at most 4096"));
+    assert_non_null(strstr(error_of_many_rules("(~", 1, 1 << 20), "too long"));
 }
 
 /* These bytes are on disks and in backups, so they must keep their meaning. */
-#define STORED                                                                                     \
+#define STORED_USER                                                                                \
     "\x01\x01"                                                                                     \
     "\xba\x78\x16\xbf\x8f\x01\xcf\xea\x41\x41\x40\xde\x5d\xae\x22\x23"                             \
     "\xb0\x03\x61\xa3\x96\x17\x7a\x9c\xb4\x10\xff\x61\xf2\x00\x15\xad"                             \
     "\x05%R~a*\x05%RW~*\x02&n\x05+@all\x06-debug\x00\x02~*\x09+select|0\x00"
 
-static void the_stored_form_is_stable(void **state)
+static void stored_user_encoding_is_stable(void **state)
 {
     (void)state;
-    struct acl_user *user = user_of("on >abc %R~a* %RW~* &n +@all -debug (~* +select|0)");
-    struct acl_user *copy = acl_user_decode(&mem, BYTES_OF("u"), BYTES_OF(STORED));
+    struct acl_user *user = make_user("on >abc %R~a* %RW~* &n +@all -debug (~* +select|0)");
+    struct acl_user *copy = acl_user_decode(&mem, BYTES_OF("u"), BYTES_OF(STORED_USER));
     uint8_t hash[ACL_HASH_BYTES];
 
     acl_user_encode(user, &text);
-    assert_true(bytes_equal(buf_bytes(&text), BYTES_OF(STORED)));
+    assert_true(bytes_equal(buf_bytes(&text), BYTES_OF(STORED_USER)));
     text.len = 0;
     acl_user_describe(copy, &text);
-    assert_string_equal(text_end(),
+    assert_string_equal(finish_text(),
                         "on sanitize-payload #ba7816bf8f01cfea414140de5dae2223b00361a39617"
                         "7a9cb410ff61f20015ad %R~a* %RW~* resetchannels &n +@all -debug "
                         "(~* resetchannels -@all +select|0)");
@@ -274,7 +275,7 @@ static void the_stored_form_is_stable(void **state)
 
 /* Ignoring "-@later" could grant too much, but a command that does not exist cannot
  * run. */
-static void a_stored_user_may_name_later_commands_but_not_later_categories(void **state)
+static void stored_user_may_have_unknown_command_but_not_category(void **state)
 {
     (void)state;
     const struct bytes name = BYTES_OF("u"), stored = BYTES_OF("\0\0\x06+later\0");
@@ -290,7 +291,7 @@ static void a_stored_user_may_name_later_commands_but_not_later_categories(void 
         assert_null(acl_user_decode(&mem, name, (struct bytes){stored.at, len}));
 }
 
-static void nothing_has_leaked(void **state)
+static void acl_tests_leak_no_memory(void **state)
 {
     (void)state;
     buf_free(&text);
@@ -300,16 +301,16 @@ static void nothing_has_leaked(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(sennits_commands_need_their_keys),
+        cmocka_unit_test(sennit_commands_check_key_permissions),
         cmocka_unit_test(every_command_that_writes_a_key_has_an_access_flag),
         cmocka_unit_test(cluster_commands_are_admin_and_dangerous),
         cmocka_unit_test(keys_outside_the_arguments_need_the_commands_selector),
-        cmocka_unit_test(unrestricted_means_that_no_check_can_fail),
+        cmocka_unit_test(user_is_unrestricted_only_if_no_check_can_fail),
         cmocka_unit_test(errors_hide_passwords),
-        cmocka_unit_test(limits_are_exact_and_named),
-        cmocka_unit_test(the_stored_form_is_stable),
-        cmocka_unit_test(a_stored_user_may_name_later_commands_but_not_later_categories),
-        cmocka_unit_test(nothing_has_leaked),
+        cmocka_unit_test(rule_limits_are_exact_and_named_in_errors),
+        cmocka_unit_test(stored_user_encoding_is_stable),
+        cmocka_unit_test(stored_user_may_have_unknown_command_but_not_category),
+        cmocka_unit_test(acl_tests_leak_no_memory),
     };
 
     mem = mem_for_test();

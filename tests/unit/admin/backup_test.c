@@ -19,43 +19,43 @@
 
 enum { CLIENTS = 10, TEXT_MAX = 200 };
 
-struct rig {
+struct fixture {
     struct mem mem;
     struct kv_memory *engine;
     struct store *store;
     struct server s;
-    struct rooms rooms;
+    struct module_states modules;
     struct group_state gs;
     struct meta_keyspace keyspace;
     struct meta_shard shard;
-    struct meta_server other;
+    struct meta_server other_server;
     struct client_ctx clients[CLIENTS];
-    struct pending_reply answers[CLIENTS];
+    struct pending_reply replies[CLIENTS];
     /* Number of pending replies that were freed after their client disconnected. */
     uint32_t n_freed;
-    bool leads;
+    bool is_leader;
     struct term term;
-    struct log_index last, applied;
-    uint32_t n_wanted; /* Number of checkpoints requested. */
-    struct request *asked;
+    struct log_index last_index, applied_index;
+    uint32_t n_checkpoint_requests; /* Number of checkpoints requested. */
+    struct request *leader_check;
     char error[TEXT_MAX];
     struct server_id leader;
-    struct log_index final; /* The final entry of a resharded shard, or 0. */
-    bool fixed;             /* BACKUP FIX has opened an export of the shard. */
+    struct log_index final_index; /* The final entry of a resharded shard, or 0. */
+    bool has_fixed_export;        /* BACKUP FIX has opened an export of the shard. */
 };
 
-static struct rig *rig;
+static struct fixture *fixture;
 
-static struct rig *rig_new(void)
+static struct fixture *fixture_new(void)
 {
-    struct rig *r = calloc(1, sizeof *r);
+    struct fixture *r = calloc(1, sizeof *r);
     bool found;
 
     assert_non_null(r);
     r->mem = mem_for_test();
     r->engine = kv_memory_new(&r->mem);
     r->s.mem = &r->mem;
-    rooms_give(&r->rooms, &r->s, &r->gs);
+    module_states_attach(&r->modules, &r->s, &r->gs);
     r->s.config.kv = kv_memory_as_kv(r->engine);
     r->s.config.version = "1.2.3";
     r->s.identity.cluster.v = 0xabc;
@@ -65,39 +65,39 @@ static struct rig *rig_new(void)
     r->shard = (struct meta_shard){.group = {5}, .keyspace = 2, .slot_last = 99};
     r->keyspace.id = 2;
     memcpy(r->keyspace.name.at, "bank", 5);
-    r->other.id.v = 2;
-    memcpy(r->other.client_address.at, "there:6379", 11);
+    r->other_server.id.v = 2;
+    memcpy(r->other_server.client_address.at, "there:6379", 11);
     const struct store_config config = {.group = {5}, .kv = r->s.config.kv, .mem = &r->mem};
     r->store = store_open(&config, &found);
     /* A non-NULL placeholder, which is never dereferenced. */
     r->gs.shard = (struct shard *)(void *)r;
-    r->leads = true;
+    r->is_leader = true;
     r->term.v = 3;
-    rig = r;
+    fixture = r;
     for (uint32_t i = 0; i < CLIENTS; i++) {
         r->clients[i].server = &r->s;
         r->clients[i].resp = 2;
-        r->answers[i].bytes = buf_new(&r->mem);
+        r->replies[i].bytes = buf_new(&r->mem);
     }
     return r;
 }
 
-static void rig_free(struct rig *r)
+static void fixture_free(struct fixture *r)
 {
     tasks_free(&r->s);
     backups_free(&r->s);
     for (uint32_t i = 0; i < CLIENTS; i++) {
         assert_null(r->clients[i].backup);
-        buf_free(&r->answers[i].bytes);
+        buf_free(&r->replies[i].bytes);
     }
     store_free(r->store);
     kv_memory_free(r->engine);
     assert_int_equal(r->mem.used, 0);
     free(r);
-    rig = NULL;
+    fixture = NULL;
 }
 
-static void put(struct rig *r, const char *key, size_t len)
+static void put_key(struct fixture *r, const char *key, size_t len)
 {
     uint8_t *value = calloc(1, len + 1);
     const struct effect e = {.kind = EFFECT_PUT,
@@ -106,15 +106,15 @@ static void put(struct rig *r, const char *key, size_t len)
                              .key = bytes_of_str(key),
                              .value = {value, len}};
 
-    r->last.v++;
-    r->applied = r->last;
-    store_apply(r->store, r->last, &e);
+    r->last_index.v++;
+    r->applied_index = r->last_index;
+    store_apply(r->store, r->last_index, &e);
     free(value);
 }
 
-static void checkpoint(struct rig *r)
+static void write_checkpoint(struct fixture *r)
 {
-    const struct store_base base = {r->applied, r->term, BYTES_OF("")};
+    const struct store_base base = {r->applied_index, r->term, BYTES_OF("")};
     struct kv_job *job = store_checkpoint_job(r->store, &base);
 
     assert_non_null(job);
@@ -122,14 +122,14 @@ static void checkpoint(struct rig *r)
     store_job_done(r->store, job, 0);
 }
 
-static void pass(struct rig *r, uint64_t ms)
+static void advance_ms(struct fixture *r, uint64_t ms)
 {
     r->s.now.ns += ms * NS_PER_MS;
     tasks_on_iteration(&r->s);
     backups_on_iteration(&r->s);
 }
 
-static void command(struct rig *r, uint32_t i, enum command_id id, const char *arg)
+static void send_command(struct fixture *r, uint32_t i, enum command_id id, const char *arg)
 {
     const struct command row = {.id = id};
     const struct bytes args[3] = {BYTES_OF("BACKUP"), BYTES_OF(""), bytes_of_str(arg)};
@@ -138,54 +138,54 @@ static void command(struct rig *r, uint32_t i, enum command_id id, const char *a
     backup_command(&r->s, &r->clients[i], &row, args, 3);
 }
 
-static void begin(struct rig *r, uint32_t i)
+static void send_begin(struct fixture *r, uint32_t i)
 {
-    command(r, i, COMMAND_BACKUP_BEGIN, "5");
+    send_command(r, i, COMMAND_BACKUP_BEGIN, "5");
 }
 
 /* Completes the linearizable read by which BACKUP BEGIN confirms leadership. `o` is
  * ERROR_NONE if a majority confirmed, or else the error. */
-static void confirm(struct rig *r, enum error_code o)
+static void finish_leader_check(struct fixture *r, enum error_code o)
 {
-    struct request *q = r->asked;
+    struct request *q = r->leader_check;
 
-    r->asked = NULL;
+    r->leader_check = NULL;
     task_on_request_result(&r->s, q, &(struct forward_reply){0}, o);
     tasks_on_iteration(&r->s);
     buf_free(&q->body);
     mem_free(&r->mem, q, sizeof *q);
 }
 
-static bool is_answered(const struct rig *r, uint32_t i)
+static bool has_reply(const struct fixture *r, uint32_t i)
 {
-    return r->answers[i].state == PENDING_REPLY_READY;
+    return r->replies[i].state == PENDING_REPLY_READY;
 }
 
-static bool answer_begins(const struct rig *r, uint32_t i, const char *text)
+static bool reply_starts_with(const struct fixture *r, uint32_t i, const char *text)
 {
-    const struct bytes b = buf_bytes(&r->answers[i].bytes);
+    const struct bytes b = buf_bytes(&r->replies[i].bytes);
     const size_t len = strlen(text);
 
     return b.len >= len && memcmp(b.at, text, len) == 0;
 }
 
-static void open(struct rig *r, uint32_t i)
+static void open_backup(struct fixture *r, uint32_t i)
 {
-    begin(r, i);
-    confirm(r, ERROR_NONE);
-    pass(r, 0);
-    assert_true(is_answered(r, i));
-    assert_true(answer_begins(r, i, "*18\r\n"));
+    send_begin(r, i);
+    finish_leader_check(r, ERROR_NONE);
+    advance_ms(r, 0);
+    assert_true(has_reply(r, i));
+    assert_true(reply_starts_with(r, i, "*18\r\n"));
 }
 
 /* Sends BACKUP NEXT for client `i` and returns the length of the reply. Returns 0 for a
  * null reply or an error. */
-static size_t next(struct rig *r, uint32_t i)
+static size_t send_next(struct fixture *r, uint32_t i)
 {
-    r->answers[i].bytes.len = 0;
-    command(r, i, COMMAND_BACKUP_NEXT, "");
-    if (r->error[0] != 0 || answer_begins(r, i, "$-1\r\n")) return 0;
-    return r->answers[i].bytes.len;
+    r->replies[i].bytes.len = 0;
+    send_command(r, i, COMMAND_BACKUP_NEXT, "");
+    if (r->error[0] != 0 || reply_starts_with(r, i, "$-1\r\n")) return 0;
+    return r->replies[i].bytes.len;
 }
 
 /* ---- stubs for other modules ---- */
@@ -193,25 +193,25 @@ static size_t next(struct rig *r, uint32_t i)
 struct group_state *server_group_state_find(const struct server *s, struct group_id group)
 {
     (void)s;
-    return group.v == 5 ? &rig->gs : NULL;
+    return group.v == 5 ? &fixture->gs : NULL;
 }
 
 bool shard_is_ready_leader(const struct shard *s)
 {
     (void)s;
-    return rig->leads;
+    return fixture->is_leader;
 }
 
 struct term shard_term(const struct shard *s)
 {
     (void)s;
-    return rig->term;
+    return fixture->term;
 }
 
 struct raft_info shard_raft_status(const struct shard *s)
 {
     (void)s;
-    return (struct raft_info){.term = rig->term, .last = rig->last};
+    return (struct raft_info){.term = fixture->term, .last = fixture->last_index};
 }
 
 bool shard_is_acceptor(const struct shard *s)
@@ -230,20 +230,20 @@ bool shard_has_caught_up(struct shard *s, struct instant since)
 struct store *shard_store(struct shard *s)
 {
     (void)s;
-    return rig->store;
+    return fixture->store;
 }
 
 struct log_index shard_applied_index(const struct shard *s)
 {
     (void)s;
-    return rig->applied;
+    return fixture->applied_index;
 }
 
 struct store_export *shard_open_export(struct shard *s)
 {
     (void)s;
-    if (rig->final.v != 0) return NULL;
-    return store_export_open(rig->s.mem, rig->s.config.kv, (struct group_id){5});
+    if (fixture->final_index.v != 0) return NULL;
+    return store_export_open(fixture->s.mem, fixture->s.config.kv, (struct group_id){5});
 }
 
 enum shard_service shard_service(const struct shard *s)
@@ -260,7 +260,7 @@ void integrity_advance_checks(struct server *s, struct group_state *gs)
 struct log_index shard_reshard_final_index(struct shard *s)
 {
     (void)s;
-    return rig->final;
+    return fixture->final_index;
 }
 
 bool shard_has_storage_job(const struct shard *s)
@@ -272,31 +272,31 @@ bool shard_has_storage_job(const struct shard *s)
 void shard_request_checkpoint(struct shard *s)
 {
     (void)s;
-    rig->n_wanted++;
+    fixture->n_checkpoint_requests++;
 }
 
 void group_state_mark_dirty(struct server *s, struct group_state *gs)
 {
     (void)s;
-    assert_ptr_equal(gs, &rig->gs);
+    assert_ptr_equal(gs, &fixture->gs);
 }
 
 const struct meta_shard *meta_shard(const struct meta *m, struct group_id group)
 {
     (void)m;
-    return group.v == 5 ? &rig->shard : NULL;
+    return group.v == 5 ? &fixture->shard : NULL;
 }
 
 const struct meta_keyspace *meta_keyspace(const struct meta *m, uint32_t id)
 {
     (void)m;
-    return id == rig->keyspace.id ? &rig->keyspace : NULL;
+    return id == fixture->keyspace.id ? &fixture->keyspace : NULL;
 }
 
 const struct meta_server *meta_server(const struct meta *m, struct server_id id)
 {
     (void)m;
-    return id.v == 2 ? &rig->other : NULL;
+    return id.v == 2 ? &fixture->other_server : NULL;
 }
 
 /* No resharding happens in these tests. */
@@ -339,14 +339,15 @@ void backup_release_hold(struct server *s, struct backup *b)
 {
     (void)s;
     b->hold_deadline.ns = 0;
-    rig->fixed = false;
+    fixture->has_fixed_export = false;
 }
 
 struct backup_shard_export backup_take_fixed_export(struct backup *b, struct group_id group)
 {
     (void)b;
-    if (!rig->fixed || group.v != 5) return (struct backup_shard_export){.reader = NULL};
-    rig->fixed = false;
+    if (!fixture->has_fixed_export || group.v != 5)
+        return (struct backup_shard_export){.reader = NULL};
+    fixture->has_fixed_export = false;
     return (struct backup_shard_export){.reader = shard_open_export(NULL)};
 }
 
@@ -360,14 +361,14 @@ struct server_id admin_known_leader(const struct server *s, struct group_id grou
 {
     (void)s;
     (void)group;
-    return rig->leader;
+    return fixture->leader;
 }
 
 void client_reply_error(struct server *s, struct client_ctx *c, const char *text)
 {
     (void)s;
     (void)c;
-    snprintf(rig->error, sizeof rig->error, "%s", text);
+    snprintf(fixture->error, sizeof fixture->error, "%s", text);
 }
 
 void client_reply_error_code(struct server *s, struct client_ctx *c, enum error_code error)
@@ -382,14 +383,14 @@ void client_reply_simple(struct server *s, struct client_ctx *c, const char *tex
     assert_string_equal(text, "OK");
 }
 
-static uint32_t number_of(const struct client_ctx *c)
+static uint32_t client_index(const struct client_ctx *c)
 {
-    return (uint32_t)(c - rig->clients);
+    return (uint32_t)(c - fixture->clients);
 }
 
 struct pending_reply *pending_reply_reserve(struct client_ctx *c)
 {
-    struct pending_reply *a = &rig->answers[number_of(c)];
+    struct pending_reply *a = &fixture->replies[client_index(c)];
 
     a->state = PENDING_REPLY_FILLING;
     a->client_ctx = c;
@@ -399,7 +400,7 @@ struct pending_reply *pending_reply_reserve(struct client_ctx *c)
 
 struct reply immediate_reply_begin(struct client_ctx *c)
 {
-    return (struct reply){&rig->answers[number_of(c)].bytes, c->resp};
+    return (struct reply){&fixture->replies[client_index(c)].bytes, c->resp};
 }
 
 void immediate_reply_end(struct server *s, struct client_ctx *c)
@@ -423,14 +424,14 @@ void pending_reply_fail(struct server *s, struct pending_reply *a, enum error_co
     if (a->client_ctx != NULL)
         pending_reply_mark_ready(s, a);
     else
-        rig->n_freed++;
+        fixture->n_freed++;
 }
 
 void pending_reply_free(struct server *s, struct pending_reply *a)
 {
     (void)s;
     assert_null(a->client_ctx);
-    rig->n_freed++;
+    fixture->n_freed++;
 }
 
 void request_discover_leader(struct server *s, struct group_id group)
@@ -454,9 +455,9 @@ struct request *request_new(struct server *s, enum forward_kind kind, struct gro
 void request_submit(struct server *s, struct request *q)
 {
     (void)s;
-    assert_null(rig->asked);
+    assert_null(fixture->leader_check);
     assert_int_equal(q->read, READ_LINEARIZABLE);
-    rig->asked = q;
+    fixture->leader_check = q;
 }
 
 void client_record_uncertain_write(struct client_ctx *c)
@@ -493,38 +494,38 @@ void backup_time_record_success(struct server *s)
 
 /* A backup must contain every entry that was in the log at BACKUP BEGIN, and a majority
  * must confirm that the server was the leader at that time. */
-static void a_copy_waits_for_the_majority_then_for_a_checkpoint_of_all(void **state)
+static void backup_waits_for_majority_then_complete_checkpoint(void **state)
 {
     (void)state;
-    struct rig *r = rig_new();
+    struct fixture *r = fixture_new();
 
-    put(r, "a", 10);
-    checkpoint(r);
-    put(r, "b", 10);
-    r->last.v++; /* This entry is not committed yet. */
-    begin(r, 0);
+    put_key(r, "a", 10);
+    write_checkpoint(r);
+    put_key(r, "b", 10);
+    r->last_index.v++; /* This entry is not committed yet. */
+    send_begin(r, 0);
     assert_true(r->clients[0].awaits_command);
-    pass(r, 1000);
-    assert_false(is_answered(r, 0));
-    confirm(r, ERROR_NONE);
-    pass(r, 0);
-    assert_int_equal(r->n_wanted, 0);
-    checkpoint(r); /* This checkpoint lacks the uncommitted entry. */
-    pass(r, 1000);
-    assert_false(is_answered(r, 0));
-    r->last.v--;
-    put(r, "c", 10); /* The uncommitted entry now commits. */
-    pass(r, 1000);
-    assert_int_equal(r->n_wanted, 1);
-    assert_false(is_answered(r, 0));
-    checkpoint(r);
-    pass(r, 10);
-    assert_true(is_answered(r, 0));
+    advance_ms(r, 1000);
+    assert_false(has_reply(r, 0));
+    finish_leader_check(r, ERROR_NONE);
+    advance_ms(r, 0);
+    assert_int_equal(r->n_checkpoint_requests, 0);
+    write_checkpoint(r); /* This checkpoint lacks the uncommitted entry. */
+    advance_ms(r, 1000);
+    assert_false(has_reply(r, 0));
+    r->last_index.v--;
+    put_key(r, "c", 10); /* The uncommitted entry now commits. */
+    advance_ms(r, 1000);
+    assert_int_equal(r->n_checkpoint_requests, 1);
+    assert_false(has_reply(r, 0));
+    write_checkpoint(r);
+    advance_ms(r, 10);
+    assert_true(has_reply(r, 0));
     assert_false(r->clients[0].awaits_command);
-    assert_true(answer_begins(r, 0, "*18\r\n$7\r\ncluster\r\n$16\r\n0000000000000abc\r\n"));
+    assert_true(reply_starts_with(r, 0, "*18\r\n$7\r\ncluster\r\n$16\r\n0000000000000abc\r\n"));
 
-    assert_true(next(r, 0) > 0);
-    const struct bytes reply = buf_bytes(&r->answers[0].bytes);
+    assert_true(send_next(r, 0) > 0);
+    const struct bytes reply = buf_bytes(&r->replies[0].bytes);
     const uint8_t *start = (const uint8_t *)memchr(reply.at, '\n', reply.len) + 1;
     struct backup_reader reader = {0};
     struct backup_record record;
@@ -536,128 +537,128 @@ static void a_copy_waits_for_the_majority_then_for_a_checkpoint_of_all(void **st
     }
     assert_true(reader.has_trailer);
     assert_int_equal(reader.n_keys, 3);
-    assert_int_equal(next(r, 0), 0);
+    assert_int_equal(send_next(r, 0), 0);
     assert_string_equal(r->error, "");
-    assert_int_equal(next(r, 0), 0);
+    assert_int_equal(send_next(r, 0), 0);
     assert_true(strstr(r->error, "no backup in progress") != NULL);
-    rig_free(r);
+    fixture_free(r);
 }
 
-static void who_does_not_lead_says_where_to_ask(void **state)
+static void non_leader_replies_moved_or_noleader(void **state)
 {
     (void)state;
-    struct rig *r = rig_new();
+    struct fixture *r = fixture_new();
 
-    r->leads = false;
-    begin(r, 0);
+    r->is_leader = false;
+    send_begin(r, 0);
     assert_true(memcmp(r->error, "NOLEADER", 8) == 0);
     r->leader.v = 2;
-    begin(r, 0);
+    send_begin(r, 0);
     assert_string_equal(r->error, "MOVED 0 there:6379");
-    command(r, 0, COMMAND_BACKUP_BEGIN, "6");
+    send_command(r, 0, COMMAND_BACKUP_BEGIN, "6");
     assert_true(strstr(r->error, "no such shard") != NULL);
-    command(r, 0, COMMAND_BACKUP_BEGIN, "0");
+    send_command(r, 0, COMMAND_BACKUP_BEGIN, "0");
     assert_true(strstr(r->error, "no such shard") != NULL);
     assert_int_equal(r->s.n_backups, 0);
-    rig_free(r);
+    fixture_free(r);
 }
 
-static void a_lead_that_is_lost_meanwhile_gives_no_copy(void **state)
+static void backup_fails_if_leadership_is_lost(void **state)
 {
     (void)state;
-    struct rig *r = rig_new();
+    struct fixture *r = fixture_new();
 
-    put(r, "a", 10);
-    begin(r, 0); /* No majority confirms the leadership. */
-    confirm(r, ERROR_NOQUORUM);
-    assert_true(answer_begins(r, 0, "-NOQUORUM"));
+    put_key(r, "a", 10);
+    send_begin(r, 0); /* No majority confirms the leadership. */
+    finish_leader_check(r, ERROR_NOQUORUM);
+    assert_true(reply_starts_with(r, 0, "-NOQUORUM"));
     /* The server is re-elected, so there may have been another leader in between. */
-    begin(r, 0);
+    send_begin(r, 0);
     r->term.v++;
-    confirm(r, ERROR_NONE);
-    assert_true(answer_begins(r, 0, "-NOLEADER"));
-    begin(r, 0);
-    confirm(r, ERROR_NONE);
+    finish_leader_check(r, ERROR_NONE);
+    assert_true(reply_starts_with(r, 0, "-NOLEADER"));
+    send_begin(r, 0);
+    finish_leader_check(r, ERROR_NONE);
     r->gs.withheld = true;
-    pass(r, 0);
-    assert_true(answer_begins(r, 0, "-NOLEADER"));
+    advance_ms(r, 0);
+    assert_true(reply_starts_with(r, 0, "-NOLEADER"));
     r->gs.withheld = false;
-    begin(r, 0); /* The requested checkpoint is never written. */
-    confirm(r, ERROR_NONE);
+    send_begin(r, 0); /* The requested checkpoint is never written. */
+    finish_leader_check(r, ERROR_NONE);
     for (int i = 0; i < 59; i++)
-        pass(r, 1000);
-    assert_false(is_answered(r, 0));
-    pass(r, 1000);
-    assert_true(answer_begins(r, 0, "-NOQUORUM"));
+        advance_ms(r, 1000);
+    assert_false(has_reply(r, 0));
+    advance_ms(r, 1000);
+    assert_true(reply_starts_with(r, 0, "-NOQUORUM"));
     assert_false(r->clients[0].awaits_command);
-    rig_free(r);
+    fixture_free(r);
 }
 
 /* `sennit backup` starts again after TRYAGAIN, and gives up after ERR. */
-static void a_shard_that_is_resharded_meanwhile_replies_tryagain(void **state)
+static void backup_of_resharded_shard_replies_tryagain(void **state)
 {
     (void)state;
-    struct rig *r = rig_new();
+    struct fixture *r = fixture_new();
 
-    put(r, "a", 10);
-    begin(r, 0);
-    confirm(r, ERROR_NONE);
-    r->final = r->last;
-    checkpoint(r);
-    pass(r, 0);
-    assert_true(answer_begins(r, 0, "-TRYAGAIN a resharding has replaced the shard"));
+    put_key(r, "a", 10);
+    send_begin(r, 0);
+    finish_leader_check(r, ERROR_NONE);
+    r->final_index = r->last_index;
+    write_checkpoint(r);
+    advance_ms(r, 0);
+    assert_true(reply_starts_with(r, 0, "-TRYAGAIN a resharding has replaced the shard"));
     assert_int_equal(r->s.n_backups, 0);
-    rig_free(r);
+    fixture_free(r);
 }
 
 /* A stalled backup must be aborted, because its open reader prevents the storage engine
  * from reusing old pages. */
-static void a_copy_that_stands_still_or_is_slow_is_ended(void **state)
+static void stalled_or_slow_backup_is_aborted(void **state)
 {
     (void)state;
-    struct rig *r = rig_new();
+    struct fixture *r = fixture_new();
     const uint32_t pieces = 100;
 
     for (uint32_t i = 0; i < pieces; i++) {
         char key[16];
         snprintf(key, sizeof key, "key%u", i);
-        put(r, key, 1 << 20);
+        put_key(r, key, 1 << 20);
     }
-    checkpoint(r);
-    open(r, 0);
-    open(r, 1);
-    open(r, 2);
+    write_checkpoint(r);
+    open_backup(r, 0);
+    open_backup(r, 1);
+    open_backup(r, 2);
     for (uint32_t i = 0; i < 59; i++) {
-        pass(r, 1000);
-        assert_true(next(r, 0) > 0); /* Client 0 reads about 1 MB per second. */
+        advance_ms(r, 1000);
+        assert_true(send_next(r, 0) > 0); /* Client 0 reads about 1 MB per second. */
         /* Client 1 reads only every 20 seconds. */
-        if (i % 20 == 0) assert_true(next(r, 1) > 0);
+        if (i % 20 == 0) assert_true(send_next(r, 1) > 0);
     }
-    pass(r, 2000); /* Client 2 has now been idle for over a minute. */
-    assert_true(next(r, 0) > 0);
-    assert_true(next(r, 1) > 0);
-    assert_int_equal(next(r, 2), 0);
+    advance_ms(r, 2000); /* Client 2 has now been idle for over a minute. */
+    assert_true(send_next(r, 0) > 0);
+    assert_true(send_next(r, 1) > 0);
+    assert_int_equal(send_next(r, 2), 0);
     assert_true(strstr(r->error, "backup aborted") != NULL);
     for (uint32_t i = 0; i < 10; i++) {
-        pass(r, 1000);
-        assert_true(next(r, 0) > 0);
+        advance_ms(r, 1000);
+        assert_true(send_next(r, 0) > 0);
     }
-    assert_int_equal(next(r, 1), 0);
+    assert_int_equal(send_next(r, 1), 0);
     assert_true(strstr(r->error, "backup aborted") != NULL);
-    open(r, 1); /* After the abort, the client may start a new backup. */
-    assert_true(next(r, 1) > 0);
-    rig_free(r);
+    open_backup(r, 1); /* After the abort, the client may start a new backup. */
+    assert_true(send_next(r, 1) > 0);
+    fixture_free(r);
 }
 
 /* After BACKUP FIX, a client may spend a long time reading from other servers. The client
  * keeps its export on this server open by repeating BACKUP FIX. */
-static void a_copy_that_is_fixed_stays_while_it_is_wanted(void **state)
+static void repeated_backup_fix_keeps_export_open(void **state)
 {
     (void)state;
-    struct rig *r = rig_new();
+    struct fixture *r = fixture_new();
 
-    put(r, "a", 10);
-    checkpoint(r);
+    put_key(r, "a", 10);
+    write_checkpoint(r);
     for (uint32_t i = 0; i < 2; i++) {
         struct backup *b = backup_new(&r->s, &r->clients[i]);
         b->held_shards = mem_alloc_zeroed(r->s.mem, sizeof *b->held_shards);
@@ -665,87 +666,87 @@ static void a_copy_that_is_fixed_stays_while_it_is_wanted(void **state)
         b->last_used_at = r->s.now;
     }
     for (int i = 0; i < 5; i++) {
-        pass(r, 50000);
+        advance_ms(r, 50000);
         r->clients[0].backup->last_used_at = r->s.now; /* Simulate a repeated BACKUP FIX. */
     }
-    begin(r, 1);
+    send_begin(r, 1);
     assert_true(strstr(r->error, "backup aborted") != NULL);
-    r->fixed = true;
-    begin(r, 0);
-    pass(r, 1000);
-    assert_true(next(r, 0) > 0);
+    r->has_fixed_export = true;
+    send_begin(r, 0);
+    advance_ms(r, 1000);
+    assert_true(send_next(r, 0) > 0);
 
-    r->fixed = true; /* The export is still open, but its keyspace has been dropped. */
+    r->has_fixed_export = true; /* The export is still open, but its keyspace has been dropped. */
     r->keyspace.id = 0;
-    begin(r, 0);
+    send_begin(r, 0);
     assert_true(strstr(r->error, "no such shard") != NULL);
-    rig_free(r);
+    fixture_free(r);
 }
 
-static void copies_at_a_time_are_bounded(void **state)
+static void concurrent_backups_are_limited(void **state)
 {
     (void)state;
-    struct rig *r = rig_new();
+    struct fixture *r = fixture_new();
 
-    put(r, "a", 10);
-    checkpoint(r);
+    put_key(r, "a", 10);
+    write_checkpoint(r);
     for (uint32_t i = 0; i < 8; i++)
-        open(r, i);
-    begin(r, 8);
+        open_backup(r, i);
+    send_begin(r, 8);
     assert_true(memcmp(r->error, "FULL", 4) == 0);
-    command(r, 3, COMMAND_BACKUP_END, "");
-    open(r, 8);
+    send_command(r, 3, COMMAND_BACKUP_END, "");
+    open_backup(r, 8);
     /* A new backup replaces the connection's previous one, so the limit is not
      * exceeded. */
-    begin(r, 8);
+    send_begin(r, 8);
     assert_string_equal(r->error, "");
-    confirm(r, ERROR_NONE);
-    rig_free(r);
+    finish_leader_check(r, ERROR_NONE);
+    fixture_free(r);
 }
 
 /* Disconnects a client at each stage of a backup. A pending reply that has lost its
  * client must be freed exactly once. */
-static void a_client_that_leaves_takes_its_copy_with_it(void **state)
+static void disconnect_ends_backup_at_every_stage(void **state)
 {
     (void)state;
-    struct rig *r = rig_new();
+    struct fixture *r = fixture_new();
 
-    put(r, "a", 10);
-    begin(r, 0);
-    r->answers[0].client_ctx = NULL;
+    put_key(r, "a", 10);
+    send_begin(r, 0);
+    r->replies[0].client_ctx = NULL;
     backup_end(&r->s, &r->clients[0]);
     /* The unfinished leadership check still owns the pending reply. */
     assert_int_equal(r->n_freed, 0);
-    confirm(r, ERROR_NONE);
+    finish_leader_check(r, ERROR_NONE);
     assert_int_equal(r->n_freed, 1);
 
-    begin(r, 1);
-    confirm(r, ERROR_NONE);
-    r->answers[1].client_ctx = NULL;
+    send_begin(r, 1);
+    finish_leader_check(r, ERROR_NONE);
+    r->replies[1].client_ctx = NULL;
     backup_end(&r->s, &r->clients[1]);
-    pass(r, 0);
+    advance_ms(r, 0);
     assert_int_equal(r->n_freed, 2);
 
-    checkpoint(r);
-    open(r, 2);
+    write_checkpoint(r);
+    open_backup(r, 2);
     backup_end(&r->s, &r->clients[2]);
     backup_end(&r->s, &r->clients[2]);
     assert_int_equal(r->n_freed, 2);
     assert_int_equal(r->s.n_backups, 0);
-    rig_free(r);
+    fixture_free(r);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_copy_waits_for_the_majority_then_for_a_checkpoint_of_all),
-        cmocka_unit_test(who_does_not_lead_says_where_to_ask),
-        cmocka_unit_test(a_lead_that_is_lost_meanwhile_gives_no_copy),
-        cmocka_unit_test(a_shard_that_is_resharded_meanwhile_replies_tryagain),
-        cmocka_unit_test(a_copy_that_stands_still_or_is_slow_is_ended),
-        cmocka_unit_test(a_copy_that_is_fixed_stays_while_it_is_wanted),
-        cmocka_unit_test(copies_at_a_time_are_bounded),
-        cmocka_unit_test(a_client_that_leaves_takes_its_copy_with_it),
+        cmocka_unit_test(backup_waits_for_majority_then_complete_checkpoint),
+        cmocka_unit_test(non_leader_replies_moved_or_noleader),
+        cmocka_unit_test(backup_fails_if_leadership_is_lost),
+        cmocka_unit_test(backup_of_resharded_shard_replies_tryagain),
+        cmocka_unit_test(stalled_or_slow_backup_is_aborted),
+        cmocka_unit_test(repeated_backup_fix_keeps_export_open),
+        cmocka_unit_test(concurrent_backups_are_limited),
+        cmocka_unit_test(disconnect_ends_backup_at_every_stage),
     };
     return cmocka_run_group_tests_name("backup", tests, NULL, NULL);
 }

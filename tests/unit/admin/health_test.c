@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests how admin/health.c derives the health of a keyspace from the reports of its
- * servers. Most cases are rows of the table `all`. */
+ * servers. Most cases are rows of the table `health_cases`. */
 #include "admin/health.h"
 
 #include <stdlib.h>
@@ -14,16 +14,16 @@
 
 enum { SERVERS_MAX = 6, GROUPS_MAX = 3 };
 
-struct rig {
+struct fixture {
     struct meta_world world;
     struct server s;
-    struct rooms rooms;
+    struct module_states modules;
     struct gather gather;
     struct gather_part parts[SERVERS_MAX];
     struct report_row rows[SERVERS_MAX][GROUPS_MAX];
 };
 
-/* Builds the servers' reports from `letters`, which has one letter per server. The first
+/* Builds the servers' reports from `roles`, which has one letter per server. The first
  * letter is for the server that the client queried. A letter gives the role of that
  * server's replica in every shard:
  *
@@ -33,17 +33,17 @@ struct rig {
  *
  * D, X and Y are like F, S and A, but these replicas report the text `problem`. A leader
  * also reports `problem`. */
-static void hear(struct rig *r, const char *letters, const char *problem)
+static void set_reports(struct fixture *r, const char *roles, const char *problem)
 {
-    const uint32_t n = (uint32_t)strlen(letters);
-    const char *leads = strchr(letters, 'L');
-    const uint32_t leader = leads == NULL ? 0 : (uint32_t)(leads - letters) + 1;
+    const uint32_t n = (uint32_t)strlen(roles);
+    const char *leader_at = strchr(roles, 'L');
+    const uint32_t leader = leader_at == NULL ? 0 : (uint32_t)(leader_at - roles) + 1;
 
     assert_int_equal(n, r->world.meta.n_servers);
     r->gather = (struct gather){.keyspace = REPORT_ALL, .parts = r->parts, .n_parts = n};
     for (uint32_t i = 0; i < n; i++) {
-        const char c = letters[i];
-        const bool damaged = c == 'D' || c == 'X' || c == 'Y';
+        const char c = roles[i];
+        const bool has_problem = c == 'D' || c == 'X' || c == 'Y';
         r->parts[i] = (struct gather_part){.server = {i + 1},
                                            .state = c == '.' ? PART_TIMED_OUT : PART_RECEIVED,
                                            .rows = r->rows[i],
@@ -58,33 +58,33 @@ static void hear(struct rig *r, const char *letters, const char *problem)
                                                : REPORT_FOLLOWER,
                 .leader = {leader},
                 .term = {7},
-                .problem = c == 'L' || damaged ? bytes_of_str(problem) : BYTES_OF("")};
+                .problem = c == 'L' || has_problem ? bytes_of_str(problem) : BYTES_OF("")};
     }
 }
 
-static struct rig *rig_new(uint32_t servers, const char *create)
+static struct fixture *fixture_new(uint32_t servers, const char *create)
 {
-    struct rig *r = calloc(1, sizeof *r);
+    struct fixture *r = calloc(1, sizeof *r);
 
     assert_non_null(r);
-    meta_world_found(&r->world, "");
+    meta_world_init(&r->world, "");
     for (uint32_t i = 1; i < servers; i++)
         meta_world_join(&r->world, "");
     meta_world_plan(&r->world);
     if (create != NULL) {
-        meta_world_raise(&r->world, META_FEATURE_MULTI);
+        meta_world_set_feature_level(&r->world, META_FEATURE_MULTI);
         assert_string_not_equal(meta_world_command(&r->world, create), "");
         meta_world_plan(&r->world);
     }
     r->s.mem = &r->world.mem;
-    rooms_give(&r->rooms, &r->s, NULL);
+    module_states_attach(&r->modules, &r->s, NULL);
     r->s.identity.server.v = 1;
     memcpy(r->s.identity.name, "n1", 3);
     r->s.config.advertise_peer = BYTES_OF("h1:16379");
     return r;
 }
 
-static struct health health_of(struct rig *r, const char *name)
+static struct health health_of(struct fixture *r, const char *name)
 {
     struct health found = {.keyspace = NULL};
     bool known = false;
@@ -104,22 +104,22 @@ static struct health health_of(struct rig *r, const char *name)
     return found;
 }
 
-static void rig_free(struct rig *r)
+static void fixture_free(struct fixture *r)
 {
     meta_world_free(&r->world);
     free(r);
 }
 
-static const struct one {
+static const struct health_case {
     /* Command that creates keyspace k, or NULL to test keyspace `default`. */
     const char *create;
-    const char *letters, *problem;
+    const char *roles, *problem;
     enum health_level level;
     bool readable, writable;
-    int32_t left, most;
+    int32_t failures_left, failures_max;
     /* Expected substrings of the explanation and of the advice. "" matches any text. */
-    const char *why, *help;
-} all[] = {
+    const char *reason, *advice;
+} health_cases[] = {
 #define PRIMARY "KEYSPACE CREATE k MODE primary "
 #define MULTI "KEYSPACE CREATE k MODE multi"
 #define PAXOS "KEYSPACE CREATE k MODE paxos"
@@ -205,37 +205,37 @@ static const struct one {
     {PAXOS, "A", "", HEALTH_AT_RISK, true, true, 0, 0, "only one server", "two more"},
 };
 
-static void a_keyspace_is_what_its_servers_say(void **state)
+static void keyspace_health_follows_server_reports(void **state)
 {
     (void)state;
-    for (size_t i = 0; i < sizeof all / sizeof all[0]; i++) {
-        const struct one *c = &all[i];
-        struct rig *r = rig_new((uint32_t)strlen(c->letters), c->create);
-        hear(r, c->letters, c->problem);
+    for (size_t i = 0; i < sizeof health_cases / sizeof health_cases[0]; i++) {
+        const struct health_case *c = &health_cases[i];
+        struct fixture *r = fixture_new((uint32_t)strlen(c->roles), c->create);
+        set_reports(r, c->roles, c->problem);
         const struct health h = health_of(r, c->create == NULL ? "default" : "k");
-        print_message("%s %s: %d %d %d, %d of %d: %s; %s\n", c->letters,
+        print_message("%s %s: %d %d %d, %d of %d: %s; %s\n", c->roles,
                       c->create == NULL ? "" : c->create, h.row.level, h.row.readable,
                       h.row.writable, h.row.failures_left, h.row.failures_max, h.reason, h.advice);
         assert_int_equal(h.row.level, c->level);
         assert_int_equal(h.row.readable, c->readable);
         assert_int_equal(h.row.writable, c->writable);
-        assert_int_equal(h.row.failures_left, c->left);
-        assert_int_equal(h.row.failures_max, c->most);
-        assert_non_null(strstr(h.reason, c->why));
-        assert_non_null(strstr(h.advice, c->help));
-        if (c->level == HEALTH_OK && c->why[0] == 0) assert_string_equal(h.reason, "");
-        rig_free(r);
+        assert_int_equal(h.row.failures_left, c->failures_left);
+        assert_int_equal(h.row.failures_max, c->failures_max);
+        assert_non_null(strstr(h.reason, c->reason));
+        assert_non_null(strstr(h.advice, c->advice));
+        if (c->level == HEALTH_OK && c->reason[0] == 0) assert_string_equal(h.reason, "");
+        fixture_free(r);
     }
 }
 
-static void one_that_is_being_made_or_dropped_wakes_nobody(void **state)
+static void keyspace_being_created_is_only_at_risk(void **state)
 {
     (void)state;
-    struct rig *r = rig_new(3, NULL);
+    struct fixture *r = fixture_new(3, NULL);
 
-    r->world.unsettled = true;
+    r->world.manual_completion = true;
     meta_world_command(&r->world, "KEYSPACE CREATE k MODE raft");
-    hear(r, "LFF", "");
+    set_reports(r, "LFF", "");
     struct health h = health_of(r, "k");
     assert_int_equal(h.row.level, HEALTH_AT_RISK);
     assert_false(h.row.writable);
@@ -245,28 +245,28 @@ static void one_that_is_being_made_or_dropped_wakes_nobody(void **state)
 
     /* An unreachable replica is worse than a keyspace that is being created, so `default`
      * is listed before k. */
-    hear(r, "LF.", "");
+    set_reports(r, "LF.", "");
     struct health_list l = health_of_all_keyspaces(&r->s, &r->gather);
     assert_int_equal(l.n, 3);
     assert_string_equal(l.items[0].keyspace->name.at, "default");
     assert_string_equal(l.items[2].keyspace->name.at, "k");
     health_list_free(&r->s, &l);
-    rig_free(r);
+    fixture_free(r);
 }
 
-static void the_sentence_names_the_keyspace(void **state)
+static void health_sentence_names_keyspace(void **state)
 {
     (void)state;
-    struct rig *r = rig_new(5, "KEYSPACE CREATE k MODE raft");
+    struct fixture *r = fixture_new(5, "KEYSPACE CREATE k MODE raft");
     struct buf text = buf_new(&r->world.mem);
 
-    hear(r, "LFFFF", "");
+    set_reports(r, "LFFFF", "");
     struct health h = health_of(r, "k");
     health_append_sentence(&h, (struct wall_time){0}, &text);
     buf_put_u8(&text, 0);
     assert_string_equal((const char *)text.at,
                         "k can be written, and can tolerate 1 server failure");
-    hear(r, "CF...", "");
+    set_reports(r, "CF...", "");
     h = health_of(r, "(meta)");
     text.len = 0;
     health_append_sentence(&h, (struct wall_time){0}, &text);
@@ -274,16 +274,16 @@ static void the_sentence_names_the_keyspace(void **state)
     assert_string_equal((const char *)text.at, "Cluster metadata cannot be changed: 3 of "
                                                "5 replicas are unreachable (n3, n4, n5)");
     buf_free(&text);
-    rig_free(r);
+    fixture_free(r);
 }
 
-static void the_sentence_says_since_when(void **state)
+static void health_sentence_includes_outage_start(void **state)
 {
     (void)state;
-    struct rig *r = rig_new(5, NULL);
+    struct fixture *r = fixture_new(5, NULL);
     struct buf text = buf_new(&r->world.mem);
 
-    hear(r, "LFFFF", "its disk has no room; writes are refused");
+    set_reports(r, "LFFFF", "its disk has no room; writes are refused");
     struct health h = health_of(r, "default");
     h.row.since.ms = INT64_C(1835406179000);
     health_append_sentence(&h, (struct wall_time){h.row.since.ms + 3600000}, &text);
@@ -292,10 +292,10 @@ static void the_sentence_says_since_when(void **state)
     assert_non_null(strstr((const char *)text.at, "have failed since 03:02 UTC, but reads"));
     assert_non_null(strstr((const char *)text.at, "have failed since 2028-02-29 03:02 UTC"));
     buf_free(&text);
-    rig_free(r);
+    fixture_free(r);
 }
 
-static void the_command_fits_how_the_server_was_started(void **state)
+static void restart_command_matches_launch_method(void **state)
 {
     static const struct {
         const char *launch;
@@ -312,7 +312,7 @@ static void the_command_fits_how_the_server_was_started(void **state)
         {"command\n/sennit\n\x1b[2J\n", PART_LOST, ""},
         {"rm\n-rf\n", PART_LOST, ""},
     };
-    struct rig *r = rig_new(3, NULL);
+    struct fixture *r = fixture_new(3, NULL);
     struct buf text = buf_new(&r->world.mem);
     struct status_state status = {.members = hmap_new(&r->world.mem)};
     struct status_member n3 = {.profile = buf_new(&r->world.mem)};
@@ -325,7 +325,7 @@ static void the_command_fits_how_the_server_was_started(void **state)
         status_record_put(&n3.profile, &(struct status_record){
                                            .kind = STATUS_RECORD_PROFILE,
                                            .as.profile.launch = bytes_of_str(cases[i].launch)});
-        hear(r, "LF.", "");
+        set_reports(r, "LF.", "");
         r->parts[2].state = cases[i].state;
         const struct health h = health_of(r, "default");
         remedy_append_shell_command(&r->s, &r->gather, h.keyspace, &h.remedy, &text);
@@ -335,17 +335,17 @@ static void the_command_fits_how_the_server_was_started(void **state)
     buf_free(&text);
     buf_free(&n3.profile);
     hmap_free(&status.members);
-    rig_free(r);
+    fixture_free(r);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_keyspace_is_what_its_servers_say),
-        cmocka_unit_test(one_that_is_being_made_or_dropped_wakes_nobody),
-        cmocka_unit_test(the_sentence_names_the_keyspace),
-        cmocka_unit_test(the_sentence_says_since_when),
-        cmocka_unit_test(the_command_fits_how_the_server_was_started),
+        cmocka_unit_test(keyspace_health_follows_server_reports),
+        cmocka_unit_test(keyspace_being_created_is_only_at_risk),
+        cmocka_unit_test(health_sentence_names_keyspace),
+        cmocka_unit_test(health_sentence_includes_outage_start),
+        cmocka_unit_test(restart_command_matches_launch_method),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -5,16 +5,16 @@
 #include "server/lifecycle.h"
 #include "unit.h"
 
-struct talk {
+struct presentation_case {
     enum server_present present;
     const char *commands[4];
     /* One character per command: 'x' if the command must be refused, or else '.'. */
     const char *refused;
-    const char *mode; /* Expected redis_mode in INFO after the commands. */
-    bool cluster;     /* Expected cluster_enabled in INFO. */
+    const char *redis_mode; /* Expected redis_mode in INFO after the commands. */
+    bool cluster_enabled;   /* Expected cluster_enabled in INFO. */
 };
 
-static const struct talk talks[] = {
+static const struct presentation_case cases[] = {
     {PRESENT_AUTO, {"GET a"}, ".", "standalone", true},
     {PRESENT_AUTO, {"INFO", "CLUSTER SLOTS"}, "..", "cluster", true},
     {PRESENT_AUTO, {"SENTINEL MASTERS", "INFO", "CLUSTER NODES"}, "...", "cluster", true},
@@ -52,13 +52,13 @@ static const struct command *command_of(const char *text)
     return command;
 }
 
-static void a_connection_is_answered_as_what_its_client_takes_us_for(void **state)
+static void presented_role_follows_client_commands(void **state)
 {
     static struct server s; /* A server without keyspaces. */
 
     (void)state;
-    for (size_t i = 0; i < sizeof talks / sizeof talks[0]; i++) {
-        const struct talk *t = &talks[i];
+    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        const struct presentation_case *t = &cases[i];
         struct client_ctx c = {0};
         s.config.present = t->present;
         for (size_t j = 0; t->refused[j] != 0; j++) {
@@ -67,12 +67,12 @@ static void a_connection_is_answered_as_what_its_client_takes_us_for(void **stat
                 fail_msg("talk %zu, %s: %s", i, t->commands[j], why == NULL ? "ok" : why);
         }
         const struct presented_role p = presentation_role_for_client(&s, &c);
-        assert_string_equal(p.redis_mode, t->mode);
-        assert_int_equal(p.cluster_enabled, t->cluster);
+        assert_string_equal(p.redis_mode, t->redis_mode);
+        assert_int_equal(p.cluster_enabled, t->cluster_enabled);
     }
 }
 
-static void our_tools_are_answered_cluster_under_each_setting(void **state)
+static void own_tools_may_use_cluster_under_every_setting(void **state)
 {
     static struct server s;
     struct client_ctx c = {.lib_name = "sennit"};
@@ -87,8 +87,8 @@ static void our_tools_are_answered_cluster_under_each_setting(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_connection_is_answered_as_what_its_client_takes_us_for),
-        cmocka_unit_test(our_tools_are_answered_cluster_under_each_setting),
+        cmocka_unit_test(presented_role_follows_client_commands),
+        cmocka_unit_test(own_tools_may_use_cluster_under_every_setting),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -7,7 +7,7 @@
 
 #include <string.h>
 
-static void labels_stay_text(void **state)
+static void label_values_are_escaped(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -33,7 +33,7 @@ static void labels_stay_text(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-static void a_bucket_includes_its_limit(void **state)
+static void histogram_bucket_includes_its_limit(void **state)
 {
     (void)state;
     for (uint32_t i = 0; i + 1 < HISTOGRAM_BUCKETS; i++) {
@@ -71,8 +71,8 @@ static void buckets_are_written_cumulatively(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(labels_stay_text),
-        cmocka_unit_test(a_bucket_includes_its_limit),
+        cmocka_unit_test(label_values_are_escaped),
+        cmocka_unit_test(histogram_bucket_includes_its_limit),
         cmocka_unit_test(buckets_are_written_cumulatively),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -15,7 +15,7 @@ static struct block *block_of(struct mem *mem, const char *text)
     return b;
 }
 
-static void the_last_reference_frees_it(void **state)
+static void last_unref_frees_block(void **state)
 {
     struct mem mem = mem_for_test();
     struct block *b = block_of(&mem, "value");
@@ -30,7 +30,7 @@ static void the_last_reference_frees_it(void **state)
     block_unref(NULL);
 }
 
-static void what_nobody_kept_is_given_back(void **state)
+static void only_unshared_block_converts_to_buf(void **state)
 {
     struct mem mem = mem_for_test();
     struct block *b = block_of(&mem, "value");
@@ -46,7 +46,7 @@ static void what_nobody_kept_is_given_back(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-static void trimming_gives_back_what_is_behind(void **state)
+static void shrink_to_fit_frees_unused_capacity(void **state)
 {
     struct mem mem = mem_for_test();
     struct block *b = block_of(&mem, "value");
@@ -60,28 +60,28 @@ static void trimming_gives_back_what_is_behind(void **state)
 }
 
 /* A block may still be filling up while its first bytes are being sent. */
-static void only_what_is_there_of_a_far_part_may_be_sent(void **state)
+static void external_section_counts_only_present_bytes(void **state)
 {
     struct mem mem = mem_for_test();
     struct block *b = block_of(&mem, "abcdef");
-    struct external_section far = {.block = b, .block_offset = 2, .len = 6};
+    struct external_section section = {.block = b, .block_offset = 2, .len = 6};
 
     (void)state;
-    assert_int_equal(external_section_present_bytes(&far), 4);
+    assert_int_equal(external_section_present_bytes(&section), 4);
     buf_put(&b->bytes, "ghij", 4);
-    assert_int_equal(external_section_present_bytes(&far), 6);
-    external_section_release(&far);
-    assert_null(far.block);
+    assert_int_equal(external_section_present_bytes(&section), 6);
+    external_section_release(&section);
+    assert_null(section.block);
     assert_int_equal(mem.used, 0);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(the_last_reference_frees_it),
-        cmocka_unit_test(what_nobody_kept_is_given_back),
-        cmocka_unit_test(trimming_gives_back_what_is_behind),
-        cmocka_unit_test(only_what_is_there_of_a_far_part_may_be_sent),
+        cmocka_unit_test(last_unref_frees_block),
+        cmocka_unit_test(only_unshared_block_converts_to_buf),
+        cmocka_unit_test(shrink_to_fit_frees_unused_capacity),
+        cmocka_unit_test(external_section_counts_only_present_bytes),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

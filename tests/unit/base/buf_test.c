@@ -8,7 +8,7 @@
 #include "base/prng.h"
 #include "mem_test_alloc.h"
 
-static void everything_put_is_read_back(void **state)
+static void all_put_types_round_trip(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -45,7 +45,7 @@ static void everything_put_is_read_back(void **state)
 
 /* Appends consecutive numbers and removes bytes from the front. The buffer must always
  * hold the numbers from `first` to just before `last`. */
-static void random_puts_and_cuts_keep_the_stream(void **state)
+static void random_appends_and_prefix_removals_preserve_content(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -72,7 +72,7 @@ static void random_puts_and_cuts_keep_the_stream(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-static void putf_grows_to_what_the_text_needs(void **state)
+static void putf_grows_buffer_to_fit_text(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -115,9 +115,9 @@ static void appending_grows_by_doubling(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(everything_put_is_read_back),
-        cmocka_unit_test(random_puts_and_cuts_keep_the_stream),
-        cmocka_unit_test(putf_grows_to_what_the_text_needs),
+        cmocka_unit_test(all_put_types_round_trip),
+        cmocka_unit_test(random_appends_and_prefix_removals_preserve_content),
+        cmocka_unit_test(putf_grows_buffer_to_fit_text),
         cmocka_unit_test(appending_grows_by_doubling),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -10,19 +10,19 @@
 static void order_is_lexicographic_and_shorter_first(void **state)
 {
     (void)state;
-    static const char *const rising[] = {"", "a", "aa", "ab", "b", "ba", "\xff"};
-    enum { N = sizeof rising / sizeof rising[0] };
+    static const char *const ascending[] = {"", "a", "aa", "ab", "b", "ba", "\xff"};
+    enum { N = sizeof ascending / sizeof ascending[0] };
 
     for (int i = 0; i < N; i++) {
         for (int j = 0; j < N; j++) {
-            const int order = bytes_compare(bytes_of_str(rising[i]), bytes_of_str(rising[j]));
+            const int order = bytes_compare(bytes_of_str(ascending[i]), bytes_of_str(ascending[j]));
             assert_int_equal((order > 0) - (order < 0), (i > j) - (i < j));
         }
     }
     assert_int_equal(bytes_compare((struct bytes){0}, BYTES_OF("")), 0);
 }
 
-static void names_compare_without_case(void **state)
+static void equal_nocase_ignores_case_of_letters_only(void **state)
 {
     (void)state;
     assert_true(bytes_equal_nocase(BYTES_OF("GeT"), "get"));
@@ -34,7 +34,7 @@ static void names_compare_without_case(void **state)
     assert_false(bytes_equal_nocase(BYTES_OF("a\0b"), "a"));
 }
 
-static void big_endian_stores_order_as_their_bytes(void **state)
+static void big_endian_bytes_sort_in_numeric_order(void **state)
 {
     (void)state;
     struct prng p = prng_seed(2);
@@ -52,7 +52,7 @@ static void big_endian_stores_order_as_their_bytes(void **state)
     }
 }
 
-static void varints_come_back_and_have_one_form(void **state)
+static void varints_round_trip_and_padding_is_rejected(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -78,7 +78,7 @@ static void varints_come_back_and_have_one_form(void **state)
     buf_free(&b);
 }
 
-static void readers_leave_all_untouched_when_they_refuse(void **state)
+static void failed_read_leaves_cursor_and_output_unchanged(void **state)
 {
     (void)state;
     static const uint8_t endless[11] = {0x80, 0x80, 0x80, 0x80, 0x80, 0x80,
@@ -121,10 +121,10 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(order_is_lexicographic_and_shorter_first),
-        cmocka_unit_test(names_compare_without_case),
-        cmocka_unit_test(big_endian_stores_order_as_their_bytes),
-        cmocka_unit_test(varints_come_back_and_have_one_form),
-        cmocka_unit_test(readers_leave_all_untouched_when_they_refuse),
+        cmocka_unit_test(equal_nocase_ignores_case_of_letters_only),
+        cmocka_unit_test(big_endian_bytes_sort_in_numeric_order),
+        cmocka_unit_test(varints_round_trip_and_padding_is_rejected),
+        cmocka_unit_test(failed_read_leaves_cursor_and_output_unchanged),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

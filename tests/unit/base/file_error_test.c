@@ -13,7 +13,7 @@ enum { ERRNO_MAX = 200 };
 
 /* The description and the remedy must fit into a sentence such as "wal-00000001 could not
  * be written: %s; %s", and must contain no digits. */
-static void every_errno_is_words(void **state)
+static void every_errno_has_plain_text_and_remedy(void **state)
 {
     (void)state;
     for (int error = 0; error <= ERRNO_MAX; error++) {
@@ -27,7 +27,7 @@ static void every_errno_is_words(void **state)
     }
 }
 
-static void what_lacks_is_told_from_what_is_broken(void **state)
+static void space_errors_are_transient_and_io_errors_are_not(void **state)
 {
     (void)state;
     assert_false(file_error_is_transient(0));
@@ -42,8 +42,8 @@ static void what_lacks_is_told_from_what_is_broken(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(every_errno_is_words),
-        cmocka_unit_test(what_lacks_is_told_from_what_is_broken),
+        cmocka_unit_test(every_errno_has_plain_text_and_remedy),
+        cmocka_unit_test(space_errors_are_transient_and_io_errors_are_not),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

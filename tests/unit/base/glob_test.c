@@ -15,7 +15,7 @@ enum { KEY_BYTES = 64 << 10, ELEMENTS_MAX = 4000 };
 static struct mem mem;
 static struct buf pattern, text;
 
-static int begin(void **state)
+static int setup_buffers(void **state)
 {
     (void)state;
     mem = mem_for_test();
@@ -23,7 +23,7 @@ static int begin(void **state)
     return 0;
 }
 
-static int end(void **state)
+static int teardown_buffers(void **state)
 {
     (void)state;
     buf_free(&pattern);
@@ -31,7 +31,7 @@ static int end(void **state)
     return mem.used != 0;
 }
 
-static void repeat(struct buf *out, const char *part, size_t n)
+static void put_repeated(struct buf *out, const char *part, size_t n)
 {
     for (size_t i = 0; i < n; i++)
         buf_put(out, part, strlen(part));
@@ -84,7 +84,7 @@ static const struct element {
                 {"[\\ca]", "ac"}, {"b", "b"},   {"[^a]", "bc"}, {"*", NULL}};
 enum { MATCHING_A = 6, ELEMENT_KINDS = sizeof elements / sizeof *elements };
 
-static bool backtrack(const struct element *const *all, size_t n)
+static bool matches_by_backtracking(const struct element *const *all, size_t n)
 {
     size_t p = 0, t = 0, star_p = 0, star_t = 0;
 
@@ -129,11 +129,15 @@ static void random_patterns_match_as_with_backtracking(void **state)
             all[i] = &elements[(i == 0 || i == n - 1) && prng_below(&r, 8) > 0 ? ELEMENT_KINDS - 1
                                : is_rare ? MATCHING_A + prng_below(&r, ELEMENT_KINDS - MATCHING_A)
                                          : prng_below(&r, MATCHING_A)];
-            repeat(&pattern, all[i]->text, 1);
+            put_repeated(&pattern, all[i]->text, 1);
         }
         for (size_t i = 0; i < len; i++)
-            repeat(&text, prng_below(&r, rarity) > 0 ? "a" : prng_below(&r, 2) ? "b" : "c", 1);
-        const bool expected = backtrack(all, n);
+            put_repeated(&text,
+                         prng_below(&r, rarity) > 0 ? "a"
+                         : prng_below(&r, 2)        ? "b"
+                                                    : "c",
+                         1);
+        const bool expected = matches_by_backtracking(all, n);
         if (matches_within(UINT64_MAX) != expected || matches_in_a_set() != expected ||
             matches_with_pauses(1 + round, UINT64_MAX) != expected)
             fail_msg("round %u", round);
@@ -149,25 +153,25 @@ static void repetitive_patterns_take_linear_time(void **state)
 
     for (size_t i = 0; i < 2 * sizeof parts / sizeof *parts; i++) {
         pattern.len = text.len = 0;
-        repeat(&pattern, "*", 1);
-        repeat(&pattern, parts[i / 2], KEY_BYTES / 4);
-        repeat(&pattern, i % 2 ? "b*" : "b", 1);
-        repeat(&text, "a", KEY_BYTES);
+        put_repeated(&pattern, "*", 1);
+        put_repeated(&pattern, parts[i / 2], KEY_BYTES / 4);
+        put_repeated(&pattern, i % 2 ? "b*" : "b", 1);
+        put_repeated(&text, "a", KEY_BYTES);
         assert_false(matches_within(16 * KEY_BYTES));
         text.at[text.len - 1] = 'b';
         assert_true(matches_within(16 * KEY_BYTES));
     }
 }
 
-static void a_periodic_text_takes_linear_time(void **state)
+static void periodic_text_takes_linear_time(void **state)
 {
     (void)state;
-    repeat(&pattern, "*", 1);
-    repeat(&pattern, "a?", KEY_BYTES / 4);
-    repeat(&pattern, "*", 1);
+    put_repeated(&pattern, "*", 1);
+    put_repeated(&pattern, "a?", KEY_BYTES / 4);
+    put_repeated(&pattern, "*", 1);
     for (int i = 0; i < 32; i++) {
-        repeat(&text, "a", KEY_BYTES / 2 - 2);
-        repeat(&text, "bb", 1);
+        put_repeated(&text, "a", KEY_BYTES / 2 - 2);
+        put_repeated(&text, "bb", 1);
     }
     assert_false(matches_within(16 * text.len));
 }
@@ -180,12 +184,12 @@ static void scattered_mismatches_take_a_1024th_of_quadratic_time(void **state)
     enum { N = KEY_BYTES / 2 };
     struct prng r = prng_seed(7);
 
-    repeat(&pattern, "*", 1);
+    put_repeated(&pattern, "*", 1);
     for (size_t i = 0; i < N; i++)
-        repeat(&pattern, prng_below(&r, 48) > 0 ? "?" : "a", 1);
-    repeat(&pattern, "*", 1);
+        put_repeated(&pattern, prng_below(&r, 48) > 0 ? "?" : "a", 1);
+    put_repeated(&pattern, "*", 1);
     for (size_t i = 0; i < KEY_BYTES; i++)
-        repeat(&text, prng_below(&r, 48) > 0 ? "a" : "b", 1);
+        put_repeated(&text, prng_below(&r, 48) > 0 ? "a" : "b", 1);
     assert_false(matches_within(2 * (uint64_t)N * N / 1024));
     assert_false(matches_with_pauses(1000, 2 * KEY_BYTES));
     memset(text.at + N, 'a', N);
@@ -196,16 +200,16 @@ static void many_segments_take_linear_time(void **state)
 {
     (void)state;
     for (int i = 0; i < 100; i++) {
-        repeat(&pattern, "*", 1);
-        repeat(&pattern, "a", 200);
-        repeat(&pattern, "b", 1);
-        repeat(&text, "a", 640);
-        repeat(&text, "b", 1);
+        put_repeated(&pattern, "*", 1);
+        put_repeated(&pattern, "a", 200);
+        put_repeated(&pattern, "b", 1);
+        put_repeated(&text, "a", 640);
+        put_repeated(&text, "b", 1);
     }
     assert_true(matches_within(32 * text.len));
 }
 
-static void masks_have_every_byte_of_a_class(void **state)
+static void glob_set_matches_character_class_for_every_byte(void **state)
 {
     (void)state;
     static const char *const classes[] = {"[\x01-\xff]", "[^?-\x80]", "[\xc0-@]",
@@ -227,13 +231,13 @@ static void masks_have_every_byte_of_a_class(void **state)
 static void long_classes_and_runs_of_stars_are_shortened(void **state)
 {
     (void)state;
-    repeat(&pattern, "x\\*", 1);
-    repeat(&pattern, "*", 100000);
-    repeat(&pattern, "[", 1);
-    repeat(&pattern, "c-a\\]", 100000);
-    repeat(&pattern, "]y[^", 1);
-    repeat(&pattern, "z", 100000);
-    repeat(&text, "x*--]y^", 1);
+    put_repeated(&pattern, "x\\*", 1);
+    put_repeated(&pattern, "*", 100000);
+    put_repeated(&pattern, "[", 1);
+    put_repeated(&pattern, "c-a\\]", 100000);
+    put_repeated(&pattern, "]y[^", 1);
+    put_repeated(&pattern, "z", 100000);
+    put_repeated(&text, "x*--]y^", 1);
     assert_true(matches_within(5000));
     text.at[4] = 'b';
     assert_true(matches_within(5000));
@@ -244,17 +248,17 @@ static void long_classes_and_runs_of_stars_are_shortened(void **state)
     assert_false(matches_within(5000));
 }
 
-#define TEST(f) cmocka_unit_test_setup_teardown(f, begin, end)
+#define TEST(f) cmocka_unit_test_setup_teardown(f, setup_buffers, teardown_buffers)
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         TEST(random_patterns_match_as_with_backtracking),
         TEST(repetitive_patterns_take_linear_time),
-        TEST(a_periodic_text_takes_linear_time),
+        TEST(periodic_text_takes_linear_time),
         TEST(scattered_mismatches_take_a_1024th_of_quadratic_time),
         TEST(many_segments_take_linear_time),
-        TEST(masks_have_every_byte_of_a_class),
+        TEST(glob_set_matches_character_class_for_every_byte),
         TEST(long_classes_and_runs_of_stars_are_shortened),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -5,7 +5,7 @@
 #include "base/hash.h"
 #include "base/prng.h"
 
-static void a_pair_hashes_as_its_concatenation(void **state)
+static void pair_hash_equals_hash_of_concatenation(void **state)
 {
     (void)state;
     uint8_t text[3000];
@@ -15,12 +15,12 @@ static void a_pair_hashes_as_its_concatenation(void **state)
         text[i] = (uint8_t)prng_next(&p);
     for (int i = 0; i < 2000; i++) {
         const size_t len = (size_t)prng_range(&p, 0, i % 2 ? 600 : sizeof text);
-        const size_t cut = (size_t)prng_range(&p, 0, len);
+        const size_t split = (size_t)prng_range(&p, 0, len);
         const uint64_t seed = i % 3 ? prng_next(&p) : 0;
-        const uint64_t whole = hash64_seed((struct bytes){text, len}, seed);
-        const uint64_t pair = hash64_pair((struct bytes){text, cut},
-                                          (struct bytes){text + cut, len - cut}, seed);
-        assert_true(whole == pair);
+        const uint64_t concatenated = hash64_seed((struct bytes){text, len}, seed);
+        const uint64_t pair = hash64_pair((struct bytes){text, split},
+                                          (struct bytes){text + split, len - split}, seed);
+        assert_true(concatenated == pair);
     }
     assert_true(hash64_pair((struct bytes){0}, (struct bytes){0}, 9) ==
                 hash64_seed(BYTES_OF(""), 9));
@@ -28,7 +28,7 @@ static void a_pair_hashes_as_its_concatenation(void **state)
 
 /* The disk format and the wire format depend on these values, so they must never
  * change. */
-static void fingerprints_are_the_published_ones(void **state)
+static void hashes_match_reference_values(void **state)
 {
     (void)state;
     assert_true(hash64((struct bytes){0}) == UINT64_C(0x2d06800538d394c2));
@@ -40,7 +40,7 @@ static void fingerprints_are_the_published_ones(void **state)
     assert_true(empty.hi == UINT64_C(0x99aa06d3014798d8));
 }
 
-static void slots_are_those_of_redis_cluster(void **state)
+static void hash_slots_match_redis_cluster(void **state)
 {
     (void)state;
     assert_int_equal(key_slot(BYTES_OF("123456789")), 0x31c3);
@@ -64,7 +64,7 @@ static uint16_t slot_by_bits(struct bytes b)
     return (uint16_t)(crc % SLOTS);
 }
 
-static void the_table_agrees_with_the_polynomial(void **state)
+static void crc16_table_matches_bitwise_implementation(void **state)
 {
     (void)state;
     struct prng p = prng_seed(4);
@@ -80,7 +80,7 @@ static void the_table_agrees_with_the_polynomial(void **state)
     }
 }
 
-static void only_the_first_tag_counts_if_it_is_not_empty(void **state)
+static void first_hash_tag_selects_slot_unless_empty(void **state)
 {
     (void)state;
     static const struct {
@@ -104,11 +104,11 @@ static void only_the_first_tag_counts_if_it_is_not_empty(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_pair_hashes_as_its_concatenation),
-        cmocka_unit_test(fingerprints_are_the_published_ones),
-        cmocka_unit_test(slots_are_those_of_redis_cluster),
-        cmocka_unit_test(the_table_agrees_with_the_polynomial),
-        cmocka_unit_test(only_the_first_tag_counts_if_it_is_not_empty),
+        cmocka_unit_test(pair_hash_equals_hash_of_concatenation),
+        cmocka_unit_test(hashes_match_reference_values),
+        cmocka_unit_test(hash_slots_match_redis_cluster),
+        cmocka_unit_test(crc16_table_matches_bitwise_implementation),
+        cmocka_unit_test(first_hash_tag_selects_slot_unless_empty),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

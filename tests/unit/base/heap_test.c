@@ -12,7 +12,7 @@ enum { NODES = 300 };
 
 struct model {
     uint64_t key[NODES], seq[NODES];
-    bool in[NODES];
+    bool in_heap[NODES];
     uint64_t clock;
 };
 
@@ -21,7 +21,7 @@ static int model_min(const struct model *m)
     int min = -1;
 
     for (int i = 0; i < NODES; i++) {
-        if (!m->in[i]) continue;
+        if (!m->in_heap[i]) continue;
         if (min < 0 || m->key[i] < m->key[min] ||
             (m->key[i] == m->key[min] && m->seq[i] < m->seq[min]))
             min = i;
@@ -31,13 +31,13 @@ static int model_min(const struct model *m)
 
 static void model_set(struct model *m, int i, uint64_t key)
 {
-    if (m->in[i] && m->key[i] == key) return;
-    m->in[i] = true;
+    if (m->in_heap[i] && m->key[i] == key) return;
+    m->in_heap[i] = true;
     m->key[i] = key;
     m->seq[i] = ++m->clock;
 }
 
-static void assert_places(const struct heap *h)
+static void assert_heap_invariants(const struct heap *h)
 {
     for (uint32_t i = 0; i < h->count; i++) {
         assert_int_equal(h->nodes[i]->position, i + 1);
@@ -45,7 +45,7 @@ static void assert_places(const struct heap *h)
     }
 }
 
-static void random_changes_agree_with_a_search(void **state)
+static void heap_min_matches_linear_search(void **state)
 {
     (void)state;
     for (uint64_t seed = 1; seed <= 6; seed++) {
@@ -63,14 +63,14 @@ static void random_changes_agree_with_a_search(void **state)
                 model_set(&m, i, key);
             } else if (prng_chance(&p, 500)) {
                 heap_remove(&h, &nodes[i]);
-                m.in[i] = false;
+                m.in_heap[i] = false;
             } else if (heap_min(&h) != NULL) {
-                m.in[model_min(&m)] = false;
+                m.in_heap[model_min(&m)] = false;
                 heap_remove(&h, heap_min(&h));
             }
             const int min = model_min(&m);
             assert_ptr_equal(heap_min(&h), min < 0 ? NULL : &nodes[min]);
-            if (step % 50 == 0) assert_places(&h);
+            if (step % 50 == 0) assert_heap_invariants(&h);
         }
         heap_free(&h);
         assert_int_equal(mem.used, 0);
@@ -79,7 +79,7 @@ static void random_changes_agree_with_a_search(void **state)
     }
 }
 
-static void equal_keys_come_out_in_the_order_they_went_in(void **state)
+static void equal_keys_pop_in_insertion_order(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -102,8 +102,8 @@ static void equal_keys_come_out_in_the_order_they_went_in(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(random_changes_agree_with_a_search),
-        cmocka_unit_test(equal_keys_come_out_in_the_order_they_went_in),
+        cmocka_unit_test(heap_min_matches_linear_search),
+        cmocka_unit_test(equal_keys_pop_in_insertion_order),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -10,7 +10,7 @@
 
 enum { KEYS = 2000 };
 
-static char marks[256];
+static char dummy_values[256];
 
 /* Returns the i-th key of a family of keys. Within a family, all keys are distinct. */
 static uint64_t key_of(int family, uint64_t i)
@@ -23,7 +23,7 @@ static uint64_t key_of(int family, uint64_t i)
     }
 }
 
-static void assert_same(const struct hmap *map, void *const *model, int family)
+static void assert_matches_model(const struct hmap *map, void *const *model, int family)
 {
     uint64_t at = 0, key, walked = 0, count = 0;
     void *value;
@@ -41,7 +41,7 @@ static void assert_same(const struct hmap *map, void *const *model, int family)
     assert_true(map->count <= map->cap / 4 * 3);
 }
 
-static void random_changes_agree_with_an_array(void **state)
+static void random_changes_match_array_model(void **state)
 {
     (void)state;
     for (int family = 0; family < 4; family++) {
@@ -54,22 +54,22 @@ static void random_changes_agree_with_an_array(void **state)
             const uint64_t i = prng_below(&p, KEYS);
             const uint64_t key = key_of(family, i);
             if (prng_chance(&p, step / 10000 % 2 ? 300 : 700)) {
-                void *value = &marks[prng_below(&p, sizeof marks)];
+                void *value = &dummy_values[prng_below(&p, sizeof dummy_values)];
                 assert_ptr_equal(hmap_put(&map, key, value), model[i]);
                 model[i] = value;
             } else {
                 assert_ptr_equal(hmap_remove(&map, key), model[i]);
                 model[i] = NULL;
             }
-            if (step % 499 == 0) assert_same(&map, model, family);
+            if (step % 499 == 0) assert_matches_model(&map, model, family);
         }
-        assert_same(&map, model, family);
+        assert_matches_model(&map, model, family);
         hmap_free(&map);
         assert_int_equal(mem.used, 0);
     }
 }
 
-static void an_empty_map_owns_nothing(void **state)
+static void empty_map_allocates_nothing(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -84,7 +84,7 @@ static void an_empty_map_owns_nothing(void **state)
     hmap_free(&map);
 }
 
-static void the_same_changes_give_the_same_walk(void **state)
+static void iteration_order_is_deterministic(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -93,8 +93,8 @@ static void the_same_changes_give_the_same_walk(void **state)
 
     for (int i = 0; i < 500; i++) {
         const uint64_t key = prng_next(&p);
-        hmap_put(&a, key, &marks[0]);
-        hmap_put(&b, key, &marks[1]);
+        hmap_put(&a, key, &dummy_values[0]);
+        hmap_put(&b, key, &dummy_values[1]);
     }
     uint64_t at_a = 0, at_b = 0, key_a, key_b;
     void *value;
@@ -110,9 +110,9 @@ static void the_same_changes_give_the_same_walk(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(random_changes_agree_with_an_array),
-        cmocka_unit_test(an_empty_map_owns_nothing),
-        cmocka_unit_test(the_same_changes_give_the_same_walk),
+        cmocka_unit_test(random_changes_match_array_model),
+        cmocka_unit_test(empty_map_allocates_nothing),
+        cmocka_unit_test(iteration_order_is_deterministic),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

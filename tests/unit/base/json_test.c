@@ -20,7 +20,7 @@ static const struct {
     {"\xf4\x90\x80\x80", "\"\\\\xf4\\\\x90\\\\x80\\\\x80\"", "\\xf4\\x90\\x80\\x80"},
 };
 
-static void any_bytes_stay_text(void **state)
+static void arbitrary_bytes_escape_to_valid_text(void **state)
 {
     struct mem mem = mem_for_test();
     struct buf out = buf_new(&mem);
@@ -70,7 +70,7 @@ static void only_flat_objects_may_be_embedded(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(any_bytes_stay_text),
+        cmocka_unit_test(arbitrary_bytes_escape_to_valid_text),
         cmocka_unit_test(escaping_never_splits_a_character),
         cmocka_unit_test(only_flat_objects_may_be_embedded),
     };

@@ -28,7 +28,7 @@ static void every_byte_is_accounted_for(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-static void nothing_takes_no_memory(void **state)
+static void zero_size_allocation_returns_null(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -40,7 +40,7 @@ static void nothing_takes_no_memory(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-static void the_limit_refuses_only_when_asked(void **state)
+static void limit_affects_has_space_but_not_allocation(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -49,14 +49,14 @@ static void the_limit_refuses_only_when_asked(void **state)
     mem.limit = 100;
     assert_true(mem_has_space(&mem, 100));
     assert_false(mem_has_space(&mem, 101));
-    void *kept = mem_alloc(&mem, 80);
+    void *retained = mem_alloc(&mem, 80);
     assert_false(mem_has_space(&mem, 21));
     mem.reclaimable = 60; /* 60 of the 80 used bytes can be released on demand. */
     assert_true(mem_has_space(&mem, 80));
     assert_false(mem_has_space(&mem, 81));
     assert_int_equal(mem_available_bytes(&mem), 80);
     mem.reclaimable = 0;
-    mem_free(&mem, kept, 80);
+    mem_free(&mem, retained, 80);
     assert_false(mem_has_space(&mem, SIZE_MAX));
 
     void *a = mem_alloc(&mem, 150); /* An allocation succeeds even above the limit. */
@@ -72,27 +72,27 @@ static void only_abandoned_temporary_memory_is_collected(void **state)
     struct mem mem = mem_for_test();
     struct mem *temporary = temporary_mem_new(&mem);
     const size_t empty = mem.used;
-    struct buf lost = buf_new(temporary), freed = lost, kept = lost;
+    struct buf lost = buf_new(temporary), freed = lost, retained = lost;
 
     (void)mem_alloc(temporary, 3);
     for (uint32_t i = 0; i < 1000; i++) {
         buf_put_u32(&lost, i);
         buf_put_u32(&freed, i);
-        buf_put_u32(&kept, i);
+        buf_put_u32(&retained, i);
     }
     buf_free(&freed);
-    temporary_move_to_parent(&kept);
+    temporary_move_to_parent(&retained);
     const size_t used = mem.used;
     temporary_free_abandoned(temporary);
     assert_int_equal(mem.used, used);
 
     temporary_mark_abandoned(temporary);
     temporary_free_abandoned(temporary);
-    assert_int_equal(mem.used, empty + kept.cap);
+    assert_int_equal(mem.used, empty + retained.cap);
     assert_int_equal(temporary->used, 0);
     temporary_mem_free(temporary);
-    assert_int_equal(load_u32le(kept.at + kept.len - 4), 999);
-    buf_free(&kept);
+    assert_int_equal(load_u32le(retained.at + retained.len - 4), 999);
+    buf_free(&retained);
     assert_int_equal(mem.used, 0);
 }
 
@@ -116,8 +116,8 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(every_byte_is_accounted_for),
-        cmocka_unit_test(nothing_takes_no_memory),
-        cmocka_unit_test(the_limit_refuses_only_when_asked),
+        cmocka_unit_test(zero_size_allocation_returns_null),
+        cmocka_unit_test(limit_affects_has_space_but_not_allocation),
         cmocka_unit_test(only_abandoned_temporary_memory_is_collected),
         cmocka_unit_test(temporary_memory_has_the_limit_of_its_parent),
     };

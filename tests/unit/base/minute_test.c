@@ -4,7 +4,7 @@
 
 #include "unit.h"
 
-static void what_happened_fades_within_two_minutes(void **state)
+static void event_count_decays_to_zero_within_two_minutes(void **state)
 {
     (void)state;
     const int64_t start_ms = 100 * (int64_t)MINUTE_MS;
@@ -24,7 +24,7 @@ static void what_happened_fades_within_two_minutes(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(what_happened_fades_within_two_minutes),
+        cmocka_unit_test(event_count_decays_to_zero_within_two_minutes),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -23,14 +23,14 @@ struct model {
 };
 
 /* The values stored in the map are pointers into this array. They are only compared. */
-static char marks[256];
+static char dummy_values[256];
 
-static void *mark_of(uint64_t n)
+static void *dummy_value(uint64_t n)
 {
-    return &marks[n % sizeof marks];
+    return &dummy_values[n % sizeof dummy_values];
 }
 
-static uint32_t model_place(const struct model *m, uint64_t key)
+static uint32_t model_lower_bound(const struct model *m, uint64_t key)
 {
     uint32_t lo = 0, hi = m->count;
 
@@ -46,14 +46,14 @@ static uint32_t model_place(const struct model *m, uint64_t key)
 
 static bool model_has(const struct model *m, uint64_t key)
 {
-    const uint32_t at = model_place(m, key);
+    const uint32_t at = model_lower_bound(m, key);
 
     return at < m->count && m->pairs[at].key == key;
 }
 
 static void model_put(struct model *m, uint64_t key, void *value)
 {
-    const uint32_t at = model_place(m, key);
+    const uint32_t at = model_lower_bound(m, key);
 
     if (!model_has(m, key)) {
         check(m->count < MODEL_MAX);
@@ -65,7 +65,7 @@ static void model_put(struct model *m, uint64_t key, void *value)
 
 static void *model_remove(struct model *m, uint64_t key)
 {
-    const uint32_t at = model_place(m, key);
+    const uint32_t at = model_lower_bound(m, key);
 
     if (!model_has(m, key)) return NULL;
     void *value = m->pairs[at].value;
@@ -74,7 +74,7 @@ static void *model_remove(struct model *m, uint64_t key)
     return value;
 }
 
-static void assert_same(const struct omap *map, const struct model *m)
+static void assert_matches_model(const struct omap *map, const struct model *m)
 {
     struct omap_iter walk = omap_iter_from(map, 0);
     uint64_t key;
@@ -91,9 +91,10 @@ static void assert_same(const struct omap *map, const struct model *m)
     assert_false(omap_iter_next(&walk, &key, &value));
 }
 
-static void assert_same_at(const struct omap *map, const struct model *m, uint64_t from)
+static void assert_lookup_matches_model(const struct omap *map, const struct model *m,
+                                        uint64_t from)
 {
-    const uint32_t at = model_place(m, from);
+    const uint32_t at = model_lower_bound(m, from);
     const bool exact = model_has(m, from);
     uint64_t key;
     void *value;
@@ -107,7 +108,7 @@ static void assert_same_at(const struct omap *map, const struct model *m, uint64
 
 /* Returns a random key: usually below `dense`, sometimes spread over all 64 bits, and
  * rarely near 0 or UINT64_MAX. */
-static uint64_t draw_key(struct prng *p, uint64_t dense)
+static uint64_t random_key(struct prng *p, uint64_t dense)
 {
     const uint64_t kind = prng_below(p, 100);
 
@@ -117,7 +118,7 @@ static uint64_t draw_key(struct prng *p, uint64_t dense)
     return prng_below(p, dense);
 }
 
-static void random_changes(uint64_t seed, uint64_t dense, uint32_t steps)
+static void run_random_changes(uint64_t seed, uint64_t dense, uint32_t steps)
 {
     struct prng p = prng_seed(seed);
     struct mem mem = mem_for_test();
@@ -131,41 +132,41 @@ static void random_changes(uint64_t seed, uint64_t dense, uint32_t steps)
          * root. */
         if (i % 2000 == 0) put_per_1000 = prng_chance(&p, 500) ? 800 : 200;
 
-        const uint64_t key = draw_key(&p, dense);
+        const uint64_t key = random_key(&p, dense);
         if (prng_chance(&p, put_per_1000)) {
             void **slot = omap_find_or_insert(map, key);
             assert_ptr_equal(*slot, model_has(m, key) ? omap_find(map, key) : NULL);
-            *slot = mark_of(i);
-            model_put(m, key, mark_of(i));
+            *slot = dummy_value(i);
+            model_put(m, key, dummy_value(i));
         } else {
             assert_ptr_equal(omap_remove(map, key), model_remove(m, key));
         }
-        assert_same_at(map, m, key);
-        assert_same_at(map, m, draw_key(&p, dense));
-        if (i % 97 == 0) assert_same(map, m);
+        assert_lookup_matches_model(map, m, key);
+        assert_lookup_matches_model(map, m, random_key(&p, dense));
+        if (i % 97 == 0) assert_matches_model(map, m);
     }
-    assert_same(map, m);
+    assert_matches_model(map, m);
     omap_free(map);
     assert_int_equal(mem.used, 0);
     free(m);
 }
 
-static void random_changes_agree_with_a_sorted_array(void **state)
+static void random_changes_match_sorted_array(void **state)
 {
     (void)state;
     for (uint64_t seed = 1; seed <= 8; seed++) {
-        random_changes(seed, 60, 4000);
-        random_changes(seed, 3000, 20000);
+        run_random_changes(seed, 60, 4000);
+        run_random_changes(seed, 3000, 20000);
     }
-    random_changes(9, 15000, 60000);
+    run_random_changes(9, 15000, 60000);
 }
 
-static void an_empty_map_has_nothing_and_owns_only_itself(void **state)
+static void empty_map_finds_nothing_and_holds_no_nodes(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
     struct omap *map = omap_new(&mem);
-    const size_t alone = mem.used;
+    const size_t empty_bytes = mem.used;
     uint64_t key;
     void *value;
 
@@ -173,16 +174,16 @@ static void an_empty_map_has_nothing_and_owns_only_itself(void **state)
     assert_null(omap_find(map, 7));
     assert_null(omap_remove(map, 7));
     assert_false(omap_seek(map, 0, &key, &value));
-    *omap_find_or_insert(map, 7) = mark_of(1);
-    assert_ptr_equal(omap_remove(map, 7), mark_of(1));
-    assert_int_equal(mem.used, alone);
+    *omap_find_or_insert(map, 7) = dummy_value(1);
+    assert_ptr_equal(omap_remove(map, 7), dummy_value(1));
+    assert_int_equal(mem.used, empty_bytes);
     omap_free(map);
     assert_int_equal(mem.used, 0);
 }
 
 /* Uses the map like a log: ascending keys are added at one end and removed at the
  * other. */
-static void rising_keys_fill_their_leaves(void **state)
+static void ascending_keys_fill_leaves(void **state)
 {
     (void)state;
     enum { N = 31 * 1000 };
@@ -190,18 +191,18 @@ static void rising_keys_fill_their_leaves(void **state)
     struct omap *map = omap_new(&mem);
 
     for (uint64_t key = 1; key <= N; key++)
-        *omap_find_or_insert(map, key) = mark_of(key);
+        *omap_find_or_insert(map, key) = dummy_value(key);
     omap_verify(map);
     /* Expect 1000 full leaves, and interior nodes that are at least half full. */
     assert_true(mem.used < (1000 + 80) * 512);
 
     for (uint64_t key = 1; key <= N; key++) {
-        assert_ptr_equal(omap_remove(map, key), mark_of(key));
-        *omap_find_or_insert(map, key + N) = mark_of(key + N);
+        assert_ptr_equal(omap_remove(map, key), dummy_value(key));
+        *omap_find_or_insert(map, key + N) = dummy_value(key + N);
         if (key % 501 == 0) omap_verify(map);
     }
     for (uint64_t key = 2 * N; key > N; key--) {
-        assert_ptr_equal(omap_remove(map, key), mark_of(key));
+        assert_ptr_equal(omap_remove(map, key), dummy_value(key));
         if (key % 501 == 0) omap_verify(map);
     }
     assert_int_equal(omap_count(map), 0);
@@ -209,24 +210,24 @@ static void rising_keys_fill_their_leaves(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-static void falling_keys_build_a_sound_tree(void **state)
+static void descending_keys_build_valid_tree(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
     struct omap *map = omap_new(&mem);
 
     for (uint64_t key = 20000; key > 0; key--)
-        *omap_find_or_insert(map, key) = mark_of(key);
+        *omap_find_or_insert(map, key) = dummy_value(key);
     omap_verify(map);
     for (uint64_t key = 1; key <= 20000; key += 2)
-        assert_ptr_equal(omap_remove(map, key), mark_of(key));
+        assert_ptr_equal(omap_remove(map, key), dummy_value(key));
     omap_verify(map);
     assert_int_equal(omap_count(map), 10000);
     omap_free(map);
     assert_int_equal(mem.used, 0);
 }
 
-static void a_walk_by_seek_survives_changes_in_between(void **state)
+static void iteration_by_seek_survives_modifications(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -235,14 +236,14 @@ static void a_walk_by_seek_survives_changes_in_between(void **state)
     void *value;
 
     for (uint64_t i = 0; i < 5000; i++)
-        *omap_find_or_insert(map, i * 2) = mark_of(i);
+        *omap_find_or_insert(map, i * 2) = dummy_value(i);
     while (omap_seek(map, at, &key, &value)) {
         assert_true(key == seen * 2);
         seen++;
         at = key + 1;
         omap_remove(map, key); /* Remove a key that was already visited. */
         /* Add a key after the last original key. */
-        *omap_find_or_insert(map, key / 2 * 2 + 10001) = mark_of(seen);
+        *omap_find_or_insert(map, key / 2 * 2 + 10001) = dummy_value(seen);
         if (seen == 5000) break;
     }
     assert_int_equal(seen, 5000);
@@ -254,11 +255,11 @@ static void a_walk_by_seek_survives_changes_in_between(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(random_changes_agree_with_a_sorted_array),
-        cmocka_unit_test(an_empty_map_has_nothing_and_owns_only_itself),
-        cmocka_unit_test(rising_keys_fill_their_leaves),
-        cmocka_unit_test(falling_keys_build_a_sound_tree),
-        cmocka_unit_test(a_walk_by_seek_survives_changes_in_between),
+        cmocka_unit_test(random_changes_match_sorted_array),
+        cmocka_unit_test(empty_map_finds_nothing_and_holds_no_nodes),
+        cmocka_unit_test(ascending_keys_fill_leaves),
+        cmocka_unit_test(descending_keys_build_valid_tree),
+        cmocka_unit_test(iteration_by_seek_survives_modifications),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -6,7 +6,7 @@
 
 /* The expected values were computed by hand from the definitions of xoshiro256** and
  * splitmix64. */
-static void the_first_draws_are_those_of_the_source(void **state)
+static void first_outputs_match_reference_values(void **state)
 {
     (void)state;
     struct prng p = {{1, 2, 3, 4}};
@@ -18,7 +18,7 @@ static void the_first_draws_are_those_of_the_source(void **state)
     assert_true(prng_seed(0).s[0] == UINT64_C(0xe220a8397b1dcdaf));
 }
 
-static void equal_seeds_draw_equal_numbers(void **state)
+static void equal_seeds_produce_equal_sequences(void **state)
 {
     (void)state;
     struct prng a = prng_seed(7), b = prng_seed(7), c = prng_seed(8);
@@ -29,7 +29,7 @@ static void equal_seeds_draw_equal_numbers(void **state)
         assert_true(prng_next(&a) == prng_next(&b));
 }
 
-static void draws_stay_in_bounds_and_reach_them(void **state)
+static void outputs_stay_in_range_and_cover_it(void **state)
 {
     (void)state;
     struct prng p = prng_seed(9);
@@ -54,9 +54,9 @@ static void draws_stay_in_bounds_and_reach_them(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(the_first_draws_are_those_of_the_source),
-        cmocka_unit_test(equal_seeds_draw_equal_numbers),
-        cmocka_unit_test(draws_stay_in_bounds_and_reach_them),
+        cmocka_unit_test(first_outputs_match_reference_values),
+        cmocka_unit_test(equal_seeds_produce_equal_sequences),
+        cmocka_unit_test(outputs_stay_in_range_and_cover_it),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -9,7 +9,7 @@
 #include "base/prng.h"
 #include "base/text.h"
 
-static void strict_numbers_are_read(void **state)
+static void canonical_integers_parse_and_format(void **state)
 {
     (void)state;
     static const int64_t good[] = {0, 1, -1, 10, -10, 1234567890, INT64_MAX, INT64_MIN};
@@ -25,7 +25,7 @@ static void strict_numbers_are_read(void **state)
     }
 }
 
-static void loose_numbers_are_refused(void **state)
+static void non_canonical_or_overflowing_integers_are_rejected(void **state)
 {
     (void)state;
     static const char *const bad[] = {
@@ -56,7 +56,7 @@ static void loose_numbers_are_refused(void **state)
     assert_true(v == 77);
 }
 
-static void random_numbers_survive_the_round_trip(void **state)
+static void random_integers_round_trip(void **state)
 {
     (void)state;
     struct prng p = prng_seed(12);
@@ -71,7 +71,7 @@ static void random_numbers_survive_the_round_trip(void **state)
     }
 }
 
-static void sizes_and_durations_have_their_units(void **state)
+static void sizes_and_durations_parse_with_units(void **state)
 {
     (void)state;
     static const struct {
@@ -128,7 +128,7 @@ static void sizes_and_durations_have_their_units(void **state)
     assert_true(v == 77);
 }
 
-static void globs_read_as_in_redis(void **state)
+static void glob_syntax_matches_redis(void **state)
 {
     (void)state;
     static const struct {
@@ -182,7 +182,7 @@ static void globs_read_as_in_redis(void **state)
 
 /* An independent glob matcher for `*`, `?` and letters. For each prefix of the pattern,
  * `row` records which prefixes of the text match. */
-static bool glob_by_table(const char *pattern, const char *text)
+static bool reference_glob_match(const char *pattern, const char *text)
 {
     bool row[32] = {true};
     const size_t n = strlen(text);
@@ -201,7 +201,7 @@ static bool glob_by_table(const char *pattern, const char *text)
     return row[n];
 }
 
-static void random_globs_agree_with_a_table(void **state)
+static void random_globs_match_reference_matcher(void **state)
 {
     (void)state;
     struct prng p = prng_seed(13);
@@ -216,13 +216,13 @@ static void random_globs_agree_with_a_table(void **state)
         for (uint64_t k = 0; k < text_len; k++)
             text[k] = "ab"[prng_below(&p, 2)];
         const bool match = glob_match(bytes_of_str(pattern), bytes_of_str(text));
-        if (match != glob_by_table(pattern, text)) fail_msg("%s against %s", pattern, text);
+        if (match != reference_glob_match(pattern, text)) fail_msg("%s against %s", pattern, text);
         matches += match;
     }
     assert_in_range(matches, 5000, 45000);
 }
 
-static void a_hostile_glob_ends_soon(void **state)
+static void glob_with_many_stars_terminates_quickly(void **state)
 {
     (void)state;
     static char pattern[2001], text[20001];
@@ -237,13 +237,13 @@ static void a_hostile_glob_ends_soon(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(strict_numbers_are_read),
-        cmocka_unit_test(loose_numbers_are_refused),
-        cmocka_unit_test(random_numbers_survive_the_round_trip),
-        cmocka_unit_test(sizes_and_durations_have_their_units),
-        cmocka_unit_test(globs_read_as_in_redis),
-        cmocka_unit_test(random_globs_agree_with_a_table),
-        cmocka_unit_test(a_hostile_glob_ends_soon),
+        cmocka_unit_test(canonical_integers_parse_and_format),
+        cmocka_unit_test(non_canonical_or_overflowing_integers_are_rejected),
+        cmocka_unit_test(random_integers_round_trip),
+        cmocka_unit_test(sizes_and_durations_parse_with_units),
+        cmocka_unit_test(glob_syntax_matches_redis),
+        cmocka_unit_test(random_globs_match_reference_matcher),
+        cmocka_unit_test(glob_with_many_stars_terminates_quickly),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

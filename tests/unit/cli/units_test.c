@@ -16,7 +16,7 @@ static void sizes_are_in_powers_of_1024(void **state)
     assert_string_equal(format_human_size(UINT64_MAX, text), "16777216.0 TB");
 }
 
-static void times_keep_two_of_the_unit_below(void **state)
+static void durations_switch_unit_at_two_of_the_larger(void **state)
 {
     (void)state;
     char text[UNIT_TEXT_MAX];
@@ -45,7 +45,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(sizes_are_in_powers_of_1024),
-        cmocka_unit_test(times_keep_two_of_the_unit_below),
+        cmocka_unit_test(durations_switch_unit_at_two_of_the_larger),
         cmocka_unit_test(counts_and_rates_are_in_powers_of_1000),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

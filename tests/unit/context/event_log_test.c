@@ -29,21 +29,22 @@ static int tear_down(void **state)
     return mem.used == 0 ? 0 : -1;
 }
 
-static void add(struct server *s, int64_t after_ms, enum cluster_event_kind kind)
+static void add_event_after_delay(struct server *s, int64_t after_ms, enum cluster_event_kind kind)
 {
     s->wall.ms += after_ms;
     event_log_add(s, kind, BYTES_OF("s2"), BYTES_OF(""), "text");
 }
 
-static void a_flapping_link_does_not_flush_the_log(void **state)
+static void flapping_link_does_not_evict_other_events(void **state)
 {
     struct server *s = *state;
     const struct event_log *log = event_log_ensure(s);
     uint64_t total = 0;
 
-    add(s, 1000, CLUSTER_EVENT_JOINED);
+    add_event_after_delay(s, 1000, CLUSTER_EVENT_JOINED);
     for (int i = 0; i < 20000; i++)
-        add(s, 30000, i % 2 == 0 ? CLUSTER_EVENT_SERVER_DOWN : CLUSTER_EVENT_SERVER_UP);
+        add_event_after_delay(s, 30000,
+                              i % 2 == 0 ? CLUSTER_EVENT_SERVER_DOWN : CLUSTER_EVENT_SERVER_UP);
     assert_int_equal(log->n, 1 + 2 * EVENT_LOG_SIMILAR_MAX);
     assert_int_equal(log->at[0]->kind, CLUSTER_EVENT_JOINED);
     assert_int_equal(log->at[1]->time.ms, 31000);
@@ -53,13 +54,13 @@ static void a_flapping_link_does_not_flush_the_log(void **state)
     assert_int_equal(total, 20001);
 }
 
-static void the_last_thousand_events_are_kept(void **state)
+static void event_log_retains_last_thousand_events(void **state)
 {
     struct server *s = *state;
     const struct event_log *log = event_log_ensure(s);
 
     for (int i = 0; i < 1500; i++)
-        add(s, 3600 * 1000, CLUSTER_EVENT_RESTARTED);
+        add_event_after_delay(s, 3600 * 1000, CLUSTER_EVENT_RESTARTED);
     assert_int_equal(log->n, EVENT_LOG_MAX);
     for (uint32_t i = 0; i < log->n; i++)
         assert_int_equal(log->at[i]->id, 501 + i);
@@ -68,8 +69,9 @@ static void the_last_thousand_events_are_kept(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(a_flapping_link_does_not_flush_the_log, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(the_last_thousand_events_are_kept, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(flapping_link_does_not_evict_other_events, set_up,
+                                        tear_down),
+        cmocka_unit_test_setup_teardown(event_log_retains_last_thousand_events, set_up, tear_down),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -37,12 +37,12 @@ bool reconcile_send_meta_command(struct server *s, const struct meta_command *co
 }
 
 /* Index of the last meta shard entry that this server has applied. */
-static uint64_t known;
+static uint64_t meta_applied_index;
 
 struct log_index reconcile_meta_applied_index(const struct server *s)
 {
     (void)s;
-    return (struct log_index){known};
+    return (struct log_index){meta_applied_index};
 }
 
 struct meta_observer reconcile_meta_callbacks(struct server *s)
@@ -115,7 +115,7 @@ void shard_force_failover(struct shard *s, uint32_t epoch, const struct raft_con
 
 /* ---- tests ---- */
 
-static void tell(struct half *h, struct bytes text)
+static void deliver_meta_leader_reply(struct stub_server *h, struct bytes text)
 {
     const struct forward_reply reply = {.bytes = text};
 
@@ -126,89 +126,89 @@ static void tell(struct half *h, struct bytes text)
 
 /* The server shuts down while a forced failover is waiting. The pending reply is freed
  * with its client, or with the task if the client has already disconnected. */
-static void the_end_of_a_server_frees_an_answer_once(void **state)
+static void shutdown_frees_pending_failover_reply_once(void **state)
 {
     const struct meta_keyspace keyspace = {.id = 7};
     (void)state;
-    for (int gone = 0; gone < 2; gone++) {
-        struct half *h = half_new();
-        struct client_ctx *c = &half_client(h, 1)->client_ctx;
+    for (int is_disconnected = 0; is_disconnected < 2; is_disconnected++) {
+        struct stub_server *h = stub_server_new();
+        struct client_ctx *c = &stub_server_open_client(h, 1)->client_ctx;
         forced_failover_start(&h->s, c, &keyspace, (struct server_id){0});
-        submitted->meta_index.v = known + 1;
-        tell(h, BYTES_OF("+OK\r\n"));
+        submitted->meta_index.v = meta_applied_index + 1;
+        deliver_meta_leader_reply(h, BYTES_OF("+OK\r\n"));
         assert_non_null(h->s.route->tasks.polling.first);
-        if (gone) {
+        if (is_disconnected) {
             struct buf out = buf_new(&h->mem);
             server_on_client_closed(&h->s, c->conn);
-            half_turn(h, &out, SIZE_MAX);
+            stub_server_end_iteration(h, &out, SIZE_MAX);
             buf_free(&out);
         }
-        half_free(h); /* half_free() fails on a leak or a double free. */
+        stub_server_free(h); /* stub_server_free() fails on a leak or a double free. */
     }
 }
 
 /* The meta leader's metadata decides whether a move is possible. If the meta leader
  * refuses, the client gets that error immediately. */
-static void what_the_meta_leader_refuses_is_told(void **state)
+static void meta_leader_refusal_is_returned_to_client(void **state)
 {
     const struct meta_keyspace keyspace = {.id = 7};
-    const struct meta_command order = {.kind = META_COMMAND_MOVE, .keyspace = 7, .server = {2}};
+    const struct meta_command move = {.kind = META_COMMAND_MOVE, .keyspace = 7, .server = {2}};
     (void)state;
-    struct half *h = half_new();
-    struct client_ctx *c = &half_client(h, 1)->client_ctx;
+    struct stub_server *h = stub_server_new();
+    struct client_ctx *c = &stub_server_open_client(h, 1)->client_ctx;
     struct buf effects = buf_new(&h->mem), text = buf_new(&h->mem), out = buf_new(&h->mem);
     struct meta_change change = {&effects};
     struct reply reply = {&text, 2};
 
     /* The meta leader has no keyspace with id 7. */
-    forced_failover_evaluate(&h->s, &order, &change, &reply);
+    forced_failover_evaluate(&h->s, &move, &change, &reply);
     assert_int_equal(effects.len, 0);
     forced_failover_move_voter(&h->s, c, &keyspace, (struct server_id){2});
-    tell(h, buf_bytes(&text));
+    deliver_meta_leader_reply(h, buf_bytes(&text));
     assert_null(h->s.route->tasks.polling.first);
-    half_turn(h, &out, SIZE_MAX);
+    stub_server_end_iteration(h, &out, SIZE_MAX);
     assert_true(out.len > 4 && out.len == text.len);
     assert_memory_equal(out.at, "-ERR", 4);
     buf_free(&effects);
     buf_free(&text);
     buf_free(&out);
-    half_free(h);
+    stub_server_free(h);
 }
 
 /* The meta leader may reply and then fail before this server has received the new
  * metadata entry. The client's reply must wait for that entry, because the older metadata
  * would wrongly show the failover as complete. */
-static void an_older_view_does_not_tell_the_end(void **state)
+static void failover_reply_waits_for_local_metadata_to_catch_up(void **state)
 {
     const struct meta_keyspace keyspace = {.id = 7};
     (void)state;
-    struct half *h = half_new();
-    struct client_ctx *c = &half_client(h, 1)->client_ctx;
+    struct stub_server *h = stub_server_new();
+    struct client_ctx *c = &stub_server_open_client(h, 1)->client_ctx;
     struct buf out = buf_new(&h->mem);
 
     forced_failover_start(&h->s, c, &keyspace, (struct server_id){0});
     submitted->meta_index.v = 5;
     h->s.config.limits.request_timeout_ns = NS_PER_SEC;
-    known = 4;
-    tell(h, BYTES_OF("+OK\r\n"));
+    meta_applied_index = 4;
+    deliver_meta_leader_reply(h, BYTES_OF("+OK\r\n"));
     tasks_on_iteration(&h->s);
-    half_turn(h, &out, SIZE_MAX);
+    stub_server_end_iteration(h, &out, SIZE_MAX);
     assert_int_equal(out.len, 0);
-    known = 5;
+    meta_applied_index = 5;
     tasks_on_iteration(&h->s);
-    half_turn(h, &out, SIZE_MAX);
+    stub_server_end_iteration(h, &out, SIZE_MAX);
     assert_int_equal(out.len, 5);
     assert_memory_equal(out.at, "+OK\r\n", 5);
     buf_free(&out);
-    half_free(h);
+    stub_server_free(h);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(the_end_of_a_server_frees_an_answer_once),
-        cmocka_unit_test(what_the_meta_leader_refuses_is_told),
-        cmocka_unit_test(an_older_view_does_not_tell_the_end),
+        cmocka_unit_test(shutdown_frees_pending_failover_reply_once),
+        cmocka_unit_test(meta_leader_refusal_is_returned_to_client),
+        cmocka_unit_test(failover_reply_waits_for_local_metadata_to_catch_up),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

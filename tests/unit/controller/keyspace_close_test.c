@@ -9,18 +9,18 @@
 /* ---- stubs for other modules ---- */
 
 static struct meta_world world;
-static uint32_t silent; /* Unreachable servers, one bit per server id. */
+static uint32_t unreachable; /* Unreachable servers, one bit per server id. */
 
 bool reconcile_is_server_alive(const struct server *s, struct server_id id)
 {
     (void)s;
-    return !(silent & 1u << id.v);
+    return !(unreachable & 1u << id.v);
 }
 
 struct meta_observer reconcile_meta_callbacks(struct server *s)
 {
     (void)s;
-    return meta_world_judge(&world);
+    return meta_world_observer(&world);
 }
 
 struct group_state *server_group_state_find(const struct server *s, struct group_id group)
@@ -53,31 +53,31 @@ void request_submit(struct server *s, struct request *r)
 
 /* ---- tests ---- */
 
-struct rig {
+struct drop_fixture {
     struct server s;
-    struct rooms rooms;
+    struct module_states modules;
 };
 
 /* Sets up a cluster of three servers, creates keyspace "a" (id 2) with the command
  * `create`, and starts to drop the keyspace. */
-static void open_rig(struct rig *r, const char *create)
+static void drop_fixture_open(struct drop_fixture *r, const char *create)
 {
-    silent = 0;
-    meta_world_found(&world, "");
-    meta_world_raise(&world, META_FEATURE_MULTI);
+    unreachable = 0;
+    meta_world_init(&world, "");
+    meta_world_set_feature_level(&world, META_FEATURE_MULTI);
     meta_world_join(&world, "");
     meta_world_join(&world, "");
     meta_world_plan(&world);
     meta_world_command(&world, create);
-    world.unsettled = true;
+    world.manual_completion = true;
     assert_string_equal(meta_world_command(&world, "KEYSPACE DROP a"), ":2\r\n");
     memset(r, 0, sizeof *r);
     r->s.mem = &world.mem;
     r->s.meta = world.meta;
-    rooms_give(&r->rooms, &r->s, NULL);
+    module_states_attach(&r->modules, &r->s, NULL);
 }
 
-static void close_rig(struct rig *r)
+static void drop_fixture_close(struct drop_fixture *r)
 {
     keyspace_close_free(&r->s);
     meta_world_free(&world);
@@ -85,7 +85,7 @@ static void close_rig(struct rig *r)
 
 /* Delivers a report that `server` has closed the shard, or no report if `server` is 0.
  * Returns true if the drop of the keyspace is now complete. */
-static bool reports(struct rig *r, uint32_t server)
+static bool report_closed_and_check_drop(struct drop_fixture *r, uint32_t server)
 {
     const struct meta_command o = {.kind = META_COMMAND_CLOSED,
                                    .keyspace = 2,
@@ -93,59 +93,59 @@ static bool reports(struct rig *r, uint32_t server)
     struct meta_change change = {&world.effects};
 
     if (server != 0) keyspace_close_record_report(&r->s, (struct server_id){server}, &o);
-    const bool gone = keyspace_close_finish_change(&r->s, &change);
+    const bool is_dropped = keyspace_close_finish_change(&r->s, &change);
     world.effects.len = 0;
-    return gone;
+    return is_dropped;
 }
 
-static void one_leader_speaks_for_an_ordered_shard(void **state)
+static void drop_of_raft_shard_needs_only_leader_report(void **state)
 {
     (void)state;
-    struct rig r;
+    struct drop_fixture r;
 
-    open_rig(&r, "KEYSPACE CREATE a MODE raft");
-    assert_false(reports(&r, 0));
-    assert_true(reports(&r, 2));
-    close_rig(&r);
+    drop_fixture_open(&r, "KEYSPACE CREATE a MODE raft");
+    assert_false(report_closed_and_check_drop(&r, 0));
+    assert_true(report_closed_and_check_drop(&r, 2));
+    drop_fixture_close(&r);
 }
 
-static void each_site_closes_itself(void **state)
+static void drop_of_multi_shard_needs_report_from_every_site(void **state)
 {
     (void)state;
-    struct rig r;
+    struct drop_fixture r;
 
-    open_rig(&r, "KEYSPACE CREATE a MODE multi");
-    assert_false(reports(&r, 2));
-    assert_false(reports(&r, 2));
-    assert_false(reports(&r, 1));
+    drop_fixture_open(&r, "KEYSPACE CREATE a MODE multi");
+    assert_false(report_closed_and_check_drop(&r, 2));
+    assert_false(report_closed_and_check_drop(&r, 2));
+    assert_false(report_closed_and_check_drop(&r, 1));
     r.s.now.ns = 60 * NS_PER_SEC;
     /* Server 3 is reachable and may still accept writes, so the drop keeps waiting. */
-    assert_false(reports(&r, 0));
-    assert_true(reports(&r, 3));
-    close_rig(&r);
+    assert_false(report_closed_and_check_drop(&r, 0));
+    assert_true(report_closed_and_check_drop(&r, 3));
+    drop_fixture_close(&r);
 }
 
-static void a_site_that_is_cut_off_is_not_waited_for(void **state)
+static void drop_stops_waiting_for_unreachable_site(void **state)
 {
     (void)state;
-    struct rig r;
+    struct drop_fixture r;
 
-    open_rig(&r, "KEYSPACE CREATE a MODE multi");
-    silent = 1u << 3;
-    assert_false(reports(&r, 1));
+    drop_fixture_open(&r, "KEYSPACE CREATE a MODE multi");
+    unreachable = 1u << 3;
+    assert_false(report_closed_and_check_drop(&r, 1));
     /* The drop waits briefly for the unreachable server 3, which may return soon. */
-    assert_false(reports(&r, 2));
+    assert_false(report_closed_and_check_drop(&r, 2));
     r.s.now.ns = 11 * NS_PER_SEC;
-    assert_true(reports(&r, 0));
-    close_rig(&r);
+    assert_true(report_closed_and_check_drop(&r, 0));
+    drop_fixture_close(&r);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(one_leader_speaks_for_an_ordered_shard),
-        cmocka_unit_test(each_site_closes_itself),
-        cmocka_unit_test(a_site_that_is_cut_off_is_not_waited_for),
+        cmocka_unit_test(drop_of_raft_shard_needs_only_leader_report),
+        cmocka_unit_test(drop_of_multi_shard_needs_report_from_every_site),
+        cmocka_unit_test(drop_stops_waiting_for_unreachable_site),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -13,11 +13,11 @@
 /* ---- stubs for other modules ---- */
 
 static struct mem mem;
-static struct pending_reply answer;
+static struct pending_reply alter_reply;
 static struct request *submitted;
 /* Index of the last meta shard entry that this server has applied. */
-static uint64_t known;
-static bool answered;
+static uint64_t meta_applied_index;
+static bool is_reply_ready;
 
 struct request *request_new_for_meta_leader(struct server *s, uint8_t resp,
                                             const struct bytes *args, uint32_t n_args)
@@ -45,21 +45,21 @@ void request_submit(struct server *s, struct request *r)
 struct log_index reconcile_meta_applied_index(const struct server *s)
 {
     (void)s;
-    return (struct log_index){known};
+    return (struct log_index){meta_applied_index};
 }
 
 struct pending_reply *pending_reply_reserve(struct client_ctx *c)
 {
-    answer = (struct pending_reply){.client_ctx = c, .bytes = buf_new(&mem)};
-    answered = false;
-    return &answer;
+    alter_reply = (struct pending_reply){.client_ctx = c, .bytes = buf_new(&mem)};
+    is_reply_ready = false;
+    return &alter_reply;
 }
 
 void pending_reply_mark_ready(struct server *s, struct pending_reply *a)
 {
     (void)s;
-    assert_ptr_equal(a, &answer);
-    answered = true;
+    assert_ptr_equal(a, &alter_reply);
+    is_reply_ready = true;
 }
 
 void pending_reply_fail(struct server *s, struct pending_reply *a, enum error_code error)
@@ -77,7 +77,7 @@ void pending_reply_free(struct server *s, struct pending_reply *a)
 static struct gather_part parts[2] = {{.state = PART_RECEIVED}, {.state = PART_RECEIVED}};
 static struct gather gather = {.parts = parts, .n_parts = 2};
 /* The other server's report on its replica of the meta shard. */
-static struct report_row other;
+static struct report_row peer_report;
 
 struct gather *gather_start(struct server *s, enum report_kind kind, uint32_t keyspace)
 {
@@ -105,7 +105,7 @@ const struct report_row *gather_find_row(const struct gather_part *part, struct 
 {
     assert_ptr_equal(part, &parts[1]);
     assert_int_equal(group.v, META_GROUP);
-    return &other;
+    return &peer_report;
 }
 
 void client_record_uncertain_write(struct client_ctx *c)
@@ -217,16 +217,16 @@ static void apply(struct server *s, struct buf *effects)
 
 /* Returns a server whose cluster metadata has only keyspace `default`, with no change in
  * progress. */
-static struct server *rig_new(void)
+static struct server *new_test_server(void)
 {
     static const struct meta_server founder = {.name = {1, "a"}};
     static struct server s;
-    static struct rooms rooms;
+    static struct module_states modules;
     struct buf effects = buf_new(&mem);
 
     mem = mem_for_test();
     s = (struct server){.mem = &mem, .now = {NS_PER_SEC}};
-    rooms_give(&rooms, &s, NULL);
+    module_states_attach(&modules, &s, NULL);
     s.config.limits.request_timeout_ns = 5 * NS_PER_SEC;
     meta_init(&s.meta, &mem, META_FEATURE_LEVEL_MAX);
     meta_create_cluster(&(struct meta_change){&effects}, (struct cluster_id){7},
@@ -238,9 +238,9 @@ static struct server *rig_new(void)
     return &s;
 }
 
-static void rig_free(struct server *s)
+static void free_test_server(struct server *s)
 {
-    buf_free(&answer.bytes);
+    buf_free(&alter_reply.bytes);
     meta_free(&s->meta);
     assert_int_equal(gather.n_refs, 0);
     assert_int_equal(mem.used, 0);
@@ -248,7 +248,7 @@ static void rig_free(struct server *s)
 
 /* Sends a KEYSPACE ALTER, and simulates the meta leader's reply that the change began
  * with meta shard entry 5. */
-static void begin(struct server *s, struct client_ctx *c)
+static void begin_keyspace_alter(struct server *s, struct client_ctx *c)
 {
     const struct forward_reply reply = {.bytes = BYTES_OF(":1\r\n")};
 
@@ -261,61 +261,62 @@ static void begin(struct server *s, struct client_ctx *c)
 /* The meta leader may reply and then fail before this server has received the new
  * metadata entry. The client's reply must wait for that entry, because the older metadata
  * shows the previous options with no change in progress. */
-static void an_older_view_does_not_tell_the_end(void **state)
+static void alter_reply_waits_for_local_metadata_to_catch_up(void **state)
 {
     (void)state;
-    for (int late = 0; late < 2; late++) {
-        struct server *s = rig_new();
+    for (int times_out = 0; times_out < 2; times_out++) {
+        struct server *s = new_test_server();
         struct client_ctx c = {.resp = 2};
-        begin(s, &c);
-        known = 4;
-        other.applied.v = 5;
+        begin_keyspace_alter(s, &c);
+        meta_applied_index = 4;
+        peer_report.applied.v = 5;
         tasks_on_iteration(s);
-        assert_false(answered);
-        if (late)
+        assert_false(is_reply_ready);
+        if (times_out)
             s->now.ns = 60 * NS_PER_SEC;
         else
-            known = 5;
+            meta_applied_index = 5;
         tasks_on_iteration(s);
-        assert_true(answered);
-        assert_memory_equal(answer.bytes.at, late ? "-UNCERTAIN" : "+OK", late ? 10 : 3);
-        rig_free(s);
+        assert_true(is_reply_ready);
+        assert_memory_equal(alter_reply.bytes.at, times_out ? "-UNCERTAIN" : "+OK",
+                            times_out ? 10 : 3);
+        free_test_server(s);
     }
 }
 
 /* Each server takes the READ option from its own replica of the cluster metadata. So
  * ALTER waits until the other servers have applied the change, but for at most one
  * second. */
-static void the_others_are_given_time_to_hear_of_an_alter(void **state)
+static void alter_waits_at_most_one_second_for_other_servers(void **state)
 {
     (void)state;
-    for (int late = 0; late < 2; late++) {
-        struct server *s = rig_new();
+    for (int times_out = 0; times_out < 2; times_out++) {
+        struct server *s = new_test_server();
         struct client_ctx c = {.resp = 2};
-        begin(s, &c);
-        known = 7;
-        other.applied.v = 6;
+        begin_keyspace_alter(s, &c);
+        meta_applied_index = 7;
+        peer_report.applied.v = 6;
         for (int i = 0; i < 9; i++) {
             tasks_on_iteration(s);
-            assert_false(answered);
+            assert_false(is_reply_ready);
             s->now.ns += 100 * NS_PER_MS;
         }
-        if (late)
+        if (times_out)
             s->now.ns += 100 * NS_PER_MS;
         else
-            other.applied.v = 7;
+            peer_report.applied.v = 7;
         tasks_on_iteration(s);
-        assert_true(answered);
-        assert_memory_equal(answer.bytes.at, "+OK", 3);
-        rig_free(s);
+        assert_true(is_reply_ready);
+        assert_memory_equal(alter_reply.bytes.at, "+OK", 3);
+        free_test_server(s);
     }
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(an_older_view_does_not_tell_the_end),
-        cmocka_unit_test(the_others_are_given_time_to_hear_of_an_alter),
+        cmocka_unit_test(alter_reply_waits_for_local_metadata_to_catch_up),
+        cmocka_unit_test(alter_waits_at_most_one_second_for_other_servers),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -23,27 +23,27 @@
 /* The values that the stubs return, and the calls that the stubs have recorded. */
 static struct {
     struct server s;
-    struct rooms rooms;
+    struct module_states modules;
     struct mem mem;
-    struct group_state gs, *of_all[1];
-    struct group_state *meta_slot;
+    struct group_state gs, *all_groups[1];
+    struct group_state *meta_group;
     struct meta_shard target;
     struct raft_info info;
     struct server_action action;
     struct kv_job *job;
     struct kv_job drop;
     uint64_t read_from;
-    uint32_t n_reads, n_rollbacks, n_forgets, n_exits;
-    uint64_t kept_from; /* Index of the first entry in the latest rollback/ file. */
-    bool is_lost;       /* That entry is listed as certainly lost. */
-    bool busy;
-    /* `sites`: the shard is MODE multi. `may_have`: the cluster metadata still lists this
-     * replica. `regained`: the metadata is at least as new as before the last restart. */
-    bool sites, may_have, regained;
+    uint32_t n_reads, n_rollbacks, n_group_removals, n_exits;
+    uint64_t saved_from; /* Index of the first entry in the latest rollback/ file. */
+    bool is_lost;        /* That entry is listed as certainly lost. */
+    bool has_storage_job;
+    /* `is_multi`: the shard is MODE multi. `is_listed`: the cluster metadata still lists this
+     * replica. `has_reapplied_log`: the metadata is at least as new as before the last restart. */
+    bool is_multi, is_listed, has_reapplied_log;
     /* Another MODE multi replica has the entries up to this index. 0 if no other replica
      * has any. */
-    uint64_t told;
-    uint64_t also; /* The index of one later entry that another replica has. */
+    uint64_t replicated_upto;
+    uint64_t extra_replicated_index; /* The index of one later entry that another replica has. */
 } world;
 
 static struct group_state *open_world(void)
@@ -52,7 +52,7 @@ static struct group_state *open_world(void)
     world.mem = mem_for_test();
     world.s.mem = &world.mem;
     world.s.config.limits.removed_exit_code = 3;
-    rooms_give(&world.rooms, &world.s, &world.gs);
+    module_states_attach(&world.modules, &world.s, &world.gs);
     world.s.group_state_timers = heap_new(&world.mem);
     world.s.expiry_heap = heap_new(&world.mem);
     world.gs.group.v = 7;
@@ -88,7 +88,7 @@ struct bytes server_copy_for_action(struct server *s, struct bytes b)
     (void)s;
     if (get_u32(&in, &group) && group == world.gs.group.v) {
         assert_true(rollback_decode_entry(&in, &first));
-        world.kept_from = first.index.v;
+        world.saved_from = first.index.v;
         world.is_lost = first.is_lost;
     }
     return b;
@@ -112,7 +112,7 @@ void server_exit(struct server *s, int code, const char *format, ...)
 struct group_state *server_group_state_find(const struct server *s, struct group_id group)
 {
     (void)s;
-    if (group.v == META_GROUP) return world.meta_slot;
+    if (group.v == META_GROUP) return world.meta_group;
     return group.v == world.gs.group.v ? &world.gs : NULL;
 }
 
@@ -174,33 +174,34 @@ bool meta_shard_may_have_replica(const struct meta_shard *shard, struct server_i
 {
     (void)shard;
     (void)id;
-    return world.may_have;
+    return world.is_listed;
 }
 
 bool meta_shard_is_leaderless(const struct meta *m, const struct meta_shard *shard)
 {
     (void)m;
     (void)shard;
-    return world.sites;
+    return world.is_multi;
 }
 
 bool shard_entry_is_replicated(struct shard *s, const struct raft_entry *entry)
 {
     (void)s;
-    return world.sites && (entry->index.v <= world.told || entry->index.v == world.also);
+    return world.is_multi && (entry->index.v <= world.replicated_upto ||
+                              entry->index.v == world.extra_replicated_index);
 }
 
 bool shard_may_have_unreplicated(struct shard *s)
 {
     (void)s;
-    return world.told < world.info.last.v;
+    return world.replicated_upto < world.info.last.v;
 }
 
 struct log_index shard_first_unreplicated(struct shard *s, bool *is_complete)
 {
     (void)s;
     *is_complete = true;
-    return (struct log_index){world.told > 0 ? world.told + 1 : 2};
+    return (struct log_index){world.replicated_upto > 0 ? world.replicated_upto + 1 : 2};
 }
 
 uint32_t shard_end_recovery(struct shard *s, const struct raft_entry **out)
@@ -222,14 +223,14 @@ bool shard_record_site_holdings(struct shard *s, struct server_id from, struct b
 {
     (void)s;
     (void)from;
-    world.told = report.at[0];
+    world.replicated_upto = report.at[0];
     return true;
 }
 
 bool shard_awaits_site_holdings(const struct shard *s)
 {
     (void)s;
-    return world.told < world.info.last.v;
+    return world.replicated_upto < world.info.last.v;
 }
 
 bool shard_is_lost_write(struct shard *s, const struct raft_entry *entry)
@@ -258,7 +259,7 @@ bool shard_compare_term_history(const struct shard *s, struct bytes history, uin
 bool shard_is_leaderless(const struct shard *s)
 {
     (void)s;
-    return world.sites;
+    return world.is_multi;
 }
 
 bool shard_is_acceptor(const struct shard *s)
@@ -313,7 +314,7 @@ bool shard_has_lost_checkpoint(const struct shard *s)
 bool shard_has_reapplied_log(const struct shard *s)
 {
     (void)s;
-    return world.regained;
+    return world.has_reapplied_log;
 }
 
 struct raft_info shard_raft_status(const struct shard *s)
@@ -376,7 +377,7 @@ bool shard_is_ready_leader(const struct shard *s)
 bool shard_has_storage_job(const struct shard *s)
 {
     (void)s;
-    return world.busy;
+    return world.has_storage_job;
 }
 
 bool shard_decode_wal_entry(const struct wal_record *record, struct raft_entry *out)
@@ -418,7 +419,7 @@ void store_job_done(struct store *store, struct kv_job *job, int error)
 struct lsn wal_append(struct wal *wal, const struct wal_record *record)
 {
     (void)wal;
-    world.n_forgets += record->kind == WAL_REMOVE_GROUP;
+    world.n_group_removals += record->kind == WAL_REMOVE_GROUP;
     return (struct lsn){0};
 }
 
@@ -484,7 +485,7 @@ static void job_done(struct group_state *gs, int error)
 /* Under ACK async, uncommitted entries may be the only record of acknowledged writes.
  * Until the host has saved them in rollback/, which it retries indefinitely, the replica
  * must neither write its tombstone nor discard its log. */
-static void a_tail_is_kept_before_its_log_goes(void **state)
+static void uncommitted_tail_is_saved_before_log_is_removed(void **state)
 {
     struct group_state *gs = open_world();
     (void)state;
@@ -493,7 +494,7 @@ static void a_tail_is_kept_before_its_log_goes(void **state)
     retire_replica(&world.s, gs);
     assert_int_equal(world.n_rollbacks, 1);
     assert_int_equal(world.action.group.v, gs->group.v);
-    for (int turn = 0; turn < 3; turn++)
+    for (int iteration = 0; iteration < 3; iteration++)
         retire_advance_removal(&world.s, gs);
     assert_null(world.job);
 
@@ -501,32 +502,32 @@ static void a_tail_is_kept_before_its_log_goes(void **state)
     assert_true(gs->dirty);
     retire_advance_removal(&world.s, gs);
     job_done(gs, 0); /* This job writes the replica's tombstone. */
-    assert_int_equal(world.n_forgets, 0);
+    assert_int_equal(world.n_group_removals, 0);
     job_done(gs, 0); /* This job deletes the replica's store. */
-    assert_int_equal(world.n_forgets, 1);
+    assert_int_equal(world.n_group_removals, 1);
     assert_null(gs->shard);
     close_world();
 }
 
-static bool hears(const struct group_state *gs, const struct buf *body)
+static bool deliver_status_message(const struct group_state *gs, const struct buf *body)
 {
-    const struct peer_message heard = {{2}, gs->group, buf_bytes(body), NULL};
+    const struct peer_message message = {{2}, gs->group, buf_bytes(body), NULL};
 
-    return retire_handle_status(&world.s, &heard);
+    return retire_handle_status(&world.s, &message);
 }
 
 /* If the leader reports that the replica's last entry is committed, nothing needs to be
  * saved in rollback/. A report about a different index or term proves nothing, so the
  * entries are saved. */
-static void a_tail_that_is_committed_is_not_kept(void **state)
+static void tail_reported_as_committed_is_not_saved(void **state)
 {
     static const struct {
         uint64_t last, term;
-        uint32_t kept;
-    } said[] = {{12, 3, 0}, {11, 3, 1}, {12, 2, 1}, {12, 0, 1}, {0, 0, 1}};
+        uint32_t n_rollback_files;
+    } reports[] = {{12, 3, 0}, {11, 3, 1}, {12, 2, 1}, {12, 0, 1}, {0, 0, 1}};
 
     (void)state;
-    for (uint32_t i = 0; i < sizeof said / sizeof said[0]; i++) {
+    for (uint32_t i = 0; i < sizeof reports / sizeof reports[0]; i++) {
         struct group_state *gs = open_world();
         struct buf body = buf_new(&world.mem);
         world.info.commit.v = 10;
@@ -535,13 +536,13 @@ static void a_tail_that_is_committed_is_not_kept(void **state)
         /* STATUS kind 2 ("out"): this server is no longer a member. */
         buf_put_u8(&body, 2);
         buf_put_u64(&body, 9);
-        if (said[i].last > 0) buf_put_u64(&body, said[i].last);
-        if (said[i].last > 0) buf_put_u64(&body, said[i].term);
-        assert_true(hears(gs, &body));
+        if (reports[i].last > 0) buf_put_u64(&body, reports[i].last);
+        if (reports[i].last > 0) buf_put_u64(&body, reports[i].term);
+        assert_true(deliver_status_message(gs, &body));
         assert_int_equal(gs->controller->retire_phase, RETIRE_WAIT_FOR_IO);
-        assert_int_equal(world.n_rollbacks, said[i].kept);
+        assert_int_equal(world.n_rollbacks, reports[i].n_rollback_files);
         buf_put_u8(&body, 0);
-        assert_false(hears(gs, &body));
+        assert_false(deliver_status_message(gs, &body));
         buf_free(&body);
         close_world();
     }
@@ -549,10 +550,10 @@ static void a_tail_that_is_committed_is_not_kept(void **state)
 
 /* If discarded writes are older than the start of the log, they cannot be saved in
  * rollback/. The statistic `discarded_unknown` must count such a replica. */
-static void what_nobody_can_compare_is_counted(void **state)
+static void discarded_writes_before_log_start_count_as_unknown(void **state)
 {
     static const struct {
-        bool apart;
+        bool is_diverged;
         /* The shard's epoch. If not 0, a forced failover happened without this
          * replica. */
         uint32_t epoch;
@@ -567,7 +568,7 @@ static void what_nobody_can_compare_is_counted(void **state)
     (void)state;
     for (uint32_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
         struct group_state *gs = open_world();
-        world.info.is_diverged = cases[i].apart;
+        world.info.is_diverged = cases[i].is_diverged;
         world.info.divergence_point_unknown = cases[i].unknown != 0;
         world.info.base.v = cases[i].base;
         world.info.commit.v = world.info.last.v = 10;
@@ -580,27 +581,27 @@ static void what_nobody_can_compare_is_counted(void **state)
 
 /* A MODE multi replica saves in rollback/ every write that no other replica is known to
  * have. */
-static void a_site_keeps_what_only_it_knows(void **state)
+static void retiring_site_saves_unreplicated_writes(void **state)
 {
     static const struct {
-        uint64_t base, told, kept_from;
+        uint64_t base, replicated_upto, saved_from;
         uint32_t unknown;
     } cases[] = {{4, 12, 0, 0}, {4, 9, 10, 0}, {4, 4, 5, 0}, {4, 0, 5, 1}, {1, 0, 2, 0}};
 
     (void)state;
     for (uint32_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
         struct group_state *gs = open_world();
-        world.sites = true;
+        world.is_multi = true;
         world.info.config.rules.replies_before_commit = false;
         world.info.base.v = cases[i].base;
         world.info.commit.v = world.info.last.v = 12;
-        world.told = cases[i].told;
+        world.replicated_upto = cases[i].replicated_upto;
         /* The last entry came from another replica, which says nothing about the others. */
-        world.also = 12;
+        world.extra_replicated_index = 12;
         retire_replica(&world.s, gs);
         assert_true(gs->withheld);
-        assert_int_equal(world.n_rollbacks, cases[i].kept_from != 0);
-        assert_int_equal(world.kept_from, cases[i].kept_from);
+        assert_int_equal(world.n_rollbacks, cases[i].saved_from != 0);
+        assert_int_equal(world.saved_from, cases[i].saved_from);
         assert_int_equal(world.s.stats.discarded_unknown, cases[i].unknown);
         close_world();
     }
@@ -608,31 +609,31 @@ static void a_site_keeps_what_only_it_knows(void **state)
 
 /* A leaving MODE multi replica serves no requests, but stays until up-to-date cluster
  * metadata no longer lists it. If its writes are known to be replicated, it asks no other server. */
-static void a_site_goes_once_its_record_has_it_nowhere(void **state)
+static void site_retires_only_when_current_metadata_omits_it(void **state)
 {
     struct group_state *gs = open_world();
     struct group_state meta = {.shard = gs->shard};
 
     (void)state;
-    world.of_all[0] = gs;
-    world.s.all_groups = world.of_all;
+    world.all_groups[0] = gs;
+    world.s.all_groups = world.all_groups;
     world.s.n_groups = 1;
-    world.meta_slot = &meta;
+    world.meta_group = &meta;
     world.s.meta.has_cluster = true;
     world.s.meta.version = 1;
-    world.sites = world.may_have = world.regained = true;
+    world.is_multi = world.is_listed = world.has_reapplied_log = true;
     world.info.base.v = 1;
-    world.info.last.v = world.told = 12;
+    world.info.last.v = world.replicated_upto = 12;
     gs->withheld = true;
     const struct {
-        bool may_have, regained, goes;
+        bool is_listed, has_reapplied_log, is_retiring;
     } steps[] = {{true, true, false}, {false, false, false}, {false, true, true}};
     for (uint32_t i = 0; i < sizeof steps / sizeof steps[0]; i++) {
-        world.may_have = steps[i].may_have;
-        world.regained = steps[i].regained;
+        world.is_listed = steps[i].is_listed;
+        world.has_reapplied_log = steps[i].has_reapplied_log;
         world.s.now.ns += 2 * NS_PER_SEC;
         retire_on_iteration(&world.s);
-        assert_int_equal(gs->controller->retire_phase != RETIRE_NONE, steps[i].goes);
+        assert_int_equal(gs->controller->retire_phase != RETIRE_NONE, steps[i].is_retiring);
     }
     retire_advance_removal(&world.s, gs);
     job_done(gs, 0);
@@ -644,18 +645,18 @@ static void a_site_goes_once_its_record_has_it_nowhere(void **state)
 
 /* A MODE multi replica that has left saves nothing before a member has reported its writes.
  * The replica then saves only what the members lack. */
-static void a_site_asks_before_it_saves_writes(void **state)
+static void site_queries_members_before_saving_writes(void **state)
 {
     (void)state;
     for (uint8_t reported = 10; reported <= 12; reported += 2) {
         struct group_state *gs = open_world();
         struct group_state meta = {.shard = gs->shard};
         struct buf body = buf_new(&world.mem);
-        world.of_all[0] = gs;
-        world.s.all_groups = world.of_all;
+        world.all_groups[0] = gs;
+        world.s.all_groups = world.all_groups;
         world.s.n_groups = 1;
-        world.meta_slot = &meta;
-        world.s.meta.has_cluster = world.sites = world.regained = true;
+        world.meta_group = &meta;
+        world.s.meta.has_cluster = world.is_multi = world.has_reapplied_log = true;
         world.s.meta.version = 1;
         world.s.meta.cluster.feature_level = META_FEATURE_REPLICATED;
         world.info.base.v = 1;
@@ -667,14 +668,14 @@ static void a_site_asks_before_it_saves_writes(void **state)
         assert_int_equal(gs->controller->retire_phase, RETIRE_NONE);
         buf_put_u8(&body, 4); /* STATUS kind 4: a version vector. */
         buf_put_u8(&body, reported);
-        assert_true(hears(gs, &body));
+        assert_true(deliver_status_message(gs, &body));
         retire_on_iteration(&world.s);
         assert_int_equal(gs->controller->retire_phase,
                          reported == 12 ? RETIRE_WAIT_FOR_IO : RETIRE_QUERY_HOLDINGS);
         world.s.now.ns += 10 * NS_PER_SEC;
         retire_on_iteration(&world.s);
         assert_int_equal(gs->controller->retire_phase, RETIRE_WAIT_FOR_IO);
-        assert_int_equal(world.kept_from, reported == 12 ? 0 : 11);
+        assert_int_equal(world.saved_from, reported == 12 ? 0 : 11);
         buf_free(&body);
         close_world();
     }
@@ -682,14 +683,14 @@ static void a_site_asks_before_it_saves_writes(void **state)
 
 /* The removed server learns of a forced failover only from the refusal. Without the members'
  * holdings it saves its whole log, but not as certainly lost. */
-static void a_removed_server_saves_what_the_members_lack(void **state)
+static void removed_server_saves_entries_missing_from_members(void **state)
 {
     (void)state;
     for (uint8_t is_reported = 0; is_reported < 2; is_reported++) {
         struct group_state *gs = open_world();
         const uint8_t refusal[] = {7, 0, 0, 0, 1, is_reported, 9};
-        world.of_all[0] = gs;
-        world.s.all_groups = world.of_all;
+        world.all_groups[0] = gs;
+        world.s.all_groups = world.all_groups;
         world.s.n_groups = 1;
         world.s.removed = world.s.wal_open = true;
         world.s.meta.cluster.feature_level = META_FEATURE_HOLDINGS;
@@ -701,14 +702,14 @@ static void a_removed_server_saves_what_the_members_lack(void **state)
         world.s.now.ns += 10 * NS_PER_SEC;
         retire_on_iteration(&world.s);
         assert_int_equal(world.n_rollbacks, 1);
-        assert_int_equal(world.kept_from, is_reported ? 10 : 5);
+        assert_int_equal(world.saved_from, is_reported ? 10 : 5);
         assert_int_equal(world.is_lost, is_reported);
         assert_int_equal(world.s.stats.discarded_unknown, !is_reported);
         close_world();
     }
 }
 
-static void a_replica_without_a_tail_waits_for_nothing(void **state)
+static void replica_without_uncommitted_tail_retires_immediately(void **state)
 {
     struct group_state *gs = open_world();
     (void)state;
@@ -723,7 +724,7 @@ static void a_replica_without_a_tail_waits_for_nothing(void **state)
 
 /* Entries that are no longer in memory are read from the log in batches. Each batch is
  * saved in rollback/ before the next is read. */
-static void what_is_read_back_is_kept_in_turn(void **state)
+static void each_log_batch_is_saved_before_next_is_read(void **state)
 {
     struct group_state *gs = open_world();
     const struct wal_record records[] = {
@@ -762,17 +763,17 @@ static void what_is_read_back_is_kept_in_turn(void **state)
 /* A server that was removed from the cluster saves its uncommitted entries and exits. It
  * deletes neither its log nor its store, because the operator deletes the data
  * directory. */
-static void a_removed_server_ends_when_its_tails_are_kept(void **state)
+static void removed_server_exits_after_saving_uncommitted_tails(void **state)
 {
     struct group_state *gs = open_world();
     (void)state;
-    world.of_all[0] = gs;
-    world.s.all_groups = world.of_all;
+    world.all_groups[0] = gs;
+    world.s.all_groups = world.all_groups;
     world.s.n_groups = 1;
     world.s.removed = true;
     world.info.commit.v = 10;
     world.info.last.v = 12;
-    for (int turn = 0; turn < 3; turn++) {
+    for (int iteration = 0; iteration < 3; iteration++) {
         retire_all_replicas(&world.s);
         retire_advance_removal(&world.s, gs);
     }
@@ -789,16 +790,16 @@ static void a_removed_server_ends_when_its_tails_are_kept(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_tail_is_kept_before_its_log_goes),
-        cmocka_unit_test(a_tail_that_is_committed_is_not_kept),
-        cmocka_unit_test(what_nobody_can_compare_is_counted),
-        cmocka_unit_test(a_site_keeps_what_only_it_knows),
-        cmocka_unit_test(a_site_asks_before_it_saves_writes),
-        cmocka_unit_test(a_site_goes_once_its_record_has_it_nowhere),
-        cmocka_unit_test(a_removed_server_saves_what_the_members_lack),
-        cmocka_unit_test(a_replica_without_a_tail_waits_for_nothing),
-        cmocka_unit_test(what_is_read_back_is_kept_in_turn),
-        cmocka_unit_test(a_removed_server_ends_when_its_tails_are_kept),
+        cmocka_unit_test(uncommitted_tail_is_saved_before_log_is_removed),
+        cmocka_unit_test(tail_reported_as_committed_is_not_saved),
+        cmocka_unit_test(discarded_writes_before_log_start_count_as_unknown),
+        cmocka_unit_test(retiring_site_saves_unreplicated_writes),
+        cmocka_unit_test(site_queries_members_before_saving_writes),
+        cmocka_unit_test(site_retires_only_when_current_metadata_omits_it),
+        cmocka_unit_test(removed_server_saves_entries_missing_from_members),
+        cmocka_unit_test(replica_without_uncommitted_tail_retires_immediately),
+        cmocka_unit_test(each_log_batch_is_saved_before_next_is_read),
+        cmocka_unit_test(removed_server_exits_after_saving_uncommitted_tails),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

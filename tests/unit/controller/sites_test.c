@@ -13,31 +13,31 @@
 
 static struct {
     struct server s;
-    struct rooms rooms;
+    struct module_states modules;
     struct group_state gs;
     struct meta_server leaving, *servers[1];
-    uint32_t heard, ready, emptied;
+    uint32_t reachable, ready, writes_replicated;
     uint64_t version; /* Version of the last list passed to shard_set_sites(). */
     uint32_t n_listed, listed, retries;
-    enum notice_kind noted; /* Kind of the last logged event. */
-    uint64_t noted_of;
+    enum notice_kind notice_kind; /* Kind of the last logged event. */
+    uint64_t notice_subject;
 } world;
 
 static struct group_state *open_world(void)
 {
     memset(&world, 0, sizeof world);
-    rooms_give(&world.rooms, &world.s, &world.gs);
+    module_states_attach(&world.modules, &world.s, &world.gs);
     world.s.identity.server.v = 1;
     /* A non-NULL placeholder, which is never dereferenced. */
     world.gs.shard = (struct shard *)(void *)&world;
-    world.heard = world.ready = UINT32_MAX;
+    world.reachable = world.ready = UINT32_MAX;
     return &world.gs;
 }
 
 bool outage_has_recent_contact(const struct server *s, struct server_id id)
 {
     (void)s;
-    return (world.heard & 1u << id.v) != 0;
+    return (world.reachable & 1u << id.v) != 0;
 }
 
 void group_state_mark_dirty(struct server *s, struct group_state *gs)
@@ -59,8 +59,8 @@ void notice_log_event(struct server *s, enum notice_kind kind, uint64_t subject,
     (void)s;
     (void)level;
     (void)format;
-    world.noted = kind;
-    world.noted_of = subject;
+    world.notice_kind = kind;
+    world.notice_subject = subject;
 }
 
 void shard_set_sites(struct shard *s, uint64_t version, const struct server_id *ids, uint32_t n)
@@ -163,7 +163,7 @@ void peers_report_connected_to_shard(struct server *s, struct shard *shard)
 bool shard_has_all_writes_of(const struct shard *s, struct server_id leaver)
 {
     (void)s;
-    return (world.emptied & 1u << leaver.v) != 0;
+    return (world.writes_replicated & 1u << leaver.v) != 0;
 }
 
 bool shard_are_sites_ready(const struct shard *s, const struct server_id *ids, uint32_t n)
@@ -181,7 +181,7 @@ bool shard_are_sites_ready(const struct shard *s, const struct server_id *ids, u
 static const struct meta_shard moving = {
     .version = 5, .n_voters = 2, .voters = {{1}, {2}}, .n_old = 1, .old = {{3}}};
 
-static void the_list_has_who_is_to_go_until_the_end(void **state)
+static void site_list_includes_leaving_site_until_settled(void **state)
 {
     (void)state;
     struct group_state *gs = open_world();
@@ -199,7 +199,7 @@ static void the_list_has_who_is_to_go_until_the_end(void **state)
     assert_int_equal(world.retries, 0);
 }
 
-static void a_site_serves_once_it_is_ready(void **state)
+static void site_serves_requests_only_when_ready(void **state)
 {
     (void)state;
     struct group_state *gs = open_world();
@@ -215,7 +215,7 @@ static void a_site_serves_once_it_is_ready(void **state)
     assert_int_equal(world.retries, 2);
 }
 
-static void one_that_is_to_go_serves_nobody_and_is_told_the_list(void **state)
+static void leaving_site_gets_site_list_but_serves_no_requests(void **state)
 {
     (void)state;
     struct group_state *gs = open_world();
@@ -237,29 +237,29 @@ static void one_that_is_to_go_serves_nobody_and_is_told_the_list(void **state)
     assert_null(group_state_replica(gs));
 }
 
-static void a_move_is_done_when_those_that_are_there_have_all(void **state)
+static void move_completes_when_reachable_sites_have_all_writes(void **state)
 {
     (void)state;
     struct group_state *gs = open_world();
 
     assert_false(sites_is_change_complete(&world.s, gs, &moving));
-    world.emptied = 1u << 3;
+    world.writes_replicated = 1u << 3;
     assert_true(sites_is_change_complete(&world.s, gs, &moving));
     world.ready = 1u << 1;
     assert_false(sites_is_change_complete(&world.s, gs, &moving));
     /* Server 2 is not ready, but it is unreachable and so does not block the move. */
-    world.heard = 1u << 1;
+    world.reachable = 1u << 1;
     assert_true(sites_is_change_complete(&world.s, gs, &moving));
 }
 
 /* A leaving server that is unreachable may hold writes that no other replica has. The
  * move waits for that server unless an operator has removed it. */
-static void who_is_to_go_and_silent_is_waited_for_unless_removed(void **state)
+static void move_waits_for_unreachable_leaving_site_unless_removed(void **state)
 {
     (void)state;
     struct group_state *gs = open_world();
 
-    world.heard = ~(1u << 3);
+    world.reachable = ~(1u << 3);
     world.leaving = (struct meta_server){.id = {3}, .state = SERVER_DRAINING};
     world.servers[0] = &world.leaving;
     world.s.meta.servers = world.servers;
@@ -267,34 +267,34 @@ static void who_is_to_go_and_silent_is_waited_for_unless_removed(void **state)
     assert_false(sites_is_change_complete(&world.s, gs, &moving));
     world.leaving.state = SERVER_LEAVING;
     assert_true(sites_is_change_complete(&world.s, gs, &moving));
-    world.heard = UINT32_MAX;
+    world.reachable = UINT32_MAX;
     assert_false(sites_is_change_complete(&world.s, gs, &moving));
 }
 
-static void what_is_not_taken_of_a_server_is_told(void **state)
+static void refused_peer_write_is_logged(void **state)
 {
     (void)state;
     struct group_state *gs = open_world();
 
     sites_log_refused_write(&world.s, gs, &(struct shard_out){.n_leaderless_msgs = 1});
-    assert_int_equal(world.noted, 0);
+    assert_int_equal(world.notice_kind, 0);
     sites_log_refused_write(&world.s, gs, &(struct shard_out){.clock_ahead_peer = {2}});
-    assert_int_equal(world.noted, NOTICE_CLOCK_AHEAD);
-    assert_int_equal(world.noted_of, 2);
+    assert_int_equal(world.notice_kind, NOTICE_CLOCK_AHEAD);
+    assert_int_equal(world.notice_subject, 2);
     sites_log_refused_write(&world.s, gs, &(struct shard_out){.malformed_peer = {3}});
-    assert_int_equal(world.noted, NOTICE_MALFORMED_WRITE);
-    assert_int_equal(world.noted_of, 3);
+    assert_int_equal(world.notice_kind, NOTICE_MALFORMED_WRITE);
+    assert_int_equal(world.notice_subject, 3);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(the_list_has_who_is_to_go_until_the_end),
-        cmocka_unit_test(a_site_serves_once_it_is_ready),
-        cmocka_unit_test(one_that_is_to_go_serves_nobody_and_is_told_the_list),
-        cmocka_unit_test(a_move_is_done_when_those_that_are_there_have_all),
-        cmocka_unit_test(who_is_to_go_and_silent_is_waited_for_unless_removed),
-        cmocka_unit_test(what_is_not_taken_of_a_server_is_told),
+        cmocka_unit_test(site_list_includes_leaving_site_until_settled),
+        cmocka_unit_test(site_serves_requests_only_when_ready),
+        cmocka_unit_test(leaving_site_gets_site_list_but_serves_no_requests),
+        cmocka_unit_test(move_completes_when_reachable_sites_have_all_writes),
+        cmocka_unit_test(move_waits_for_unreachable_leaving_site_unless_removed),
+        cmocka_unit_test(refused_peer_write_is_logged),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -11,51 +11,52 @@
 #include "crdt/history.h"
 #include "mem_test_alloc.h"
 
-enum { ADD, TAKE, ADD_PART, KINDS };
-enum { STATES_MAX = 64, SPARE = 3 };
+enum { ADD, RESET, ADD_FRACTION, KINDS };
+enum { STATES_MAX = 64, SCRATCH_SITES = 3 };
 
 /* A write in replicated form. */
 struct change {
-    struct increment_sum more;
+    struct increment_sum increment;
     struct increment_sum seen[SITES_MAX];
     uint32_t n_seen;
 };
 
 struct site {
-    writes heard;
+    write_mask applied;
     struct counter counter;
     struct version_vector seen;
 };
 
-struct play {
+struct counter_model {
     struct mem mem;
     const struct history *h;
     struct change changes[WRITES_MAX];
-    struct site sites[STATES_MAX], spare[SPARE];
+    struct site sites[STATES_MAX], scratch_sites[SCRATCH_SITES];
     struct writer_table writers;
     /* The causally stable writes, which every site had before writing more. */
-    writes base;
+    write_mask stable;
 };
 
-static struct increment_sum next_tally(const struct counter *c, struct dot dot, struct amount more)
+static struct increment_sum next_sum(const struct counter *c, struct dot dot,
+                                     struct amount increment)
 {
-    return counter_next_sum(counter_newest_row(c, dot.writer), dot, more);
+    return counter_next_sum(counter_newest_row(c, dot.writer), dot, increment);
 }
 
-static void begin(struct play *p)
+static void model_init(struct counter_model *p)
 {
     p->mem = mem_for_test();
     p->writers = writer_table_new(&p->mem);
-    for (uint32_t i = 0; i < STATES_MAX + SPARE; i++) {
-        struct site *s = i < STATES_MAX ? &p->sites[i] : &p->spare[i - STATES_MAX];
+    for (uint32_t i = 0; i < STATES_MAX + SCRATCH_SITES; i++) {
+        struct site *s = i < STATES_MAX ? &p->sites[i] : &p->scratch_sites[i - STATES_MAX];
         *s = (struct site){0, counter_new(&p->mem), version_vector_new(&p->mem)};
     }
 }
 
-static void end(struct play *p)
+static void model_free(struct counter_model *p)
 {
-    for (uint32_t i = 0; i < STATES_MAX + SPARE; i++) {
-        struct site *s = i < STATES_MAX ? &p->sites[i] : &p->spare[i - STATES_MAX];
+    for (uint32_t i = 0; i < STATES_MAX + SCRATCH_SITES; i++) {
+        struct site *s = i < STATES_MAX ? &p->sites[i] : &p->scratch_sites[i - STATES_MAX];
         counter_free(&s->counter);
         version_vector_free(&s->seen);
     }
@@ -69,53 +70,55 @@ static void end(struct play *p)
  * which writes were applied. Fractions are halves, which are exact in floating point. */
 static struct amount amount_of(const struct history *h, uint32_t i)
 {
-    const bool part = h->at[i].kind == ADD_PART;
+    const bool is_fraction = h->at[i].kind == ADD_FRACTION;
 
-    return (struct amount){part ? 0 : (counter_int_t)1 << 2 * i, part ? i + 0.5 : 0};
+    return (struct amount){is_fraction ? 0 : (counter_int_t)1 << 2 * i, is_fraction ? i + 0.5 : 0};
 }
 
-static void apply(struct counter *c, const struct change *by)
+static void apply_change(struct counter *c, const struct change *by)
 {
-    if (by->more.n > 0)
-        counter_apply_increment(c, &by->more, NULL, 0);
+    if (by->increment.n > 0)
+        counter_apply_increment(c, &by->increment, NULL, 0);
     else
         counter_apply_reset(c, by->seen, by->n_seen);
 }
 
-/* Applies the writes of `set` that are not in `heard`. `seed` selects a random causal
+/* Applies the writes of `set` that are not in `applied`. `seed` selects a random causal
  * order; 0 selects the order of creation. */
-static void hear_on(const struct play *p, writes heard, writes set, uint64_t seed,
-                    struct counter *out)
+static void apply_remaining_writes(const struct counter_model *p, write_mask applied,
+                                   write_mask set, uint64_t seed, struct counter *out)
 {
-    struct prng turns = prng_seed(seed);
+    struct prng order_prng = prng_seed(seed);
 
-    while (heard != set) {
-        const uint64_t turn = seed == 0 ? 0 : prng_next(&turns);
-        const uint32_t i = history_next(p->h, heard, set & ~heard, turn);
-        apply(out, &p->changes[i]);
-        heard |= only(i);
+    while (applied != set) {
+        const uint64_t choice = seed == 0 ? 0 : prng_next(&order_prng);
+        const uint32_t i = history_next_write(p->h, applied, set & ~applied, choice);
+        apply_change(out, &p->changes[i]);
+        applied |= mask_of(i);
     }
 }
 
-static void hear(const struct play *p, writes set, uint64_t seed, struct counter *out)
+static void build_counter(const struct counter_model *p, write_mask set, uint64_t seed,
+                          struct counter *out)
 {
     out->n = 0;
-    hear_on(p, 0, set, seed, out);
+    apply_remaining_writes(p, 0, set, seed, out);
 }
 
 /* Removes the rows that the causally stable writes have reset completely (K3). */
-static void forget(const struct play *p, struct counter *c)
+static void remove_stable_reset_rows(const struct counter_model *p, struct counter *c)
 {
-    struct counter then = counter_new(c->mem);
+    struct counter stable = counter_new(c->mem);
 
-    hear(p, p->base, 0, &then);
-    for (uint32_t i = 0; i < then.n; i++)
-        if (then.at[i].reset_seq == then.at[i].total.n)
-            counter_remove_reset_row(c, (struct dot){then.at[i].total.writer, then.at[i].total.n});
-    counter_free(&then);
+    build_counter(p, p->stable, 0, &stable);
+    for (uint32_t i = 0; i < stable.n; i++)
+        if (stable.at[i].reset_seq == stable.at[i].total.n)
+            counter_remove_reset_row(c,
+                                     (struct dot){stable.at[i].total.writer, stable.at[i].total.n});
+    counter_free(&stable);
 }
 
-static void play(struct play *p, const struct history *h)
+static void model_load_history(struct counter_model *p, const struct history *h)
 {
     struct counter seen = counter_new(&p->mem);
 
@@ -124,25 +127,25 @@ static void play(struct play *p, const struct history *h)
         struct change *c = &p->changes[i];
 
         *c = (struct change){0};
-        hear(p, h->at[i].past, 0, &seen);
+        build_counter(p, h->at[i].past, 0, &seen);
         /* For every second write, the site first removes its stable empty rows. */
-        if (p->base != 0 && i % 2 && !has(p->base, i)) forget(p, &seen);
-        if (h->at[i].kind != TAKE) c->more = next_tally(&seen, h->at[i].dot, amount_of(h, i));
-        for (uint32_t j = 0; h->at[i].kind == TAKE && j < seen.n; j++)
+        if (p->stable != 0 && i % 2 && !mask_has(p->stable, i)) remove_stable_reset_rows(p, &seen);
+        if (h->at[i].kind != RESET) c->increment = next_sum(&seen, h->at[i].dot, amount_of(h, i));
+        for (uint32_t j = 0; h->at[i].kind == RESET && j < seen.n; j++)
             c->seen[c->n_seen++] = seen.at[j].total;
     }
     counter_free(&seen);
 }
 
-static bool is_as_model(const struct play *p, const struct counter *c, writes set)
+static bool matches_model(const struct counter_model *p, const struct counter *c, write_mask set)
 {
     struct amount want = {0};
     const struct amount sum = counter_sum(c);
 
     for (uint32_t i = 0; i < p->h->n; i++) {
-        bool counts = has(set, i) && p->h->at[i].kind != TAKE;
+        bool counts = mask_has(set, i) && p->h->at[i].kind != RESET;
         for (uint32_t by = 0; by < p->h->n; by++)
-            if (has(set, by) && p->h->at[by].kind == TAKE && has(p->h->at[by].past, i))
+            if (mask_has(set, by) && p->h->at[by].kind == RESET && mask_has(p->h->at[by].past, i))
                 counts = false;
         if (counts) want = amount_add(want, amount_of(p->h, i));
     }
@@ -155,7 +158,7 @@ static bool is_same_amount(struct amount a, struct amount b)
     return a.integer == b.integer && memcmp(&a.floating, &b.floating, sizeof a.floating) == 0;
 }
 
-static bool is_equal(const struct counter *a, const struct counter *b)
+static bool counters_equal(const struct counter *a, const struct counter *b)
 {
     if (a->n != b->n) return false;
     for (uint32_t i = 0; i < a->n; i++) {
@@ -171,148 +174,149 @@ static bool is_equal(const struct counter *a, const struct counter *b)
 
 /* ---- merge laws ---- */
 
-static void site_hear(const struct play *p, struct site *s, writes set)
+static void site_set_writes(const struct counter_model *p, struct site *s, write_mask set)
 {
-    s->heard = set;
-    hear(p, set, 0, &s->counter);
+    s->applied = set;
+    build_counter(p, set, 0, &s->counter);
     history_vector(p->h, set, &s->seen);
 }
 
-static void site_join(const struct play *p, struct site *out, const struct site *a,
-                      const struct site *b)
+static void site_merge(const struct counter_model *p, struct site *out, const struct site *a,
+                       const struct site *b)
 {
-    out->heard = a->heard | b->heard;
+    out->applied = a->applied | b->applied;
     counter_merge(&out->counter, &a->counter, &a->seen, &b->counter, &b->seen);
-    history_vector(p->h, out->heard, &out->seen);
+    history_vector(p->h, out->applied, &out->seen);
 }
 
 /* Checks K1 for three states: merging them in any order and grouping gives the state that
  * has applied the writes of all three. */
-static void check_laws(struct play *p, const struct site *a, const struct site *b,
-                       const struct site *c)
+static void check_merge_laws(struct counter_model *p, const struct site *a, const struct site *b,
+                             const struct site *c)
 {
     const struct site *const of[] = {a, b, c, a, b};
-    struct site *s = p->spare;
+    struct site *s = p->scratch_sites;
 
     for (uint32_t i = 0; i < 3; i++) {
-        site_join(p, &s[0], of[i], of[i + 1]);
-        site_join(p, &s[1], of[i + 1], of[i]);
-        assert_true(is_equal(&s[0].counter, &s[1].counter));
-        site_join(p, &s[1], &s[0], of[i + 2]);
-        assert_true(is_as_model(p, &s[1].counter, a->heard | b->heard | c->heard));
-        site_join(p, &s[2], &s[1], of[i]);
-        assert_true(is_equal(&s[1].counter, &s[2].counter));
+        site_merge(p, &s[0], of[i], of[i + 1]);
+        site_merge(p, &s[1], of[i + 1], of[i]);
+        assert_true(counters_equal(&s[0].counter, &s[1].counter));
+        site_merge(p, &s[1], &s[0], of[i + 2]);
+        assert_true(matches_model(p, &s[1].counter, a->applied | b->applied | c->applied));
+        site_merge(p, &s[2], &s[1], of[i]);
+        assert_true(counters_equal(&s[1].counter, &s[2].counter));
     }
 }
 
-static void look(const struct history *h, void *ctx)
+static void visit_all_laws(const struct history *h, void *ctx)
 {
-    struct play *p = ctx;
-    writes closed[STATES_MAX];
-    const uint32_t n = history_closed(h, 0, closed);
+    struct counter_model *p = ctx;
+    write_mask closed[STATES_MAX];
+    const uint32_t n = history_closed_sets(h, 0, closed);
 
-    play(p, h);
+    model_load_history(p, h);
     for (uint32_t i = 0; i < n; i++) {
-        site_hear(p, &p->sites[i], closed[i]);
-        assert_true(is_as_model(p, &p->sites[i].counter, closed[i]));
+        site_set_writes(p, &p->sites[i], closed[i]);
+        assert_true(matches_model(p, &p->sites[i].counter, closed[i]));
     }
     for (uint32_t i = 0; i < n; i++)
         for (uint32_t j = i; j < n; j++) {
             /* K2: the merged state is identical, in every field, to the state that has
              * applied both sets of writes. */
-            site_join(p, &p->spare[0], &p->sites[i], &p->sites[j]);
-            site_hear(p, &p->spare[1], closed[i] | closed[j]);
-            assert_true(is_equal(&p->spare[0].counter, &p->spare[1].counter));
+            site_merge(p, &p->scratch_sites[0], &p->sites[i], &p->sites[j]);
+            site_set_writes(p, &p->scratch_sites[1], closed[i] | closed[j]);
+            assert_true(counters_equal(&p->scratch_sites[0].counter, &p->scratch_sites[1].counter));
             for (uint32_t k = j + 1; h->n <= 3 && i < j && k < n; k++)
-                check_laws(p, &p->sites[i], &p->sites[j], &p->sites[k]);
+                check_merge_laws(p, &p->sites[i], &p->sites[j], &p->sites[k]);
         }
 }
 
-static void joins_of_small_histories_lose_no_addition(void **state)
+static void merge_loses_no_increment_on_all_short_histories(void **state)
 {
     (void)state;
-    static struct play p;
+    static struct counter_model p;
 
-    begin(&p);
-    history_each(&(struct history){0}, 3, KINDS, 1, look, &p);
-    history_each(&(struct history){0}, 4, TAKE + 1, 1, look, &p);
-    end(&p);
+    model_init(&p);
+    history_enumerate(&(struct history){0}, 3, KINDS, 1, visit_all_laws, &p);
+    history_enumerate(&(struct history){0}, 4, RESET + 1, 1, visit_all_laws, &p);
+    model_free(&p);
 }
 
-static void joins_of_larger_histories_lose_no_addition(void **state)
+static void merge_loses_no_increment_on_random_long_histories(void **state)
 {
     (void)state;
-    static struct play p;
+    static struct counter_model p;
     struct prng r = prng_seed(14);
 
-    begin(&p);
+    model_init(&p);
     for (uint32_t i = 0; i < 2000; i++) {
         const struct history h = history_random(&r, (uint32_t)prng_range(&r, 4, WRITES_MAX), KINDS);
-        play(&p, &h);
+        model_load_history(&p, &h);
         for (uint32_t j = 0; j < 9; j++) {
             const uint32_t w = (uint32_t)prng_below(&r, h.n);
             struct site *s = &p.sites[j % 3];
-            site_hear(&p, s, prng_chance(&r, 500) ? h.at[w].past | only(w) : h.heard[w % h.sites]);
-            hear(&p, s->heard, prng_next(&r), &p.spare[0].counter);
-            assert_true(is_equal(&s->counter, &p.spare[0].counter));
-            assert_true(is_as_model(&p, &s->counter, s->heard));
-            if (j >= 2) check_laws(&p, &p.sites[0], &p.sites[1], &p.sites[2]);
+            site_set_writes(
+                &p, s, prng_chance(&r, 500) ? h.at[w].past | mask_of(w) : h.applied[w % h.n_sites]);
+            build_counter(&p, s->applied, prng_next(&r), &p.scratch_sites[0].counter);
+            assert_true(counters_equal(&s->counter, &p.scratch_sites[0].counter));
+            assert_true(matches_model(&p, &s->counter, s->applied));
+            if (j >= 2) check_merge_laws(&p, &p.sites[0], &p.sites[1], &p.sites[2]);
         }
     }
-    end(&p);
+    model_free(&p);
 }
 
 /* Merges two sites, of which one removed its empty rows before applying more writes. The
  * merged counter must not contain those rows either. */
-static void look_behind(const struct history *h, void *ctx)
+static void visit_merge_after_removal(const struct history *h, void *ctx)
 {
-    struct play *p = ctx;
-    writes closed[STATES_MAX];
-    const uint32_t n = history_closed(h, p->base, closed);
-    struct site *s = p->spare;
+    struct counter_model *p = ctx;
+    write_mask closed[STATES_MAX];
+    const uint32_t n = history_closed_sets(h, p->stable, closed);
+    struct site *s = p->scratch_sites;
 
-    play(p, h);
+    model_load_history(p, h);
     for (uint32_t i = 0; i < n * n; i++) {
-        site_hear(p, &s[0], closed[i / n]);
-        site_hear(p, &s[1], closed[i % n]);
-        hear(p, p->base, 0, &s[0].counter);
-        forget(p, &s[0].counter);
-        hear_on(p, p->base, s[0].heard, 0, &s[0].counter);
-        assert_true(is_as_model(p, &s[0].counter, s[0].heard));
-        site_join(p, &s[2], &s[0], &s[1]);
-        site_join(p, &p->sites[0], &s[1], &s[0]);
-        assert_true(is_equal(&s[2].counter, &p->sites[0].counter));
-        assert_true(is_as_model(p, &s[2].counter, s[2].heard));
+        site_set_writes(p, &s[0], closed[i / n]);
+        site_set_writes(p, &s[1], closed[i % n]);
+        build_counter(p, p->stable, 0, &s[0].counter);
+        remove_stable_reset_rows(p, &s[0].counter);
+        apply_remaining_writes(p, p->stable, s[0].applied, 0, &s[0].counter);
+        assert_true(matches_model(p, &s[0].counter, s[0].applied));
+        site_merge(p, &s[2], &s[0], &s[1]);
+        site_merge(p, &p->sites[0], &s[1], &s[0]);
+        assert_true(counters_equal(&s[2].counter, &p->sites[0].counter));
+        assert_true(matches_model(p, &s[2].counter, s[2].applied));
 
-        site_hear(p, &s[0], s[2].heard);
-        forget(p, &s[0].counter);
-        assert_true(is_equal(&s[2].counter, &s[0].counter));
+        site_set_writes(p, &s[0], s[2].applied);
+        remove_stable_reset_rows(p, &s[0].counter);
+        assert_true(counters_equal(&s[2].counter, &s[0].counter));
     }
 }
 
-static void look_from_there(const struct history *h, void *ctx)
+static void extend_stable_history(const struct history *h, void *ctx)
 {
     struct history next = *h;
 
-    history_hear_all(&next);
-    history_each(&next, 2, TAKE + 1, 1, look_behind, ctx);
+    history_deliver_all(&next);
+    history_enumerate(&next, 2, RESET + 1, 1, visit_merge_after_removal, ctx);
 }
 
 /* Rule M11 (tests/model/README.md). */
-static void an_empty_row_that_one_side_has_forgotten_stays_empty(void **state)
+static void merge_does_not_resurrect_removed_row(void **state)
 {
     (void)state;
-    static struct play p = {.base = 3};
+    static struct counter_model p = {.stable = 3};
 
-    begin(&p);
-    history_each(&(struct history){0}, 2, TAKE + 1, 1, look_from_there, &p);
-    end(&p);
+    model_init(&p);
+    history_enumerate(&(struct history){0}, 2, RESET + 1, 1, extend_stable_history, &p);
+    model_free(&p);
 }
 
 /* ---- the scenarios ---- */
 
-/* Three sites. A write reaches the other sites at the next call of sync(). */
-struct three {
+/* Three sites. A write reaches the other sites at the next call of deliver_all(). */
+struct three_sites {
     struct mem mem;
     struct counter at[3];
     struct change sent[16];
@@ -320,169 +324,170 @@ struct three {
     uint64_t writes[3];
 };
 
-static void begin_three(struct three *t)
+static void three_sites_init(struct three_sites *t)
 {
-    *t = (struct three){.mem = mem_for_test()};
+    *t = (struct three_sites){.mem = mem_for_test()};
     for (int i = A; i <= C; i++)
         t->at[i] = counter_new(&t->mem);
 }
 
-static void send(struct three *t, uint32_t site, const struct change *c)
+static void apply_and_queue(struct three_sites *t, uint32_t site, const struct change *c)
 {
-    apply(&t->at[site], c);
+    apply_change(&t->at[site], c);
     t->from[t->n] = site;
     t->sent[t->n++] = *c;
 }
 
-static void add(struct three *t, uint32_t site, int64_t whole, double part)
+static void increment_on_site(struct three_sites *t, uint32_t site, int64_t integer,
+                              double floating)
 {
     const struct dot dot = {site + 1, ++t->writes[site]};
-    const struct amount more = {whole, part};
+    const struct amount increment = {integer, floating};
 
-    send(t, site, &(struct change){.more = next_tally(&t->at[site], dot, more)});
+    apply_and_queue(t, site, &(struct change){.increment = next_sum(&t->at[site], dot, increment)});
 }
 
-static void take(struct three *t, uint32_t site)
+static void reset_on_site(struct three_sites *t, uint32_t site)
 {
     struct change c = {0};
 
     t->writes[site]++;
     for (uint32_t i = 0; i < t->at[site].n; i++)
         c.seen[c.n_seen++] = t->at[site].at[i].total;
-    send(t, site, &c);
+    apply_and_queue(t, site, &c);
 }
 
-static void sync(struct three *t)
+static void deliver_all(struct three_sites *t)
 {
     for (uint32_t i = 0; i < t->n; i++)
         for (uint32_t site = A; site <= C; site++)
-            if (site != t->from[i]) apply(&t->at[site], &t->sent[i]);
+            if (site != t->from[i]) apply_change(&t->at[site], &t->sent[i]);
     t->n = 0;
 }
 
 /* Delivers all writes, asserts that every site's counter has this sum, and frees the
  * counters. The sum does not include the value of the latest SET. */
-static void assert_rest(struct three *t, int64_t whole, double part)
+static void assert_sum_and_free(struct three_sites *t, int64_t integer, double floating)
 {
-    sync(t);
+    deliver_all(t);
     for (int i = A; i <= C; i++) {
         const struct amount sum = counter_sum(&t->at[i]);
-        assert_true(sum.integer == whole);
-        assert_memory_equal(&sum.floating, &part, sizeof part);
+        assert_true(sum.integer == integer);
+        assert_memory_equal(&sum.floating, &floating, sizeof floating);
         counter_free(&t->at[i]);
     }
     assert_int_equal(t->mem.used, 0);
 }
 
-static void additions_of_all_sites_count(void **state)
+static void concurrent_increments_are_summed(void **state)
 {
     (void)state;
-    struct three t;
+    struct three_sites t;
 
-    begin_three(&t); /* Scenario C1. */
-    add(&t, A, 7, 0);
-    add(&t, B, 3, 0);
-    assert_rest(&t, 10, 0);
+    three_sites_init(&t); /* Scenario C1. */
+    increment_on_site(&t, A, 7, 0);
+    increment_on_site(&t, B, 3, 0);
+    assert_sum_and_free(&t, 10, 0);
 
-    begin_three(&t); /* Scenario C2. */
-    add(&t, A, 10, 0);
-    sync(&t);
-    add(&t, A, -3, 0);
-    add(&t, B, 6, 0);
-    assert_rest(&t, 13, 0);
+    three_sites_init(&t); /* Scenario C2. */
+    increment_on_site(&t, A, 10, 0);
+    deliver_all(&t);
+    increment_on_site(&t, A, -3, 0);
+    increment_on_site(&t, B, 6, 0);
+    assert_sum_and_free(&t, 13, 0);
 
-    begin_three(&t); /* Scenario C10. */
-    add(&t, A, 0, 1.1);
-    add(&t, B, 0, 1.9);
-    add(&t, C, 2, 0);
-    assert_rest(&t, 2, 1.1 + 1.9);
+    three_sites_init(&t); /* Scenario C10. */
+    increment_on_site(&t, A, 0, 1.1);
+    increment_on_site(&t, B, 0, 1.9);
+    increment_on_site(&t, C, 2, 0);
+    assert_sum_and_free(&t, 2, 1.1 + 1.9);
 }
 
-static void a_set_or_delete_takes_what_it_saw(void **state)
+static void reset_removes_only_observed_increments(void **state)
 {
     (void)state;
-    struct three t;
+    struct three_sites t;
 
     /* Scenarios C3, C4, C4b and C7: the counter is 5, then one site deletes the key while
      * another increments it. */
-    begin_three(&t);
-    add(&t, A, 5, 0);
-    sync(&t);
-    take(&t, A);
-    add(&t, B, 1, 0);
-    assert_rest(&t, 1, 0);
+    three_sites_init(&t);
+    increment_on_site(&t, A, 5, 0);
+    deliver_all(&t);
+    reset_on_site(&t, A);
+    increment_on_site(&t, B, 1, 0);
+    assert_sum_and_free(&t, 1, 0);
 
-    begin_three(&t); /* Scenario C6. */
-    add(&t, C, 5, 0);
-    sync(&t);
-    take(&t, A);
-    add(&t, A, 1, 0);
-    take(&t, B);
-    add(&t, B, 5, 0);
-    assert_rest(&t, 6, 0);
+    three_sites_init(&t); /* Scenario C6. */
+    increment_on_site(&t, C, 5, 0);
+    deliver_all(&t);
+    reset_on_site(&t, A);
+    increment_on_site(&t, A, 1, 0);
+    reset_on_site(&t, B);
+    increment_on_site(&t, B, 5, 0);
+    assert_sum_and_free(&t, 6, 0);
 
-    begin_three(&t); /* Scenario C8. */
-    add(&t, A, 5, 0);
-    sync(&t);
-    take(&t, A);
-    add(&t, B, 3, 0);
-    take(&t, B);
-    assert_rest(&t, 0, 0);
+    three_sites_init(&t); /* Scenario C8. */
+    increment_on_site(&t, A, 5, 0);
+    deliver_all(&t);
+    reset_on_site(&t, A);
+    increment_on_site(&t, B, 3, 0);
+    reset_on_site(&t, B);
+    assert_sum_and_free(&t, 0, 0);
 }
 
-static void a_sum_is_bounded_only_as_it_is_read(void **state)
+static void sum_is_clamped_only_on_read(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
     struct counter c = counter_new(&mem);
-    bool bounded;
+    bool is_clamped;
 
     for (uint64_t writer = 1; writer <= 2; writer++) { /* Scenario C9. */
-        const struct amount more = {(counter_int_t)1 << 62, 0};
-        const struct increment_sum t = next_tally(&c, (struct dot){writer, 1}, more);
+        const struct amount increment = {(counter_int_t)1 << 62, 0};
+        const struct increment_sum t = next_sum(&c, (struct dot){writer, 1}, increment);
         counter_apply_increment(&c, &t, NULL, 0);
     }
-    assert_true(amount_clamp_i64(counter_sum(&c), &bounded) == INT64_MAX);
-    assert_true(bounded);
+    assert_true(amount_clamp_i64(counter_sum(&c), &is_clamped) == INT64_MAX);
+    assert_true(is_clamped);
     const struct amount less = {-((counter_int_t)1 << 62), 0};
-    const struct increment_sum t = next_tally(&c, (struct dot){2, 2}, less);
+    const struct increment_sum t = next_sum(&c, (struct dot){2, 2}, less);
     counter_apply_increment(&c, &t, NULL, 0);
-    assert_true(amount_clamp_i64(counter_sum(&c), &bounded) == INT64_C(1) << 62);
-    assert_false(bounded);
-    assert_true(amount_clamp_i64((struct amount){-((counter_int_t)1 << 63) - 1, 0}, &bounded) ==
+    assert_true(amount_clamp_i64(counter_sum(&c), &is_clamped) == INT64_C(1) << 62);
+    assert_false(is_clamped);
+    assert_true(amount_clamp_i64((struct amount){-((counter_int_t)1 << 63) - 1, 0}, &is_clamped) ==
                 INT64_MIN);
-    assert_true(bounded);
+    assert_true(is_clamped);
     counter_free(&c);
 
-    const struct amount most = {0, DBL_MAX}, both = amount_add(most, most);
-    assert_memory_equal(&both.floating, &most.floating, sizeof both.floating);
+    const struct amount largest = {0, DBL_MAX}, both = amount_add(largest, largest);
+    assert_memory_equal(&both.floating, &largest.floating, sizeof both.floating);
 }
 
 /* Scenario C12. The last increment comes from a new writer, as after a restart from an
  * old disk (scenario C13). */
-static void an_older_addition_changes_nothing(void **state)
+static void duplicate_or_stale_increment_is_ignored(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
     struct counter c = counter_new(&mem);
     const struct amount one = {1, 0};
-    const struct increment_sum first = next_tally(&c, (struct dot){1, 1}, one);
+    const struct increment_sum first = next_sum(&c, (struct dot){1, 1}, one);
 
     counter_apply_increment(&c, &first, NULL, 0);
     counter_apply_increment(&c, &first, NULL, 0);
     assert_true(counter_sum(&c).integer == 1);
-    const struct increment_sum second = next_tally(&c, (struct dot){1, 2}, one);
+    const struct increment_sum second = next_sum(&c, (struct dot){1, 2}, one);
     counter_apply_increment(&c, &second, NULL, 0);
     counter_apply_increment(&c, &first, NULL, 0);
     assert_true(counter_sum(&c).integer == 2);
-    const struct increment_sum other = next_tally(&c, (struct dot){2, 1}, (struct amount){5, 0});
+    const struct increment_sum other = next_sum(&c, (struct dot){2, 1}, (struct amount){5, 0});
     counter_apply_increment(&c, &other, NULL, 0);
     assert_true(counter_sum(&c).integer == 7);
     counter_free(&c);
 }
 
 /* All increments and resets in one EXEC have the same dot. */
-static void a_write_may_add_and_take_several_times(void **state)
+static void increments_and_resets_with_same_dot_apply_in_order(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -495,8 +500,8 @@ static void a_write_may_add_and_take_several_times(void **state)
         for (uint64_t i = 0; i < 12; i++) {
             const struct dot dot = {1, 1 + i / 4};
             if (prng_chance(&p, 600)) {
-                const struct increment_sum t = next_tally(
-                    &c, dot, (struct amount){(counter_int_t)(i + 1), 0});
+                const struct increment_sum t = next_sum(&c, dot,
+                                                        (struct amount){(counter_int_t)(i + 1), 0});
                 counter_apply_increment(&c, &t, NULL, 0);
                 want += (int64_t)i + 1;
             } else if (c.n > 0) {
@@ -512,13 +517,13 @@ static void a_write_may_add_and_take_several_times(void **state)
 }
 
 /* Invariant K3 of crdt/counter.h. */
-static void only_a_row_without_rest_is_forgotten(void **state)
+static void only_fully_reset_row_is_removed(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
     struct counter c = counter_new(&mem);
     const struct amount one = {1, 0};
-    struct increment_sum t = next_tally(&c, (struct dot){1, 1}, one);
+    struct increment_sum t = next_sum(&c, (struct dot){1, 1}, one);
 
     counter_apply_increment(&c, &t, NULL, 0);
     counter_remove_reset_row(&c, (struct dot){1, 1});
@@ -528,7 +533,7 @@ static void only_a_row_without_rest_is_forgotten(void **state)
     assert_non_null(counter_newest_row(&c, 1));
     counter_remove_reset_row(&c, (struct dot){1, 1});
     assert_null(counter_newest_row(&c, 1));
-    t = next_tally(&c, (struct dot){1, 2}, one);
+    t = next_sum(&c, (struct dot){1, 2}, one);
     assert_int_equal(t.since, 2);
     counter_free(&c);
     assert_int_equal(mem.used, 0);
@@ -536,10 +541,10 @@ static void only_a_row_without_rest_is_forgotten(void **state)
 
 /* ---- encoding ---- */
 
-static void check_bytes(struct play *p, struct bytes of)
+static void check_decode_is_canonical(struct counter_model *p, struct bytes of)
 {
     struct cursor in = cursor_of(of);
-    struct counter *c = &p->spare[1].counter;
+    struct counter *c = &p->scratch_sites[1].counter;
 
     if (!counter_decode(&in, &p->writers, c)) {
         assert_ptr_equal(in.at, of.at);
@@ -552,117 +557,117 @@ static void check_bytes(struct play *p, struct bytes of)
     buf_free(&again);
 }
 
-static void bytes_are_read_as_written_and_bad_ones_refused(void **state)
+static void counter_round_trips_and_truncation_is_rejected(void **state)
 {
     (void)state;
-    static struct play p;
+    static struct counter_model p;
     struct prng r = prng_seed(5);
 
-    begin(&p);
+    model_init(&p);
     for (uint32_t i = 0; i < 500; i++) {
         const struct history h = history_random(&r, (uint32_t)prng_below(&r, 40), KINDS);
         struct buf out = buf_new(&p.mem);
 
-        play(&p, &h);
-        hear(&p, all_of(&h), 0, &p.spare[0].counter);
-        counter_encode(&out, &p.spare[0].counter, &p.writers);
+        model_load_history(&p, &h);
+        build_counter(&p, all_writes(&h), 0, &p.scratch_sites[0].counter);
+        counter_encode(&out, &p.scratch_sites[0].counter, &p.writers);
         struct cursor in = cursor_of(buf_bytes(&out));
-        assert_true(counter_decode(&in, &p.writers, &p.spare[1].counter));
+        assert_true(counter_decode(&in, &p.writers, &p.scratch_sites[1].counter));
         assert_int_equal(cursor_remaining(&in), 0);
-        assert_true(is_equal(&p.spare[0].counter, &p.spare[1].counter));
+        assert_true(counters_equal(&p.scratch_sites[0].counter, &p.scratch_sites[1].counter));
 
         for (size_t at = 0; at < out.len; at++) {
             in = cursor_of((struct bytes){out.at, at});
-            assert_false(counter_decode(&in, &p.writers, &p.spare[1].counter));
+            assert_false(counter_decode(&in, &p.writers, &p.scratch_sites[1].counter));
             const uint8_t good = out.at[at];
             out.at[at] ^= (uint8_t)prng_range(&r, 1, 255);
-            check_bytes(&p, buf_bytes(&out));
+            check_decode_is_canonical(&p, buf_bytes(&out));
             out.at[at] = good;
         }
         buf_free(&out);
     }
-    end(&p);
+    model_free(&p);
 }
 
-static void the_largest_and_smallest_sums_come_back(void **state)
+static void extreme_sums_round_trip(void **state)
 {
     (void)state;
-    static struct play p;
-    const counter_int_t most = (counter_int_t)(~(__extension__(unsigned __int128) 0) >> 1);
-    const counter_int_t sums[] = {0,   1,         -1,        63,   64,       -64,
-                                  -65, INT64_MAX, INT64_MIN, most, -most - 1};
+    static struct counter_model p;
+    const counter_int_t largest = (counter_int_t)(~(__extension__(unsigned __int128) 0) >> 1);
+    const counter_int_t sums[] = {0,   1,         -1,        63,      64,          -64,
+                                  -65, INT64_MAX, INT64_MIN, largest, -largest - 1};
 
-    begin(&p);
+    model_init(&p);
     for (size_t i = 0; i < sizeof sums / sizeof *sums; i++) {
-        struct counter *c = &p.spare[0].counter;
+        struct counter *c = &p.scratch_sites[0].counter;
         struct buf out = buf_new(&p.mem);
         c->n = 0;
         counter_apply_increment(c, &(struct increment_sum){1, 1, UINT64_MAX, {sums[i], -0.0}}, NULL,
                                 0);
         counter_encode(&out, c, &p.writers);
         struct cursor in = cursor_of(buf_bytes(&out));
-        assert_true(counter_decode(&in, &p.writers, &p.spare[1].counter));
-        assert_true(is_equal(c, &p.spare[1].counter));
+        assert_true(counter_decode(&in, &p.writers, &p.scratch_sites[1].counter));
+        assert_true(counters_equal(c, &p.scratch_sites[1].counter));
         buf_free(&out);
     }
-    end(&p);
+    model_free(&p);
 }
 
-static void a_row_has_one_form(void **state)
+static void non_canonical_row_is_rejected(void **state)
 {
     (void)state;
     /* Each array encodes a counter with one row: the row count, the row header, since, n
      * - since, and the integer sum. If bit 0 of the header is set, a floating-point sum
      * follows. */
-    static const uint8_t most[] = {1,    0,    1,    0,    0xff, 0xff, 0xff, 0xff,
-                                   0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff,
-                                   0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 3};
+    static const uint8_t largest[] = {1,    0,    1,    0,    0xff, 0xff, 0xff, 0xff,
+                                      0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff,
+                                      0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 3};
     static const uint8_t longer[] = {1, 0, 1, 0, 0x80, 0};
-    static const uint8_t no_part[] = {1, 1, 1, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0};
+    static const uint8_t zero_fraction[] = {1, 1, 1, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0};
     static const uint8_t not_finite[] = {1, 1, 1, 0, 2, 0, 0, 0, 0, 0, 0, 0xf0, 0x7f};
     static const uint8_t no_since[] = {1, 0, 0, 0, 2};
-    static const uint8_t gone_too_far[] = {1, 2, 1, 3, 2, 4, 2};
+    static const uint8_t reset_past_total[] = {1, 2, 1, 3, 2, 4, 2};
     const struct bytes bad[] = {
         {longer, sizeof longer},
-        {no_part, sizeof no_part},
+        {zero_fraction, sizeof zero_fraction},
         {not_finite, sizeof not_finite},
         {no_since, sizeof no_since},
-        {gone_too_far, sizeof gone_too_far},
+        {reset_past_total, sizeof reset_past_total},
     };
-    static struct play p;
-    struct counter *c = &p.spare[0].counter;
+    static struct counter_model p;
+    struct counter *c = &p.scratch_sites[0].counter;
 
-    begin(&p);
+    model_init(&p);
     writer_table_intern(&p.writers, 1);
-    struct cursor in = cursor_of((struct bytes){most, sizeof most});
+    struct cursor in = cursor_of((struct bytes){largest, sizeof largest});
     assert_true(counter_decode(&in, &p.writers, c));
-    uint8_t more[sizeof most];
-    memcpy(more, most, sizeof most);
-    more[sizeof most - 1] = 7;
-    in = cursor_of((struct bytes){more, sizeof more});
+    uint8_t overflowing[sizeof largest];
+    memcpy(overflowing, largest, sizeof largest);
+    overflowing[sizeof largest - 1] = 7;
+    in = cursor_of((struct bytes){overflowing, sizeof overflowing});
     assert_false(counter_decode(&in, &p.writers, c));
     for (size_t i = 0; i < sizeof bad / sizeof *bad; i++) {
         in = cursor_of(bad[i]);
         assert_false(counter_decode(&in, &p.writers, c));
     }
-    end(&p);
+    model_free(&p);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(joins_of_small_histories_lose_no_addition),
-        cmocka_unit_test(joins_of_larger_histories_lose_no_addition),
-        cmocka_unit_test(an_empty_row_that_one_side_has_forgotten_stays_empty),
-        cmocka_unit_test(additions_of_all_sites_count),
-        cmocka_unit_test(a_set_or_delete_takes_what_it_saw),
-        cmocka_unit_test(a_sum_is_bounded_only_as_it_is_read),
-        cmocka_unit_test(an_older_addition_changes_nothing),
-        cmocka_unit_test(a_write_may_add_and_take_several_times),
-        cmocka_unit_test(only_a_row_without_rest_is_forgotten),
-        cmocka_unit_test(bytes_are_read_as_written_and_bad_ones_refused),
-        cmocka_unit_test(a_row_has_one_form),
-        cmocka_unit_test(the_largest_and_smallest_sums_come_back),
+        cmocka_unit_test(merge_loses_no_increment_on_all_short_histories),
+        cmocka_unit_test(merge_loses_no_increment_on_random_long_histories),
+        cmocka_unit_test(merge_does_not_resurrect_removed_row),
+        cmocka_unit_test(concurrent_increments_are_summed),
+        cmocka_unit_test(reset_removes_only_observed_increments),
+        cmocka_unit_test(sum_is_clamped_only_on_read),
+        cmocka_unit_test(duplicate_or_stale_increment_is_ignored),
+        cmocka_unit_test(increments_and_resets_with_same_dot_apply_in_order),
+        cmocka_unit_test(only_fully_reset_row_is_removed),
+        cmocka_unit_test(counter_round_trips_and_truncation_is_rejected),
+        cmocka_unit_test(non_canonical_row_is_rejected),
+        cmocka_unit_test(extreme_sums_round_trip),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

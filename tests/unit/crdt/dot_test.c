@@ -6,10 +6,10 @@
 #include "crdt/dot.h"
 #include "mem_test_alloc.h"
 
-enum { SMALL = 27, WRITERS = 40 };
+enum { SMALL_VECTORS = 27, WRITERS = 40 };
 
 /* Returns the i-th of the 27 vectors that have three writers with 0 to 2 writes each. */
-static struct version_vector small(struct mem *mem, uint64_t i)
+static struct version_vector small_vector(struct mem *mem, uint64_t i)
 {
     struct version_vector v = version_vector_new(mem);
 
@@ -19,7 +19,7 @@ static struct version_vector small(struct mem *mem, uint64_t i)
     return v;
 }
 
-static bool is_equal(const struct version_vector *a, const struct version_vector *b)
+static bool vectors_equal(const struct version_vector *a, const struct version_vector *b)
 {
     if (a->n != b->n) return false;
     for (uint32_t i = 0; i < a->n; i++)
@@ -27,7 +27,8 @@ static bool is_equal(const struct version_vector *a, const struct version_vector
     return true;
 }
 
-static struct version_vector joined(const struct version_vector *a, const struct version_vector *b)
+static struct version_vector merged_copy(const struct version_vector *a,
+                                         const struct version_vector *b)
 {
     struct version_vector v = version_vector_copy(a->mem, a);
 
@@ -35,36 +36,39 @@ static struct version_vector joined(const struct version_vector *a, const struct
     return v;
 }
 
-static void joins_are_commutative_associative_and_idempotent(void **state)
+static void merge_is_commutative_associative_and_idempotent(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct version_vector all[SMALL];
+    struct version_vector all[SMALL_VECTORS];
 
-    for (uint64_t i = 0; i < SMALL; i++)
-        all[i] = small(&mem, i);
-    for (uint32_t i = 0; i < SMALL * SMALL * SMALL; i++) {
-        const struct version_vector *a = &all[i % SMALL], *b = &all[i / SMALL % SMALL],
-                                    *c = &all[i / SMALL / SMALL];
-        struct version_vector ab = joined(a, b), ba = joined(b, a), bc = joined(b, c);
-        struct version_vector ab_c = joined(&ab, c), a_bc = joined(a, &bc), again = joined(&ab, a);
+    for (uint64_t i = 0; i < SMALL_VECTORS; i++)
+        all[i] = small_vector(&mem, i);
+    for (uint32_t i = 0; i < SMALL_VECTORS * SMALL_VECTORS * SMALL_VECTORS; i++) {
+        const struct version_vector *a = &all[i % SMALL_VECTORS],
+                                    *b = &all[i / SMALL_VECTORS % SMALL_VECTORS],
+                                    *c = &all[i / SMALL_VECTORS / SMALL_VECTORS];
+        struct version_vector ab = merged_copy(a, b), ba = merged_copy(b, a),
+                              bc = merged_copy(b, c);
+        struct version_vector ab_c = merged_copy(&ab, c), a_bc = merged_copy(a, &bc),
+                              again = merged_copy(&ab, a);
 
-        assert_true(is_equal(&ab, &ba));
-        assert_true(is_equal(&ab_c, &a_bc));
-        assert_true(is_equal(&ab, &again));
+        assert_true(vectors_equal(&ab, &ba));
+        assert_true(vectors_equal(&ab_c, &a_bc));
+        assert_true(vectors_equal(&ab, &again));
         assert_true(version_vector_covers(&ab, a) && version_vector_covers(&ab, b));
-        assert_int_equal(version_vector_covers(a, b), is_equal(a, &ab));
+        assert_int_equal(version_vector_covers(a, b), vectors_equal(a, &ab));
         struct version_vector *const made[] = {&ab, &ba, &bc, &ab_c, &a_bc, &again};
         for (int j = 0; j < 6; j++)
             version_vector_free(made[j]);
     }
-    for (uint64_t i = 0; i < SMALL; i++)
+    for (uint64_t i = 0; i < SMALL_VECTORS; i++)
         version_vector_free(&all[i]);
     assert_int_equal(mem.used, 0);
 }
 
 /* Invariants V1 and V2 of crdt/dot.h. */
-static void random_raises_agree_with_an_array(void **state)
+static void random_advances_match_array_model(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -92,27 +96,27 @@ static void random_raises_agree_with_an_array(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-static void a_vector_is_read_as_it_was_written(void **state)
+static void version_vector_round_trips(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct version_vector back = version_vector_new(&mem);
+    struct version_vector decoded = version_vector_new(&mem);
 
-    for (uint64_t i = 0; i < SMALL; i++) {
-        struct version_vector v = small(&mem, i);
+    for (uint64_t i = 0; i < SMALL_VECTORS; i++) {
+        struct version_vector v = small_vector(&mem, i);
         struct buf out = buf_new(&mem);
         version_vector_encode(&out, &v);
         for (size_t len = 0; len <= out.len; len++) {
             struct cursor in = cursor_of((struct bytes){out.at, len});
-            assert_int_equal(version_vector_decode(&in, &back), len == out.len);
+            assert_int_equal(version_vector_decode(&in, &decoded), len == out.len);
             assert_int_equal(cursor_remaining(&in), len == out.len ? 0 : len);
-            assert_int_equal(back.n, len == out.len ? v.n : 0);
+            assert_int_equal(decoded.n, len == out.len ? v.n : 0);
         }
-        assert_true(is_equal(&v, &back));
+        assert_true(vectors_equal(&v, &decoded));
         buf_free(&out);
         version_vector_free(&v);
     }
-    version_vector_free(&back);
+    version_vector_free(&decoded);
     assert_int_equal(mem.used, 0);
 }
 
@@ -127,7 +131,7 @@ static void put_rows(struct buf *out, uint64_t count, struct dot a, struct dot b
 }
 
 /* Invariant V2 of crdt/dot.h. */
-static void a_vector_has_one_form(void **state)
+static void non_canonical_vector_is_rejected(void **state)
 {
     (void)state;
     static const struct {
@@ -152,7 +156,7 @@ static void a_vector_has_one_form(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-static void a_writer_keeps_its_place(void **state)
+static void writer_table_indexes_are_stable(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -178,11 +182,11 @@ static void a_writer_keeps_its_place(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(joins_are_commutative_associative_and_idempotent),
-        cmocka_unit_test(random_raises_agree_with_an_array),
-        cmocka_unit_test(a_vector_is_read_as_it_was_written),
-        cmocka_unit_test(a_vector_has_one_form),
-        cmocka_unit_test(a_writer_keeps_its_place),
+        cmocka_unit_test(merge_is_commutative_associative_and_idempotent),
+        cmocka_unit_test(random_advances_match_array_model),
+        cmocka_unit_test(version_vector_round_trips),
+        cmocka_unit_test(non_canonical_vector_is_rejected),
+        cmocka_unit_test(writer_table_indexes_are_stable),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

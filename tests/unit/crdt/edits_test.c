@@ -5,39 +5,40 @@
 #include "mem_test_alloc.h"
 #include "unit.h"
 
-enum { BYTES = 64 };
+enum { VALUE_BYTES = 64 };
 
 struct replica {
-    uint8_t value[BYTES];
+    uint8_t value[VALUE_BYTES];
     struct buf rule;
     struct value_version version;
 };
 
-struct pair {
+struct replica_pair {
     struct mem mem;
     struct replica a, b;
     int64_t time;
 };
 
 /* Both servers start from the same SET, whose bytes are all `fill`. */
-static void pair_begin(struct pair *p, uint8_t fill)
+static void pair_init(struct replica_pair *p, uint8_t fill)
 {
-    *p = (struct pair){.mem = mem_for_test(), .time = 1};
+    *p = (struct replica_pair){.mem = mem_for_test(), .time = 1};
     for (struct replica *r = &p->a; r != NULL; r = r == &p->a ? &p->b : NULL) {
-        memset(r->value, fill, BYTES);
+        memset(r->value, fill, VALUE_BYTES);
         r->rule = buf_new(&p->mem);
-        r->version = (struct value_version){.dot = {1, 1}, .time = 1, .value = {r->value, BYTES}};
+        r->version = (struct value_version){
+            .dot = {1, 1}, .time = 1, .value = {r->value, VALUE_BYTES}};
     }
 }
 
-static void pair_end(struct pair *p)
+static void pair_free(struct replica_pair *p)
 {
     buf_free(&p->a.rule);
     buf_free(&p->b.rule);
     assert_int_equal(p->mem.used, 0);
 }
 
-static void take_rule(struct replica *r, struct buf rule)
+static void set_merge_rule(struct replica *r, struct buf rule)
 {
     buf_free(&r->rule);
     r->rule = rule;
@@ -45,7 +46,7 @@ static void take_rule(struct replica *r, struct buf rule)
     assert_true(merge_rule_is_valid(r->version.rule));
 }
 
-static void set_bit(struct pair *p, struct replica *r, uint32_t bit, bool on)
+static void set_bit(struct replica_pair *p, struct replica *r, uint32_t bit, bool on)
 {
     const struct value_version *old = &r->version;
     const struct value_version next = {
@@ -57,22 +58,22 @@ static void set_bit(struct pair *p, struct replica *r, uint32_t bit, bool on)
                             &(struct bit_range){bit, 1, on}, 1);
     r->value[bit / 8] = (uint8_t)(on ? r->value[bit / 8] | mask : r->value[bit / 8] & ~mask);
     r->version = next;
-    take_rule(r, rule);
+    set_merge_rule(r, rule);
 }
 
 /* Server B receives A's version, and has none of its own. */
-static void copy_to_b(struct pair *p)
+static void copy_to_b(struct replica_pair *p)
 {
     struct buf rule = buf_new(&p->mem);
 
     buf_put(&rule, p->a.rule.at, p->a.rule.len);
-    memcpy(p->b.value, p->a.value, BYTES);
-    take_rule(&p->b, rule);
+    memcpy(p->b.value, p->a.value, VALUE_BYTES);
+    set_merge_rule(&p->b, rule);
 }
 
 /* Merges the versions of A and B. Asserts whether the merge is exact, and the first and
  * last byte of the result. B's version must be the later one. */
-static void expect_merge(struct pair *p, bool exact, uint8_t first, uint8_t last)
+static void expect_merge(struct replica_pair *p, bool exact, uint8_t first, uint8_t last)
 {
     const struct value_version *at[] = {&p->a.version, &p->b.version};
     const struct bitmap_versions both = {&p->mem, at, 2};
@@ -80,75 +81,75 @@ static void expect_merge(struct pair *p, bool exact, uint8_t first, uint8_t last
 
     edits_merge_versions(&out, both);
     assert_int_equal(edits_merge_is_lossless(both), exact);
-    assert_int_equal(out.len, BYTES);
+    assert_int_equal(out.len, VALUE_BYTES);
     assert_int_equal(out.at[0], first);
-    assert_int_equal(out.at[BYTES - 1], last);
+    assert_int_equal(out.at[VALUE_BYTES - 1], last);
     buf_free(&out);
 }
 
 static void any_number_of_set_bits_merge_with_a_short_history(void **state)
 {
-    struct pair p;
+    struct replica_pair p;
     (void)state;
 
-    pair_begin(&p, 0);
-    for (uint32_t bit = 0; bit < BYTES * 8; bit++)
+    pair_init(&p, 0);
+    for (uint32_t bit = 0; bit < VALUE_BYTES * 8; bit++)
         set_bit(&p, bit % 2 == 0 ? &p.a : &p.b, bit, true);
     expect_merge(&p, true, 0xff, 0xff);
     assert_in_range(p.a.rule.len, 1, 30 + EDITS_SET_ONLY_MAX * 6);
-    pair_end(&p);
+    pair_free(&p);
 }
 
-static void the_later_edit_of_one_bit_wins_and_is_a_conflict(void **state)
+static void later_edit_of_same_bit_wins_and_is_a_conflict(void **state)
 {
-    struct pair p;
+    struct replica_pair p;
     (void)state;
 
-    pair_begin(&p, 0xff);
+    pair_init(&p, 0xff);
     set_bit(&p, &p.a, 0, false);
     set_bit(&p, &p.a, 0, true);
-    set_bit(&p, &p.a, BYTES * 8 - 1, false);
+    set_bit(&p, &p.a, VALUE_BYTES * 8 - 1, false);
     set_bit(&p, &p.b, 0, false);
     expect_merge(&p, false, 0x7f, 0xfe);
-    pair_end(&p);
+    pair_free(&p);
 }
 
-static void dropped_edits_prevent_a_merge_only_if_they_were_not_seen(void **state)
+static void dropped_edits_prevent_merge_only_if_unseen(void **state)
 {
     (void)state;
     for (int seen = 0; seen <= 1; seen++) {
-        struct pair p;
+        struct replica_pair p;
 
-        pair_begin(&p, 0xff);
+        pair_init(&p, 0xff);
         for (uint32_t bit = 1; bit <= EDITS_MAX; bit++)
             set_bit(&p, &p.a, bit, false);
         if (seen) copy_to_b(&p);
         set_bit(&p, &p.a, 0, false);
-        set_bit(&p, &p.b, BYTES * 8 - 1, false);
+        set_bit(&p, &p.b, VALUE_BYTES * 8 - 1, false);
         expect_merge(&p, seen, seen ? 0 : 0xff, 0xfe);
-        pair_end(&p);
+        pair_free(&p);
     }
 }
 
-static void edits_of_different_sets_do_not_merge(void **state)
+static void edits_of_different_base_values_do_not_merge(void **state)
 {
-    struct pair p;
+    struct replica_pair p;
     (void)state;
 
-    pair_begin(&p, 0);
+    pair_init(&p, 0);
     p.b.version.dot.n = 2;
     set_bit(&p, &p.a, 0, true);
     set_bit(&p, &p.b, 1, true);
     expect_merge(&p, false, 0x40, 0);
-    pair_end(&p);
+    pair_free(&p);
 }
 
-static void malformed_rules_are_refused(void **state)
+static void malformed_merge_rules_are_rejected(void **state)
 {
-    struct pair p;
+    struct replica_pair p;
     (void)state;
 
-    pair_begin(&p, 0);
+    pair_init(&p, 0);
     set_bit(&p, &p.a, 0, true);
     assert_false(merge_rule_is_valid((struct bytes){p.a.rule.at, p.a.rule.len - 1}));
     /* Set a server index that is not in the rule's list of servers. */
@@ -157,17 +158,17 @@ static void malformed_rules_are_refused(void **state)
     assert_false(merge_rule_is_valid(BYTES_OF("")));
     assert_false(merge_rule_is_valid(BYTES_OF("\5")));
     assert_false(merge_rule_is_valid(BYTES_OF("\1\1")));
-    pair_end(&p);
+    pair_free(&p);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(any_number_of_set_bits_merge_with_a_short_history),
-        cmocka_unit_test(the_later_edit_of_one_bit_wins_and_is_a_conflict),
-        cmocka_unit_test(dropped_edits_prevent_a_merge_only_if_they_were_not_seen),
-        cmocka_unit_test(edits_of_different_sets_do_not_merge),
-        cmocka_unit_test(malformed_rules_are_refused),
+        cmocka_unit_test(later_edit_of_same_bit_wins_and_is_a_conflict),
+        cmocka_unit_test(dropped_edits_prevent_merge_only_if_unseen),
+        cmocka_unit_test(edits_of_different_base_values_do_not_merge),
+        cmocka_unit_test(malformed_merge_rules_are_rejected),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -21,57 +21,58 @@
 enum { SITES_MAX = 5, WRITES_MAX = 48 };
 enum { A, B, C }; /* The first three sites, in the order of their writer ids. */
 
-typedef uint64_t writes; /* A set of writes. Bit i stands for write i. */
+typedef uint64_t write_mask; /* A set of writes. Bit i stands for write i. */
 
-struct event {
+struct history_event {
     uint32_t site, kind;
-    writes past; /* The writes that the site had applied before this write. */
+    write_mask past; /* The writes that the site had applied before this write. */
     struct dot dot;
     int64_t time; /* The timestamp, which is later than all timestamps in `past`. */
 };
 
 struct history {
-    uint32_t n, sites;
-    struct event at[WRITES_MAX];
-    writes heard[SITES_MAX];
+    uint32_t n, n_sites;
+    struct history_event at[WRITES_MAX];
+    write_mask applied[SITES_MAX];
 };
 
-static inline writes only(uint32_t i)
+static inline write_mask mask_of(uint32_t i)
 {
     return UINT64_C(1) << i;
 }
 
-static inline bool has(writes set, uint32_t i)
+static inline bool mask_has(write_mask set, uint32_t i)
 {
     return set >> i & 1;
 }
 
-static inline writes all_of(const struct history *h)
+static inline write_mask all_writes(const struct history *h)
 {
-    return only(h->n) - 1;
+    return mask_of(h->n) - 1;
 }
 
 /* Adds a write at `site` and returns the write's index. `time` is the site's clock. The
  * timestamp is raised if necessary, so that it is later than all writes that the site has
  * applied. */
-uint32_t history_write(struct history *h, uint32_t site, uint32_t kind, int64_t time);
-/* Delivers the writes `heard` to `site`. */
-void history_hear(struct history *h, uint32_t site, writes heard);
-void history_hear_all(struct history *h); /* Delivers all writes to all sites. */
+uint32_t history_add_write(struct history *h, uint32_t site, uint32_t kind, int64_t time);
+/* Delivers the writes `delivered` to `site`. */
+void history_deliver(struct history *h, uint32_t site, write_mask delivered);
+void history_deliver_all(struct history *h); /* Delivers all writes to all sites. */
 
 /* Sets `out` to the version vector of the writes in `set`. */
-void history_vector(const struct history *h, writes set, struct version_vector *out);
+void history_vector(const struct history *h, write_mask set, struct version_vector *out);
 /* Stores all closed sets that contain `base` in `out`, and returns their number. */
-uint32_t history_closed(const struct history *h, writes base, writes out[]);
-/* Returns a write from `left` that can be applied next by a site that has the writes
- * `heard`. `turn` selects among the possible writes. */
-uint32_t history_next(const struct history *h, writes heard, writes left, uint64_t turn);
+uint32_t history_closed_sets(const struct history *h, write_mask base, write_mask out[]);
+/* Returns a write from `remaining` that can be applied next by a site that has the writes
+ * `applied`. `choice` selects among the possible writes. */
+uint32_t history_next_write(const struct history *h, write_mask applied, write_mask remaining,
+                            uint64_t choice);
 
-/* history_each() calls `look` for every history that extends `h` by `n` writes on three
+/* history_enumerate() calls `look` for every history that extends `h` by `n` writes on three
  * sites. Each added write takes every site, every closed set as its past, each of `kinds`
  * kinds, and each of `clocks` timestamps. */
-typedef void history_look(const struct history *h, void *ctx);
-void history_each(const struct history *h, uint32_t n, uint32_t kinds, uint32_t clocks,
-                  history_look *look, void *ctx);
+typedef void history_visit_fn(const struct history *h, void *ctx);
+void history_enumerate(const struct history *h, uint32_t n, uint32_t kinds, uint32_t clocks,
+                       history_visit_fn *visit, void *ctx);
 /* Returns a random history of `n` writes on 2 to SITES_MAX sites. */
 struct history history_random(struct prng *p, uint32_t n, uint32_t kinds);

@@ -6,18 +6,18 @@
 #include "mem_test_alloc.h"
 #include "unit.h"
 
-enum { T = 100, SHARDS = 4 };
+enum { TARGET_MS = 100, N_SHARDS = 4 };
 
 /* Returns a bit for each entry that a restore to T includes. Shard 3 succeeds shard 2. */
-static unsigned included(const struct cut_entry *entries, unsigned n)
+static unsigned included_entries_mask(const struct cut_entry *entries, unsigned n)
 {
     struct mem mem = mem_for_test();
-    struct restore_cut c = restore_cut_new(&mem, T);
+    struct restore_cut c = restore_cut_new(&mem, TARGET_MS);
     unsigned bits = 0;
 
     for (unsigned i = 0; i < n; i++)
         restore_cut_add_entry(&c, &entries[i]);
-    for (uint32_t shard = 0; shard < SHARDS; shard++)
+    for (uint32_t shard = 0; shard < N_SHARDS; shard++)
         restore_cut_set_shard_limit(&c, shard, 50);
     restore_cut_add_successor(&c, 2, 3);
     restore_cut_finish(&c);
@@ -27,17 +27,17 @@ static unsigned included(const struct cut_entry *entries, unsigned n)
     return bits;
 }
 
-static void a_transaction_counts_from_its_last_prepare(void **state)
+static void txn_is_included_by_time_of_its_last_prepare(void **state)
 {
     const struct cut_entry entries[] = {
-        {0, 2, T - 1, 0, 0, 0},
-        {0, 3, T, 0, 0, 0},
-        {0, 4, T + 5, 7, 1, T - 2},
-        {1, 2, T + 9, 7, 1, T - 1},
+        {0, 2, TARGET_MS - 1, 0, 0, 0},
+        {0, 3, TARGET_MS, 0, 0, 0},
+        {0, 4, TARGET_MS + 5, 7, 1, TARGET_MS - 2},
+        {1, 2, TARGET_MS + 9, 7, 1, TARGET_MS - 1},
     };
 
     (void)state;
-    assert_int_equal(included(entries, 4), 1 + 4 + 8);
+    assert_int_equal(included_entries_mask(entries, 4), 1 + 4 + 8);
 }
 
 static void exclusion_spreads_to_dependent_writes_and_successors(void **state)
@@ -49,16 +49,16 @@ static void exclusion_spreads_to_dependent_writes_and_successors(void **state)
 
     (void)state;
     /* Transaction 9 was prepared before transaction 7 was resolved, and so is independent. */
-    assert_int_equal(included(entries, 7), 2 + 16);
+    assert_int_equal(included_entries_mask(entries, 7), 2 + 16);
 }
 
-static void nothing_after_the_limit_is_included(void **state)
+static void restore_excludes_entries_after_shard_limit(void **state)
 {
     const struct cut_entry entries[] = {
         {0, 50, 90, 0, 0, 0}, {0, 51, 91, 7, 49, 89}, {0, 52, 92, 0, 0, 0}};
 
     (void)state;
-    assert_int_equal(included(entries, 3), 1);
+    assert_int_equal(included_entries_mask(entries, 3), 1);
 }
 
 static bool advance_with(struct horizon *h, struct horizon_info info)
@@ -67,7 +67,7 @@ static bool advance_with(struct horizon *h, struct horizon_info info)
     return horizon_advance(h);
 }
 
-static void a_round_waits_for_prepared_transactions_and_their_entries(void **state)
+static void horizon_waits_for_prepared_txns_and_their_entries(void **state)
 {
     struct mem mem = mem_for_test();
     struct horizon h = horizon_new(&mem);
@@ -77,24 +77,24 @@ static void a_round_waits_for_prepared_transactions_and_their_entries(void **sta
     h.from_ms = 10;
     horizon_begin_round(&h);
     assert_false(advance_with(&h, (struct horizon_info){0, 5, 0, false}));
-    assert_false(advance_with(&h, (struct horizon_info){T, 5, 0, false}));
-    assert_false(advance_with(&h, (struct horizon_info){T + 1, 6, 6, false}));
+    assert_false(advance_with(&h, (struct horizon_info){TARGET_MS, 5, 0, false}));
+    assert_false(advance_with(&h, (struct horizon_info){TARGET_MS + 1, 6, 6, false}));
     assert_true(horizon_needs_stream_info(&h, 1));
-    assert_false(advance_with(&h, (struct horizon_info){T + 2, 8, 7, false}));
+    assert_false(advance_with(&h, (struct horizon_info){TARGET_MS + 2, 8, 7, false}));
     assert_false(horizon_needs_stream_info(&h, 1));
-    horizon_on_entry(&h, 1, 8, T + 2);
+    horizon_on_entry(&h, 1, 8, TARGET_MS + 2);
     assert_true(horizon_advance(&h));
-    assert_int_equal(h.to_ms, T);
+    assert_int_equal(h.to_ms, TARGET_MS);
     horizon_free(&h);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_transaction_counts_from_its_last_prepare),
+        cmocka_unit_test(txn_is_included_by_time_of_its_last_prepare),
         cmocka_unit_test(exclusion_spreads_to_dependent_writes_and_successors),
-        cmocka_unit_test(nothing_after_the_limit_is_included),
-        cmocka_unit_test(a_round_waits_for_prepared_transactions_and_their_entries),
+        cmocka_unit_test(restore_excludes_entries_after_shard_limit),
+        cmocka_unit_test(horizon_waits_for_prepared_txns_and_their_entries),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -10,21 +10,21 @@
 #include "mem_test_alloc.h"
 #include "unit.h"
 
-static uint8_t room[3 * BACKUP_PIECE_BYTES];
+static uint8_t value_scratch[3 * BACKUP_PIECE_BYTES];
 
-static struct bytes value_of(size_t len)
+static struct bytes make_value(size_t len)
 {
     for (size_t i = 0; i < len; i++)
-        room[i] = (uint8_t)(i * 7 + i / 251);
-    return (struct bytes){room, len};
+        value_scratch[i] = (uint8_t)(i * 7 + i / 251);
+    return (struct bytes){value_scratch, len};
 }
 
-static void put_whole(struct backup_writer *w, struct buf *out, struct bytes key, size_t len,
-                      int64_t deadline_ms)
+static void put_key_and_value(struct backup_writer *w, struct buf *out, struct bytes key,
+                              size_t len, int64_t expires_at_ms)
 {
-    const struct bytes value = value_of(len), none = {NULL, 0};
+    const struct bytes value = make_value(len), none = {NULL, 0};
 
-    backup_put_key(w, out, ITEM_STRING, deadline_ms, key, len,
+    backup_put_key(w, out, ITEM_STRING, expires_at_ms, key, len,
                    len <= BACKUP_PIECE_BYTES ? value : none);
     for (size_t at = 0; len > BACKUP_PIECE_BYTES && at < len;) {
         const size_t part = len - at < BACKUP_PIECE_BYTES ? len - at : BACKUP_PIECE_BYTES;
@@ -40,14 +40,14 @@ static void put_sample(struct buf *out)
     struct backup_writer w = {0};
 
     backup_put_head(&w, out, (struct group_id){7}, (struct term){3}, (struct log_index){42});
-    put_whole(&w, out, BYTES_OF(""), 0, 0);
-    put_whole(&w, out, BYTES_OF("k\0\xff"), 5, INT64_MAX);
-    put_whole(&w, out, BYTES_OF("exact"), BACKUP_PIECE_BYTES, 0);
-    put_whole(&w, out, BYTES_OF("more"), 2 * BACKUP_PIECE_BYTES + 1, 17);
-    put_whole(&w, out, BYTES_OF("two"), 2 * BACKUP_PIECE_BYTES, 0);
+    put_key_and_value(&w, out, BYTES_OF(""), 0, 0);
+    put_key_and_value(&w, out, BYTES_OF("k\0\xff"), 5, INT64_MAX);
+    put_key_and_value(&w, out, BYTES_OF("exact"), BACKUP_PIECE_BYTES, 0);
+    put_key_and_value(&w, out, BYTES_OF("more"), 2 * BACKUP_PIECE_BYTES + 1, 17);
+    put_key_and_value(&w, out, BYTES_OF("two"), 2 * BACKUP_PIECE_BYTES, 0);
     backup_put_siblings(&w, out, 2);
-    put_whole(&w, out, BYTES_OF("both"), 1, 0);
-    put_whole(&w, out, BYTES_OF("both"), BACKUP_PIECE_BYTES + 1, 0);
+    put_key_and_value(&w, out, BYTES_OF("both"), 1, 0);
+    put_key_and_value(&w, out, BYTES_OF("both"), BACKUP_PIECE_BYTES + 1, 0);
     backup_put_trailer(&w, out);
 }
 
@@ -65,7 +65,7 @@ static enum backup_result read_all(struct bytes in, struct backup_reader *r)
     return result;
 }
 
-static void a_stream_comes_back_as_it_was_put(void **state)
+static void backup_stream_round_trips(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -84,36 +84,37 @@ static void a_stream_comes_back_as_it_was_put(void **state)
     static const struct {
         const char *key;
         size_t key_len, len;
-        int64_t deadline_ms;
-    } wanted[] = {{"", 0, 0, 0},
-                  {"k\0\xff", 3, 5, INT64_MAX},
-                  {"exact", 5, BACKUP_PIECE_BYTES, 0},
-                  {"more", 4, 2 * BACKUP_PIECE_BYTES + 1, 17},
-                  {"two", 3, 2 * BACKUP_PIECE_BYTES, 0}};
-    for (size_t i = 0; i < sizeof wanted / sizeof wanted[0]; i++) {
+        int64_t expires_at_ms;
+    } expected[] = {{"", 0, 0, 0},
+                    {"k\0\xff", 3, 5, INT64_MAX},
+                    {"exact", 5, BACKUP_PIECE_BYTES, 0},
+                    {"more", 4, 2 * BACKUP_PIECE_BYTES + 1, 17},
+                    {"two", 3, 2 * BACKUP_PIECE_BYTES, 0}};
+    for (size_t i = 0; i < sizeof expected / sizeof expected[0]; i++) {
         in = (struct bytes){in.at + used, in.len - used};
         assert_int_equal(backup_read_record(&r, in, &record, &used), BACKUP_OK);
         assert_int_equal(record.kind, BACKUP_KEY);
-        assert_true(bytes_equal(record.key,
-                                (struct bytes){(const uint8_t *)wanted[i].key, wanted[i].key_len}));
-        assert_int_equal(record.expires_at_ms, wanted[i].deadline_ms);
-        assert_int_equal(record.length, wanted[i].len);
+        assert_true(bytes_equal(
+            record.key, (struct bytes){(const uint8_t *)expected[i].key, expected[i].key_len}));
+        assert_int_equal(record.expires_at_ms, expected[i].expires_at_ms);
+        assert_int_equal(record.length, expected[i].len);
         size_t at = record.value.len;
-        assert_true(at == (wanted[i].len <= BACKUP_PIECE_BYTES ? wanted[i].len : 0));
-        while (at < wanted[i].len) {
+        assert_true(at == (expected[i].len <= BACKUP_PIECE_BYTES ? expected[i].len : 0));
+        while (at < expected[i].len) {
             in = (struct bytes){in.at + used, in.len - used};
             assert_int_equal(backup_read_record(&r, in, &record, &used), BACKUP_OK);
             assert_int_equal(record.kind, BACKUP_PIECE);
-            assert_memory_equal(record.value.at, value_of(wanted[i].len).at + at, record.value.len);
+            assert_memory_equal(record.value.at, make_value(expected[i].len).at + at,
+                                record.value.len);
             at += record.value.len;
         }
     }
-    static const enum backup_kind then[] = {BACKUP_SIBLINGS, BACKUP_KEY,   BACKUP_KEY,
-                                            BACKUP_PIECE,    BACKUP_PIECE, BACKUP_TRAILER};
-    for (size_t i = 0; i < sizeof then / sizeof then[0]; i++) {
+    static const enum backup_kind next_kinds[] = {BACKUP_SIBLINGS, BACKUP_KEY,   BACKUP_KEY,
+                                                  BACKUP_PIECE,    BACKUP_PIECE, BACKUP_TRAILER};
+    for (size_t i = 0; i < sizeof next_kinds / sizeof next_kinds[0]; i++) {
         in = (struct bytes){in.at + used, in.len - used};
         assert_int_equal(backup_read_record(&r, in, &record, &used), BACKUP_OK);
-        assert_int_equal(record.kind, then[i]);
+        assert_int_equal(record.kind, next_kinds[i]);
         if (i == 0) assert_int_equal(record.n_siblings, 2);
     }
     assert_int_equal(record.n_keys, 6);
@@ -124,7 +125,7 @@ static void a_stream_comes_back_as_it_was_put(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-static void a_stream_cut_anywhere_wants_more(void **state)
+static void truncated_stream_is_incomplete(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -141,7 +142,7 @@ static void a_stream_cut_anywhere_wants_more(void **state)
 }
 
 /* After one bit is flipped, the reader must never report a complete stream. */
-static void a_stream_changed_anywhere_is_not_read_to_its_end(void **state)
+static void stream_with_flipped_bit_never_completes(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -160,7 +161,7 @@ static void a_stream_changed_anywhere_is_not_read_to_its_end(void **state)
 
 /* Appends a record with an arbitrary `body` and a valid checksum. `chain` holds the
  * previous record's checksum and receives the new one. */
-static void put_body(struct buf *out, uint64_t *chain, struct bytes body)
+static void put_raw_record(struct buf *out, uint64_t *chain, struct bytes body)
 {
     buf_put_u32(out, (uint32_t)body.len);
     buf_put(out, body.at, body.len);
@@ -168,7 +169,7 @@ static void put_body(struct buf *out, uint64_t *chain, struct bytes body)
     buf_put_u64(out, *chain);
 }
 
-static enum backup_result after_head(struct bytes body, struct bytes then)
+static enum backup_result read_after_head(struct bytes body, struct bytes next_body)
 {
     struct mem mem = mem_for_test();
     struct buf out = buf_new(&mem);
@@ -176,60 +177,60 @@ static enum backup_result after_head(struct bytes body, struct bytes then)
     struct backup_reader r;
 
     backup_put_head(&w, &out, (struct group_id){1}, (struct term){1}, (struct log_index){1});
-    put_body(&out, &w.prev_checksum, body);
-    if (then.len > 0) put_body(&out, &w.prev_checksum, then);
+    put_raw_record(&out, &w.prev_checksum, body);
+    if (next_body.len > 0) put_raw_record(&out, &w.prev_checksum, next_body);
     const enum backup_result result = read_all(buf_bytes(&out), &r);
     buf_free(&out);
     return result;
 }
 
-static void what_checks_but_makes_no_sense_is_refused(void **state)
+static void invalid_record_with_valid_checksum_is_rejected(void **state)
 {
     (void)state;
     const struct bytes none = {NULL, 0};
     const struct bytes key = BYTES_OF("\x02\x01\0\0\0\0\0\0\0\0\x01k\x01v");
 
-    assert_int_equal(after_head(key, none), BACKUP_INCOMPLETE);
+    assert_int_equal(read_after_head(key, none), BACKUP_INCOMPLETE);
     /* An unknown record kind. */
-    assert_int_equal(after_head(BYTES_OF("\x06"), none), BACKUP_CORRUPT);
+    assert_int_equal(read_after_head(BYTES_OF("\x06"), none), BACKUP_CORRUPT);
     /* A PIECE record that does not follow the KEY record of a large value. */
-    assert_int_equal(after_head(BYTES_OF("\x03x"), none), BACKUP_CORRUPT);
-    assert_int_equal(after_head(key, BYTES_OF("\x03x")), BACKUP_CORRUPT);
+    assert_int_equal(read_after_head(BYTES_OF("\x03x"), none), BACKUP_CORRUPT);
+    assert_int_equal(read_after_head(key, BYTES_OF("\x03x")), BACKUP_CORRUPT);
     /* An invalid item type. */
-    assert_int_equal(after_head(BYTES_OF("\x02\x00\0\0\0\0\0\0\0\0\x01k\x01v"), none),
+    assert_int_equal(read_after_head(BYTES_OF("\x02\x00\0\0\0\0\0\0\0\0\x01k\x01v"), none),
                      BACKUP_CORRUPT);
     /* A value that is shorter than its declared length. */
-    assert_int_equal(after_head(BYTES_OF("\x02\x01\0\0\0\0\0\0\0\0\x01k\x02v"), none),
+    assert_int_equal(read_after_head(BYTES_OF("\x02\x01\0\0\0\0\0\0\0\0\x01k\x02v"), none),
                      BACKUP_CORRUPT);
     /* A declared length of 8 GB. */
     assert_int_equal(
-        after_head(BYTES_OF("\x02\x01\0\0\0\0\0\0\0\0\x01k\x80\x80\x80\x80\x20"), none),
+        read_after_head(BYTES_OF("\x02\x01\0\0\0\0\0\0\0\0\x01k\x80\x80\x80\x80\x20"), none),
         BACKUP_CORRUPT);
     const struct bytes large = BYTES_OF("\x02\x01\0\0\0\0\0\0\0\0\x01k\x81\x80\x10");
-    assert_int_equal(after_head(large, none), BACKUP_INCOMPLETE);
+    assert_int_equal(read_after_head(large, none), BACKUP_INCOMPLETE);
     /* The PIECE records of the large value are missing. */
-    assert_int_equal(after_head(large, key), BACKUP_CORRUPT);
+    assert_int_equal(read_after_head(large, key), BACKUP_CORRUPT);
     /* A PIECE record that is too short. */
-    assert_int_equal(after_head(large, BYTES_OF("\x03x")), BACKUP_CORRUPT);
+    assert_int_equal(read_after_head(large, BYTES_OF("\x03x")), BACKUP_CORRUPT);
     const struct bytes end = BYTES_OF("\x04\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0");
-    assert_int_equal(after_head(end, none), BACKUP_DONE);
+    assert_int_equal(read_after_head(end, none), BACKUP_DONE);
     /* The trailer counts no keys, but the stream has one. */
-    assert_int_equal(after_head(key, end), BACKUP_CORRUPT);
-    assert_int_equal(after_head(large, end), BACKUP_CORRUPT);
+    assert_int_equal(read_after_head(key, end), BACKUP_CORRUPT);
+    assert_int_equal(read_after_head(large, end), BACKUP_CORRUPT);
 
     const struct bytes two = BYTES_OF("\x05\x02");
-    assert_int_equal(after_head(two, none), BACKUP_INCOMPLETE);
-    assert_int_equal(after_head(two, key), BACKUP_INCOMPLETE);
+    assert_int_equal(read_after_head(two, none), BACKUP_INCOMPLETE);
+    assert_int_equal(read_after_head(two, key), BACKUP_INCOMPLETE);
     /* A BESIDE record must announce at least two siblings. */
-    assert_int_equal(after_head(BYTES_OF("\x05\x01"), none), BACKUP_CORRUPT);
-    assert_int_equal(after_head(BYTES_OF("\x05\x02x"), none), BACKUP_CORRUPT);
-    assert_int_equal(after_head(two, two), BACKUP_CORRUPT);
+    assert_int_equal(read_after_head(BYTES_OF("\x05\x01"), none), BACKUP_CORRUPT);
+    assert_int_equal(read_after_head(BYTES_OF("\x05\x02x"), none), BACKUP_CORRUPT);
+    assert_int_equal(read_after_head(two, two), BACKUP_CORRUPT);
     /* The announced siblings are missing. */
-    assert_int_equal(after_head(two, end), BACKUP_CORRUPT);
-    assert_int_equal(after_head(large, two), BACKUP_CORRUPT);
+    assert_int_equal(read_after_head(two, end), BACKUP_CORRUPT);
+    assert_int_equal(read_after_head(large, two), BACKUP_CORRUPT);
 }
 
-static void other_formats_are_told_from_damage(void **state)
+static void other_formats_are_distinguished_from_corruption(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -237,7 +238,7 @@ static void other_formats_are_told_from_damage(void **state)
     struct backup_reader r;
     uint64_t chain = 0;
 
-    put_body(&out, &chain, BYTES_OF("\x01SNTCOPY\0\x02whatever comes then"));
+    put_raw_record(&out, &chain, BYTES_OF("\x01SNTCOPY\0\x02whatever comes then"));
     assert_int_equal(read_all(buf_bytes(&out), &r), BACKUP_NEWER_FORMAT);
     out.len = 0;
     assert_int_equal(read_all(BYTES_OF("a text of somebody else"), &r), BACKUP_NOT_A_BACKUP);
@@ -250,11 +251,11 @@ static void other_formats_are_told_from_damage(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_stream_comes_back_as_it_was_put),
-        cmocka_unit_test(a_stream_cut_anywhere_wants_more),
-        cmocka_unit_test(a_stream_changed_anywhere_is_not_read_to_its_end),
-        cmocka_unit_test(what_checks_but_makes_no_sense_is_refused),
-        cmocka_unit_test(other_formats_are_told_from_damage),
+        cmocka_unit_test(backup_stream_round_trips),
+        cmocka_unit_test(truncated_stream_is_incomplete),
+        cmocka_unit_test(stream_with_flipped_bit_never_completes),
+        cmocka_unit_test(invalid_record_with_valid_checksum_is_rejected),
+        cmocka_unit_test(other_formats_are_distinguished_from_corruption),
     };
     return cmocka_run_group_tests_name("copy", tests, NULL, NULL);
 }

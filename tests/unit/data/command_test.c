@@ -15,14 +15,14 @@
 
 /* Looks up the command `word` with the subcommand `sub`, which may be NULL. Sets
  * `*container` as command_find() does. */
-static const struct command *find(const char *word, const char *sub,
-                                  const struct command **container)
+static const struct command *find_command(const char *word, const char *sub,
+                                          const struct command **container)
 {
     const struct bytes args[] = {bytes_of_str(word), bytes_of_str(sub != NULL ? sub : "")};
     return command_find(args, sub != NULL ? 2 : 1, container);
 }
 
-static void every_row_is_found_by_its_name(void **state)
+static void every_command_is_found_by_its_name(void **state)
 {
     (void)state;
     for (int i = 1; i < COMMAND_END; i++) {
@@ -35,7 +35,7 @@ static void every_row_is_found_by_its_name(void **state)
                 *at = (char)(*at - 'a' + 'A');
         sub = strchr(name, '|');
         if (sub != NULL) *sub++ = 0;
-        const struct command *found = find(name, sub, &container);
+        const struct command *found = find_command(name, sub, &container);
         if (c->flags & CF_CONTAINER) {
             assert_null(found);
             assert_ptr_equal(container, c);
@@ -54,7 +54,7 @@ static void every_command_with_subcommands_has_help(void **state)
         const bool has_subs = i + 1 < COMMAND_END &&
                               strchr(command_by_id((enum command_id)(i + 1))->name, '|') != NULL;
         if (strchr(c->name, '|') != NULL || !has_subs) continue;
-        const struct command *help = find(c->name, "help", &container);
+        const struct command *help = find_command(c->name, "help", &container);
         assert_non_null(help);
         assert_true(help->flags & CF_HELP);
 
@@ -64,13 +64,13 @@ static void every_command_with_subcommands_has_help(void **state)
         command_run(&(struct command_call){.command = help, .n_args = 2, .reply = &r});
         assert_int_equal(out.at[0], '*');
         static const char last[] = "Lists the subcommands.\r\n";
-        const size_t n = sizeof last - 1;
-        assert_memory_equal(out.at + out.len - n, last, n);
+        const size_t last_len = sizeof last - 1;
+        assert_memory_equal(out.at + out.len - last_len, last, last_len);
         buf_free(&out);
     }
 }
 
-static void what_is_not_there_is_not_found(void **state)
+static void unknown_command_is_not_found(void **state)
 {
     (void)state;
     const char *const names[] = {
@@ -80,19 +80,19 @@ static void what_is_not_there_is_not_found(void **state)
     const struct command *container;
 
     for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
-        assert_null(find(names[i], NULL, &container));
+        assert_null(find_command(names[i], NULL, &container));
         assert_null(container);
     }
     assert_null(command_find(NULL, 0, &container));
-    assert_null(find("config", "nosuch", &container));
+    assert_null(find_command("config", "nosuch", &container));
     assert_int_equal(container->id, COMMAND_CONFIG);
-    assert_null(find("command", "nosuch", &container));
+    assert_null(find_command("command", "nosuch", &container));
     assert_int_equal(container->id, COMMAND_COMMAND);
-    assert_int_equal(find("command", NULL, &container)->id, COMMAND_COMMAND);
-    assert_int_equal(find("get", "x", &container)->id, COMMAND_GET);
+    assert_int_equal(find_command("command", NULL, &container)->id, COMMAND_COMMAND);
+    assert_int_equal(find_command("get", "x", &container)->id, COMMAND_GET);
 }
 
-static void the_table_is_sound(void **state)
+static void command_table_rows_are_consistent(void **state)
 {
     (void)state;
     for (int i = 1; i < COMMAND_END; i++) {
@@ -115,23 +115,23 @@ static void the_table_is_sound(void **state)
 }
 
 /* Asserts that the keys of the command line `call` are at the argument indexes in
- * `places`. Both strings are separated by spaces. */
-static void expect_keys(const struct command *c, const char *call, const char *places)
+ * `indexes`. Both strings are separated by spaces. */
+static void expect_keys(const struct command *c, const char *call, const char *indexes)
 {
     struct bytes args[8];
     char text[64], found[64] = "";
-    uint32_t n = 0, at = 0;
+    uint32_t n_args = 0, at = 0;
 
     snprintf(text, sizeof text, "%s", call);
     for (char *word = strtok(text, " "); word != NULL; word = strtok(NULL, " "))
-        args[n++] = bytes_of_str(word);
-    while ((at = command_next_key(c, at, args, n)) != 0)
+        args[n_args++] = bytes_of_str(word);
+    while ((at = command_next_key(c, at, args, n_args)) != 0)
         snprintf(found + strlen(found), sizeof found - strlen(found), "%s%u",
                  found[0] != 0 ? " " : "", at);
-    assert_string_equal(found, places);
+    assert_string_equal(found, indexes);
 }
 
-static void arity_and_keys_are_as_redis_counts_them(void **state)
+static void arity_and_key_positions_match_redis(void **state)
 {
     (void)state;
     const struct command *get = command_by_id(COMMAND_GET), *mset = command_by_id(COMMAND_MSET);
@@ -156,14 +156,14 @@ static void arity_and_keys_are_as_redis_counts_them(void **state)
  * syntax is that of EVAL: script numkeys [key ...] [arg ...]. */
 static uint32_t counted_next_key(uint32_t after, const struct bytes *args, uint32_t n_args)
 {
-    int64_t n;
+    int64_t n_keys;
 
-    if (!parse_i64(args[2], &n) || n < 0 || n > n_args - 3) return 0;
+    if (!parse_i64(args[2], &n_keys) || n_keys < 0 || n_keys > n_args - 3) return 0;
     const uint32_t at = after == 0 ? 3 : after + 1;
-    return at < 3 + n ? at : 0;
+    return at < 3 + n_keys ? at : 0;
 }
 
-static void keys_stand_where_a_row_has_them_found(void **state)
+static void next_key_callback_determines_key_positions(void **state)
 {
     (void)state;
     static const struct command row = {
@@ -182,41 +182,41 @@ static void keys_stand_where_a_row_has_them_found(void **state)
 
 static void command_info_has_ten_elements(void **state)
 {
-    struct naive *n = *state;
-    expect(n, "COMMAND INFO get nosuch",
+    struct test_db *db = *state;
+    expect(db, "COMMAND INFO get nosuch",
            "*2 *10 $3 get :2 *2 +readonly +fast :1 :1 :1 *3 +@read +@string +@fast *0 "
            "*1 " SPEC("*2 +RO +access", "1", "0", "1") " *0 $-1",
            "");
-    expect(n, "COMMAND INFO mset",
+    expect(db, "COMMAND INFO mset",
            "*1 *10 $4 mset :-3 *2 +write +denyoom :1 :-1 :2 *3 +@write +@string +@slow "
            "*0 *1 " SPEC("*2 +OW +update", "1", "-1", "2") " *0",
            "");
-    expect(n, "COMMAND INFO copy",
+    expect(db, "COMMAND INFO copy",
            "*1 *10 $4 copy :-3 *2 +write +denyoom :1 :2 :1 *3 +@keyspace +@write +@slow "
            "*0 *2 " SPEC("*2 +RO +access", "1", "0", "1") " " SPEC("*2 +OW +update", "2", "0",
                                                                    "1") " *0",
            "");
-    expect(n, "COMMAND INFO shard",
+    expect(db, "COMMAND INFO shard",
            "*1 *10 $5 shard :-2 *0 :0 :0 :0 *1 +@slow *0 *0 *2 "
            "*10 $10 shard|help :2 *1 +loading :0 :0 :0 *1 +@slow *0 *0 *0 "
            "*10 $10 shard|list :-2 *1 +no_multi :0 :0 :0 *3 +@admin +@slow +@dangerous "
            "*0 *0 *0",
            "");
-    n->version = 3;
-    expect(n, "COMMAND INFO client|id get|x",
+    db->resp_version = 3;
+    expect(db, "COMMAND INFO client|id get|x",
            "*2 *10 $9 client|id :2 ~1 +loading :0 :0 :0 ~2 +@slow +@connection ~0 ~0 ~0 _", "");
 }
 
 static void command_docs_are_maps(void **state)
 {
-    struct naive *n = *state;
-    expect(n, "COMMAND DOCS strlen nosuch",
+    struct test_db *db = *state;
+    expect(db, "COMMAND DOCS strlen nosuch",
            "*2 $6 strlen *10 $7 summary $39 Returns the length of a string in bytes "
            "$5 since $5 2.2.0 $5 group $6 string $10 complexity $4 O(1) "
            "$9 arguments *1 *6 $4 name $3 key $4 type $3 key $14 key_spec_index :0",
            "");
-    n->version = 3;
-    expect(n, "COMMAND DOCS shard",
+    db->resp_version = 3;
+    expect(db, "COMMAND DOCS shard",
            "%1 $5 shard %5 $7 summary $15 Inspects shards $5 since $10 sennit 0.1 "
            "$5 group $7 cluster $10 complexity $13 by subcommand $11 subcommands %2 "
            "$10 shard|help %4 $7 summary $21 Lists the subcommands $5 since $10 sennit "
@@ -230,37 +230,37 @@ static void command_docs_are_maps(void **state)
            "");
 }
 
-static void command_lists_and_counts(void **state)
+static void command_list_and_count_cover_table(void **state)
 {
-    struct naive *n = *state;
-    int tops = 0;
+    struct test_db *db = *state;
+    int n_top_level = 0;
     char count[32];
 
     for (int i = 1; i < COMMAND_END; i++)
-        tops += strchr(command_by_id((enum command_id)i)->name, '|') == NULL;
-    snprintf(count, sizeof count, ":%d", tops);
-    expect(n, "COMMAND COUNT", count, "");
-    expect(n, "COMMAND LIST FILTERBY PATTERN config*",
+        n_top_level += strchr(command_by_id((enum command_id)i)->name, '|') == NULL;
+    snprintf(count, sizeof count, ":%d", n_top_level);
+    expect(db, "COMMAND COUNT", count, "");
+    expect(db, "COMMAND LIST FILTERBY PATTERN config*",
            "*6 $6 config $11 config|help $10 config|get $10 config|set "
            "$14 config|rewrite $16 config|resetstat",
            "");
-    expect(n, "COMMAND LIST FILTERBY ACLCAT transaction",
+    expect(db, "COMMAND LIST FILTERBY ACLCAT transaction",
            "*5 $5 multi $4 exec $7 discard $5 watch $7 unwatch", "");
-    expect(n, "COMMAND LIST FILTERBY ACLCAT nosuch", "*0", "");
-    expect(n, "COMMAND LIST FILTERBY MODULE m", "*0", "");
-    expect(n, "COMMAND LIST FILTERBY x y", "-ERR syntax error", "");
-    expect(n, "COMMAND LIST x", "-ERR syntax error", "");
-    naive_run(n, "COMMAND");
-    snprintf(count, sizeof count, "*%d *10 $3 get ", tops);
-    assert_memory_equal(n->reply, count, strlen(count));
-    naive_run(n, "COMMAND LIST");
+    expect(db, "COMMAND LIST FILTERBY ACLCAT nosuch", "*0", "");
+    expect(db, "COMMAND LIST FILTERBY MODULE m", "*0", "");
+    expect(db, "COMMAND LIST FILTERBY x y", "-ERR syntax error", "");
+    expect(db, "COMMAND LIST x", "-ERR syntax error", "");
+    test_db_run(db, "COMMAND");
+    snprintf(count, sizeof count, "*%d *10 $3 get ", n_top_level);
+    assert_memory_equal(db->reply, count, strlen(count));
+    test_db_run(db, "COMMAND LIST");
     snprintf(count, sizeof count, "*%d $3 get ", COMMAND_END - 1);
-    assert_memory_equal(n->reply, count, strlen(count));
+    assert_memory_equal(db->reply, count, strlen(count));
 }
 
-static void command_tells_so_many_at_once(void **state)
+static void command_info_and_docs_limit_number_of_names(void **state)
 {
-    struct naive *n = *state;
+    struct test_db *db = *state;
     struct bytes args[1027];
 
     for (uint32_t i = 0; i < 1027; i++)
@@ -268,39 +268,39 @@ static void command_tells_so_many_at_once(void **state)
     args[0] = BYTES_OF("COMMAND");
     for (int docs = 0; docs < 2; docs++) {
         args[1] = docs ? BYTES_OF("DOCS") : BYTES_OF("INFO");
-        naive_run_args(n, args, 1026);
-        assert_memory_equal(n->reply, "*1024 ", docs ? 1 : 6);
-        naive_run_args(n, args, 1027);
-        assert_string_equal(n->reply,
+        test_db_run_args(db, args, 1026);
+        assert_memory_equal(db->reply, "*1024 ", docs ? 1 : 6);
+        test_db_run_args(db, args, 1027);
+        assert_string_equal(db->reply,
                             "-ERR too many command names: at most 1024; split the request");
     }
 }
 
 static void command_getkeys_finds_the_keys(void **state)
 {
-    struct naive *n = *state;
-    expect(n, "COMMAND GETKEYS mset a b c d", "*2 $1 a $1 c", "");
-    expect(n, "COMMAND GETKEYS set a b", "*1 $1 a", "");
-    expect(n, "COMMAND GETKEYS nosuch a", "-ERR Invalid command specified", "");
-    expect(n, "COMMAND GETKEYS ping a", "-ERR The command has no key arguments", "");
-    expect(n, "COMMAND GETKEYS get", "-ERR Invalid number of arguments specified for command", "");
+    struct test_db *db = *state;
+    expect(db, "COMMAND GETKEYS mset a b c d", "*2 $1 a $1 c", "");
+    expect(db, "COMMAND GETKEYS set a b", "*1 $1 a", "");
+    expect(db, "COMMAND GETKEYS nosuch a", "-ERR Invalid command specified", "");
+    expect(db, "COMMAND GETKEYS ping a", "-ERR The command has no key arguments", "");
+    expect(db, "COMMAND GETKEYS get", "-ERR Invalid number of arguments specified for command", "");
 }
 
-#define TEST(f) cmocka_unit_test_setup_teardown(f, naive_setup, naive_teardown)
+#define TEST(f) cmocka_unit_test_setup_teardown(f, test_db_setup, test_db_teardown)
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        TEST(every_row_is_found_by_its_name),
+        TEST(every_command_is_found_by_its_name),
         TEST(every_command_with_subcommands_has_help),
-        TEST(what_is_not_there_is_not_found),
-        TEST(the_table_is_sound),
-        TEST(arity_and_keys_are_as_redis_counts_them),
-        TEST(keys_stand_where_a_row_has_them_found),
+        TEST(unknown_command_is_not_found),
+        TEST(command_table_rows_are_consistent),
+        TEST(arity_and_key_positions_match_redis),
+        TEST(next_key_callback_determines_key_positions),
         TEST(command_info_has_ten_elements),
         TEST(command_docs_are_maps),
-        TEST(command_lists_and_counts),
-        TEST(command_tells_so_many_at_once),
+        TEST(command_list_and_count_cover_table),
+        TEST(command_info_and_docs_limit_number_of_names),
         TEST(command_getkeys_finds_the_keys),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -51,9 +51,9 @@ static const struct effect samples[] = {
      .key = {(const uint8_t *)"k", 1},
      .meta = {(const uint8_t *)"dot", 3}},
 };
-enum { SAMPLES = sizeof samples / sizeof *samples };
+enum { N_SAMPLES = sizeof samples / sizeof *samples };
 
-static void same(const struct effect *a, const struct effect *b)
+static void assert_effects_equal(const struct effect *a, const struct effect *b)
 {
     assert_int_equal(a->kind, b->kind);
     assert_int_equal(a->flags, b->flags);
@@ -66,40 +66,40 @@ static void same(const struct effect *a, const struct effect *b)
     assert_true(bytes_equal(a->value, b->value));
 }
 
-static void effects_come_back_as_they_went(void **state)
+static void effects_round_trip(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
     struct buf out = buf_new(&mem);
     struct effect e;
 
-    for (int i = 0; i < SAMPLES; i++)
+    for (int i = 0; i < N_SAMPLES; i++)
         effect_encode(&out, &samples[i]);
     struct cursor in = cursor_of(buf_bytes(&out));
-    for (int i = 0; i < SAMPLES; i++) {
+    for (int i = 0; i < N_SAMPLES; i++) {
         assert_int_equal(effect_decode(&in, &e), EFFECT_OK);
-        same(&e, &samples[i]);
+        assert_effects_equal(&e, &samples[i]);
     }
     assert_int_equal(effect_decode(&in, &e), EFFECT_END);
     buf_free(&out);
 }
 
-static void the_format_is_as_written(void **state)
+static void effect_encoding_is_stable(void **state)
 {
     (void)state;
-    static const uint8_t want[] = {1,    1,    3,    'k',  'e',  'y',  6,    0xff,
-                                   0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f, 1,
-                                   3,    5,    'v',  'a',  'l',  'u',  'e'};
+    static const uint8_t expected[] = {1,    1,    3,    'k',  'e',  'y',  6,    0xff,
+                                       0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f, 1,
+                                       3,    5,    'v',  'a',  'l',  'u',  'e'};
     struct mem mem = mem_for_test();
     struct buf out = buf_new(&mem);
 
     effect_encode(&out, &samples[0]);
-    assert_int_equal(out.len, sizeof want);
-    assert_memory_equal(out.at, want, sizeof want);
+    assert_int_equal(out.len, sizeof expected);
+    assert_memory_equal(out.at, expected, sizeof expected);
     buf_free(&out);
 }
 
-static void a_clear_says_whether_there_was_a_key(void **state)
+static void delete_effect_decodes_with_and_without_tombstone_flag(void **state)
 {
     (void)state;
     /* Two CLEAR effects. The first has no flags, as version 0.1.0 wrote it. */
@@ -113,12 +113,12 @@ static void a_clear_says_whether_there_was_a_key(void **state)
     assert_int_equal(effect_decode(&in, &e), EFFECT_END);
 }
 
-static void a_cut_effect_is_malformed(void **state)
+static void truncated_effect_is_malformed(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
 
-    for (int i = 0; i < SAMPLES; i++) {
+    for (int i = 0; i < N_SAMPLES; i++) {
         struct buf out = buf_new(&mem);
         effect_encode(&out, &samples[i]);
         for (size_t len = 1; len < out.len; len++) {
@@ -135,38 +135,38 @@ static void a_cut_effect_is_malformed(void **state)
     }
 }
 
-static void malformed(const void *at, size_t len)
+static void assert_malformed(const void *at, size_t len)
 {
     struct effect e;
     struct cursor in = cursor_of((struct bytes){at, len});
     assert_int_equal(effect_decode(&in, &e), EFFECT_MALFORMED);
 }
 
-static void what_cannot_be_is_refused(void **state)
+static void invalid_effects_are_rejected(void **state)
 {
     (void)state;
-    malformed("\0\0\0", 3);                          /* Kind 0. */
-    malformed("\77\0\0", 3);                         /* Unknown kind. */
-    malformed("\5\1\0", 3);                          /* CLEAR with EFFECT_CREATED. */
-    malformed("\5\202\0", 3);                        /* Evicted and expired. */
-    malformed("\5\40\0", 3);                         /* CLEAR with EFFECT_TOMBSTONED. */
-    malformed("\5\12\0", 3);                         /* Both ABSENT and EXPIRED. */
-    malformed("\4\10\1k\0\0\0\0\0\0\0\0", 12);       /* DEADLINE with EFFECT_WAS_TOMBSTONE. */
-    malformed("\5\4\0", 3);                          /* System item with an empty key. */
-    malformed("\5\6\1k", 4);                         /* Expired system item. */
-    malformed("\4\4\1k\0\0\0\0\0\0\0\0", 12);        /* TTL on a system item. */
-    malformed("\1\2\0\1\0\0\0\0\0\0\0\0\0\0", 14);   /* PUT with EFFECT_EXPIRED. */
-    malformed("\1\0\0\0\0\0\0\0\0\0\0\0\0\0", 14);   /* Item type 0. */
-    malformed("\1\0\0\77\0\0\0\0\0\0\0\0\0\0", 14);  /* Unknown item type. */
-    malformed("\1\0\0\1\0\0\0\0\0\0\0\200\0\0", 14); /* Negative expiry time. */
-    malformed("\5\20\1k\0", 5);                      /* Empty metadata. */
-    malformed("\5\24\2\1k\1m", 7);                   /* Metadata on a system item. */
-    malformed("\6\0\1k", 4);                         /* WIPE with a key. */
-    malformed("\5\0\200\0", 4);                      /* Overlong encoding of a length. */
-    malformed("\5\0\377\377\377\377\377\377\377\377\377\1", 12);
+    assert_malformed("\0\0\0", 3);                         /* Kind 0. */
+    assert_malformed("\77\0\0", 3);                        /* Unknown kind. */
+    assert_malformed("\5\1\0", 3);                         /* CLEAR with EFFECT_CREATED. */
+    assert_malformed("\5\202\0", 3);                       /* Evicted and expired. */
+    assert_malformed("\5\40\0", 3);                        /* CLEAR with EFFECT_TOMBSTONED. */
+    assert_malformed("\5\12\0", 3);                        /* Both ABSENT and EXPIRED. */
+    assert_malformed("\4\10\1k\0\0\0\0\0\0\0\0", 12);      /* DEADLINE with EFFECT_WAS_TOMBSTONE. */
+    assert_malformed("\5\4\0", 3);                         /* System item with an empty key. */
+    assert_malformed("\5\6\1k", 4);                        /* Expired system item. */
+    assert_malformed("\4\4\1k\0\0\0\0\0\0\0\0", 12);       /* TTL on a system item. */
+    assert_malformed("\1\2\0\1\0\0\0\0\0\0\0\0\0\0", 14);  /* PUT with EFFECT_EXPIRED. */
+    assert_malformed("\1\0\0\0\0\0\0\0\0\0\0\0\0\0", 14);  /* Item type 0. */
+    assert_malformed("\1\0\0\77\0\0\0\0\0\0\0\0\0\0", 14); /* Unknown item type. */
+    assert_malformed("\1\0\0\1\0\0\0\0\0\0\0\200\0\0", 14); /* Negative expiry time. */
+    assert_malformed("\5\20\1k\0", 5);                      /* Empty metadata. */
+    assert_malformed("\5\24\2\1k\1m", 7);                   /* Metadata on a system item. */
+    assert_malformed("\6\0\1k", 4);                         /* WIPE with a key. */
+    assert_malformed("\5\0\200\0", 4);                      /* Overlong encoding of a length. */
+    assert_malformed("\5\0\377\377\377\377\377\377\377\377\377\1", 12);
 }
 
-static void meta_has_a_bound(void **state)
+static void item_metadata_size_is_limited(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -181,7 +181,7 @@ static void meta_has_a_bound(void **state)
     out.len = 0;
     buf_put(&out, "\6\20\0", 3);
     buf_put_blob(&out, (struct bytes){dots, sizeof dots});
-    malformed(out.at, out.len);
+    assert_malformed(out.at, out.len);
     buf_free(&out);
 }
 
@@ -205,7 +205,7 @@ static void an_entry_may_begin_with_meta(void **state)
     in = entry_effects_cursor(buf_bytes(&out), &meta);
     assert_true(bytes_equal(meta, BYTES_OF("dot")));
     assert_int_equal(effect_decode(&in, &e), EFFECT_OK);
-    same(&e, &samples[0]);
+    assert_effects_equal(&e, &samples[0]);
     assert_int_equal(effect_decode(&in, &e), EFFECT_END);
     buf_free(&out);
 
@@ -215,18 +215,18 @@ static void an_entry_may_begin_with_meta(void **state)
     }
 }
 
-static void a_place_is_slot_then_hash(void **state)
+static void key_position_is_slot_then_hash(void **state)
 {
     (void)state;
     const struct bytes key = BYTES_OF("{user}.name");
-    const struct key_position place = key_position_of(key);
+    const struct key_position position = key_position_of(key);
 
-    assert_int_equal(place.v >> 48, key_slot(key));
-    assert_int_equal(place.v & ((UINT64_C(1) << 48) - 1), hash64(key) >> 16);
-    assert_int_equal(place.v >> 48, key_position_of(BYTES_OF("{user}")).v >> 48);
+    assert_int_equal(position.v >> 48, key_slot(key));
+    assert_int_equal(position.v & ((UINT64_C(1) << 48) - 1), hash64(key) >> 16);
+    assert_int_equal(position.v >> 48, key_position_of(BYTES_OF("{user}")).v >> 48);
 }
 
-static void outcomes_bear_code_and_text(void **state)
+static void error_texts_start_with_their_code(void **state)
 {
     (void)state;
     assert_string_equal(error_by_code(ERROR_SYNTAX)->text, "ERR syntax error");
@@ -241,15 +241,15 @@ static void outcomes_bear_code_and_text(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(effects_come_back_as_they_went),
-        cmocka_unit_test(the_format_is_as_written),
-        cmocka_unit_test(a_clear_says_whether_there_was_a_key),
-        cmocka_unit_test(a_cut_effect_is_malformed),
-        cmocka_unit_test(what_cannot_be_is_refused),
-        cmocka_unit_test(meta_has_a_bound),
+        cmocka_unit_test(effects_round_trip),
+        cmocka_unit_test(effect_encoding_is_stable),
+        cmocka_unit_test(delete_effect_decodes_with_and_without_tombstone_flag),
+        cmocka_unit_test(truncated_effect_is_malformed),
+        cmocka_unit_test(invalid_effects_are_rejected),
+        cmocka_unit_test(item_metadata_size_is_limited),
         cmocka_unit_test(an_entry_may_begin_with_meta),
-        cmocka_unit_test(a_place_is_slot_then_hash),
-        cmocka_unit_test(outcomes_bear_code_and_text),
+        cmocka_unit_test(key_position_is_slot_then_hash),
+        cmocka_unit_test(error_texts_start_with_their_code),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -5,7 +5,7 @@
 
 #include "unit.h"
 
-static void each_command_that_writes_keys_has_a_row(void **state)
+static void every_write_command_has_event_row(void **state)
 {
     static const bool has_row[COMMAND_END] = {
 #define EVENT(id, ...) [COMMAND_##id] = true,
@@ -24,7 +24,7 @@ static void each_command_that_writes_keys_has_a_row(void **state)
     }
 }
 
-static void all_flags_are_read_as_they_were_written(void **state)
+static void event_flags_round_trip(void **state)
 {
     (void)state;
     for (uint64_t flags = 0; flags < 2 * (uint64_t)EVENT_MISS; flags++) {
@@ -39,8 +39,8 @@ static void all_flags_are_read_as_they_were_written(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(each_command_that_writes_keys_has_a_row),
-        cmocka_unit_test(all_flags_are_read_as_they_were_written),
+        cmocka_unit_test(every_write_command_has_event_row),
+        cmocka_unit_test(event_flags_round_trip),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

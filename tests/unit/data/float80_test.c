@@ -18,8 +18,8 @@ static void sums_have_the_digits_of_x86_64(void **state)
     (void)state;
     static const struct {
         const char *base;
-        int64_t whole;
-        double part;
+        int64_t integer;
+        double fraction;
         const char *text;
     } cases[] = {
         {"1000.1", 0, 0.5, "1000.59999999999999998"},
@@ -36,7 +36,7 @@ static void sums_have_the_digits_of_x86_64(void **state)
 
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
         struct buf text = buf_new(&mem);
-        const struct amount sum = {cases[i].whole, cases[i].part};
+        const struct amount sum = {cases[i].integer, cases[i].fraction};
         assert_int_equal(number_format_counter(&text, bytes_of_str(cases[i].base), sum),
                          cases[i].text != NULL);
         buf_put_u8(&text, 0);
@@ -85,19 +85,19 @@ static void results_equal_those_of_the_x87_unit(void **state)
         assert_true(float80_parse(bytes_of_str(text), &v));
         expect_equal(v, base);
 
-        const counter_int_t whole = (counter_int_t)(int64_t)prng_next(&r) *
-                                    (int64_t)(prng_next(&r) >> (1 + prng_below(&r, 63)));
-        const double part = i % 4 == 0 && fabsl(base) < 1e300L
-                                ? (double)-base
-                                : ldexp((double)(int32_t)prng_next(&r),
-                                        (int)prng_below(&r, 300) - 200);
-        expect_equal(float80_from_integer(whole), (long double)whole);
-        expect_equal(float80_add(v, float80_from_double(part)), base + (long double)part);
-        expect_equal(float80_add(float80_from_integer(whole), v), (long double)whole + base);
+        const counter_int_t integer = (counter_int_t)(int64_t)prng_next(&r) *
+                                      (int64_t)(prng_next(&r) >> (1 + prng_below(&r, 63)));
+        const double fraction = i % 4 == 0 && fabsl(base) < 1e300L
+                                    ? (double)-base
+                                    : ldexp((double)(int32_t)prng_next(&r),
+                                            (int)prng_below(&r, 300) - 200);
+        expect_equal(float80_from_integer(integer), (long double)integer);
+        expect_equal(float80_add(v, float80_from_double(fraction)), base + (long double)fraction);
+        expect_equal(float80_add(float80_from_integer(integer), v), (long double)integer + base);
     }
 }
 
-static void the_range_is_that_of_x86_64(void **state)
+static void float80_range_matches_x86_64(void **state)
 {
     (void)state;
     char text[NUMBER_TEXT_MAX];
@@ -119,7 +119,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(sums_have_the_digits_of_x86_64),
         cmocka_unit_test(results_equal_those_of_the_x87_unit),
-        cmocka_unit_test(the_range_is_that_of_x86_64),
+        cmocka_unit_test(float80_range_matches_x86_64),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

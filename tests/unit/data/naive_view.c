@@ -13,7 +13,7 @@
 #include "resp/parse.h"
 #include "script/cache.h"
 
-static struct bytes owned(struct bytes b)
+static struct bytes copy_bytes(struct bytes b)
 {
     uint8_t *at = malloc(b.len > 0 ? b.len : 1);
     check(at != NULL);
@@ -21,350 +21,353 @@ static struct bytes owned(struct bytes b)
     return (struct bytes){at, b.len};
 }
 
-static void take_back(struct naive *n)
+static void free_borrowed(struct test_db *db)
 {
     for (int i = 0; i < 2; i++) {
-        free(n->lent[i]);
-        n->lent[i] = NULL;
+        free(db->borrowed[i]);
+        db->borrowed[i] = NULL;
     }
 }
 
-static struct bytes lend(struct naive *n, int which, struct bytes b)
+static struct bytes make_borrowed_copy(struct test_db *db, int which, struct bytes b)
 {
-    const struct bytes copy = owned(b);
-    n->lent[which] = (void *)(uintptr_t)copy.at;
+    const struct bytes copy = copy_bytes(b);
+    db->borrowed[which] = (void *)(uintptr_t)copy.at;
     return copy;
 }
 
-static struct naive_entry *entry_find(struct naive *n, struct bytes key)
+static struct test_db_entry *entry_find(struct test_db *db, struct bytes key)
 {
-    for (size_t i = 0; i < n->n; i++)
-        if (bytes_equal(n->entries[i].key, key)) return &n->entries[i];
+    for (size_t i = 0; i < db->n_entries; i++)
+        if (bytes_equal(db->entries[i].key, key)) return &db->entries[i];
     return NULL;
 }
 
-static void entry_remove(struct naive *n, struct naive_entry *e)
+static void entry_remove(struct test_db *db, struct test_db_entry *e)
 {
     free((void *)(uintptr_t)e->key.at);
     free((void *)(uintptr_t)e->value.at);
-    *e = n->entries[--n->n];
+    *e = db->entries[--db->n_entries];
 }
 
-static struct naive_entry *entry_add(struct naive *n, struct bytes key)
+static struct test_db_entry *entry_add(struct test_db *db, struct bytes key)
 {
-    if (n->n == n->cap) {
-        n->cap = n->cap > 0 ? n->cap * 2 : 8;
-        n->entries = realloc(n->entries, n->cap * sizeof *n->entries);
-        check(n->entries != NULL);
+    if (db->n_entries == db->entries_cap) {
+        db->entries_cap = db->entries_cap > 0 ? db->entries_cap * 2 : 8;
+        db->entries = realloc(db->entries, db->entries_cap * sizeof *db->entries);
+        check(db->entries != NULL);
     }
-    n->entries[n->n] = (struct naive_entry){.key = owned(key), .value = owned(BYTES_OF(""))};
-    return &n->entries[n->n++];
+    db->entries[db->n_entries] = (struct test_db_entry){.key = copy_bytes(key),
+                                                        .value = copy_bytes(BYTES_OF(""))};
+    return &db->entries[db->n_entries++];
 }
 
-static void item_of(struct naive *n, const struct naive_entry *e, struct item *out)
+static void item_of(struct test_db *db, const struct test_db_entry *e, struct item *out)
 {
-    const bool stays = item_is_tree_type(e->type);
+    const bool is_collection = item_is_tree_type(e->type);
 
     *out = (struct item){.type = e->type,
-                         .expires_at_ms = e->deadline_ms,
-                         .value = stays ? e->value : lend(n, 1, e->value)};
-    if (e->value.len > NAIVE_FAR && !item_is_tree_type(e->type)) out->value.at = NULL;
+                         .expires_at_ms = e->expires_at_ms,
+                         .value = is_collection ? e->value : make_borrowed_copy(db, 1, e->value)};
+    if (e->value.len > TEST_DB_INLINE_VALUE_MAX && !item_is_tree_type(e->type))
+        out->value.at = NULL;
 }
 
-static void on_read(void *ctx, struct bytes key, uint64_t from, uint64_t len, struct buf *out)
+static void on_read_value(void *ctx, struct bytes key, uint64_t from, uint64_t len, struct buf *out)
 {
-    const struct naive_entry *e = entry_find(ctx, key);
+    const struct test_db_entry *e = entry_find(ctx, key);
 
-    check(e != NULL && e->value.len > NAIVE_FAR);
+    check(e != NULL && e->value.len > TEST_DB_INLINE_VALUE_MAX);
     check(from <= e->value.len && len <= e->value.len - from);
     buf_put(out, e->value.at + from, len);
 }
 
 static bool on_find(void *ctx, struct bytes key, struct item *out)
 {
-    struct naive *n = ctx;
-    const struct naive_entry *e = entry_find(n, key);
+    struct test_db *db = ctx;
+    const struct test_db_entry *e = entry_find(db, key);
 
-    take_back(n);
+    free_borrowed(db);
     if (e == NULL) return false;
-    item_of(n, e, out);
+    item_of(db, e, out);
     return true;
 }
 
 /* Returns a large value as a newly allocated block. */
-static struct block *on_share(void *ctx, struct bytes key, const struct item *item, bool *waits)
+static struct block *on_share_value(void *ctx, struct bytes key, const struct item *item,
+                                    bool *waits)
 {
-    struct naive *n = ctx;
-    struct buf whole = buf_new(&n->mem);
+    struct test_db *db = ctx;
+    struct buf value = buf_new(&db->mem);
 
     *waits = false;
-    on_read(ctx, key, 0, item->value.len, &whole);
-    return block_from_buf(&whole);
+    on_read_value(ctx, key, 0, item->value.len, &value);
+    return block_from_buf(&value);
 }
 
-static uint64_t place_of(const struct naive *n, struct bytes key)
+static uint64_t scan_position(const struct test_db *db, struct bytes key)
 {
-    return n->crowded ? UINT64_C(77) << 20 : key_position_of(key).v;
+    return db->keys_collide ? UINT64_C(77) << 20 : key_position_of(key).v;
 }
 
 /* Returns entry number `k` (from 0) among the keys at or after scan position `from`, or
  * NULL. Keys are ordered by scan position, then by their bytes. */
-static const struct naive_entry *nth(const struct naive *n, uint64_t from, uint32_t k)
+static const struct test_db_entry *nth_key_from(const struct test_db *db, uint64_t from, uint32_t k)
 {
-    for (size_t i = 0; i < n->n; i++) {
-        const struct bytes key = n->entries[i].key;
-        const uint64_t at = place_of(n, key);
+    for (size_t i = 0; i < db->n_entries; i++) {
+        const struct bytes key = db->entries[i].key;
+        const uint64_t at = scan_position(db, key);
         uint32_t before = 0;
 
         if (at < from) continue;
-        for (size_t j = 0; j < n->n; j++) {
-            const uint64_t other = place_of(n, n->entries[j].key);
+        for (size_t j = 0; j < db->n_entries; j++) {
+            const uint64_t other = scan_position(db, db->entries[j].key);
             before += other >= from &&
-                      (other < at || (other == at && bytes_compare(n->entries[j].key, key) < 0));
+                      (other < at || (other == at && bytes_compare(db->entries[j].key, key) < 0));
         }
-        if (before == k) return &n->entries[i];
+        if (before == k) return &db->entries[i];
     }
     return NULL;
 }
 
-static bool on_walk(void *ctx, struct key_position from, uint32_t skip, struct key_position *place,
-                    struct bytes *key, struct item *out)
+static bool on_next_key(void *ctx, struct key_position from, uint32_t skip,
+                        struct key_position *position, struct bytes *key, struct item *out)
 {
-    struct naive *n = ctx;
+    struct test_db *db = ctx;
 
-    take_back(n);
-    const struct naive_entry *e = nth(n, from.v, skip);
+    free_borrowed(db);
+    const struct test_db_entry *e = nth_key_from(db, from.v, skip);
     if (e == NULL) return false;
-    place->v = place_of(n, e->key);
-    *key = lend(n, 0, e->key);
-    item_of(n, e, out);
+    position->v = scan_position(db, e->key);
+    *key = make_borrowed_copy(db, 0, e->key);
+    item_of(db, e, out);
     return true;
 }
 
-static uint64_t on_count(void *ctx)
+static uint64_t on_count_keys(void *ctx)
 {
-    const struct naive *n = ctx;
-    return n->n;
+    const struct test_db *db = ctx;
+    return db->n_entries;
 }
 
-static void tell(struct naive *n, const char *word, struct bytes key)
+static void log_effect(struct test_db *db, const char *word, struct bytes key)
 {
-    const size_t len = strlen(n->effects);
-    snprintf(n->effects + len, sizeof n->effects - len, "%s%s%s%.*s", len > 0 ? "; " : "", word,
+    const size_t len = strlen(db->effects);
+    snprintf(db->effects + len, sizeof db->effects - len, "%s%s%s%.*s", len > 0 ? "; " : "", word,
              key.len > 0 ? " " : "", (int)key.len, (const char *)key.at);
 }
 
-static void tell_number(struct naive *n, const char *word, int64_t v)
+static void log_number(struct test_db *db, const char *word, int64_t v)
 {
-    const size_t len = strlen(n->effects);
-    snprintf(n->effects + len, sizeof n->effects - len, " %s%lld", word, (long long)v);
+    const size_t len = strlen(db->effects);
+    snprintf(db->effects + len, sizeof db->effects - len, " %s%lld", word, (long long)v);
 }
 
-static void tell_more(struct naive *n, const char *word, struct bytes more)
+static void log_detail(struct test_db *db, const char *word, struct bytes detail)
 {
-    const size_t len = strlen(n->effects);
-    snprintf(n->effects + len, sizeof n->effects - len, " %s%.*s", word, (int)more.len,
-             (const char *)more.at);
+    const size_t len = strlen(db->effects);
+    snprintf(db->effects + len, sizeof db->effects - len, " %s%.*s", word, (int)detail.len,
+             (const char *)detail.at);
 }
 
-static void put(struct naive *n, const struct effect *e)
+static void apply_put(struct test_db *db, const struct effect *e)
 {
-    struct naive_entry *entry = entry_find(n, e->key);
+    struct test_db_entry *entry = entry_find(db, e->key);
 
     check((entry == NULL) == ((e->flags & EFFECT_CREATED) != 0));
-    if (entry == NULL) entry = entry_add(n, e->key);
+    if (entry == NULL) entry = entry_add(db, e->key);
     free((void *)(uintptr_t)entry->value.at);
-    entry->value = owned(e->value);
+    entry->value = copy_bytes(e->value);
     entry->type = e->type;
-    entry->deadline_ms = e->expires_at_ms;
+    entry->expires_at_ms = e->expires_at_ms;
 
-    tell(n, e->kind == EFFECT_PUT ? "put" : "add", e->key);
-    if (e->kind == EFFECT_ADD) tell_number(n, "", e->delta);
-    tell_more(n, "", e->value);
-    if (e->expires_at_ms != 0) tell_number(n, "until ", e->expires_at_ms);
-    if (e->flags & EFFECT_CREATED) tell_more(n, "new", BYTES_OF(""));
+    log_effect(db, e->kind == EFFECT_PUT ? "put" : "add", e->key);
+    if (e->kind == EFFECT_ADD) log_number(db, "", e->delta);
+    log_detail(db, "", e->value);
+    if (e->expires_at_ms != 0) log_number(db, "until ", e->expires_at_ms);
+    if (e->flags & EFFECT_CREATED) log_detail(db, "new", BYTES_OF(""));
 }
 
 /* ---- collections ---- */
 
-static struct naive_page *page_find(struct naive *n, struct tree_id id, uint64_t number)
+static struct test_db_page *page_find(struct test_db *db, struct tree_id id, uint64_t number)
 {
     /* Start searching at index number - 1. If there is one collection and it has only
      * grown, the page is at or near that index. */
-    for (size_t i = 0; i < n->n_pages; i++) {
-        struct naive_page *p = &n->pages[(number - 1 + i) % n->n_pages];
+    for (size_t i = 0; i < db->n_pages; i++) {
+        struct test_db_page *p = &db->pages[(number - 1 + i) % db->n_pages];
         if (p->id.entry == id.entry && p->id.nth == id.nth && p->number == number) return p;
     }
     return NULL;
 }
 
-static struct bytes on_page(void *ctx, struct tree_id id, uint64_t number)
+static struct bytes on_get_page(void *ctx, struct tree_id id, uint64_t number)
 {
-    struct naive *n = ctx;
-    const struct naive_page *p = page_find(n, id, number);
+    struct test_db *db = ctx;
+    const struct test_db_page *p = page_find(db, id, number);
 
     check(p != NULL);
-    n->cost.pages_read++;
+    db->cost.pages_read++;
     return p->value;
 }
 
 static void on_read_page(void *ctx, struct tree_id id, uint64_t number, struct buf *out)
 {
-    const struct bytes page = on_page(ctx, id, number);
+    const struct bytes page = on_get_page(ctx, id, number);
 
     buf_put(out, page.at, page.len);
 }
 
-struct shelf {
-    struct naive *n;
+struct page_ctx {
+    struct test_db *db;
     struct tree_id id;
 };
 
-static struct bytes shelf_find(void *ctx, uint64_t number)
+static struct bytes on_page_find(void *ctx, uint64_t number)
 {
-    const struct shelf *s = ctx;
+    const struct page_ctx *s = ctx;
 
-    return on_page(s->n, s->id, number);
+    return on_get_page(s->db, s->id, number);
 }
 
 /* Defers freeing a replaced page until the current effect has been applied, because the
  * tree code may still read the page. */
-static void retire(struct naive *n, struct bytes value)
+static void retire_page(struct test_db *db, struct bytes value)
 {
-    check(n->n_old < sizeof n->old / sizeof n->old[0]);
-    n->old[n->n_old++] = (void *)(uintptr_t)value.at;
+    check(db->n_retired_pages < sizeof db->retired_pages / sizeof db->retired_pages[0]);
+    db->retired_pages[db->n_retired_pages++] = (void *)(uintptr_t)value.at;
 }
 
-static void shelf_put(void *ctx, uint64_t number, struct bytes content, bool apart)
+static void on_page_put(void *ctx, uint64_t number, struct bytes content, bool is_separate)
 {
-    const struct shelf *s = ctx;
-    struct naive *n = s->n;
-    struct naive_page *p = page_find(n, s->id, number);
+    const struct page_ctx *s = ctx;
+    struct test_db *db = s->db;
+    struct test_db_page *p = page_find(db, s->id, number);
 
-    (void)apart;
-    n->cost.pages_written++;
-    n->cost.written_bytes += content.len;
+    (void)is_separate;
+    db->cost.pages_written++;
+    db->cost.written_bytes += content.len;
     if (p != NULL) {
-        retire(n, p->value);
+        retire_page(db, p->value);
     } else {
-        n->pages = realloc(n->pages, (n->n_pages + 1) * sizeof *n->pages);
-        check(n->pages != NULL);
-        p = &n->pages[n->n_pages++];
+        db->pages = realloc(db->pages, (db->n_pages + 1) * sizeof *db->pages);
+        check(db->pages != NULL);
+        p = &db->pages[db->n_pages++];
     }
-    *p = (struct naive_page){s->id, number, owned(content)};
+    *p = (struct test_db_page){s->id, number, copy_bytes(content)};
 }
 
-static void shelf_drop(void *ctx, uint64_t number)
+static void on_page_drop(void *ctx, uint64_t number)
 {
-    const struct shelf *s = ctx;
-    struct naive_page *p = page_find(s->n, s->id, number);
+    const struct page_ctx *s = ctx;
+    struct test_db_page *p = page_find(s->db, s->id, number);
 
     check(p != NULL);
-    retire(s->n, p->value);
-    *p = s->n->pages[--s->n->n_pages];
+    retire_page(s->db, p->value);
+    *p = s->db->pages[--s->db->n_pages];
 }
 
-static void drop_pages(struct naive *n, struct tree_id id)
+static void drop_pages(struct test_db *db, struct tree_id id)
 {
-    for (size_t i = n->n_pages; i > 0; i--) {
-        struct naive_page *p = &n->pages[i - 1];
+    for (size_t i = db->n_pages; i > 0; i--) {
+        struct test_db_page *p = &db->pages[i - 1];
         if (p->id.entry != id.entry || p->id.nth != id.nth) continue;
         free((void *)(uintptr_t)p->value.at);
-        *p = n->pages[--n->n_pages];
+        *p = db->pages[--db->n_pages];
     }
 }
 
-static void tell(struct naive *n, const char *word, struct bytes key);
-static void tell_more(struct naive *n, const char *word, struct bytes more);
+static void log_effect(struct test_db *db, const char *word, struct bytes key);
+static void log_detail(struct test_db *db, const char *word, struct bytes detail);
 
 /* Applies an effect on collection elements, and records it in n->effects as "put k f = v
  * new", "remove k f" or "cut k". */
-static void apply_element(struct naive *n, const struct effect *e)
+static void apply_element(struct test_db *db, const struct effect *e)
 {
-    struct naive_entry *entry = entry_find(n, e->key);
-    struct shelf shelf = {.n = n};
+    struct test_db_entry *entry = entry_find(db, e->key);
+    struct page_ctx page_ctx = {.db = db};
     const struct tree_pages pages = {
-        .find = shelf_find, .put = shelf_put, .drop = shelf_drop, .ctx = &shelf};
-    struct buf value = buf_new(&n->mem);
+        .find = on_page_find, .put = on_page_put, .drop = on_page_drop, .ctx = &page_ctx};
+    struct buf value = buf_new(&db->mem);
     struct collection c;
 
     check(e->kind != EFFECT_PUT || (entry == NULL) == ((e->flags & EFFECT_CREATED) != 0));
     if (entry == NULL) {
-        entry = entry_add(n, e->key);
+        entry = entry_add(db, e->key);
         entry->type = e->type;
     }
-    collection_open(&c, entry->value, &pages, &n->mem);
-    if (entry->value.len == 0) c.id.entry = ++n->entry;
-    shelf.id = c.id;
+    collection_open(&c, entry->value, &pages, &db->mem);
+    if (entry->value.len == 0) c.id.entry = ++db->last_tree_id;
+    page_ctx.id = c.id;
     collection_apply(&c, entry->type, e);
     collection_encode(&c, &value);
     /* Removing the last element must be logged as a CLEAR. Only a stream may be empty. */
     check(c.tree.count > 0 || entry->type == ITEM_STREAM);
     collection_close(&c);
-    while (n->n_old > 0)
-        free(n->old[--n->n_old]);
+    while (db->n_retired_pages > 0)
+        free(db->retired_pages[--db->n_retired_pages]);
     free((void *)(uintptr_t)entry->value.at);
-    entry->value = owned(buf_bytes(&value));
-    n->cost.written_bytes += value.len;
+    entry->value = copy_bytes(buf_bytes(&value));
+    db->cost.written_bytes += value.len;
     buf_free(&value);
 
     static const char *const words[EFFECT_KIND_END] = {
         [EFFECT_PUT] = "put", [EFFECT_REMOVE] = "remove", [EFFECT_REMOVE_RANGE] = "cut"};
-    tell(n, words[e->kind], e->key);
-    if (e->field.at[0] == PART_FIELDS) tell_more(n, "", tree_key_member(e->field));
+    log_effect(db, words[e->kind], e->key);
+    if (e->field.at[0] == PART_FIELDS) log_detail(db, "", tree_key_member(e->field));
     if (e->kind == EFFECT_PUT && entry->type != ITEM_ZSET && entry->type != ITEM_STREAM)
-        tell_more(n, "= ", e->value);
-    if (e->flags & EFFECT_CREATED) tell_more(n, "new", BYTES_OF(""));
+        log_detail(db, "= ", e->value);
+    if (e->flags & EFFECT_CREATED) log_detail(db, "new", BYTES_OF(""));
 }
 
-static void clear(struct naive *n, struct naive_entry *entry, bool elements)
+static void delete_entry(struct test_db *db, struct test_db_entry *entry, bool is_collection)
 {
     struct tree_id id;
     bool has_pages;
 
-    check(elements == item_is_tree_type(entry->type));
-    if (elements && collection_read_id(entry->value, &id, &has_pages)) drop_pages(n, id);
-    entry_remove(n, entry);
+    check(is_collection == item_is_tree_type(entry->type));
+    if (is_collection && collection_read_id(entry->value, &id, &has_pages)) drop_pages(db, id);
+    entry_remove(db, entry);
 }
 
-static void apply(struct naive *n, const struct effect *e)
+static void apply_effect(struct test_db *db, const struct effect *e)
 {
-    struct naive_entry *entry = entry_find(n, e->key);
+    struct test_db_entry *entry = entry_find(db, e->key);
 
     if (e->field.len > 0) {
-        apply_element(n, e);
+        apply_element(db, e);
         return;
     }
     switch (e->kind) {
     case EFFECT_PUT:
-    case EFFECT_ADD: put(n, e); break;
+    case EFFECT_ADD: apply_put(db, e); break;
     case EFFECT_EXPIRY:
         check(entry != NULL);
-        entry->deadline_ms = e->expires_at_ms;
-        tell(n, "deadline", e->key);
-        tell_number(n, "", e->expires_at_ms);
+        entry->expires_at_ms = e->expires_at_ms;
+        log_effect(db, "deadline", e->key);
+        log_number(db, "", e->expires_at_ms);
         break;
     case EFFECT_DELETE:
         check(entry != NULL);
         check(!(e->flags & EFFECT_EXPIRED) ||
               item_is_fully_expired(&(struct item){.type = entry->type,
-                                                   .expires_at_ms = entry->deadline_ms,
+                                                   .expires_at_ms = entry->expires_at_ms,
                                                    .value = entry->value},
-                                    n->now));
-        clear(n, entry, (e->flags & EFFECT_WAS_COLLECTION) != 0);
-        tell(n, e->flags & EFFECT_EXPIRED ? "expired" : "clear", e->key);
+                                    db->now));
+        delete_entry(db, entry, (e->flags & EFFECT_WAS_COLLECTION) != 0);
+        log_effect(db, e->flags & EFFECT_EXPIRED ? "expired" : "clear", e->key);
         break;
     case EFFECT_FLUSH:
-        while (n->n > 0)
-            entry_remove(n, &n->entries[0]);
-        tell(n, "wipe", BYTES_OF(""));
+        while (db->n_entries > 0)
+            entry_remove(db, &db->entries[0]);
+        log_effect(db, "wipe", BYTES_OF(""));
         break;
     case EFFECT_RENAME:
-        check(entry != NULL && entry_find(n, e->value) == NULL);
+        check(entry != NULL && entry_find(db, e->value) == NULL);
         free((void *)(uintptr_t)entry->key.at);
-        entry->key = owned(e->value);
-        tell(n, "rename", e->key);
-        tell_more(n, "", e->value);
+        entry->key = copy_bytes(e->value);
+        log_effect(db, "rename", e->key);
+        log_detail(db, "", e->value);
         break;
     case EFFECT_REMOVE:
     case EFFECT_REMOVE_RANGE:
@@ -376,154 +379,154 @@ static void apply(struct naive *n, const struct effect *e)
 
 static void on_emit(void *ctx, const struct effect *effect)
 {
-    struct naive *n = ctx;
-    struct buf coded = buf_new(&n->mem);
-    struct effect back;
+    struct test_db *db = ctx;
+    struct buf encoded = buf_new(&db->mem);
+    struct effect decoded;
 
-    take_back(n);
-    check(!n->replica);
-    effect_encode(&coded, effect);
-    n->cost.effect_bytes += coded.len;
-    struct cursor in = cursor_of(buf_bytes(&coded));
-    check(effect_decode(&in, &back) == EFFECT_OK);
-    check(effect_decode(&in, &back) == EFFECT_END);
-    apply(n, &back);
-    buf_free(&coded);
+    free_borrowed(db);
+    check(!db->is_replica);
+    effect_encode(&encoded, effect);
+    db->cost.effect_bytes += encoded.len;
+    struct cursor in = cursor_of(buf_bytes(&encoded));
+    check(effect_decode(&in, &decoded) == EFFECT_OK);
+    check(effect_decode(&in, &decoded) == EFFECT_END);
+    apply_effect(db, &decoded);
+    buf_free(&encoded);
 }
 
-static enum error_code on_touch(void *ctx, struct bytes key, bool writes)
+static enum error_code on_undeclared_key(void *ctx, struct bytes key, bool writes)
 {
-    struct naive *n = ctx;
+    struct test_db *db = ctx;
 
-    tell(n, writes ? "touch to write" : "touch", key);
-    return n->touched;
+    log_effect(db, writes ? "touch to write" : "touch", key);
+    return db->undeclared_key_error;
 }
 
-void naive_init(struct naive *n)
+void test_db_init(struct test_db *db)
 {
-    *n = (struct naive){
+    *db = (struct test_db){
         .mem = mem_for_test(),
         .prng = prng_seed(1),
         .now = {1000000},
-        .version = 2,
-        .steps_max = 1000,
+        .resp_version = 2,
+        .scan_keys_max = 1000,
     };
-    n->view = (struct view){
-        .ctx = n,
+    db->view = (struct view){
+        .ctx = db,
         .find = on_find,
         .emit = on_emit,
-        .next_key = on_walk,
-        .count_keys = on_count,
-        .read_value = on_read,
-        .get_page = on_page,
-        .get_string_page = on_page,
+        .next_key = on_next_key,
+        .count_keys = on_count_keys,
+        .read_value = on_read_value,
+        .get_page = on_get_page,
+        .get_string_page = on_get_page,
         .read_page = on_read_page,
-        .share_value = on_share,
-        .check_undeclared_key = on_touch,
+        .share_value = on_share_value,
+        .check_undeclared_key = on_undeclared_key,
     };
-    n->scripts = command_new_script_cache(&n->mem);
+    db->scripts = command_new_script_cache(&db->mem);
 }
 
-void naive_free(struct naive *n)
+void test_db_free(struct test_db *db)
 {
-    take_back(n);
-    while (n->n > 0)
-        entry_remove(n, &n->entries[0]);
-    free(n->entries);
-    for (size_t i = 0; i < n->n_pages; i++)
-        free((void *)(uintptr_t)n->pages[i].value.at);
-    free(n->pages);
-    script_cache_free(n->scripts);
-    check(n->mem.used == 0);
+    free_borrowed(db);
+    while (db->n_entries > 0)
+        entry_remove(db, &db->entries[0]);
+    free(db->entries);
+    for (size_t i = 0; i < db->n_pages; i++)
+        free((void *)(uintptr_t)db->pages[i].value.at);
+    free(db->pages);
+    script_cache_free(db->scripts);
+    check(db->mem.used == 0);
 }
 
-void naive_set(struct naive *n, const char *key, enum item_type type, const char *value,
-               int64_t deadline_ms)
+void test_db_set(struct test_db *db, const char *key, enum item_type type, const char *value,
+                 int64_t expires_at_ms)
 {
-    struct naive_entry *e = entry_find(n, bytes_of_str(key));
+    struct test_db_entry *e = entry_find(db, bytes_of_str(key));
 
-    if (e == NULL) e = entry_add(n, bytes_of_str(key));
+    if (e == NULL) e = entry_add(db, bytes_of_str(key));
     free((void *)(uintptr_t)e->value.at);
-    e->value = owned(bytes_of_str(value));
+    e->value = copy_bytes(bytes_of_str(value));
     e->type = type;
-    e->deadline_ms = deadline_ms;
+    e->expires_at_ms = expires_at_ms;
 }
 
-static void keep_reply(struct naive *n, const struct buf *out)
+static void save_reply(struct test_db *db, const struct buf *out)
 {
     size_t len = 0;
 
-    for (size_t i = 0; i < out->len && len < sizeof n->reply - 1; i++) {
+    for (size_t i = 0; i < out->len && len < sizeof db->reply - 1; i++) {
         if (out->at[i] == '\r') continue;
-        n->reply[len++] = out->at[i] == '\n' ? ' ' : (char)out->at[i];
+        db->reply[len++] = out->at[i] == '\n' ? ' ' : (char)out->at[i];
     }
-    if (len > 0 && n->reply[len - 1] == ' ') len--;
-    n->reply[len] = 0;
+    if (len > 0 && db->reply[len - 1] == ' ') len--;
+    db->reply[len] = 0;
 }
 
-void naive_run_args(struct naive *n, const struct bytes *args, uint32_t n_args)
+void test_db_run_args(struct test_db *db, const struct bytes *args, uint32_t n_args)
 {
-    struct buf out = buf_new(&n->mem);
-    struct reply reply = {&out, n->version};
+    struct buf out = buf_new(&db->mem);
+    struct reply reply = {&out, db->resp_version};
     const struct command *container, *c = command_find(args, n_args, &container);
 
     check(c != NULL);
-    n->effects[0] = 0;
-    n->cost = (struct naive_cost){0};
-    n->stopped = false;
+    db->effects[0] = 0;
+    db->cost = (struct test_db_cost){0};
+    db->aborted = false;
     if (c->flags & (CF_SHARD | CF_FANOUT | CF_KEYLESS)) {
         const struct command_call call = {
             .command = c,
             .args = args,
             .n_args = n_args,
-            .now = n->now,
-            .prng = &n->prng,
-            .view = &n->view,
+            .now = db->now,
+            .prng = &db->prng,
+            .view = &db->view,
             .reply = &reply,
-            .reply_start = n->reply_from,
-            .may_write = !n->replica,
-            .scan_keys_max = n->steps_max,
-            .is_multi_master = n->many_write,
-            .full_error = n->full ? ERROR_FULL_DISK : ERROR_NONE,
-            .scripts = n->scripts,
-            .aborted = &n->stopped,
+            .reply_start = db->reply_start,
+            .may_write = !db->is_replica,
+            .scan_keys_max = db->scan_keys_max,
+            .is_multi_master = db->is_multi_master,
+            .full_error = db->is_disk_full ? ERROR_FULL_DISK : ERROR_NONE,
+            .scripts = db->scripts,
+            .aborted = &db->aborted,
         };
         command_run(&call);
     } else {
         command_table_reply(&reply, c, args, n_args);
     }
-    take_back(n);
-    keep_reply(n, &out);
+    free_borrowed(db);
+    save_reply(db, &out);
     buf_free(&out);
 }
 
-void naive_run(struct naive *n, const char *line)
+void test_db_run(struct test_db *db, const char *line)
 {
     static const struct resp_limits limits = {
         .bulk_max = 1 << 30, .args_max = 1000, .inline_max = 1 << 20};
-    struct buf in = buf_new(&n->mem);
+    struct buf in = buf_new(&db->mem);
     struct resp_parser p;
-    struct resp_parsed got;
+    struct resp_parsed parsed;
 
     buf_putf(&in, "%s\n", line);
-    resp_parser_init(&p, &n->mem);
-    check(resp_parse(&p, &limits, buf_bytes(&in), &got) == RESP_COMMAND);
-    naive_run_args(n, got.args, got.n_args);
+    resp_parser_init(&p, &db->mem);
+    check(resp_parse(&p, &limits, buf_bytes(&in), &parsed) == RESP_COMMAND);
+    test_db_run_args(db, parsed.args, parsed.n_args);
     resp_parser_free(&p);
     buf_free(&in);
 }
 
-int naive_setup(void **state)
+int test_db_setup(void **state)
 {
-    struct naive *n = calloc(1, sizeof *n);
-    naive_init(n);
-    *state = n;
+    struct test_db *db = calloc(1, sizeof *db);
+    test_db_init(db);
+    *state = db;
     return 0;
 }
 
-int naive_teardown(void **state)
+int test_db_teardown(void **state)
 {
-    naive_free(*state);
+    test_db_free(*state);
     free(*state);
     return 0;
 }

@@ -14,88 +14,88 @@
 #include "data/command.h"
 
 enum {
-    NAIVE_TEXT_MAX = 8192,
+    TEST_DB_TEXT_MAX = 8192,
     /* `find` does not return strings longer than this, and the command must fetch them
      * with `read`. The real store does the same for values that are stored in pieces. */
-    NAIVE_FAR = 64,
+    TEST_DB_INLINE_VALUE_MAX = 64,
 };
 
-struct naive_entry {
+struct test_db_entry {
     struct bytes key, value; /* Allocated for this entry and freed with it. */
     enum item_type type;
-    int64_t deadline_ms;
+    int64_t expires_at_ms;
 };
 
-struct naive_page {
+struct test_db_page {
     struct tree_id id;
     uint64_t number;
     struct bytes value; /* Allocated for this page and freed with it. */
 };
 
-struct naive_cost {
+struct test_db_cost {
     uint64_t pages_read, pages_written;
     uint64_t written_bytes; /* Total size of the written pages and key records. */
     uint64_t effect_bytes;
 };
 
-struct naive {
+struct test_db {
     struct mem mem;
-    struct naive_entry *entries; /* All keys, unsorted. */
-    size_t n, cap;
-    struct naive_page *pages;
+    struct test_db_entry *entries; /* All keys, unsorted. */
+    size_t n_entries, entries_cap;
+    struct test_db_page *pages;
     size_t n_pages;
     /* Pages that the current effect has replaced, to be freed afterwards. */
-    void *old[2048];
-    size_t n_old;
-    uint64_t entry; /* Counter that gives each new collection a unique tree id. */
-    void *lent[2];
-    bool crowded; /* Give all keys the same scan position, as if their hashes collided. */
+    void *retired_pages[2048];
+    size_t n_retired_pages;
+    uint64_t last_tree_id; /* Counter that gives each new collection a unique tree id. */
+    void *borrowed[2];
+    bool keys_collide; /* Give all keys the same scan position, as if their hashes collided. */
 
     struct view view;
     struct prng prng;
     struct wall_time now;
-    uint8_t version;
-    bool replica;
-    bool many_write;
-    bool full;
+    uint8_t resp_version;
+    bool is_replica;
+    bool is_multi_master;
+    bool is_disk_full;
     struct script_cache *scripts;
-    bool stopped; /* The last command or its script was aborted. */
+    bool aborted; /* The last command or its script was aborted. */
     /* Result to return when a script or SORT accesses a key that is not among the
      * command's key arguments. */
-    enum error_code touched;
-    uint32_t steps_max;
-    /* Passed as command_call.reply_from. A value of 0 - n simulates n bytes of earlier
+    enum error_code undeclared_key_error;
+    uint32_t scan_keys_max;
+    /* Passed as command_call.reply_start. A value of 0 - n simulates n bytes of earlier
      * replies. */
-    uint64_t reply_from;
+    uint64_t reply_start;
 
     /* The last command's reply, with each CR LF replaced by a space. */
-    char reply[NAIVE_TEXT_MAX];
+    char reply[TEST_DB_TEXT_MAX];
     /* The last command's effects, such as "put k v new; clear k". */
-    char effects[NAIVE_TEXT_MAX];
-    struct naive_cost cost; /* Cost of the last command. */
+    char effects[TEST_DB_TEXT_MAX];
+    struct test_db_cost cost; /* Cost of the last command. */
 };
 
 /* Initializes an empty database. */
-void naive_init(struct naive *n);
+void test_db_init(struct test_db *db);
 /* Frees the database's contents and checks that no memory has leaked. */
-void naive_free(struct naive *n);
-/* cmocka setup and teardown functions that make `*state` a struct naive. Both return
+void test_db_free(struct test_db *db);
+/* cmocka setup and teardown functions that make `*state` a struct test_db. Both return
  * 0. */
-int naive_setup(void **state);
-int naive_teardown(void **state);
+int test_db_setup(void **state);
+int test_db_teardown(void **state);
 /* Stores an item of any type directly, without running a command. */
-void naive_set(struct naive *n, const char *key, enum item_type type, const char *value,
-               int64_t deadline_ms);
+void test_db_set(struct test_db *db, const char *key, enum item_type type, const char *value,
+                 int64_t expires_at_ms);
 /* Runs a command in Redis inline syntax. The results are in n->reply and n->effects. */
-void naive_run(struct naive *n, const char *line);
-/* Like naive_run(), but takes the command as an array of arguments. */
-void naive_run_args(struct naive *n, const struct bytes *args, uint32_t n_args);
+void test_db_run(struct test_db *db, const char *line);
+/* Like test_db_run(), but takes the command as an array of arguments. */
+void test_db_run_args(struct test_db *db, const struct bytes *args, uint32_t n_args);
 
 /* Runs the command `line` and asserts that its reply and effects match the given
  * texts. */
-#define expect(n, line, reply_, effects_)                                                          \
+#define expect(db, line, reply_, effects_)                                                         \
     do {                                                                                           \
-        naive_run(n, line);                                                                        \
-        assert_string_equal((n)->reply, reply_);                                                   \
-        assert_string_equal((n)->effects, effects_);                                               \
+        test_db_run(db, line);                                                                     \
+        assert_string_equal((db)->reply, reply_);                                                  \
+        assert_string_equal((db)->effects, effects_);                                              \
     } while (0)

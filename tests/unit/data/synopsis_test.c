@@ -11,7 +11,7 @@
 
 /* Appends the strings and integers of a RESP reply to `out`, separated by spaces. Array
  * counts and string lengths are omitted, because another test checks them. */
-static void words_of(struct bytes reply, struct buf *out)
+static void flatten_reply(struct bytes reply, struct buf *out)
 {
     for (size_t i = 0; i < reply.len;) {
         size_t end = i;
@@ -27,7 +27,7 @@ static void words_of(struct bytes reply, struct buf *out)
     buf_put_u8(out, 0);
 }
 
-static void expect(const char *text, const char *want)
+static void expect_arguments(const char *text, const char *expected)
 {
     struct mem mem = mem_for_test();
     struct buf out = buf_new(&mem), words = buf_new(&mem);
@@ -36,8 +36,8 @@ static void expect(const char *text, const char *want)
 
     synopsis_parse(&s, text);
     synopsis_reply(&r, &s);
-    words_of(buf_bytes(&out), &words);
-    assert_string_equal((const char *)words.at, want);
+    flatten_reply(buf_bytes(&out), &words);
+    assert_string_equal((const char *)words.at, expected);
     buf_free(&out);
     buf_free(&words);
 }
@@ -48,48 +48,51 @@ static void expect(const char *text, const char *want)
 static void plain_words_are_arguments(void **state)
 {
     (void)state;
-    expect("", "");
-    expect("key value", KEY("key") " " ARG("value", "string"));
-    expect("key newkey", KEY("key") " name newkey type key key_spec_index 1");
-    expect("key unix-time-seconds", KEY("key") " " ARG("unix-time-seconds", "unix-time"));
+    expect_arguments("", "");
+    expect_arguments("key value", KEY("key") " " ARG("value", "string"));
+    expect_arguments("key newkey", KEY("key") " name newkey type key key_spec_index 1");
+    expect_arguments("key unix-time-seconds", KEY("key") " " ARG("unix-time-seconds", "unix-time"));
 }
 
-static void tokens_stand_alone_or_before_an_argument(void **state)
+static void tokens_appear_alone_or_before_an_argument(void **state)
 {
     (void)state;
-    expect("GET", "name get type pure-token token GET");
-    expect("[DB destination-db] [REPLACE]",
-           "name destination-db type integer token DB flags optional "
-           "name replace type pure-token token REPLACE flags optional");
-    expect("MODE <a | b>",
-           "name mode type oneof token MODE arguments " ARG("a", "string") " " ARG("b", "string"));
+    expect_arguments("GET", "name get type pure-token token GET");
+    expect_arguments("[DB destination-db] [REPLACE]",
+                     "name destination-db type integer token DB flags optional "
+                     "name replace type pure-token token REPLACE flags optional");
+    expect_arguments("MODE <a | b>", "name mode type oneof token MODE arguments " ARG(
+                                         "a", "string") " " ARG("b", "string"));
 }
 
 static void choices_are_oneof(void **state)
 {
     (void)state;
-    expect("[NX | EX seconds]",
-           "name nx type oneof flags optional arguments "
-           "name nx type pure-token token NX name seconds type integer token EX");
-    expect("<ON | a b>", "name on type oneof arguments name on type pure-token token ON "
-                         "name a type block arguments " ARG("a", "string") " " ARG("b", "string"));
+    expect_arguments("[NX | EX seconds]",
+                     "name nx type oneof flags optional arguments "
+                     "name nx type pure-token token NX name seconds type integer token EX");
+    expect_arguments("<ON | a b>",
+                     "name on type oneof arguments name on type pure-token token ON "
+                     "name a type block arguments " ARG("a", "string") " " ARG("b", "string"));
 }
 
-static void repeats_fold_into_what_is_repeated(void **state)
+static void repeated_arguments_get_multiple_flag(void **state)
 {
     (void)state;
-    expect("key [key ...]", KEY("key") " flags multiple");
-    expect("key value [key value ...]",
-           "name key type block flags multiple arguments " KEY("key") " " ARG("value", "string"));
-    expect("x [a [a ...]]", ARG("x", "string") " " ARG("a", "string") " flags optional multiple");
-    expect("x [a b ...]",
-           ARG("x", "string") " name a type block flags optional multiple "
-                              "arguments " ARG("a", "string") " " ARG("b", "string"));
+    expect_arguments("key [key ...]", KEY("key") " flags multiple");
+    expect_arguments(
+        "key value [key value ...]",
+        "name key type block flags multiple arguments " KEY("key") " " ARG("value", "string"));
+    expect_arguments("x [a [a ...]]",
+                     ARG("x", "string") " " ARG("a", "string") " flags optional multiple");
+    expect_arguments("x [a b ...]",
+                     ARG("x", "string") " name a type block flags optional multiple "
+                                        "arguments " ARG("a", "string") " " ARG("b", "string"));
 }
 
 /* Skips one RESP2 value, including nested values. Returns false if the input is
  * malformed. */
-static bool value_skip(struct cursor *in)
+static bool skip_resp_value(struct cursor *in)
 {
     uint64_t left = 1;
 
@@ -115,7 +118,7 @@ static bool value_skip(struct cursor *in)
 
 /* Each reply of COMMAND must parse as exactly one RESP value. An array's count is written
  * before its elements, so a wrong count would misalign the rest of the reply. */
-static void every_command_is_told_in_one_whole_value(void **state)
+static void command_replies_are_exactly_one_resp_value(void **state)
 {
     (void)state;
     static const enum command_id ids[] = {COMMAND_COMMAND_DOCS, COMMAND_COMMAND_INFO,
@@ -129,7 +132,7 @@ static void every_command_is_told_in_one_whole_value(void **state)
         command_table_reply(&r, command_by_id(ids[i]), args, ids[i] == COMMAND_COMMAND ? 1 : 2);
         buf_put_u8(&out, 0);
         struct cursor in = cursor_of((struct bytes){out.at, out.len - 1});
-        assert_true(value_skip(&in));
+        assert_true(skip_resp_value(&in));
         assert_int_equal(cursor_remaining(&in), 0);
         buf_free(&out);
     }
@@ -139,10 +142,10 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(plain_words_are_arguments),
-        cmocka_unit_test(tokens_stand_alone_or_before_an_argument),
+        cmocka_unit_test(tokens_appear_alone_or_before_an_argument),
         cmocka_unit_test(choices_are_oneof),
-        cmocka_unit_test(repeats_fold_into_what_is_repeated),
-        cmocka_unit_test(every_command_is_told_in_one_whole_value),
+        cmocka_unit_test(repeated_arguments_get_multiple_flag),
+        cmocka_unit_test(command_replies_are_exactly_one_resp_value),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -13,12 +13,12 @@ static void assert_reply(struct meta_world *w, const char *line, const char *exp
     assert_string_equal(meta_world_command(w, line), expected);
 }
 
-static void a_new_cluster_has_one_server_and_default(void **state)
+static void new_cluster_has_one_server_and_default_keyspace(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    meta_world_found(&w, "z");
+    meta_world_init(&w, "z");
     assert_true(w.meta.has_cluster);
     assert_true(w.meta.cluster.id.v == 77);
     assert_int_equal(w.meta.n_servers, 1);
@@ -35,12 +35,12 @@ static void a_new_cluster_has_one_server_and_default(void **state)
     meta_world_free(&w);
 }
 
-static void keyspaces_come_change_and_go(void **state)
+static void keyspace_create_alter_and_drop_update_metadata(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     assert_reply(&w, "KEYSPACE CREATE cart MODE raft SHARDS 4 REPLICAS 5", ":2\r\n");
     assert_reply(&w, "KEYSPACE LIST", "*2\r\n$7\r\ndefault\r\n$4\r\ncart\r\n");
     assert_reply(&w, "KEYSPACE ALTER cart READ any MAXLAG 100", ":2\r\n");
@@ -60,7 +60,7 @@ static void keyspaces_come_change_and_go(void **state)
     assert_int_equal(meta_keyspace_shard_at(&w.meta, k->id, 0)->group.v, next_group);
     assert_reply(&w, "KEYSPACE ALTER default REPLICAS 1",
                  "-ERR keyspace 'default' has shards that have not started yet; try again\r\n");
-    meta_world_arrive(&w); /* The shard reports that it has started. */
+    meta_world_settle_shards(&w); /* The shard reports that it has started. */
     assert_reply(&w, "KEYSPACE ALTER default REPLICAS 1", ":1\r\n");
     const struct meta_shard *shard = meta_shard(&w.meta, (struct group_id){1});
     const uint64_t version = shard->version;
@@ -74,12 +74,12 @@ static void keyspaces_come_change_and_go(void **state)
 
 /* The new replicas must be in the targets immediately, because the client's reply waits
  * until the targets are reached. */
-static void an_alter_names_the_replicas_that_there_will_be(void **state)
+static void alter_adds_new_replicas_to_targets_immediately(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     meta_world_join(&w, "");
     meta_world_join(&w, "");
     meta_world_command(&w, "KEYSPACE CREATE cart MODE raft REPLICAS 1 SHARDS 3");
@@ -94,12 +94,12 @@ static void an_alter_names_the_replicas_that_there_will_be(void **state)
     meta_world_free(&w);
 }
 
-static void a_new_keyspace_is_placed_on_the_servers_there_are(void **state)
+static void new_keyspace_is_placed_on_available_servers(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     meta_world_join(&w, "");
     meta_world_join(&w, "");
     meta_world_command(&w, "KEYSPACE CREATE a MODE raft");
@@ -112,13 +112,13 @@ static void a_new_keyspace_is_placed_on_the_servers_there_are(void **state)
     meta_world_free(&w);
 }
 
-static void refusals_name_their_reason(void **state)
+static void invalid_keyspace_commands_report_the_reason(void **state)
 {
     (void)state;
     struct meta_world w;
     char line[120] = "KEYSPACE CREATE ";
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     meta_world_command(&w, "KEYSPACE CREATE x MODE raft");
     const struct {
         const char *line, *reply;
@@ -152,13 +152,13 @@ static void refusals_name_their_reason(void **state)
     meta_world_free(&w);
 }
 
-static void what_a_cluster_holds_is_bounded(void **state)
+static void create_fails_beyond_cluster_shard_limit(void **state)
 {
     (void)state;
     struct meta_world w;
     char line[64];
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     for (unsigned i = 0; i < 15; i++) {
         snprintf(line, sizeof line, "KEYSPACE CREATE k%u MODE raft SHARDS 1024", i);
         assert_int_equal(meta_world_command(&w, line)[0], ':');
@@ -171,12 +171,12 @@ static void what_a_cluster_holds_is_bounded(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_new_cluster_has_one_server_and_default),
-        cmocka_unit_test(keyspaces_come_change_and_go),
-        cmocka_unit_test(an_alter_names_the_replicas_that_there_will_be),
-        cmocka_unit_test(a_new_keyspace_is_placed_on_the_servers_there_are),
-        cmocka_unit_test(refusals_name_their_reason),
-        cmocka_unit_test(what_a_cluster_holds_is_bounded),
+        cmocka_unit_test(new_cluster_has_one_server_and_default_keyspace),
+        cmocka_unit_test(keyspace_create_alter_and_drop_update_metadata),
+        cmocka_unit_test(alter_adds_new_replicas_to_targets_immediately),
+        cmocka_unit_test(new_keyspace_is_placed_on_available_servers),
+        cmocka_unit_test(invalid_keyspace_commands_report_the_reason),
+        cmocka_unit_test(create_fails_beyond_cluster_shard_limit),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -6,7 +6,8 @@
 #include "meta/record.h"
 #include "meta_world.h"
 
-static const struct meta_shard *first_of(const struct meta_world *w, const char *name)
+static const struct meta_shard *first_shard_of_keyspace(const struct meta_world *w,
+                                                        const char *name)
 {
     const struct meta_keyspace *k = meta_keyspace_by_name(&w->meta, bytes_of_str(name));
 
@@ -14,42 +15,42 @@ static const struct meta_shard *first_of(const struct meta_world *w, const char 
     return meta_keyspace_shard_at(&w->meta, k->id, 0);
 }
 
-struct scene {
+struct failover_fixture {
     struct meta_world w;
     struct meta_change change;
 };
 
 /* Creates a cluster of three servers, and a keyspace "p" whose shard has one voter and
  * two learners. */
-static void scene_open(struct scene *s)
+static void failover_fixture_init(struct failover_fixture *s)
 {
-    meta_world_found(&s->w, "");
+    meta_world_init(&s->w, "");
     (void)meta_world_join(&s->w, "");
     (void)meta_world_join(&s->w, "");
     (void)meta_world_command(&s->w, "KEYSPACE CREATE p MODE primary FAILOVER manual");
     (void)meta_world_plan(&s->w);
-    assert_int_equal(first_of(&s->w, "p")->n_voters, 1);
-    assert_int_equal(first_of(&s->w, "p")->n_learners, 2);
+    assert_int_equal(first_shard_of_keyspace(&s->w, "p")->n_voters, 1);
+    assert_int_equal(first_shard_of_keyspace(&s->w, "p")->n_learners, 2);
     s->change = (struct meta_change){&s->w.effects};
 }
 
-static void scene_close(struct scene *s)
+static void failover_fixture_free(struct failover_fixture *s)
 {
     meta_world_free(&s->w);
 }
 
-static void the_longest_log_of_the_newest_term_is_named(void **state)
+static void failover_chooses_longest_log_of_newest_term(void **state)
 {
-    struct scene s;
+    struct failover_fixture s;
     (void)state;
-    scene_open(&s);
-    const uint32_t keyspace = first_of(&s.w, "p")->keyspace;
-    const struct group_id group = first_of(&s.w, "p")->group;
+    failover_fixture_init(&s);
+    const uint32_t keyspace = first_shard_of_keyspace(&s.w, "p")->keyspace;
+    const struct group_id group = first_shard_of_keyspace(&s.w, "p")->group;
 
     assert_true(meta_begin_forced_failover(&s.w.meta, keyspace, (struct server_id){0}, &s.change));
     meta_world_commit(&s.w);
-    assert_int_equal(first_of(&s.w, "p")->epoch, 1);
-    assert_int_equal(first_of(&s.w, "p")->forced_failover, FORCED_FAILOVER_FENCED);
+    assert_int_equal(first_shard_of_keyspace(&s.w, "p")->epoch, 1);
+    assert_int_equal(first_shard_of_keyspace(&s.w, "p")->forced_failover, FORCED_FAILOVER_FENCED);
 
     const struct meta_failover_report reports[] = {
         {{9}, {90}, {900}, false}, /* Server 9 is not a member. */
@@ -63,7 +64,7 @@ static void the_longest_log_of_the_newest_term_is_named(void **state)
     assert_false(meta_choose_failover_leader(&s.w.meta, group, 1, reports, 1, &s.change));
     assert_true(meta_choose_failover_leader(&s.w.meta, group, 1, reports, 4, &s.change));
     meta_world_commit(&s.w);
-    const struct meta_shard *shard = first_of(&s.w, "p");
+    const struct meta_shard *shard = first_shard_of_keyspace(&s.w, "p");
     assert_int_equal(shard->forced_failover, FORCED_FAILOVER_NAMED);
     assert_int_equal(shard->failover_leader.v, 3);
     assert_int_equal(shard->n_voters, 1);
@@ -71,32 +72,35 @@ static void the_longest_log_of_the_newest_term_is_named(void **state)
     assert_int_equal(shard->n_learners, 2);
     /* The leader is chosen only once. */
     assert_false(meta_choose_failover_leader(&s.w.meta, group, 1, reports, 4, &s.change));
-    scene_close(&s);
+    failover_fixture_free(&s);
 }
 
-static void among_equals_the_wanted_one_is_named(void **state)
+static void failover_prefers_requested_server_among_equal_logs(void **state)
 {
-    struct scene s;
+    struct failover_fixture s;
     (void)state;
-    scene_open(&s);
+    failover_fixture_init(&s);
     const struct meta_failover_report reports[] = {
         {{1}, {4}, {50}, false}, {{2}, {4}, {50}, false}, {{3}, {4}, {49}, false}};
-    const struct group_id group = first_of(&s.w, "p")->group;
+    const struct group_id group = first_shard_of_keyspace(&s.w, "p")->group;
 
-    for (uint32_t wanted = 1; wanted <= 3; wanted++) {
-        assert_true(meta_begin_forced_failover(&s.w.meta, first_of(&s.w, "p")->keyspace,
-                                               (struct server_id){wanted}, &s.change));
+    for (uint32_t requested = 1; requested <= 3; requested++) {
+        assert_true(meta_begin_forced_failover(&s.w.meta,
+                                               first_shard_of_keyspace(&s.w, "p")->keyspace,
+                                               (struct server_id){requested}, &s.change));
         meta_world_commit(&s.w);
-        assert_true(meta_choose_failover_leader(&s.w.meta, group, wanted, reports, 3, &s.change));
+        assert_true(
+            meta_choose_failover_leader(&s.w.meta, group, requested, reports, 3, &s.change));
         meta_world_commit(&s.w);
-        assert_int_equal(first_of(&s.w, "p")->failover_leader.v, wanted == 2 ? 2 : 1);
+        assert_int_equal(first_shard_of_keyspace(&s.w, "p")->failover_leader.v,
+                         requested == 2 ? 2 : 1);
         /* The requested server becomes the preferred leader in either case. */
-        assert_int_equal(first_of(&s.w, "p")->preferred_leader.v, wanted);
+        assert_int_equal(first_shard_of_keyspace(&s.w, "p")->preferred_leader.v, requested);
     }
-    scene_close(&s);
+    failover_fixture_free(&s);
 }
 
-static void what_it_takes_to_be_sure(void **state)
+static void reports_needed_for_lossless_failover_depend_on_policy(void **state)
 {
     struct policy p = policy_default(MODE_PRIMARY);
     struct meta_shard s = {.settled = true, .n_voters = 3};
@@ -122,39 +126,40 @@ static void what_it_takes_to_be_sure(void **state)
     assert_int_equal(meta_failover_reports_needed(&p, &s), 4);
 }
 
-static void a_decree_notes_whether_enough_were_heard(void **state)
+static void failover_is_marked_lossless_only_with_enough_reports(void **state)
 {
     (void)state;
     for (uint32_t n = 2; n <= 3; n++) {
-        struct scene s;
-        scene_open(&s);
-        const uint32_t keyspace = first_of(&s.w, "p")->keyspace;
-        const struct group_id group = first_of(&s.w, "p")->group;
+        struct failover_fixture s;
+        failover_fixture_init(&s);
+        const uint32_t keyspace = first_shard_of_keyspace(&s.w, "p")->keyspace;
+        const struct group_id group = first_shard_of_keyspace(&s.w, "p")->group;
         const struct meta_failover_report reports[] = {
             {{1}, {4}, {50}, false}, {{2}, {4}, {50}, false}, {{3}, {4}, {49}, false}};
 
-        (void)meta_mark_shard_settled(&s.w.meta, group, first_of(&s.w, "p")->version, &s.change);
+        (void)meta_mark_shard_settled(&s.w.meta, group, first_shard_of_keyspace(&s.w, "p")->version,
+                                      &s.change);
         meta_world_commit(&s.w);
         assert_true(
             meta_begin_forced_failover(&s.w.meta, keyspace, (struct server_id){0}, &s.change));
         meta_world_commit(&s.w);
         assert_true(meta_choose_failover_leader(&s.w.meta, group, 1, reports, n, &s.change));
         meta_world_commit(&s.w);
-        assert_int_equal(first_of(&s.w, "p")->failover_reports,
+        assert_int_equal(first_shard_of_keyspace(&s.w, "p")->failover_reports,
                          n == 3 ? 3 | META_FAILOVER_LOSSLESS : n);
-        scene_close(&s);
+        failover_fixture_free(&s);
     }
 }
 
 /* The servers of the new target have no data yet. The only server with the writes is
  * leaving the shard. */
-static void who_is_to_go_may_have_the_longest_log(void **state)
+static void failover_can_choose_leaving_member_with_longest_log(void **state)
 {
     (void)state;
     for (uint32_t n = 1; n <= 2; n++) {
-        struct scene s;
-        scene_open(&s);
-        struct meta_shard shard = *first_of(&s.w, "p");
+        struct failover_fixture s;
+        failover_fixture_init(&s);
+        struct meta_shard shard = *first_shard_of_keyspace(&s.w, "p");
         shard.n_voters = shard.n_learners = shard.n_old = 1;
         shard.voters[0].v = 2;
         shard.learners[0].v = 3;
@@ -171,53 +176,53 @@ static void who_is_to_go_may_have_the_longest_log(void **state)
         assert_true(
             meta_choose_failover_leader(&s.w.meta, shard.group, 1, reports, n + 1, &s.change));
         meta_world_commit(&s.w);
-        const struct meta_shard *now = first_of(&s.w, "p");
-        assert_int_equal(now->failover_leader.v, 1);
+        const struct meta_shard *updated = first_shard_of_keyspace(&s.w, "p");
+        assert_int_equal(updated->failover_leader.v, 1);
         assert_string_equal(meta_world_members(&s.w, shard.group.v), "1 | 2 3");
-        assert_int_equal(now->n_old, 0);
-        assert_int_equal(now->failover_reports, n == 2 ? 3 | META_FAILOVER_LOSSLESS : 2);
-        scene_close(&s);
+        assert_int_equal(updated->n_old, 0);
+        assert_int_equal(updated->failover_reports, n == 2 ? 3 | META_FAILOVER_LOSSLESS : 2);
+        failover_fixture_free(&s);
     }
 }
 
-static void a_doubtful_log_may_lead_and_makes_nothing_sure(void **state)
+static void failover_to_replica_awaiting_repair_is_not_lossless(void **state)
 {
     (void)state;
     for (uint32_t needs_repair = 0; needs_repair <= 1; needs_repair++) {
-        struct scene s;
-        scene_open(&s);
-        const uint32_t keyspace = first_of(&s.w, "p")->keyspace;
-        const struct group_id group = first_of(&s.w, "p")->group;
+        struct failover_fixture s;
+        failover_fixture_init(&s);
+        const uint32_t keyspace = first_shard_of_keyspace(&s.w, "p")->keyspace;
+        const struct group_id group = first_shard_of_keyspace(&s.w, "p")->group;
         const struct meta_failover_report reports[] = {
             {{1}, {4}, {49}, false}, {{2}, {4}, {50}, needs_repair}, {{3}, {4}, {48}, false}};
 
-        meta_world_arrive(&s.w);
+        meta_world_settle_shards(&s.w);
         assert_true(
             meta_begin_forced_failover(&s.w.meta, keyspace, (struct server_id){0}, &s.change));
         meta_world_commit(&s.w);
         assert_true(meta_choose_failover_leader(&s.w.meta, group, 1, reports, 3, &s.change));
         meta_world_commit(&s.w);
-        assert_int_equal(first_of(&s.w, "p")->failover_leader.v, 2);
-        assert_int_equal(first_of(&s.w, "p")->failover_reports,
+        assert_int_equal(first_shard_of_keyspace(&s.w, "p")->failover_leader.v, 2);
+        assert_int_equal(first_shard_of_keyspace(&s.w, "p")->failover_reports,
                          needs_repair ? 3 : 3 | META_FAILOVER_LOSSLESS);
-        scene_close(&s);
+        failover_fixture_free(&s);
     }
 }
 
-static void the_one_voter_moves_to_a_member(void **state)
+static void single_voter_moves_only_to_a_shard_member(void **state)
 {
-    struct scene s;
+    struct failover_fixture s;
     (void)state;
-    scene_open(&s);
-    const uint32_t keyspace = first_of(&s.w, "p")->keyspace;
-    const uint64_t version = first_of(&s.w, "p")->version;
-    const struct server_id to = first_of(&s.w, "p")->learners[0];
+    failover_fixture_init(&s);
+    const uint32_t keyspace = first_shard_of_keyspace(&s.w, "p")->keyspace;
+    const uint64_t version = first_shard_of_keyspace(&s.w, "p")->version;
+    const struct server_id to = first_shard_of_keyspace(&s.w, "p")->learners[0];
 
     assert_false(meta_move_single_voter(&s.w.meta, keyspace, (struct server_id){7}, &s.change));
     s.w.effects.len = 0;
     assert_true(meta_move_single_voter(&s.w.meta, keyspace, to, &s.change));
     meta_world_commit(&s.w);
-    const struct meta_shard *shard = first_of(&s.w, "p");
+    const struct meta_shard *shard = first_shard_of_keyspace(&s.w, "p");
     assert_int_equal(shard->voters[0].v, to.v);
     assert_int_equal(shard->n_learners, 2);
     assert_int_equal(shard->version, version + 1);
@@ -225,24 +230,24 @@ static void the_one_voter_moves_to_a_member(void **state)
     /* The voter is already on that server. */
     assert_true(meta_move_single_voter(&s.w.meta, keyspace, to, &s.change));
     assert_int_equal(s.w.effects.len, 0);
-    scene_close(&s);
+    failover_fixture_free(&s);
 }
 
-static void all_shards_are_given_to_another_or_none(void **state)
+static void failover_applies_to_all_shards_or_none(void **state)
 {
-    struct scene s;
+    struct failover_fixture s;
     (void)state;
-    scene_open(&s);
+    failover_fixture_init(&s);
     (void)meta_world_command(&s.w, "KEYSPACE CREATE q MODE primary FAILOVER manual SHARDS 2");
     (void)meta_world_plan(&s.w);
-    const uint32_t q = first_of(&s.w, "q")->keyspace;
-    const struct server_id to = first_of(&s.w, "q")->learners[0];
+    const uint32_t q = first_shard_of_keyspace(&s.w, "q")->keyspace;
+    const struct server_id to = first_shard_of_keyspace(&s.w, "q")->learners[0];
     struct meta_shard *second = NULL;
     for (uint32_t i = 0; i < s.w.meta.n_shards; i++)
         if (s.w.meta.shards[i] == meta_keyspace_shard_at(&s.w.meta, q, 1))
             second = s.w.meta.shards[i];
     assert_non_null(second);
-    const struct meta_shard was = *second;
+    const struct meta_shard original = *second;
 
     s.w.effects.len = 0;
     second->n_voters = 1;
@@ -252,20 +257,20 @@ static void all_shards_are_given_to_another_or_none(void **state)
     assert_false(meta_begin_forced_failover(&s.w.meta, q, to, &s.change));
     assert_int_equal(s.w.effects.len, 0);
 
-    *second = was;
+    *second = original;
     assert_true(meta_move_single_voter(&s.w.meta, q, to, &s.change));
     meta_world_commit(&s.w);
-    assert_int_equal(first_of(&s.w, "q")->voters[0].v, to.v);
+    assert_int_equal(first_shard_of_keyspace(&s.w, "q")->voters[0].v, to.v);
     assert_int_equal(meta_keyspace_shard_at(&s.w.meta, q, 1)->voters[0].v, to.v);
-    scene_close(&s);
+    failover_fixture_free(&s);
 }
 
-static void only_the_voter_of_FAILOVER_manual_moves(void **state)
+static void moving_single_voter_requires_failover_manual(void **state)
 {
-    struct scene s;
+    struct failover_fixture s;
     (void)state;
-    scene_open(&s);
-    const struct meta_shard *p = first_of(&s.w, "p");
+    failover_fixture_init(&s);
+    const struct meta_shard *p = first_shard_of_keyspace(&s.w, "p");
     const uint32_t keyspace = p->keyspace;
     const struct server_id to = p->learners[0];
 
@@ -274,21 +279,21 @@ static void only_the_voter_of_FAILOVER_manual_moves(void **state)
     assert_false(meta_move_single_voter(&s.w.meta, keyspace, to, &s.change));
     assert_false(meta_move_single_voter(&s.w.meta, 999, to, &s.change));
     assert_int_equal(s.w.effects.len, 0);
-    scene_close(&s);
+    failover_fixture_free(&s);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(the_longest_log_of_the_newest_term_is_named),
-        cmocka_unit_test(among_equals_the_wanted_one_is_named),
-        cmocka_unit_test(what_it_takes_to_be_sure),
-        cmocka_unit_test(a_decree_notes_whether_enough_were_heard),
-        cmocka_unit_test(who_is_to_go_may_have_the_longest_log),
-        cmocka_unit_test(a_doubtful_log_may_lead_and_makes_nothing_sure),
-        cmocka_unit_test(the_one_voter_moves_to_a_member),
-        cmocka_unit_test(all_shards_are_given_to_another_or_none),
-        cmocka_unit_test(only_the_voter_of_FAILOVER_manual_moves),
+        cmocka_unit_test(failover_chooses_longest_log_of_newest_term),
+        cmocka_unit_test(failover_prefers_requested_server_among_equal_logs),
+        cmocka_unit_test(reports_needed_for_lossless_failover_depend_on_policy),
+        cmocka_unit_test(failover_is_marked_lossless_only_with_enough_reports),
+        cmocka_unit_test(failover_can_choose_leaving_member_with_longest_log),
+        cmocka_unit_test(failover_to_replica_awaiting_repair_is_not_lossless),
+        cmocka_unit_test(single_voter_moves_only_to_a_shard_member),
+        cmocka_unit_test(failover_applies_to_all_shards_or_none),
+        cmocka_unit_test(moving_single_voter_requires_failover_manual),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -11,7 +11,7 @@
 #include "meta_world.h"
 
 /* Appends one effect for each record of `m` to `out`, in the order of ids. */
-static void put_all(const struct meta *m, struct buf *out)
+static void encode_all_records(const struct meta *m, struct buf *out)
 {
     record_put_cluster(out, &m->cluster, false);
     for (uint32_t i = 0; i < m->n_servers; i++)
@@ -22,12 +22,12 @@ static void put_all(const struct meta *m, struct buf *out)
         record_put_shard(out, m->shards[i], false);
 }
 
-static void assert_same(const struct meta *a, const struct meta *b)
+static void assert_same_metadata(const struct meta *a, const struct meta *b)
 {
     struct buf x = buf_new(a->mem), y = buf_new(a->mem);
 
-    put_all(a, &x);
-    put_all(b, &y);
+    encode_all_records(a, &x);
+    encode_all_records(b, &y);
     assert_true(bytes_equal(buf_bytes(&x), buf_bytes(&y)));
     buf_free(&x);
     buf_free(&y);
@@ -47,14 +47,14 @@ static void assert_same(const struct meta *a, const struct meta *b)
 }
 
 /* Loads all records of `from` into `m` in random order, as a server does at startup. */
-static void rebuild(const struct meta *from, struct meta *m, struct prng *p)
+static void load_records_in_random_order(const struct meta *from, struct meta *m, struct prng *p)
 {
     enum { ITEMS_MAX = 4096 };
     static struct bytes items[ITEMS_MAX];
     struct buf all = buf_new(from->mem);
     uint32_t n = 0;
 
-    put_all(from, &all);
+    encode_all_records(from, &all);
     struct cursor c = cursor_of(buf_bytes(&all));
     struct effect e;
     for (const uint8_t *start = c.at; effect_decode(&c, &e) == EFFECT_OK; start = c.at) {
@@ -71,14 +71,14 @@ static void rebuild(const struct meta *from, struct meta *m, struct prng *p)
     buf_free(&all);
 }
 
-static void a_view_of_effects_is_the_view_of_what_is_there(void **state)
+static void replaying_log_or_loading_records_yields_same_metadata(void **state)
 {
     (void)state;
     struct prng p = prng_seed(3);
     struct meta_world w;
-    struct meta again;
+    struct meta rebuilt;
 
-    meta_world_found(&w, "a");
+    meta_world_init(&w, "a");
     meta_world_join(&w, "b");
     meta_world_command(&w, "KEYSPACE CREATE one MODE raft SHARDS 5");
     meta_world_command(&w, "KEYSPACE CREATE two MODE raft SHARDS 64 REPLICAS 1");
@@ -91,31 +91,31 @@ static void a_view_of_effects_is_the_view_of_what_is_there(void **state)
     meta_world_plan(&w);
 
     for (int i = 0; i < 5; i++) {
-        meta_init(&again, &w.mem, META_FEATURE_LEVEL_MAX);
-        rebuild(&w.meta, &again, &p);
-        assert_same(&w.meta, &again);
-        meta_free(&again);
+        meta_init(&rebuilt, &w.mem, META_FEATURE_LEVEL_MAX);
+        load_records_in_random_order(&w.meta, &rebuilt, &p);
+        assert_same_metadata(&w.meta, &rebuilt);
+        meta_free(&rebuilt);
     }
 
     /* Replay the whole log, as a lagging follower does. */
     struct cursor c = cursor_of(buf_bytes(&w.log));
     struct effect e;
-    meta_init(&again, &w.mem, META_FEATURE_LEVEL_MAX);
+    meta_init(&rebuilt, &w.mem, META_FEATURE_LEVEL_MAX);
     while (effect_decode(&c, &e) == EFFECT_OK)
-        assert_true(meta_apply(&again, &e));
-    assert_same(&w.meta, &again);
-    assert_int_equal(again.version, w.meta.version);
-    meta_free(&again);
+        assert_true(meta_apply(&rebuilt, &e));
+    assert_same_metadata(&w.meta, &rebuilt);
+    assert_int_equal(rebuilt.version, w.meta.version);
+    meta_free(&rebuilt);
     meta_world_free(&w);
 }
 
-static void an_effect_that_cannot_be_read_changes_nothing(void **state)
+static void invalid_effect_leaves_metadata_unchanged(void **state)
 {
     (void)state;
     struct meta_world w;
     struct buf b;
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     const uint64_t version = w.meta.version;
     const struct effect wrong[] = {
         {.kind = EFFECT_FLUSH},
@@ -163,57 +163,59 @@ static void an_effect_that_cannot_be_read_changes_nothing(void **state)
     meta_world_free(&w);
 }
 
-static uint32_t spoken(void *ctx, struct server_id id)
+static uint32_t fake_supported_level(void *ctx, struct server_id id)
 {
     const uint32_t *levels = ctx;
     return levels[id.v];
 }
 
-static bool raise(struct meta_world *w, uint32_t *levels)
+static bool try_raise_feature_level(struct meta_world *w, uint32_t *levels)
 {
-    return meta_raise_feature_level(&w->meta, spoken, levels, &(struct meta_change){&w->effects});
+    return meta_raise_feature_level(&w->meta, fake_supported_level, levels,
+                                    &(struct meta_change){&w->effects});
 }
 
 /* Scenario P32. */
-static void the_level_rises_when_all_members_speak_it_and_never_falls(void **state)
+static void feature_level_rises_with_all_members_and_never_falls(void **state)
 {
-    enum { NOW = META_FEATURE_LEVEL_MAX, NEXT, AFTER };
-    uint32_t levels[] = {0, NOW, NOW, NOW, AFTER};
+    enum { LEVEL_CURRENT = META_FEATURE_LEVEL_MAX, LEVEL_NEXT, LEVEL_AFTER_NEXT };
+    uint32_t levels[] = {0, LEVEL_CURRENT, LEVEL_CURRENT, LEVEL_CURRENT, LEVEL_AFTER_NEXT};
     struct meta_world w;
     (void)state;
 
-    meta_world_found(&w, "a");
+    meta_world_init(&w, "a");
     meta_world_join(&w, "b");
     meta_world_join(&w, "c"); /* Server 4 is not a member yet. */
-    w.meta.supported_level = AFTER;
-    assert_int_equal(w.meta.cluster.feature_level, NOW);
-    assert_false(raise(&w, levels)); /* The cluster is already at this level. */
-    levels[1] = levels[3] = NEXT;
-    assert_false(raise(&w, levels)); /* Server 2 does not support the next level yet. */
+    w.meta.supported_level = LEVEL_AFTER_NEXT;
+    assert_int_equal(w.meta.cluster.feature_level, LEVEL_CURRENT);
+    assert_false(try_raise_feature_level(&w, levels)); /* The cluster is already at this level. */
+    levels[1] = levels[3] = LEVEL_NEXT;
+    /* Server 2 does not support the next level yet. */
+    assert_false(try_raise_feature_level(&w, levels));
     levels[2] = 0;
     /* Server 2 is restarting, so its level is unknown. */
-    assert_false(raise(&w, levels));
-    levels[2] = AFTER;
+    assert_false(try_raise_feature_level(&w, levels));
+    levels[2] = LEVEL_AFTER_NEXT;
     const struct meta_cluster before = w.meta.cluster;
-    assert_true(raise(&w, levels));
+    assert_true(try_raise_feature_level(&w, levels));
     meta_world_commit(&w);
-    assert_int_equal(w.meta.cluster.feature_level, NEXT);
+    assert_int_equal(w.meta.cluster.feature_level, LEVEL_NEXT);
     assert_int_equal(w.meta.cluster.id.v, before.id.v);
     assert_int_equal(w.meta.cluster.next_server_id, before.next_server_id);
     assert_int_equal(w.meta.cluster.next_group_id, before.next_group_id);
-    assert_false(raise(&w, levels));
-    levels[1] = NOW;
-    assert_false(raise(&w, levels));
+    assert_false(try_raise_feature_level(&w, levels));
+    levels[1] = LEVEL_CURRENT;
+    assert_false(try_raise_feature_level(&w, levels));
 
     /* A server that has just joined also limits the level. */
-    levels[1] = levels[3] = AFTER;
-    levels[4] = NOW;
+    levels[1] = levels[3] = LEVEL_AFTER_NEXT;
+    levels[4] = LEVEL_CURRENT;
     meta_world_join(&w, "d");
-    assert_false(raise(&w, levels));
-    levels[4] = AFTER;
-    assert_true(raise(&w, levels));
+    assert_false(try_raise_feature_level(&w, levels));
+    levels[4] = LEVEL_AFTER_NEXT;
+    assert_true(try_raise_feature_level(&w, levels));
     meta_world_commit(&w);
-    assert_int_equal(w.meta.cluster.feature_level, AFTER);
+    assert_int_equal(w.meta.cluster.feature_level, LEVEL_AFTER_NEXT);
     meta_world_free(&w);
 }
 
@@ -222,13 +224,13 @@ static uint32_t keyspace_of(const struct meta_world *w, const char *key)
     return meta_keyspace_for_key(&w->meta, 0, bytes_of_str(key))->id;
 }
 
-static void a_key_is_in_the_keyspace_of_its_prefix(void **state)
+static void key_belongs_to_keyspace_of_its_prefix(void **state)
 {
     (void)state;
     struct meta_world w;
     char line[160], name[65];
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     assert_int_equal(keyspace_of(&w, "cart:1"), 1);
     meta_world_command(&w, "KEYSPACE CREATE cart MODE raft");
     memset(name, 'n', 64);
@@ -261,7 +263,7 @@ static void a_key_is_in_the_keyspace_of_its_prefix(void **state)
     meta_world_free(&w);
 }
 
-static void a_key_is_routed_to_the_shard_of_its_slot(void **state)
+static void key_is_routed_to_shard_of_its_slot(void **state)
 {
     (void)state;
     const uint32_t counts[] = {1, 3, 8, 1000, 1024};
@@ -270,7 +272,7 @@ static void a_key_is_routed_to_the_shard_of_its_slot(void **state)
         struct meta_world w;
         char text[64];
 
-        meta_world_found(&w, "");
+        meta_world_init(&w, "");
         snprintf(text, sizeof text, "KEYSPACE CREATE k MODE raft SHARDS %u", counts[n]);
         assert_string_equal(meta_world_command(&w, text), ":2\r\n");
 
@@ -299,13 +301,13 @@ static void a_key_is_routed_to_the_shard_of_its_slot(void **state)
     }
 }
 
-static void an_empty_view_routes_nowhere(void **state)
+static void lookups_in_empty_metadata_return_null(void **state)
 {
     (void)state;
     struct meta_world w;
     struct meta m;
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     meta_init(&m, &w.mem, META_FEATURE_LEVEL_MAX);
     assert_null(meta_shard_for_key(&m, 0, BYTES_OF("k")));
     assert_null(meta_keyspace_for_key(&m, 0, BYTES_OF("k:1")));
@@ -318,12 +320,12 @@ static void an_empty_view_routes_nowhere(void **state)
     meta_world_free(&w);
 }
 
-static void pointers_to_records_stay_good_while_others_come_and_go(void **state)
+static void record_pointers_stay_valid_when_other_records_change(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     const struct meta_shard *shard = meta_shard(&w.meta, (struct group_id){1});
     const struct meta_server *server = meta_server(&w.meta, (struct server_id){1});
     for (int i = 0; i < 12; i++)
@@ -340,13 +342,13 @@ static void pointers_to_records_stay_good_while_others_come_and_go(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_view_of_effects_is_the_view_of_what_is_there),
-        cmocka_unit_test(the_level_rises_when_all_members_speak_it_and_never_falls),
-        cmocka_unit_test(an_effect_that_cannot_be_read_changes_nothing),
-        cmocka_unit_test(a_key_is_in_the_keyspace_of_its_prefix),
-        cmocka_unit_test(a_key_is_routed_to_the_shard_of_its_slot),
-        cmocka_unit_test(an_empty_view_routes_nowhere),
-        cmocka_unit_test(pointers_to_records_stay_good_while_others_come_and_go),
+        cmocka_unit_test(replaying_log_or_loading_records_yields_same_metadata),
+        cmocka_unit_test(feature_level_rises_with_all_members_and_never_falls),
+        cmocka_unit_test(invalid_effect_leaves_metadata_unchanged),
+        cmocka_unit_test(key_belongs_to_keyspace_of_its_prefix),
+        cmocka_unit_test(key_is_routed_to_shard_of_its_slot),
+        cmocka_unit_test(lookups_in_empty_metadata_return_null),
+        cmocka_unit_test(record_pointers_stay_valid_when_other_records_change),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -22,7 +22,7 @@ void meta_world_commit(struct meta_world *w)
     w->effects.len = 0;
 }
 
-void meta_world_found(struct meta_world *w, const char *zone)
+void meta_world_init(struct meta_world *w, const char *zone)
 {
     *w = (struct meta_world){.mem = mem_for_test()};
     w->log = w->effects = w->text = buf_new(&w->mem);
@@ -47,7 +47,7 @@ void meta_world_free(struct meta_world *w)
     check(w->mem.used == 0);
 }
 
-void meta_world_raise(struct meta_world *w, uint32_t level)
+void meta_world_set_feature_level(struct meta_world *w, uint32_t level)
 {
     struct meta_cluster cluster = w->meta.cluster;
 
@@ -70,8 +70,9 @@ struct server_id meta_world_join(struct meta_world *w, const char *zone)
                                              .peer_address = bytes_of_str(peer),
                                              .zone = bytes_of_str(zone),
                                              .incarnation = {1}};
-    const struct meta_observer judge = meta_world_judge(w);
-    check(meta_eval_join(&w->meta, &judge, &joiner, &(struct meta_change){&w->effects}, &id, &why));
+    const struct meta_observer observer = meta_world_observer(w);
+    check(meta_eval_join(&w->meta, &observer, &joiner, &(struct meta_change){&w->effects}, &id,
+                         &why));
     meta_world_commit(w);
     return id;
 }
@@ -88,37 +89,37 @@ const char *meta_world_command(struct meta_world *w, const char *line)
         line += len + (line[len] == ' ');
     }
     w->text.len = 0;
-    const struct meta_observer judge = meta_world_judge(w);
+    const struct meta_observer observer = meta_world_observer(w);
     struct meta_change change = {&w->effects};
     struct reply reply = {&w->text, 2};
     if (bytes_equal(args[0], BYTES_OF("SERVER")))
-        meta_eval_server_command(&w->meta, &judge, args, n_args, &change, &reply);
+        meta_eval_server_command(&w->meta, &observer, args, n_args, &change, &reply);
     else
-        meta_eval_keyspace_command(&w->meta, &judge, args, n_args, &change, &reply);
+        meta_eval_keyspace_command(&w->meta, &observer, args, n_args, &change, &reply);
     check(w->text.len > 0);
     if (w->text.at[0] == '-') check(w->effects.len == 0);
     meta_world_commit(w);
-    if (!w->unsettled) meta_world_settle(w);
+    if (!w->manual_completion) meta_world_complete_keyspaces(w);
     buf_put_u8(&w->text, 0);
     return (const char *)w->text.at;
 }
 
-static bool closed(void *ctx, const struct meta_keyspace *k, const struct meta_shard *s,
-                   uint64_t *keys)
+static bool fake_is_shard_closed(void *ctx, const struct meta_keyspace *k,
+                                 const struct meta_shard *s, uint64_t *keys)
 {
     const struct meta_world *w = ctx;
 
     check(s->keyspace == meta_keyspace_to_close(k));
-    *keys = k->state == KEYSPACE_CREATING ? w->hidden : 0;
-    return s->group.v != w->open.v;
+    *keys = k->state == KEYSPACE_CREATING ? w->n_conflicting_keys : 0;
+    return s->group.v != w->unclosed_shard.v;
 }
 
-uint32_t meta_world_settle(struct meta_world *w)
+uint32_t meta_world_complete_keyspaces(struct meta_world *w)
 {
-    const struct meta_observer judge = meta_world_judge(w);
+    const struct meta_observer observer = meta_world_observer(w);
     uint32_t steps = 0;
 
-    while (meta_complete_create_or_drop(&w->meta, &judge, closed, w,
+    while (meta_complete_create_or_drop(&w->meta, &observer, fake_is_shard_closed, w,
                                         &(struct meta_change){&w->effects})) {
         meta_world_commit(w);
         check(++steps < STEPS_MAX);
@@ -127,16 +128,16 @@ uint32_t meta_world_settle(struct meta_world *w)
     return steps;
 }
 
-static enum meta_health health(void *ctx, struct server_id id)
+static enum meta_health fake_server_health(void *ctx, struct server_id id)
 {
     const struct meta_world *w = ctx;
 
     if (id.v >= 32) return HEALTH_ALIVE;
     if (w->lost & 1u << id.v) return HEALTH_LOST;
-    return w->silent & 1u << id.v ? HEALTH_UNREACHABLE : HEALTH_ALIVE;
+    return w->unreachable & 1u << id.v ? HEALTH_UNREACHABLE : HEALTH_ALIVE;
 }
 
-static struct server_id leader(void *ctx, struct group_id group)
+static struct server_id fake_shard_leader(void *ctx, struct group_id group)
 {
     const struct meta_world *w = ctx;
 
@@ -144,20 +145,22 @@ static struct server_id leader(void *ctx, struct group_id group)
     return w->leader;
 }
 
-static bool unfit(void *ctx, struct server_id id)
+static bool fake_has_bad_clock(void *ctx, struct server_id id)
 {
     const struct meta_world *w = ctx;
 
-    return id.v < 32 && (w->unfit & 1u << id.v) != 0;
+    return id.v < 32 && (w->bad_clocks & 1u << id.v) != 0;
 }
 
-struct meta_observer meta_world_judge(struct meta_world *w)
+struct meta_observer meta_world_observer(struct meta_world *w)
 {
-    return (struct meta_observer){
-        .health = health, .leader = leader, .ctx = w, .has_bad_clock = unfit};
+    return (struct meta_observer){.health = fake_server_health,
+                                  .leader = fake_shard_leader,
+                                  .ctx = w,
+                                  .has_bad_clock = fake_has_bad_clock};
 }
 
-void meta_world_arrive(struct meta_world *w)
+void meta_world_settle_shards(struct meta_world *w)
 {
     for (uint32_t i = 0; i < w->meta.n_shards; i++) {
         const struct meta_shard *s = w->meta.shards[i];
@@ -171,14 +174,15 @@ uint32_t meta_world_plan(struct meta_world *w)
 {
     uint32_t steps = 0;
 
-    const struct meta_observer judge = meta_world_judge(w);
+    const struct meta_observer observer = meta_world_observer(w);
 
-    meta_world_arrive(w);
+    meta_world_settle_shards(w);
     do {
-        if (!meta_plan_placement(&w->meta, &judge, &w->planner, &(struct meta_change){&w->effects}))
+        if (!meta_plan_placement(&w->meta, &observer, &w->planner,
+                                 &(struct meta_change){&w->effects}))
             continue; /* This part of the planning round found nothing to change. */
         meta_world_commit(w);
-        meta_world_arrive(w);
+        meta_world_settle_shards(w);
         check(++steps < STEPS_MAX);
     } while (!w->planner.is_idle);
     check(w->effects.len == 0);

@@ -10,15 +10,15 @@
 /* Database 0 has 1 + 4 + 2 shards, and database 1 has 8. */
 static void create_keyspaces(struct meta_world *w)
 {
-    meta_world_found(w, "");
-    meta_world_raise(w, META_FEATURE_DATABASES);
+    meta_world_init(w, "");
+    meta_world_set_feature_level(w, META_FEATURE_DATABASES);
     assert_int_equal(meta_world_command(w, "KEYSPACE CREATE m MODE raft SHARDS 4")[0], ':');
     assert_int_equal(meta_world_command(w, "KEYSPACE CREATE mm MODE raft SHARDS 2")[0], ':');
     assert_int_equal(meta_world_command(w, "KEYSPACE CREATE n MODE raft SHARDS 8 DATABASE 1")[0],
                      ':');
 }
 
-static uint32_t count_shards(const struct meta *m, uint8_t database, const char *glob)
+static uint32_t count_candidate_shards(const struct meta *m, uint8_t database, const char *glob)
 {
     struct key_pattern pattern;
     uint32_t n = 0;
@@ -29,7 +29,7 @@ static uint32_t count_shards(const struct meta *m, uint8_t database, const char 
     return n;
 }
 
-static void the_literal_prefix_excludes_shards(void **state)
+static void literal_pattern_prefix_excludes_shards(void **state)
 {
     (void)state;
     static const struct {
@@ -45,14 +45,14 @@ static void the_literal_prefix_excludes_shards(void **state)
 
     create_keyspaces(&w);
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
-        assert_int_equal(count_shards(&w.meta, 0, cases[i].glob), cases[i].in_database_0);
-        assert_int_equal(count_shards(&w.meta, 1, cases[i].glob), cases[i].in_database_1);
+        assert_int_equal(count_candidate_shards(&w.meta, 0, cases[i].glob), cases[i].in_database_0);
+        assert_int_equal(count_candidate_shards(&w.meta, 1, cases[i].glob), cases[i].in_database_1);
     }
     meta_world_free(&w);
 }
 
 /* Makes a random key, and a pattern that differs from it by wildcards and escapes. */
-static size_t draw_key_and_glob(struct prng *prng, uint8_t key[8], uint8_t glob[16])
+static size_t random_key_and_glob(struct prng *prng, uint8_t key[8], uint8_t glob[16])
 {
     size_t len = 0;
 
@@ -65,7 +65,7 @@ static size_t draw_key_and_glob(struct prng *prng, uint8_t key[8], uint8_t glob[
     return len;
 }
 
-static void the_shard_of_a_matching_key_is_never_excluded(void **state)
+static void shard_of_matching_key_is_never_excluded(void **state)
 {
     (void)state;
     struct prng prng = prng_seed(1);
@@ -76,7 +76,7 @@ static void the_shard_of_a_matching_key_is_never_excluded(void **state)
     for (uint32_t i = 0; i < 100000; i++) {
         uint8_t key_text[8], glob_text[16];
         const struct bytes key = {key_text, sizeof key_text};
-        const struct bytes glob = {glob_text, draw_key_and_glob(&prng, key_text, glob_text)};
+        const struct bytes glob = {glob_text, random_key_and_glob(&prng, key_text, glob_text)};
         const uint8_t database = i % 2;
         struct key_pattern pattern;
         if (!glob_match(glob, key)) continue;
@@ -89,7 +89,7 @@ static void the_shard_of_a_matching_key_is_never_excluded(void **state)
     meta_world_free(&w);
 }
 
-static void a_truncated_prefix_does_not_determine_the_slot(void **state)
+static void truncated_prefix_does_not_determine_the_slot(void **state)
 {
     (void)state;
     char glob[KEY_PATTERN_PREFIX_MAX + 2] = "m:";
@@ -97,16 +97,16 @@ static void a_truncated_prefix_does_not_determine_the_slot(void **state)
 
     create_keyspaces(&w);
     memset(glob + 2, 'k', sizeof glob - 3);
-    assert_int_equal(count_shards(&w.meta, 0, glob), 4);
+    assert_int_equal(count_candidate_shards(&w.meta, 0, glob), 4);
     meta_world_free(&w);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(the_literal_prefix_excludes_shards),
-        cmocka_unit_test(the_shard_of_a_matching_key_is_never_excluded),
-        cmocka_unit_test(a_truncated_prefix_does_not_determine_the_slot),
+        cmocka_unit_test(literal_pattern_prefix_excludes_shards),
+        cmocka_unit_test(shard_of_matching_key_is_never_excluded),
+        cmocka_unit_test(truncated_prefix_does_not_determine_the_slot),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -11,12 +11,12 @@
 #include "meta_world.h"
 
 /* Group 0 is the meta shard, and group 1 is the shard of keyspace `default`. */
-static void a_cluster_grows_from_one_to_five(void **state)
+static void targets_grow_as_servers_join(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     assert_int_equal(meta_world_plan(&w), 0);
     assert_string_equal(meta_world_members(&w, 0), "1");
     assert_string_equal(meta_world_members(&w, 1), "1");
@@ -49,12 +49,12 @@ static void a_cluster_grows_from_one_to_five(void **state)
     meta_world_free(&w);
 }
 
-static void one_step_changes_one_shard_and_the_meta_shard_first(void **state)
+static void planner_changes_meta_shard_first(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     meta_world_join(&w, "");
     assert_true(meta_plan_placement(&w.meta, NULL, &w.planner, &(struct meta_change){&w.effects}));
     meta_world_commit(&w);
@@ -63,12 +63,12 @@ static void one_step_changes_one_shard_and_the_meta_shard_first(void **state)
     meta_world_free(&w);
 }
 
-static void an_even_number_of_replicas_is_voters_and_a_learner(void **state)
+static void even_replica_count_makes_one_replica_a_learner(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     for (int i = 0; i < 4; i++)
         meta_world_join(&w, "");
     meta_world_plan(&w);
@@ -92,7 +92,7 @@ static void replicas_spread_over_zones(void **state)
     (void)state;
     struct meta_world w;
 
-    meta_world_found(&w, "a");
+    meta_world_init(&w, "a");
     meta_world_join(&w, "a");
     meta_world_join(&w, "a");
     meta_world_join(&w, "b");
@@ -103,51 +103,51 @@ static void replicas_spread_over_zones(void **state)
     /* Servers 2 and 3 have fewer replicas, but no zone may hold two of a shard's three
      * voters. */
     meta_world_command(&w, "KEYSPACE CREATE cart MODE raft SHARDS 30");
-    uint32_t held[6] = {0};
+    uint32_t n_replicas[6] = {0};
     for (uint32_t i = 0; i < 30; i++) {
         const struct meta_shard *s = meta_keyspace_shard_at(&w.meta, 2, i);
         uint32_t in_a = 0;
         assert_int_equal(s->n_voters, 3);
         for (uint8_t v = 0; v < 3; v++) {
             in_a += s->voters[v].v <= 3;
-            held[s->voters[v].v]++;
+            n_replicas[s->voters[v].v]++;
         }
         assert_int_equal(in_a, 1);
     }
-    assert_int_equal(held[1] + held[2] + held[3], 30);
+    assert_int_equal(n_replicas[1] + n_replicas[2] + n_replicas[3], 30);
     for (uint32_t id = 1; id <= 3; id++)
-        assert_in_range(held[id], 9, 11);
+        assert_in_range(n_replicas[id], 9, 11);
     meta_world_free(&w);
 }
 
-static void replicas_lie_evenly_on_servers(void **state)
+static void replicas_spread_evenly_over_servers(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     for (int i = 0; i < 5; i++)
         meta_world_join(&w, "");
     meta_world_plan(&w);
     meta_world_command(&w, "KEYSPACE CREATE cart MODE raft SHARDS 64");
-    uint32_t held[7] = {0};
+    uint32_t n_replicas[7] = {0};
     for (uint32_t i = 0; i < w.meta.n_shards; i++) {
         const struct meta_shard *s = w.meta.shards[i];
         for (uint8_t v = 0; v < s->n_voters && s->keyspace != 0; v++)
-            held[s->voters[v].v]++;
+            n_replicas[s->voters[v].v]++;
     }
     for (uint32_t id = 1; id <= 6; id++)
-        assert_in_range(held[id], 65 * 3 / 6, 65 * 3 / 6 + 1);
+        assert_in_range(n_replicas[id], 65 * 3 / 6, 65 * 3 / 6 + 1);
     meta_world_free(&w);
 }
 
-static void founders_are_spread_and_stay_who_they_were(void **state)
+static void founders_are_balanced_and_never_change(void **state)
 {
     (void)state;
     struct meta_world w;
     uint32_t founded[5] = {0};
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     for (int i = 0; i < 2; i++)
         meta_world_join(&w, "");
     meta_world_plan(&w);
@@ -159,7 +159,7 @@ static void founders_are_spread_and_stay_who_they_were(void **state)
 
     const struct meta_shard *s = meta_keyspace_shard_at(&w.meta, 2, 0);
     const uint32_t founder = s->founder.v;
-    meta_world_arrive(&w);
+    meta_world_settle_shards(&w);
     meta_world_command(&w, "KEYSPACE ALTER cart REPLICAS 1");
     meta_world_join(&w, "");
     meta_world_plan(&w);
@@ -170,13 +170,13 @@ static void founders_are_spread_and_stay_who_they_were(void **state)
 
 /* The initial voters create the shard's Raft group, so they must not change before the
  * group has started, even if one of them is lost. */
-static void a_shard_that_has_not_begun_keeps_its_first_voters(void **state)
+static void unstarted_shard_keeps_its_initial_voters(void **state)
 {
     (void)state;
     struct meta_world w;
-    const struct meta_observer judge = meta_world_judge(&w);
+    const struct meta_observer observer = meta_world_observer(&w);
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     for (int i = 0; i < 3; i++)
         meta_world_join(&w, "");
     meta_world_plan(&w);
@@ -185,7 +185,7 @@ static void a_shard_that_has_not_begun_keeps_its_first_voters(void **state)
     assert_true(meta_shard_is_unstarted(s));
     w.lost = 1u << s->founder.v;
     const struct meta_shard before = *s;
-    while (meta_plan_placement(&w.meta, &judge, &w.planner, &(struct meta_change){&w.effects}))
+    while (meta_plan_placement(&w.meta, &observer, &w.planner, &(struct meta_change){&w.effects}))
         meta_world_commit(&w);
     assert_true(meta_shard_is_unstarted(s));
     assert_memory_equal(s->voters, before.voters, sizeof s->voters);
@@ -202,24 +202,24 @@ static void a_shard_that_has_not_begun_keeps_its_first_voters(void **state)
     meta_world_free(&w);
 }
 
-static void a_silent_server_keeps_what_it_has_and_gets_nothing(void **state)
+static void unreachable_server_keeps_replicas_and_gets_no_new_ones(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     meta_world_join(&w, "");
-    w.silent = 1u << 3;
+    w.unreachable = 1u << 3;
     meta_world_join(&w, "");
     meta_world_plan(&w);
     /* Even an unreachable server is a learner of the meta shard. */
     assert_string_equal(meta_world_members(&w, 0), "1 | 2 3");
     assert_string_equal(meta_world_members(&w, 1), "1 | 2");
 
-    w.silent = 0;
+    w.unreachable = 0;
     meta_world_plan(&w);
     assert_string_equal(meta_world_members(&w, 1), "1 2 3");
-    w.silent = 1u << 2 | 1u << 3;
+    w.unreachable = 1u << 2 | 1u << 3;
     meta_world_join(&w, "");
     meta_world_plan(&w);
     assert_string_equal(meta_world_members(&w, 0), "1 2 3 | 4");
@@ -229,7 +229,7 @@ static void a_silent_server_keeps_what_it_has_and_gets_nothing(void **state)
 
 /* A shard with a single voter is unavailable if that voter is unreachable, so the choice
  * matters. */
-static void the_one_voter_to_stay_is_alive_and_leads_if_possible(void **state)
+static void shrinking_to_one_voter_prefers_reachable_leader(void **state)
 {
     static const char *const alters[] = {
         "KEYSPACE ALTER default MODE primary FAILOVER manual",
@@ -237,30 +237,30 @@ static void the_one_voter_to_stay_is_alive_and_leads_if_possible(void **state)
     };
     (void)state;
     for (uint32_t i = 0; i < 2 * 3 * 4; i++) {
-        const uint32_t silent = i / 2 % 3 + 1, leader = i / 6;
+        const uint32_t unreachable = i / 2 % 3 + 1, leader = i / 6;
         struct meta_world w;
-        meta_world_found(&w, "");
+        meta_world_init(&w, "");
         meta_world_join(&w, "");
         meta_world_join(&w, "");
         meta_world_plan(&w);
-        w.silent = 1u << silent;
+        w.unreachable = 1u << unreachable;
         w.leader.v = leader;
         meta_world_command(&w, alters[i % 2]);
         meta_world_plan(&w);
         const struct meta_shard *s = meta_shard(&w.meta, (struct group_id){1});
         assert_int_equal(s->n_voters, 1);
-        assert_int_not_equal(s->voters[0].v, silent);
-        if (leader != 0 && leader != silent) assert_int_equal(s->voters[0].v, leader);
+        assert_int_not_equal(s->voters[0].v, unreachable);
+        if (leader != 0 && leader != unreachable) assert_int_equal(s->voters[0].v, leader);
         meta_world_free(&w);
     }
 }
 
-static void three_of_five_to_stay_are_a_majority_that_is_there(void **state)
+static void shrinking_to_three_voters_keeps_reachable_servers(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    meta_world_found(&w, "a");
+    meta_world_init(&w, "a");
     meta_world_join(&w, "b");
     meta_world_join(&w, "c");
     meta_world_join(&w, "c");
@@ -270,14 +270,14 @@ static void three_of_five_to_stay_are_a_majority_that_is_there(void **state)
     meta_world_plan(&w);
     assert_string_equal(meta_world_members(&w, 1), "1 2 3 4 5");
     /* Make the servers unreachable that would give the best spread over zones. */
-    w.silent = 1u << 1 | 1u << 2;
+    w.unreachable = 1u << 1 | 1u << 2;
     meta_world_command(&w, "KEYSPACE ALTER default REPLICAS 3");
     meta_world_plan(&w);
     assert_string_equal(meta_world_members(&w, 1), "3 4 5");
     meta_world_free(&w);
 }
 
-static void leave(struct meta_world *w, uint32_t id)
+static void mark_server_leaving(struct meta_world *w, uint32_t id)
 {
     struct meta_server s = *meta_server(&w->meta, (struct server_id){id});
 
@@ -286,16 +286,16 @@ static void leave(struct meta_world *w, uint32_t id)
     meta_world_commit(w);
 }
 
-static void a_leaving_server_is_replaced_once_there_is_another(void **state)
+static void leaving_server_is_replaced_after_another_joins(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     meta_world_join(&w, "");
     meta_world_join(&w, "");
     meta_world_plan(&w);
-    leave(&w, 1);
+    mark_server_leaving(&w, 1);
     meta_world_plan(&w);
     assert_string_equal(meta_world_members(&w, 1), "1 2 3");
     assert_int_not_equal(meta_shard(&w.meta, (struct group_id){1})->preferred_leader.v, 1);
@@ -311,7 +311,7 @@ static void a_leaving_server_is_replaced_once_there_is_another(void **state)
 
 /* After any sequence of changes, planning must terminate and leave every shard with a
  * voter. */
-static void any_history_comes_to_rest(void **state)
+static void planning_terminates_after_random_changes(void **state)
 {
     (void)state;
     for (uint64_t seed = 0; seed < 60; seed++) {
@@ -319,22 +319,22 @@ static void any_history_comes_to_rest(void **state)
         struct meta_world w;
         char line[96];
 
-        meta_world_found(&w, "z0");
+        meta_world_init(&w, "z0");
         for (int i = 0; i < 40; i++) {
-            const uint64_t what = prng_below(&p, 6);
+            const uint64_t action = prng_below(&p, 6);
             const unsigned a = (unsigned)prng_below(&p, 5), b = (unsigned)prng_below(&p, 9);
             const char zone[] = {'z', (char)('0' + a % 4), '\0'};
-            if (what == 0 && w.meta.n_servers < 16) meta_world_join(&w, zone);
+            if (action == 0 && w.meta.n_servers < 16) meta_world_join(&w, zone);
             snprintf(line, sizeof line, "KEYSPACE ALTER default REPLICAS %u LEARNERS %u", a + 1, b);
-            if (what == 1) meta_world_command(&w, line);
+            if (action == 1) meta_world_command(&w, line);
             snprintf(line, sizeof line, "KEYSPACE CREATE k%u MODE raft SHARDS %u REPLICAS %u", a,
                      b + 1, a + 1);
-            if (what == 2) meta_world_command(&w, line);
+            if (action == 2) meta_world_command(&w, line);
             snprintf(line, sizeof line, "KEYSPACE DROP k%u", a);
-            if (what == 3) meta_world_command(&w, line);
-            if (what == 4) w.silent = (uint32_t)prng_next(&p);
-            if (what == 5 && i > 30)
-                leave(&w, w.meta.servers[prng_below(&p, w.meta.n_servers)]->id.v);
+            if (action == 3) meta_world_command(&w, line);
+            if (action == 4) w.unreachable = (uint32_t)prng_next(&p);
+            if (action == 5 && i > 30)
+                mark_server_leaving(&w, w.meta.servers[prng_below(&p, w.meta.n_servers)]->id.v);
             meta_world_plan(&w);
             for (uint32_t s = 0; s < w.meta.n_shards; s++)
                 assert_int_equal(w.meta.shards[s]->n_voters % 2, 1);
@@ -345,53 +345,54 @@ static void any_history_comes_to_rest(void **state)
 
 /* ---- balancing zones, replicas and leaders ---- */
 
-static void a_replica_moves_to_a_zone_that_has_none(void **state)
+static void replica_moves_to_zone_without_replica(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    meta_world_found(&w, "a");
+    meta_world_init(&w, "a");
     meta_world_join(&w, "a");
     meta_world_join(&w, "b");
     meta_world_plan(&w);
     assert_string_equal(meta_world_members(&w, 1), "1 2 3");
-    w.silent = 1u << 4;
+    w.unreachable = 1u << 4;
     meta_world_join(&w, "c");
     meta_world_plan(&w); /* No replica moves to an unreachable server. */
     assert_string_equal(meta_world_members(&w, 1), "1 2 3");
-    w.silent = 0;
+    w.unreachable = 0;
     meta_world_plan(&w);
     assert_string_equal(meta_world_members(&w, 1), "2 3 4");
     assert_string_equal(meta_world_members(&w, 0), "2 3 4 | 1");
     /* Unreachable servers never undo the move. */
-    for (uint32_t silent = 0; silent < 32; silent += 2) {
-        w.silent = silent;
+    for (uint32_t unreachable = 0; unreachable < 32; unreachable += 2) {
+        w.unreachable = unreachable;
         assert_int_equal(meta_world_plan(&w), 0);
     }
     meta_world_free(&w);
 }
 
-static void held_by(const struct meta_world *w, uint32_t held[RAFT_PEERS_MAX + 1],
-                    uint32_t leads[RAFT_PEERS_MAX + 1])
+static void count_replicas_and_leaders(const struct meta_world *w,
+                                       uint32_t n_replicas[RAFT_PEERS_MAX + 1],
+                                       uint32_t n_leaders[RAFT_PEERS_MAX + 1])
 {
     for (uint32_t i = 0; i <= RAFT_PEERS_MAX; i++)
-        held[i] = leads[i] = 0;
+        n_replicas[i] = n_leaders[i] = 0;
     for (uint32_t i = 0; i < w->meta.n_shards; i++) {
         const struct meta_shard *s = w->meta.shards[i];
         if (s->keyspace == 0) continue;
         for (uint8_t v = 0; v < s->n_voters; v++)
-            held[s->voters[v].v]++;
-        leads[s->preferred_leader.v]++;
+            n_replicas[s->voters[v].v]++;
+        n_leaders[s->preferred_leader.v]++;
     }
 }
 
-static void replicas_and_leads_move_to_servers_that_join(void **state)
+static void replicas_and_leaders_rebalance_to_new_servers(void **state)
 {
     (void)state;
     struct meta_world w;
-    uint32_t held[RAFT_PEERS_MAX + 1], leads[RAFT_PEERS_MAX + 1];
+    uint32_t n_replicas[RAFT_PEERS_MAX + 1], n_leaders[RAFT_PEERS_MAX + 1];
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     meta_world_join(&w, "");
     meta_world_join(&w, "");
     meta_world_plan(&w);
@@ -399,22 +400,22 @@ static void replicas_and_leads_move_to_servers_that_join(void **state)
     for (int i = 0; i < 3; i++)
         meta_world_join(&w, "");
     meta_world_plan(&w);
-    held_by(&w, held, leads);
+    count_replicas_and_leaders(&w, n_replicas, n_leaders);
     for (uint32_t id = 1; id <= 6; id++) {
-        assert_int_equal(held[id], 15); /* 30 shards with 3 replicas on 6 servers. */
-        assert_int_equal(leads[id], 5);
+        assert_int_equal(n_replicas[id], 15); /* 30 shards with 3 replicas on 6 servers. */
+        assert_int_equal(n_leaders[id], 5);
     }
     assert_int_equal(meta_world_plan(&w), 0);
     meta_world_free(&w);
 }
 
-static void few_shards_are_moved_at_once_without_need(void **state)
+static void rebalancing_limits_concurrent_shard_moves(void **state)
 {
     (void)state;
     struct meta_world w;
     uint32_t moving = 0;
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     meta_world_join(&w, "");
     meta_world_join(&w, "");
     meta_world_plan(&w);
@@ -432,16 +433,16 @@ static void few_shards_are_moved_at_once_without_need(void **state)
 
 /* The meta leader is blocked during a call of meta_plan_placement(). The test measures the work as
  * the number of servers examined, not as time. */
-static void a_call_is_short_however_many_shards_there_are(void **state)
+static void planner_work_per_call_is_limited(void **state)
 {
     (void)state;
     enum { SERVERS = 40, SHARDS_EACH = 1024, KEYSPACES = 8, WORK_MAX = 1 << 18 };
     struct meta_world w;
-    const struct meta_observer judge = meta_world_judge(&w);
+    const struct meta_observer observer = meta_world_observer(&w);
     char line[80];
     uint32_t calls = 0, n_changed = 0;
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     for (int i = 1; i < SERVERS; i++)
         meta_world_join(&w, "");
     for (int i = 0; i < KEYSPACES; i++) {
@@ -450,38 +451,38 @@ static void a_call_is_short_however_many_shards_there_are(void **state)
     }
     meta_world_plan(&w);
     assert_false(
-        meta_plan_placement(&w.meta, &judge, &w.planner, &(struct meta_change){&w.effects}));
+        meta_plan_placement(&w.meta, &observer, &w.planner, &(struct meta_change){&w.effects}));
     assert_int_equal(w.planner.n_examined, 0);
 
     meta_world_join(&w, "");
     do {
         const uint64_t before = w.meta.version;
-        if (meta_plan_placement(&w.meta, &judge, &w.planner, &(struct meta_change){&w.effects}))
+        if (meta_plan_placement(&w.meta, &observer, &w.planner, &(struct meta_change){&w.effects}))
             meta_world_commit(&w);
         n_changed += (uint32_t)(w.meta.version - before);
         assert_true(w.planner.n_examined <= WORK_MAX / w.meta.n_servers + 1);
-        meta_world_arrive(&w);
+        meta_world_settle_shards(&w);
         assert_true(++calls < 1000);
     } while (!w.planner.is_idle);
-    const uint32_t fair = (SHARDS_EACH * KEYSPACES + 1) * 3 / (SERVERS + 1);
-    uint32_t held[RAFT_PEERS_MAX + 1], leads[RAFT_PEERS_MAX + 1];
-    held_by(&w, held, leads);
+    const uint32_t fair_share = (SHARDS_EACH * KEYSPACES + 1) * 3 / (SERVERS + 1);
+    uint32_t n_replicas[RAFT_PEERS_MAX + 1], n_leaders[RAFT_PEERS_MAX + 1];
+    count_replicas_and_leaders(&w, n_replicas, n_leaders);
     for (uint32_t id = 1; id <= SERVERS + 1; id++) {
-        assert_in_range(held[id], fair - 1, fair + 2);
-        assert_in_range(leads[id], fair / 3 - 3, fair / 3 + 3);
+        assert_in_range(n_replicas[id], fair_share - 1, fair_share + 2);
+        assert_in_range(n_leaders[id], fair_share / 3 - 3, fair_share / 3 + 3);
     }
-    assert_true(n_changed >= fair - 1);
+    assert_true(n_changed >= fair_share - 1);
     assert_true(calls < n_changed / 4); /* Each call makes several changes. */
     meta_world_free(&w);
 }
 
-static void a_lead_that_an_operator_gave_is_not_balanced(void **state)
+static void pinned_leader_is_not_rebalanced(void **state)
 {
     (void)state;
     struct meta_world w;
     const struct meta_shard *s;
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     meta_world_join(&w, "");
     meta_world_join(&w, "");
     meta_world_plan(&w);
@@ -504,43 +505,43 @@ static void a_lead_that_an_operator_gave_is_not_balanced(void **state)
     meta_world_free(&w);
 }
 
-static void no_lead_goes_to_a_server_whose_clock_is_off(void **state)
+static void server_with_bad_clock_is_not_made_preferred_leader(void **state)
 {
     (void)state;
     struct meta_world w;
-    uint32_t held[RAFT_PEERS_MAX + 1], leads[RAFT_PEERS_MAX + 1];
+    uint32_t n_replicas[RAFT_PEERS_MAX + 1], n_leaders[RAFT_PEERS_MAX + 1];
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     meta_world_join(&w, "");
     meta_world_join(&w, "");
     meta_world_plan(&w);
-    w.unfit = 1u << 2;
+    w.bad_clocks = 1u << 2;
     meta_world_command(&w, "KEYSPACE CREATE cart MODE raft SHARDS 9");
     meta_world_plan(&w);
-    held_by(&w, held, leads);
-    assert_int_equal(leads[2], 0);
-    assert_int_equal(leads[1] + leads[3], 10);
-    w.unfit = 0;
+    count_replicas_and_leaders(&w, n_replicas, n_leaders);
+    assert_int_equal(n_leaders[2], 0);
+    assert_int_equal(n_leaders[1] + n_leaders[3], 10);
+    w.bad_clocks = 0;
     meta_world_join(&w, ""); /* A join triggers a new planning round. */
     meta_world_plan(&w);
-    held_by(&w, held, leads);
-    assert_in_range(leads[2], 2, 3);
+    count_replicas_and_leaders(&w, n_replicas, n_leaders);
+    assert_in_range(n_leaders[2], 2, 3);
     /* A wrong clock does not change the preferred leaders that are already recorded. */
-    w.unfit = 1u << 2;
+    w.bad_clocks = 1u << 2;
     meta_world_plan(&w);
-    held_by(&w, held, leads);
-    assert_in_range(leads[2], 2, 3);
+    count_replicas_and_leaders(&w, n_replicas, n_leaders);
+    assert_in_range(n_leaders[2], 2, 3);
     meta_world_free(&w);
 }
 
 /* ---- servers that are lost ---- */
 
-static void a_lost_server_is_replaced_if_there_is_another(void **state)
+static void lost_server_is_replaced_if_another_is_available(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     for (int i = 0; i < 2; i++)
         meta_world_join(&w, "");
     meta_world_plan(&w);
@@ -558,12 +559,12 @@ static void a_lost_server_is_replaced_if_there_is_another(void **state)
     meta_world_free(&w);
 }
 
-static void a_lost_server_is_waited_for_where_zones_would_suffer(void **state)
+static void lost_server_is_not_replaced_if_zone_spread_would_shrink(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    meta_world_found(&w, "a");
+    meta_world_init(&w, "a");
     meta_world_join(&w, "b");
     meta_world_join(&w, "c");
     meta_world_join(&w, "a");
@@ -580,17 +581,17 @@ static void a_lost_server_is_waited_for_where_zones_would_suffer(void **state)
 
 /* ---- the SERVER commands ---- */
 
-static bool says(const char *reply, const char *words)
+static bool reply_has_text(const char *reply, const char *text)
 {
-    return strstr(reply, words) != NULL;
+    return strstr(reply, text) != NULL;
 }
 
-static void a_server_drains_and_is_active_again(void **state)
+static void drain_removes_replicas_and_activate_allows_new_ones(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     for (int i = 0; i < 3; i++)
         meta_world_join(&w, "");
     meta_world_plan(&w);
@@ -608,13 +609,13 @@ static void a_server_drains_and_is_active_again(void **state)
     meta_world_free(&w);
 }
 
-static void a_server_is_forgotten_only_when_nobody_has_it(void **state)
+static void server_record_is_deleted_only_after_all_replicas_move(void **state)
 {
     (void)state;
     struct meta_world w;
     struct meta_change change;
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     for (int i = 0; i < 3; i++)
         meta_world_join(&w, "");
     meta_world_plan(&w);
@@ -631,7 +632,7 @@ static void a_server_is_forgotten_only_when_nobody_has_it(void **state)
     assert_false(meta_mark_shard_settled(&w.meta, (struct group_id){1},
                                          meta_shard(&w.meta, (struct group_id){1})->version - 1,
                                          &change));
-    meta_world_arrive(&w);
+    meta_world_settle_shards(&w);
     meta_world_plan(&w);
     assert_null(meta_server(&w.meta, (struct server_id){1}));
     assert_string_equal(meta_world_members(&w, 0), "2 3 4");
@@ -640,22 +641,22 @@ static void a_server_is_forgotten_only_when_nobody_has_it(void **state)
     meta_world_free(&w);
 }
 
-static void fewer_voters_are_for_an_operator_to_say(void **state)
+static void removal_that_reduces_voters_requires_shrink(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    meta_world_found(&w, "");
-    assert_true(says(meta_world_command(&w, "SERVER REMOVE n1"), "last server"));
+    meta_world_init(&w, "");
+    assert_true(reply_has_text(meta_world_command(&w, "SERVER REMOVE n1"), "last server"));
     meta_world_join(&w, "");
     meta_world_join(&w, "");
     meta_world_plan(&w);
-    assert_true(says(meta_world_command(&w, "SERVER REMOVE n3"), "add SHRINK"));
-    assert_true(says(meta_world_command(&w, "SERVER DRAIN n3 x"), "syntax"));
-    assert_true(says(meta_world_command(&w, "SERVER REMOVE nobody"), "no server"));
-    w.silent = 1u << 1 | 1u << 2;
-    assert_true(says(meta_world_command(&w, "SERVER REMOVE n3 SHRINK"), "majority"));
-    w.silent = 1u << 3; /* An unreachable server can be removed. */
+    assert_true(reply_has_text(meta_world_command(&w, "SERVER REMOVE n3"), "add SHRINK"));
+    assert_true(reply_has_text(meta_world_command(&w, "SERVER DRAIN n3 x"), "syntax"));
+    assert_true(reply_has_text(meta_world_command(&w, "SERVER REMOVE nobody"), "no server"));
+    w.unreachable = 1u << 1 | 1u << 2;
+    assert_true(reply_has_text(meta_world_command(&w, "SERVER REMOVE n3 SHRINK"), "majority"));
+    w.unreachable = 1u << 3; /* An unreachable server can be removed. */
     assert_string_equal(meta_world_command(&w, "SERVER REMOVE n3 SHRINK"), "+OK\r\n");
     meta_world_plan(&w);
     assert_string_equal(meta_world_members(&w, 1), "1 | 2");
@@ -664,36 +665,36 @@ static void fewer_voters_are_for_an_operator_to_say(void **state)
     meta_world_free(&w);
 }
 
-static void who_is_being_removed_is_not_kept_by_a_drain(void **state)
+static void drain_is_refused_for_server_being_removed(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     for (int i = 0; i < 3; i++)
         meta_world_join(&w, "");
     meta_world_plan(&w);
     assert_string_equal(meta_world_command(&w, "SERVER REMOVE n2"), "+OK\r\n");
-    assert_true(says(meta_world_command(&w, "SERVER DRAIN n2"), "being removed"));
+    assert_true(reply_has_text(meta_world_command(&w, "SERVER DRAIN n2"), "being removed"));
     assert_string_equal(meta_world_command(&w, "SERVER ACTIVATE n2"), "+OK\r\n");
     assert_string_equal(meta_world_command(&w, "SERVER DRAIN n2"), "+OK\r\n");
     meta_world_free(&w);
 }
 
-static void a_server_takes_the_place_of_another(void **state)
+static void server_replace_moves_replicas_to_named_server(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     for (int i = 0; i < 4; i++)
         meta_world_join(&w, "");
     meta_world_plan(&w);
     assert_string_equal(meta_world_members(&w, 1), "1 2 3");
-    w.silent = 1u << 5;
-    assert_true(says(meta_world_command(&w, "SERVER REPLACE n2 n5"), "take over"));
-    w.silent = 0;
-    assert_true(says(meta_world_command(&w, "SERVER REPLACE n2 n2"), "take over"));
+    w.unreachable = 1u << 5;
+    assert_true(reply_has_text(meta_world_command(&w, "SERVER REPLACE n2 n5"), "take over"));
+    w.unreachable = 0;
+    assert_true(reply_has_text(meta_world_command(&w, "SERVER REPLACE n2 n2"), "take over"));
     assert_string_equal(meta_world_command(&w, "SERVER REPLACE n2 n5"), "+OK\r\n");
     meta_world_plan(&w);
     /* The replica moved to the named server 5, not to server 4. */
@@ -702,18 +703,18 @@ static void a_server_takes_the_place_of_another(void **state)
     meta_world_free(&w);
 }
 
-static uint32_t all_but_shard_3(void *ctx, const struct meta_shard *shard)
+static uint32_t next_epoch_except_group_3(void *ctx, const struct meta_shard *shard)
 {
     (void)ctx;
     return shard->group.v == 3 ? 0 : shard->epoch + 1;
 }
 
-static void a_survivor_is_alone_with_what_it_has(void **state)
+static void recover_makes_survivor_sole_member_of_every_shard(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     meta_world_join(&w, "");
     meta_world_join(&w, "");
     meta_world_plan(&w);
@@ -726,8 +727,8 @@ static void a_survivor_is_alone_with_what_it_has(void **state)
         record_put_shard(&w.effects, &s, false);
     }
     meta_world_commit(&w);
-    meta_recover_cluster(&w.meta, (struct server_id){2}, (struct cluster_id){99}, all_but_shard_3,
-                         NULL, &(struct meta_change){&w.effects});
+    meta_recover_cluster(&w.meta, (struct server_id){2}, (struct cluster_id){99},
+                         next_epoch_except_group_3, NULL, &(struct meta_change){&w.effects});
     meta_world_commit(&w);
     assert_int_equal(w.meta.cluster.id.v, 99);
     assert_int_equal(w.meta.n_servers, 1);
@@ -753,7 +754,7 @@ static void a_survivor_is_alone_with_what_it_has(void **state)
 /* ---- targets and memberships together ---- */
 
 /* Simulates the Raft membership of each shard as its leader moves toward the target. */
-struct groups {
+struct simulated_groups {
     struct meta_world *w;
     struct raft_config config[64]; /* The memberships, indexed by group id. */
     uint32_t n, down;              /* `down` is a bit mask of stopped servers, by id. */
@@ -761,30 +762,30 @@ struct groups {
 
 static bool is_up(void *ctx, struct server_id id)
 {
-    const struct groups *g = ctx;
+    const struct simulated_groups *g = ctx;
 
     return !(g->down & 1u << id.v);
 }
 
-static bool nobody(void *ctx, struct server_id id)
+static bool false_for_all_servers(void *ctx, struct server_id id)
 {
     (void)ctx;
     (void)id;
     return false;
 }
 
-static bool next_config(const struct meta_target *target, const struct raft_config *now,
+static bool next_config(const struct meta_target *target, const struct raft_config *current,
                         bool (*caught_up)(void *ctx, struct server_id id), void *ctx,
                         struct raft_config *next)
 {
-    const struct raft_members members = raft_config_members(now);
-    const struct meta_member_progress seen = {caught_up, nobody, ctx};
-    return meta_next_raft_config(target, NULL, &members, &seen, next);
+    const struct raft_members members = raft_config_members(current);
+    const struct meta_member_progress progress = {caught_up, false_for_all_servers, ctx};
+    return meta_next_raft_config(target, NULL, &members, &progress, next);
 }
 
-static bool config_is(const struct meta_target *target, const struct raft_config *now)
+static bool config_is_target(const struct meta_target *target, const struct raft_config *current)
 {
-    const struct raft_members members = raft_config_members(now);
+    const struct raft_members members = raft_config_members(current);
 
     return meta_config_matches_target(target, NULL, &members);
 }
@@ -796,7 +797,7 @@ static bool has_member(const struct raft_config *c, struct server_id id)
     return raft_members_contains(&members, id);
 }
 
-static bool has_majority(const struct groups *g, const struct server_id *ids, uint32_t n)
+static bool has_majority(const struct simulated_groups *g, const struct server_id *ids, uint32_t n)
 {
     uint32_t up = 0;
 
@@ -807,7 +808,7 @@ static bool has_majority(const struct groups *g, const struct server_id *ids, ui
 
 /* Makes one membership change in every group that has a running majority. Each change
  * must leave a majority of the new voters running and up to date. */
-static void leaders_step(struct groups *g)
+static void step_memberships_toward_targets(struct simulated_groups *g)
 {
     struct meta_world *w = g->w;
 
@@ -828,7 +829,7 @@ static void leaders_step(struct groups *g)
             /* Otherwise the group would be stuck. */
             assert_true(has_majority(g, next.voters, next.n_voters));
             *c = next;
-        } else if (config_is(&target, c)) {
+        } else if (config_is_target(&target, c)) {
             (void)meta_mark_shard_settled(&w->meta, s->group, s->version,
                                           &(struct meta_change){&w->effects});
             meta_world_commit(w);
@@ -836,7 +837,7 @@ static void leaders_step(struct groups *g)
     }
 }
 
-static void any_server_that_was_forgotten_is_needed_by_nobody(const struct groups *g)
+static void assert_no_member_was_deleted(const struct simulated_groups *g)
 {
     const struct meta *m = &g->w->meta;
 
@@ -849,65 +850,65 @@ static void any_server_that_was_forgotten_is_needed_by_nobody(const struct group
     }
 }
 
-static void something_happens(struct groups *g, struct prng *p)
+static void apply_random_cluster_event(struct simulated_groups *g, struct prng *p)
 {
-    static const char *const words[] = {"DRAIN", "REMOVE", "ACTIVATE"};
+    static const char *const subcommands[] = {"DRAIN", "REMOVE", "ACTIVATE"};
     struct meta_world *w = g->w;
     const struct meta_server *s = w->meta.servers[prng_below(p, w->meta.n_servers)];
     const struct meta_server *t = w->meta.servers[prng_below(p, w->meta.n_servers)];
-    const uint64_t what = prng_below(p, 7);
+    const uint64_t action = prng_below(p, 7);
     const char zone[] = {'z', (char)('0' + prng_below(p, 3)), 0};
     char line[600];
 
-    if (what == 0 && w->meta.n_servers < 9 && w->meta.cluster.next_server_id < 30)
+    if (action == 0 && w->meta.n_servers < 9 && w->meta.cluster.next_server_id < 30)
         meta_world_join(w, zone);
-    if (what == 1) {
+    if (action == 1) {
         g->down = prng_below(p, 2) ? 0 : 1u << s->id.v;
-        w->silent = g->down;
+        w->unreachable = g->down;
         w->lost = prng_below(p, 2) ? g->down : 0;
     }
-    snprintf(line, sizeof line, "SERVER %s %s%s", words[prng_below(p, 3)], s->name.at,
+    snprintf(line, sizeof line, "SERVER %s %s%s", subcommands[prng_below(p, 3)], s->name.at,
              prng_below(p, 3) == 0 ? " SHRINK" : "");
-    if (what == 2 || what == 3) meta_world_command(w, line);
+    if (action == 2 || action == 3) meta_world_command(w, line);
     snprintf(line, sizeof line, "SERVER REPLACE %s %s", s->name.at, t->name.at);
-    if (what == 4) meta_world_command(w, line);
+    if (action == 4) meta_world_command(w, line);
     snprintf(line, sizeof line, "KEYSPACE ALTER wide REPLICAS %u", (unsigned)prng_range(p, 1, 5));
-    if (what == 5) meta_world_command(w, line);
+    if (action == 5) meta_world_command(w, line);
 }
 
-static void one_step(struct groups *g, struct prng *p)
+static void step_groups_and_planner(struct simulated_groups *g, struct prng *p)
 {
-    const struct meta_observer judge = meta_world_judge(g->w);
+    const struct meta_observer observer = meta_world_observer(g->w);
 
-    if (prng_below(p, 2) == 0) leaders_step(g);
-    if (meta_plan_placement(&g->w->meta, &judge, &g->w->planner,
+    if (prng_below(p, 2) == 0) step_memberships_toward_targets(g);
+    if (meta_plan_placement(&g->w->meta, &observer, &g->w->planner,
                             &(struct meta_change){&g->w->effects}))
         meta_world_commit(g->w);
-    any_server_that_was_forgotten_is_needed_by_nobody(g);
+    assert_no_member_was_deleted(g);
 }
 
 /* Servers randomly join, drain, leave and stop. No server may be removed while a shard
  * needs it, and no group may get voters that lack the data or a running majority. In the
  * end, every shard has reached its target, and every leaving server has been removed if
  * the others can take its replicas. */
-static void any_coming_and_going_ends_well(void **state)
+static void random_membership_changes_converge_safely(void **state)
 {
     (void)state;
     for (uint64_t seed = 0; seed < 150; seed++) {
         struct prng p = prng_seed(seed);
         struct meta_world w;
-        struct groups g = {.w = &w};
+        struct simulated_groups g = {.w = &w};
 
-        meta_world_found(&w, "z0");
-        leaders_step(&g);
+        meta_world_init(&w, "z0");
+        step_memberships_toward_targets(&g);
         meta_world_command(&w, "KEYSPACE CREATE wide MODE raft SHARDS 5");
         for (int i = 0; i < 300; i++) {
-            if (prng_below(&p, 4) == 0) something_happens(&g, &p);
-            one_step(&g, &p);
+            if (prng_below(&p, 4) == 0) apply_random_cluster_event(&g, &p);
+            step_groups_and_planner(&g, &p);
         }
-        g.down = w.silent = w.lost = 0;
+        g.down = w.unreachable = w.lost = 0;
         for (int i = 0; i < 400; i++)
-            one_step(&g, &p);
+            step_groups_and_planner(&g, &p);
         assert_false(
             meta_plan_placement(&w.meta, NULL, &w.planner, &(struct meta_change){&w.effects}));
         for (uint32_t i = 0; i < w.meta.n_shards; i++) {
@@ -915,7 +916,7 @@ static void any_coming_and_going_ends_well(void **state)
             assert_true(s->settled && s->n_old == 0);
             struct meta_target target;
             meta_get_target_members(&w.meta, s, &target);
-            assert_true(config_is(&target, &g.config[s->group.v]));
+            assert_true(config_is_target(&target, &g.config[s->group.v]));
             assert_int_equal(s->n_voters % 2, 1);
         }
         for (uint32_t i = 0; i < w.meta.n_servers; i++)
@@ -927,31 +928,31 @@ static void any_coming_and_going_ends_well(void **state)
 
 /* ---- meta_next_raft_config ---- */
 
-static bool yes(void *ctx, struct server_id id)
+static bool true_for_all_servers(void *ctx, struct server_id id)
 {
     (void)ctx;
     (void)id;
     return true;
 }
 
-static void a_leader_does_not_go_back_behind_a_target_that_was_followed(void **state)
+static void leader_ignores_target_older_than_its_config(void **state)
 {
     (void)state;
     const struct meta_target target = {.version = 4, .n_voters = 3, .voters = {{1}, {2}, {3}}};
     struct raft_config c = {.version = 5, .n_voters = 1, .voters = {{1}}}, next;
 
-    assert_false(next_config(&target, &c, yes, NULL, &next));
+    assert_false(next_config(&target, &c, true_for_all_servers, NULL, &next));
     c.version = 4;
-    assert_true(next_config(&target, &c, yes, NULL, &next));
+    assert_true(next_config(&target, &c, true_for_all_servers, NULL, &next));
     c = (struct raft_config){.version = 3, .n_voters = 3, .voters = {{1}, {2}, {3}}};
-    assert_false(config_is(&target, &c));
+    assert_false(config_is_target(&target, &c));
     /* This change only records the new target version. */
-    assert_true(next_config(&target, &c, yes, NULL, &next));
-    assert_true(config_is(&target, &next));
-    assert_false(next_config(&target, &next, yes, NULL, &c));
+    assert_true(next_config(&target, &c, true_for_all_servers, NULL, &next));
+    assert_true(config_is_target(&target, &next));
+    assert_false(next_config(&target, &next, true_for_all_servers, NULL, &c));
 }
 
-static bool all_but(void *ctx, struct server_id id)
+static bool is_other_server(void *ctx, struct server_id id)
 {
     return id.v != *(const uint32_t *)ctx;
 }
@@ -975,33 +976,33 @@ static bool in_target_voters(const struct meta_target *target, struct server_id 
     return false;
 }
 
-static void new_voters_come_as_learners_then_move_in_one_step(void **state)
+static void new_voters_start_as_learners_and_are_promoted_together(void **state)
 {
     (void)state;
     const struct meta_target target = {
         .n_voters = 3, .voters = {{1}, {2}, {3}}, .n_learners = 1, .learners = {{4}}};
     struct raft_config c = {.n_voters = 1, .voters = {{1}}}, next;
-    uint32_t behind = 3;
+    uint32_t lagging = 3;
 
-    assert_true(next_config(&target, &c, all_but, &behind, &next));
+    assert_true(next_config(&target, &c, is_other_server, &lagging, &next));
     assert_int_equal(next.n_voters, 1);
     assert_int_equal(next.n_learners, 3);
     c = next;
     next.n_voters = 9;
-    assert_false(next_config(&target, &c, all_but, &behind, &next));
+    assert_false(next_config(&target, &c, is_other_server, &lagging, &next));
     assert_int_equal(next.n_voters, 9);
 
-    behind = 4; /* A lagging learner does not delay the change of voters. */
-    assert_true(next_config(&target, &c, all_but, &behind, &next));
+    lagging = 4; /* A lagging learner does not delay the change of voters. */
+    assert_true(next_config(&target, &c, is_other_server, &lagging, &next));
     assert_int_equal(next.n_old, 0);
     assert_int_equal(next.n_voters, 3);
     assert_int_equal(next.n_learners, 1);
     assert_int_equal(next.learners[0].v, 4);
     c = next;
-    assert_false(next_config(&target, &c, yes, NULL, &next));
+    assert_false(next_config(&target, &c, true_for_all_servers, NULL, &next));
 }
 
-static void voters_do_not_move_to_a_majority_that_is_not_there(void **state)
+static void voter_change_waits_for_caught_up_majority(void **state)
 {
     (void)state;
     const struct meta_target target = {
@@ -1010,23 +1011,23 @@ static void voters_do_not_move_to_a_majority_that_is_not_there(void **state)
     struct raft_config next;
     uint32_t down = 3;
 
-    assert_false(next_config(&target, &c, all_but, &down, &next));
+    assert_false(next_config(&target, &c, is_other_server, &down, &next));
     down = 2;
-    assert_true(next_config(&target, &c, all_but, &down, &next));
+    assert_true(next_config(&target, &c, is_other_server, &down, &next));
     assert_int_equal(next.n_voters, 1);
 }
 
-static void nothing_is_asked_for_in_a_joint_phase(void **state)
+static void no_config_change_is_proposed_during_joint_consensus(void **state)
 {
     (void)state;
     const struct meta_target target = {.n_voters = 3, .voters = {{1}, {2}, {3}}};
     const struct raft_config c = {.n_voters = 1, .voters = {{1}}, .n_old = 1, .old = {{2}}};
     struct raft_config next;
 
-    assert_false(next_config(&target, &c, yes, NULL, &next));
+    assert_false(next_config(&target, &c, true_for_all_servers, NULL, &next));
 }
 
-static void who_is_not_in_the_target_goes_last(void **state)
+static void members_outside_target_are_removed_last(void **state)
 {
     (void)state;
     const struct meta_target target = {
@@ -1035,29 +1036,29 @@ static void who_is_not_in_the_target_goes_last(void **state)
         .n_voters = 3, .voters = {{1}, {2}, {5}}, .n_learners = 2, .learners = {{3}, {9}}};
     struct raft_config next;
 
-    assert_true(next_config(&target, &c, yes, NULL, &next));
+    assert_true(next_config(&target, &c, true_for_all_servers, NULL, &next));
     assert_int_equal(next.n_learners, 3); /* Server 4 is added, and server 9 remains. */
     c = next;
-    assert_true(next_config(&target, &c, yes, NULL, &next));
+    assert_true(next_config(&target, &c, true_for_all_servers, NULL, &next));
     assert_int_equal(next.n_voters, 3);
     assert_true(is_voter(&next, 4));
     assert_false(is_member(&next, 1));
     assert_true(is_member(&next, 5)); /* Server 5 is now a learner. */
     assert_true(is_member(&next, 9));
     c = next;
-    assert_true(next_config(&target, &c, yes, NULL, &next));
+    assert_true(next_config(&target, &c, true_for_all_servers, NULL, &next));
     assert_int_equal(next.n_learners, 1);
     assert_int_equal(next.learners[0].v, 5);
     c = next;
-    assert_false(next_config(&target, &c, yes, NULL, &next));
+    assert_false(next_config(&target, &c, true_for_all_servers, NULL, &next));
 }
 
-static bool only(void *ctx, struct server_id id)
+static bool is_selected_server(void *ctx, struct server_id id)
 {
     return id.v == *(const uint32_t *)ctx;
 }
 
-static void beside_one_voter_a_copy_goes_when_another_is_there(void **state)
+static void single_voter_shard_keeps_old_replica_until_new_one_has_data(void **state)
 {
     (void)state;
     /* The voter either stays (1) or moves to another server (3). */
@@ -1066,14 +1067,14 @@ static void beside_one_voter_a_copy_goes_when_another_is_there(void **state)
             .version = 1, .n_voters = 1, .voters = {{voter}}, .n_learners = 1, .learners = {{4}}};
         const struct raft_config c = {
             .version = 1, .n_voters = 1, .voters = {{1}}, .n_learners = 2, .learners = {{3}, {4}}};
-        const struct raft_members now = raft_config_members(&c);
+        const struct raft_members current = raft_config_members(&c);
         struct raft_config next;
         uint32_t id = 4;
-        struct meta_member_progress seen = {yes, only, &id};
+        struct meta_member_progress progress = {true_for_all_servers, is_selected_server, &id};
 
-        assert_false(meta_next_raft_config(&target, NULL, &now, &seen, &next));
+        assert_false(meta_next_raft_config(&target, NULL, &current, &progress, &next));
         id = 9;
-        assert_true(meta_next_raft_config(&target, NULL, &now, &seen, &next));
+        assert_true(meta_next_raft_config(&target, NULL, &current, &progress, &next));
         assert_int_equal(next.voters[0].v, voter);
         assert_false(is_member(&next, voter == 1 ? 3 : 1));
     }
@@ -1087,8 +1088,9 @@ static void any_membership_reaches_any_target(void **state)
     for (int round = 0; round < 3000; round++) {
         struct meta_target target = {.n_voters = 0};
         struct raft_config c = {.n_voters = 0}, next;
-        const uint32_t most[] = {1, 3, 5};
-        const uint32_t n_voters = most[prng_below(&p, 3)], old = most[prng_below(&p, 3)];
+        const uint32_t voter_counts[] = {1, 3, 5};
+        const uint32_t n_voters = voter_counts[prng_below(&p, 3)],
+                       n_old_voters = voter_counts[prng_below(&p, 3)];
 
         for (uint32_t id = 1; id <= 16; id++) {
             const uint64_t a = prng_below(&p, 16), b = prng_below(&p, 16);
@@ -1096,7 +1098,7 @@ static void any_membership_reaches_any_target(void **state)
                 target.voters[target.n_voters++].v = id;
             else if (a < 9 && target.n_learners < 8)
                 target.learners[target.n_learners++].v = id;
-            if (c.n_voters < old && b < 6)
+            if (c.n_voters < n_old_voters && b < 6)
                 c.voters[c.n_voters++].v = id;
             else if (b < 9)
                 c.learners[c.n_learners++].v = id;
@@ -1104,7 +1106,7 @@ static void any_membership_reaches_any_target(void **state)
         if (target.n_voters == 0 || c.n_voters == 0) continue;
 
         uint32_t steps = 0;
-        while (next_config(&target, &c, yes, NULL, &next)) {
+        while (next_config(&target, &c, true_for_all_servers, NULL, &next)) {
             assert_int_equal(next.n_old, 0);
             assert_true(next.n_voters > 0);
             assert_true(next.n_voters + next.n_learners <= RAFT_PEERS_MAX);
@@ -1123,39 +1125,39 @@ static void any_membership_reaches_any_target(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_cluster_grows_from_one_to_five),
-        cmocka_unit_test(one_step_changes_one_shard_and_the_meta_shard_first),
-        cmocka_unit_test(an_even_number_of_replicas_is_voters_and_a_learner),
+        cmocka_unit_test(targets_grow_as_servers_join),
+        cmocka_unit_test(planner_changes_meta_shard_first),
+        cmocka_unit_test(even_replica_count_makes_one_replica_a_learner),
         cmocka_unit_test(replicas_spread_over_zones),
-        cmocka_unit_test(replicas_lie_evenly_on_servers),
-        cmocka_unit_test(founders_are_spread_and_stay_who_they_were),
-        cmocka_unit_test(a_shard_that_has_not_begun_keeps_its_first_voters),
-        cmocka_unit_test(a_silent_server_keeps_what_it_has_and_gets_nothing),
-        cmocka_unit_test(the_one_voter_to_stay_is_alive_and_leads_if_possible),
-        cmocka_unit_test(three_of_five_to_stay_are_a_majority_that_is_there),
-        cmocka_unit_test(a_leaving_server_is_replaced_once_there_is_another),
-        cmocka_unit_test(any_history_comes_to_rest),
-        cmocka_unit_test(a_replica_moves_to_a_zone_that_has_none),
-        cmocka_unit_test(replicas_and_leads_move_to_servers_that_join),
-        cmocka_unit_test(few_shards_are_moved_at_once_without_need),
-        cmocka_unit_test(a_call_is_short_however_many_shards_there_are),
-        cmocka_unit_test(a_lead_that_an_operator_gave_is_not_balanced),
-        cmocka_unit_test(no_lead_goes_to_a_server_whose_clock_is_off),
-        cmocka_unit_test(a_lost_server_is_replaced_if_there_is_another),
-        cmocka_unit_test(a_lost_server_is_waited_for_where_zones_would_suffer),
-        cmocka_unit_test(a_server_drains_and_is_active_again),
-        cmocka_unit_test(a_server_is_forgotten_only_when_nobody_has_it),
-        cmocka_unit_test(fewer_voters_are_for_an_operator_to_say),
-        cmocka_unit_test(who_is_being_removed_is_not_kept_by_a_drain),
-        cmocka_unit_test(a_server_takes_the_place_of_another),
-        cmocka_unit_test(a_survivor_is_alone_with_what_it_has),
-        cmocka_unit_test(any_coming_and_going_ends_well),
-        cmocka_unit_test(a_leader_does_not_go_back_behind_a_target_that_was_followed),
-        cmocka_unit_test(new_voters_come_as_learners_then_move_in_one_step),
-        cmocka_unit_test(voters_do_not_move_to_a_majority_that_is_not_there),
-        cmocka_unit_test(nothing_is_asked_for_in_a_joint_phase),
-        cmocka_unit_test(who_is_not_in_the_target_goes_last),
-        cmocka_unit_test(beside_one_voter_a_copy_goes_when_another_is_there),
+        cmocka_unit_test(replicas_spread_evenly_over_servers),
+        cmocka_unit_test(founders_are_balanced_and_never_change),
+        cmocka_unit_test(unstarted_shard_keeps_its_initial_voters),
+        cmocka_unit_test(unreachable_server_keeps_replicas_and_gets_no_new_ones),
+        cmocka_unit_test(shrinking_to_one_voter_prefers_reachable_leader),
+        cmocka_unit_test(shrinking_to_three_voters_keeps_reachable_servers),
+        cmocka_unit_test(leaving_server_is_replaced_after_another_joins),
+        cmocka_unit_test(planning_terminates_after_random_changes),
+        cmocka_unit_test(replica_moves_to_zone_without_replica),
+        cmocka_unit_test(replicas_and_leaders_rebalance_to_new_servers),
+        cmocka_unit_test(rebalancing_limits_concurrent_shard_moves),
+        cmocka_unit_test(planner_work_per_call_is_limited),
+        cmocka_unit_test(pinned_leader_is_not_rebalanced),
+        cmocka_unit_test(server_with_bad_clock_is_not_made_preferred_leader),
+        cmocka_unit_test(lost_server_is_replaced_if_another_is_available),
+        cmocka_unit_test(lost_server_is_not_replaced_if_zone_spread_would_shrink),
+        cmocka_unit_test(drain_removes_replicas_and_activate_allows_new_ones),
+        cmocka_unit_test(server_record_is_deleted_only_after_all_replicas_move),
+        cmocka_unit_test(removal_that_reduces_voters_requires_shrink),
+        cmocka_unit_test(drain_is_refused_for_server_being_removed),
+        cmocka_unit_test(server_replace_moves_replicas_to_named_server),
+        cmocka_unit_test(recover_makes_survivor_sole_member_of_every_shard),
+        cmocka_unit_test(random_membership_changes_converge_safely),
+        cmocka_unit_test(leader_ignores_target_older_than_its_config),
+        cmocka_unit_test(new_voters_start_as_learners_and_are_promoted_together),
+        cmocka_unit_test(voter_change_waits_for_caught_up_majority),
+        cmocka_unit_test(no_config_change_is_proposed_during_joint_consensus),
+        cmocka_unit_test(members_outside_target_are_removed_last),
+        cmocka_unit_test(single_voter_shard_keeps_old_replica_until_new_one_has_data),
         cmocka_unit_test(any_membership_reaches_any_target),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -29,7 +29,7 @@ static int tear_down(void **state)
 
 /* Asserts that two policies are equal. Compares their encodings, because the padding of
  * the structs may differ. */
-static void assert_same(const struct policy *a, const struct policy *b)
+static void assert_same_policy(const struct policy *a, const struct policy *b)
 {
     struct buf x = buf_new(&mem), y = buf_new(&mem);
 
@@ -68,12 +68,12 @@ static void assert_refused(const struct policy *from, bool create, const char *l
     struct policy p = *from;
 
     assert_false(parse(&p, create, line));
-    assert_same(&p, from);
+    assert_same_policy(&p, from);
     buf_put_u8(&why, 0);
     assert_string_equal((const char *)why.at, expected);
 }
 
-static void options_are_read_and_printed(void **state)
+static void options_are_parsed_and_printed(void **state)
 {
     (void)state;
     struct policy p = policy_default(MODE_RAFT);
@@ -97,7 +97,7 @@ static void options_are_read_and_printed(void **state)
     assert_int_equal(p.read, READ_LEASE);
 }
 
-static void what_is_printed_is_read_again(void **state)
+static void printed_policy_parses_to_same_policy(void **state)
 {
     (void)state;
     const char *const lines[] = {"MODE raft", "MODE raft READ any MAXLAG 9 SHARDS 1024",
@@ -105,17 +105,17 @@ static void what_is_printed_is_read_again(void **state)
                                  "MODE primary ACK all LEARNERS 8"};
 
     for (size_t i = 0; i < sizeof lines / sizeof *lines; i++) {
-        struct policy p = policy_default(MODE_RAFT), again = p;
+        struct policy p = policy_default(MODE_RAFT), reparsed = p;
         assert_true(parse(&p, true, lines[i]));
         text.len = 0;
         policy_print(&text, &p);
         buf_put_u8(&text, 0);
-        assert_true(parse(&again, true, (const char *)text.at));
-        assert_same(&p, &again);
+        assert_true(parse(&reparsed, true, (const char *)text.at));
+        assert_same_policy(&p, &reparsed);
     }
 }
 
-static void who_bounds_the_age_of_reads_bounds_the_leaders_too(void **state)
+static void maxlag_makes_leader_reads_require_a_lease(void **state)
 {
     (void)state;
     struct policy p = policy_default(MODE_PRIMARY);
@@ -127,7 +127,7 @@ static void who_bounds_the_age_of_reads_bounds_the_leaders_too(void **state)
     assert_int_equal(policy_leader_read_level(&p), READ_LEADER);
 }
 
-static void alter_changes_only_what_it_names(void **state)
+static void alter_changes_only_named_options(void **state)
 {
     (void)state;
     struct policy p = policy_default(MODE_RAFT);
@@ -150,7 +150,7 @@ static void alter_changes_only_what_it_names(void **state)
     assert_int_equal(p.read, READ_LEADER);
 }
 
-static void a_multi_keyspace_says_how_conflicts_end(void **state)
+static void multi_conflict_options_are_parsed_and_printed(void **state)
 {
     (void)state;
     struct policy p = policy_default(MODE_RAFT);
@@ -176,7 +176,7 @@ static void a_multi_keyspace_says_how_conflicts_end(void **state)
                       "STRICT no MAXMEMORY 0");
 }
 
-static void what_would_change_what_is_kept_is_refused(void **state)
+static void incompatible_mode_or_conflict_change_is_refused(void **state)
 {
     (void)state;
     const struct {
@@ -220,7 +220,7 @@ static void what_would_change_what_is_kept_is_refused(void **state)
     }
 }
 
-static void refusals_say_what_to_do(void **state)
+static void invalid_options_report_the_reason(void **state)
 {
     (void)state;
     const struct policy raft = policy_default(MODE_RAFT);
@@ -281,7 +281,7 @@ static void refusals_say_what_to_do(void **state)
 
 /* Asserts that the policy in `line` survives encoding and decoding, and that truncated or
  * invalid encodings are refused. */
-static void assert_comes_back(const char *line)
+static void assert_policy_round_trips(const char *line)
 {
     struct policy p = policy_default(MODE_RAFT), got, before;
 
@@ -291,7 +291,7 @@ static void assert_comes_back(const char *line)
     struct cursor c = cursor_of(buf_bytes(&text));
     assert_true(policy_decode(&c, &got));
     assert_int_equal(cursor_remaining(&c), 0);
-    assert_same(&p, &got);
+    assert_same_policy(&p, &got);
     memset(&got, 0x5a, sizeof got);
     memcpy(&before, &got, sizeof before);
     for (size_t len = 0; len < text.len; len++) {
@@ -302,32 +302,32 @@ static void assert_comes_back(const char *line)
     }
     /* Set each one-byte field to a value out of range. */
     for (size_t i = 0; i < 7; i++) {
-        const uint8_t was = text.at[i];
+        const uint8_t original = text.at[i];
         text.at[i] = 99;
         c = cursor_of(buf_bytes(&text));
         assert_false(policy_decode(&c, &got));
-        text.at[i] = was;
+        text.at[i] = original;
     }
 }
 
-static void bytes_come_back_or_are_refused_whole(void **state)
+static void policy_round_trips_and_malformed_encoding_is_refused(void **state)
 {
     (void)state;
-    assert_comes_back("MODE primary ACK all READ any MAXLAG 77 SHARDS 300 "
-                      "MAXMEMORY 5gb LEARNERS 1");
-    assert_comes_back("MODE multi DURABILITY memory CONFLICT merge STRICT yes SCRIPT \n--");
+    assert_policy_round_trips("MODE primary ACK all READ any MAXLAG 77 SHARDS 300 "
+                              "MAXMEMORY 5gb LEARNERS 1");
+    assert_policy_round_trips("MODE multi DURABILITY memory CONFLICT merge STRICT yes SCRIPT \n--");
     /* These bytes hold CONFLICT, STRICT and the length of the script. */
     for (size_t i = 25; i < 28; i++) {
         struct policy got;
-        const uint8_t was = text.at[i];
+        const uint8_t original = text.at[i];
         text.at[i] = i == 27 ? 0 : 5;
         struct cursor c = cursor_of(buf_bytes(&text));
         assert_false(policy_decode(&c, &got));
-        text.at[i] = was;
+        text.at[i] = original;
     }
 }
 
-static void the_extension_is_optional_and_checked(void **state)
+static void policy_extension_is_optional_and_validated(void **state)
 {
     (void)state;
     static const uint8_t malformed[][3] = {{255, EVICT_END, 0}, {255, 1, 2}, {255, 0, 0}};
@@ -351,7 +351,7 @@ static void the_extension_is_optional_and_checked(void **state)
 
 /* The encoding must not change: released versions read these bytes and refuse any extra
  * byte. */
-static void other_modes_are_written_as_ever(void **state)
+static void raft_policy_encoding_is_unchanged(void **state)
 {
     (void)state;
     static const uint8_t raft[] = {2, 1, 1, 1, 0, 3, 0, 1, 0, 0, 0, 0, 0,
@@ -364,7 +364,7 @@ static void other_modes_are_written_as_ever(void **state)
     assert_memory_equal(text.at, raft, sizeof raft);
 }
 
-static void a_script_has_a_longest(void **state)
+static void merge_script_length_is_limited(void **state)
 {
     (void)state;
     struct policy p = policy_default(MODE_RAFT);
@@ -386,17 +386,17 @@ static void a_script_has_a_longest(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(options_are_read_and_printed),
-        cmocka_unit_test(what_is_printed_is_read_again),
-        cmocka_unit_test(who_bounds_the_age_of_reads_bounds_the_leaders_too),
-        cmocka_unit_test(alter_changes_only_what_it_names),
-        cmocka_unit_test(a_multi_keyspace_says_how_conflicts_end),
-        cmocka_unit_test(what_would_change_what_is_kept_is_refused),
-        cmocka_unit_test(refusals_say_what_to_do),
-        cmocka_unit_test(bytes_come_back_or_are_refused_whole),
-        cmocka_unit_test(other_modes_are_written_as_ever),
-        cmocka_unit_test(the_extension_is_optional_and_checked),
-        cmocka_unit_test(a_script_has_a_longest),
+        cmocka_unit_test(options_are_parsed_and_printed),
+        cmocka_unit_test(printed_policy_parses_to_same_policy),
+        cmocka_unit_test(maxlag_makes_leader_reads_require_a_lease),
+        cmocka_unit_test(alter_changes_only_named_options),
+        cmocka_unit_test(multi_conflict_options_are_parsed_and_printed),
+        cmocka_unit_test(incompatible_mode_or_conflict_change_is_refused),
+        cmocka_unit_test(invalid_options_report_the_reason),
+        cmocka_unit_test(policy_round_trips_and_malformed_encoding_is_refused),
+        cmocka_unit_test(raft_policy_encoding_is_unchanged),
+        cmocka_unit_test(policy_extension_is_optional_and_validated),
+        cmocka_unit_test(merge_script_length_is_limited),
     };
     return cmocka_run_group_tests(tests, set_up, tear_down);
 }

@@ -24,8 +24,8 @@ static int tear_down(void **state)
 }
 
 /* Returns the single effect written since the last call, after asserting that the effect
- * is a PUT of `key`. `fresh` is whether the PUT must create the key. */
-static struct effect written(const char *key, bool fresh)
+ * is a PUT of `key`. `creates_key` is whether the PUT must create the key. */
+static struct effect expect_single_put(const char *key, bool creates_key)
 {
     struct cursor c = cursor_of(buf_bytes(&effects));
     struct effect e;
@@ -34,14 +34,14 @@ static struct effect written(const char *key, bool fresh)
     assert_int_equal(effect_decode(&c, &(struct effect){.kind = 0}), EFFECT_END);
     assert_true(bytes_equal(e.key, bytes_of_str(key)));
     assert_int_equal(e.kind, EFFECT_PUT);
-    assert_int_equal(e.flags, fresh ? EFFECT_CREATED : 0);
+    assert_int_equal(e.flags, creates_key ? EFFECT_CREATED : 0);
     effects.len = 0;
     return e;
 }
 
 /* Asserts that `decode` refuses every truncation of `value`, an extra byte, and an
  * unknown version, without changing the output. */
-#define ASSERT_ONLY_WHOLE(value, decode, type)                                                     \
+#define ASSERT_REJECTS_MALFORMED(value, decode, type)                                              \
     do {                                                                                           \
         uint8_t copy_[1200];                                                                       \
         type out_, before_;                                                                        \
@@ -58,14 +58,14 @@ static struct effect written(const char *key, bool fresh)
         assert_memory_equal(&out_, &before_, sizeof out_);                                         \
     } while (0)
 
-static void a_cluster_comes_back(void **state)
+static void cluster_record_round_trips(void **state)
 {
     (void)state;
     const struct meta_cluster sent = {{7}, 1, 2, 3, 4, 0};
     struct meta_cluster got;
 
     record_put_cluster(&effects, &sent, true);
-    const struct effect e = written("c", true);
+    const struct effect e = expect_single_put("c", true);
     assert_true(record_cluster_decode(e.value, &got));
     assert_true(got.id.v == 7);
     assert_int_equal(got.feature_level, 1);
@@ -73,10 +73,10 @@ static void a_cluster_comes_back(void **state)
     assert_int_equal(got.next_keyspace_id, 3);
     assert_int_equal(got.next_group_id, 4);
     assert_int_equal(got.forming_size, 0);
-    ASSERT_ONLY_WHOLE(e.value, record_cluster_decode, struct meta_cluster);
+    ASSERT_REJECTS_MALFORMED(e.value, record_cluster_decode, struct meta_cluster);
 }
 
-static void a_server_comes_back(void **state)
+static void server_record_round_trips(void **state)
 {
     (void)state;
     struct meta_server sent, got;
@@ -90,7 +90,7 @@ static void a_server_comes_back(void **state)
     meta_text_set(&sent.peer_address, BYTES_OF("[::1]:16379"));
     meta_text_set(&sent.zone, BYTES_OF(""));
     record_put_server(&effects, &sent, false);
-    const struct effect e = written("s/12", false);
+    const struct effect e = expect_single_put("s/12", false);
     assert_true(record_server_decode(e.value, &got));
     assert_int_equal(got.id.v, 12);
     assert_int_equal(got.state, SERVER_LEAVING);
@@ -98,10 +98,10 @@ static void a_server_comes_back(void **state)
     assert_string_equal(got.client_address.at, "[::1]:6379");
     assert_string_equal(got.peer_address.at, "[::1]:16379");
     assert_int_equal(got.zone.len, 0);
-    ASSERT_ONLY_WHOLE(e.value, record_server_decode, struct meta_server);
+    ASSERT_REJECTS_MALFORMED(e.value, record_server_decode, struct meta_server);
 }
 
-static void a_keyspace_comes_back(void **state)
+static void keyspace_record_round_trips(void **state)
 {
     (void)state;
     struct meta_keyspace sent = {.id = 3,
@@ -112,17 +112,17 @@ static void a_keyspace_comes_back(void **state)
     meta_text_set(&sent.name, BYTES_OF("Cart_v2.x-y"));
     sent.policy = policy_default(MODE_RAFT);
     record_put_keyspace(&effects, &sent, true);
-    const struct effect e = written("k/Cart_v2.x-y", true);
+    const struct effect e = expect_single_put("k/Cart_v2.x-y", true);
     assert_true(record_keyspace_decode(e.value, &got));
     assert_int_equal(got.id, 3);
     assert_string_equal(got.name.at, "Cart_v2.x-y");
     assert_int_equal(got.state, KEYSPACE_REFUSED);
     assert_true(got.n_conflicting_keys == sent.n_conflicting_keys);
-    struct buf again = buf_new(&mem);
-    record_put_keyspace(&again, &got, true);
-    assert_true(bytes_equal(buf_bytes(&again), (struct bytes){effects.at, again.len}));
-    buf_free(&again);
-    ASSERT_ONLY_WHOLE(e.value, record_keyspace_decode, struct meta_keyspace);
+    struct buf reencoded = buf_new(&mem);
+    record_put_keyspace(&reencoded, &got, true);
+    assert_true(bytes_equal(buf_bytes(&reencoded), (struct bytes){effects.at, reencoded.len}));
+    buf_free(&reencoded);
+    ASSERT_REJECTS_MALFORMED(e.value, record_keyspace_decode, struct meta_keyspace);
 }
 
 static void assert_same_shard(const struct meta_shard *a, const struct meta_shard *b)
@@ -153,7 +153,7 @@ static bool shard_decodes(const struct meta_shard *s)
     return ok;
 }
 
-static void a_shard_comes_back_if_its_members_make_sense(void **state)
+static void shard_record_round_trips_only_if_valid(void **state)
 {
     (void)state;
     const struct meta_shard sent = {.group = {4000000000},
@@ -169,10 +169,10 @@ static void a_shard_comes_back_if_its_members_make_sense(void **state)
     struct meta_shard got, s;
 
     record_put_shard(&effects, &sent, true);
-    const struct effect e = written("g/4000000000", true);
+    const struct effect e = expect_single_put("g/4000000000", true);
     assert_true(record_shard_decode(e.value, &got));
     assert_same_shard(&got, &sent);
-    ASSERT_ONLY_WHOLE(e.value, record_shard_decode, struct meta_shard);
+    ASSERT_REJECTS_MALFORMED(e.value, record_shard_decode, struct meta_shard);
 
     assert_true(shard_decodes(&sent));
     s = sent, s.learners[0].v = 3; /* The same server is listed twice. */
@@ -191,7 +191,7 @@ static void a_shard_comes_back_if_its_members_make_sense(void **state)
     assert_false(shard_decodes(&s));
 }
 
-static void keys_have_one_form(void **state)
+static void record_keys_decode_only_in_canonical_form(void **state)
 {
     (void)state;
     struct meta_record_key k = {.id = 1234};
@@ -236,11 +236,11 @@ static void names_are_1_to_64_of_the_allowed_characters(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_cluster_comes_back),
-        cmocka_unit_test(a_server_comes_back),
-        cmocka_unit_test(a_keyspace_comes_back),
-        cmocka_unit_test(a_shard_comes_back_if_its_members_make_sense),
-        cmocka_unit_test(keys_have_one_form),
+        cmocka_unit_test(cluster_record_round_trips),
+        cmocka_unit_test(server_record_round_trips),
+        cmocka_unit_test(keyspace_record_round_trips),
+        cmocka_unit_test(shard_record_round_trips_only_if_valid),
+        cmocka_unit_test(record_keys_decode_only_in_canonical_form),
         cmocka_unit_test(names_are_1_to_64_of_the_allowed_characters),
     };
     return cmocka_run_group_tests(tests, set_up, tear_down);

@@ -22,7 +22,7 @@ static void set_region(struct meta_world *w, uint32_t id, const char *region)
 }
 
 /* Adds a server for each letter, in the region of that name. "-" means no region. */
-static void add(struct meta_world *w, const char *regions)
+static void add_servers_in_regions(struct meta_world *w, const char *regions)
 {
     for (; *regions != '\0'; regions++) {
         const char name[] = {*regions == '-' ? '\0' : *regions, '\0'};
@@ -31,14 +31,14 @@ static void add(struct meta_world *w, const char *regions)
     meta_world_plan(w);
 }
 
-static void found(struct meta_world *w, const char *regions)
+static void create_cluster_in_regions(struct meta_world *w, const char *regions)
 {
-    meta_world_found(w, "");
+    meta_world_init(w, "");
     set_region(w, 1, (char[]){regions[0], '\0'});
-    add(w, regions + 1);
+    add_servers_in_regions(w, regions + 1);
 }
 
-static void run(struct meta_world *w, const char *line)
+static void run_command_and_plan(struct meta_world *w, const char *line)
 {
     const char *reply = meta_world_command(w, line);
 
@@ -46,7 +46,7 @@ static void run(struct meta_world *w, const char *line)
     meta_world_plan(w);
 }
 
-static void assert_has(const char *text, const char *part)
+static void assert_has_substring(const char *text, const char *part)
 {
     if (strstr(text, part) == NULL) fail_msg("no '%s' in: %s", part, text);
 }
@@ -61,41 +61,42 @@ static const struct meta_keyspace *keyspace(const struct meta_world *w, const ch
     return meta_keyspace_by_name(&w->meta, bytes_of_str(name));
 }
 
-static char letter(const struct meta_world *w, struct server_id id)
+static char region_initial(const struct meta_world *w, struct server_id id)
 {
     const struct bytes region = meta_server_region(&w->meta, id);
 
     return region.len == 0 ? '-' : (char)region.at[0];
 }
 
-static void put_letters(struct meta_world *w, const struct server_id *ids, uint32_t n)
+static void append_region_initials(struct meta_world *w, const struct server_id *ids, uint32_t n)
 {
     for (int c = '-'; c <= 'z'; c++)
         for (uint32_t i = 0; i < n; i++)
-            if (letter(w, ids[i]) == c) buf_put_u8(&w->text, (uint8_t)c);
+            if (region_initial(w, ids[i]) == c) buf_put_u8(&w->text, (uint8_t)c);
 }
 
 /* Returns the sorted regions of a shard's voters and learners, in the form "aaa|b". */
-static const char *layout(struct meta_world *w, uint32_t group)
+static const char *region_layout(struct meta_world *w, uint32_t group)
 {
     const struct meta_shard *s = shard(w, group);
 
     w->text.len = 0;
-    put_letters(w, s->voters, s->n_voters);
+    append_region_initials(w, s->voters, s->n_voters);
     if (s->n_learners > 0 && group != META_GROUP) {
         buf_put_u8(&w->text, '|');
-        put_letters(w, s->learners, s->n_learners);
+        append_region_initials(w, s->learners, s->n_learners);
     }
     buf_put_u8(&w->text, 0);
     return (const char *)w->text.at;
 }
 
-static const char *move_home(struct meta_world *w, const char *name, const char *region, bool force)
+static const char *fail_over_to_region(struct meta_world *w, const char *name, const char *region,
+                                       bool force)
 {
-    const struct meta_observer judge = meta_world_judge(w);
+    const struct meta_observer observer = meta_world_observer(w);
 
     w->text.len = 0;
-    meta_move_home_region(&w->meta, &judge, keyspace(w, name)->id, bytes_of_str(region), force,
+    meta_move_home_region(&w->meta, &observer, keyspace(w, name)->id, bytes_of_str(region), force,
                           &(struct meta_change){&w->effects}, &(struct reply){&w->text, 2});
     if (w->text.at[0] == '-') assert_int_equal(w->effects.len, 0);
     meta_world_commit(w);
@@ -146,43 +147,44 @@ static void invalid_options_are_refused_with_the_reason(void **state)
     char line[LINE_MAX_BYTES];
 
     (void)state;
-    found(&w, "abc");
+    create_cluster_in_regions(&w, "abc");
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
         snprintf(line, sizeof line, "KEYSPACE CREATE k MODE %s", cases[i][0]);
         const char *reply = meta_world_command(&w, line);
-        assert_has(reply, "-BADPOLICY ");
-        assert_has(reply, cases[i][1]);
+        assert_has_substring(reply, "-BADPOLICY ");
+        assert_has_substring(reply, cases[i][1]);
     }
     assert_null(keyspace(&w, "k"));
     meta_world_free(&w);
 }
 
-static void regions_wait_for_the_feature_level(void **state)
+static void regions_require_feature_level(void **state)
 {
     struct meta_world w;
 
     (void)state;
-    meta_world_found(&w, "");
-    meta_world_raise(&w, META_FEATURE_REGIONS - 1);
+    meta_world_init(&w, "");
+    meta_world_set_feature_level(&w, META_FEATURE_REGIONS - 1);
     set_region(&w, 1, "a");
-    assert_int_equal(letter(&w, (struct server_id){1}), '-');
-    assert_has(meta_world_command(&w, "KEYSPACE ALTER default REGIONS a:1"), "not available");
-    meta_world_raise(&w, META_FEATURE_REGIONS);
+    assert_int_equal(region_initial(&w, (struct server_id){1}), '-');
+    assert_has_substring(meta_world_command(&w, "KEYSPACE ALTER default REGIONS a:1"),
+                         "not available");
+    meta_world_set_feature_level(&w, META_FEATURE_REGIONS);
     set_region(&w, 1, "a");
     set_region(&w, 1, "not a name");
-    assert_int_equal(letter(&w, (struct server_id){1}), 'a');
+    assert_int_equal(region_initial(&w, (struct server_id){1}), 'a');
     meta_world_free(&w);
 }
 
-static void a_truncated_list_of_regions_is_not_decoded(void **state)
+static void truncated_region_list_is_rejected(void **state)
 {
     struct meta_world w;
     struct buf value;
     struct policy got;
 
     (void)state;
-    found(&w, "ab");
-    run(&w, "KEYSPACE CREATE k MODE multi REGIONS a:20,b:12 SURVIVE region");
+    create_cluster_in_regions(&w, "ab");
+    run_command_and_plan(&w, "KEYSPACE CREATE k MODE multi REGIONS a:20,b:12 SURVIVE region");
     const struct policy *p = &keyspace(&w, "k")->policy;
     assert_int_equal(p->replicas, 32);
     value = buf_new(&w.mem);
@@ -203,7 +205,7 @@ static void a_truncated_list_of_regions_is_not_decoded(void **state)
 
 /* ---- placement ---- */
 
-static void each_mode_gets_its_roles(void **state)
+static void regions_place_voters_and_learners_by_mode(void **state)
 {
     static const char *const cases[][2] = {
         {"raft REGIONS a:3,b:1", "aaa|b"},
@@ -219,20 +221,20 @@ static void each_mode_gets_its_roles(void **state)
     char line[LINE_MAX_BYTES];
 
     (void)state;
-    found(&w, "aaaabbbcd-");
+    create_cluster_in_regions(&w, "aaaabbbcd-");
     for (uint32_t i = 0; i < sizeof cases / sizeof *cases; i++) {
         snprintf(line, sizeof line, "KEYSPACE CREATE k%u MODE %s", i, cases[i][0]);
-        run(&w, line);
-        assert_string_equal(layout(&w, 2 + i), cases[i][1]);
+        run_command_and_plan(&w, line);
+        assert_string_equal(region_layout(&w, 2 + i), cases[i][1]);
         if (!meta_shard_is_leaderless(&w.meta, shard(&w, 2 + i)))
-            assert_int_equal(letter(&w, shard(&w, 2 + i)->preferred_leader),
+            assert_int_equal(region_initial(&w, shard(&w, 2 + i)->preferred_leader),
                              strstr(cases[i][0], "REGIONS ")[strlen("REGIONS ")]);
     }
     assert_int_equal(meta_count_missing_in_region(&w.meta, keyspace(&w, "k2"), 0), 2);
     assert_int_equal(meta_count_missing_in_region(&w.meta, keyspace(&w, "k2"), 1), 0);
-    add(&w, "cc");
-    assert_string_equal(layout(&w, 4), "ccc|a");
-    assert_string_equal(layout(&w, 6), "aabcc");
+    add_servers_in_regions(&w, "cc");
+    assert_string_equal(region_layout(&w, 4), "ccc|a");
+    assert_string_equal(region_layout(&w, 6), "aabcc");
     meta_world_free(&w);
 }
 
@@ -241,72 +243,73 @@ static void regions_can_be_changed_and_removed(void **state)
     struct meta_world w;
 
     (void)state;
-    found(&w, "aaabbbc");
-    run(&w, "KEYSPACE ALTER default REGIONS a:3,b:1");
-    assert_has(meta_world_command(&w, "KEYSPACE ALTER default REPLICAS 5"), "REGIONS none");
-    run(&w, "KEYSPACE ALTER default MODE primary");
-    assert_string_equal(layout(&w, 1), "aaa|b");
-    run(&w, "KEYSPACE ALTER default REGIONS a:1,b:1,c:1 SURVIVE region");
-    assert_has(meta_world_command(&w, "KEYSPACE ALTER default REGIONS c:3"), "majority");
-    run(&w, "KEYSPACE ALTER default REGIONS c:3 SURVIVE zone");
-    assert_string_equal(layout(&w, 1), "c");
+    create_cluster_in_regions(&w, "aaabbbc");
+    run_command_and_plan(&w, "KEYSPACE ALTER default REGIONS a:3,b:1");
+    assert_has_substring(meta_world_command(&w, "KEYSPACE ALTER default REPLICAS 5"),
+                         "REGIONS none");
+    run_command_and_plan(&w, "KEYSPACE ALTER default MODE primary");
+    assert_string_equal(region_layout(&w, 1), "aaa|b");
+    run_command_and_plan(&w, "KEYSPACE ALTER default REGIONS a:1,b:1,c:1 SURVIVE region");
+    assert_has_substring(meta_world_command(&w, "KEYSPACE ALTER default REGIONS c:3"), "majority");
+    run_command_and_plan(&w, "KEYSPACE ALTER default REGIONS c:3 SURVIVE zone");
+    assert_string_equal(region_layout(&w, 1), "c");
 
     /* A new numbered database gets the REGIONS of `default`. */
     meta_create_database(&w.meta, NULL, 3, &(struct meta_change){&w.effects},
                          &(struct reply){&w.text, 2});
     meta_world_commit(&w);
-    assert_string_equal(layout(&w, 2), "c");
+    assert_string_equal(region_layout(&w, 2), "c");
 
-    run(&w, "KEYSPACE ALTER default REGIONS none REPLICAS 5");
-    assert_string_equal(layout(&w, 1), "aabbc");
+    run_command_and_plan(&w, "KEYSPACE ALTER default REGIONS none REPLICAS 5");
+    assert_string_equal(region_layout(&w, 1), "aabbc");
     assert_null(strstr(meta_world_command(&w, "KEYSPACE INFO default"), "regions"));
     meta_world_free(&w);
 }
 
-static void an_old_voter_stands_in_for_an_unreachable_server(void **state)
+static void old_voter_stays_while_new_region_server_is_unreachable(void **state)
 {
     struct meta_world w;
 
     (void)state;
-    found(&w, "aaabbb");
-    run(&w, "KEYSPACE ALTER default REGIONS a:3");
-    w.silent = 1 << 6;
-    run(&w, "KEYSPACE ALTER default REGIONS b:3");
-    assert_string_equal(layout(&w, 1), "abb");
+    create_cluster_in_regions(&w, "aaabbb");
+    run_command_and_plan(&w, "KEYSPACE ALTER default REGIONS a:3");
+    w.unreachable = 1 << 6;
+    run_command_and_plan(&w, "KEYSPACE ALTER default REGIONS b:3");
+    assert_string_equal(region_layout(&w, 1), "abb");
     assert_int_equal(meta_count_misplaced_shards(&w.meta, keyspace(&w, "default")), 1);
-    w.silent = 0;
+    w.unreachable = 0;
     meta_world_plan(&w);
-    assert_string_equal(layout(&w, 1), "bbb");
+    assert_string_equal(region_layout(&w, 1), "bbb");
     assert_int_equal(meta_count_misplaced_shards(&w.meta, keyspace(&w, "default")), 0);
     meta_world_free(&w);
 }
 
-static void a_server_that_changes_its_region_gives_up_its_replica(void **state)
+static void server_that_changes_region_loses_its_replica(void **state)
 {
     struct meta_world w;
 
     (void)state;
-    found(&w, "aaab");
-    run(&w, "KEYSPACE ALTER default REGIONS a:3");
+    create_cluster_in_regions(&w, "aaab");
+    run_command_and_plan(&w, "KEYSPACE ALTER default REGIONS a:3");
     set_region(&w, 3, "");
     meta_world_plan(&w);
-    assert_string_equal(layout(&w, 1), "-aa");
+    assert_string_equal(region_layout(&w, 1), "-aa");
     set_region(&w, 3, "b");
     meta_world_plan(&w);
-    assert_string_equal(layout(&w, 1), "a|a");
+    assert_string_equal(region_layout(&w, 1), "a|a");
 
     /* The last replica stays, and a new keyspace waits for its home region. */
-    w.unsettled = true;
-    run(&w, "KEYSPACE CREATE k MODE raft REGIONS a:1");
+    w.manual_completion = true;
+    run_command_and_plan(&w, "KEYSPACE CREATE k MODE raft REGIONS a:1");
     set_region(&w, 1, "b");
     set_region(&w, 2, "b");
     meta_world_plan(&w);
-    assert_string_equal(layout(&w, 1), "b");
-    assert_int_equal(meta_world_settle(&w), 0);
-    add(&w, "a");
-    assert_int_equal(meta_world_settle(&w), 1);
-    assert_string_equal(layout(&w, 1), "a");
-    assert_string_equal(layout(&w, 2), "a");
+    assert_string_equal(region_layout(&w, 1), "b");
+    assert_int_equal(meta_world_complete_keyspaces(&w), 0);
+    add_servers_in_regions(&w, "a");
+    assert_int_equal(meta_world_complete_keyspaces(&w), 1);
+    assert_string_equal(region_layout(&w, 1), "a");
+    assert_string_equal(region_layout(&w, 2), "a");
     meta_world_free(&w);
 }
 
@@ -315,61 +318,62 @@ static void drained_and_lost_servers_are_replaced_in_their_region(void **state)
     struct meta_world w;
 
     (void)state;
-    found(&w, "aaabbb");
-    run(&w, "KEYSPACE ALTER default REGIONS a:3");
-    assert_has(meta_world_command(&w, "SERVER DRAIN n3"), "in the same region");
-    assert_has(meta_world_command(&w, "SERVER REPLACE n3 n4"), "in the same region");
+    create_cluster_in_regions(&w, "aaabbb");
+    run_command_and_plan(&w, "KEYSPACE ALTER default REGIONS a:3");
+    assert_has_substring(meta_world_command(&w, "SERVER DRAIN n3"), "in the same region");
+    assert_has_substring(meta_world_command(&w, "SERVER REPLACE n3 n4"), "in the same region");
     w.lost = 1 << 3;
     meta_world_plan(&w);
     assert_string_equal(meta_world_members(&w, 1), "1 2 3");
-    add(&w, "a");
+    add_servers_in_regions(&w, "a");
     assert_string_equal(meta_world_members(&w, 1), "1 2 7");
     w.lost = 0;
-    run(&w, "SERVER DRAIN n7");
-    run(&w, "SERVER DRAIN n3 SHRINK");
-    run(&w, "SERVER DRAIN n2");
+    run_command_and_plan(&w, "SERVER DRAIN n7");
+    run_command_and_plan(&w, "SERVER DRAIN n3 SHRINK");
+    run_command_and_plan(&w, "SERVER DRAIN n2");
     assert_string_equal(meta_world_members(&w, 1), "1");
-    assert_has(meta_world_command(&w, "SERVER DRAIN n1 SHRINK"), "no other server");
+    assert_has_substring(meta_world_command(&w, "SERVER DRAIN n1 SHRINK"), "no other server");
     meta_world_free(&w);
 }
 
-static void zones_belong_to_their_region(void **state)
+static void same_zone_name_in_two_regions_is_two_zones(void **state)
 {
     struct meta_world w;
 
     (void)state;
-    meta_world_found(&w, "z1");
+    meta_world_init(&w, "z1");
     set_region(&w, 1, "a");
     set_region(&w, meta_world_join(&w, "z1").v, "b");
     set_region(&w, meta_world_join(&w, "z2").v, "b");
     set_region(&w, meta_world_join(&w, "z2").v, "b");
     meta_world_plan(&w);
-    run(&w, "KEYSPACE ALTER default REGIONS a:1");
-    run(&w, "SERVER DRAIN n2");
-    run(&w, "KEYSPACE CREATE k MODE multi REGIONS a:1,b:2");
+    run_command_and_plan(&w, "KEYSPACE ALTER default REGIONS a:1");
+    run_command_and_plan(&w, "SERVER DRAIN n2");
+    run_command_and_plan(&w, "KEYSPACE CREATE k MODE multi REGIONS a:1,b:2");
     assert_string_equal(meta_world_members(&w, 2), "1 3 4");
     /* If the two zones "z1" were one, a move to n2 would not add a zone. */
-    run(&w, "SERVER ACTIVATE n2");
+    run_command_and_plan(&w, "SERVER ACTIVATE n2");
     assert_true(meta_shard_has_member(shard(&w, 2), (struct server_id){2}));
     meta_world_free(&w);
 }
 
-static void all_32_sites_can_move(void **state)
+static void all_32_sites_can_move_to_another_region(void **state)
 {
     struct meta_world w;
 
     (void)state;
-    found(&w, "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaabbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb");
-    run(&w, "KEYSPACE CREATE k MODE multi REGIONS a:32");
-    assert_string_equal(layout(&w, 2), "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa");
+    create_cluster_in_regions(&w,
+                              "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaabbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb");
+    run_command_and_plan(&w, "KEYSPACE CREATE k MODE multi REGIONS a:32");
+    assert_string_equal(region_layout(&w, 2), "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa");
     meta_world_command(&w, "KEYSPACE ALTER k REGIONS b:32");
-    assert_string_equal(layout(&w, 2), "abbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb");
+    assert_string_equal(region_layout(&w, 2), "abbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb");
     meta_world_plan(&w);
-    assert_string_equal(layout(&w, 2), "bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb");
+    assert_string_equal(region_layout(&w, 2), "bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb");
     meta_world_free(&w);
 }
 
-static void voters_without_regions_are_spread(void **state)
+static void voters_spread_over_regions_by_default(void **state)
 {
     /* The servers, the voters of the meta shard, and the voters of `default`. */
     static const char *const cases[][3] = {
@@ -380,28 +384,29 @@ static void voters_without_regions_are_spread(void **state)
 
     (void)state;
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
-        found(&w, cases[i][0]);
-        assert_string_equal(layout(&w, 0), cases[i][1]);
-        assert_string_equal(layout(&w, 1), cases[i][2]);
-        if (i < 4) assert_int_equal(letter(&w, shard(&w, 1)->preferred_leader), cases[i][2][1]);
+        create_cluster_in_regions(&w, cases[i][0]);
+        assert_string_equal(region_layout(&w, 0), cases[i][1]);
+        assert_string_equal(region_layout(&w, 1), cases[i][2]);
+        if (i < 4)
+            assert_int_equal(region_initial(&w, shard(&w, 1)->preferred_leader), cases[i][2][1]);
         meta_world_free(&w);
     }
-    found(&w, "aaaabb");
-    run(&w, "KEYSPACE ALTER default REGIONS b:2,a:1");
-    assert_string_equal(layout(&w, 0), "abb");
+    create_cluster_in_regions(&w, "aaaabb");
+    run_command_and_plan(&w, "KEYSPACE ALTER default REGIONS b:2,a:1");
+    assert_string_equal(region_layout(&w, 0), "abb");
 
     /* The lost tiebreaker is not replaced, because one region would get a majority. */
-    add(&w, "c");
+    add_servers_in_regions(&w, "c");
     w.lost = 1 << 7;
     meta_world_plan(&w);
-    assert_string_equal(layout(&w, 0), "aabbc");
+    assert_string_equal(region_layout(&w, 0), "aabbc");
     meta_world_free(&w);
 }
 
 /* Runs the planner, and checks that no step adds a member in an unlisted region. */
 static void plan_within_regions(struct meta_world *w, struct meta_shard before)
 {
-    const struct meta_observer judge = meta_world_judge(w);
+    const struct meta_observer observer = meta_world_observer(w);
 
     for (uint32_t steps = 0;; steps++) {
         const struct policy *p = &keyspace(w, "k")->policy;
@@ -410,16 +415,17 @@ static void plan_within_regions(struct meta_world *w, struct meta_shard before)
             if (meta_shard_has_member(shard(w, 2), id) && !meta_shard_has_member(&before, id))
                 assert_true(regions_find_row(p, meta_server_region(&w->meta, id)) < p->n_regions);
         }
-        meta_world_arrive(w);
+        meta_world_settle_shards(w);
         before = *shard(w, 2);
-        if (!meta_plan_placement(&w->meta, &judge, &w->planner, &(struct meta_change){&w->effects}))
+        if (!meta_plan_placement(&w->meta, &observer, &w->planner,
+                                 &(struct meta_change){&w->effects}))
             return;
         meta_world_commit(w);
         assert_true(steps < 200);
     }
 }
 
-static void change_something(struct meta_world *w, struct prng *p)
+static void apply_random_region_event(struct meta_world *w, struct prng *p)
 {
     static const char *const lists[] = {"a:3 SURVIVE none", "b:2,a:3 SURVIVE none",
                                         "c:1 SURVIVE none", "a:2,b:2,c:1 SURVIVE region",
@@ -429,7 +435,7 @@ static void change_something(struct meta_world *w, struct prng *p)
     char line[LINE_MAX_BYTES];
 
     switch (prng_below(p, 5)) {
-    case 0: w->silent ^= 1u << id; return;
+    case 0: w->unreachable ^= 1u << id; return;
     case 1: w->lost ^= 1u << id; return;
     case 2: set_region(w, id, (char[]){"abcd"[prng_below(p, 4)], '\0'}); return;
     case 3: snprintf(line, sizeof line, "SERVER %s n%u", verbs[prng_below(p, 3)], id); break;
@@ -438,7 +444,7 @@ static void change_something(struct meta_world *w, struct prng *p)
     (void)meta_world_command(w, line);
 }
 
-static void any_history_stays_within_the_regions(void **state)
+static void random_changes_keep_replicas_in_listed_regions(void **state)
 {
     static const char *const modes[] = {"raft", "primary", "paxos", "multi"};
     char line[LINE_MAX_BYTES];
@@ -447,20 +453,20 @@ static void any_history_stays_within_the_regions(void **state)
     for (uint64_t seed = 0; seed < 200; seed++) {
         struct prng p = prng_seed(seed);
         struct meta_world w;
-        found(&w, "aaaabbbccd-");
+        create_cluster_in_regions(&w, "aaaabbbccd-");
         snprintf(line, sizeof line, "KEYSPACE CREATE k MODE %s REGIONS a:3", modes[seed % 4]);
-        run(&w, line);
+        run_command_and_plan(&w, line);
         for (uint32_t i = 0; i < 40; i++) {
             const struct meta_shard before = *shard(&w, 2);
-            change_something(&w, &p);
+            apply_random_region_event(&w, &p);
             plan_within_regions(&w, before);
         }
-        w.silent = w.lost = 0;
+        w.unreachable = w.lost = 0;
         for (uint32_t id = 1; id <= w.meta.n_servers; id++) {
             snprintf(line, sizeof line, "SERVER ACTIVATE n%u", id);
-            run(&w, line);
+            run_command_and_plan(&w, line);
         }
-        add(&w, "aaabbc");
+        add_servers_in_regions(&w, "aaabbc");
         const struct meta_keyspace *k = keyspace(&w, "k");
         assert_int_equal(meta_count_misplaced_shards(&w.meta, k), 0);
         assert_int_equal(shard(&w, 2)->n_voters + shard(&w, 2)->n_learners,
@@ -473,64 +479,64 @@ static void any_history_stays_within_the_regions(void **state)
 
 /* ---- FAILOVER TO REGION ---- */
 
-static void a_planned_failover_moves_the_votes(void **state)
+static void planned_region_failover_moves_voters(void **state)
 {
     struct meta_world w;
 
     (void)state;
-    found(&w, "aaabbbc");
-    run(&w, "KEYSPACE CREATE k MODE raft REGIONS a:3,b:3");
-    assert_has(move_home(&w, "default", "b", false), "has no REGIONS");
-    assert_has(move_home(&w, "k", "c", false), "its REGIONS are a:3,b:3");
-    w.silent = 7 << 4;
-    assert_has(move_home(&w, "k", "b", true), "no reachable replica");
-    w.silent = 3 << 1;
-    assert_has(move_home(&w, "k", "b", false), "add FORCE");
-    w.silent = 0;
-    assert_string_equal(move_home(&w, "k", "b", false), "+OK\r\n");
-    assert_string_equal(layout(&w, 2), "bbb|aaa");
-    assert_int_equal(letter(&w, shard(&w, 2)->preferred_leader), 'b');
+    create_cluster_in_regions(&w, "aaabbbc");
+    run_command_and_plan(&w, "KEYSPACE CREATE k MODE raft REGIONS a:3,b:3");
+    assert_has_substring(fail_over_to_region(&w, "default", "b", false), "has no REGIONS");
+    assert_has_substring(fail_over_to_region(&w, "k", "c", false), "its REGIONS are a:3,b:3");
+    w.unreachable = 7 << 4;
+    assert_has_substring(fail_over_to_region(&w, "k", "b", true), "no reachable replica");
+    w.unreachable = 3 << 1;
+    assert_has_substring(fail_over_to_region(&w, "k", "b", false), "add FORCE");
+    w.unreachable = 0;
+    assert_string_equal(fail_over_to_region(&w, "k", "b", false), "+OK\r\n");
+    assert_string_equal(region_layout(&w, 2), "bbb|aaa");
+    assert_int_equal(region_initial(&w, shard(&w, 2)->preferred_leader), 'b');
     assert_int_equal(shard(&w, 2)->epoch, 0);
 
     /* A leader that an operator chose stays until the next failover to a region. */
-    run(&w, "KEYSPACE ALTER k REGIONS a:1,b:1,c:1 SURVIVE region");
+    run_command_and_plan(&w, "KEYSPACE ALTER k REGIONS a:1,b:1,c:1 SURVIVE region");
     assert_true(meta_pin_leader(&w.meta, (struct group_id){2}, (struct server_id){7},
                                 &(struct meta_change){&w.effects}));
     meta_world_commit(&w);
     meta_world_plan(&w);
-    assert_int_equal(letter(&w, shard(&w, 2)->preferred_leader), 'c');
-    assert_string_equal(move_home(&w, "k", "a", false), "+OK\r\n");
+    assert_int_equal(region_initial(&w, shard(&w, 2)->preferred_leader), 'c');
+    assert_string_equal(fail_over_to_region(&w, "k", "a", false), "+OK\r\n");
     meta_world_plan(&w);
-    assert_int_equal(letter(&w, shard(&w, 2)->preferred_leader), 'a');
+    assert_int_equal(region_initial(&w, shard(&w, 2)->preferred_leader), 'a');
     meta_world_free(&w);
 }
 
-static void a_forced_failover_keeps_the_longest_log(void **state)
+static void forced_region_failover_chooses_longest_log(void **state)
 {
     (void)state;
     for (uint64_t longer = 0; longer < 2; longer++) {
         const struct meta_failover_report reports[] = {{{7}, {1}, {5 + longer}, false},
                                                        {{5}, {1}, {5}, false}};
         struct meta_world w;
-        found(&w, "aaabbbc");
-        run(&w, "KEYSPACE CREATE k MODE raft REGIONS a:3,b:3,c:1");
-        w.silent = 7 << 1;
-        assert_string_equal(move_home(&w, "k", "b", true), "+OK\r\n");
-        assert_has(meta_world_command(&w, "KEYSPACE INFO k"), "b:3,a:3,c:1");
+        create_cluster_in_regions(&w, "aaabbbc");
+        run_command_and_plan(&w, "KEYSPACE CREATE k MODE raft REGIONS a:3,b:3,c:1");
+        w.unreachable = 7 << 1;
+        assert_string_equal(fail_over_to_region(&w, "k", "b", true), "+OK\r\n");
+        assert_has_substring(meta_world_command(&w, "KEYSPACE INFO k"), "b:3,a:3,c:1");
         assert_true(meta_choose_failover_leader(&w.meta, (struct group_id){2}, 1, reports, 2,
                                                 &(struct meta_change){&w.effects}));
         meta_world_commit(&w);
         assert_int_equal(shard(&w, 2)->failover_leader.v, longer ? 7 : 5);
         meta_world_plan(&w);
-        assert_string_equal(layout(&w, 2), "bbb|aaac");
-        assert_int_equal(letter(&w, shard(&w, 2)->preferred_leader), 'b');
+        assert_string_equal(region_layout(&w, 2), "bbb|aaac");
+        assert_int_equal(region_initial(&w, shard(&w, 2)->preferred_leader), 'b');
         meta_world_free(&w);
     }
 }
 
 /* ---- survival ---- */
 
-static void the_loss_of_a_region_is_assessed(void **state)
+static void region_loss_impact_depends_on_placement(void **state)
 {
     static const struct {
         const char *servers, *options;
@@ -557,9 +563,9 @@ static void the_loss_of_a_region_is_assessed(void **state)
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
         const bool has_three = strchr(cases[i].servers, 'c') != NULL;
         struct meta_world w;
-        found(&w, cases[i].servers);
+        create_cluster_in_regions(&w, cases[i].servers);
         snprintf(line, sizeof line, "KEYSPACE CREATE k MODE %s", cases[i].options);
-        run(&w, line);
+        run_command_and_plan(&w, line);
         assert_int_equal(meta_list_regions(&w.meta, regions), 2 + has_three);
         assert_int_equal(meta_region_loss_impact(&w.meta, keyspace(&w, "k"), regions[0]),
                          cases[i].of_a);
@@ -575,20 +581,20 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(invalid_options_are_refused_with_the_reason),
-        cmocka_unit_test(regions_wait_for_the_feature_level),
-        cmocka_unit_test(a_truncated_list_of_regions_is_not_decoded),
-        cmocka_unit_test(each_mode_gets_its_roles),
+        cmocka_unit_test(regions_require_feature_level),
+        cmocka_unit_test(truncated_region_list_is_rejected),
+        cmocka_unit_test(regions_place_voters_and_learners_by_mode),
         cmocka_unit_test(regions_can_be_changed_and_removed),
-        cmocka_unit_test(an_old_voter_stands_in_for_an_unreachable_server),
-        cmocka_unit_test(a_server_that_changes_its_region_gives_up_its_replica),
+        cmocka_unit_test(old_voter_stays_while_new_region_server_is_unreachable),
+        cmocka_unit_test(server_that_changes_region_loses_its_replica),
         cmocka_unit_test(drained_and_lost_servers_are_replaced_in_their_region),
-        cmocka_unit_test(zones_belong_to_their_region),
-        cmocka_unit_test(all_32_sites_can_move),
-        cmocka_unit_test(voters_without_regions_are_spread),
-        cmocka_unit_test(any_history_stays_within_the_regions),
-        cmocka_unit_test(a_planned_failover_moves_the_votes),
-        cmocka_unit_test(a_forced_failover_keeps_the_longest_log),
-        cmocka_unit_test(the_loss_of_a_region_is_assessed),
+        cmocka_unit_test(same_zone_name_in_two_regions_is_two_zones),
+        cmocka_unit_test(all_32_sites_can_move_to_another_region),
+        cmocka_unit_test(voters_spread_over_regions_by_default),
+        cmocka_unit_test(random_changes_keep_replicas_in_listed_regions),
+        cmocka_unit_test(planned_region_failover_moves_voters),
+        cmocka_unit_test(forced_region_failover_chooses_longest_log),
+        cmocka_unit_test(region_loss_impact_depends_on_placement),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

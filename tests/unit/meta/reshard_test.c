@@ -14,9 +14,9 @@
 
 #define CHANGE(w) (&(struct meta_change){&(w)->effects})
 
-static void found(struct meta_world *w)
+static void create_three_server_cluster(struct meta_world *w)
 {
-    meta_world_found(w, "");
+    meta_world_init(w, "");
     meta_world_join(w, "");
     meta_world_join(w, "");
     meta_world_plan(w);
@@ -37,14 +37,14 @@ static void assert_refused(struct meta_world *w, const char *line, const char *t
     if (reply[0] != '-' || strstr(reply, text) == NULL) fail_msg("%s: %s", line, reply);
 }
 
-static void step(struct meta_world *w,
-                 void (*change)(const struct meta *m, struct meta_change *out))
+static void commit_reshard_step(struct meta_world *w,
+                                void (*change)(const struct meta *m, struct meta_change *out))
 {
     change(&w->meta, CHANGE(w));
     meta_world_commit(w);
 }
 
-static void restart(struct meta_world *w)
+static void restart_resharding(struct meta_world *w)
 {
     meta_reshard_restart(&w->meta, NULL, RESHARD_FAILURE_FLUSH, CHANGE(w));
     meta_world_commit(w);
@@ -52,36 +52,36 @@ static void restart(struct meta_world *w)
 
 static void cut_over(struct meta_world *w)
 {
-    meta_world_arrive(w);
-    step(w, meta_reshard_begin_seal_round);
+    meta_world_settle_shards(w);
+    commit_reshard_step(w, meta_reshard_begin_seal_round);
     meta_reshard_cut_over(&w->meta, NULL, CHANGE(w));
     meta_world_commit(w);
 }
 
-static void prune(struct meta_world *w)
+static void prune_former_and_commit(struct meta_world *w)
 {
-    const struct meta_observer judge = meta_world_judge(w);
+    const struct meta_observer observer = meta_world_observer(w);
 
-    if (meta_prune_former_shards(&w->meta, &judge, CHANGE(w))) meta_world_commit(w);
+    if (meta_prune_former_shards(&w->meta, &observer, CHANGE(w))) meta_world_commit(w);
 }
 
-static void reshard(struct meta_world *w, const char *name, uint32_t shards)
+static void reshard_to_completion(struct meta_world *w, const char *name, uint32_t shards)
 {
     char line[64];
 
     snprintf(line, sizeof line, "KEYSPACE ALTER %s SHARDS %u", name, shards);
     assert_accepted(w, line);
     cut_over(w);
-    step(w, meta_reshard_finish);
-    prune(w);
+    commit_reshard_step(w, meta_reshard_finish);
+    prune_former_and_commit(w);
 }
 
-static const struct meta_shard *route(const struct meta_world *w, const char *key)
+static const struct meta_shard *routed_shard(const struct meta_world *w, const char *key)
 {
     return meta_shard_for_key(&w->meta, 0, bytes_of_str(key));
 }
 
-static const struct meta_keyspace *named(const struct meta_world *w, const char *name)
+static const struct meta_keyspace *keyspace_named(const struct meta_world *w, const char *name)
 {
     return meta_keyspace_by_name(&w->meta, bytes_of_str(name));
 }
@@ -103,7 +103,7 @@ static bool list_has(struct group_list list, struct group_id group)
 
 /* ---- commands ---- */
 
-static void bad_commands_change_nothing(void **state)
+static void invalid_reshard_commands_change_nothing(void **state)
 {
     (void)state;
     static const char *const cases[][2] = {
@@ -121,13 +121,13 @@ static void bad_commands_change_nothing(void **state)
     };
     struct meta_world w;
 
-    found(&w);
+    create_three_server_cluster(&w);
     assert_accepted(&w, "KEYSPACE CREATE multi MODE multi");
     assert_accepted(&w, "KEYSPACE CREATE paxos MODE paxos");
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++)
         assert_refused(&w, cases[i][0], cases[i][1]);
     assert_accepted(&w, "KEYSPACE ALTER default SHARDS 1");
-    meta_world_raise(&w, META_FEATURE_RESHARD - 1);
+    meta_world_set_feature_level(&w, META_FEATURE_RESHARD - 1);
     assert_refused(&w, "KEYSPACE ALTER default SHARDS 2", "until all servers run");
     assert_refused(&w, "KEYSPACE CREATE a MODE raft ADOPT", "until all servers run");
     assert_int_equal(w.meta.reshard.id, 0);
@@ -140,7 +140,7 @@ static void old_and_new_shards_count_toward_the_limit(void **state)
     struct meta_world w;
     char line[64];
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     for (uint32_t i = 0; i < 15; i++) {
         snprintf(line, sizeof line, "KEYSPACE CREATE k%u MODE raft SHARDS 1024", i);
         assert_accepted(&w, line);
@@ -151,12 +151,12 @@ static void old_and_new_shards_count_toward_the_limit(void **state)
     meta_world_free(&w);
 }
 
-static void only_other_keyspaces_can_change_meanwhile(void **state)
+static void only_other_keyspaces_can_change_during_resharding(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    found(&w);
+    create_three_server_cluster(&w);
     assert_accepted(&w, "KEYSPACE CREATE a MODE raft");
     assert_accepted(&w, "KEYSPACE CREATE b MODE raft");
     assert_accepted(&w, "KEYSPACE ALTER a SHARDS 2");
@@ -180,16 +180,16 @@ static void cancelling_leaves_the_sources_unchanged(void **state)
     (void)state;
     struct meta_world w;
 
-    found(&w);
-    const struct meta_shard before = *route(&w, "a:1");
+    create_three_server_cluster(&w);
+    const struct meta_shard before = *routed_shard(&w, "a:1");
     assert_accepted(&w, "KEYSPACE CREATE a MODE raft SHARDS 3 ADOPT");
-    step(&w, meta_reshard_begin_seal_round);
+    commit_reshard_step(&w, meta_reshard_begin_seal_round);
     assert_accepted(&w, "KEYSPACE CANCEL a");
     assert_true(w.meta.reshard.cancelled);
     assert_int_equal(w.meta.n_shards, 2);
     assert_null(meta_keyspace(&w.meta, w.meta.reshard.keyspace));
     assert_null(meta_keyspace(&w.meta, w.meta.reshard.staging));
-    assert_int_equal(route(&w, "a:1")->changed_at_version, before.changed_at_version);
+    assert_int_equal(routed_shard(&w, "a:1")->changed_at_version, before.changed_at_version);
     assert_int_equal(round_state(&w, 1, "a"), RESHARD_ROUND_ABANDONED);
     assert_accepted(&w, "KEYSPACE CREATE a MODE raft");
     meta_world_free(&w);
@@ -202,31 +202,31 @@ static void keys_and_options_switch_at_the_cutover(void **state)
     (void)state;
     struct meta_world w;
 
-    found(&w);
+    create_three_server_cluster(&w);
     assert_accepted(&w, "KEYSPACE CREATE a MODE primary SHARDS 2");
-    const struct group_id source = route(&w, "a:1")->group;
+    const struct group_id source = routed_shard(&w, "a:1")->group;
     assert_accepted(&w, "KEYSPACE ALTER a SHARDS 5 READ any");
     const struct group_id destination =
         meta_reshard_key_destination(&w.meta, BYTES_OF("a:1"))->group;
-    assert_int_equal(route(&w, "a:1")->group.v, source.v);
-    assert_int_equal(named(&w, "a")->policy.shards, 2);
+    assert_int_equal(routed_shard(&w, "a:1")->group.v, source.v);
+    assert_int_equal(keyspace_named(&w, "a")->policy.shards, 2);
     assert_int_equal(w.meta.staging.policy.mode, MODE_RAFT);
-    assert_null(named(&w, w.meta.staging.name.at));
+    assert_null(keyspace_named(&w, w.meta.staging.name.at));
     assert_int_equal(meta_reshard_role(&w.meta, source), RESHARD_ROLE_SOURCE);
     assert_int_equal(meta_reshard_role(&w.meta, destination), RESHARD_ROLE_DESTINATION);
 
     cut_over(&w);
-    assert_int_equal(route(&w, "a:1")->group.v, destination.v);
-    assert_false(route(&w, "a:1")->settled); /* The rules of MODE primary return. */
-    assert_int_equal(named(&w, "a")->policy.shards, 5);
-    assert_int_equal(named(&w, "a")->policy.read, READ_ANY);
+    assert_int_equal(routed_shard(&w, "a:1")->group.v, destination.v);
+    assert_false(routed_shard(&w, "a:1")->settled); /* The rules of MODE primary return. */
+    assert_int_equal(keyspace_named(&w, "a")->policy.shards, 5);
+    assert_int_equal(keyspace_named(&w, "a")->policy.read, READ_ANY);
     assert_true(meta_reshard_is_staged(&w.meta, meta_shard(&w.meta, source)));
     assert_int_equal(w.meta.staging.policy.mode, MODE_PRIMARY);
 
-    step(&w, meta_reshard_finish);
+    commit_reshard_step(&w, meta_reshard_finish);
     assert_true(meta_is_former_shard(meta_shard(&w.meta, source)));
     assert_int_equal(w.meta.n_shards, 2 + 5);
-    assert_int_equal(meta_reshard_successor_keyspace(&w.meta, source), named(&w, "a")->id);
+    assert_int_equal(meta_reshard_successor_keyspace(&w.meta, source), keyspace_named(&w, "a")->id);
     meta_world_free(&w);
 }
 
@@ -257,7 +257,7 @@ static void sources_and_destinations_are_paired_by_their_slots(void **state)
     struct meta_world w;
     char line[64];
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     for (size_t i = 0; i < sizeof counts / sizeof *counts; i++) {
         snprintf(line, sizeof line, "KEYSPACE ALTER default SHARDS %u", counts[i]);
         assert_accepted(&w, line);
@@ -268,50 +268,50 @@ static void sources_and_destinations_are_paired_by_their_slots(void **state)
             assert_in_range(key_slot(bytes_of_str(line)), to->slot_first, to->slot_last);
         }
         cut_over(&w);
-        step(&w, meta_reshard_finish);
+        commit_reshard_step(&w, meta_reshard_finish);
     }
     meta_world_free(&w);
 }
 
-static void only_an_abandoned_round_lets_a_source_reopen(void **state)
+static void only_abandoned_round_lets_source_reopen(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    found(&w);
+    create_three_server_cluster(&w);
     assert_accepted(&w, "KEYSPACE ALTER default SHARDS 2");
     assert_int_equal(round_state(&w, 1, ""), RESHARD_ROUND_OPEN);
-    step(&w, meta_reshard_begin_seal_round);
+    commit_reshard_step(&w, meta_reshard_begin_seal_round);
     assert_int_equal(round_state(&w, 1, ""), RESHARD_ROUND_OPEN);
-    step(&w, meta_reshard_abandon_round);
+    commit_reshard_step(&w, meta_reshard_abandon_round);
     assert_int_equal(round_state(&w, 1, ""), RESHARD_ROUND_ABANDONED);
-    step(&w, meta_reshard_begin_seal_round);
-    restart(&w);
+    commit_reshard_step(&w, meta_reshard_begin_seal_round);
+    restart_resharding(&w);
     assert_int_equal(round_state(&w, 2, ""), RESHARD_ROUND_ABANDONED);
     cut_over(&w);
     assert_int_equal(round_state(&w, 3, ""), RESHARD_ROUND_CUT_OVER);
-    step(&w, meta_reshard_finish);
-    reshard(&w, "default", 3);
+    commit_reshard_step(&w, meta_reshard_finish);
+    reshard_to_completion(&w, "default", 3);
     assert_int_equal(round_state(&w, 3, ""), RESHARD_ROUND_CUT_OVER);
     meta_world_free(&w);
 }
 
 /* FAILOVER ... FORCE can make a replica with such an old seal the leader. */
-static void a_later_adopt_does_not_complete_a_cancelled_round(void **state)
+static void later_adopt_does_not_complete_cancelled_round(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    found(&w);
+    create_three_server_cluster(&w);
     assert_accepted(&w, "KEYSPACE ALTER default SHARDS 2");
-    step(&w, meta_reshard_begin_seal_round);
+    commit_reshard_step(&w, meta_reshard_begin_seal_round);
     assert_accepted(&w, "KEYSPACE CANCEL default");
     assert_accepted(&w, "KEYSPACE CREATE a MODE raft ADOPT");
-    step(&w, meta_reshard_begin_seal_round);
+    commit_reshard_step(&w, meta_reshard_begin_seal_round);
     assert_accepted(&w, "KEYSPACE CANCEL a");
     assert_accepted(&w, "KEYSPACE CREATE b MODE raft ADOPT");
-    step(&w, meta_reshard_begin_seal_round);
-    step(&w, meta_reshard_abandon_round);
+    commit_reshard_step(&w, meta_reshard_begin_seal_round);
+    commit_reshard_step(&w, meta_reshard_abandon_round);
     cut_over(&w);
     assert_int_equal(round_state(&w, 1, ""), RESHARD_ROUND_ABANDONED);
     assert_int_equal(round_state(&w, 2, "a"), RESHARD_ROUND_ABANDONED);
@@ -325,44 +325,44 @@ static void each_attempt_has_new_destinations_until_the_limit(void **state)
     (void)state;
     struct meta_world w;
 
-    found(&w);
+    create_three_server_cluster(&w);
     assert_accepted(&w, "KEYSPACE ALTER default SHARDS 2");
     for (uint32_t attempt = 2; attempt <= RESHARD_ATTEMPTS_MAX; attempt++) {
         const struct meta_reshard before = w.meta.reshard;
-        restart(&w);
+        restart_resharding(&w);
         assert_int_equal(w.meta.reshard.attempt, attempt);
         assert_int_equal(w.meta.reshard.id, before.id);
         assert_true(w.meta.reshard.staging > before.staging);
         assert_null(meta_shard(&w.meta, before.destinations.first));
         assert_int_equal(w.meta.n_shards, 4);
     }
-    restart(&w);
+    restart_resharding(&w);
     assert_true(w.meta.reshard.cancelled);
     assert_int_equal(w.meta.reshard.failure, RESHARD_FAILURE_FLUSH);
     assert_int_equal(w.meta.n_shards, 2);
     meta_world_free(&w);
 }
 
-static void an_adopted_prefix_stays_away_until_the_cleanup_ends(void **state)
+static void drop_of_adopted_keyspace_waits_for_source_cleanup(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    found(&w);
+    create_three_server_cluster(&w);
     assert_accepted(&w, "KEYSPACE CREATE a ADOPT MODE raft SHARDS 2");
     assert_non_null(meta_reshard_key_destination(&w.meta, BYTES_OF("{a:1}")));
     assert_null(meta_reshard_key_destination(&w.meta, BYTES_OF("ab:1")));
-    assert_int_equal(route(&w, "a:1")->group.v, GROUP_DEFAULT);
+    assert_int_equal(routed_shard(&w, "a:1")->group.v, GROUP_DEFAULT);
     assert_refused(&w, "KEYSPACE CREATE a MODE raft", "TRYAGAIN");
     assert_refused(&w, "KEYSPACE ALTER default READ any", "TRYAGAIN");
     cut_over(&w);
-    assert_int_equal(route(&w, "a:1")->keyspace, named(&w, "a")->id);
-    assert_int_equal(route(&w, "b:1")->group.v, GROUP_DEFAULT);
+    assert_int_equal(routed_shard(&w, "a:1")->keyspace, keyspace_named(&w, "a")->id);
+    assert_int_equal(routed_shard(&w, "b:1")->group.v, GROUP_DEFAULT);
     assert_accepted(&w, "KEYSPACE DROP a");
-    assert_int_equal(named(&w, "a")->state, KEYSPACE_DROPPING);
-    step(&w, meta_reshard_finish);
-    assert_int_equal(meta_world_settle(&w), 1);
-    assert_int_equal(route(&w, "a:1")->group.v, GROUP_DEFAULT);
+    assert_int_equal(keyspace_named(&w, "a")->state, KEYSPACE_DROPPING);
+    commit_reshard_step(&w, meta_reshard_finish);
+    assert_int_equal(meta_world_complete_keyspaces(&w), 1);
+    assert_int_equal(routed_shard(&w, "a:1")->group.v, GROUP_DEFAULT);
     meta_world_free(&w);
 }
 
@@ -372,14 +372,14 @@ static uint32_t next_epoch(void *ctx, const struct meta_shard *shard)
     return shard->epoch + 1;
 }
 
-static void recovery_cancels_and_ends_rounds_that_it_cannot_know(void **state)
+static void recover_cancels_resharding_and_abandons_unknown_rounds(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    found(&w);
+    create_three_server_cluster(&w);
     assert_accepted(&w, "KEYSPACE ALTER default SHARDS 4");
-    step(&w, meta_reshard_begin_seal_round);
+    commit_reshard_step(&w, meta_reshard_begin_seal_round);
     meta_recover_cluster(&w.meta, (struct server_id){2}, (struct cluster_id){99}, next_epoch, NULL,
                          CHANGE(&w));
     meta_world_commit(&w);
@@ -390,37 +390,37 @@ static void recovery_cancels_and_ends_rounds_that_it_cannot_know(void **state)
     meta_world_free(&w);
 }
 
-static void the_history_is_limited_but_keeps_the_origin_of_every_shard(void **state)
+static void cutover_history_is_limited_but_keeps_every_shard_origin(void **state)
 {
     (void)state;
     struct reshard_origin origin;
     struct meta_world w;
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     assert_accepted(&w, "KEYSPACE CREATE a MODE raft");
-    reshard(&w, "a", 2);
+    reshard_to_completion(&w, "a", 2);
     for (uint32_t i = 0; i < 2 * RESHARD_HISTORY_MAX; i++)
-        reshard(&w, "default", 2 - i % 2);
+        reshard_to_completion(&w, "default", 2 - i % 2);
     assert_in_range(w.meta.n_cutovers, RESHARD_HISTORY_MAX,
                     RESHARD_HISTORY_MAX + FORMER_RESHARDINGS_MAX + 3);
-    assert_true(meta_reshard_find_origin(&w.meta, route(&w, "a:1")->group, &origin));
+    assert_true(meta_reshard_find_origin(&w.meta, routed_shard(&w, "a:1")->group, &origin));
     assert_int_equal(origin.round, 1);
     assert_int_equal(meta_reshard_successor_keyspace(&w.meta, (struct group_id){GROUP_DEFAULT}), 0);
     meta_world_free(&w);
 }
 
-static void a_cutover_records_the_epoch_from_its_feature_level_on(void **state)
+static void cutover_records_epoch_only_if_feature_level_allows(void **state)
 {
     (void)state;
     for (uint32_t is_known = 0; is_known < 2; is_known++) {
         struct meta_world w;
-        meta_world_found(&w, "");
+        meta_world_init(&w, "");
         assert_accepted(&w, "KEYSPACE CREATE a MODE primary");
-        meta_world_arrive(&w);
-        const struct group_id source = route(&w, "a:1")->group;
+        meta_world_settle_shards(&w);
+        const struct group_id source = routed_shard(&w, "a:1")->group;
         assert_accepted(&w, "KEYSPACE ALTER a SHARDS 2");
-        assert_true(meta_begin_forced_failover(&w.meta, named(&w, "a")->id, (struct server_id){0},
-                                               CHANGE(&w)));
+        assert_true(meta_begin_forced_failover(&w.meta, keyspace_named(&w, "a")->id,
+                                               (struct server_id){0}, CHANGE(&w)));
         meta_world_commit(&w);
         w.meta.cluster.feature_level = META_FEATURE_CUTOVER_EPOCH - !is_known;
         cut_over(&w);
@@ -431,7 +431,7 @@ static void a_cutover_records_the_epoch_from_its_feature_level_on(void **state)
 
 /* ---- former shards ---- */
 
-static uint32_t count_former(const struct meta_world *w)
+static uint32_t count_former_shard_records(const struct meta_world *w)
 {
     uint32_t n = 0;
 
@@ -440,53 +440,53 @@ static uint32_t count_former(const struct meta_world *w)
     return n;
 }
 
-static void only_the_newest_former_shards_are_kept(void **state)
+static void only_newest_former_shards_are_retained(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    found(&w);
+    create_three_server_cluster(&w);
     for (uint32_t i = 0; i < FORMER_RESHARDINGS_MAX; i++)
-        reshard(&w, "default", 2 - i % 2);
+        reshard_to_completion(&w, "default", 2 - i % 2);
     assert_non_null(meta_shard(&w.meta, (struct group_id){GROUP_DEFAULT}));
     assert_int_equal(w.meta.n_shards, 2);
-    reshard(&w, "default", FORMER_SHARDS_MAX - 1);
+    reshard_to_completion(&w, "default", FORMER_SHARDS_MAX - 1);
     assert_null(meta_shard(&w.meta, (struct group_id){GROUP_DEFAULT}));
-    assert_int_equal(count_former(&w), FORMER_RESHARDINGS_MAX / 2 * 3);
+    assert_int_equal(count_former_shard_records(&w), FORMER_RESHARDINGS_MAX / 2 * 3);
 
-    const struct group_id newest = route(&w, "a")->group;
-    reshard(&w, "default", 1);
-    assert_int_equal(count_former(&w), FORMER_SHARDS_MAX);
+    const struct group_id newest = routed_shard(&w, "a")->group;
+    reshard_to_completion(&w, "default", 1);
+    assert_int_equal(count_former_shard_records(&w), FORMER_SHARDS_MAX);
     assert_non_null(meta_shard(&w.meta, newest));
     meta_world_free(&w);
 }
 
-static void former_shards_end_with_their_keyspace_or_their_servers(void **state)
+static void former_shards_are_pruned_after_drop_or_server_loss(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    found(&w);
+    create_three_server_cluster(&w);
     assert_accepted(&w, "KEYSPACE CREATE a MODE raft SHARDS 2");
-    reshard(&w, "a", 1);
-    reshard(&w, "default", 2);
-    meta_drop_former_shard(&w.meta, route(&w, "a:1")->group, CHANGE(&w));
+    reshard_to_completion(&w, "a", 1);
+    reshard_to_completion(&w, "default", 2);
+    meta_drop_former_shard(&w.meta, routed_shard(&w, "a:1")->group, CHANGE(&w));
     assert_int_equal(w.effects.len, 0);
-    assert_int_equal(count_former(&w), 3);
+    assert_int_equal(count_former_shard_records(&w), 3);
     assert_accepted(&w, "KEYSPACE DROP a");
     w.lost = 1u << 2;
-    prune(&w);
-    assert_int_equal(count_former(&w), 1);
+    prune_former_and_commit(&w);
+    assert_int_equal(count_former_shard_records(&w), 1);
     w.lost |= 1u << 3;
-    prune(&w);
-    assert_int_equal(count_former(&w), 0);
+    prune_former_and_commit(&w);
+    assert_int_equal(count_former_shard_records(&w), 0);
 
     w.lost = 0;
-    reshard(&w, "default", 1);
+    reshard_to_completion(&w, "default", 1);
     meta_recover_cluster(&w.meta, (struct server_id){2}, (struct cluster_id){99}, next_epoch, NULL,
                          CHANGE(&w));
     meta_world_commit(&w);
-    assert_int_equal(count_former(&w), 0);
+    assert_int_equal(count_former_shard_records(&w), 0);
     meta_world_free(&w);
 }
 
@@ -494,7 +494,7 @@ static void former_shards_end_with_their_keyspace_or_their_servers(void **state)
 
 /* Applies each record of resharding in the log with every shorter length, and with each
  * byte changed. A truncated record must be refused, and no record may crash or leak. */
-static void malformed_records_are_refused(void **state)
+static void malformed_reshard_records_are_refused(void **state)
 {
     (void)state;
     struct meta_world w;
@@ -504,8 +504,8 @@ static void malformed_records_are_refused(void **state)
     uint8_t changed[512];
     uint32_t n = 0;
 
-    found(&w);
-    reshard(&w, "default", 3);
+    create_three_server_cluster(&w);
+    reshard_to_completion(&w, "default", 3);
     meta_init(&m, &w.mem, META_FEATURE_LEVEL_MAX);
     struct cursor in = cursor_of(buf_bytes(&w.log));
     while (effect_decode(&in, &e) == EFFECT_OK) {
@@ -533,22 +533,22 @@ static void malformed_records_are_refused(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(bad_commands_change_nothing),
+        cmocka_unit_test(invalid_reshard_commands_change_nothing),
         cmocka_unit_test(old_and_new_shards_count_toward_the_limit),
-        cmocka_unit_test(only_other_keyspaces_can_change_meanwhile),
+        cmocka_unit_test(only_other_keyspaces_can_change_during_resharding),
         cmocka_unit_test(cancelling_leaves_the_sources_unchanged),
         cmocka_unit_test(keys_and_options_switch_at_the_cutover),
         cmocka_unit_test(sources_and_destinations_are_paired_by_their_slots),
-        cmocka_unit_test(only_an_abandoned_round_lets_a_source_reopen),
-        cmocka_unit_test(a_later_adopt_does_not_complete_a_cancelled_round),
+        cmocka_unit_test(only_abandoned_round_lets_source_reopen),
+        cmocka_unit_test(later_adopt_does_not_complete_cancelled_round),
         cmocka_unit_test(each_attempt_has_new_destinations_until_the_limit),
-        cmocka_unit_test(an_adopted_prefix_stays_away_until_the_cleanup_ends),
-        cmocka_unit_test(recovery_cancels_and_ends_rounds_that_it_cannot_know),
-        cmocka_unit_test(a_cutover_records_the_epoch_from_its_feature_level_on),
-        cmocka_unit_test(the_history_is_limited_but_keeps_the_origin_of_every_shard),
-        cmocka_unit_test(only_the_newest_former_shards_are_kept),
-        cmocka_unit_test(former_shards_end_with_their_keyspace_or_their_servers),
-        cmocka_unit_test(malformed_records_are_refused),
+        cmocka_unit_test(drop_of_adopted_keyspace_waits_for_source_cleanup),
+        cmocka_unit_test(recover_cancels_resharding_and_abandons_unknown_rounds),
+        cmocka_unit_test(cutover_records_epoch_only_if_feature_level_allows),
+        cmocka_unit_test(cutover_history_is_limited_but_keeps_every_shard_origin),
+        cmocka_unit_test(only_newest_former_shards_are_retained),
+        cmocka_unit_test(former_shards_are_pruned_after_drop_or_server_loss),
+        cmocka_unit_test(malformed_reshard_records_are_refused),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

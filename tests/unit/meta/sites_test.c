@@ -8,10 +8,10 @@
 #include "meta_world.h"
 
 /* Creates a cluster of `n` servers at a feature level that allows MODE multi. */
-static void found(struct meta_world *w, uint32_t n)
+static void create_multi_capable_cluster(struct meta_world *w, uint32_t n)
 {
-    meta_world_found(w, "");
-    meta_world_raise(w, META_FEATURE_MULTI);
+    meta_world_init(w, "");
+    meta_world_set_feature_level(w, META_FEATURE_MULTI);
     for (uint32_t i = 1; i < n; i++)
         meta_world_join(w, "");
     meta_world_plan(w);
@@ -32,27 +32,27 @@ static void assert_sites(struct meta_world *w, const char *expected)
     assert_string_equal(meta_world_members(w, s->group.v), expected);
 }
 
-static void a_level_comes_first(void **state)
+static void mode_multi_requires_feature_level(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    meta_world_found(&w, "");
+    meta_world_init(&w, "");
     w.meta.cluster.feature_level = META_FEATURE_MULTI - 1;
     assert_string_equal(meta_world_command(&w, "KEYSPACE CREATE a MODE multi"),
                         "-BADPOLICY MODE multi is not available until all servers run a "
                         "version that supports it; upgrade them, or use MODE raft\r\n");
-    meta_world_raise(&w, META_FEATURE_MULTI);
+    meta_world_set_feature_level(&w, META_FEATURE_MULTI);
     create(&w, "KEYSPACE CREATE a MODE multi");
     meta_world_free(&w);
 }
 
-static void info_tells_the_policy_and_the_script(void **state)
+static void keyspace_info_reports_multi_policy_and_script(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    found(&w, 1);
+    create_multi_capable_cluster(&w, 1);
     create(&w, "KEYSPACE CREATE a MODE multi CONFLICT merge SCRIPT return--\001");
     /* The metadata must have its own copy of the script. */
     memset(w.log.at, 'x', w.log.len);
@@ -71,14 +71,14 @@ static void info_tells_the_policy_and_the_script(void **state)
     meta_world_free(&w);
 }
 
-static void an_alter_makes_a_new_list_only_if_the_sites_must_follow(void **state)
+static void alter_bumps_target_version_only_if_site_rules_change(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    found(&w, 1);
+    create_multi_capable_cluster(&w, 1);
     create(&w, "KEYSPACE CREATE a MODE multi CONFLICT siblings");
-    meta_world_arrive(&w);
+    meta_world_settle_shards(&w);
     const struct meta_shard *s = meta_keyspace_shard_at(&w.meta, 2, 0);
     meta_world_command(&w, "KEYSPACE ALTER a CONFLICT merge SCRIPT x=1 STRICT yes");
     assert_int_equal(s->version, 0);
@@ -92,12 +92,12 @@ static void an_alter_makes_a_new_list_only_if_the_sites_must_follow(void **state
     meta_world_free(&w);
 }
 
-static void every_replica_is_a_site(void **state)
+static void every_multi_replica_is_a_site(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    found(&w, 2);
+    create_multi_capable_cluster(&w, 2);
     create(&w, "KEYSPACE CREATE a MODE multi REPLICAS 4");
     assert_sites(&w, "1 2");
     for (int i = 0; i < 3; i++)
@@ -111,12 +111,12 @@ static void every_replica_is_a_site(void **state)
 }
 
 /* A lost site may have writes that no other site has received. */
-static void only_an_operator_gives_up_a_lost_site(void **state)
+static void lost_site_is_replaced_only_after_server_remove(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    found(&w, 4);
+    create_multi_capable_cluster(&w, 4);
     create(&w, "KEYSPACE CREATE a MODE multi");
     meta_world_command(&w, "KEYSPACE CREATE b MODE raft");
     assert_sites(&w, "1 2 4");
@@ -133,17 +133,17 @@ static void only_an_operator_gives_up_a_lost_site(void **state)
     meta_world_free(&w);
 }
 
-static void a_silent_server_gets_no_site_until_it_is_there(void **state)
+static void unreachable_server_gets_no_site_until_it_returns(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    found(&w, 3);
-    w.silent = 1u << 2;
+    create_multi_capable_cluster(&w, 3);
+    w.unreachable = 1u << 2;
     create(&w, "KEYSPACE CREATE a MODE multi");
     meta_world_plan(&w);
     assert_sites(&w, "1 3");
-    w.silent = 0;
+    w.unreachable = 0;
     meta_world_plan(&w);
     assert_sites(&w, "1 2 3");
     meta_world_free(&w);
@@ -151,55 +151,56 @@ static void a_silent_server_gets_no_site_until_it_is_there(void **state)
 
 /* Server 3 is new and has no sites, so balancing would move sites from servers 1 and
  * 2. */
-static void evenness_takes_no_site_from_a_silent_server(void **state)
+static void rebalancing_moves_no_site_from_unreachable_server(void **state)
 {
     (void)state;
-    for (int silent = 0; silent < 2; silent++) {
+    for (int is_unreachable = 0; is_unreachable < 2; is_unreachable++) {
         struct meta_world w;
         uint32_t at_2 = 0;
-        found(&w, 2);
+        create_multi_capable_cluster(&w, 2);
         create(&w, "KEYSPACE CREATE a MODE multi REPLICAS 2 SHARDS 12");
         meta_world_join(&w, "");
-        w.silent = silent != 0 ? 1u << 2 : 0;
+        w.unreachable = is_unreachable != 0 ? 1u << 2 : 0;
         meta_world_plan(&w);
         for (uint32_t i = 0; i < 12; i++)
             at_2 += meta_shard_has_member(meta_keyspace_shard_at(&w.meta, 2, i),
                                           (struct server_id){2});
-        assert_int_equal(at_2 == 12, silent);
+        assert_int_equal(at_2 == 12, is_unreachable);
         meta_world_free(&w);
     }
 }
 
 /* Calls meta_plan_placement() until nothing changes, without letting any shard reach its target. */
-static void plan_only(struct meta_world *w)
+static void plan_without_settling(struct meta_world *w)
 {
-    const struct meta_observer judge = meta_world_judge(w);
+    const struct meta_observer observer = meta_world_observer(w);
 
     do {
-        if (meta_plan_placement(&w->meta, &judge, &w->planner, &(struct meta_change){&w->effects}))
+        if (meta_plan_placement(&w->meta, &observer, &w->planner,
+                                &(struct meta_change){&w->effects}))
             meta_world_commit(w);
     } while (!w->planner.is_idle);
 }
 
 /* The new site has no data yet, so the old site must keep serving. */
-static void the_last_site_goes_once_another_has_all(void **state)
+static void last_site_is_removed_only_after_new_site_has_its_data(void **state)
 {
     (void)state;
     struct meta_world w;
     char line[40];
 
-    found(&w, 4);
+    create_multi_capable_cluster(&w, 4);
     create(&w, "KEYSPACE CREATE a MODE multi REPLICAS 1");
     meta_world_plan(&w);
     const struct meta_shard *s = meta_keyspace_shard_at(&w.meta, 2, 0);
     const struct server_id first = s->voters[0];
     snprintf(line, sizeof line, "SERVER DRAIN n%u", first.v);
     assert_string_equal(meta_world_command(&w, line), "+OK\r\n");
-    plan_only(&w);
+    plan_without_settling(&w);
     assert_int_equal(s->n_voters, 2);
     assert_true(meta_shard_has_member(s, first));
-    meta_world_arrive(&w);
-    plan_only(&w);
+    meta_world_settle_shards(&w);
+    plan_without_settling(&w);
     assert_int_equal(s->n_voters, 1);
     assert_false(meta_shard_has_member(s, first));
     /* The old site remains until the new site has all its data. */
@@ -207,20 +208,20 @@ static void the_last_site_goes_once_another_has_all(void **state)
     meta_world_free(&w);
 }
 
-static void a_server_that_others_may_have_given_up_returns_before_it_stays(void **state)
+static void activate_is_refused_for_unreachable_leaving_server(void **state)
 {
     (void)state;
     struct meta_world w;
 
-    found(&w, 4);
+    create_multi_capable_cluster(&w, 4);
     create(&w, "KEYSPACE CREATE a MODE multi REPLICAS 2");
-    w.silent = 1u << 3;
+    w.unreachable = 1u << 3;
     assert_string_equal(meta_world_command(&w, "SERVER REMOVE n3"), "+OK\r\n");
     assert_string_equal(
         meta_world_command(&w, "SERVER ACTIVATE n3"),
         "-ERR 'n3' is being removed and is unreachable, and MODE multi keyspaces may "
         "already have dropped its replicas; start it first\r\n");
-    w.silent = 0;
+    w.unreachable = 0;
     assert_string_equal(meta_world_command(&w, "SERVER ACTIVATE n3"), "+OK\r\n");
     meta_world_free(&w);
 }
@@ -228,15 +229,15 @@ static void a_server_that_others_may_have_given_up_returns_before_it_stays(void 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_level_comes_first),
-        cmocka_unit_test(info_tells_the_policy_and_the_script),
-        cmocka_unit_test(an_alter_makes_a_new_list_only_if_the_sites_must_follow),
-        cmocka_unit_test(every_replica_is_a_site),
-        cmocka_unit_test(only_an_operator_gives_up_a_lost_site),
-        cmocka_unit_test(a_silent_server_gets_no_site_until_it_is_there),
-        cmocka_unit_test(evenness_takes_no_site_from_a_silent_server),
-        cmocka_unit_test(the_last_site_goes_once_another_has_all),
-        cmocka_unit_test(a_server_that_others_may_have_given_up_returns_before_it_stays),
+        cmocka_unit_test(mode_multi_requires_feature_level),
+        cmocka_unit_test(keyspace_info_reports_multi_policy_and_script),
+        cmocka_unit_test(alter_bumps_target_version_only_if_site_rules_change),
+        cmocka_unit_test(every_multi_replica_is_a_site),
+        cmocka_unit_test(lost_site_is_replaced_only_after_server_remove),
+        cmocka_unit_test(unreachable_server_gets_no_site_until_it_returns),
+        cmocka_unit_test(rebalancing_moves_no_site_from_unreachable_server),
+        cmocka_unit_test(last_site_is_removed_only_after_new_site_has_its_data),
+        cmocka_unit_test(activate_is_refused_for_unreachable_leaving_server),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

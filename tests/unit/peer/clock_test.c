@@ -8,193 +8,196 @@
 
 #include "peer/clock.h"
 
-enum { MEMBERS = 5, BOUND_MS = 500, HOUR_MS = 3600000 };
+enum { SERVERS_MAX = 5, SKEW_MAX_MS = 500, HOUR_MS = 3600000 };
 
-struct one {
+struct test_server {
     struct clock clock;
-    struct clock_estimate heard[MEMBERS];
-    bool up;
-    int64_t wall_ms; /* Error of this server's wall clock. */
+    struct clock_estimate estimates[SERVERS_MAX];
+    bool is_up;
+    int64_t wall_error_ms; /* Error of this server's wall clock. */
     /* How far this server's monotonic clock lags behind the true time. */
-    int64_t behind_ms;
-    int64_t under_way_ms; /* Network delay of the readings that this server sends. */
+    int64_t monotonic_lag_ms;
+    int64_t send_delay_ms; /* Network delay of the readings that this server sends. */
 };
 
-static struct one all[MEMBERS];
-static uint32_t members;
-static int64_t world_ms;
-static const int64_t unix_ms = INT64_C(1700000000000);
+static struct test_server servers[SERVERS_MAX];
+static uint32_t n_servers;
+static int64_t true_time_ms;
+static const int64_t unix_base_ms = INT64_C(1700000000000);
 
-static struct instant now_of(const struct one *o)
+static struct instant now_of(const struct test_server *server)
 {
-    return (struct instant){(uint64_t)(world_ms - o->behind_ms) * NS_PER_MS};
+    return (struct instant){(uint64_t)(true_time_ms - server->monotonic_lag_ms) * NS_PER_MS};
 }
 
-static struct wall_time wall_of(const struct one *o)
+static struct wall_time wall_of(const struct test_server *server)
 {
-    return (struct wall_time){unix_ms + world_ms + o->wall_ms};
+    return (struct wall_time){unix_base_ms + true_time_ms + server->wall_error_ms};
 }
 
 /* Returns how many ms the server's cluster time is ahead of the true time. */
-static int64_t error_of(struct one *o)
+static int64_t cluster_time_error_ms(struct test_server *server)
 {
-    return clock_cluster_time(&o->clock, now_of(o), wall_of(o)).ms - unix_ms - world_ms;
+    return clock_cluster_time(&server->clock, now_of(server), wall_of(server)).ms - unix_base_ms -
+           true_time_ms;
 }
 
-static void start(uint32_t i)
+static void start_server(uint32_t i)
 {
-    struct one *o = &all[i];
+    struct test_server *server = &servers[i];
 
-    o->up = true;
-    memset(o->heard, 0, sizeof o->heard);
-    clock_init(&o->clock, now_of(o), wall_of(o));
+    server->is_up = true;
+    memset(server->estimates, 0, sizeof server->estimates);
+    clock_init(&server->clock, now_of(server), wall_of(server));
 }
 
-static void tell(struct one *from, uint32_t i)
+static void broadcast_reading(struct test_server *from, uint32_t i)
 {
-    (void)error_of(from);
-    const struct clock_reading word = clock_read(&from->clock, now_of(from));
+    (void)cluster_time_error_ms(from);
+    const struct clock_reading reading = clock_read(&from->clock, now_of(from));
 
-    world_ms += from->under_way_ms;
-    for (uint32_t k = 0; k < members; k++)
-        if (all[k].up && k != i) clock_update_estimate(&all[k].heard[i], now_of(&all[k]), &word);
-    world_ms -= from->under_way_ms;
+    true_time_ms += from->send_delay_ms;
+    for (uint32_t k = 0; k < n_servers; k++)
+        if (servers[k].is_up && k != i)
+            clock_update_estimate(&servers[k].estimates[i], now_of(&servers[k]), &reading);
+    true_time_ms -= from->send_delay_ms;
 }
 
-static void agree(struct one *o)
+static void update_cluster_time(struct test_server *server)
 {
-    struct clock_samples poll = {.n_walls = 0};
+    struct clock_samples samples = {.n_walls = 0};
 
-    (void)error_of(o);
-    for (uint32_t k = 0; k < members; k++)
-        if (o != &all[k] && all[k].up && o->heard[k].received_at.ns != 0)
-            clock_samples_add(&poll, &o->heard[k]);
-    clock_update_cluster_time(&o->clock, now_of(o), &poll, members, BOUND_MS);
+    (void)cluster_time_error_ms(server);
+    for (uint32_t k = 0; k < n_servers; k++)
+        if (server != &servers[k] && servers[k].is_up && server->estimates[k].received_at.ns != 0)
+            clock_samples_add(&samples, &server->estimates[k]);
+    clock_update_cluster_time(&server->clock, now_of(server), &samples, n_servers, SKEW_MAX_MS);
 }
 
-static void pass(int64_t seconds)
+static void advance_seconds(int64_t seconds)
 {
     for (; seconds > 0; seconds--) {
-        world_ms += 1000;
-        for (uint32_t i = 0; i < members; i++)
-            if (all[i].up) tell(&all[i], i);
-        for (uint32_t i = 0; i < members; i++)
-            if (all[i].up) agree(&all[i]);
+        true_time_ms += 1000;
+        for (uint32_t i = 0; i < n_servers; i++)
+            if (servers[i].is_up) broadcast_reading(&servers[i], i);
+        for (uint32_t i = 0; i < n_servers; i++)
+            if (servers[i].is_up) update_cluster_time(&servers[i]);
     }
 }
 
-static void world_of(uint32_t n)
+static void reset_cluster(uint32_t n)
 {
-    memset(all, 0, sizeof all);
-    members = n;
-    world_ms = 1000000;
+    memset(servers, 0, sizeof servers);
+    n_servers = n;
+    true_time_ms = 1000000;
 }
 
-static void assert_right(int64_t within_ms)
+static void assert_time_within(int64_t within_ms)
 {
-    for (uint32_t i = 0; i < members; i++) {
-        if (!all[i].up) continue;
-        assert_true(error_of(&all[i]) <= within_ms);
-        assert_true(error_of(&all[i]) >= -within_ms);
+    for (uint32_t i = 0; i < n_servers; i++) {
+        if (!servers[i].is_up) continue;
+        assert_true(cluster_time_error_ms(&servers[i]) <= within_ms);
+        assert_true(cluster_time_error_ms(&servers[i]) >= -within_ms);
     }
 }
 
-static const int64_t hours[] = {5 * HOUR_MS, -5 * HOUR_MS};
+static const int64_t large_offsets_ms[] = {5 * HOUR_MS, -5 * HOUR_MS};
 
-static void one_clock_that_jumps_moves_no_time(void **state)
+static void one_wall_clock_jump_does_not_move_cluster_time(void **state)
 {
     (void)state;
-    for (uint32_t n = 2; n <= MEMBERS; n++) {
+    for (uint32_t n = 2; n <= SERVERS_MAX; n++) {
         for (uint32_t h = 0; h < 2; h++) {
-            world_of(n);
+            reset_cluster(n);
             for (uint32_t i = 0; i < n; i++)
-                start(i);
-            pass(5);
-            all[0].wall_ms = hours[h];
-            pass(200);
-            assert_right(5);
-            assert_int_equal(all[0].clock.state, CLOCK_SKEWED);
-            assert_true(all[0].heard[1].received_at.ns != 0 && all[1].heard[0].is_skewed);
-            assert_int_equal(all[1].clock.state, CLOCK_GOOD);
-            all[0].wall_ms = 0;
-            pass(2);
-            assert_int_equal(all[0].clock.state, CLOCK_GOOD);
+                start_server(i);
+            advance_seconds(5);
+            servers[0].wall_error_ms = large_offsets_ms[h];
+            advance_seconds(200);
+            assert_time_within(5);
+            assert_int_equal(servers[0].clock.state, CLOCK_SKEWED);
+            assert_true(servers[0].estimates[1].received_at.ns != 0 &&
+                        servers[1].estimates[0].is_skewed);
+            assert_int_equal(servers[1].clock.state, CLOCK_GOOD);
+            servers[0].wall_error_ms = 0;
+            advance_seconds(2);
+            assert_int_equal(servers[0].clock.state, CLOCK_GOOD);
         }
     }
 }
 
 /* C4 in peer/clock.h: a starting server prefers the existing cluster time to its own wall
  * clock. */
-static void one_that_starts_with_a_wrong_clock_brings_no_time(void **state)
+static void starting_server_with_wrong_clock_adopts_cluster_time(void **state)
 {
     (void)state;
     for (uint32_t h = 0; h < 2; h++) {
-        world_of(3);
-        start(0);
-        start(1);
-        pass(5);
-        all[2].wall_ms = hours[h];
-        start(2);
-        assert_true(clock_is_waiting(&all[2].clock, now_of(&all[2])));
-        pass(1);
-        assert_false(clock_is_waiting(&all[2].clock, now_of(&all[2])));
-        assert_right(5);
+        reset_cluster(3);
+        start_server(0);
+        start_server(1);
+        advance_seconds(5);
+        servers[2].wall_error_ms = large_offsets_ms[h];
+        start_server(2);
+        assert_true(clock_is_waiting(&servers[2].clock, now_of(&servers[2])));
+        advance_seconds(1);
+        assert_false(clock_is_waiting(&servers[2].clock, now_of(&servers[2])));
+        assert_time_within(5);
     }
 }
 
-static void all_that_start_take_the_time_of_most(void **state)
+static void starting_cluster_adopts_majority_time(void **state)
 {
     (void)state;
     for (uint32_t h = 0; h < 2; h++) {
-        world_of(3);
-        all[0].wall_ms = hours[h];
-        start(0);
-        start(1);
+        reset_cluster(3);
+        servers[0].wall_error_ms = large_offsets_ms[h];
+        start_server(0);
+        start_server(1);
         /* The two running servers are a majority, but their wall clocks disagree. */
-        pass(1);
-        assert_true(clock_is_waiting(&all[0].clock, now_of(&all[0])));
+        advance_seconds(1);
+        assert_true(clock_is_waiting(&servers[0].clock, now_of(&servers[0])));
         /* Until the servers agree, the time is not ahead, so no key expires early. */
-        assert_true(error_of(&all[0]) <= 0);
-        start(2);
-        pass(1);
-        assert_false(clock_is_waiting(&all[0].clock, now_of(&all[0])));
-        assert_right(5);
+        assert_true(cluster_time_error_ms(&servers[0]) <= 0);
+        start_server(2);
+        advance_seconds(1);
+        assert_false(clock_is_waiting(&servers[0].clock, now_of(&servers[0])));
+        assert_time_within(5);
     }
 }
 
-static void nobody_waits_for_ever(void **state)
+static void wait_for_clock_agreement_times_out(void **state)
 {
     (void)state;
-    world_of(3);
-    start(0);
-    pass(2);
-    assert_true(clock_is_waiting(&all[0].clock, now_of(&all[0])));
-    pass(2);
-    assert_false(clock_is_waiting(&all[0].clock, now_of(&all[0])));
-    all[1].wall_ms = HOUR_MS;
-    start(1);
-    pass(2);
-    assert_false(all[0].clock.is_agreed);
-    pass(3);
-    assert_true(all[0].clock.is_agreed && all[1].clock.is_agreed);
+    reset_cluster(3);
+    start_server(0);
+    advance_seconds(2);
+    assert_true(clock_is_waiting(&servers[0].clock, now_of(&servers[0])));
+    advance_seconds(2);
+    assert_false(clock_is_waiting(&servers[0].clock, now_of(&servers[0])));
+    servers[1].wall_error_ms = HOUR_MS;
+    start_server(1);
+    advance_seconds(2);
+    assert_false(servers[0].clock.is_agreed);
+    advance_seconds(3);
+    assert_true(servers[0].clock.is_agreed && servers[1].clock.is_agreed);
 }
 
 /* C1 and C5 in peer/clock.h: the cluster time follows the wall clocks by at most 1% of
  * the elapsed time, also on a single server. */
-static void a_small_difference_is_made_good_slowly(void **state)
+static void small_difference_is_corrected_slowly(void **state)
 {
     (void)state;
     for (uint32_t n = 1; n <= 3; n += 2) {
-        world_of(n);
+        reset_cluster(n);
         for (uint32_t i = 0; i < n; i++)
-            start(i);
-        pass(5);
+            start_server(i);
+        advance_seconds(5);
         for (uint32_t i = 0; i < n; i++)
-            all[i].wall_ms = -400;
-        int64_t before = error_of(&all[0]);
+            servers[i].wall_error_ms = -400;
+        int64_t before = cluster_time_error_ms(&servers[0]);
         for (uint32_t s = 0; s < 60; s++) {
-            pass(1);
-            const int64_t after = error_of(&all[0]);
+            advance_seconds(1);
+            const int64_t after = cluster_time_error_ms(&servers[0]);
             assert_true(after <= before && after >= before - 10);
             before = after;
         }
@@ -203,158 +206,159 @@ static void a_small_difference_is_made_good_slowly(void **state)
 }
 
 /* C2 in peer/clock.h: the cluster time follows a small jump of the median wall clock. */
-static void many_clocks_that_jump_by_seconds_are_followed_slowly(void **state)
+static void small_jump_of_all_clocks_is_followed_slowly(void **state)
 {
     (void)state;
     for (uint32_t n = 1; n <= 3; n += 2) {
-        world_of(n);
+        reset_cluster(n);
         for (uint32_t i = 0; i < n; i++)
-            start(i);
-        pass(5);
+            start_server(i);
+        advance_seconds(5);
         for (uint32_t i = 0; i < n; i++)
-            all[i].wall_ms = -1000; /* A leap second. */
-        pass(50);
-        assert_in_range(-error_of(&all[0]), 490, 510);
-        assert_int_equal(all[0].clock.state, CLOCK_GOOD);
-        pass(60);
-        assert_in_range(-error_of(&all[0]), 995, 1005);
+            servers[i].wall_error_ms = -1000; /* A leap second. */
+        advance_seconds(50);
+        assert_in_range(-cluster_time_error_ms(&servers[0]), 490, 510);
+        assert_int_equal(servers[0].clock.state, CLOCK_GOOD);
+        advance_seconds(60);
+        assert_in_range(-cluster_time_error_ms(&servers[0]), 995, 1005);
     }
 }
 
-static void all_clocks_that_jump_are_not_followed_but_by_a_new_start(void **state)
+static void large_jump_of_all_clocks_is_followed_only_after_restart(void **state)
 {
     (void)state;
     for (uint32_t n = 1; n <= 3; n += 2) {
         for (uint32_t h = 0; h < 2; h++) {
-            world_of(n);
+            reset_cluster(n);
             for (uint32_t i = 0; i < n; i++)
-                start(i);
-            pass(5);
+                start_server(i);
+            advance_seconds(5);
             for (uint32_t i = 0; i < n; i++)
-                all[i].wall_ms = hours[h];
-            pass(100);
-            assert_right(5);
-            assert_int_equal(all[0].clock.state, CLOCK_DIVERGED);
+                servers[i].wall_error_ms = large_offsets_ms[h];
+            advance_seconds(100);
+            assert_time_within(5);
+            assert_int_equal(servers[0].clock.state, CLOCK_DIVERGED);
             for (uint32_t i = 0; i < n; i++)
-                start(i);
-            pass(5);
-            assert_int_equal(all[0].clock.state, CLOCK_GOOD);
-            assert_true(error_of(&all[0]) / HOUR_MS == hours[h] / HOUR_MS);
+                start_server(i);
+            advance_seconds(5);
+            assert_int_equal(servers[0].clock.state, CLOCK_GOOD);
+            assert_true(cluster_time_error_ms(&servers[0]) / HOUR_MS ==
+                        large_offsets_ms[h] / HOUR_MS);
         }
     }
 }
 
 /* C3 in peer/clock.h: a server whose monotonic clock stood still jumps to the cluster
  * time of the other servers. */
-static void one_that_stood_still_leaps_to_the_time(void **state)
+static void suspended_server_jumps_to_cluster_time(void **state)
 {
     (void)state;
     for (uint32_t n = 2; n <= 3; n++) {
-        world_of(n);
+        reset_cluster(n);
         for (uint32_t i = 0; i < n; i++)
-            start(i);
-        pass(5);
-        all[0].up = false;
-        all[0].behind_ms = 100000;
-        pass(100);
-        all[0].up = true;
-        assert_true(error_of(&all[0]) < -90000);
-        pass(2);
-        assert_right(5);
-        assert_int_equal(all[0].clock.state, CLOCK_GOOD);
+            start_server(i);
+        advance_seconds(5);
+        servers[0].is_up = false;
+        servers[0].monotonic_lag_ms = 100000;
+        advance_seconds(100);
+        servers[0].is_up = true;
+        assert_true(cluster_time_error_ms(&servers[0]) < -90000);
+        advance_seconds(2);
+        assert_time_within(5);
+        assert_int_equal(servers[0].clock.state, CLOCK_GOOD);
     }
 }
 
-static void late_words_count_for_no_more_than_the_fastest(void **state)
+static void delayed_readings_do_not_move_cluster_time(void **state)
 {
     (void)state;
-    world_of(3);
+    reset_cluster(3);
     for (uint32_t i = 0; i < 3; i++)
-        start(i);
-    pass(10);
+        start_server(i);
+    advance_seconds(10);
     for (uint32_t i = 0; i < 3; i++)
-        all[i].under_way_ms = 900;
-    pass(25);
+        servers[i].send_delay_ms = 900;
+    advance_seconds(25);
     for (uint32_t i = 0; i < 3; i++)
-        assert_int_equal(all[i].clock.state, CLOCK_GOOD);
-    assert_right(5);
+        assert_int_equal(servers[i].clock.state, CLOCK_GOOD);
+    assert_time_within(5);
 }
 
-static void a_server_that_starts_catches_up_after_delayed_first_messages(void **state)
+static void starting_server_catches_up_after_delayed_readings(void **state)
 {
     (void)state;
-    for (uint32_t n = 2; n <= MEMBERS; n++) {
-        world_of(n);
+    for (uint32_t n = 2; n <= SERVERS_MAX; n++) {
+        reset_cluster(n);
         for (uint32_t i = 0; i < n; i++)
-            start(i);
-        pass(60);
-        start(0);
+            start_server(i);
+        advance_seconds(60);
+        start_server(0);
         for (uint32_t i = 1; i < n; i++)
-            all[i].under_way_ms = 400;
-        pass(1);
-        assert_true(all[0].clock.is_agreed);
+            servers[i].send_delay_ms = 400;
+        advance_seconds(1);
+        assert_true(servers[0].clock.is_agreed);
         for (uint32_t i = 1; i < n; i++)
-            all[i].under_way_ms = 0;
-        pass(1);
-        assert_right(10);
+            servers[i].send_delay_ms = 0;
+        advance_seconds(1);
+        assert_time_within(10);
     }
 }
 
 static void delayed_first_readings_do_not_make_a_correct_clock_wrong(void **state)
 {
-    struct one *o = &all[0];
+    struct test_server *server = &servers[0];
 
     (void)state;
     for (int64_t error_ms = 0; error_ms <= 700; error_ms += 700) {
-        world_of(3);
+        reset_cluster(3);
         for (uint32_t i = 0; i < 3; i++)
-            start(i);
-        pass(60);
-        start(0);
+            start_server(i);
+        advance_seconds(60);
+        start_server(0);
         for (uint32_t i = 1; i < 3; i++) {
-            all[i].under_way_ms = 1500;
-            tell(&all[i], i);
-            all[i].under_way_ms = 0;
+            servers[i].send_delay_ms = 1500;
+            broadcast_reading(&servers[i], i);
+            servers[i].send_delay_ms = 0;
         }
-        world_ms += 1500;
-        agree(o);
-        assert_int_equal(o->clock.state, CLOCK_UNKNOWN);
-        assert_true(clock_is_waiting(&o->clock, now_of(o)));
-        o->wall_ms = error_ms;
-        pass(error_ms == 0 ? 1 : 4);
-        assert_int_equal(o->clock.state, error_ms == 0 ? CLOCK_GOOD : CLOCK_SKEWED);
-        assert_false(clock_is_waiting(&o->clock, now_of(o)));
+        true_time_ms += 1500;
+        update_cluster_time(server);
+        assert_int_equal(server->clock.state, CLOCK_UNKNOWN);
+        assert_true(clock_is_waiting(&server->clock, now_of(server)));
+        server->wall_error_ms = error_ms;
+        advance_seconds(error_ms == 0 ? 1 : 4);
+        assert_int_equal(server->clock.state, error_ms == 0 ? CLOCK_GOOD : CLOCK_SKEWED);
+        assert_false(clock_is_waiting(&server->clock, now_of(server)));
     }
 }
 
 static void servers_that_start_together_catch_up_after_delayed_messages(void **state)
 {
     (void)state;
-    world_of(3);
+    reset_cluster(3);
     for (uint32_t i = 0; i < 3; i++) {
-        start(i);
-        all[i].under_way_ms = 400;
+        start_server(i);
+        servers[i].send_delay_ms = 400;
     }
-    pass(1);
+    advance_seconds(1);
     for (uint32_t i = 0; i < 3; i++)
-        all[i].under_way_ms = 0;
-    pass(1);
-    assert_right(10);
+        servers[i].send_delay_ms = 0;
+    advance_seconds(1);
+    assert_time_within(10);
 }
 
-static void a_server_that_has_run_for_long_catches_up_slowly(void **state)
+static void long_running_server_catches_up_slowly(void **state)
 {
     (void)state;
-    world_of(3);
+    reset_cluster(3);
     for (uint32_t i = 0; i < 3; i++)
-        start(i);
-    pass(60);
-    all[0].behind_ms = 400;
-    pass(2);
-    assert_in_range(-error_of(&all[0]), 380, 400);
+        start_server(i);
+    advance_seconds(60);
+    servers[0].monotonic_lag_ms = 400;
+    advance_seconds(2);
+    assert_in_range(-cluster_time_error_ms(&servers[0]), 380, 400);
 }
 
-static void words_stay_within_what_may_be_said(void **state)
+static void readings_are_clamped_to_valid_range(void **state)
 {
     struct clock c;
 
@@ -368,20 +372,20 @@ static void words_stay_within_what_may_be_said(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(one_clock_that_jumps_moves_no_time),
-        cmocka_unit_test(one_that_starts_with_a_wrong_clock_brings_no_time),
-        cmocka_unit_test(all_that_start_take_the_time_of_most),
-        cmocka_unit_test(nobody_waits_for_ever),
-        cmocka_unit_test(a_small_difference_is_made_good_slowly),
-        cmocka_unit_test(many_clocks_that_jump_by_seconds_are_followed_slowly),
-        cmocka_unit_test(all_clocks_that_jump_are_not_followed_but_by_a_new_start),
-        cmocka_unit_test(one_that_stood_still_leaps_to_the_time),
-        cmocka_unit_test(late_words_count_for_no_more_than_the_fastest),
-        cmocka_unit_test(a_server_that_starts_catches_up_after_delayed_first_messages),
+        cmocka_unit_test(one_wall_clock_jump_does_not_move_cluster_time),
+        cmocka_unit_test(starting_server_with_wrong_clock_adopts_cluster_time),
+        cmocka_unit_test(starting_cluster_adopts_majority_time),
+        cmocka_unit_test(wait_for_clock_agreement_times_out),
+        cmocka_unit_test(small_difference_is_corrected_slowly),
+        cmocka_unit_test(small_jump_of_all_clocks_is_followed_slowly),
+        cmocka_unit_test(large_jump_of_all_clocks_is_followed_only_after_restart),
+        cmocka_unit_test(suspended_server_jumps_to_cluster_time),
+        cmocka_unit_test(delayed_readings_do_not_move_cluster_time),
+        cmocka_unit_test(starting_server_catches_up_after_delayed_readings),
         cmocka_unit_test(delayed_first_readings_do_not_make_a_correct_clock_wrong),
         cmocka_unit_test(servers_that_start_together_catch_up_after_delayed_messages),
-        cmocka_unit_test(a_server_that_has_run_for_long_catches_up_slowly),
-        cmocka_unit_test(words_stay_within_what_may_be_said),
+        cmocka_unit_test(long_running_server_catches_up_slowly),
+        cmocka_unit_test(readings_are_clamped_to_valid_range),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -12,26 +12,26 @@
 static struct mem mem;
 static struct compressor *sender;
 static struct decompressor *receiver;
-static struct buf plain, body, space;
+static struct buf plain, body, scratch;
 
-static int begin(void **state)
+static int setup(void **state)
 {
     (void)state;
     mem = mem_for_test();
     sender = compressor_new(&mem);
     receiver = decompressor_new(&mem);
-    plain = body = space = buf_new(&mem);
+    plain = body = scratch = buf_new(&mem);
     return 0;
 }
 
-static int end(void **state)
+static int teardown(void **state)
 {
     (void)state;
     compressor_free(sender);
     decompressor_free(receiver);
     buf_free(&plain);
     buf_free(&body);
-    buf_free(&space);
+    buf_free(&scratch);
     return mem.used != 0;
 }
 
@@ -48,7 +48,7 @@ static void expect_plain(void)
 {
     struct frame f = {.kind = FRAME_COMPRESSED, .body = buf_bytes(&body)};
 
-    assert_null(decompressor_decompress(receiver, &f, &space));
+    assert_null(decompressor_decompress(receiver, &f, &scratch));
     assert_int_equal(f.kind, FRAME_PIECE);
     assert_true(bytes_equal(f.body, buf_bytes(&plain)));
 }
@@ -60,7 +60,7 @@ static void expect_error(const char *text)
 
     decompressor_free(receiver);
     receiver = decompressor_new(&mem);
-    const char *error = decompressor_decompress(receiver, &f, &space);
+    const char *error = decompressor_decompress(receiver, &f, &scratch);
     assert_non_null(error);
     assert_non_null(strstr(error, text));
     assert_int_equal(f.kind, FRAME_COMPRESSED);
@@ -98,8 +98,8 @@ static void frames_of_any_size_arrive_unchanged(void **state)
     (void)state;
     assert_in_range(mem.used, 1, 2 << 20);
     for (uint32_t i = 0; i < 80; i++) {
-        const size_t most = (size_t)COMPRESSION_BODY_MAX >> (i % 20);
-        put_random(&p, i < 20 ? most : 1 + prng_below(&p, most), i % 3 == 0 ? 256 : 1 + i);
+        const size_t len_max = (size_t)COMPRESSION_BODY_MAX >> (i % 20);
+        put_random(&p, i < 20 ? len_max : 1 + prng_below(&p, len_max), i % 3 == 0 ? 256 : 1 + i);
         compress_plain();
         assert_in_range(body.len, 1, FRAME_BYTES_MAX - FRAME_HEADER_BYTES);
         expect_plain();
@@ -148,14 +148,14 @@ static void bad_streams_are_rejected(void **state)
     expect_error("malformed");
 }
 
-static void a_bomb_takes_no_memory(void **state)
+static void decompression_bomb_allocates_no_memory(void **state)
 {
     (void)state;
     put_stream(100, 16 << 20, COMPRESSION_WINDOW_LOG, ZSTD_e_flush);
     expect_error("announced size");
     put_stream(16 << 20, 16 << 20, COMPRESSION_WINDOW_LOG, ZSTD_e_flush);
     expect_error("too large");
-    assert_in_range(space.cap, 0, 4096);
+    assert_in_range(scratch.cap, 0, 4096);
 }
 
 static void the_memory_limit_covers_the_streams(void **state)
@@ -184,13 +184,13 @@ static void an_obsolete_format_is_rejected(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(frames_of_any_size_arrive_unchanged, begin, end),
-        cmocka_unit_test_setup_teardown(a_frame_refers_to_earlier_frames, begin, end),
-        cmocka_unit_test_setup_teardown(every_truncation_is_rejected, begin, end),
-        cmocka_unit_test_setup_teardown(bad_streams_are_rejected, begin, end),
-        cmocka_unit_test_setup_teardown(a_bomb_takes_no_memory, begin, end),
-        cmocka_unit_test_setup_teardown(the_memory_limit_covers_the_streams, begin, end),
-        cmocka_unit_test_setup_teardown(an_obsolete_format_is_rejected, begin, end),
+        cmocka_unit_test_setup_teardown(frames_of_any_size_arrive_unchanged, setup, teardown),
+        cmocka_unit_test_setup_teardown(a_frame_refers_to_earlier_frames, setup, teardown),
+        cmocka_unit_test_setup_teardown(every_truncation_is_rejected, setup, teardown),
+        cmocka_unit_test_setup_teardown(bad_streams_are_rejected, setup, teardown),
+        cmocka_unit_test_setup_teardown(decompression_bomb_allocates_no_memory, setup, teardown),
+        cmocka_unit_test_setup_teardown(the_memory_limit_covers_the_streams, setup, teardown),
+        cmocka_unit_test_setup_teardown(an_obsolete_format_is_rejected, setup, teardown),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -18,7 +18,7 @@ struct link {
     uint64_t mbit, rtt_ms;
     uint32_t n_senders;
     struct sender senders[SENDERS_MAX];
-    uint64_t queue_max_ms; /* The longest queue during the last call of run(). */
+    uint64_t queue_max_ms; /* The longest queue during the last call of run_link(). */
 };
 
 static void add_sender(struct link *l)
@@ -26,7 +26,7 @@ static void add_sender(struct link *l)
     window_init(&l->senders[l->n_senders++].window, l->rtt_ms * NS_PER_MS);
 }
 
-static struct link link_of(uint64_t mbit, uint64_t rtt_ms)
+static struct link make_link(uint64_t mbit, uint64_t rtt_ms)
 {
     struct link l = {.now_ns = NS_PER_SEC, .mbit = mbit, .rtt_ms = rtt_ms};
 
@@ -34,39 +34,39 @@ static struct link link_of(uint64_t mbit, uint64_t rtt_ms)
     return l;
 }
 
-static void mark_if_due(struct link *l, struct sender *x, bool has_data)
+static void mark_if_due(struct link *l, struct sender *sender, bool has_data)
 {
     const struct instant now = {l->now_ns};
 
-    if (!window_mark_is_due(&x->window, now)) return;
-    x->arrives_ns[window_add_mark(&x->window, now, has_data) % WINDOW_MARKS_MAX] =
+    if (!window_mark_is_due(&sender->window, now)) return;
+    sender->arrives_ns[window_add_mark(&sender->window, now, has_data) % WINDOW_MARKS_MAX] =
         l->free_at_ns + l->rtt_ms * NS_PER_MS / 2;
 }
 
-static void step(struct link *l, struct sender *x, bool has_data)
+static void step_sender(struct link *l, struct sender *sender, bool has_data)
 {
     const uint64_t clock_offset_ns = UINT64_MAX - 20 * NS_PER_SEC;
     const struct instant now = {l->now_ns};
-    struct send_window *w = &x->window;
+    struct send_window *w = &sender->window;
 
     while (w->n_confirmed < w->n_marked) {
-        const uint64_t at_ns = x->arrives_ns[(w->n_confirmed + 1) % WINDOW_MARKS_MAX];
+        const uint64_t at_ns = sender->arrives_ns[(w->n_confirmed + 1) % WINDOW_MARKS_MAX];
         if (at_ns + l->rtt_ms * NS_PER_MS / 2 > now.ns) break;
         assert_true(window_on_receipt(w, w->n_confirmed + 1, at_ns + clock_offset_ns, now));
     }
     window_tick(w, now, (struct wall_time){(int64_t)(now.ns / NS_PER_MS)});
-    mark_if_due(l, x, has_data);
+    mark_if_due(l, sender, has_data);
     while (has_data && window_bulk_space(w, now) > 0) {
         const uint64_t bytes = window_slice_bytes(w);
         window_on_sent(w, bytes);
-        x->bytes += bytes;
+        sender->bytes += bytes;
         l->free_at_ns += bytes * NS_PER_MS / (l->mbit * MBIT_BYTES_PER_MS);
-        mark_if_due(l, x, true);
+        mark_if_due(l, sender, true);
     }
 }
 
 /* Runs the link for `ms`, and returns the percentage of its rate that was used. */
-static uint64_t run(struct link *l, uint64_t ms, bool has_data)
+static uint64_t run_link(struct link *l, uint64_t ms, bool has_data)
 {
     uint64_t bytes = 0;
 
@@ -76,7 +76,7 @@ static uint64_t run(struct link *l, uint64_t ms, bool has_data)
     for (uint64_t t = 0; t < ms; t++, l->now_ns += NS_PER_MS) {
         if (l->free_at_ns < l->now_ns) l->free_at_ns = l->now_ns;
         for (uint32_t i = 0; i < l->n_senders; i++)
-            step(l, &l->senders[i], has_data);
+            step_sender(l, &l->senders[i], has_data);
         const uint64_t queue_ms = (l->free_at_ns - l->now_ns) / NS_PER_MS;
         if (queue_ms > l->queue_max_ms) l->queue_max_ms = queue_ms;
     }
@@ -92,60 +92,60 @@ static void a_link_is_filled_with_a_short_queue(void **state)
 
     (void)state;
     for (size_t i = 0; i < sizeof links / sizeof *links; i++) {
-        struct link l = link_of(links[i][0], links[i][1]);
-        run(&l, 3000, true);
+        struct link l = make_link(links[i][0], links[i][1]);
+        run_link(&l, 3000, true);
         assert_in_range(l.queue_max_ms, 0, 400);
-        assert_in_range(run(&l, 30000, true), 93, 102);
+        assert_in_range(run_link(&l, 30000, true), 93, 102);
         assert_in_range(l.queue_max_ms, 0, 300);
     }
 }
 
 static void senders_that_start_later_share_the_link_and_the_queue(void **state)
 {
-    struct link l = link_of(10, 80);
+    struct link l = make_link(10, 80);
 
     (void)state;
     while (l.n_senders < SENDERS_MAX) {
-        run(&l, 17000, true);
+        run_link(&l, 17000, true);
         add_sender(&l);
     }
-    run(&l, 300000, true);
-    assert_in_range(run(&l, 60000, true), 93, 102);
+    run_link(&l, 300000, true);
+    assert_in_range(run_link(&l, 60000, true), 93, 102);
     assert_in_range(l.queue_max_ms, 0, 300);
     for (uint32_t i = 1; i < SENDERS_MAX; i++)
         assert_in_range(l.senders[i].bytes, l.senders[0].bytes / 2, l.senders[0].bytes * 2);
 }
 
-static void a_longer_route_is_not_taken_for_a_queue(void **state)
+static void longer_round_trip_is_not_mistaken_for_queue(void **state)
 {
-    struct link l = link_of(100, 20);
+    struct link l = make_link(100, 20);
 
     (void)state;
-    run(&l, 7000, true);
+    run_link(&l, 7000, true);
     l.rtt_ms = 300;
-    run(&l, 15000, true);
-    assert_in_range(run(&l, 20000, true), 93, 102);
+    run_link(&l, 15000, true);
+    assert_in_range(run_link(&l, 20000, true), 93, 102);
 }
 
 static void an_unused_window_shrinks(void **state)
 {
-    struct link l = link_of(1000, 80);
+    struct link l = make_link(1000, 80);
 
     (void)state;
-    run(&l, 3000, true);
-    run(&l, 3000, false);
+    run_link(&l, 3000, true);
+    run_link(&l, 3000, false);
     l.mbit = 10;
-    run(&l, 10000, true);
+    run_link(&l, 10000, true);
     assert_in_range(l.queue_max_ms, 0, 300);
 }
 
 static void small_messages_may_exceed_a_full_window(void **state)
 {
-    struct link l = link_of(10, 80);
+    struct link l = make_link(10, 80);
     struct send_window *w = &l.senders[0].window;
 
     (void)state;
-    run(&l, 3000, true);
+    run_link(&l, 3000, true);
     assert_int_equal(window_bulk_space(w, (struct instant){l.now_ns}), 0);
     assert_in_range(window_small_space(w), 16 << 10, 128 << 10);
     window_on_sent(w, 128 << 10);
@@ -176,7 +176,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_link_is_filled_with_a_short_queue),
         cmocka_unit_test(senders_that_start_later_share_the_link_and_the_queue),
-        cmocka_unit_test(a_longer_route_is_not_taken_for_a_queue),
+        cmocka_unit_test(longer_round_trip_is_not_mistaken_for_queue),
         cmocka_unit_test(an_unused_window_shrinks),
         cmocka_unit_test(small_messages_may_exceed_a_full_window),
         cmocka_unit_test(only_an_awaited_receipt_is_accepted),

@@ -9,14 +9,14 @@
 
 #define COUNT(array) (sizeof(array) / sizeof *(array))
 
-struct pinned {
+struct pinned_error {
     enum error_code code;
     const char *reply;
 };
 
 /* The error texts of release 0e4bdef (feature level 1) that differ from those of level
  * 3. */
-static const struct pinned level_1[] = {
+static const struct pinned_error level_1[] = {
     {ERROR_UNCERTAIN, "-UNCERTAIN the outcome is not known: the shard's leader was lost; "
                       "the command may have been applied\r\n"},
     {ERROR_CLOSED, "-TRYAGAIN a keyspace with this key's name is being created or "
@@ -24,7 +24,7 @@ static const struct pinned level_1[] = {
 };
 
 /* The error texts that release 4e1c9e5 (feature level 3) sends and compares. */
-static const struct pinned level_3[] = {
+static const struct pinned_error level_3[] = {
     {ERROR_NOLEADER,
      "-NOLEADER no leader is known for this shard; nothing was applied, try again\r\n"},
     {ERROR_NOQUORUM, "-NOQUORUM too few replicas of this shard are reachable; nothing "
@@ -48,7 +48,7 @@ static const struct pinned level_3[] = {
                       "give all keys one {hash tag} and keyspace\r\n"},
 };
 
-static const struct pinned level_4[] = {
+static const struct pinned_error level_4[] = {
     {ERROR_NOLEADER,
      "-NOLEADER no leader is known for this shard; nothing was applied, try again\r\n"},
     {ERROR_NOQUORUM, "-NOQUORUM too few replicas of this shard are reachable; nothing "
@@ -75,12 +75,12 @@ static const struct pinned level_4[] = {
                       "nothing was applied; use SCAN\r\n"},
 };
 
-static void assert_recognized(const struct pinned *all, size_t n)
+static void assert_recognized(const struct pinned_error *errors, size_t n)
 {
     for (size_t i = 0; i < n; i++)
         for (size_t k = 0; k < COUNT(level_4); k++)
-            assert_int_equal(error_matches_reply(level_4[k].code, bytes_of_str(all[i].reply)),
-                             level_4[k].code == all[i].code);
+            assert_int_equal(error_matches_reply(level_4[k].code, bytes_of_str(errors[i].reply)),
+                             level_4[k].code == errors[i].code);
 }
 
 static void errors_of_every_level_are_recognized(void **state)
@@ -97,13 +97,13 @@ static void older_peers_receive_the_released_errors(void **state)
 
     (void)state;
     for (size_t i = 0; i < COUNT(level_3); i++) {
-        struct buf now = buf_new(&mem), out = buf_new(&mem);
-        buf_putf(&now, "-%s\r\n", error_by_code(level_3[i].code)->text);
-        assert_false(error_translate_for_old_peer(buf_bytes(&now), 4, &out));
-        const bool translated = error_translate_for_old_peer(buf_bytes(&now), 3, &out);
+        struct buf current = buf_new(&mem), out = buf_new(&mem);
+        buf_putf(&current, "-%s\r\n", error_by_code(level_3[i].code)->text);
+        assert_false(error_translate_for_old_peer(buf_bytes(&current), 4, &out));
+        const bool translated = error_translate_for_old_peer(buf_bytes(&current), 3, &out);
         assert_true(
-            bytes_equal(buf_bytes(translated ? &out : &now), bytes_of_str(level_3[i].reply)));
-        buf_free(&now);
+            bytes_equal(buf_bytes(translated ? &out : &current), bytes_of_str(level_3[i].reply)));
+        buf_free(&current);
         buf_free(&out);
     }
 }
@@ -111,26 +111,26 @@ static void older_peers_receive_the_released_errors(void **state)
 static void translation_keeps_an_appended_detail(void **state)
 {
     struct mem mem = mem_for_test();
-    struct buf now = buf_new(&mem), out = buf_new(&mem);
+    struct buf current = buf_new(&mem), out = buf_new(&mem);
 
     (void)state;
     assert_false(error_translate_for_old_peer(BYTES_OF(""), 3, &out));
     assert_false(error_translate_for_old_peer(BYTES_OF("+OK\r\n"), 3, &out));
-    buf_putf(&now, "-%s: detail\r\n", error_by_code(ERROR_STALE)->text);
-    assert_true(error_translate_for_old_peer(buf_bytes(&now), 3, &out));
+    buf_putf(&current, "-%s: detail\r\n", error_by_code(ERROR_STALE)->text);
+    assert_true(error_translate_for_old_peer(buf_bytes(&current), 3, &out));
     assert_true(
         bytes_equal(buf_bytes(&out), BYTES_OF("-STALE this replica can't be recent enough in "
                                               "time; read elsewhere or try again: detail\r\n")));
-    buf_free(&now);
+    buf_free(&current);
     buf_free(&out);
 }
 
-static void refusals_of_both_levels_have_the_same_help(void **state)
+static void refusals_of_both_levels_have_same_advice(void **state)
 {
     static const struct {
         enum shard_refusal refusal;
         const char *level_3, *level_4;
-    } all[] = {
+    } cases[] = {
         {SHARD_NOT_READY, "it leads since just now, and is not ready yet",
          "the leader was just elected and is not ready yet"},
         {SHARD_TOO_FEW_REPLICAS, "fewer followers answer than ACK asks for",
@@ -148,12 +148,12 @@ static void refusals_of_both_levels_have_the_same_help(void **state)
     };
 
     (void)state;
-    for (size_t i = 0; i < COUNT(all); i++) {
-        const char *help = refusal_advice(bytes_of_str(all[i].level_3));
-        assert_string_equal(refusal_report_text(all[i].refusal, 3), all[i].level_3);
-        assert_string_equal(refusal_report_text(all[i].refusal, 4), all[i].level_4);
-        assert_string_equal(refusal_advice(bytes_of_str(all[i].level_4)), help);
-        assert_string_not_equal(refusal_advice(BYTES_OF("unknown")), help);
+    for (size_t i = 0; i < COUNT(cases); i++) {
+        const char *advice = refusal_advice(bytes_of_str(cases[i].level_3));
+        assert_string_equal(refusal_report_text(cases[i].refusal, 3), cases[i].level_3);
+        assert_string_equal(refusal_report_text(cases[i].refusal, 4), cases[i].level_4);
+        assert_string_equal(refusal_advice(bytes_of_str(cases[i].level_4)), advice);
+        assert_string_not_equal(refusal_advice(BYTES_OF("unknown")), advice);
     }
 }
 
@@ -163,7 +163,7 @@ int main(void)
         cmocka_unit_test(errors_of_every_level_are_recognized),
         cmocka_unit_test(older_peers_receive_the_released_errors),
         cmocka_unit_test(translation_keeps_an_appended_detail),
-        cmocka_unit_test(refusals_of_both_levels_have_the_same_help),
+        cmocka_unit_test(refusals_of_both_levels_have_same_advice),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

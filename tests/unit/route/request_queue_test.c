@@ -12,27 +12,27 @@
 #include "server/rooms.h"
 #include "unit.h"
 
-enum { MANY = 8 };
+enum { N_REQUESTS = 8 };
 
 static struct {
     struct mem mem;
     struct server s;
-    struct rooms rooms;
+    struct module_states modules;
     struct group_state gs;
     struct client_ctx client_ctx;
-    struct pending_reply answers[MANY];
-    struct request requests[MANY];
+    struct pending_reply replies[N_REQUESTS];
+    struct request requests[N_REQUESTS];
     uint64_t next_serial;
     /* Indexes into `requests`, in the order in which request_try_dispatch() was called. */
-    uint32_t tried[MANY], n_tried;
-    bool stuck[MANY];
+    uint32_t tried[N_REQUESTS], n_tried;
+    bool is_blocked[N_REQUESTS];
     /* The resource that each request needs, or 0. The request waits unless that resource
-     * equals `free`. */
-    uint64_t wants[MANY];
-    uint64_t free;
+     * equals `free_resource`. */
+    uint64_t needed_resource[N_REQUESTS];
+    uint64_t free_resource;
     /* The number of finished requests, and the id of an unreachable server. */
-    uint32_t finished, gone;
-} w;
+    uint32_t n_finished, unreachable_server;
+} fixture;
 
 /* ---- stubs for other modules ---- */
 
@@ -71,7 +71,7 @@ struct group_state *server_group_state_ensure(struct server *s, struct group_id 
 {
     (void)s;
     (void)group;
-    return &w.gs;
+    return &fixture.gs;
 }
 
 void group_state_schedule_retry(struct server *s, struct group_state *gs)
@@ -91,15 +91,15 @@ struct client_ctx *request_client_ctx(const struct request *r)
     return r->origin == FROM_CLIENT ? r->reply->client_ctx : NULL;
 }
 
-static void send(uint32_t i, uint64_t term)
+static void send_request(uint32_t i, uint64_t term)
 {
-    struct request *r = &w.requests[i];
+    struct request *r = &fixture.requests[i];
 
     r->target.v = 2;
     r->term.v = term;
     r->conn.v = 9;
     r->state = REQUEST_SENT;
-    request_queue_mark_in_flight(&w.s, r, false);
+    request_queue_mark_in_flight(&fixture.s, r, false);
 }
 
 void paxos_prefetch_lost_slots(struct server *s, struct group_state *gs,
@@ -113,7 +113,7 @@ void paxos_prefetch_lost_slots(struct server *s, struct group_state *gs,
 bool peer_is_reachable(const struct server *s, struct server_id id)
 {
     (void)s;
-    return id.v != w.gone;
+    return id.v != fixture.unreachable_server;
 }
 
 void request_finish(struct server *s, struct request *r, const struct forward_reply *reply,
@@ -122,298 +122,299 @@ void request_finish(struct server *s, struct request *r, const struct forward_re
     assert_null(reply);
     assert_int_equal(error, ERROR_NOLEADER);
     request_queue_remove(s, r);
-    w.finished++;
+    fixture.n_finished++;
 }
 
 bool request_try_dispatch(struct server *s, struct group_state *gs, struct request *r)
 {
-    const uint32_t i = (uint32_t)(r - w.requests);
+    const uint32_t i = (uint32_t)(r - fixture.requests);
     (void)s;
     (void)gs;
-    w.tried[w.n_tried++] = i;
+    fixture.tried[fixture.n_tried++] = i;
     r->awaited_resource = 0;
-    if (w.stuck[i]) return false;
-    if (w.wants[i] != 0 && w.wants[i] != w.free) {
-        r->awaited_resource = w.wants[i];
+    if (fixture.is_blocked[i]) return false;
+    if (fixture.needed_resource[i] != 0 && fixture.needed_resource[i] != fixture.free_resource) {
+        r->awaited_resource = fixture.needed_resource[i];
         return false;
     }
-    if (w.wants[i] != 0) w.free = 0;
-    send(i, 1);
+    if (fixture.needed_resource[i] != 0) fixture.free_resource = 0;
+    send_request(i, 1);
     return true;
 }
 
 /* ---- helpers ---- */
 
-static void begin(void)
+static void setup(void)
 {
-    memset(&w, 0, sizeof w);
-    w.mem = mem_for_test();
-    w.s.mem = &w.mem;
-    rooms_give(&w.rooms, &w.s, &w.gs);
-    w.client_ctx.server = &w.s;
-    w.rooms.route.peer_request_queues = hmap_new(&w.mem);
+    memset(&fixture, 0, sizeof fixture);
+    fixture.mem = mem_for_test();
+    fixture.s.mem = &fixture.mem;
+    module_states_attach(&fixture.modules, &fixture.s, &fixture.gs);
+    fixture.client_ctx.server = &fixture.s;
+    fixture.modules.route.peer_request_queues = hmap_new(&fixture.mem);
 }
 
-static void end(void)
+static void teardown(void)
 {
-    for (uint32_t i = 0; i < MANY; i++)
-        request_queue_remove(&w.s, &w.requests[i]);
-    assert_null(w.client_ctx.request_queues);
-    assert_null(w.gs.route->request_queues);
-    assert_int_equal(w.gs.route->wait_lists.count, 0);
-    hmap_free(&w.gs.route->wait_lists);
-    hmap_free(&w.rooms.route.peer_request_queues);
-    assert_int_equal(w.mem.used, 0);
+    for (uint32_t i = 0; i < N_REQUESTS; i++)
+        request_queue_remove(&fixture.s, &fixture.requests[i]);
+    assert_null(fixture.client_ctx.request_queues);
+    assert_null(fixture.gs.route->request_queues);
+    assert_int_equal(fixture.gs.route->wait_lists.count, 0);
+    hmap_free(&fixture.gs.route->wait_lists);
+    hmap_free(&fixture.modules.route.peer_request_queues);
+    assert_int_equal(fixture.mem.used, 0);
 }
 
-static void wait_here(uint32_t i)
+static void make_waiting(uint32_t i)
 {
-    w.requests[i].state = REQUEST_WAITING;
-    request_queue_mark_waiting(&w.s, &w.requests[i]);
+    fixture.requests[i].state = REQUEST_WAITING;
+    request_queue_mark_waiting(&fixture.s, &fixture.requests[i]);
 }
 
-static void ask(uint32_t i)
+static void add_client_request(uint32_t i)
 {
-    w.answers[i].client_ctx = &w.client_ctx;
-    w.requests[i] = (struct request){.origin = FROM_CLIENT,
-                                     .serial = ++w.next_serial,
-                                     .reply = &w.answers[i],
-                                     .timer.position = 1};
+    fixture.replies[i].client_ctx = &fixture.client_ctx;
+    fixture.requests[i] = (struct request){.origin = FROM_CLIENT,
+                                           .serial = ++fixture.next_serial,
+                                           .reply = &fixture.replies[i],
+                                           .timer.position = 1};
 }
 
-static void ask_as_peer(uint32_t i, uint32_t peer, uint64_t client)
+static void add_peer_request(uint32_t i, uint32_t peer, uint64_t client)
 {
-    w.requests[i] = (struct request){.origin = FROM_PEER,
-                                     .serial = ++w.next_serial,
-                                     .peer = {peer},
-                                     .timer.position = 1,
-                                     .peer_id = client << FORWARD_COUNT_BITS | i};
+    fixture.requests[i] = (struct request){.origin = FROM_PEER,
+                                           .serial = ++fixture.next_serial,
+                                           .peer = {peer},
+                                           .timer.position = 1,
+                                           .peer_id = client << FORWARD_COUNT_BITS | i};
 }
 
-static bool may_go(uint32_t i, uint32_t target, uint64_t term, uint64_t conn)
+static bool may_send(uint32_t i, uint32_t target, uint64_t term, uint64_t conn)
 {
-    return request_queue_may_send(request_queue_find(&w.client_ctx, (struct group_id){0}),
-                                  &w.requests[i], (struct request_path){{target}, {term}, {conn}});
+    return request_queue_may_send(request_queue_find(&fixture.client_ctx, (struct group_id){0}),
+                                  &fixture.requests[i],
+                                  (struct request_path){{target}, {term}, {conn}});
 }
 
 /* ---- tests ---- */
 
-static void beside_what_is_out_only_the_same_way_is_open(void **state)
+static void in_flight_request_restricts_next_to_same_path(void **state)
 {
     (void)state;
-    begin();
-    ask(0);
-    ask(1);
-    assert_true(may_go(0, 2, 1, 9));
-    send(0, 1);
-    assert_true(may_go(1, 2, 1, 9));
-    assert_false(may_go(1, 3, 1, 9)); /* Different leader. */
-    assert_false(may_go(1, 2, 2, 9)); /* Different term. */
-    assert_false(may_go(1, 2, 1, 8)); /* Different connection. */
-    assert_false(may_go(1, 2, 0, 9)); /* No specific term. */
-    request_queue_clear_in_flight(&w.s, &w.requests[0], false);
-    assert_true(may_go(1, 3, 0, 8)); /* No request is in flight any more. */
-    end();
+    setup();
+    add_client_request(0);
+    add_client_request(1);
+    assert_true(may_send(0, 2, 1, 9));
+    send_request(0, 1);
+    assert_true(may_send(1, 2, 1, 9));
+    assert_false(may_send(1, 3, 1, 9)); /* Different leader. */
+    assert_false(may_send(1, 2, 2, 9)); /* Different term. */
+    assert_false(may_send(1, 2, 1, 8)); /* Different connection. */
+    assert_false(may_send(1, 2, 0, 9)); /* No specific term. */
+    request_queue_clear_in_flight(&fixture.s, &fixture.requests[0], false);
+    assert_true(may_send(1, 3, 0, 8)); /* No request is in flight any more. */
+    teardown();
 }
 
-static void what_comes_back_waits_in_front_and_is_given_up_once_passed(void **state)
+static void returned_request_waits_first_and_detects_overtaking(void **state)
 {
     (void)state;
-    begin();
+    setup();
     for (uint32_t i = 0; i < 3; i++) {
-        ask(i);
-        send(i, 1);
+        add_client_request(i);
+        send_request(i, 1);
     }
-    ask(3);
-    wait_here(3);
-    assert_false(request_was_overtaken(&w.requests[0]));
-    request_queue_clear_in_flight(&w.s, &w.requests[0], false);
-    wait_here(0);
-    assert_ptr_equal(w.requests[0].queue->first_waiting, &w.requests[0]);
-    assert_false(may_go(3, 2, 1, 9));
-    request_queue_mark_executed(&w.requests[1]);
-    assert_true(request_was_overtaken(&w.requests[0]));
-    assert_false(request_was_overtaken(&w.requests[2]));
-    request_queue_clear_in_flight(&w.s, &w.requests[1], false);
-    assert_false(w.gs.needs_retry);
+    add_client_request(3);
+    make_waiting(3);
+    assert_false(request_was_overtaken(&fixture.requests[0]));
+    request_queue_clear_in_flight(&fixture.s, &fixture.requests[0], false);
+    make_waiting(0);
+    assert_ptr_equal(fixture.requests[0].queue->first_waiting, &fixture.requests[0]);
+    assert_false(may_send(3, 2, 1, 9));
+    request_queue_mark_executed(&fixture.requests[1]);
+    assert_true(request_was_overtaken(&fixture.requests[0]));
+    assert_false(request_was_overtaken(&fixture.requests[2]));
+    request_queue_clear_in_flight(&fixture.s, &fixture.requests[1], false);
+    assert_false(fixture.gs.needs_retry);
     /* This was the last request in flight. */
-    request_queue_clear_in_flight(&w.s, &w.requests[2], false);
-    assert_true(w.gs.needs_retry);
-    end();
+    request_queue_clear_in_flight(&fixture.s, &fixture.requests[2], false);
+    assert_true(fixture.gs.needs_retry);
+    teardown();
 }
 
-static void one_that_waits_holds_up_its_client_alone(void **state)
+static void waiting_request_blocks_only_its_own_client(void **state)
 {
     (void)state;
-    begin();
-    ask_as_peer(0, 2, 7);
-    ask_as_peer(1, 2, 8);
-    ask_as_peer(2, 2, 7);
-    ask_as_peer(3, 3, 7); /* The same client number, but from another server. */
-    assert_false(request_queue_peer_must_wait(&w.s, &w.requests[0]));
-    wait_here(0);
-    assert_false(request_queue_peer_must_wait(&w.s, &w.requests[1]));
-    assert_true(request_queue_peer_must_wait(&w.s, &w.requests[2]));
-    assert_false(request_queue_peer_must_wait(&w.s, &w.requests[3]));
+    setup();
+    add_peer_request(0, 2, 7);
+    add_peer_request(1, 2, 8);
+    add_peer_request(2, 2, 7);
+    add_peer_request(3, 3, 7); /* The same client number, but from another server. */
+    assert_false(request_queue_peer_must_wait(&fixture.s, &fixture.requests[0]));
+    make_waiting(0);
+    assert_false(request_queue_peer_must_wait(&fixture.s, &fixture.requests[1]));
+    assert_true(request_queue_peer_must_wait(&fixture.s, &fixture.requests[2]));
+    assert_false(request_queue_peer_must_wait(&fixture.s, &fixture.requests[3]));
     for (uint32_t i = 1; i < 4; i++)
-        wait_here(i);
-    w.stuck[0] = true;
-    request_queues_retry(&w.s, &w.gs);
-    assert_int_equal(w.n_tried, 3);
-    assert_int_equal(w.tried[0], 0);
-    assert_int_equal(w.tried[1], 1);
-    assert_int_equal(w.tried[2], 3);
-    request_queues_verify(&w.gs);
-    w.stuck[0] = false;
-    request_queues_retry(&w.s, &w.gs);
-    assert_int_equal(w.n_tried, 5);
-    assert_int_equal(w.tried[4], 2);
-    end();
+        make_waiting(i);
+    fixture.is_blocked[0] = true;
+    request_queues_retry(&fixture.s, &fixture.gs);
+    assert_int_equal(fixture.n_tried, 3);
+    assert_int_equal(fixture.tried[0], 0);
+    assert_int_equal(fixture.tried[1], 1);
+    assert_int_equal(fixture.tried[2], 3);
+    request_queues_verify(&fixture.gs);
+    fixture.is_blocked[0] = false;
+    request_queues_retry(&fixture.s, &fixture.gs);
+    assert_int_equal(fixture.n_tried, 5);
+    assert_int_equal(fixture.tried[4], 2);
+    teardown();
 }
 
 /* Creates requests 0 to n - 1, each from a different client, and makes all of them wait
  * for resource 5. */
-static void line_up(uint32_t n)
+static void setup_wait_list(uint32_t n)
 {
-    begin();
+    setup();
     for (uint32_t i = 0; i < n; i++) {
-        ask_as_peer(i, 2 + i % 2, i);
-        w.wants[i] = 5;
-        wait_here(i);
+        add_peer_request(i, 2 + i % 2, i);
+        fixture.needed_resource[i] = 5;
+        make_waiting(i);
     }
-    request_queues_retry(&w.s, &w.gs);
-    assert_int_equal(w.n_tried, n);
-    assert_null(w.gs.route->request_queues);
+    request_queues_retry(&fixture.s, &fixture.gs);
+    assert_int_equal(fixture.n_tried, n);
+    assert_null(fixture.gs.route->request_queues);
     /* Requests that wait for a resource are not tried again. */
-    request_queues_retry(&w.s, &w.gs);
-    assert_int_equal(w.n_tried, n);
-    w.n_tried = 0;
+    request_queues_retry(&fixture.s, &fixture.gs);
+    assert_int_equal(fixture.n_tried, n);
+    fixture.n_tried = 0;
 }
 
-static const struct shard_lock_queue *line(void)
+static const struct shard_lock_queue *wait_list(void)
 {
-    return hmap_find(&w.gs.route->wait_lists, 5);
+    return hmap_find(&fixture.gs.route->wait_lists, 5);
 }
 
-static void a_line_is_served_in_order_until_one_waits_again(void **state)
+static void wait_list_is_served_in_order_until_one_blocks(void **state)
 {
     (void)state;
-    line_up(4);
-    assert_int_equal(line()->n, 4);
-    wait_list_on_resource_released(&w.s, &w.gs, 6);
-    assert_int_equal(w.n_tried, 0);
+    setup_wait_list(4);
+    assert_int_equal(wait_list()->n, 4);
+    wait_list_on_resource_released(&fixture.s, &fixture.gs, 6);
+    assert_int_equal(fixture.n_tried, 0);
     for (uint32_t i = 0; i < 2; i++) {
-        w.free = 5;
-        wait_list_on_resource_released(&w.s, &w.gs, 5);
-        assert_int_equal(w.n_tried, 2 * i + 2);
-        assert_int_equal(w.tried[2 * i], i);
-        assert_int_equal(w.tried[2 * i + 1], i + 1);
-        assert_int_equal(line()->n, 3 - i);
+        fixture.free_resource = 5;
+        wait_list_on_resource_released(&fixture.s, &fixture.gs, 5);
+        assert_int_equal(fixture.n_tried, 2 * i + 2);
+        assert_int_equal(fixture.tried[2 * i], i);
+        assert_int_equal(fixture.tried[2 * i + 1], i + 1);
+        assert_int_equal(wait_list()->n, 3 - i);
     }
-    end();
+    teardown();
 }
 
-static void one_that_is_refused_for_something_else_holds_up_nobody(void **state)
+static void waiter_blocked_for_other_reason_leaves_wait_list(void **state)
 {
     (void)state;
-    line_up(3);
+    setup_wait_list(3);
     /* Request 0 now fails for another reason, so it returns to the group's list of
      * queues. */
-    w.stuck[0] = true;
-    w.wants[1] = 6;
-    w.free = 5;
-    wait_list_on_resource_released(&w.s, &w.gs, 5);
-    assert_int_equal(w.n_tried, 3);
-    assert_null(line());
-    assert_ptr_equal(w.gs.route->request_queues, w.requests[0].queue);
-    assert_null(w.gs.route->request_queues->list_next);
-    assert_int_equal(w.requests[2].state, REQUEST_SENT);
-    request_queue_clear_in_flight(&w.s, &w.requests[2], false);
-    end();
+    fixture.is_blocked[0] = true;
+    fixture.needed_resource[1] = 6;
+    fixture.free_resource = 5;
+    wait_list_on_resource_released(&fixture.s, &fixture.gs, 5);
+    assert_int_equal(fixture.n_tried, 3);
+    assert_null(wait_list());
+    assert_ptr_equal(fixture.gs.route->request_queues, fixture.requests[0].queue);
+    assert_null(fixture.gs.route->request_queues->list_next);
+    assert_int_equal(fixture.requests[2].state, REQUEST_SENT);
+    request_queue_clear_in_flight(&fixture.s, &fixture.requests[2], false);
+    teardown();
 }
 
-static void a_line_lets_go_of_whose_time_is_over_and_whose_server_is_lost(void **state)
+static void wait_list_drops_timed_out_and_unreachable_waiters(void **state)
 {
     (void)state;
-    line_up(5);
-    w.gs.needs_retry = false;
-    request_leave_wait_list(&w.s, &w.requests[1]);
-    assert_true(w.gs.needs_retry);
-    assert_ptr_equal(w.gs.route->request_queues, w.requests[1].queue);
-    assert_int_equal(line()->n, 4);
-    w.gone = 2; /* Requests 0, 2 and 4 came from server 2. */
-    w.free = 5;
-    wait_list_on_resource_released(&w.s, &w.gs, 5);
-    assert_int_equal(w.finished, 3);
-    assert_int_equal(w.n_tried, 1);
-    assert_int_equal(w.tried[0], 3);
-    end();
+    setup_wait_list(5);
+    fixture.gs.needs_retry = false;
+    request_leave_wait_list(&fixture.s, &fixture.requests[1]);
+    assert_true(fixture.gs.needs_retry);
+    assert_ptr_equal(fixture.gs.route->request_queues, fixture.requests[1].queue);
+    assert_int_equal(wait_list()->n, 4);
+    fixture.unreachable_server = 2; /* Requests 0, 2 and 4 came from server 2. */
+    fixture.free_resource = 5;
+    wait_list_on_resource_released(&fixture.s, &fixture.gs, 5);
+    assert_int_equal(fixture.n_finished, 3);
+    assert_int_equal(fixture.n_tried, 1);
+    assert_int_equal(fixture.tried[0], 3);
+    teardown();
 }
 
 static void waiters_are_retried_in_order_when_the_leader_changes(void **state)
 {
     (void)state;
-    line_up(3);
-    wait_lists_retry_all(&w.s, &w.gs);
-    assert_null(line());
-    w.free = 5;
-    request_queues_retry(&w.s, &w.gs);
-    assert_int_equal(w.finished, 0);
-    assert_int_equal(w.n_tried, 3);
+    setup_wait_list(3);
+    wait_lists_retry_all(&fixture.s, &fixture.gs);
+    assert_null(wait_list());
+    fixture.free_resource = 5;
+    request_queues_retry(&fixture.s, &fixture.gs);
+    assert_int_equal(fixture.n_finished, 0);
+    assert_int_equal(fixture.n_tried, 3);
     for (uint32_t i = 0; i < 3; i++)
-        assert_int_equal(w.tried[i], i);
-    end();
+        assert_int_equal(fixture.tried[i], i);
+    teardown();
 }
 
-static void a_line_ends_with_its_leader_and_its_client(void **state)
+static void waiters_fail_on_lost_leadership_or_disconnect(void **state)
 {
     (void)state;
-    line_up(3);
-    wait_lists_fail_all(&w.s, &w.gs);
-    assert_int_equal(w.finished, 3);
-    assert_null(line());
-    ask(3);
-    w.wants[3] = 5;
-    wait_here(3);
-    request_queues_retry(&w.s, &w.gs);
-    assert_int_equal(line()->n, 1);
-    request_queues_on_disconnect(&w.client_ctx);
-    assert_int_equal(w.finished, 4);
-    end();
+    setup_wait_list(3);
+    wait_lists_fail_all(&fixture.s, &fixture.gs);
+    assert_int_equal(fixture.n_finished, 3);
+    assert_null(wait_list());
+    add_client_request(3);
+    fixture.needed_resource[3] = 5;
+    make_waiting(3);
+    request_queues_retry(&fixture.s, &fixture.gs);
+    assert_int_equal(wait_list()->n, 1);
+    request_queues_on_disconnect(&fixture.client_ctx);
+    assert_int_equal(fixture.n_finished, 4);
+    teardown();
 }
 
-static void one_that_waits_for_claimed_keys_outlives_its_client(void **state)
+static void request_waiting_for_locked_keys_outlives_client(void **state)
 {
     (void)state;
-    begin();
-    ask(0);
-    const uint64_t ticket = w.wants[0] = w.requests[0].serial;
-    wait_here(0);
-    request_queues_retry(&w.s, &w.gs);
-    assert_null(w.gs.route->request_queues);
+    setup();
+    add_client_request(0);
+    const uint64_t ticket = fixture.needed_resource[0] = fixture.requests[0].serial;
+    make_waiting(0);
+    request_queues_retry(&fixture.s, &fixture.gs);
+    assert_null(fixture.gs.route->request_queues);
     /* n_lock_waiters counts only queues that wait for a LOCK, not for a transaction. */
-    assert_int_equal(w.rooms.route.n_lock_waiters, 0);
-    request_queues_on_disconnect(&w.client_ctx);
-    assert_int_equal(w.finished, 0);
-    w.free = ticket;
-    wait_list_on_resource_released(&w.s, &w.gs, ticket);
-    assert_int_equal(w.requests[0].state, REQUEST_SENT);
-    request_queue_clear_in_flight(&w.s, &w.requests[0], false);
-    end();
+    assert_int_equal(fixture.modules.route.n_lock_waiters, 0);
+    request_queues_on_disconnect(&fixture.client_ctx);
+    assert_int_equal(fixture.n_finished, 0);
+    fixture.free_resource = ticket;
+    wait_list_on_resource_released(&fixture.s, &fixture.gs, ticket);
+    assert_int_equal(fixture.requests[0].state, REQUEST_SENT);
+    request_queue_clear_in_flight(&fixture.s, &fixture.requests[0], false);
+    teardown();
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(beside_what_is_out_only_the_same_way_is_open),
-        cmocka_unit_test(what_comes_back_waits_in_front_and_is_given_up_once_passed),
-        cmocka_unit_test(one_that_waits_holds_up_its_client_alone),
-        cmocka_unit_test(a_line_is_served_in_order_until_one_waits_again),
-        cmocka_unit_test(one_that_is_refused_for_something_else_holds_up_nobody),
-        cmocka_unit_test(a_line_lets_go_of_whose_time_is_over_and_whose_server_is_lost),
-        cmocka_unit_test(a_line_ends_with_its_leader_and_its_client),
+        cmocka_unit_test(in_flight_request_restricts_next_to_same_path),
+        cmocka_unit_test(returned_request_waits_first_and_detects_overtaking),
+        cmocka_unit_test(waiting_request_blocks_only_its_own_client),
+        cmocka_unit_test(wait_list_is_served_in_order_until_one_blocks),
+        cmocka_unit_test(waiter_blocked_for_other_reason_leaves_wait_list),
+        cmocka_unit_test(wait_list_drops_timed_out_and_unreachable_waiters),
+        cmocka_unit_test(waiters_fail_on_lost_leadership_or_disconnect),
         cmocka_unit_test(waiters_are_retried_in_order_when_the_leader_changes),
-        cmocka_unit_test(one_that_waits_for_claimed_keys_outlives_its_client),
+        cmocka_unit_test(request_waiting_for_locked_keys_outlives_client),
     };
     return cmocka_run_group_tests_name("lane", tests, NULL, NULL);
 }

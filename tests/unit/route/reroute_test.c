@@ -15,14 +15,14 @@ enum { TIMEOUT_MS = 5000, SOURCE = 1, DESTINATION = 2 };
 static struct {
     struct mem mem;
     struct server s;
-    struct rooms rooms;
+    struct module_states modules;
     struct group_state gs;
     struct client_ctx client_ctx;
     struct pending_reply reply;
     struct request_queue queue;
     struct request write;
     struct policy policy;
-} w;
+} fixture;
 
 /* ---- stubs for other modules: every key belongs to DESTINATION ---- */
 
@@ -49,7 +49,7 @@ bool request_find_group_of_keys(const struct server *s, uint8_t database,
 const struct policy *policy_of_group(const struct server *s, struct group_id group)
 {
     (void)s, (void)group;
-    return &w.policy;
+    return &fixture.policy;
 }
 
 bool request_keys_belong_to_group(struct server *s, struct group_id group,
@@ -68,7 +68,7 @@ bool request_database_was_swapped(const struct server *s, const struct request *
 struct group_state *server_group_state_ensure(struct server *s, struct group_id group)
 {
     (void)s, (void)group;
-    return &w.gs;
+    return &fixture.gs;
 }
 
 void group_state_schedule_retry(struct server *s, struct group_state *gs)
@@ -160,82 +160,83 @@ void blocked_on_metadata_change(struct server *s)
 
 /* ---- tests ---- */
 
-static void pass_ms(uint64_t ms)
+static void advance_ms(uint64_t ms)
 {
-    w.s.now.ns += ms * NS_PER_MS;
+    fixture.s.now.ns += ms * NS_PER_MS;
 }
 
-static uint64_t left_ms(void)
+static uint64_t remaining_ms(void)
 {
-    return (w.write.deadline.ns - w.s.now.ns) / NS_PER_MS;
+    return (fixture.write.deadline.ns - fixture.s.now.ns) / NS_PER_MS;
 }
 
 /* Creates a client's write to SOURCE that times out after `timeout_ms`. */
-static void begin(uint64_t timeout_ms)
+static void setup(uint64_t timeout_ms)
 {
-    memset(&w, 0, sizeof w);
-    w.mem = mem_for_test();
-    w.s.mem = &w.mem;
-    w.s.config.limits.request_timeout_ns = TIMEOUT_MS * NS_PER_MS;
-    rooms_give(&w.rooms, &w.s, &w.gs);
-    w.rooms.route.timers = heap_new(&w.mem);
-    w.queue.client_ctx = &w.client_ctx;
-    w.client_ctx.first_reply = &w.reply;
-    w.reply.source_request = &w.write;
-    w.write = (struct request){.kind = FORWARD_COMMANDS,
-                               .origin = FROM_CLIENT,
-                               .state = REQUEST_WAITING,
-                               .group = {SOURCE},
-                               .writes = true,
-                               .deadline = {timeout_ms * NS_PER_MS},
-                               .body = buf_new(&w.mem)};
-    forward_encode(&w.write.body,
+    memset(&fixture, 0, sizeof fixture);
+    fixture.mem = mem_for_test();
+    fixture.s.mem = &fixture.mem;
+    fixture.s.config.limits.request_timeout_ns = TIMEOUT_MS * NS_PER_MS;
+    module_states_attach(&fixture.modules, &fixture.s, &fixture.gs);
+    fixture.modules.route.timers = heap_new(&fixture.mem);
+    fixture.queue.client_ctx = &fixture.client_ctx;
+    fixture.client_ctx.first_reply = &fixture.reply;
+    fixture.reply.source_request = &fixture.write;
+    fixture.write = (struct request){.kind = FORWARD_COMMANDS,
+                                     .origin = FROM_CLIENT,
+                                     .state = REQUEST_WAITING,
+                                     .group = {SOURCE},
+                                     .writes = true,
+                                     .deadline = {timeout_ms * NS_PER_MS},
+                                     .body = buf_new(&fixture.mem)};
+    forward_encode(&fixture.write.body,
                    &(struct forward){.kind = FORWARD_COMMANDS, .resp_version = 2, .n_commands = 1});
-    forward_put_command(&w.write.body, &BYTES_OF("INCR"), 1);
+    forward_put_command(&fixture.write.body, &BYTES_OF("INCR"), 1);
 }
 
-static void end(void)
+static void teardown(void)
 {
-    buf_free(&w.write.body);
-    heap_free(&w.rooms.route.timers);
-    hmap_free(&w.gs.route->wait_lists);
-    assert_int_equal(w.mem.used, 0);
+    buf_free(&fixture.write.body);
+    heap_free(&fixture.modules.route.timers);
+    hmap_free(&fixture.gs.route->wait_lists);
+    assert_int_equal(fixture.mem.used, 0);
 }
 
-static void a_write_that_waited_for_locked_keys_is_held_like_others(void **state)
+static void cutover_extends_timeout_of_write_on_locked_keys(void **state)
 {
     (void)state;
-    begin(TIMEOUT_MS / 2);
-    w.write.hit_key_lock = true;
-    pass_ms(100);
-    (void)cutover_handle_refusal(&w.s, &w.write, (struct forward){.kind = FORWARD_COMMANDS});
-    assert_int_equal(left_ms(), TIMEOUT_MS - 100);
-    end();
+    setup(TIMEOUT_MS / 2);
+    fixture.write.hit_key_lock = true;
+    advance_ms(100);
+    (void)cutover_handle_refusal(&fixture.s, &fixture.write,
+                                 (struct forward){.kind = FORWARD_COMMANDS});
+    assert_int_equal(remaining_ms(), TIMEOUT_MS - 100);
+    teardown();
 }
 
 /* The first timeout is that of a write that waits for locked keys on this server. The second
  * is that of a forwarded write, which the source's leader has returned. */
-static void a_moved_write_outlasts_the_longest_wait_at_its_new_leader(void **state)
+static void rerouted_write_gets_full_timeout(void **state)
 {
     static const uint64_t timeouts_ms[] = {TIMEOUT_MS / 2, TIMEOUT_MS};
 
     (void)state;
     for (size_t i = 0; i < sizeof timeouts_ms / sizeof *timeouts_ms; i++) {
-        begin(timeouts_ms[i]);
-        pass_ms(TIMEOUT_MS / 2 - 1);
-        w.s.meta.version = w.s.meta.version_keyspaces = 1;
-        reroute_queue(&w.s, &w.queue);
-        assert_int_equal(w.write.group.v, DESTINATION);
-        assert_int_equal(left_ms(), TIMEOUT_MS);
-        end();
+        setup(timeouts_ms[i]);
+        advance_ms(TIMEOUT_MS / 2 - 1);
+        fixture.s.meta.version = fixture.s.meta.version_keyspaces = 1;
+        reroute_queue(&fixture.s, &fixture.queue);
+        assert_int_equal(fixture.write.group.v, DESTINATION);
+        assert_int_equal(remaining_ms(), TIMEOUT_MS);
+        teardown();
     }
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_write_that_waited_for_locked_keys_is_held_like_others),
-        cmocka_unit_test(a_moved_write_outlasts_the_longest_wait_at_its_new_leader),
+        cmocka_unit_test(cutover_extends_timeout_of_write_on_locked_keys),
+        cmocka_unit_test(rerouted_write_gets_full_timeout),
     };
     return cmocka_run_group_tests_name("reroute", tests, NULL, NULL);
 }

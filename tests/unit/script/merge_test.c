@@ -12,54 +12,54 @@ enum { VALUES_MAX = 8 };
 
 struct fixture {
     struct mem mem;
-    struct buf out, why;
+    struct buf out, error;
     struct bytes values[VALUES_MAX];
-    uint32_t n;
+    uint32_t n_values;
 };
 
-static int begin(void **state)
+static int setup(void **state)
 {
     struct fixture *f = test_calloc(1, sizeof *f);
 
     f->mem = mem_for_test();
     f->out = buf_new(&f->mem);
-    f->why = buf_new(&f->mem);
+    f->error = buf_new(&f->mem);
     *state = f;
     return 0;
 }
 
-static int end(void **state)
+static int teardown(void **state)
 {
     struct fixture *f = *state;
 
     buf_free(&f->out);
-    buf_free(&f->why);
+    buf_free(&f->error);
     assert_int_equal(f->mem.used, 0);
     test_free(f);
     return 0;
 }
 
-static struct merge_function *rule(struct fixture *f, const char *program)
+static struct merge_function *compile_merge(struct fixture *f, const char *program)
 {
-    f->why.len = 0;
-    struct merge_function *m = merge_function_new(&f->mem, bytes_of_str(program), &f->why);
-    if (m == NULL) fail_msg("%.*s", (int)f->why.len, (const char *)f->why.at);
+    f->error.len = 0;
+    struct merge_function *m = merge_function_new(&f->mem, bytes_of_str(program), &f->error);
+    if (m == NULL) fail_msg("%.*s", (int)f->error.len, (const char *)f->error.at);
     return m;
 }
 
-static bool run(struct fixture *f, struct merge_function *m)
+static bool run_merge(struct fixture *f, struct merge_function *m)
 {
-    f->out.len = f->why.len = 0;
-    return merge_function_run(m, BYTES_OF("the key"), f->values, f->n, &f->out, &f->why);
+    f->out.len = f->error.len = 0;
+    return merge_function_run(m, BYTES_OF("the key"), f->values, f->n_values, &f->out, &f->error);
 }
 
 /* Sets the values to merge. `values` lists them, separated by `|`. */
-static void give(struct fixture *f, const char *values)
+static void set_values(struct fixture *f, const char *values)
 {
-    f->n = 0;
+    f->n_values = 0;
     while (*values != 0) {
         const size_t len = strcspn(values, "|");
-        f->values[f->n++] = (struct bytes){(const uint8_t *)values, len};
+        f->values[f->n_values++] = (struct bytes){(const uint8_t *)values, len};
         values += len + (values[len] == '|');
     }
 }
@@ -71,76 +71,78 @@ static void expect_text(struct buf *b, const char *text)
     assert_string_equal((const char *)b->at, text);
 }
 
-static void expect(struct fixture *f, const char *program, const char *values, const char *answer)
+static void expect_result(struct fixture *f, const char *program, const char *values,
+                          const char *expected)
 {
-    struct merge_function *m = rule(f, program);
+    struct merge_function *m = compile_merge(f, program);
 
-    give(f, values);
+    set_values(f, values);
     for (int i = 0; i < 2; i++) {
-        if (!run(f, m)) fail_msg("%.*s", (int)f->why.len, (const char *)f->why.at);
-        expect_text(&f->out, answer);
+        if (!run_merge(f, m)) fail_msg("%.*s", (int)f->error.len, (const char *)f->error.at);
+        expect_text(&f->out, expected);
     }
     merge_function_free(m);
 }
 
-static void expect_error(struct fixture *f, const char *program, const char *why)
+static void expect_error(struct fixture *f, const char *program, const char *error)
 {
-    struct merge_function *m = rule(f, program);
+    struct merge_function *m = compile_merge(f, program);
 
-    give(f, "");
+    set_values(f, "");
     for (int i = 0; i < 2; i++) {
-        assert_false(run(f, m));
-        expect_text(&f->why, why);
+        assert_false(run_merge(f, m));
+        expect_text(&f->error, error);
         assert_int_equal(f->out.len, 0);
     }
     merge_function_free(m);
 }
 
-static void expect_refused(struct fixture *f, struct bytes program, const char *why)
+static void expect_refused(struct fixture *f, struct bytes program, const char *error)
 {
-    f->why.len = 0;
-    assert_null(merge_function_new(&f->mem, program, &f->why));
-    expect_text(&f->why, why);
+    f->error.len = 0;
+    assert_null(merge_function_new(&f->mem, program, &f->error));
+    expect_text(&f->error, error);
 }
 
-static void values_are_folded_as_the_program_says(void **state)
+static void merge_returns_result_of_program(void **state)
 {
     struct fixture *f = *state;
 
-    expect(f, "return math.max(unpack(values))", "9|10|-1", "10");
-    expect(f, "local n = 0 for _, v in ipairs(values) do n = n + v end return n", "1|2|3.5", "6.5");
-    expect(f, "return key .. ': ' .. table.concat(values, ' ')", "first|then",
-           "the key: first then");
-    expect(f, "return #values", "", "0");
-    expect(f,
-           "local set, all = {}, {}\n"
-           "for _, v in ipairs(values) do for word in v:gmatch('[^,]+') do set[word] = "
-           "true end end\n"
-           "for word in pairs(set) do table.insert(all, word) end\n"
-           "return table.concat(all, ',')",
-           "pear,fig|apple,fig|", "apple,fig,pear");
+    expect_result(f, "return math.max(unpack(values))", "9|10|-1", "10");
+    expect_result(f, "local n = 0 for _, v in ipairs(values) do n = n + v end return n", "1|2|3.5",
+                  "6.5");
+    expect_result(f, "return key .. ': ' .. table.concat(values, ' ')", "first|then",
+                  "the key: first then");
+    expect_result(f, "return #values", "", "0");
+    expect_result(f,
+                  "local set, all = {}, {}\n"
+                  "for _, v in ipairs(values) do for word in v:gmatch('[^,]+') do set[word] = "
+                  "true end end\n"
+                  "for word in pairs(set) do table.insert(all, word) end\n"
+                  "return table.concat(all, ',')",
+                  "pear,fig|apple,fig|", "apple,fig,pear");
 }
 
-static void values_are_bytes(void **state)
+static void merge_values_are_binary_safe(void **state)
 {
     struct fixture *f = *state;
-    struct merge_function *m = rule(f, "return values[1] .. values[2]");
+    struct merge_function *m = compile_merge(f, "return values[1] .. values[2]");
 
-    f->n = 2;
+    f->n_values = 2;
     f->values[0] = BYTES_OF("a\0\r\n");
     f->values[1] = (struct bytes){NULL, 0};
-    assert_true(run(f, m));
+    assert_true(run_merge(f, m));
     assert_true(bytes_equal(buf_bytes(&f->out), f->values[0]));
     merge_function_free(m);
 }
 
-static void only_a_string_or_a_number_is_an_answer(void **state)
+static void merge_must_return_string_or_number(void **state)
 {
     struct fixture *f = *state;
 
-    expect(f, "return 2 ^ 40", "", "1099511627776");
-    expect(f, "return 0.1 + 0.2, {}", "", "0.3");
-    expect(f, "return ''", "", "");
+    expect_result(f, "return 2 ^ 40", "", "1099511627776");
+    expect_result(f, "return 0.1 + 0.2, {}", "", "0.3");
+    expect_result(f, "return ''", "", "");
     expect_error(f, "", "merge: must return a string or a number, not nil");
     expect_error(f, "return {}", "merge: must return a string or a number, not table");
     expect_error(f, "return true", "merge: must return a string or a number, not boolean");
@@ -159,7 +161,7 @@ static void errors_name_the_line(void **state)
     expect_error(f, "error()", "the script raised a non-string error (nil)");
 }
 
-static void programs_that_cannot_be_judged_are_refused(void **state)
+static void bytecode_and_oversized_programs_are_refused(void **state)
 {
     struct fixture *f = *state;
     char text[MERGE_TEXT_MAX + 1];
@@ -170,10 +172,10 @@ static void programs_that_cannot_be_judged_are_refused(void **state)
     expect_refused(f, (struct bytes){(uint8_t *)text, sizeof text},
                    "merge: script too long: at most 16384 bytes");
     text[MERGE_TEXT_MAX] = 0;
-    merge_function_free(rule(f, text));
+    merge_function_free(compile_merge(f, text));
 }
 
-static void every_run_ends(void **state)
+static void runaway_programs_hit_a_limit(void **state)
 {
     struct fixture *f = *state;
     static const char steps[] = "merge:1: too many steps", memory[] = "not enough memory";
@@ -197,23 +199,24 @@ static void every_run_ends(void **state)
                  "merge:1: pattern has more than 60 repeated items");
 }
 
-static void large_values_do_not_count(void **state)
+static void input_values_do_not_count_against_memory_limit(void **state)
 {
     struct fixture *f = *state;
-    struct merge_function *m = rule(f, "return #values[1] > #values[2] and values[1] or values[2]");
+    struct merge_function *m = compile_merge(
+        f, "return #values[1] > #values[2] and values[1] or values[2]");
     const size_t len = 2 * MERGE_BYTES_MAX;
     uint8_t *large = test_calloc(1, len);
 
-    f->n = 2;
+    f->n_values = 2;
     f->values[0] = BYTES_OF("small");
     f->values[1] = (struct bytes){large, len};
-    assert_true(run(f, m));
+    assert_true(run_merge(f, m));
     assert_int_equal(f->out.len, len);
     merge_function_free(m);
     test_free(large);
 }
 
-static void nothing_outside_can_be_reached(void **state)
+static void unsafe_and_nondeterministic_functions_are_absent(void **state)
 {
     struct fixture *f = *state;
     static const char *const names[] = {
@@ -249,32 +252,32 @@ static void nothing_outside_can_be_reached(void **state)
 
     for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
         snprintf(program, sizeof program, "return type(%s)", names[i]);
-        expect(f, program, "", "nil");
+        expect_result(f, program, "", "nil");
     }
 }
 
-static void nothing_stays_from_one_run_to_the_next(void **state)
+static void no_state_persists_between_runs(void **state)
 {
     struct fixture *f = *state;
 
-    expect(f,
-           "count = (count or 0) + 1\n"
-           "string.count = (string.count or 0) + 1\n"
-           "getmetatable('').count = (getmetatable('').count or 0) + 1\n"
-           "local all = count + string.count + getmetatable('').count\n"
-           "string, table, pairs = nil\n"
-           "return all",
-           "", "3");
+    expect_result(f,
+                  "count = (count or 0) + 1\n"
+                  "string.count = (string.count or 0) + 1\n"
+                  "getmetatable('').count = (getmetatable('').count or 0) + 1\n"
+                  "local all = count + string.count + getmetatable('').count\n"
+                  "string, table, pairs = nil\n"
+                  "return all",
+                  "", "3");
 }
 
-static void no_address_shows(void **state)
+static void memory_addresses_are_not_observable(void **state)
 {
     struct fixture *f = *state;
 
-    expect(f, "return tostring({}) .. tostring(error) .. tostring(nil) .. tostring(true)", "",
-           "tablefunctionniltrue");
-    expect(f, "return tostring(setmetatable({}, {__tostring = function() return 'x' end}))", "",
-           "x");
+    expect_result(f, "return tostring({}) .. tostring(error) .. tostring(nil) .. tostring(true)",
+                  "", "tablefunctionniltrue");
+    expect_result(f, "return tostring(setmetatable({}, {__tostring = function() return 'x' end}))",
+                  "", "x");
     expect_error(f, "return ('%s'):format({})",
                  "merge:1: bad argument #1 to 'format' (string expected, got table)");
     expect_error(f, "for k in pairs({x = 1, [{}] = 1}) do return k end",
@@ -283,24 +286,24 @@ static void no_address_shows(void **state)
                  "merge:1: a function as a key has no order");
 }
 
-static void pairs_come_in_the_order_of_their_keys(void **state)
+static void pairs_iterates_in_key_order(void **state)
 {
     struct fixture *f = *state;
 
-    expect(f,
-           "local t, all = {[true] = 1, [false] = 1, b = 1, a = 1, [-1] = 1, [2.5] = 1, "
-           "1, 1, 1}, ''\n"
-           "for k in pairs(t) do\n"
-           "    all = all .. tostring(k) .. ' '\n"
-           "    t[k], t[3] = nil\n"
-           "end\n"
-           "return all .. tostring(pairs(t)())",
-           "", "false true -1 1 2 2.5 a b nil");
+    expect_result(f,
+                  "local t, all = {[true] = 1, [false] = 1, b = 1, a = 1, [-1] = 1, [2.5] = 1, "
+                  "1, 1, 1}, ''\n"
+                  "for k in pairs(t) do\n"
+                  "    all = all .. tostring(k) .. ' '\n"
+                  "    t[k], t[3] = nil\n"
+                  "end\n"
+                  "return all .. tostring(pairs(t)())",
+                  "", "false true -1 1 2 2.5 a b nil");
 }
 
 /* A program that makes heavy use of tables and memory. The result includes the order of
  * table iteration. */
-static const char busy[] =
+static const char table_heavy_program[] =
     "local t, seen = {}, {}\n"
     "for i = 1, 500 do\n"
     "    local s = tostring(i * 7919 % 1009)\n"
@@ -312,7 +315,7 @@ static const char busy[] =
     "for k, v in pairs(t) do all[#all + 1] = tostring(k) .. (seen[v] or v) end\n"
     "return table.concat(all, values[1]:lower())\n";
 
-static void sites_with_the_same_values_answer_the_same(void **state)
+static void sites_with_same_values_get_same_result(void **state)
 {
     struct fixture *f = *state;
     struct buf first = buf_new(&f->mem);
@@ -320,14 +323,14 @@ static void sites_with_the_same_values_answer_the_same(void **state)
     for (int site = 0; site < 5; site++) {
         /* An extra allocation gives each sandbox different memory addresses. */
         void *other = mem_alloc(&f->mem, 1 + 1000 * (size_t)site);
-        struct merge_function *m = rule(f, busy);
+        struct merge_function *m = compile_merge(f, table_heavy_program);
         for (int i = 0; i < site; i++) {
             /* The program fails if there are no values. */
-            give(f, i % 2 == 0 ? "" : "some other text");
-            assert_int_equal(run(f, m), i % 2);
+            set_values(f, i % 2 == 0 ? "" : "some other text");
+            assert_int_equal(run_merge(f, m), i % 2);
         }
-        give(f, ",|second");
-        assert_true(run(f, m));
+        set_values(f, ",|second");
+        assert_true(run_merge(f, m));
         if (site == 0) buf_put(&first, f->out.at, f->out.len);
         assert_true(bytes_equal(buf_bytes(&f->out), buf_bytes(&first)));
         merge_function_free(m);
@@ -336,23 +339,23 @@ static void sites_with_the_same_values_answer_the_same(void **state)
     buf_free(&first);
 }
 
-#define CASE(name) cmocka_unit_test_setup_teardown(name, begin, end)
+#define CASE(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        CASE(values_are_folded_as_the_program_says),
-        CASE(values_are_bytes),
-        CASE(only_a_string_or_a_number_is_an_answer),
+        CASE(merge_returns_result_of_program),
+        CASE(merge_values_are_binary_safe),
+        CASE(merge_must_return_string_or_number),
         CASE(errors_name_the_line),
-        CASE(programs_that_cannot_be_judged_are_refused),
-        CASE(every_run_ends),
-        CASE(large_values_do_not_count),
-        CASE(nothing_outside_can_be_reached),
-        CASE(nothing_stays_from_one_run_to_the_next),
-        CASE(no_address_shows),
-        CASE(pairs_come_in_the_order_of_their_keys),
-        CASE(sites_with_the_same_values_answer_the_same),
+        CASE(bytecode_and_oversized_programs_are_refused),
+        CASE(runaway_programs_hit_a_limit),
+        CASE(input_values_do_not_count_against_memory_limit),
+        CASE(unsafe_and_nondeterministic_functions_are_absent),
+        CASE(no_state_persists_between_runs),
+        CASE(memory_addresses_are_not_observable),
+        CASE(pairs_iterates_in_key_order),
+        CASE(sites_with_same_values_get_same_result),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

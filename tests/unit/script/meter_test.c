@@ -11,21 +11,21 @@
 enum { PROGRAM_MAX = 1000 };
 
 /* Runs a merge function.  Returns whether it succeeded; if not, it must have run out of steps. */
-static bool succeeds(bool legacy, const char *program)
+static bool merge_succeeds(bool legacy, const char *program)
 {
     struct mem mem = mem_for_test();
-    struct buf out = buf_new(&mem), why = buf_new(&mem);
+    struct buf out = buf_new(&mem), error = buf_new(&mem);
     struct merge_function *m = (legacy ? merge_function_new_legacy
-                                       : merge_function_new)(&mem, bytes_of_str(program), &why);
+                                       : merge_function_new)(&mem, bytes_of_str(program), &error);
 
     assert_non_null(m);
-    const bool done = merge_function_run(m, BYTES_OF("key"), NULL, 0, &out, &why);
-    buf_put_u8(&why, 0);
-    if (!done && strstr((const char *)why.at, "too many steps") == NULL)
-        fail_msg("%s: %s", program, (const char *)why.at);
+    const bool done = merge_function_run(m, BYTES_OF("key"), NULL, 0, &out, &error);
+    buf_put_u8(&error, 0);
+    if (!done && strstr((const char *)error.at, "too many steps") == NULL)
+        fail_msg("%s: %s", program, (const char *)error.at);
     merge_function_free(m);
     buf_free(&out);
-    buf_free(&why);
+    buf_free(&error);
     return done;
 }
 
@@ -34,41 +34,41 @@ static bool loop_succeeds(bool legacy, const char *setup, const char *body, int 
     char program[PROGRAM_MAX];
 
     snprintf(program, sizeof program, "%s for i = 1, %d do %s end return 1", setup, rounds, body);
-    return succeeds(legacy, program);
+    return merge_succeeds(legacy, program);
 }
 
-#define TEXTS "local s = ('a'):rep(1e3):rep(100) local r, x = s .. 'b' "
-#define DIGITS "local s, x = ('0'):rep(1e3):rep(100) .. 1 "
-#define LIST "local t = {} for i = 1, 7000 do t[i] = '' end "
+#define SETUP_TEXTS "local s = ('a'):rep(1e3):rep(100) local r, x = s .. 'b' "
+#define SETUP_DIGITS "local s, x = ('0'):rep(1e3):rep(100) .. 1 "
+#define SETUP_LIST "local t = {} for i = 1, 7000 do t[i] = '' end "
 
-static void work_on_long_values_counts_by_their_length(void **state)
+static void work_on_long_values_is_charged_by_length(void **state)
 {
     static const char *const loops[][2] = {
-        {TEXTS, "s:upper()"},
-        {TEXTS, "s:lower()"},
-        {TEXTS, "s:reverse()"},
-        {TEXTS, "s:sub(2)"},
-        {TEXTS, "s:rep(2)"},
-        {TEXTS, "s:byte(1, 7000)"},
-        {TEXTS, "s:format()"},
-        {TEXTS, "x = ('%s'):format(s)"},
-        {TEXTS, "(''):find(s)"},
-        {TEXTS "s = ('%0'):rep(1e4)", "(''):gsub('', s)"},
-        {TEXTS, "x = s .. 'c'"},
-        {TEXTS, "x = s < r"},
-        {TEXTS, "x = s >= r"},
-        {TEXTS, "pcall(function() error(s) end)"},
-        {DIGITS, "x = s + 1"},
-        {DIGITS, "x = 2 ^ s"},
-        {DIGITS, "x = -s"},
-        {DIGITS, "for j = 2, s do end"},
-        {DIGITS, "tonumber(s)"},
-        {DIGITS, "math.floor(s)"},
-        {DIGITS, "select(s, 1)"},
-        {DIGITS, "('a'):sub(s)"},
-        {DIGITS, "('a'):find('a', s)"},
-        {LIST, "table.concat(t)"},
-        {LIST, "unpack(t)"},
+        {SETUP_TEXTS, "s:upper()"},
+        {SETUP_TEXTS, "s:lower()"},
+        {SETUP_TEXTS, "s:reverse()"},
+        {SETUP_TEXTS, "s:sub(2)"},
+        {SETUP_TEXTS, "s:rep(2)"},
+        {SETUP_TEXTS, "s:byte(1, 7000)"},
+        {SETUP_TEXTS, "s:format()"},
+        {SETUP_TEXTS, "x = ('%s'):format(s)"},
+        {SETUP_TEXTS, "(''):find(s)"},
+        {SETUP_TEXTS "s = ('%0'):rep(1e4)", "(''):gsub('', s)"},
+        {SETUP_TEXTS, "x = s .. 'c'"},
+        {SETUP_TEXTS, "x = s < r"},
+        {SETUP_TEXTS, "x = s >= r"},
+        {SETUP_TEXTS, "pcall(function() error(s) end)"},
+        {SETUP_DIGITS, "x = s + 1"},
+        {SETUP_DIGITS, "x = 2 ^ s"},
+        {SETUP_DIGITS, "x = -s"},
+        {SETUP_DIGITS, "for j = 2, s do end"},
+        {SETUP_DIGITS, "tonumber(s)"},
+        {SETUP_DIGITS, "math.floor(s)"},
+        {SETUP_DIGITS, "select(s, 1)"},
+        {SETUP_DIGITS, "('a'):sub(s)"},
+        {SETUP_DIGITS, "('a'):find('a', s)"},
+        {SETUP_LIST, "table.concat(t)"},
+        {SETUP_LIST, "unpack(t)"},
         {"local t = {} for i = 1, 100 do t[i] = {} end", "table.sort(t, rawget)"},
     };
     (void)state;
@@ -79,12 +79,12 @@ static void work_on_long_values_counts_by_their_length(void **state)
             fail_msg("%s", loops[i][1]);
 }
 
-static void cheap_work_stays_cheap_beside_long_values(void **state)
+static void cheap_work_on_long_values_stays_cheap(void **state)
 {
     (void)state;
-    assert_true(loop_succeeds(false, TEXTS, "for _ in pairs({a = i}) do end", 5000));
-    assert_true(loop_succeeds(false, TEXTS, "x = s:sub(i, i + 9) < r", 20000));
-    assert_true(loop_succeeds(false, TEXTS, "x = s == r or tonumber(r:len())", 20000));
+    assert_true(loop_succeeds(false, SETUP_TEXTS, "for _ in pairs({a = i}) do end", 5000));
+    assert_true(loop_succeeds(false, SETUP_TEXTS, "x = s:sub(i, i + 9) < r", 20000));
+    assert_true(loop_succeeds(false, SETUP_TEXTS, "x = s == r or tonumber(r:len())", 20000));
 }
 
 /* The numbers of rounds were measured with the last build of feature level 3. */
@@ -92,7 +92,7 @@ static void a_legacy_merge_stops_at_the_same_step_as_level_3(void **state)
 {
     static const struct {
         const char *setup, *body;
-        int most_rounds;
+        int rounds_max;
     } loops[] = {
         {"", "tonumber(i) math.max(i, 1) select(1, i)", 76922},
         {"local s = ('a'):rep(2000)", "local x = s:sub(2) < s", 166664},
@@ -104,9 +104,9 @@ static void a_legacy_merge_stops_at_the_same_step_as_level_3(void **state)
     (void)state;
 
     for (size_t i = 0; i < sizeof loops / sizeof *loops; i++) {
-        const int most = loops[i].most_rounds;
-        assert_true(loop_succeeds(true, loops[i].setup, loops[i].body, most));
-        assert_false(loop_succeeds(true, loops[i].setup, loops[i].body, most + 1));
+        const int rounds_max = loops[i].rounds_max;
+        assert_true(loop_succeeds(true, loops[i].setup, loops[i].body, rounds_max));
+        assert_false(loop_succeeds(true, loops[i].setup, loops[i].body, rounds_max + 1));
     }
 }
 
@@ -114,11 +114,11 @@ static void a_legacy_merge_stops_at_the_same_step_as_level_3(void **state)
 static void similar_long_strings_are_distinct_and_found_again(void **state)
 {
     (void)state;
-    assert_true(succeeds(false,
-                         "local t, pad = {}, ('x'):rep(100) "
-                         "for i = 1, 10000 do t[pad .. i .. pad] = i end "
-                         "for i = 1, 10000 do assert(t[pad .. i .. pad] == i) end "
-                         "assert(('x'):rep(32) == 'xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx') return 1"));
+    assert_true(merge_succeeds(
+        false, "local t, pad = {}, ('x'):rep(100) "
+               "for i = 1, 10000 do t[pad .. i .. pad] = i end "
+               "for i = 1, 10000 do assert(t[pad .. i .. pad] == i) end "
+               "assert(('x'):rep(32) == 'xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx') return 1"));
 }
 
 static uint64_t clock_reads;
@@ -139,18 +139,18 @@ static int call_program(lua_State *L)
 static bool ends_in_time(const char *program)
 {
     struct mem mem = mem_for_test();
-    struct buf why = buf_new(&mem);
+    struct buf error = buf_new(&mem);
     struct sandbox *sandbox = sandbox_new(&mem);
 
-    assert_true(sandbox_compile(sandbox, "test", bytes_of_str(program), &why));
+    assert_true(sandbox_compile(sandbox, "test", bytes_of_str(program), &error));
     sandbox_set_timer(sandbox, (struct sandbox_timer){counting_clock, 200 * 1000 * 1000});
     const bool done = sandbox_run(sandbox, (struct sandbox_limits){SIZE_MAX, 64 << 20},
-                                  call_program, NULL, &why);
-    buf_put_u8(&why, 0);
+                                  call_program, NULL, &error);
+    buf_put_u8(&error, 0);
     assert_int_equal(sandbox_was_aborted(sandbox), !done);
-    if (!done) assert_non_null(strstr((const char *)why.at, "more than 200 ms;"));
+    if (!done) assert_non_null(strstr((const char *)error.at, "more than 200 ms;"));
     sandbox_free(sandbox);
-    buf_free(&why);
+    buf_free(&error);
     return done;
 }
 
@@ -167,8 +167,8 @@ static void the_clock_is_read_more_often_as_objects_grow(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(work_on_long_values_counts_by_their_length),
-        cmocka_unit_test(cheap_work_stays_cheap_beside_long_values),
+        cmocka_unit_test(work_on_long_values_is_charged_by_length),
+        cmocka_unit_test(cheap_work_on_long_values_stays_cheap),
         cmocka_unit_test(a_legacy_merge_stops_at_the_same_step_as_level_3),
         cmocka_unit_test(similar_long_strings_are_distinct_and_found_again),
         cmocka_unit_test(the_clock_is_read_more_often_as_objects_grow),

@@ -13,7 +13,7 @@
 
 /* A program that returns all results of find, match, gmatch and gsub for a text and a
  * pattern, including whether each call fails. */
-static const char all_of_it[] =
+static const char probe_program[] =
     "local text, pattern = values[1], values[2]\n"
     "local said = {}\n"
     "local function note(...)\n"
@@ -37,43 +37,43 @@ static const char all_of_it[] =
     "try(string.gsub, text, pattern, function(a, b) note(a, b) return b end)\n"
     "return table.concat(said, ' ')";
 
-struct both {
+struct fixture {
     struct mem mem;
-    struct merge_function *ours;
+    struct merge_function *sandboxed;
     lua_State *lua;
-    struct buf answer, why;
+    struct buf result, error;
 };
 
-static void begin(struct both *b)
+static void setup(struct fixture *b)
 {
     b->mem = mem_for_test();
-    b->answer = buf_new(&b->mem);
-    b->why = buf_new(&b->mem);
-    b->ours = merge_function_new(&b->mem, BYTES_OF(all_of_it), &b->why);
-    assert_non_null(b->ours);
+    b->result = buf_new(&b->mem);
+    b->error = buf_new(&b->mem);
+    b->sandboxed = merge_function_new(&b->mem, BYTES_OF(probe_program), &b->error);
+    assert_non_null(b->sandboxed);
     b->lua = luaL_newstate();
     assert_non_null(b->lua);
     luaL_openlibs(b->lua);
-    assert_int_equal(luaL_loadstring(b->lua, all_of_it), 0);
+    assert_int_equal(luaL_loadstring(b->lua, probe_program), 0);
 }
 
-static void end(struct both *b)
+static void teardown(struct fixture *b)
 {
     lua_close(b->lua);
-    merge_function_free(b->ours);
-    buf_free(&b->answer);
-    buf_free(&b->why);
+    merge_function_free(b->sandboxed);
+    buf_free(&b->result);
+    buf_free(&b->error);
     assert_int_equal(b->mem.used, 0);
 }
 
-static void expect_same(struct both *b, const char *text, const char *pattern)
+static void expect_same_as_lua(struct fixture *b, const char *text, const char *pattern)
 {
     const struct bytes values[] = {bytes_of_str(text), bytes_of_str(pattern)};
     lua_State *L = b->lua;
 
-    b->answer.len = b->why.len = 0;
-    if (!merge_function_run(b->ours, BYTES_OF(""), values, 2, &b->answer, &b->why))
-        fail_msg("%.*s", (int)b->why.len, (const char *)b->why.at);
+    b->result.len = b->error.len = 0;
+    if (!merge_function_run(b->sandboxed, BYTES_OF(""), values, 2, &b->result, &b->error))
+        fail_msg("%.*s", (int)b->error.len, (const char *)b->error.at);
     lua_createtable(L, 2, 0);
     lua_pushstring(L, text);
     lua_rawseti(L, -2, 1);
@@ -83,13 +83,13 @@ static void expect_same(struct both *b, const char *text, const char *pattern)
     lua_pushvalue(L, 1);
     lua_call(L, 0, 1);
     const char *expected = lua_tostring(L, -1);
-    if (!bytes_equal(buf_bytes(&b->answer), bytes_of_str(expected)))
-        fail_msg("'%s' with '%s'\n  ours %.*s\n  Lua  %s", text, pattern, (int)b->answer.len,
-                 (const char *)b->answer.at, expected);
+    if (!bytes_equal(buf_bytes(&b->result), bytes_of_str(expected)))
+        fail_msg("'%s' with '%s'\n  ours %.*s\n  Lua  %s", text, pattern, (int)b->result.len,
+                 (const char *)b->result.at, expected);
     lua_settop(L, 1);
 }
 
-static void patterns_mean_what_they_mean_in_lua(void **state)
+static void patterns_match_like_original_lua(void **state)
 {
     (void)state;
     static const char *const cases[][2] = {
@@ -123,12 +123,12 @@ static void patterns_mean_what_they_mean_in_lua(void **state)
         {"abc", "%ba"},
         {"abc", "%fa"},
     };
-    struct both b;
+    struct fixture b;
 
-    begin(&b);
+    setup(&b);
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++)
-        expect_same(&b, cases[i][0], cases[i][1]);
-    end(&b);
+        expect_same_as_lua(&b, cases[i][0], cases[i][1]);
+    teardown(&b);
 }
 
 static void join_pieces(struct prng *prng, const char *const *pieces, uint32_t n, char *out)
@@ -138,7 +138,7 @@ static void join_pieces(struct prng *prng, const char *const *pieces, uint32_t n
         strcat(out, pieces[prng_below(prng, n)]);
 }
 
-static void random_patterns_mean_what_they_mean_in_lua(void **state)
+static void random_patterns_match_like_original_lua(void **state)
 {
     (void)state;
     static const char *const parts[] = {
@@ -149,23 +149,23 @@ static void random_patterns_mean_what_they_mean_in_lua(void **state)
     };
     static const char *const words[] = {"a", "b", "ab", "c", "aa", "(", ")", " ", "1", "-", "ba"};
     struct prng prng = prng_seed(14);
-    struct both b;
+    struct fixture b;
     char text[64], pattern[64];
 
-    begin(&b);
+    setup(&b);
     for (int i = 0; i < 20000; i++) {
         join_pieces(&prng, words, sizeof words / sizeof words[0], text);
         join_pieces(&prng, parts, sizeof parts / sizeof parts[0], pattern);
-        expect_same(&b, text, pattern);
+        expect_same_as_lua(&b, text, pattern);
     }
-    end(&b);
+    teardown(&b);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(patterns_mean_what_they_mean_in_lua),
-        cmocka_unit_test(random_patterns_mean_what_they_mean_in_lua),
+        cmocka_unit_test(patterns_match_like_original_lua),
+        cmocka_unit_test(random_patterns_match_like_original_lua),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -15,11 +15,11 @@
 #include "route/source_positions.h"
 #include "unit.h"
 
-struct half *half;
+struct stub_server *stub_server;
 
-struct half *half_new(void)
+struct stub_server *stub_server_new(void)
 {
-    struct half *h = calloc(1, sizeof *h);
+    struct stub_server *h = calloc(1, sizeof *h);
 
     assert_non_null(h);
     h->mem = mem_for_test();
@@ -34,7 +34,7 @@ struct half *half_new(void)
     };
     h->s.now.ns = NS_PER_SEC;
     h->s.scripts = &h->scripts;
-    rooms_give(&h->rooms, &h->s, &h->gs);
+    module_states_attach(&h->modules, &h->s, &h->gs);
     clients_init(&h->s);
     h->s.route->timers = heap_new(&h->mem);
     /* A non-NULL placeholder, which is never dereferenced. */
@@ -43,33 +43,33 @@ struct half *half_new(void)
     h->s.all_groups[0] = &h->gs;
     h->s.n_groups = 1;
     h->term.v = 1;
-    half = h;
+    stub_server = h;
     return h;
 }
 
-void half_free(struct half *h)
+void stub_server_free(struct stub_server *h)
 {
     clients_free(&h->s);
     heap_free(&h->s.route->timers);
     mem_free(&h->mem, h->s.all_groups, sizeof *h->s.all_groups);
     assert_int_equal(h->mem.used, 0);
     free(h);
-    half = NULL;
+    stub_server = NULL;
 }
 
-struct client *half_client(struct half *h, uint64_t conn)
+struct client *stub_server_open_client(struct stub_server *h, uint64_t conn)
 {
     server_on_client_open(&h->s, (struct conn_id){conn}, BYTES_OF("127.0.0.1:5"), false);
     return hmap_find(&h->s.client->by_conn, conn);
 }
 
-void half_data(struct half *h, uint64_t conn, struct bytes data)
+void stub_server_input(struct stub_server *h, uint64_t conn, struct bytes data)
 {
     while (data.len > 0) {
-        size_t room = 0;
-        uint8_t *at = server_get_client_read_buffer(&h->s, (struct conn_id){conn}, &room);
-        assert_true(room > 0);
-        const size_t len = data.len < room ? data.len : room;
+        size_t space = 0;
+        uint8_t *at = server_get_client_read_buffer(&h->s, (struct conn_id){conn}, &space);
+        assert_true(space > 0);
+        const size_t len = data.len < space ? data.len : space;
         memcpy(at, data.at, len);
         server_on_client_data(&h->s, (struct conn_id){conn}, len);
         data.at += len;
@@ -77,22 +77,22 @@ void half_data(struct half *h, uint64_t conn, struct bytes data)
     }
 }
 
-bool half_turn(struct half *h, struct buf *out, size_t most)
+bool stub_server_end_iteration(struct stub_server *h, struct buf *out, size_t send_bytes_max)
 {
     h->n_actions = 0;
     const bool more = clients_end_iteration(&h->s);
     for (uint32_t i = 0; i < h->n_actions; i++) {
         const struct server_action *a = &h->actions[i];
         if (a->kind != SERVER_SEND) continue;
-        const size_t take = a->bytes.len < most ? a->bytes.len : most;
-        buf_put(out, a->bytes.at, take);
-        client_on_sent(&h->s, a->conn, take);
-        if (take < a->bytes.len) client_on_writable(&h->s, a->conn);
+        const size_t n_accepted = a->bytes.len < send_bytes_max ? a->bytes.len : send_bytes_max;
+        buf_put(out, a->bytes.at, n_accepted);
+        client_on_sent(&h->s, a->conn, n_accepted);
+        if (n_accepted < a->bytes.len) client_on_writable(&h->s, a->conn);
     }
     return more;
 }
 
-uint32_t half_count(const struct half *h, enum server_action_kind kind)
+uint32_t stub_server_count_actions(const struct stub_server *h, enum server_action_kind kind)
 {
     uint32_t n = 0;
 
@@ -106,8 +106,8 @@ uint32_t half_count(const struct half *h, enum server_action_kind kind)
 struct server_action *server_add_action(struct server *s, enum server_action_kind kind)
 {
     (void)s;
-    assert_true(half->n_actions < HALF_ACTIONS_MAX);
-    struct server_action *a = &half->actions[half->n_actions++];
+    assert_true(stub_server->n_actions < STUB_SERVER_ACTIONS_MAX);
+    struct server_action *a = &stub_server->actions[stub_server->n_actions++];
     *a = (struct server_action){.kind = kind};
     return a;
 }
@@ -145,8 +145,8 @@ enum shard_condition_state shard_check_reply_condition(
     const struct shard *s, const struct shard_reply_condition *condition)
 {
     (void)s;
-    if (condition->term.v != half->term.v) return CONDITION_LOST;
-    return condition->index.v <= half->applied.v ? CONDITION_MET : CONDITION_PENDING;
+    if (condition->term.v != stub_server->term.v) return CONDITION_LOST;
+    return condition->index.v <= stub_server->applied.v ? CONDITION_MET : CONDITION_PENDING;
 }
 
 void shard_release_reply_condition(struct shard *s, const struct shard_reply_condition *condition)
@@ -158,7 +158,7 @@ void shard_release_reply_condition(struct shard *s, const struct shard_reply_con
 struct shard_position shard_position_at(const struct shard *s, struct log_index index)
 {
     (void)s;
-    return (struct shard_position){index, half->term, index.v <= half->applied.v};
+    return (struct shard_position){index, stub_server->term, index.v <= stub_server->applied.v};
 }
 
 void request_prefetch_keys(const struct server *s, const struct resp_peeked *keys, uint32_t n)
@@ -173,9 +173,9 @@ void request_on_condition_result(struct server *s, struct request *r, struct pen
 {
     (void)s;
     (void)a;
-    half->n_results++;
-    half->result_of = r;
-    half->result = error;
+    stub_server->n_results++;
+    stub_server->result_request = r;
+    stub_server->result = error;
 }
 
 /* These tests have no requests that wait for space for their replies. */
@@ -241,7 +241,7 @@ void undo_blocking_pop(struct server *s, struct group_id group, struct pop_sourc
     (void)s;
     (void)group;
     (void)from;
-    half->put_back += reply.len;
+    stub_server->pushed_back_bytes += reply.len;
 }
 
 void auth_set_initial_user(struct server *s, struct client *c)
@@ -255,18 +255,18 @@ bool clock_sync_is_waiting(struct server *s)
     return false;
 }
 
-/* Replies with the command's name. If half->hold is set, opens a pending reply instead,
+/* Replies with the command's name. If half->hold_next_reply is set, opens a pending reply instead,
  * which the test completes. */
 void session_dispatch_command(struct server *s, struct client *c, const struct command *command,
                               const struct bytes *args, uint32_t n_args)
 {
     (void)command;
     (void)n_args;
-    half->n_commands++;
+    stub_server->n_commands++;
     c->client_ctx.commands_total++;
-    if (half->hold) {
-        half->hold = false;
-        half->held = pending_reply_reserve(&c->client_ctx);
+    if (stub_server->hold_next_reply) {
+        stub_server->hold_next_reply = false;
+        stub_server->held_reply = pending_reply_reserve(&c->client_ctx);
         return;
     }
     struct reply r = immediate_reply_begin(&c->client_ctx);

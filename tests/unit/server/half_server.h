@@ -11,15 +11,15 @@
 #include "server/rooms.h"
 #include "server/server.h"
 
-enum { HALF_ACTIONS_MAX = 4096 };
+enum { STUB_SERVER_ACTIONS_MAX = 4096 };
 
-struct half {
+struct stub_server {
     struct mem mem;
     struct server s;
     struct script_cache scripts;
-    struct rooms rooms;
+    struct module_states modules;
     struct group_state gs;
-    struct server_action actions[HALF_ACTIONS_MAX];
+    struct server_action actions[STUB_SERVER_ACTIONS_MAX];
     uint32_t n_actions;
     /* The simulated shard's term and applied index. A reply condition is lost if its term
      * differs, and met if its index has been applied. */
@@ -28,30 +28,31 @@ struct half {
     /* The number of calls of request_on_condition_result(), and the request and error code
      * of the last call. */
     uint32_t n_results;
-    struct request *result_of;
+    struct request *result_request;
     enum error_code result;
     /* Total size of the replies whose popped elements were pushed back. */
-    size_t put_back;
+    size_t pushed_back_bytes;
     uint32_t n_commands;
-    /* The next command gets no reply. Its pending reply is stored in `held` for the test
+    /* The next command gets no reply. Its pending reply is stored in `held_reply` for the test
      * to complete. */
-    bool hold;
-    struct pending_reply *held;
+    bool hold_next_reply;
+    struct pending_reply *held_reply;
 };
 
-extern struct half *half; /* The server of the running test, for use by the stubs. */
+extern struct stub_server *stub_server; /* The server of the running test, for use by the stubs. */
 
-/* Returns a new partial server without clients, and sets `half` to it. */
-struct half *half_new(void);
+/* Returns a new partial server without clients, and sets `stub_server` to it. */
+struct stub_server *stub_server_new(void);
 /* Frees the server and asserts that no memory has leaked. */
-void half_free(struct half *h);
-/* Ends an event loop iteration and performs the server's SEND actions. At most `most`
+void stub_server_free(struct stub_server *h);
+/* Ends an event loop iteration and performs the server's SEND actions. At most `send_bytes_max`
  * bytes of each SEND are accepted and appended to `out`. Returns the result of
  * clients_end_iteration(). */
-bool half_turn(struct half *h, struct buf *out, size_t most);
+bool stub_server_end_iteration(struct stub_server *h, struct buf *out, size_t send_bytes_max);
 /* Opens a client connection with id `conn` and returns the client. */
-struct client *half_client(struct half *h, uint64_t conn);
+struct client *stub_server_open_client(struct stub_server *h, uint64_t conn);
 /* Delivers `data` as input on connection `conn`. */
-void half_data(struct half *h, uint64_t conn, struct bytes data);
-/* Returns the number of actions of this kind since the start of the last half_turn(). */
-uint32_t half_count(const struct half *h, enum server_action_kind kind);
+void stub_server_input(struct stub_server *h, uint64_t conn, struct bytes data);
+/* Returns the number of actions of this kind since the start of the last
+ * stub_server_end_iteration(). */
+uint32_t stub_server_count_actions(const struct stub_server *h, enum server_action_kind kind);

@@ -6,26 +6,27 @@
 #include "peer/peer_state.h"
 #include "server/lifecycle.h"
 
-struct rooms {
+struct module_states {
     struct peers peer;
     struct route route;
     struct controller controller;
     struct admin admin;
-    struct lifecycle incarnation;
+    struct lifecycle lifecycle;
     struct route_group route_group;
     struct controller_group controller_group;
 };
 
 /* Resets `r` and makes the module pointers of `s` and `gs` point into `r`. `gs` may be
  * NULL. */
-static inline void rooms_give(struct rooms *r, struct server *s, struct group_state *gs)
+static inline void module_states_attach(struct module_states *r, struct server *s,
+                                        struct group_state *gs)
 {
-    *r = (struct rooms){0};
+    *r = (struct module_states){0};
     s->peer = &r->peer;
     s->route = &r->route;
     s->controller = &r->controller;
     s->admin = &r->admin;
-    s->lifecycle = &r->incarnation;
+    s->lifecycle = &r->lifecycle;
     r->route.tasks.suspended.end = &r->route.tasks.suspended.first;
     r->route.tasks.runnable.end = &r->route.tasks.runnable.first;
     r->route.tasks.polling.end = &r->route.tasks.polling.first;

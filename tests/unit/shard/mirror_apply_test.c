@@ -9,7 +9,7 @@
 
 #define NAME "default:{0}feed/1"
 
-enum { KEYS = 7, ARGS_MAX = 1400, EFFECTS_KEPT = 4096 };
+enum { KEYS = 7, ARGS_MAX = 1400, BATCH_EFFECTS_MAX = 4096 };
 
 /* In a pattern, K is the key, O is any key, N is a number, M is a member, L is a long value
  * and * repeats the rest of the pattern many times. Row i is mostly used with key i. */
@@ -47,8 +47,8 @@ static const char *const reads[] = {"DUMP K",
                                     "XPENDING K g",
                                     "XRANGE K - +"};
 
-struct side {
-    struct shards *w;
+struct test_shard {
+    struct shard_world *w;
     struct shard *shard;
     uint64_t cursor;
 };
@@ -57,24 +57,24 @@ static struct prng prng;
 static struct buf captured;
 static void (*real_emit)(void *ctx, const struct effect *e);
 
-static void capture(void *ctx, const struct effect *e)
+static void capture_and_emit_effect(void *ctx, const struct effect *e)
 {
     if ((e->flags & EFFECT_SYSTEM) == 0) effect_encode(&captured, e);
     real_emit(ctx, e);
 }
 
-static struct side side_new(bool is_mirror)
+static struct test_shard test_shard_new(bool is_mirror)
 {
-    struct shards *w = shards_new(1, 1);
-    struct shard *shard = w->at[shards_lead(w)].shard;
+    struct shard_world *w = shards_new(1, 1);
+    struct shard *shard = w->replicas[shards_await_leader(w)].shard;
 
-    w->imports = shard->evict_options.is_mirror = is_mirror;
-    return (struct side){w, shard, 0};
+    w->is_import = shard->evict_options.is_mirror = is_mirror;
+    return (struct test_shard){w, shard, 0};
 }
 
 /* Runs a command and returns the reply. Requests have a later time than the shard, so that
  * commands remove the expired data. */
-static struct bytes run(struct side *s, const struct bytes *args, uint32_t n)
+static struct bytes run_on_test_shard(struct test_shard *s, const struct bytes *args, uint32_t n)
 {
     static int64_t calls;
     const struct command *container, *command = command_find(args, n, &container);
@@ -84,7 +84,7 @@ static struct bytes run(struct side *s, const struct bytes *args, uint32_t n)
                                     .n_commands = 1,
                                     .now = {s->w->wall.ms + calls++ / 4},
                                     .read = READ_ANY,
-                                    .is_import = s->w->imports};
+                                    .is_import = s->w->is_import};
 
     s->w->reply.len = 0;
     /* Writes wait while the log is behind. */
@@ -95,11 +95,11 @@ static struct bytes run(struct side *s, const struct bytes *args, uint32_t n)
         shards_run(s->w, 1);
     }
     evaluation_flush_shared_entry(s->shard);
-    if (s->w->condition.wrote && prng_chance(&prng, 300)) shards_pump(s->w);
+    if (s->w->condition.wrote && prng_chance(&prng, 300)) shards_run_until_idle(s->w);
     return buf_bytes(&s->w->reply);
 }
 
-static struct bytes expand(struct bytes word, uint64_t key, char text[24])
+static struct bytes expand_pattern_word(struct bytes word, uint64_t key, char text[24])
 {
     static uint8_t long_value[1500];
     const unsigned n = (unsigned)prng_below(&prng, 400);
@@ -116,7 +116,7 @@ static struct bytes expand(struct bytes word, uint64_t key, char text[24])
     return bytes_of_str(text);
 }
 
-static struct bytes run_pattern(struct side *s, const char *pattern, uint64_t key)
+static struct bytes run_pattern(struct test_shard *s, const char *pattern, uint64_t key)
 {
     static struct bytes args[ARGS_MAX];
     static char texts[ARGS_MAX][24];
@@ -130,14 +130,14 @@ static struct bytes run_pattern(struct side *s, const char *pattern, uint64_t ke
             repeated = at;
             continue;
         }
-        args[n] = expand(word, key, texts[n]);
+        args[n] = expand_pattern_word(word, key, texts[n]);
         n++;
         if (*at == 0 && repeated != NULL && n < 600) at = repeated;
     }
-    return run(s, args, n);
+    return run_on_test_shard(s, args, n);
 }
 
-static void write_randomly(struct side *s)
+static void write_randomly(struct test_shard *s)
 {
     const uint64_t key = prng_below(&prng, KEYS);
     const struct bytes reply = run_pattern(s, writes[key][prng_below(&prng, 9)], key);
@@ -146,7 +146,7 @@ static void write_randomly(struct side *s)
 }
 
 /* Returns whether MIRROR APPLY has succeeded. */
-static bool apply(struct side *s, struct bytes effects)
+static bool send_mirror_apply(struct test_shard *s, struct bytes effects)
 {
     char old[24] = "", new[24];
 
@@ -155,37 +155,37 @@ static bool apply(struct side *s, struct bytes effects)
     const struct bytes args[] = {BYTES_OF("MIRROR"), BYTES_OF("APPLY"), BYTES_OF(NAME),
                                  bytes_of_str(old),  bytes_of_str(new), effects};
     const uint64_t keys = store_key_count(shard_store(s->shard));
-    const bool applied = run(s, args, 6).at[0] == '+';
+    const bool applied = run_on_test_shard(s, args, 6).at[0] == '+';
     if (!applied) assert_int_equal(store_key_count(shard_store(s->shard)), keys);
     s->cursor += applied;
     return applied;
 }
 
-static void assert_same_keys(struct side *source, struct side *mirror)
+static void assert_same_keys(struct test_shard *source, struct test_shard *mirror)
 {
     /* The source must not remove expired keys while they are compared. */
-    source->w->imports = source->shard->evict_options.is_mirror = true;
+    source->w->is_import = source->shard->evict_options.is_mirror = true;
     for (uint64_t key = 0; key < KEYS; key++) {
         assert_true(
             bytes_equal(run_pattern(source, "DUMP K", key), run_pattern(mirror, "DUMP K", key)));
         assert_true(bytes_equal(run_pattern(source, "PEXPIRETIME K", key),
                                 run_pattern(mirror, "PEXPIRETIME K", key)));
     }
-    source->w->imports = source->shard->evict_options.is_mirror = false;
+    source->w->is_import = source->shard->evict_options.is_mirror = false;
 }
 
-static struct side source_new(uint64_t seed)
+static struct test_shard source_new(uint64_t seed)
 {
-    struct side source = side_new(false);
+    struct test_shard source = test_shard_new(false);
 
     prng = prng_seed(seed);
     captured = buf_new(&source.w->mem);
     real_emit = source.shard->view.emit;
-    source.shard->view.emit = capture;
+    source.shard->view.emit = capture_and_emit_effect;
     return source;
 }
 
-static void finish(struct side *source, struct side *mirror)
+static void verify_and_free_shards(struct test_shard *source, struct test_shard *mirror)
 {
     shards_run(mirror->w, 100);
     store_verify(shard_store(mirror->shard));
@@ -194,19 +194,19 @@ static void finish(struct side *source, struct side *mirror)
     shards_free(mirror->w);
 }
 
-static void the_effects_of_commands_rebuild_the_keys(void **state)
+static void mirror_apply_reproduces_source_keys(void **state)
 {
     (void)state;
     for (uint64_t seed = 1; seed <= unit_seeds(10); seed++) {
-        struct side source = source_new(seed), mirror = side_new(true);
+        struct test_shard source = source_new(seed), mirror = test_shard_new(true);
         for (int round = 0; round < 200; round++) {
             captured.len = 0;
             for (uint64_t n = prng_range(&prng, 1, 4); n > 0; n--)
                 write_randomly(&source);
-            assert_true(apply(&mirror, buf_bytes(&captured)));
+            assert_true(send_mirror_apply(&mirror, buf_bytes(&captured)));
             if (round % 20 == 19) assert_same_keys(&source, &mirror);
         }
-        finish(&source, &mirror);
+        verify_and_free_shards(&source, &mirror);
     }
 }
 
@@ -226,13 +226,13 @@ static void corrupt_effect(struct effect *e, const struct effect *other)
 }
 
 /* Copies `effects` to `out`, but omits, repeats or changes an effect, or changes a byte. */
-static void corrupt(struct bytes effects, struct buf *out)
+static void corrupt_effect_batch(struct bytes effects, struct buf *out)
 {
-    static struct effect all[EFFECTS_KEPT];
+    static struct effect all[BATCH_EFFECTS_MAX];
     struct cursor in = cursor_of(effects);
     uint32_t n = 0;
 
-    while (n < EFFECTS_KEPT && effect_decode(&in, &all[n]) == EFFECT_OK)
+    while (n < BATCH_EFFECTS_MAX && effect_decode(&in, &all[n]) == EFFECT_OK)
         n++;
     out->len = 0;
     if (n == 0) return;
@@ -247,13 +247,13 @@ static void corrupt(struct bytes effects, struct buf *out)
 }
 
 /* Checks that every read command gives a well-formed reply. */
-static void assert_usable(struct side *s)
+static void assert_usable(struct test_shard *s)
 {
     for (uint64_t key = 0; key < KEYS; key++) {
         for (size_t i = 0; i < sizeof reads / sizeof *reads; i++) {
             struct cursor in = cursor_of(run_pattern(s, reads[i], key));
-            struct bytes whole;
-            assert_true(reply_read_any(&in, &whole) && cursor_remaining(&in) == 0);
+            struct bytes reply;
+            assert_true(reply_read_any(&in, &reply) && cursor_remaining(&in) == 0);
         }
     }
 }
@@ -264,29 +264,29 @@ static void corrupted_effects_leave_a_usable_shard(void **state)
     (void)state;
 
     for (uint64_t seed = 1; seed <= unit_seeds(60); seed++) {
-        struct side source = source_new(seed), mirror = side_new(true);
+        struct test_shard source = source_new(seed), mirror = test_shard_new(true);
         struct buf bad = buf_new(&source.w->mem);
         for (uint64_t round = 0; round < 60; round++) {
             captured.len = 0;
             for (uint64_t n = prng_range(&prng, 1, 4); n > 0; n--)
                 write_randomly(&source);
-            if (round >= seed % 50) corrupt(buf_bytes(&captured), &bad);
-            const bool is_accepted = bad.len > 0 && apply(&mirror, buf_bytes(&bad));
+            if (round >= seed % 50) corrupt_effect_batch(buf_bytes(&captured), &bad);
+            const bool is_accepted = bad.len > 0 && send_mirror_apply(&mirror, buf_bytes(&bad));
             refused += bad.len > 0 && !is_accepted;
             accepted += is_accepted;
-            if (!is_accepted) (void)apply(&mirror, buf_bytes(&captured));
+            if (!is_accepted) (void)send_mirror_apply(&mirror, buf_bytes(&captured));
         }
         assert_usable(&mirror);
         for (int i = 0; i < 60; i++)
             write_randomly(&mirror);
         assert_usable(&mirror);
         buf_free(&bad);
-        finish(&source, &mirror);
+        verify_and_free_shards(&source, &mirror);
     }
     assert_true(refused > 20 && accepted > 20);
 }
 
-static void expect_refusal(struct side *s, const struct effect *effects, size_t n,
+static void expect_refusal(struct test_shard *s, const struct effect *effects, size_t n,
                            enum error_code code)
 {
     const char *text = error_by_code(code)->text;
@@ -294,14 +294,14 @@ static void expect_refusal(struct side *s, const struct effect *effects, size_t 
 
     for (size_t i = 0; i < n; i++)
         effect_encode(&encoded, &effects[i]);
-    assert_false(apply(s, buf_bytes(&encoded)));
+    assert_false(send_mirror_apply(s, buf_bytes(&encoded)));
     assert_memory_equal(s->w->reply.at + 1, text, strlen(text));
     buf_free(&encoded);
 }
 
-static void a_refusal_changes_nothing(void **state)
+static void refused_mirror_apply_changes_nothing(void **state)
 {
-    struct side s = side_new(true);
+    struct test_shard s = test_shard_new(true);
     const struct bytes key = BYTES_OF("k0"), list_field = BYTES_OF("\00312345678");
     const struct effect put = {.kind = EFFECT_PUT, .type = ITEM_STRING, .key = key};
     const struct effect system = {
@@ -321,7 +321,7 @@ static void a_refusal_changes_nothing(void **state)
                                 .value = BYTES_OF("\012\001\200\0\0\0\0\0\0\0m\0")};
     (void)state;
 
-    assert_true(apply(&s, BYTES_OF("")));
+    assert_true(send_mirror_apply(&s, BYTES_OF("")));
     expect_refusal(&s, (struct effect[]){put, system}, 2, ERROR_EFFECTS_INVALID);
     expect_refusal(&s, (struct effect[]){put, push}, 2, ERROR_EFFECTS_CONFLICT);
     expect_refusal(&s, (struct effect[]){push, pop}, 2, ERROR_EFFECTS_INVALID);
@@ -336,9 +336,9 @@ static void a_refusal_changes_nothing(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(the_effects_of_commands_rebuild_the_keys),
+        cmocka_unit_test(mirror_apply_reproduces_source_keys),
         cmocka_unit_test(corrupted_effects_leave_a_usable_shard),
-        cmocka_unit_test(a_refusal_changes_nothing),
+        cmocka_unit_test(refused_mirror_apply_changes_nothing),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -5,46 +5,48 @@
  * (POSITION_NOT_REACHED), or never will (POSITION_LOST). */
 #include "shard/shard_world.h"
 
-static enum shard_position_state at(const struct shards *w, uint32_t id, struct shard_position p)
+static enum shard_position_state position_state_at(const struct shard_world *w, uint32_t id,
+                                                   struct shard_position p)
 {
-    return shard_check_position(w->at[id].shard, &p);
+    return shard_check_position(w->replicas[id].shard, &p);
 }
 
-static struct shard_position noted(const struct shards *w, uint32_t id)
+static struct shard_position last_reply_position(const struct shard_world *w, uint32_t id)
 {
-    return shard_position_at(w->at[id].shard, w->condition.reply_index);
+    return shard_position_at(w->replicas[id].shard, w->condition.reply_index);
 }
 
-static void a_replica_that_is_behind_says_so_until_it_has_it(void **state)
+static void lagging_replica_reports_position_not_reached(void **state)
 {
-    struct shards *w = shards_new(3, 3);
-    const uint32_t leader = shards_lead(w), behind = shards_follower(w, leader, 0);
-    const struct shard_position nowhere = {.index = {0}};
+    struct shard_world *w = shards_new(3, 3);
+    const uint32_t leader = shards_await_leader(w), lagging = shards_follower(w, leader, 0);
+    const struct shard_position empty_position = {.index = {0}};
     (void)state;
 
     shards_expect(w, leader, "SET a 1", "+OK\r\n");
     shards_run(w, 300);
-    assert_int_equal(at(w, behind, noted(w, leader)), POSITION_REACHED);
-    assert_int_equal(at(w, behind, nowhere), POSITION_REACHED);
+    assert_int_equal(position_state_at(w, lagging, last_reply_position(w, leader)),
+                     POSITION_REACHED);
+    assert_int_equal(position_state_at(w, lagging, empty_position), POSITION_REACHED);
 
-    shards_isolate(w, behind, true);
+    shards_isolate(w, lagging, true);
     shards_expect(w, leader, "SET a 2", "+OK\r\n");
-    const struct shard_position p = noted(w, leader);
+    const struct shard_position p = last_reply_position(w, leader);
     assert_true(p.is_committed);
-    assert_int_equal(at(w, leader, p), POSITION_REACHED);
-    assert_int_equal(at(w, behind, p), POSITION_NOT_REACHED);
-    shards_isolate(w, behind, false);
+    assert_int_equal(position_state_at(w, leader, p), POSITION_REACHED);
+    assert_int_equal(position_state_at(w, lagging, p), POSITION_NOT_REACHED);
+    shards_isolate(w, lagging, false);
     shards_run(w, 3000);
-    assert_int_equal(at(w, behind, p), POSITION_REACHED);
+    assert_int_equal(position_state_at(w, lagging, p), POSITION_REACHED);
     shards_free(w);
 }
 
 /* A read returns the log position that it depends on: the key's last change, or the last
  * applied entry if the key does not exist. */
-static void a_read_tells_what_it_saw(void **state)
+static void read_returns_position_of_the_data_it_read(void **state)
 {
-    struct shards *w = shards_new(3, 3);
-    const uint32_t id = shards_lead(w);
+    struct shard_world *w = shards_new(3, 3);
+    const uint32_t id = shards_await_leader(w);
     (void)state;
 
     shards_expect(w, id, "SET a 1", "+OK\r\n");
@@ -60,70 +62,70 @@ static void a_read_tells_what_it_saw(void **state)
 
 /* P24: a leader acknowledges a write before a majority has it, as under ACK async, and is
  * then deposed. */
-static void P24_what_a_failover_discarded_is_lost_and_not_older_data(void **state)
+static void P24_position_discarded_by_failover_is_reported_lost(void **state)
 {
-    struct shards *w = shards_new(3, 3);
-    const uint32_t old = shards_lead(w);
+    struct shard_world *w = shards_new(3, 3);
+    const uint32_t old = shards_await_leader(w);
     (void)state;
 
     shards_expect(w, old, "SET a 1", "+OK\r\n");
-    const struct shard_position before = noted(w, old);
+    const struct shard_position before = last_reply_position(w, old);
     shards_isolate(w, old, true);
     for (int i = 0; i < 3; i++)
-        assert_int_equal(shards_ask(w, old, "SET a 2"), SHARD_ACCEPTED);
-    const struct shard_position p = noted(w, old);
+        assert_int_equal(shards_submit(w, old, "SET a 2"), SHARD_ACCEPTED);
+    const struct shard_position p = last_reply_position(w, old);
     assert_false(p.is_committed);
-    assert_int_equal(at(w, old, p), POSITION_REACHED);
+    assert_int_equal(position_state_at(w, old, p), POSITION_REACHED);
     shards_run(w, 3000);
-    const uint32_t next = shards_lead(w), other = shards_follower(w, next, 0) == old
-                                                      ? shards_follower(w, next, 1)
-                                                      : shards_follower(w, next, 0);
-    assert_int_equal(at(w, next, before), POSITION_REACHED);
+    const uint32_t next = shards_await_leader(w), other = shards_follower(w, next, 0) == old
+                                                              ? shards_follower(w, next, 1)
+                                                              : shards_follower(w, next, 0);
+    assert_int_equal(position_state_at(w, next, before), POSITION_REACHED);
     /* The new leader's log ends before that index. */
-    assert_int_equal(at(w, next, p), POSITION_LOST);
-    assert_int_equal(at(w, other, p), POSITION_NOT_REACHED);
+    assert_int_equal(position_state_at(w, next, p), POSITION_LOST);
+    assert_int_equal(position_state_at(w, other, p), POSITION_NOT_REACHED);
     /* The isolated old leader cannot know yet that the entry is lost. */
-    assert_int_equal(at(w, old, p), POSITION_NOT_REACHED);
+    assert_int_equal(position_state_at(w, old, p), POSITION_NOT_REACHED);
     for (int i = 0; i < 5; i++)
         shards_expect(w, next, "SET a 3", "+OK\r\n");
-    const struct shard_position later = noted(w, next);
+    const struct shard_position later = last_reply_position(w, next);
     shards_run(w, 300);
     /* The index now holds a different entry. */
-    assert_int_equal(at(w, next, p), POSITION_LOST);
-    assert_int_equal(at(w, other, p), POSITION_LOST);
-    assert_int_equal(at(w, old, later), POSITION_NOT_REACHED);
+    assert_int_equal(position_state_at(w, next, p), POSITION_LOST);
+    assert_int_equal(position_state_at(w, other, p), POSITION_LOST);
+    assert_int_equal(position_state_at(w, old, later), POSITION_NOT_REACHED);
     shards_isolate(w, old, false);
     shards_run(w, 3000);
     for (uint32_t id = 1; id <= 3; id++) {
-        assert_int_equal(at(w, id, p), POSITION_LOST);
-        assert_int_equal(at(w, id, later), POSITION_REACHED);
-        assert_int_equal(at(w, id, before), POSITION_REACHED);
+        assert_int_equal(position_state_at(w, id, p), POSITION_LOST);
+        assert_int_equal(position_state_at(w, id, later), POSITION_REACHED);
+        assert_int_equal(position_state_at(w, id, before), POSITION_REACHED);
     }
     shards_free(w);
 }
 
 /* A key is watched at a leader whose last writes are discarded by a failover. The next
  * leader then changes the key in an entry with the same index. EXEC must still fail. */
-static void watches_of_a_discarded_change_do_not_hold(void **state)
+static void exec_fails_if_failover_discarded_watched_change(void **state)
 {
     static const char *const lines[] = {"SET a 3"};
     const struct bytes key = BYTES_OF("a");
-    struct shards *w = shards_new(3, 3);
-    const uint32_t old = shards_lead(w);
+    struct shard_world *w = shards_new(3, 3);
+    const uint32_t old = shards_await_leader(w);
     struct log_index change, other;
     (void)state;
 
     shards_isolate(w, old, true);
     for (int i = 0; i < 9; i++)
-        assert_int_equal(shards_ask(w, old, "SET a 1"), SHARD_ACCEPTED);
+        assert_int_equal(shards_submit(w, old, "SET a 1"), SHARD_ACCEPTED);
     assert_int_equal(shards_watch(w, old, key, &change), SHARD_ACCEPTED);
-    const struct shard_position p = noted(w, old);
+    const struct shard_position p = last_reply_position(w, old);
     assert_int_equal(p.index.v, change.v);
     shards_run(w, 3000);
-    const uint32_t next = shards_lead(w);
+    const uint32_t next = shards_await_leader(w);
     do {
         shards_expect(w, next, "SET a 2", "+OK\r\n");
-    } while (shards_info(w, next).last.v < change.v);
+    } while (shards_raft_info(w, next).last.v < change.v);
     assert_int_equal(shards_watch(w, next, key, &other), SHARD_ACCEPTED);
     assert_int_equal(other.v, change.v);
 
@@ -136,7 +138,7 @@ static void watches_of_a_discarded_change_do_not_hold(void **state)
     /* The failed EXEC must not advance the session's position. */
     assert_int_equal(w->condition.reply_index.v, 0);
     /* Without WATCH, a request with the lost position gets a LOST error. */
-    assert_int_equal(shards_ask(w, next, "SET a 3"), SHARD_POSITION_LOST);
+    assert_int_equal(shards_submit(w, next, "SET a 3"), SHARD_POSITION_LOST);
     /* Another WATCH with the lost position must also make EXEC fail. */
     assert_int_equal(shards_watch(w, next, key, &other), SHARD_ACCEPTED);
     assert_true(other.v == SHARD_CHANGE_NEVER);
@@ -148,22 +150,22 @@ static void watches_of_a_discarded_change_do_not_hold(void **state)
     shards_free(w);
 }
 
-static void watches_hold_at_a_later_leader_that_has_their_log(void **state)
+static void watch_stays_valid_on_new_leader_with_same_log(void **state)
 {
     static const char *const lines[] = {"SET a 2"};
     const struct bytes key = BYTES_OF("a");
-    struct shards *w = shards_new(3, 3);
-    const uint32_t old = shards_lead(w);
+    struct shard_world *w = shards_new(3, 3);
+    const uint32_t old = shards_await_leader(w);
     struct log_index change;
     (void)state;
 
     shards_expect(w, old, "SET a 1", "+OK\r\n");
     assert_int_equal(shards_watch(w, old, key, &change), SHARD_ACCEPTED);
-    w->position = noted(w, old);
+    w->position = last_reply_position(w, old);
     shards_run(w, 300);
     shards_isolate(w, old, true);
     shards_run(w, 3000);
-    const uint32_t next = shards_lead(w);
+    const uint32_t next = shards_await_leader(w);
     assert_int_not_equal(next, old);
     const struct shard_watch watch = {key, change};
     assert_int_equal(shards_exec(w, next, lines, 1, &watch, 1), SHARD_ACCEPTED);
@@ -171,85 +173,85 @@ static void watches_hold_at_a_later_leader_that_has_their_log(void **state)
     shards_free(w);
 }
 
-static void what_the_log_no_longer_reaches_was_committed(void **state)
+static void position_before_log_start_is_checked_by_term_history(void **state)
 {
-    struct shards *w = shards_new(1, 1);
-    const uint32_t id = shards_lead(w);
+    struct shard_world *w = shards_new(1, 1);
+    const uint32_t id = shards_await_leader(w);
     (void)state;
 
     shards_expect(w, id, "SET a 1", "+OK\r\n");
-    const struct shard_position p = noted(w, id);
-    struct shard_position open = p;
-    open.is_committed = false;
+    const struct shard_position p = last_reply_position(w, id);
+    struct shard_position uncommitted = p;
+    uncommitted.is_committed = false;
     for (int i = 0; i < 30; i++)
         shards_expect(w, id, "INCR n", NULL);
     shards_crash(w, id);
     shards_start(w, id, false);
-    assert_int_equal(shards_lead(w), id);
+    assert_int_equal(shards_await_leader(w), id);
     shards_expect(w, id, "INCR n", NULL);
-    shard_request_checkpoint(w->at[id].shard);
+    shard_request_checkpoint(w->replicas[id].shard);
     shards_run(w, 200);
-    assert_true(shards_info(w, id).base.v > p.index.v);
-    assert_int_equal(at(w, id, p), POSITION_REACHED);
+    assert_true(shards_raft_info(w, id).base.v > p.index.v);
+    assert_int_equal(position_state_at(w, id, p), POSITION_REACHED);
     /* The term history confirms a position that was not recorded as committed, but not a
      * position after the end of its term. */
-    assert_int_equal(at(w, id, open), POSITION_REACHED);
-    open.index.v = shards_info(w, id).base.v - 1;
-    assert_int_equal(at(w, id, open), POSITION_LOST);
+    assert_int_equal(position_state_at(w, id, uncommitted), POSITION_REACHED);
+    uncommitted.index.v = shards_raft_info(w, id).base.v - 1;
+    assert_int_equal(position_state_at(w, id, uncommitted), POSITION_LOST);
     /* For an entry that has been truncated, the position of a later entry is returned. */
-    assert_true(shard_position_at(w->at[id].shard, p.index).index.v > p.index.v);
+    assert_true(shard_position_at(w->replicas[id].shard, p.index).index.v > p.index.v);
     /* A position from another epoch counts as lost, because a forced failover may discard
      * committed entries. */
     struct shard_position other = p;
     other.term.v -= UINT64_C(1) << TERM_EPOCH_SHIFT;
-    assert_int_equal(at(w, id, other), POSITION_LOST);
+    assert_int_equal(position_state_at(w, id, other), POSITION_LOST);
     shards_free(w);
 }
 
 /* WATCH finds a key expired by the leader's clock. The expiry must be logged, so that the
  * key does not reappear when a later leader's clock is behind. */
-static void the_end_that_a_watch_tells_is_logged(void **state)
+static void expiry_observed_by_watch_is_logged(void **state)
 {
     const struct bytes key = BYTES_OF("a");
-    struct shards *w = shards_new(3, 3);
-    const uint32_t id = shards_lead(w);
+    struct shard_world *w = shards_new(3, 3);
+    const uint32_t id = shards_await_leader(w);
     struct log_index change;
     (void)state;
 
     shards_expect(w, id, "SET a 1 PX 1000", "+OK\r\n");
-    w->at[id].wall_ms = 5000;
+    w->replicas[id].wall_offset_ms = 5000;
     assert_int_equal(shards_watch(w, id, key, &change), SHARD_ACCEPTED);
     assert_int_equal(change.v, 0);
-    w->at[id].wall_ms = 0;
+    w->replicas[id].wall_offset_ms = 0;
     shards_expect(w, id, "GET a", "$-1\r\n");
     shards_free(w);
 }
 
 /* Writes of one event loop iteration share a log entry, but WATCH must start a new entry.
  * Otherwise a later write would have the same index, and EXEC would miss the change. */
-static void writes_of_a_turn_share_an_entry_up_to_a_watch(void **state)
+static void writes_in_one_iteration_share_log_entry_until_watch(void **state)
 {
     static const char *const lines[] = {"SET a 3"};
-    struct shards *w = shards_new(3, 3);
-    const uint32_t id = shards_lead(w);
+    struct shard_world *w = shards_new(3, 3);
+    const uint32_t id = shards_await_leader(w);
     struct shard_watch watch = {.key = BYTES_OF("a")};
     (void)state;
 
-    w->one_turn = true;
-    assert_int_equal(shards_ask(w, id, "SET a 1"), SHARD_ACCEPTED);
+    w->same_iteration = true;
+    assert_int_equal(shards_submit(w, id, "SET a 1"), SHARD_ACCEPTED);
     const uint64_t first = w->condition.index.v;
-    assert_int_equal(shards_ask(w, id, "HSET h f v"), SHARD_ACCEPTED);
+    assert_int_equal(shards_submit(w, id, "HSET h f v"), SHARD_ACCEPTED);
     assert_int_equal(w->condition.index.v, first);
-    assert_int_equal(shards_ask(w, id, "GET a"), SHARD_ACCEPTED);
+    assert_int_equal(shards_submit(w, id, "GET a"), SHARD_ACCEPTED);
     /* The GET waits for the entry that it has read from. */
     assert_int_equal(w->condition.index.v, first);
     assert_int_equal(shards_watch(w, id, watch.key, &watch.change), SHARD_ACCEPTED);
-    assert_int_equal(shards_ask(w, id, "INCR a"), SHARD_ACCEPTED);
+    assert_int_equal(shards_submit(w, id, "INCR a"), SHARD_ACCEPTED);
     assert_int_equal(w->condition.index.v, first + 1);
     assert_int_equal(shards_exec(w, id, lines, 1, &watch, 1), SHARD_ACCEPTED);
     assert_string_equal((const char *)w->reply.at, "*-1\r\n");
     shards_run(w, 300);
-    assert_string_equal(shards_committed(w, shards_follower(w, id, 0), "a"), "$1\r\n2\r\n");
+    assert_string_equal(shards_get_locally(w, shards_follower(w, id, 0), "a"), "$1\r\n2\r\n");
     shards_assert_equal(w);
     shards_free(w);
 }
@@ -257,14 +259,14 @@ static void writes_of_a_turn_share_an_entry_up_to_a_watch(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_replica_that_is_behind_says_so_until_it_has_it),
-        cmocka_unit_test(a_read_tells_what_it_saw),
-        cmocka_unit_test(P24_what_a_failover_discarded_is_lost_and_not_older_data),
-        cmocka_unit_test(watches_of_a_discarded_change_do_not_hold),
-        cmocka_unit_test(watches_hold_at_a_later_leader_that_has_their_log),
-        cmocka_unit_test(what_the_log_no_longer_reaches_was_committed),
-        cmocka_unit_test(the_end_that_a_watch_tells_is_logged),
-        cmocka_unit_test(writes_of_a_turn_share_an_entry_up_to_a_watch),
+        cmocka_unit_test(lagging_replica_reports_position_not_reached),
+        cmocka_unit_test(read_returns_position_of_the_data_it_read),
+        cmocka_unit_test(P24_position_discarded_by_failover_is_reported_lost),
+        cmocka_unit_test(exec_fails_if_failover_discarded_watched_change),
+        cmocka_unit_test(watch_stays_valid_on_new_leader_with_same_log),
+        cmocka_unit_test(position_before_log_start_is_checked_by_term_history),
+        cmocka_unit_test(expiry_observed_by_watch_is_logged),
+        cmocka_unit_test(writes_in_one_iteration_share_log_entry_until_watch),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -16,7 +16,7 @@
 
 enum { FIELDS = 60, LARGE_BYTES = STORE_PIECE_BYTES + 40, STREAM_BYTES = 4 << 20 };
 
-struct rig {
+struct store_fixture {
     struct mem mem;
     struct kv_memory *engine;
     struct kv kv;
@@ -24,13 +24,13 @@ struct rig {
     uint64_t index;
 };
 
-static void run(struct rig *r, struct kv_job *job)
+static void run_fixture_job(struct store_fixture *r, struct kv_job *job)
 {
     assert_non_null(job);
     store_job_done(r->store, job, kv_memory_run_job(r->engine, job, 0));
 }
 
-static void reopen(struct rig *r)
+static void reopen(struct store_fixture *r)
 {
     bool found;
 
@@ -39,24 +39,26 @@ static void reopen(struct rig *r)
                           &found);
 }
 
-static void checkpoint(struct rig *r)
+static void checkpoint(struct store_fixture *r)
 {
-    run(r, store_checkpoint_job(r->store, &(struct store_base){.index = {r->index}, .term = {1}}));
+    run_fixture_job(
+        r, store_checkpoint_job(r->store, &(struct store_base){.index = {r->index}, .term = {1}}));
     reopen(r);
 }
 
-static void put(struct rig *r, struct effect e)
+static void apply_put_to_fixture(struct store_fixture *r, struct effect e)
 {
     e.kind = EFFECT_PUT;
     if (e.type == ITEM_NONE) e.type = ITEM_STRING;
     store_apply(r->store, (struct log_index){++r->index}, &e);
 }
 
-static void put_field(struct rig *r, uint8_t number, uint8_t flags)
+static void put_field(struct store_fixture *r, uint8_t number, uint8_t flags)
 {
     const uint8_t field[] = {PART_FIELDS, number};
 
-    put(r, (struct effect){.flags = flags,
+    apply_put_to_fixture(
+        r, (struct effect){.flags = flags,
                            .type = ITEM_HASH,
                            .key = BYTES_OF("hash"),
                            .field = {field, sizeof field},
@@ -64,31 +66,32 @@ static void put_field(struct rig *r, uint8_t number, uint8_t flags)
 }
 
 /* Stores a string with a TTL and metadata, a system item and a hash with several pages. */
-static void rig_open(struct rig *r, bool checksums, bool large)
+static void store_fixture_open(struct store_fixture *r, bool checksums, bool large)
 {
     static const uint8_t zeros[LARGE_BYTES], lock[] = {SYSTEM_LOCK, 'l'};
 
-    *r = (struct rig){.mem = mem_for_test()};
+    *r = (struct store_fixture){.mem = mem_for_test()};
     r->engine = kv_memory_new(&r->mem);
     r->kv = kv_memory_as_kv(r->engine);
     if (checksums) r->kv.ops->enable_checksums(r->kv.engine);
     reopen(r);
-    put(r, (struct effect){.flags = EFFECT_CREATED,
-                           .key = BYTES_OF("string"),
-                           .meta = BYTES_OF("meta"),
-                           .value = BYTES_OF("v"),
-                           .expires_at_ms = 5});
-    put(r, (struct effect){.flags = EFFECT_CREATED | EFFECT_SYSTEM, .key = {lock, sizeof lock}});
+    apply_put_to_fixture(r, (struct effect){.flags = EFFECT_CREATED,
+                                            .key = BYTES_OF("string"),
+                                            .meta = BYTES_OF("meta"),
+                                            .value = BYTES_OF("v"),
+                                            .expires_at_ms = 5});
+    apply_put_to_fixture(
+        r, (struct effect){.flags = EFFECT_CREATED | EFFECT_SYSTEM, .key = {lock, sizeof lock}});
     for (uint32_t i = 0; i < FIELDS; i++)
         put_field(r, (uint8_t)i, i == 0 ? EFFECT_CREATED : 0);
     if (large)
-        put(r, (struct effect){.flags = EFFECT_CREATED,
-                               .key = BYTES_OF("large"),
-                               .value = {zeros, sizeof zeros}});
+        apply_put_to_fixture(r, (struct effect){.flags = EFFECT_CREATED,
+                                                .key = BYTES_OF("large"),
+                                                .value = {zeros, sizeof zeros}});
     checkpoint(r);
 }
 
-static void rig_close(struct rig *r)
+static void store_fixture_close(struct store_fixture *r)
 {
     store_free(r->store);
     kv_memory_free(r->engine);
@@ -96,7 +99,7 @@ static void rig_close(struct rig *r)
 }
 
 /* Gets the key of the engine's record number `n`. Returns false if there is none. */
-static bool key_at(struct rig *r, uint32_t n, struct engine_key *out)
+static bool nth_engine_key(struct store_fixture *r, uint32_t n, struct engine_key *out)
 {
     struct kv_reader *reader = r->kv.ops->reader_open(r->kv.engine);
     struct bytes key, value;
@@ -110,16 +113,16 @@ static bool key_at(struct rig *r, uint32_t n, struct engine_key *out)
 }
 
 /* Returns the hash of the last checkpoint, or 0 if the digest fails. */
-static uint64_t digest(struct rig *r)
+static uint64_t digest(struct store_fixture *r)
 {
     struct store_digest d;
 
-    run(r, store_digest_job(r->store, NULL, false));
+    run_fixture_job(r, store_digest_job(r->store, NULL, false));
     return store_digest_result(r->store, &d) ? d.hash : 0;
 }
 
 /* Returns whether a snapshot reaches its end, and appends the stream to `out`. */
-static bool snapshot(struct rig *r, struct buf *out)
+static bool read_full_snapshot(struct store_fixture *r, struct buf *out)
 {
     struct store_snapshot *snap = store_snapshot_open(r->store);
     bool end = false;
@@ -131,15 +134,15 @@ static bool snapshot(struct rig *r, struct buf *out)
     return end;
 }
 
-static uint32_t scrub(struct rig *r)
+static uint32_t scrub_and_count_corrupt(struct store_fixture *r)
 {
     store_scrub_start(r->store);
     while (store_is_scrubbing(r->store))
-        run(r, store_scrub_job(r->store));
+        run_fixture_job(r, store_scrub_job(r->store));
     return store_corruption_status(r->store).count;
 }
 
-static void no_changed_byte_passes_for_valid_or_for_the_old_format(void **state)
+static void changed_byte_never_decodes_as_valid_or_unchecked(void **state)
 {
     (void)state;
     const struct bytes keys[] = {BYTES_OF("D-key"), BYTES_OF("P-key"), BYTES_OF("R-key")};
@@ -164,18 +167,19 @@ static void no_changed_byte_passes_for_valid_or_for_the_old_format(void **state)
 }
 
 /* Checks the store while the record `key` has a changed byte. */
-static void expect_detection(struct rig *r, const struct engine_key *key, uint64_t intact)
+static void expect_detection(struct store_fixture *r, const struct engine_key *key,
+                             uint64_t intact_digest)
 {
     const bool is_lost = key->at[0] == 'D' || key->at[0] == 'P';
     struct buf stream = buf_new(&r->mem);
 
     reopen(r);
-    assert_int_equal(digest(r), is_lost ? 0 : intact);
+    assert_int_equal(digest(r), is_lost ? 0 : intact_digest);
     reopen(r);
-    assert_int_equal(snapshot(r, &stream), !is_lost);
+    assert_int_equal(read_full_snapshot(r, &stream), !is_lost);
     assert_int_equal(store_corruption_status(r->store).count, is_lost);
     reopen(r);
-    if (is_lost) assert_int_equal(scrub(r), 1);
+    if (is_lost) assert_int_equal(scrub_and_count_corrupt(r), 1);
     buf_free(&stream);
 }
 
@@ -183,13 +187,13 @@ static void every_changed_byte_of_every_record_is_detected(void **state)
 {
     (void)state;
     struct engine_key key;
-    struct rig r;
+    struct store_fixture r;
     size_t len;
 
     for (int large = 0; large <= 1; large++) {
-        rig_open(&r, true, large);
+        store_fixture_open(&r, true, large);
         const uint64_t intact = digest(&r);
-        for (uint32_t n = 0; key_at(&r, n, &key); n++) {
+        for (uint32_t n = 0; nth_engine_key(&r, n, &key); n++) {
             uint8_t *stored = kv_memory_raw_record(r.engine, engine_key_bytes(&key), &len);
             /* Of the large value, only the short last piece is tried byte by byte. */
             if (large && (key.at[0] != 'P' || len > STORE_PIECE_BYTES)) continue;
@@ -199,11 +203,11 @@ static void every_changed_byte_of_every_record_is_detected(void **state)
                 stored[i] ^= 1;
             }
         }
-        rig_close(&r);
+        store_fixture_close(&r);
     }
 }
 
-static uint8_t *stored_item(struct rig *r, struct bytes name)
+static uint8_t *last_byte_of_stored_item(struct store_fixture *r, struct bytes name)
 {
     struct engine_key key;
     size_t len;
@@ -212,19 +216,19 @@ static uint8_t *stored_item(struct rig *r, struct bytes name)
     return kv_memory_raw_record(r->engine, engine_key_bytes(&key), &len) + len - 1;
 }
 
-static void a_key_stays_unreadable_until_it_is_replaced(void **state)
+static void corrupt_key_stays_unreadable_until_replaced(void **state)
 {
     (void)state;
     struct bytes key = BYTES_OF("hash"), corrupt;
     struct item item;
-    struct rig r;
+    struct store_fixture r;
 
-    rig_open(&r, true, false);
-    *stored_item(&r, key) ^= 1;
+    store_fixture_open(&r, true, false);
+    *last_byte_of_stored_item(&r, key) ^= 1;
     put_field(&r, FIELDS, 0);
     assert_int_equal(store_read_failure_count(r.store), 1);
     checkpoint(&r);
-    *stored_item(&r, key) ^= 1;
+    *last_byte_of_stored_item(&r, key) ^= 1;
     assert_false(store_find(r.store, key, &item));
     assert_int_equal(store_read_failure_count(r.store), 1);
     assert_true(store_is_key_readable(r.store, BYTES_OF("string")));
@@ -232,51 +236,51 @@ static void a_key_stays_unreadable_until_it_is_replaced(void **state)
     struct store_export *x = store_export_open(&r.mem, r.kv, (struct group_id){1});
     assert_true(store_export_failed(x, &corrupt));
     store_export_close(x);
-    put(&r, (struct effect){.key = key, .value = BYTES_OF("new")});
+    apply_put_to_fixture(&r, (struct effect){.key = key, .value = BYTES_OF("new")});
     assert_int_equal(store_corruption_status(r.store).count, 0);
     checkpoint(&r);
     assert_true(store_find(r.store, key, &item));
-    assert_int_equal(scrub(&r), 0);
-    rig_close(&r);
+    assert_int_equal(scrub_and_count_corrupt(&r), 0);
+    store_fixture_close(&r);
 }
 
 static void orphan_pages_count_as_corruption_until_accepted(void **state)
 {
     (void)state;
-    struct corruption_event finding;
-    struct rig r;
+    struct corruption_event event;
+    struct store_fixture r;
 
-    rig_open(&r, true, false);
+    store_fixture_open(&r, true, false);
     store_flag_orphan_pages(r.store);
-    put(&r, (struct effect){.key = BYTES_OF("string")});
+    apply_put_to_fixture(&r, (struct effect){.key = BYTES_OF("string")});
     checkpoint(&r);
     assert_int_equal(store_corruption_status(r.store).count, 1);
-    assert_false(store_next_corruption_event(r.store, &finding));
+    assert_false(store_next_corruption_event(r.store, &event));
     assert_true(store_is_key_readable(r.store, BYTES_OF("hash")));
     store_accept_orphan_pages(r.store);
     assert_false(store_checkpoint_is_corrupt(r.store));
-    put(&r, (struct effect){.key = BYTES_OF("string")});
+    apply_put_to_fixture(&r, (struct effect){.key = BYTES_OF("string")});
     checkpoint(&r);
     assert_int_equal(store_corruption_status(r.store).count, 0);
-    rig_close(&r);
+    store_fixture_close(&r);
 }
 
 static void expiry_skips_a_corrupt_key_and_its_outdated_entry(void **state)
 {
     (void)state;
-    struct bytes key = BYTES_OF("string"), due;
+    struct bytes key = BYTES_OF("string"), expired;
     uint32_t steps = 10;
-    struct rig r;
+    struct store_fixture r;
 
-    rig_open(&r, true, false);
-    *stored_item(&r, key) ^= 1;
-    assert_false(store_next_expired_key(r.store, (struct wall_time){10}, &steps, &due));
+    store_fixture_open(&r, true, false);
+    *last_byte_of_stored_item(&r, key) ^= 1;
+    assert_false(store_next_expired_key(r.store, (struct wall_time){10}, &steps, &expired));
     assert_int_equal(store_corruption_status(r.store).count, 1);
-    put(&r, (struct effect){.key = key, .value = BYTES_OF("no TTL")});
+    apply_put_to_fixture(&r, (struct effect){.key = key, .value = BYTES_OF("no TTL")});
     checkpoint(&r);
-    assert_false(store_next_expired_key(r.store, (struct wall_time){10}, &steps, &due));
+    assert_false(store_next_expired_key(r.store, (struct wall_time){10}, &steps, &expired));
     assert_int_equal(store_ttl_totals(r.store).keys, 0);
-    rig_close(&r);
+    store_fixture_close(&r);
 }
 
 /* ---- records that have disappeared ---- */
@@ -291,7 +295,7 @@ static int remove_record(struct kv_job *job, struct kv_txn *txn)
     return job->ops->remove(txn, engine_key_bytes(&((struct removal *)(void *)job)->key));
 }
 
-static void hide(struct rig *r, struct bytes name)
+static void remove_stored_record(struct store_fixture *r, struct bytes name)
 {
     struct removal j = {.job = {.run = remove_record, .writes = true, .ops = r->kv.ops}};
 
@@ -300,30 +304,32 @@ static void hide(struct rig *r, struct bytes name)
     reopen(r);
 }
 
-static struct kv_job *checkpoint_job(struct rig *r)
+static struct kv_job *checkpoint_job(struct store_fixture *r)
 {
     return store_checkpoint_job(r->store, &(struct store_base){.index = {r->index}, .term = {1}});
 }
 
-static bool can_send_snapshot(struct rig *r)
+static bool can_send_snapshot(struct store_fixture *r)
 {
     struct buf stream = buf_new(&r->mem);
-    const bool is_complete = snapshot(r, &stream);
+    const bool is_complete = read_full_snapshot(r, &stream);
 
     buf_free(&stream);
     return is_complete;
 }
 
 /* Applies what a leader logs if it has lost the string and the lock. */
-static void create_again(struct rig *r)
+static void recreate_existing_items(struct store_fixture *r)
 {
     static const uint8_t lock[] = {SYSTEM_LOCK, 'l'};
 
-    put(r, (struct effect){.flags = EFFECT_CREATED, .key = BYTES_OF("string"), .expires_at_ms = 9});
-    put(r, (struct effect){.flags = EFFECT_CREATED | EFFECT_SYSTEM, .key = {lock, sizeof lock}});
+    apply_put_to_fixture(
+        r, (struct effect){.flags = EFFECT_CREATED, .key = BYTES_OF("string"), .expires_at_ms = 9});
+    apply_put_to_fixture(
+        r, (struct effect){.flags = EFFECT_CREATED | EFFECT_SYSTEM, .key = {lock, sizeof lock}});
 }
 
-static void expect_totals(struct rig *r, uint64_t keys)
+static void expect_totals(struct store_fixture *r, uint64_t keys)
 {
     assert_int_equal(store_key_count(r->store), keys);
     assert_int_equal(store_system_item_count(r->store), 1);
@@ -332,52 +338,53 @@ static void expect_totals(struct rig *r, uint64_t keys)
     store_verify(r->store);
 }
 
-static void a_checkpoint_corrects_the_totals_after_wrong_flags(void **state)
+static void checkpoint_corrects_totals_after_wrong_created_flags(void **state)
 {
     (void)state;
-    struct rig r;
+    struct store_fixture r;
 
-    rig_open(&r, true, false);
-    create_again(&r);
+    store_fixture_open(&r, true, false);
+    recreate_existing_items(&r);
     struct kv_job *job = checkpoint_job(&r);
-    put(&r, (struct effect){.flags = EFFECT_CREATED, .key = BYTES_OF("committed")});
+    apply_put_to_fixture(&r,
+                         (struct effect){.flags = EFFECT_CREATED, .key = BYTES_OF("committed")});
     store_stage(r.store, (struct log_index){r.index + 1},
                 &(struct effect){.kind = EFFECT_PUT,
                                  .flags = EFFECT_CREATED,
                                  .type = ITEM_STRING,
                                  .key = BYTES_OF("staged")});
-    run(&r, job);
+    run_fixture_job(&r, job);
     expect_totals(&r, 4);
     store_discard_staged(r.store);
     expect_totals(&r, 3);
     assert_true(can_send_snapshot(&r));
     checkpoint(&r);
     expect_totals(&r, 3);
-    rig_close(&r);
+    store_fixture_close(&r);
 }
 
 static void deleting_absent_keys_does_not_abort(void **state)
 {
     (void)state;
-    struct rig r;
+    struct store_fixture r;
 
-    rig_open(&r, true, false);
+    store_fixture_open(&r, true, false);
     for (int i = 0; i < 5; i++)
         store_apply(r.store, (struct log_index){++r.index},
                     &(struct effect){.kind = EFFECT_DELETE, .key = BYTES_OF("absent")});
     assert_int_equal(store_key_count(r.store), 0);
-    run(&r, checkpoint_job(&r));
+    run_fixture_job(&r, checkpoint_job(&r));
     assert_int_equal(store_key_count(r.store), 2);
-    rig_close(&r);
+    store_fixture_close(&r);
 }
 
-static void a_confirmed_digest_corrects_a_stored_count(void **state)
+static void confirmed_digest_corrects_stored_key_count(void **state)
 {
     (void)state;
-    struct rig r;
+    struct store_fixture r;
 
-    rig_open(&r, true, false);
-    create_again(&r);
+    store_fixture_open(&r, true, false);
+    recreate_existing_items(&r);
     /* After a failed job, the checkpoint has to trust the flags. */
     struct kv_job *job = checkpoint_job(&r);
     store_job_done(r.store, job, kv_memory_run_job(r.engine, job, ENOSPC));
@@ -389,23 +396,23 @@ static void a_confirmed_digest_corrects_a_stored_count(void **state)
 
     assert_true(digest(&r) != 0);
     assert_true(store_confirm_digest(r.store, (struct log_index){r.index}));
-    run(&r, checkpoint_job(&r));
+    run_fixture_job(&r, checkpoint_job(&r));
     assert_false(store_corruption_status(r.store).has_missing_records);
     assert_false(store_confirm_digest(r.store, (struct log_index){r.index}));
     assert_true(can_send_snapshot(&r));
     expect_totals(&r, 2);
-    rig_close(&r);
+    store_fixture_close(&r);
 }
 
-static void a_store_that_has_lost_a_record_sends_no_snapshot_or_backup(void **state)
+static void store_with_missing_record_refuses_snapshot_and_backup(void **state)
 {
     (void)state;
     struct bytes ekey;
-    struct rig r;
+    struct store_fixture r;
 
-    rig_open(&r, true, false);
-    hide(&r, BYTES_OF("hash"));
-    put(&r, (struct effect){.flags = EFFECT_CREATED, .key = BYTES_OF("new")});
+    store_fixture_open(&r, true, false);
+    remove_stored_record(&r, BYTES_OF("hash"));
+    apply_put_to_fixture(&r, (struct effect){.flags = EFFECT_CREATED, .key = BYTES_OF("new")});
     checkpoint(&r);
     assert_false(can_send_snapshot(&r));
     reopen(&r);
@@ -417,10 +424,10 @@ static void a_store_that_has_lost_a_record_sends_no_snapshot_or_backup(void **st
     assert_true(store_corruption_status(r.store).has_missing_records);
     store_export_close(x);
     buf_free(&stream);
-    rig_close(&r);
+    store_fixture_close(&r);
 }
 
-static uint64_t count_elements(struct rig *r, enum item_type type)
+static uint64_t count_elements(struct store_fixture *r, enum item_type type)
 {
     struct collection c;
     struct item item;
@@ -433,25 +440,25 @@ static uint64_t count_elements(struct rig *r, enum item_type type)
     return n;
 }
 
-static void a_collection_that_the_leader_creates_again_stays_valid(void **state)
+static void collection_recreated_by_leader_stays_valid(void **state)
 {
     (void)state;
     static const uint8_t position[9] = {PART_LIST, 0x80};
-    struct bytes dead;
-    struct rig r;
+    struct bytes deleted_tree;
+    struct store_fixture r;
 
-    rig_open(&r, true, false);
+    store_fixture_open(&r, true, false);
     put_field(&r, FIELDS, EFFECT_CREATED);
     assert_int_equal(count_elements(&r, ITEM_HASH), FIELDS + 1);
-    put(&r, (struct effect){.flags = EFFECT_CREATED,
-                            .type = ITEM_LIST,
-                            .key = BYTES_OF("hash"),
-                            .field = {position, sizeof position}});
+    apply_put_to_fixture(&r, (struct effect){.flags = EFFECT_CREATED,
+                                             .type = ITEM_LIST,
+                                             .key = BYTES_OF("hash"),
+                                             .field = {position, sizeof position}});
     assert_int_equal(count_elements(&r, ITEM_LIST), 1);
-    assert_true(store_find_deleted_tree(r.store, &dead));
+    assert_true(store_find_deleted_tree(r.store, &deleted_tree));
     checkpoint(&r);
     assert_int_equal(store_key_count(r.store), 2);
-    rig_close(&r);
+    store_fixture_close(&r);
 }
 
 /* ---- adding checksums ---- */
@@ -461,12 +468,12 @@ struct step_job {
     struct scrub_step step;
 };
 
-static int rewrite(struct kv_job *job, struct kv_txn *txn)
+static int run_checksum_rewrite_job(struct kv_job *job, struct kv_txn *txn)
 {
     return scrub_step_rewrite(&((struct step_job *)(void *)job)->step, job->ops, txn);
 }
 
-static void verify_all(struct rig *r, struct scrub_step *step)
+static void verify_all(struct store_fixture *r, struct scrub_step *step)
 {
     step->next = (struct engine_key){.len = 1};
     scrub_step_open(step, r->kv);
@@ -478,10 +485,10 @@ static void verify_all(struct rig *r, struct scrub_step *step)
 static void adding_checksums_changes_no_data(void **state)
 {
     (void)state;
-    struct step_job j = {.job = {.run = rewrite, .writes = true}};
-    struct rig r;
+    struct step_job j = {.job = {.run = run_checksum_rewrite_job, .writes = true}};
+    struct store_fixture r;
 
-    rig_open(&r, false, false);
+    store_fixture_open(&r, false, false);
     struct buf before = buf_new(&r.mem), after = buf_new(&r.mem);
     j.job.ops = r.kv.ops;
     scrub_step_init(&j.step, &r.mem);
@@ -492,35 +499,37 @@ static void adding_checksums_changes_no_data(void **state)
 
     /* A checkpoint comes between the two jobs of the step, and then the disk is full. */
     r.kv.ops->enable_checksums(r.kv.engine);
-    put(&r, (struct effect){.key = BYTES_OF("string"), .value = BYTES_OF("newer")});
+    apply_put_to_fixture(&r,
+                         (struct effect){.key = BYTES_OF("string"), .value = BYTES_OF("newer")});
     checkpoint(&r);
     const uint64_t mixed = digest(&r);
-    assert_true(snapshot(&r, &before));
+    assert_true(read_full_snapshot(&r, &before));
     assert_int_equal(kv_memory_run_job(r.engine, &j.job, ENOSPC), ENOSPC);
     assert_int_equal(kv_memory_run_job(r.engine, &j.job, 0), 0);
     verify_all(&r, &j.step);
     assert_int_equal(j.step.n_unchecked, 0);
     assert_int_equal(digest(&r), mixed);
-    assert_true(snapshot(&r, &after) && bytes_equal(buf_bytes(&before), buf_bytes(&after)));
+    assert_true(read_full_snapshot(&r, &after) &&
+                bytes_equal(buf_bytes(&before), buf_bytes(&after)));
     buf_free(&before);
     buf_free(&after);
     scrub_step_free(&j.step, r.kv);
-    rig_close(&r);
+    store_fixture_close(&r);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(no_changed_byte_passes_for_valid_or_for_the_old_format),
+        cmocka_unit_test(changed_byte_never_decodes_as_valid_or_unchecked),
         cmocka_unit_test(every_changed_byte_of_every_record_is_detected),
-        cmocka_unit_test(a_key_stays_unreadable_until_it_is_replaced),
+        cmocka_unit_test(corrupt_key_stays_unreadable_until_replaced),
         cmocka_unit_test(orphan_pages_count_as_corruption_until_accepted),
         cmocka_unit_test(expiry_skips_a_corrupt_key_and_its_outdated_entry),
-        cmocka_unit_test(a_checkpoint_corrects_the_totals_after_wrong_flags),
+        cmocka_unit_test(checkpoint_corrects_totals_after_wrong_created_flags),
         cmocka_unit_test(deleting_absent_keys_does_not_abort),
-        cmocka_unit_test(a_confirmed_digest_corrects_a_stored_count),
-        cmocka_unit_test(a_store_that_has_lost_a_record_sends_no_snapshot_or_backup),
-        cmocka_unit_test(a_collection_that_the_leader_creates_again_stays_valid),
+        cmocka_unit_test(confirmed_digest_corrects_stored_key_count),
+        cmocka_unit_test(store_with_missing_record_refuses_snapshot_and_backup),
+        cmocka_unit_test(collection_recreated_by_leader_stays_valid),
         cmocka_unit_test(adding_checksums_changes_no_data),
     };
 

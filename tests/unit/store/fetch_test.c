@@ -11,7 +11,7 @@
 
 enum { GROUP = 7, FIELDS = 200 };
 
-#define STRING BYTES_OF("string")
+#define STRING_KEY BYTES_OF("string")
 
 static struct mem mem;
 static struct kv_memory *engine;
@@ -79,7 +79,7 @@ static int tear_down(void **state)
 }
 
 /* Expects that `tag` is the only new fetch, and completes that fetch as the host would. */
-static void complete(uint64_t tag)
+static void expect_and_complete_fetch(uint64_t tag)
 {
     struct cursor in = cursor_of(buf_bytes(&shared.new_fetches));
     struct bytes key = {0};
@@ -97,45 +97,45 @@ static void complete(uint64_t tag)
 static void concurrent_reads_of_a_key_share_one_fetch(void **state)
 {
     (void)state;
-    const uint64_t tag = store_fetch_key(store, STRING);
+    const uint64_t tag = store_fetch_key(store, STRING_KEY);
 
     assert_true(store_has_keys_on_disk(store));
-    assert_int_equal(store_fetch_key(store, STRING), tag);
-    complete(tag);
-    assert_int_equal(store_fetch_key(store, STRING), 0);
+    assert_int_equal(store_fetch_key(store, STRING_KEY), tag);
+    expect_and_complete_fetch(tag);
+    assert_int_equal(store_fetch_key(store, STRING_KEY), 0);
     assert_int_equal(shared.n_fetches, 1);
 }
 
-static void a_key_in_the_memtable_needs_no_fetch(void **state)
+static void key_in_memtable_needs_no_fetch(void **state)
 {
     (void)state;
     apply(put_string, 0);
-    assert_int_equal(store_fetch_key(store, STRING), 0);
+    assert_int_equal(store_fetch_key(store, STRING_KEY), 0);
     apply((struct effect){.kind = EFFECT_FLUSH}, 0);
     assert_int_equal(store_fetch_key(store, BYTES_OF("hash")), 0);
     assert_int_equal(shared.n_fetches, 0);
 }
 
-static void a_lookup_does_not_depend_on_its_fetch(void **state)
+static void lookup_succeeds_before_fetch_completes(void **state)
 {
     (void)state;
     struct item item;
 
     assert_false(store_recently_read_engine(store));
-    assert_int_not_equal(store_fetch_key(store, STRING), 0);
-    assert_true(store_find(store, STRING, &item));
+    assert_int_not_equal(store_fetch_key(store, STRING_KEY), 0);
+    assert_true(store_find(store, STRING_KEY, &item));
     assert_true(store_recently_read_engine(store));
 }
 
-static void a_replacing_effect_needs_a_fetch_only_to_merge(void **state)
+static void replacing_effect_needs_fetch_only_to_merge(void **state)
 {
     (void)state;
     assert_int_equal(store_fetch_effect(store, &put_string, false), 0);
-    complete(store_fetch_effect(store, &put_string, true));
+    expect_and_complete_fetch(store_fetch_effect(store, &put_string, true));
     assert_int_equal(store_fetch_effect(store, &put_string, true), 0);
 }
 
-static void an_element_needs_its_key_and_then_its_pages(void **state)
+static void element_write_fetches_key_and_then_pages(void **state)
 {
     (void)state;
     const uint8_t field[] = {PART_FIELDS, FIELDS / 2};
@@ -144,7 +144,7 @@ static void an_element_needs_its_key_and_then_its_pages(void **state)
 
     for (uint64_t tag; (tag = store_fetch_effect(store, &e, false)) != 0; rounds++) {
         assert_true(rounds < FETCH_ROUNDS_MAX);
-        complete(tag);
+        expect_and_complete_fetch(tag);
     }
     assert_true(rounds >= 2);
     apply(e, 0);
@@ -159,10 +159,10 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         TEST(concurrent_reads_of_a_key_share_one_fetch),
-        TEST(a_key_in_the_memtable_needs_no_fetch),
-        TEST(a_lookup_does_not_depend_on_its_fetch),
-        TEST(a_replacing_effect_needs_a_fetch_only_to_merge),
-        TEST(an_element_needs_its_key_and_then_its_pages),
+        TEST(key_in_memtable_needs_no_fetch),
+        TEST(lookup_succeeds_before_fetch_completes),
+        TEST(replacing_effect_needs_fetch_only_to_merge),
+        TEST(element_write_fetches_key_and_then_pages),
     };
 
     return cmocka_run_group_tests_name("fetch", tests, NULL, NULL);

@@ -11,8 +11,8 @@
 #include "store/disk/kv_memory.h"
 
 #define GROUP ((struct group_id){1})
-#define LOST BYTES_OF("lost")
-#define KEPT BYTES_OF("kept")
+#define LOST_KEY BYTES_OF("lost")
+#define INTACT_KEY BYTES_OF("kept")
 
 static struct mem mem;
 static struct kv kv;
@@ -47,7 +47,7 @@ static void checkpoint(void)
     store_job_done(store, job, kv_memory_run_job(kv.engine, job, 0));
 }
 
-struct loss {
+struct loss_job {
     struct kv_job job;
     struct lost_range range;
     uint32_t times;
@@ -55,21 +55,21 @@ struct loss {
 
 static int lose_record(struct kv_job *job, struct kv_txn *txn)
 {
-    const struct loss *loss = (struct loss *)(void *)job;
-    const uint64_t place = key_position_of(LOST).v;
+    const struct loss_job *loss = (struct loss_job *)(void *)job;
+    const uint64_t position = key_position_of(LOST_KEY).v;
     struct engine_key key;
     int rc = 0;
 
-    engine_key_for_item(&key, 1, place, LOST);
-    if (loss->range.first == place) rc = job->ops->remove(txn, engine_key_bytes(&key));
+    engine_key_for_item(&key, 1, position, LOST_KEY);
+    if (loss->range.first == position) rc = job->ops->remove(txn, engine_key_bytes(&key));
     for (uint32_t i = 0; rc == 0 && i < loss->times; i++)
         rc = lost_ranges_add(job->ops, txn, 1, loss->range);
     return rc;
 }
 
-static void lose(struct lost_range range, uint32_t times)
+static void record_lost_range(struct lost_range range, uint32_t times)
 {
-    struct loss loss = {{.run = lose_record, .writes = true, .ops = kv.ops}, range, times};
+    struct loss_job loss = {{.run = lose_record, .writes = true, .ops = kv.ops}, range, times};
 
     assert_int_equal(kv_memory_run_job(kv.engine, &loss.job, 0), 0);
     reopen();
@@ -77,7 +77,8 @@ static void lose(struct lost_range range, uint32_t times)
 
 static void lose_key(void)
 {
-    lose((struct lost_range){key_position_of(LOST).v, key_position_of(LOST).v}, 1);
+    record_lost_range((struct lost_range){key_position_of(LOST_KEY).v, key_position_of(LOST_KEY).v},
+                      1);
 }
 
 static int set_up(void **state)
@@ -87,8 +88,8 @@ static int set_up(void **state)
     kv = kv_memory_as_kv(kv_memory_new(&mem));
     store = NULL;
     reopen();
-    put(LOST, EFFECT_CREATED);
-    put(KEPT, EFFECT_CREATED);
+    put(LOST_KEY, EFFECT_CREATED);
+    put(INTACT_KEY, EFFECT_CREATED);
     checkpoint();
     return 0;
 }
@@ -102,51 +103,51 @@ static int tear_down(void **state)
     return 0;
 }
 
-static bool walk_fails(uint64_t from)
+static bool key_iteration_fails(uint64_t from)
 {
     const uint64_t before = store_read_failure_count(store);
-    struct key_position place = {from};
+    struct key_position position = {from};
     struct bytes key;
     struct item item;
 
-    while (store_next_key(store, place, 0, &place, &key, &item))
-        place.v++;
+    while (store_next_key(store, position, 0, &position, &key, &item))
+        position.v++;
     return store_read_failure_count(store) != before;
 }
 
-static void only_reads_that_meet_the_range_fail(void **state)
+static void only_reads_that_touch_lost_range_fail(void **state)
 {
     (void)state;
     assert_false(lost_ranges_exist(kv));
     lose_key();
     assert_true(lost_ranges_exist(kv));
     assert_int_equal(store_corruption_status(store).count, 1);
-    assert_false(store_is_key_readable(store, LOST));
-    assert_true(store_is_key_readable(store, KEPT));
+    assert_false(store_is_key_readable(store, LOST_KEY));
+    assert_true(store_is_key_readable(store, INTACT_KEY));
     assert_true(store_is_key_readable(store, BYTES_OF("absent")));
-    assert_true(walk_fails(0) && walk_fails(key_position_of(LOST).v));
-    assert_false(walk_fails(key_position_of(LOST).v + 1));
+    assert_true(key_iteration_fails(0) && key_iteration_fails(key_position_of(LOST_KEY).v));
+    assert_false(key_iteration_fails(key_position_of(LOST_KEY).v + 1));
 }
 
-static void a_replaced_key_is_readable_but_the_loss_remains(void **state)
+static void replaced_key_is_readable_but_range_stays_lost(void **state)
 {
     (void)state;
     lose_key();
-    put(LOST, 0);
-    assert_true(store_is_key_readable(store, LOST));
+    put(LOST_KEY, 0);
+    assert_true(store_is_key_readable(store, LOST_KEY));
     checkpoint();
     reopen();
-    assert_true(store_is_key_readable(store, LOST));
-    assert_true(store_checkpoint_is_corrupt(store) && walk_fails(0));
+    assert_true(store_is_key_readable(store, LOST_KEY));
+    assert_true(store_checkpoint_is_corrupt(store) && key_iteration_fails(0));
 }
 
-static void a_wipe_ends_the_loss(void **state)
+static void flush_clears_lost_ranges(void **state)
 {
     (void)state;
     lose_key();
     apply((struct effect){.kind = EFFECT_FLUSH});
-    assert_true(store_is_key_readable(store, LOST));
-    assert_false(walk_fails(0));
+    assert_true(store_is_key_readable(store, LOST_KEY));
+    assert_false(key_iteration_fails(0));
     checkpoint();
     assert_false(store_checkpoint_is_corrupt(store));
     struct kv_job *job = store_sweep_job(store);
@@ -155,27 +156,27 @@ static void a_wipe_ends_the_loss(void **state)
     assert_false(lost_ranges_exist(kv));
 }
 
-static void an_empty_range_needs_a_repair_but_fails_no_lookup(void **state)
+static void empty_lost_range_needs_repair_but_fails_no_lookup(void **state)
 {
     (void)state;
-    lose(LOST_RANGE_EMPTY, 1);
+    record_lost_range(LOST_RANGE_EMPTY, 1);
     assert_true(store_checkpoint_is_corrupt(store));
     assert_true(store_is_key_readable(store, BYTES_OF("absent")));
-    assert_false(walk_fails(0));
+    assert_false(key_iteration_fails(0));
 }
 
-static void too_many_ranges_become_one_that_halts_the_store(void **state)
+static void too_many_lost_ranges_merge_and_halt_the_store(void **state)
 {
     (void)state;
-    lose((struct lost_range){5, 6}, LOST_RANGES_MAX);
+    record_lost_range((struct lost_range){5, 6}, LOST_RANGES_MAX);
     assert_int_equal(store_corruption_status(store).count, LOST_RANGES_MAX);
     assert_false(store_corruption_status(store).is_halted);
-    lose((struct lost_range){5, 6}, 1);
+    record_lost_range((struct lost_range){5, 6}, 1);
     assert_int_equal(store_corruption_status(store).count, 1);
     assert_true(store_corruption_status(store).is_halted);
 }
 
-static void an_accepted_loss_deletes_the_missing_keys(void **state)
+static void accepting_loss_deletes_missing_keys(void **state)
 {
     (void)state;
     struct accept_loss_job j = accept_loss_job_new(kv, &mem, (struct group_id){2});
@@ -189,7 +190,7 @@ static void an_accepted_loss_deletes_the_missing_keys(void **state)
     }
     reopen();
     assert_false(store_checkpoint_is_corrupt(store));
-    assert_true(store_is_key_readable(store, LOST));
+    assert_true(store_is_key_readable(store, LOST_KEY));
     assert_int_equal(store_key_count(store), 1);
 }
 
@@ -198,12 +199,12 @@ static void an_accepted_loss_deletes_the_missing_keys(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        TEST(only_reads_that_meet_the_range_fail),
-        TEST(a_replaced_key_is_readable_but_the_loss_remains),
-        TEST(a_wipe_ends_the_loss),
-        TEST(an_empty_range_needs_a_repair_but_fails_no_lookup),
-        TEST(too_many_ranges_become_one_that_halts_the_store),
-        TEST(an_accepted_loss_deletes_the_missing_keys),
+        TEST(only_reads_that_touch_lost_range_fail),
+        TEST(replaced_key_is_readable_but_range_stays_lost),
+        TEST(flush_clears_lost_ranges),
+        TEST(empty_lost_range_needs_repair_but_fails_no_lookup),
+        TEST(too_many_lost_ranges_merge_and_halt_the_store),
+        TEST(accepting_loss_deletes_missing_keys),
     };
 
     return cmocka_run_group_tests_name("lost_ranges", tests, NULL, NULL);

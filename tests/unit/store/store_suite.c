@@ -20,54 +20,54 @@ enum { QUEUE_MAX = 4096, VALUE_LARGEST = 3 << 20 };
 
 /* ---- the fixed set of test keys ---- */
 
-struct key {
+struct test_key {
     uint8_t *at;
     size_t len;
-    uint64_t place;
+    uint64_t position;
 };
 
-static struct key keys[KEYS]; /* Sorted by place, which puts system items last. */
+static struct test_key keys[KEYS]; /* Sorted by place, which puts system items last. */
 
 static bool is_system(uint32_t k)
 {
     return k >= USER_KEYS;
 }
 
-static int by_place(const void *a, const void *b)
+static int compare_test_key_positions(const void *a, const void *b)
 {
-    const struct key *x = a, *y = b;
+    const struct test_key *x = a, *y = b;
 
-    if (x->place != y->place) return x->place < y->place ? -1 : 1;
+    if (x->position != y->position) return x->position < y->position ? -1 : 1;
     return bytes_compare((struct bytes){x->at, x->len}, (struct bytes){y->at, y->len});
 }
 
 /* Pairs of keys with the same hash slot and the same 48 hash bits, found by searching
  * 2^26 keys. */
-static const char *const twins[] = {
+static const char *const colliding_keys[] = {
     "{c}01821225", "{c}0385b11f", "{c}0218f1b3", "{c}02bb2f89",
     "{c}01fe56d5", "{c}02bafc6e", "{c}01674950", "{c}024aa04f",
 };
-enum { N_TWINS = sizeof twins / sizeof twins[0] };
+enum { N_COLLIDING_KEYS = sizeof colliding_keys / sizeof colliding_keys[0] };
 
 static void make_keys(void)
 {
     struct prng rng = prng_seed(7);
 
     for (uint32_t i = 0; i < KEYS; i++) {
-        size_t len = i == N_TWINS ? 0 : prng_range(&rng, 1, 40);
-        if (i < N_TWINS) len = strlen(twins[i]);
+        size_t len = i == N_COLLIDING_KEYS ? 0 : prng_range(&rng, 1, 40);
+        if (i < N_COLLIDING_KEYS) len = strlen(colliding_keys[i]);
         if (i >= LONG_KEYS_FROM) len = prng_range(&rng, 399, i % 4 == 0 ? KEY_MAX : 1200);
         if (i == USER_KEYS - 1) len = KEY_MAX;
         if (is_system(i)) len = i == KEYS - 1 ? SYSTEM_KEY_MAX : prng_range(&rng, 2, 60);
         keys[i].len = len;
         keys[i].at = malloc(len + 1);
-        if (i < N_TWINS)
-            memcpy(keys[i].at, twins[i], len);
+        if (i < N_COLLIDING_KEYS)
+            memcpy(keys[i].at, colliding_keys[i], len);
         else
             for (size_t j = 0; j < len; j++)
                 /* Keys may contain zero bytes. */
                 keys[i].at[j] = (uint8_t)prng_next(&rng);
-        if (i >= N_TWINS && len > 1) keys[i].at[len - 1] = (uint8_t)i;
+        if (i >= N_COLLIDING_KEYS && len > 1) keys[i].at[len - 1] = (uint8_t)i;
         /* Make pairs of long keys with a common prefix, because the engine truncates long
          * keys. */
         if (i > LONG_KEYS_FROM && i % 2 == 0 && !is_system(i))
@@ -75,9 +75,9 @@ static void make_keys(void)
         /* The first byte is the kind of system item. */
         if (is_system(i)) keys[i].at[0] = (uint8_t)(1 + i % 3);
         const struct bytes key = {keys[i].at, len};
-        keys[i].place = is_system(i) ? system_item_position(key).v : key_position_of(key).v;
+        keys[i].position = is_system(i) ? system_item_position(key).v : key_position_of(key).v;
     }
-    qsort(keys, KEYS, sizeof keys[0], by_place);
+    qsort(keys, KEYS, sizeof keys[0], compare_test_key_positions);
 }
 
 static void free_keys(void)
@@ -93,48 +93,48 @@ static struct bytes key_bytes(uint32_t k)
 
 /* ---- the model ---- */
 
-struct cell {
-    bool there;
-    bool mark;   /* The item is a tombstone, which does not count as a key. */
-    bool staged; /* Changed by an entry that is not committed yet. */
-    int64_t deadline_ms;
-    uint64_t change;
+struct model_item {
+    bool exists;
+    bool is_tombstone; /* The item is a tombstone, which does not count as a key. */
+    bool staged;       /* Changed by an entry that is not committed yet. */
+    int64_t expires_at_ms;
+    uint64_t changed_at_index;
     uint32_t seed;
     size_t len;
     size_t meta_len;
 };
 
-static bool is_key(const struct cell *c)
+static bool is_key(const struct model_item *c)
 {
-    return c->there && !c->mark;
+    return c->exists && !c->is_tombstone;
 }
 
 struct model {
-    struct cell cells[KEYS];
-    uint64_t index, count, system;
+    struct model_item cells[KEYS];
+    uint64_t index, n_keys, n_system_items;
 };
 
-struct staged {
+struct model_op {
     uint64_t index;
     enum effect_kind kind;
     uint32_t key;
     uint32_t seed;
     size_t len, meta_len;
-    int64_t deadline_ms;
+    int64_t expires_at_ms;
     bool was_key; /* The key existed before this operation. */
     /* The PUT writes a tombstone. */
-    bool mark;
+    bool is_tombstone;
 };
 
 /* Returns by how much the operation changes the number of keys: -1, 0 or 1. */
-static int more_by(const struct staged *op)
+static int op_key_count_delta(const struct model_op *op)
 {
-    const bool ends = op->kind == EFFECT_DELETE || op->mark;
+    const bool removes_key = op->kind == EFFECT_DELETE || op->is_tombstone;
 
-    return (ends ? 0 : 1) - op->was_key;
+    return (removes_key ? 0 : 1) - op->was_key;
 }
 
-static uint8_t value_room[VALUE_LARGEST];
+static uint8_t value_scratch[VALUE_LARGEST];
 
 static struct bytes value_of(uint32_t seed, size_t len)
 {
@@ -142,44 +142,46 @@ static struct bytes value_of(uint32_t seed, size_t len)
 
     for (size_t i = 0; i < len; i += 8) {
         v = v * UINT64_C(6364136223846793005) + 1442695040888963407;
-        memcpy(value_room + i, &v, len - i < 8 ? len - i : 8);
+        memcpy(value_scratch + i, &v, len - i < 8 ? len - i : 8);
     }
-    return (struct bytes){value_room, len};
+    return (struct bytes){value_scratch, len};
 }
 
 /* Returns `len` bytes of metadata, whose content depends on the length. */
 static struct bytes meta_of(size_t len)
 {
-    static uint8_t room[ITEM_META_MAX];
+    static uint8_t scratch[ITEM_META_MAX];
 
-    memset(room, (int)(len % 251), len);
-    return (struct bytes){room, len};
+    memset(scratch, (int)(len % 251), len);
+    return (struct bytes){scratch, len};
 }
 
-static void model_do(struct model *m, const struct staged *op)
+static void model_apply_op(struct model *m, const struct model_op *op)
 {
-    struct cell *c = &m->cells[op->key];
+    struct model_item *c = &m->cells[op->key];
 
     m->index = op->index;
     switch (op->kind) {
     case EFFECT_PUT:
     case EFFECT_ADD:
-        *(is_system(op->key) ? &m->system : &m->count) += (uint64_t)(int64_t)more_by(op);
-        *c = (struct cell){true,      op->mark, false,   op->deadline_ms,
-                           op->index, op->seed, op->len, op->meta_len};
+        *(is_system(op->key) ? &m->n_system_items
+                             : &m->n_keys) += (uint64_t)(int64_t)op_key_count_delta(op);
+        *c = (struct model_item){true,      op->is_tombstone, false,   op->expires_at_ms,
+                                 op->index, op->seed,         op->len, op->meta_len};
         break;
     case EFFECT_EXPIRY:
-        if (!c->there) break;
-        c->deadline_ms = op->deadline_ms;
+        if (!c->exists) break;
+        c->expires_at_ms = op->expires_at_ms;
         if (op->meta_len > 0) c->meta_len = op->meta_len;
-        c->change = op->index;
+        c->changed_at_index = op->index;
         break;
     case EFFECT_DELETE:
-        *(is_system(op->key) ? &m->system : &m->count) += (uint64_t)(int64_t)more_by(op);
-        c->there = c->mark = false;
+        *(is_system(op->key) ? &m->n_system_items
+                             : &m->n_keys) += (uint64_t)(int64_t)op_key_count_delta(op);
+        c->exists = c->is_tombstone = false;
         break;
     case EFFECT_FLUSH:
-        m->count = 0;
+        m->n_keys = 0;
         memset(m->cells, 0, USER_KEYS * sizeof m->cells[0]);
         break;
     case EFFECT_REMOVE:
@@ -193,28 +195,28 @@ static void model_do(struct model *m, const struct staged *op)
 
 /* ---- a store and its model ---- */
 
-struct world {
+struct suite_fixture {
     struct suite_engine engine;
     struct mem mem;
-    struct store_read_cache kept;
+    struct store_read_cache read_cache;
     uint32_t part_keys;
     struct store *store;
     struct group_id group;
     struct model base, frozen, committed, newest;
     bool has_frozen, has_base;
-    struct staged *queue;
+    struct model_op *queue;
     uint32_t queued;
-    bool wipe_staged;
+    bool flush_staged;
     struct prng rng;
     int64_t now_ms;
 };
 
-static void open_store(struct world *w)
+static void open_store(struct suite_fixture *w)
 {
     const struct store_config config = {.group = w->group,
                                         .kv = w->engine.kv,
                                         .mem = &w->mem,
-                                        .read_cache = &w->kept,
+                                        .read_cache = &w->read_cache,
                                         .part_keys_max = w->part_keys};
     bool found;
 
@@ -222,9 +224,9 @@ static void open_store(struct world *w)
     assert_int_equal(found, w->has_base);
 }
 
-static struct world *world_new(const struct suite_engine *engine, uint64_t seed)
+static struct suite_fixture *suite_fixture_new(const struct suite_engine *engine, uint64_t seed)
 {
-    struct world *w = calloc(1, sizeof *w);
+    struct suite_fixture *w = calloc(1, sizeof *w);
 
     w->engine = *engine;
     w->engine.open(&w->engine);
@@ -237,47 +239,47 @@ static struct world *world_new(const struct suite_engine *engine, uint64_t seed)
     return w;
 }
 
-static void world_free(struct world *w)
+static void suite_fixture_free(struct suite_fixture *w)
 {
     store_free(w->store);
     assert_int_equal(w->mem.used, 0);
-    assert_int_equal(w->kept.bytes, 0);
+    assert_int_equal(w->read_cache.bytes, 0);
     w->engine.close(&w->engine);
     free(w->queue);
     free(w);
 }
 
-static int run(struct world *w, struct kv_job *job)
+static int run_engine_job(struct suite_fixture *w, struct kv_job *job)
 {
     return w->engine.run(&w->engine, job);
 }
 
 /* A job that does all its work and then fails, so that its transaction is rolled back. */
-struct failing {
+struct failing_job {
     struct kv_job kv;
     struct kv_job *inner;
 };
 
 static int run_failing(struct kv_job *kv, struct kv_txn *txn)
 {
-    struct failing *f = (struct failing *)kv;
+    struct failing_job *f = (struct failing_job *)kv;
 
     assert_int_equal(f->inner->run(f->inner, txn), 0);
     return ENOSPC;
 }
 
-static void fail_job(struct world *w, struct store *s, struct kv_job *job)
+static void fail_job(struct suite_fixture *w, struct store *s, struct kv_job *job)
 {
-    struct failing f = {{.run = run_failing, .writes = job->writes, .ops = job->ops}, job};
+    struct failing_job f = {{.run = run_failing, .writes = job->writes, .ops = job->ops}, job};
 
-    assert_int_equal(run(w, &f.kv), ENOSPC);
+    assert_int_equal(run_engine_job(w, &f.kv), ENOSPC);
     store_job_done(s, job, ENOSPC);
 }
 
-static void do_job(struct world *w, struct store *s, struct kv_job *job)
+static void do_job(struct suite_fixture *w, struct store *s, struct kv_job *job)
 {
     assert_non_null(job);
-    assert_int_equal(run(w, job), 0);
+    assert_int_equal(run_engine_job(w, job), 0);
     store_job_done(s, job, 0);
 }
 
@@ -286,7 +288,7 @@ static struct store_base base_of(const struct model *m)
     return (struct store_base){{m->index}, {m->index / 100}, BYTES_OF("members")};
 }
 
-static void check_base(const struct world *w)
+static void check_base(const struct suite_fixture *w)
 {
     const struct store_base base = store_checkpoint_base(w->store);
 
@@ -297,122 +299,123 @@ static void check_base(const struct world *w)
 
 /* ---- applying operations to both the store and the model ---- */
 
-static struct staged random_op(struct world *w, uint64_t index)
+static struct model_op random_op(struct suite_fixture *w, uint64_t index)
 {
     struct prng *rng = &w->rng;
-    struct staged op = {.index = index, .key = (uint32_t)prng_below(rng, KEYS)};
-    const struct cell *c = &w->newest.cells[op.key];
-    const uint64_t dice = prng_below(rng, 1000);
+    struct model_op op = {.index = index, .key = (uint32_t)prng_below(rng, KEYS)};
+    const struct model_item *c = &w->newest.cells[op.key];
+    const uint64_t roll = prng_below(rng, 1000);
 
     op.seed = (uint32_t)prng_next(rng);
-    op.len = prng_below(rng, dice % 10 == 0 ? 20000 : 100);
-    if (dice % 200 == 107)
+    op.len = prng_below(rng, roll % 10 == 0 ? 20000 : 100);
+    if (roll % 200 == 107)
         op.len = prng_range(rng, (1 << 20) - 1, prng_chance(rng, 500) ? 1 << 20 : VALUE_LARGEST);
-    if (prng_chance(rng, 400)) op.deadline_ms = w->now_ms + (int64_t)prng_below(rng, 50);
+    if (prng_chance(rng, 400)) op.expires_at_ms = w->now_ms + (int64_t)prng_below(rng, 50);
     op.was_key = is_key(c);
     if (!is_system(op.key) && prng_chance(rng, 300))
         op.meta_len = prng_range(rng, 1, prng_chance(rng, 50) ? ITEM_META_MAX : 150);
     if (is_system(op.key)) {
-        op.len = prng_below(rng, dice % 10 == 0 ? SYSTEM_VALUE_MAX + 1 : 100);
-        op.deadline_ms = 0;
-        op.kind = dice < (c->there ? 350 : 50) ? EFFECT_DELETE : EFFECT_PUT;
-    } else if (dice < 4)
+        op.len = prng_below(rng, roll % 10 == 0 ? SYSTEM_VALUE_MAX + 1 : 100);
+        op.expires_at_ms = 0;
+        op.kind = roll < (c->exists ? 350 : 50) ? EFFECT_DELETE : EFFECT_PUT;
+    } else if (roll < 4)
         op.kind = EFFECT_FLUSH;
-    else if (dice < (c->there ? 250 : 50))
+    else if (roll < (c->exists ? 250 : 50))
         op.kind = EFFECT_DELETE;
-    else if (dice < 400 && c->there)
+    else if (roll < 400 && c->exists)
         op.kind = EFFECT_EXPIRY;
     else
-        op.kind = dice < 500 ? EFFECT_ADD : EFFECT_PUT;
-    op.mark = op.kind == EFFECT_PUT && !is_system(op.key) && dice > 900;
+        op.kind = roll < 500 ? EFFECT_ADD : EFFECT_PUT;
+    op.is_tombstone = op.kind == EFFECT_PUT && !is_system(op.key) && roll > 900;
     return op;
 }
 
-static struct effect effect_of(const struct staged *op)
+static struct effect effect_of(const struct model_op *op)
 {
     const bool has_value = op->kind == EFFECT_PUT || op->kind == EFFECT_ADD;
-    const bool wipes = op->kind == EFFECT_FLUSH;
-    const int system = is_system(op->key) && !wipes ? EFFECT_SYSTEM : 0;
-    const int more = more_by(op);
-    const int created = has_value && more > 0 ? EFFECT_CREATED : 0;
-    const int ended = has_value && more < 0 ? EFFECT_TOMBSTONED : 0;
-    const int absent = op->kind == EFFECT_DELETE && more == 0 ? EFFECT_WAS_TOMBSTONE : 0;
+    const bool is_flush = op->kind == EFFECT_FLUSH;
+    const int system = is_system(op->key) && !is_flush ? EFFECT_SYSTEM : 0;
+    const int key_delta = op_key_count_delta(op);
+    const int created = has_value && key_delta > 0 ? EFFECT_CREATED : 0;
+    const int tombstoned = has_value && key_delta < 0 ? EFFECT_TOMBSTONED : 0;
+    const int was_tombstone = op->kind == EFFECT_DELETE && key_delta == 0 ? EFFECT_WAS_TOMBSTONE
+                                                                          : 0;
 
     return (struct effect){
         .kind = op->kind,
-        .flags = (uint8_t)(created | ended | absent | system),
-        .type = !has_value ? ITEM_NONE
-                : op->mark ? ITEM_TOMBSTONE
-                           : ITEM_STRING,
-        .key = wipes ? (struct bytes){NULL, 0} : key_bytes(op->key),
-        .expires_at_ms = op->deadline_ms,
+        .flags = (uint8_t)(created | tombstoned | was_tombstone | system),
+        .type = !has_value         ? ITEM_NONE
+                : op->is_tombstone ? ITEM_TOMBSTONE
+                                   : ITEM_STRING,
+        .key = is_flush ? (struct bytes){NULL, 0} : key_bytes(op->key),
+        .expires_at_ms = op->expires_at_ms,
         .meta = meta_of(op->meta_len),
         .value = has_value ? value_of(op->seed, op->len) : (struct bytes){NULL, 0},
     };
 }
 
-static void stage(struct world *w, struct staged op)
+static void stage(struct suite_fixture *w, struct model_op op)
 {
     const struct effect e = effect_of(&op);
 
     assert_true(w->queued < QUEUE_MAX);
     store_stage(w->store, (struct log_index){op.index}, &e);
     w->queue[w->queued++] = op;
-    model_do(&w->newest, &op);
+    model_apply_op(&w->newest, &op);
     w->newest.cells[op.key].staged = true;
-    if (op.kind == EFFECT_FLUSH) w->wipe_staged = true;
+    if (op.kind == EFFECT_FLUSH) w->flush_staged = true;
 }
 
 /* Recomputes the model's newest state from the committed state and the staged
  * operations. */
-static void restage(struct world *w)
+static void recompute_newest_model(struct suite_fixture *w)
 {
     w->newest = w->committed;
-    w->wipe_staged = false;
+    w->flush_staged = false;
     for (uint32_t i = 0; i < w->queued; i++) {
-        model_do(&w->newest, &w->queue[i]);
+        model_apply_op(&w->newest, &w->queue[i]);
         w->newest.cells[w->queue[i].key].staged = true;
-        if (w->queue[i].kind == EFFECT_FLUSH) w->wipe_staged = true;
+        if (w->queue[i].kind == EFFECT_FLUSH) w->flush_staged = true;
     }
 }
 
-static void commit(struct world *w, uint64_t upto)
+static void commit(struct suite_fixture *w, uint64_t upto)
 {
     uint32_t n = 0;
 
     store_commit(w->store, (struct log_index){upto});
     while (n < w->queued && w->queue[n].index <= upto)
-        model_do(&w->committed, &w->queue[n++]);
+        model_apply_op(&w->committed, &w->queue[n++]);
     memmove(w->queue, w->queue + n, (w->queued - n) * sizeof *w->queue);
     w->queued -= n;
-    restage(w);
+    recompute_newest_model(w);
 }
 
-static void drop(struct world *w)
+static void discard_all_staged_ops(struct suite_fixture *w)
 {
     store_discard_staged(w->store);
     w->queued = 0;
-    restage(w);
+    recompute_newest_model(w);
 }
 
-static void unstage(struct world *w, uint64_t from)
+static void discard_staged_ops_from(struct suite_fixture *w, uint64_t from)
 {
     store_discard_staged_from(w->store, (struct log_index){from});
     while (w->queued > 0 && w->queue[w->queued - 1].index >= from)
         w->queued--;
-    restage(w);
+    recompute_newest_model(w);
 }
 
-static void apply(struct world *w, struct staged op)
+static void apply(struct suite_fixture *w, struct model_op op)
 {
     const struct effect e = effect_of(&op);
 
     store_apply(w->store, (struct log_index){op.index}, &e);
-    model_do(&w->committed, &op);
-    restage(w);
+    model_apply_op(&w->committed, &op);
+    recompute_newest_model(w);
 }
 
-static struct kv_job *begin_checkpoint(struct world *w)
+static struct kv_job *begin_checkpoint(struct suite_fixture *w)
 {
     const struct store_base base = base_of(&w->committed);
 
@@ -425,18 +428,18 @@ static struct kv_job *begin_checkpoint(struct world *w)
 
 /* Records a completed checkpoint in the model, and sets a random limit for the read
  * cache. */
-static void end_checkpoint(struct world *w)
+static void end_checkpoint(struct suite_fixture *w)
 {
-    static const uint64_t bounds[] = {0, 64 << 10, 4 << 20, 64 << 20};
+    static const uint64_t limits[] = {0, 64 << 10, 4 << 20, 64 << 20};
 
     w->base = w->frozen;
     w->has_frozen = false;
     w->has_base = true;
-    w->kept.bytes_max = bounds[prng_below(&w->rng, 4)];
+    w->read_cache.bytes_max = limits[prng_below(&w->rng, 4)];
     if (prng_chance(&w->rng, 300)) store_trim_memory(w->store);
 }
 
-static void checkpoint(struct world *w)
+static void checkpoint(struct suite_fixture *w)
 {
     do_job(w, w->store, begin_checkpoint(w));
     end_checkpoint(w);
@@ -444,7 +447,7 @@ static void checkpoint(struct world *w)
 
 /* Simulates a crash, which loses all changes since the last checkpoint. A real server
  * would replay them from the log. */
-static void crash(struct world *w)
+static void crash(struct suite_fixture *w)
 {
     store_free(w->store);
     w->engine.reopen(&w->engine);
@@ -452,16 +455,16 @@ static void crash(struct world *w)
     w->has_frozen = false;
     w->queued = 0;
     w->committed = w->base;
-    restage(w);
+    recompute_newest_model(w);
 }
 
-static void sweep(struct world *w, struct store *s)
+static void sweep(struct suite_fixture *w, struct store *s)
 {
     for (struct kv_job *job; (job = store_sweep_job(s)) != NULL;)
         do_job(w, s, job);
 }
 
-static uint64_t digest_of(struct world *w, struct store *s, uint64_t *n)
+static uint64_t digest_of(struct suite_fixture *w, struct store *s, uint64_t *n)
 {
     struct store_digest digest;
 
@@ -476,7 +479,7 @@ static uint64_t digest_of(struct world *w, struct store *s, uint64_t *n)
 
 /* Checks a large value that a lookup does not return, by reading the whole value and then
  * a range. */
-static void same_far_value(struct store *s, uint32_t k, struct bytes value)
+static void assert_same_external_value(struct store *s, uint32_t k, struct bytes value)
 {
     struct mem mem = mem_for_test();
     struct buf read = buf_new(&mem);
@@ -490,78 +493,79 @@ static void same_far_value(struct store *s, uint32_t k, struct bytes value)
     buf_free(&read);
 }
 
-static void same_item(struct store *s, uint32_t k, const struct cell *c, const struct item *item)
+static void assert_item_matches_model(struct store *s, uint32_t k, const struct model_item *c,
+                                      const struct item *item)
 {
     const struct bytes value = value_of(c->seed, c->len);
 
-    assert_int_equal(item->type, c->mark ? ITEM_TOMBSTONE : ITEM_STRING);
-    assert_int_equal(item->expires_at_ms, c->deadline_ms);
-    assert_int_equal(item->changed_at_index.v, c->change);
+    assert_int_equal(item->type, c->is_tombstone ? ITEM_TOMBSTONE : ITEM_STRING);
+    assert_int_equal(item->expires_at_ms, c->expires_at_ms);
+    assert_int_equal(item->changed_at_index.v, c->changed_at_index);
     assert_true(bytes_equal(item->meta, meta_of(c->meta_len)));
     assert_int_equal(item->value.len, value.len);
     if (item->value.at != NULL || value.len == 0)
         assert_true(bytes_equal(item->value, value));
     else
-        same_far_value(s, k, value);
+        assert_same_external_value(s, k, value);
 }
 
-static void compare_finds(struct store *s, const struct model *m)
+static void assert_lookups_match_model(struct store *s, const struct model *m)
 {
     for (uint32_t k = 0; k < KEYS; k++) {
         struct item item;
         assert_int_equal(is_system(k) ? store_find_system_item(s, key_bytes(k), &item)
                                       : store_find(s, key_bytes(k), &item),
-                         m->cells[k].there);
-        if (m->cells[k].there) same_item(s, k, &m->cells[k], &item);
+                         m->cells[k].exists);
+        if (m->cells[k].exists) assert_item_matches_model(s, k, &m->cells[k], &item);
     }
-    assert_int_equal(store_key_count(s), m->count);
-    assert_int_equal(store_system_item_count(s), m->system);
+    assert_int_equal(store_key_count(s), m->n_keys);
+    assert_int_equal(store_system_item_count(s), m->n_system_items);
 }
 
-static void compare_walk_over(struct store *s, const struct model *m, uint32_t first, uint32_t end,
-                              struct key_position from)
+static void assert_key_range_matches_model(struct store *s, const struct model *m, uint32_t first,
+                                           uint32_t end, struct key_position from)
 {
     uint32_t skip = 0;
 
     for (uint32_t k = first; k < end; k++) {
-        struct key_position place;
+        struct key_position position;
         struct bytes key;
         struct item item;
 
         if (!is_key(&m->cells[k])) continue;
-        assert_true(store_next_key(s, from, skip, &place, &key, &item));
-        assert_int_equal(place.v, keys[k].place);
+        assert_true(store_next_key(s, from, skip, &position, &key, &item));
+        assert_int_equal(position.v, keys[k].position);
         assert_true(bytes_equal(key, key_bytes(k)));
-        same_item(s, k, &m->cells[k], &item);
-        skip = place.v == from.v ? skip + 1 : 1;
-        from = place;
+        assert_item_matches_model(s, k, &m->cells[k], &item);
+        skip = position.v == from.v ? skip + 1 : 1;
+        from = position;
     }
-    struct key_position place;
+    struct key_position position;
     struct bytes key;
     struct item item;
-    assert_false(store_next_key(s, from, skip, &place, &key, &item));
+    assert_false(store_next_key(s, from, skip, &position, &key, &item));
 }
 
-static void compare_walk(struct store *s, const struct model *m)
+static void assert_iteration_matches_model(struct store *s, const struct model *m)
 {
-    compare_walk_over(s, m, 0, USER_KEYS, (struct key_position){0});
-    compare_walk_over(s, m, USER_KEYS, KEYS, system_kind_start(0));
+    assert_key_range_matches_model(s, m, 0, USER_KEYS, (struct key_position){0});
+    assert_key_range_matches_model(s, m, USER_KEYS, KEYS, system_kind_start(0));
 }
 
 /* Checks that the storage engine holds exactly the records of the last checkpoint and no
  * leaked data. */
-static void compare_engine(struct world *w)
+static void assert_engine_matches_model(struct suite_fixture *w)
 {
     const struct kv kv = w->engine.kv;
     struct kv_reader *r = kv.ops->reader_open(kv.engine);
-    uint32_t kinds[256] = {0}, records = 0, pieces = 0, deadlines = 0;
+    uint32_t kinds[256] = {0}, records = 0, pieces = 0, n_expiries = 0;
     struct bytes key, value;
 
     for (uint32_t k = 0; k < KEYS; k++) {
-        const struct cell *c = &w->base.cells[k];
-        records += c->there;
-        if (c->there && c->len > STORE_PIECE_BYTES) pieces += value_piece_count(c->len);
-        if (c->there && c->deadline_ms > 0) deadlines++;
+        const struct model_item *c = &w->base.cells[k];
+        records += c->exists;
+        if (c->exists && c->len > STORE_PIECE_BYTES) pieces += value_piece_count(c->len);
+        if (c->exists && c->expires_at_ms > 0) n_expiries++;
     }
     bool any = kv.ops->seek(r, BYTES_OF("A"), &key, &value);
     for (; any; any = kv.ops->next(r, &key, &value))
@@ -571,15 +575,15 @@ static void compare_engine(struct world *w)
     assert_int_equal(kinds['G'], 1);
     assert_int_equal(kinds['D'], records);
     assert_int_equal(kinds['P'], pieces);
-    assert_int_equal(kinds['T'], deadlines);
+    assert_int_equal(kinds['T'], n_expiries);
     kv.ops->reader_close(kv.engine, r);
 }
 
-static bool may_be_due(const struct world *w, uint32_t k)
+static bool is_expiry_candidate(const struct suite_fixture *w, uint32_t k)
 {
-    const struct cell *c = &w->committed.cells[k];
+    const struct model_item *c = &w->committed.cells[k];
 
-    return c->there && c->deadline_ms > 0 && !w->wipe_staged && !w->newest.cells[k].staged;
+    return c->exists && c->expires_at_ms > 0 && !w->flush_staged && !w->newest.cells[k].staged;
 }
 
 static uint32_t key_named(struct bytes key)
@@ -589,33 +593,33 @@ static uint32_t key_named(struct bytes key)
     abort();
 }
 
-static void compare_due(struct world *w)
+static void assert_expiry_matches_model(struct suite_fixture *w)
 {
     uint32_t steps = UINT32_MAX;
     struct bytes key;
     struct wall_time next;
-    int64_t least = INT64_MAX;
+    int64_t earliest_ms = INT64_MAX;
 
     for (uint32_t k = 0; k < KEYS; k++)
-        if (may_be_due(w, k) && w->committed.cells[k].deadline_ms < least)
-            least = w->committed.cells[k].deadline_ms;
+        if (is_expiry_candidate(w, k) && w->committed.cells[k].expires_at_ms < earliest_ms)
+            earliest_ms = w->committed.cells[k].expires_at_ms;
     const bool any = store_next_expiry_time(w->store, &next);
-    if (least < INT64_MAX) assert_true(any && next.ms <= least);
+    if (earliest_ms < INT64_MAX) assert_true(any && next.ms <= earliest_ms);
 
     assert_int_equal(store_next_expired_key(w->store, (struct wall_time){w->now_ms}, &steps, &key),
-                     least <= w->now_ms);
-    if (least > w->now_ms) return;
+                     earliest_ms <= w->now_ms);
+    if (earliest_ms > w->now_ms) return;
     const uint32_t k = key_named(key);
-    assert_true(may_be_due(w, k));
-    assert_true(w->committed.cells[k].deadline_ms <= w->now_ms);
+    assert_true(is_expiry_candidate(w, k));
+    assert_true(w->committed.cells[k].expires_at_ms <= w->now_ms);
 }
 
-static void compare(struct world *w)
+static void assert_store_matches_model(struct suite_fixture *w)
 {
     store_verify(w->store);
-    compare_finds(w->store, &w->newest);
-    compare_walk(w->store, &w->newest);
-    compare_due(w);
+    assert_lookups_match_model(w->store, &w->newest);
+    assert_iteration_matches_model(w->store, &w->newest);
+    assert_expiry_matches_model(w);
     check_base(w);
     assert_int_equal(store_has_staged(w->store), w->queued > 0);
 }
@@ -624,28 +628,28 @@ static void compare(struct world *w)
 
 static const struct suite_engine *suite;
 
-static uint64_t top(const struct world *w)
+static uint64_t last_model_index(const struct suite_fixture *w)
 {
     return w->queued > 0 ? w->queue[w->queued - 1].index : w->committed.index;
 }
 
 /* Stages the effects of one log entry, and sometimes discards them again. */
-static void stage_entry(struct world *w)
+static void stage_entry(struct suite_fixture *w)
 {
-    const uint64_t index = top(w) + 1;
+    const uint64_t index = last_model_index(w) + 1;
 
     for (uint64_t n = prng_range(&w->rng, 1, 6); n > 0; n--) {
         stage(w, random_op(w, index));
         /* The comparison searches for expired keys, which updates the store's expiry
          * state. */
-        if (prng_chance(&w->rng, 20)) compare(w);
+        if (prng_chance(&w->rng, 20)) assert_store_matches_model(w);
         if (prng_chance(&w->rng, 20)) commit(w, prng_range(&w->rng, w->committed.index, index - 1));
     }
-    if (prng_chance(&w->rng, 300)) unstage(w, index);
+    if (prng_chance(&w->rng, 300)) discard_staged_ops_from(w, index);
 }
 
 /* Stages a delete for every expired key, as a leader does. */
-static void expire(struct world *w)
+static void stage_expiry_deletes(struct suite_fixture *w)
 {
     struct bytes key;
     uint32_t left = 2 * KEYS, steps = UINT32_MAX;
@@ -653,135 +657,136 @@ static void expire(struct world *w)
     while (store_next_expired_key(w->store, (struct wall_time){w->now_ms}, &steps, &key)) {
         assert_true(left-- > 0);
         const uint32_t k = key_named(key);
-        stage(w, (struct staged){.index = top(w) + 1,
-                                 .kind = EFFECT_DELETE,
-                                 .key = k,
-                                 .was_key = is_key(&w->newest.cells[k])});
+        stage(w, (struct model_op){.index = last_model_index(w) + 1,
+                                   .kind = EFFECT_DELETE,
+                                   .key = k,
+                                   .was_key = is_key(&w->newest.cells[k])});
     }
 }
 
-static void random_step(struct world *w)
+static void random_step(struct suite_fixture *w)
 {
     struct prng *rng = &w->rng;
-    const uint64_t dice = prng_below(rng, 100);
+    const uint64_t roll = prng_below(rng, 100);
 
-    if (dice < 45) {
+    if (roll < 45) {
         stage_entry(w);
-    } else if (dice < 60) {
-        commit(w, prng_range(rng, w->committed.index, top(w)));
-    } else if (dice < 62) {
-        drop(w);
-    } else if (dice < 64) {
-        unstage(w, prng_range(rng, w->committed.index + 1, top(w) + 1));
-    } else if (dice < 82) {
+    } else if (roll < 60) {
+        commit(w, prng_range(rng, w->committed.index, last_model_index(w)));
+    } else if (roll < 62) {
+        discard_all_staged_ops(w);
+    } else if (roll < 64) {
+        discard_staged_ops_from(w,
+                                prng_range(rng, w->committed.index + 1, last_model_index(w) + 1));
+    } else if (roll < 82) {
         commit(w, UINT64_MAX);
         for (uint64_t n = prng_range(rng, 1, 6); n > 0; n--)
-            apply(w, random_op(w, top(w) + 1));
-    } else if (dice < 90) {
+            apply(w, random_op(w, last_model_index(w) + 1));
+    } else if (roll < 90) {
         w->now_ms += (int64_t)prng_below(rng, 30);
-        expire(w);
+        stage_expiry_deletes(w);
     } else {
-        compare(w);
+        assert_store_matches_model(w);
     }
 }
 
-static void random_job(struct world *w)
+static void run_random_checkpoint_job(struct suite_fixture *w)
 {
     struct prng *rng = &w->rng;
     struct kv_job *job = begin_checkpoint(w);
-    const uint64_t during = prng_below(rng, 12);
-    const uint64_t end = prng_below(rng, 10);
+    const uint64_t n_steps = prng_below(rng, 12);
+    const uint64_t outcome = prng_below(rng, 10);
 
     assert_null(store_checkpoint_job(w->store, &(struct store_base){0}));
-    for (uint64_t i = 0; i < during; i++)
+    for (uint64_t i = 0; i < n_steps; i++)
         random_step(w);
     store_renew_reader(w->store);
-    compare(w);
-    if (end == 0) {
+    assert_store_matches_model(w);
+    if (outcome == 0) {
         fail_job(w, w->store, job);
         /* The checkpoint reaches the disk, but the job reports an error. */
-    } else if (end == 1) {
-        assert_int_equal(run(w, job), 0);
-        for (uint64_t i = 0; i < during; i++)
+    } else if (outcome == 1) {
+        assert_int_equal(run_engine_job(w, job), 0);
+        for (uint64_t i = 0; i < n_steps; i++)
             random_step(w);
         store_job_done(w->store, job, EIO);
         end_checkpoint(w);
         crash(w);
     } else {
-        assert_int_equal(run(w, job), 0);
-        for (uint64_t i = 0; i < during; i++)
+        assert_int_equal(run_engine_job(w, job), 0);
+        for (uint64_t i = 0; i < n_steps; i++)
             random_step(w);
         store_job_done(w->store, job, 0);
         end_checkpoint(w);
     }
 }
 
-static void a_store_is_its_model_whatever_happens(void **state)
+static void store_matches_model_under_random_operations(void **state)
 {
     (void)state;
     for (uint64_t seed = 1; seed <= unit_seeds(5); seed++) {
-        struct world *w = world_new(suite, seed);
+        struct suite_fixture *w = suite_fixture_new(suite, seed);
         for (int i = 0; i < suite->rounds; i++) {
-            const uint64_t dice = prng_below(&w->rng, 100);
+            const uint64_t roll = prng_below(&w->rng, 100);
 
-            if (dice < 6)
-                random_job(w);
-            else if (dice < 7)
+            if (roll < 6)
+                run_random_checkpoint_job(w);
+            else if (roll < 7)
                 crash(w);
-            else if (dice < 9)
+            else if (roll < 9)
                 sweep(w, w->store);
             else
                 random_step(w);
         }
-        compare(w);
+        assert_store_matches_model(w);
         if (w->has_frozen) checkpoint(w); /* Retry a failed checkpoint. */
         checkpoint(w);
         sweep(w, w->store);
-        compare_engine(w);
-        compare(w);
-        world_free(w);
+        assert_engine_matches_model(w);
+        assert_store_matches_model(w);
+        suite_fixture_free(w);
     }
 }
 
-static void put(struct world *w, uint32_t key, size_t len, int64_t deadline_ms)
+static void put(struct suite_fixture *w, uint32_t key, size_t len, int64_t expires_at_ms)
 {
-    apply(w, (struct staged){.index = top(w) + 1,
-                             .kind = EFFECT_PUT,
-                             .key = key,
-                             .seed = key + 1,
-                             .len = len,
-                             .deadline_ms = deadline_ms,
-                             .was_key = is_key(&w->newest.cells[key])});
+    apply(w, (struct model_op){.index = last_model_index(w) + 1,
+                               .kind = EFFECT_PUT,
+                               .key = key,
+                               .seed = key + 1,
+                               .len = len,
+                               .expires_at_ms = expires_at_ms,
+                               .was_key = is_key(&w->newest.cells[key])});
 }
 
-static void what_is_staged_is_seen_and_can_be_forgotten(void **state)
+static void staged_changes_are_visible_and_can_be_discarded(void **state)
 {
     (void)state;
-    struct world *w = world_new(suite, 1);
+    struct suite_fixture *w = suite_fixture_new(suite, 1);
 
     for (uint32_t k = 0; k < 40; k++)
         put(w, k, 10, 0);
     checkpoint(w);
-    stage(w, (struct staged){.index = 41, .kind = EFFECT_DELETE, .key = 1, .was_key = true});
-    stage(w, (struct staged){.index = 42, .kind = EFFECT_FLUSH});
-    stage(w, (struct staged){.index = 43, .kind = EFFECT_PUT, .key = 2, .seed = 9, .len = 5});
+    stage(w, (struct model_op){.index = 41, .kind = EFFECT_DELETE, .key = 1, .was_key = true});
+    stage(w, (struct model_op){.index = 42, .kind = EFFECT_FLUSH});
+    stage(w, (struct model_op){.index = 43, .kind = EFFECT_PUT, .key = 2, .seed = 9, .len = 5});
     assert_int_equal(store_key_count(w->store), 1);
-    compare(w);
+    assert_store_matches_model(w);
     checkpoint(w); /* The checkpoint contains none of the staged changes. */
-    drop(w);
+    discard_all_staged_ops(w);
     assert_int_equal(store_key_count(w->store), 40);
-    compare(w);
+    assert_store_matches_model(w);
     crash(w);
-    compare(w);
-    world_free(w);
+    assert_store_matches_model(w);
+    suite_fixture_free(w);
 }
 
 /* Staging and discarding an entry thousands of times must leave no data and use no extra
  * memory. */
-static void a_trial_that_is_taken_back_costs_nothing(void **state)
+static void discarded_staged_entries_use_no_memory(void **state)
 {
     (void)state;
-    struct world *w = world_new(suite, 14);
+    struct suite_fixture *w = suite_fixture_new(suite, 14);
     struct buf large = buf_new(&w->mem);
 
     memset(buf_extend(&large, VALUE_LARGEST), 1, VALUE_LARGEST);
@@ -789,13 +794,13 @@ static void a_trial_that_is_taken_back_costs_nothing(void **state)
     for (uint32_t i = 0; i < 50; i++)
         stage(w, random_op(w, i / 5 + 1));
     const uint64_t bytes = store_memtable_bytes(w->store);
-    for (int turn = 0; turn < 2000; turn++) {
+    for (int round = 0; round < 2000; round++) {
         for (uint32_t k = 0; k < 20; k++)
-            stage(w, (struct staged){.index = 11,
-                                     .kind = EFFECT_PUT,
-                                     .key = k,
-                                     .len = 99,
-                                     .was_key = is_key(&w->newest.cells[k])});
+            stage(w, (struct model_op){.index = 11,
+                                       .kind = EFFECT_PUT,
+                                       .key = k,
+                                       .len = 99,
+                                       .was_key = is_key(&w->newest.cells[k])});
         const struct effect e = {
             .kind = EFFECT_PUT,
             .type = ITEM_STRING,
@@ -805,19 +810,19 @@ static void a_trial_that_is_taken_back_costs_nothing(void **state)
         };
         store_stage(w->store, (struct log_index){11}, &e);
         assert_int_equal(block->refs, 2);
-        unstage(w, 11);
+        discard_staged_ops_from(w, 11);
         assert_int_equal(block->refs, 1);
         assert_int_equal(store_memtable_bytes(w->store), bytes);
     }
-    compare(w);
+    assert_store_matches_model(w);
     block_unref(block);
-    world_free(w);
+    suite_fixture_free(w);
 }
 
-static void a_wipe_is_one_write_and_what_it_leaves_is_swept(void **state)
+static void flush_keeps_system_items_and_old_records_are_swept(void **state)
 {
     (void)state;
-    struct world *w = world_new(suite, 1);
+    struct suite_fixture *w = suite_fixture_new(suite, 1);
 
     for (uint32_t k = 0; k < USER_KEYS; k++)
         put(w, k, k % 20 == 0 ? 2 << 20 : 50, k % 3 == 0 ? 5000 + k : 0);
@@ -826,27 +831,27 @@ static void a_wipe_is_one_write_and_what_it_leaves_is_swept(void **state)
     checkpoint(w);
     assert_null(store_sweep_job(w->store));
     put(w, KEYS - 2, 50, 0);
-    apply(w, (struct staged){.index = top(w) + 1, .kind = EFFECT_FLUSH});
+    apply(w, (struct model_op){.index = last_model_index(w) + 1, .kind = EFFECT_FLUSH});
     put(w, 5, 50, 0);
     put(w, KEYS - 1, 50, 0);
     assert_int_equal(store_key_count(w->store), 1); /* A wipe does not remove system items. */
     assert_int_equal(store_system_item_count(w->store), KEYS - USER_KEYS);
-    compare(w);
+    assert_store_matches_model(w);
     checkpoint(w);
-    compare(w);
+    assert_store_matches_model(w);
     sweep(w, w->store);
-    compare_engine(w);
-    compare(w);
+    assert_engine_matches_model(w);
+    assert_store_matches_model(w);
     crash(w);
     assert_null(store_sweep_job(w->store));
-    compare(w);
-    world_free(w);
+    assert_store_matches_model(w);
+    suite_fixture_free(w);
 }
 
-static void what_is_due_is_named_until_it_is_dealt_with(void **state)
+static void expired_key_is_reported_until_deleted(void **state)
 {
     (void)state;
-    struct world *w = world_new(suite, 1);
+    struct suite_fixture *w = suite_fixture_new(suite, 1);
     uint32_t steps = 100;
     struct bytes key, again;
     struct wall_time at;
@@ -860,50 +865,50 @@ static void what_is_due_is_named_until_it_is_dealt_with(void **state)
     assert_true(store_next_expired_key(w->store, (struct wall_time){2000}, &steps, &key));
     assert_true(store_next_expired_key(w->store, (struct wall_time){2000}, &steps, &again));
     assert_true(bytes_equal(key, again));
-    const uint64_t due = store_count_expired(w->store, (struct wall_time){2002}, 1000);
-    assert_in_range(due, USER_KEYS / 7 * 3, USER_KEYS / 7 * 3 + 3);
+    const uint64_t n_expired = store_count_expired(w->store, (struct wall_time){2002}, 1000);
+    assert_in_range(n_expired, USER_KEYS / 7 * 3, USER_KEYS / 7 * 3 + 3);
 
     checkpoint(w);
     assert_int_equal(store_count_expired(w->store, (struct wall_time){1999}, 1000), 0);
-    assert_int_equal(store_count_expired(w->store, (struct wall_time){2002}, 1000), due);
+    assert_int_equal(store_count_expired(w->store, (struct wall_time){2002}, 1000), n_expired);
     assert_int_equal(store_count_expired(w->store, (struct wall_time){2002}, 2), 2);
     w->now_ms = 2003;
-    expire(w);
-    compare(w);
+    stage_expiry_deletes(w);
+    assert_store_matches_model(w);
     /* Leadership is lost and the deletes are discarded, so the keys are reported as
      * expired again. */
-    drop(w);
-    compare(w);
-    expire(w);
+    discard_all_staged_ops(w);
+    assert_store_matches_model(w);
+    stage_expiry_deletes(w);
     commit(w, UINT64_MAX);
-    compare(w);
+    assert_store_matches_model(w);
 
     /* After discarding, store_next_expired_key() scans the already deleted keys again, but takes at
      * most `steps` steps. */
     w->now_ms = 2004;
-    expire(w);
-    drop(w);
+    stage_expiry_deletes(w);
+    discard_all_staged_ops(w);
     steps = 1;
     assert_false(store_next_expired_key(w->store, (struct wall_time){2004}, &steps, &key));
     assert_int_equal(steps, 0);
     assert_true(store_next_expiry_time(w->store, &at));
     assert_true(at.ms <= 2003);
-    compare(w);
+    assert_store_matches_model(w);
 
     checkpoint(w);
     crash(w);
     w->now_ms = 2007;
-    expire(w);
+    stage_expiry_deletes(w);
     commit(w, UINT64_MAX);
     assert_int_equal(store_key_count(w->store), 0);
     assert_false(store_next_expiry_time(w->store, &at));
-    world_free(w);
+    suite_fixture_free(w);
 }
 
 /* ---- snapshots ---- */
 
 struct transfer {
-    struct world *w;
+    struct suite_fixture *w;
     struct store *to;
     struct store_snapshot *from;
     uint64_t offset;
@@ -912,10 +917,10 @@ struct transfer {
 
 static const struct group_id copy_group = {4};
 
-static struct store *open_copy(struct world *w, bool expect)
+static struct store *open_copy(struct suite_fixture *w, bool expect)
 {
     const struct store_config config = {
-        .group = copy_group, .kv = w->engine.kv, .mem = &w->mem, .read_cache = &w->kept};
+        .group = copy_group, .kv = w->engine.kv, .mem = &w->mem, .read_cache = &w->read_cache};
     bool found;
     struct store *s = store_open(&config, &found);
 
@@ -923,7 +928,7 @@ static struct store *open_copy(struct world *w, bool expect)
     return s;
 }
 
-static struct transfer transfer_begin(struct world *w, struct store *to)
+static struct transfer transfer_begin(struct suite_fixture *w, struct store *to)
 {
     struct transfer t = {.w = w, .to = to, .from = store_snapshot_open(w->store)};
 
@@ -964,7 +969,7 @@ static void transfer_end(struct transfer *t)
     store_snapshot_close(t->from);
 }
 
-static void transfer_all(struct world *w, struct store *to)
+static void transfer_all(struct suite_fixture *w, struct store *to)
 {
     struct transfer t = transfer_begin(w, to);
 
@@ -983,10 +988,10 @@ static void transfer_all(struct world *w, struct store *to)
     transfer_end(&t);
 }
 
-static void fill(struct world *w)
+static void fill_store_and_checkpoint(struct suite_fixture *w)
 {
     for (int i = 0; i < 600; i++) {
-        struct staged op = random_op(w, top(w) + 1);
+        struct model_op op = random_op(w, last_model_index(w) + 1);
         if (op.kind != EFFECT_FLUSH) apply(w, op);
         if (i % 200 == 100) checkpoint(w);
     }
@@ -994,18 +999,18 @@ static void fill(struct world *w)
     checkpoint(w);
 }
 
-static void a_snapshot_makes_an_equal_replica(void **state)
+static void installed_snapshot_equals_its_source(void **state)
 {
     (void)state;
-    struct world *w = world_new(suite, 5);
+    struct suite_fixture *w = suite_fixture_new(suite, 5);
     assert_null(store_snapshot_open(w->store));
-    fill(w);
+    fill_store_and_checkpoint(w);
     struct store *copy = open_copy(w, false);
     uint64_t n, n_copy;
 
     transfer_all(w, copy);
-    compare_finds(copy, &w->base);
-    compare_walk(copy, &w->base);
+    assert_lookups_match_model(copy, &w->base);
+    assert_iteration_matches_model(copy, &w->base);
     assert_int_equal(digest_of(w, copy, &n_copy), digest_of(w, w->store, &n));
     assert_int_equal(n, n_copy);
     assert_int_equal(n, store_key_count(w->store));
@@ -1018,22 +1023,22 @@ static void a_snapshot_makes_an_equal_replica(void **state)
     transfer_all(w, copy);
     sweep(w, copy);
     sweep(w, w->store);
-    compare_finds(copy, &w->base);
+    assert_lookups_match_model(copy, &w->base);
     assert_int_equal(digest_of(w, copy, &n_copy), digest_of(w, w->store, &n));
-    compare(w);
+    assert_store_matches_model(w);
 
     store_free(copy);
     crash(w);
     copy = open_copy(w, true);
-    compare_walk(copy, &w->base);
+    assert_iteration_matches_model(copy, &w->base);
     do_job(w, copy, store_drop_job(copy));
     assert_int_equal(store_key_count(copy), 0);
     sweep(w, w->store);
     store_free(copy);
     store_free(open_copy(w, false));
-    compare_engine(w);
-    compare(w);
-    world_free(w);
+    assert_engine_matches_model(w);
+    assert_store_matches_model(w);
+    suite_fixture_free(w);
 }
 
 /* ---- a backup ---- */
@@ -1049,12 +1054,12 @@ static uint32_t key_index(struct bytes key)
 }
 
 /* Asserts that `piece` matches the model's value at offset `at`. */
-static void check_value(const struct cell *c, uint64_t at, struct bytes piece)
+static void check_value(const struct model_item *c, uint64_t at, struct bytes piece)
 {
-    const struct bytes whole = value_of(c->seed, c->len);
+    const struct bytes expected = value_of(c->seed, c->len);
 
-    assert_true(at + piece.len <= whole.len);
-    assert_true(piece.len == 0 || memcmp(whole.at + at, piece.at, piece.len) == 0);
+    assert_true(at + piece.len <= expected.len);
+    assert_true(piece.len == 0 || memcmp(expected.at + at, piece.at, piece.len) == 0);
 }
 
 static void check_record(struct model *m, const struct backup_record *r, uint32_t *k, uint64_t *at)
@@ -1069,10 +1074,10 @@ static void check_record(struct model *m, const struct backup_record *r, uint32_
         *k = key_index(r->key);
         *at = 0;
         assert_false(is_system(*k));
-        assert_true(m->cells[*k].there);
-        m->cells[*k].there = false; /* Each key may appear only once. */
+        assert_true(m->cells[*k].exists);
+        m->cells[*k].exists = false; /* Each key may appear only once. */
         assert_int_equal(r->type, ITEM_STRING);
-        assert_int_equal(r->expires_at_ms, m->cells[*k].deadline_ms);
+        assert_int_equal(r->expires_at_ms, m->cells[*k].expires_at_ms);
         assert_int_equal(r->length, m->cells[*k].len);
         break;
     case BACKUP_PIECE: break;
@@ -1080,7 +1085,7 @@ static void check_record(struct model *m, const struct backup_record *r, uint32_
      * strings. */
     case BACKUP_SIBLINGS:
     case BACKUP_PART: fail(); return;
-    case BACKUP_TRAILER: assert_int_equal(r->n_keys, m->count); return;
+    case BACKUP_TRAILER: assert_int_equal(r->n_keys, m->n_keys); return;
     }
     check_value(&m->cells[*k], *at, r->value);
     *at += r->value.len;
@@ -1088,17 +1093,17 @@ static void check_record(struct model *m, const struct backup_record *r, uint32_
 
 /* An export shows the checkpoint at which it was opened, whatever happens to the shard
  * afterwards. */
-static void an_export_holds_each_key_once_and_no_more(void **state)
+static void export_contains_each_checkpointed_key_exactly_once(void **state)
 {
     (void)state;
-    struct world *w = world_new(suite, 11);
+    struct suite_fixture *w = suite_fixture_new(suite, 11);
     assert_null(store_export_open(&w->mem, w->engine.kv, w->group));
-    fill(w);
+    fill_store_and_checkpoint(w);
     struct model m = w->base;
     struct store_export *x = store_export_open(&w->mem, w->engine.kv, w->group);
     assert_int_equal(store_export_base(x).index.v, m.index);
-    assert_int_equal(store_export_key_count(x), m.count);
-    apply(w, (struct staged){.index = w->committed.index + 1, .kind = EFFECT_FLUSH});
+    assert_int_equal(store_export_key_count(x), m.n_keys);
+    apply(w, (struct model_op){.index = w->committed.index + 1, .kind = EFFECT_FLUSH});
     put(w, 5, 99, 0);
     checkpoint(w);
     sweep(w, w->store);
@@ -1124,21 +1129,21 @@ static void an_export_holds_each_key_once_and_no_more(void **state)
         assert_true(is_system(i) || !is_key(&m.cells[i]));
     buf_free(&piece);
     store_export_close(x);
-    world_free(w);
+    suite_fixture_free(w);
 }
 
 /* One replica applies the whole log. The other installs a snapshot, applies the rest, and
  * checkpoints at different times. */
-static void equal_logs_give_equal_digests(void **state)
+static void equal_logs_produce_equal_digests(void **state)
 {
     (void)state;
-    struct world *w = world_new(suite, 6);
-    fill(w);
+    struct suite_fixture *w = suite_fixture_new(suite, 6);
+    fill_store_and_checkpoint(w);
     struct store *copy = open_copy(w, false);
     transfer_all(w, copy);
 
     for (int i = 0; i < 300; i++) {
-        const struct staged op = random_op(w, top(w) + 1);
+        const struct model_op op = random_op(w, last_model_index(w) + 1);
         const struct effect e = effect_of(&op);
         store_apply(copy, (struct log_index){op.index}, &e);
         apply(w, op);
@@ -1151,18 +1156,18 @@ static void equal_logs_give_equal_digests(void **state)
     assert_int_equal(digest_of(w, copy, &n_copy), digest_of(w, w->store, &n));
     assert_int_equal(n, n_copy);
     store_free(copy);
-    world_free(w);
+    suite_fixture_free(w);
 }
 
-static void a_crash_while_a_snapshot_arrives_leaves_the_old_state(void **state)
+static void crash_during_snapshot_install_keeps_old_state(void **state)
 {
     (void)state;
-    struct world *w = world_new(suite, 8);
-    fill(w);
+    struct suite_fixture *w = suite_fixture_new(suite, 8);
+    fill_store_and_checkpoint(w);
     struct store *copy = open_copy(w, false);
     transfer_all(w, copy);
-    const struct model was = w->base;
-    fill(w);
+    const struct model old_model = w->base;
+    fill_store_and_checkpoint(w);
 
     struct transfer t = transfer_begin(w, copy);
     int batches = 0;
@@ -1177,28 +1182,28 @@ static void a_crash_while_a_snapshot_arrives_leaves_the_old_state(void **state)
     }
     assert_int_equal(batches, 2);
     transfer_end(&t);
-    compare_walk(copy, &was);
+    assert_iteration_matches_model(copy, &old_model);
     store_free(copy);
     crash(w);
 
     copy = open_copy(w, true);
-    compare_walk(copy, &was);
+    assert_iteration_matches_model(copy, &old_model);
     /* Another shard's store cannot know that the transfer has ended, so it does not sweep
      * the partial snapshot. */
     assert_null(store_sweep_job(w->store));
     struct kv_job *job = store_sweep_job(copy);
     do_job(w, copy, job);
     sweep(w, copy);
-    compare_walk(copy, &was);
+    assert_iteration_matches_model(copy, &old_model);
     store_free(copy);
-    world_free(w);
+    suite_fixture_free(w);
 }
 
-static void an_install_can_be_given_up_under_way(void **state)
+static void snapshot_install_can_be_aborted_midway(void **state)
 {
     (void)state;
-    struct world *w = world_new(suite, 9);
-    fill(w);
+    struct suite_fixture *w = suite_fixture_new(suite, 9);
+    fill_store_and_checkpoint(w);
     struct store *copy = open_copy(w, false);
     struct transfer t = transfer_begin(w, copy);
     struct kv_job *job = NULL;
@@ -1208,23 +1213,23 @@ static void an_install_can_be_given_up_under_way(void **state)
     assert_non_null(job);
     store_install_abort(copy);
     transfer_end(&t);
-    assert_int_equal(run(w, job), 0);
+    assert_int_equal(run_engine_job(w, job), 0);
     store_job_done(copy, job, 0);
     assert_false(store_poll_installed(copy));
     sweep(w, copy);
-    compare_engine(w);
+    assert_engine_matches_model(w);
     transfer_all(w, copy);
-    compare_walk(copy, &w->base);
+    assert_iteration_matches_model(copy, &w->base);
     store_free(copy);
-    world_free(w);
+    suite_fixture_free(w);
 }
 
 /* A flipped bit in any byte of a snapshot must fail the install and leave the store
  * unchanged. */
-static void a_damaged_stream_is_refused(void **state)
+static void corrupt_snapshot_stream_is_refused(void **state)
 {
     (void)state;
-    struct world *w = world_new(suite, 10);
+    struct suite_fixture *w = suite_fixture_new(suite, 10);
     for (uint32_t k = 0; k < KEYS; k++)
         if (k % 6 == 0 && keys[k].len < 1000) put(w, k, 30, k % 4 == 0 && !is_system(k) ? 100 : 0);
     checkpoint(w);
@@ -1254,11 +1259,11 @@ static void a_damaged_stream_is_refused(void **state)
     store_snapshot_close(from);
     buf_free(&stream);
     store_free(copy);
-    world_free(w);
+    suite_fixture_free(w);
 }
 
 /* Recomputes the chain of checksums after the stream's records were modified. */
-static void seal_stream(struct buf *stream)
+static void recompute_stream_checksums(struct buf *stream)
 {
     uint64_t chain = 0;
 
@@ -1272,10 +1277,10 @@ static void seal_stream(struct buf *stream)
 
 /* A modified snapshot with valid checksums must either be refused or install a state that
  * can be read. */
-static void a_stream_that_lies_does_no_harm(void **state)
+static void altered_snapshot_with_valid_checksums_does_not_crash(void **state)
 {
     (void)state;
-    struct world *w = world_new(suite, 12);
+    struct suite_fixture *w = suite_fixture_new(suite, 12);
     for (uint32_t k = 0; k < KEYS; k++)
         if (k % 5 == 0 && keys[k].len < 1000) put(w, k, 12, k % 4 == 0 && !is_system(k) ? 100 : 0);
     checkpoint(w);
@@ -1293,7 +1298,7 @@ static void a_stream_that_lies_does_no_harm(void **state)
             bad.len = 0;
             buf_put(&bad, good.at, good.len);
             bad.at[at + 4 + i] ^= (uint8_t)prng_range(&w->rng, 1, 255);
-            seal_stream(&bad);
+            recompute_stream_checksums(&bad);
             store_install_begin(copy, &base);
             tries++;
             if (store_install_receive(copy, buf_bytes(&bad)) == STORE_INSTALL_INVALID) {
@@ -1302,10 +1307,10 @@ static void a_stream_that_lies_does_no_harm(void **state)
                 continue;
             }
             if (i % 16 == 0) do_job(w, copy, store_install_job(copy));
-            struct key_position place;
+            struct key_position position;
             struct bytes key;
             struct item item;
-            (void)store_next_key(copy, (struct key_position){0}, 1, &place, &key, &item);
+            (void)store_next_key(copy, (struct key_position){0}, 1, &position, &key, &item);
         }
     }
     assert_true(refused > tries / 4);
@@ -1314,7 +1319,7 @@ static void a_stream_that_lies_does_no_harm(void **state)
     buf_free(&good);
     buf_free(&bad);
     store_free(copy);
-    world_free(w);
+    suite_fixture_free(w);
 }
 
 /* ---- the storage engine alone ---- */
@@ -1326,28 +1331,28 @@ struct kv_state {
     uint32_t seed[KV_KEYS];
 };
 
-struct kv_trial {
+struct random_kv_job {
     struct kv_job kv;
     struct prng *rng;
-    struct kv_state *now;
+    struct kv_state *expected;
     int error;
 };
 
-static struct bytes kv_key(uint32_t k, uint8_t room[KV_KEY_MAX])
+static struct bytes kv_key(uint32_t k, uint8_t scratch[KV_KEY_MAX])
 {
     const size_t len = k % 7 == 0 ? KV_KEY_MAX : 2 + k % 3;
 
-    memset(room, (int)k, len);
-    room[0] = (uint8_t)('A' + k / 8); /* Make some keys prefixes of others. */
-    return (struct bytes){room, len};
+    memset(scratch, (int)k, len);
+    scratch[0] = (uint8_t)('A' + k / 8); /* Make some keys prefixes of others. */
+    return (struct bytes){scratch, len};
 }
 
 static int kv_order(const void *a, const void *b)
 {
-    uint8_t room_a[KV_KEY_MAX], room_b[KV_KEY_MAX];
+    uint8_t scratch_a[KV_KEY_MAX], scratch_b[KV_KEY_MAX];
 
-    return bytes_compare(kv_key(*(const uint32_t *)a, room_a),
-                         kv_key(*(const uint32_t *)b, room_b));
+    return bytes_compare(kv_key(*(const uint32_t *)a, scratch_a),
+                         kv_key(*(const uint32_t *)b, scratch_b));
 }
 
 static size_t kv_len(uint32_t seed)
@@ -1355,36 +1360,39 @@ static size_t kv_len(uint32_t seed)
     return seed % 9 == 0 ? 0 : seed % 5000;
 }
 
-static int kv_trial_run(struct kv_job *kv, struct kv_txn *txn)
+static int run_random_kv_writes(struct kv_job *kv, struct kv_txn *txn)
 {
-    struct kv_trial *t = (struct kv_trial *)kv;
-    const struct kv_state start = *t->now;
-    uint8_t room[KV_KEY_MAX];
+    struct random_kv_job *t = (struct random_kv_job *)kv;
+    const struct kv_state start = *t->expected;
+    uint8_t scratch[KV_KEY_MAX];
 
     for (uint32_t i = 0; i < 40; i++) {
         const uint32_t k = (uint32_t)prng_below(t->rng, KV_KEYS);
-        const struct bytes key = kv_key(k, room);
+        const struct bytes key = kv_key(k, scratch);
         struct bytes value, at;
 
-        assert_int_equal(kv->ops->txn_get(txn, key, &value), t->now->seed[k] != 0);
-        if (t->now->seed[k] != 0) assert_int_equal(value.len, kv_len(t->now->seed[k]));
+        assert_int_equal(kv->ops->txn_get(txn, key, &value), t->expected->seed[k] != 0);
+        if (t->expected->seed[k] != 0) assert_int_equal(value.len, kv_len(t->expected->seed[k]));
         const bool found = kv->ops->txn_seek(txn, key, &at, &value) && bytes_equal(at, key);
         assert_int_equal(found, start.seed[k] != 0);
         if (found) assert_int_equal(value.len, kv_len(start.seed[k]));
-        t->now->seed[k] = prng_chance(t->rng, 400) ? 0 : (uint32_t)prng_range(t->rng, 1, 1 << 20);
-        const int rc = t->now->seed[k] == 0
+        t->expected->seed[k] = prng_chance(t->rng, 400) ? 0
+                                                        : (uint32_t)prng_range(t->rng, 1, 1 << 20);
+        const int rc = t->expected->seed[k] == 0
                            ? kv->ops->remove(txn, key)
-                           : kv->ops->put(txn, key,
-                                          value_of(t->now->seed[k], kv_len(t->now->seed[k])));
+                           : kv->ops->put(
+                                 txn, key,
+                                 value_of(t->expected->seed[k], kv_len(t->expected->seed[k])));
         assert_int_equal(rc, 0);
     }
     return t->error;
 }
 
-static void kv_compare(const struct kv *kv, struct kv_reader *r, const struct kv_state *was)
+static void assert_reader_matches_state(const struct kv *kv, struct kv_reader *r,
+                                        const struct kv_state *expected)
 {
     uint32_t sorted[KV_KEYS];
-    uint8_t room[KV_KEY_MAX];
+    uint8_t scratch[KV_KEY_MAX];
     struct bytes key, value;
 
     for (uint32_t k = 0; k < KV_KEYS; k++)
@@ -1394,18 +1402,18 @@ static void kv_compare(const struct kv *kv, struct kv_reader *r, const struct kv
     for (uint32_t i = 0; i < KV_KEYS; i++) {
         const uint32_t k = sorted[i];
         struct bytes got;
-        assert_int_equal(kv->ops->get(r, kv_key(k, room), &got), was->seed[k] != 0);
-        if (was->seed[k] == 0) continue;
+        assert_int_equal(kv->ops->get(r, kv_key(k, scratch), &got), expected->seed[k] != 0);
+        if (expected->seed[k] == 0) continue;
         assert_true(any);
-        assert_true(bytes_equal(key, kv_key(k, room)));
-        assert_true(bytes_equal(value, value_of(was->seed[k], kv_len(was->seed[k]))));
+        assert_true(bytes_equal(key, kv_key(k, scratch)));
+        assert_true(bytes_equal(value, value_of(expected->seed[k], kv_len(expected->seed[k]))));
         assert_true(bytes_equal(value, got));
         any = kv->ops->next(r, &key, &value);
     }
     assert_false(any);
 }
 
-static void a_reader_sees_one_commit_until_it_is_renewed(void **state)
+static void engine_reader_sees_one_commit_until_renewed(void **state)
 {
     (void)state;
     struct suite_engine e = *suite;
@@ -1416,11 +1424,12 @@ static void a_reader_sees_one_commit_until_it_is_renewed(void **state)
     e.open(&e);
     for (uint32_t i = 0; i < KV_READERS; i++)
         readers[i] = e.kv.ops->reader_open(e.kv.engine);
-    for (int turn = 0; turn < 200; turn++) {
+    for (int round = 0; round < 200; round++) {
         const struct kv_state before = now;
-        struct kv_trial t = {{.run = kv_trial_run, .writes = true, .ops = e.kv.ops}, &rng, &now, 0};
+        struct random_kv_job t = {
+            {.run = run_random_kv_writes, .writes = true, .ops = e.kv.ops}, &rng, &now, 0};
 
-        if (turn % 5 == 4) t.error = ECANCELED;
+        if (round % 5 == 4) t.error = ECANCELED;
         assert_int_equal(e.run(&e, &t.kv), t.error);
         if (t.error != 0) now = before;
         const uint32_t i = (uint32_t)prng_below(&rng, KV_READERS);
@@ -1432,13 +1441,13 @@ static void a_reader_sees_one_commit_until_it_is_renewed(void **state)
         }
         seen[i] = now;
         for (uint32_t r = 0; r < KV_READERS; r++)
-            kv_compare(&e.kv, readers[r], &seen[r]);
+            assert_reader_matches_state(&e.kv, readers[r], &seen[r]);
     }
     for (uint32_t i = 0; i < KV_READERS; i++)
         e.kv.ops->reader_close(e.kv.engine, readers[i]);
     e.reopen(&e);
     struct kv_reader *r = e.kv.ops->reader_open(e.kv.engine);
-    kv_compare(&e.kv, r, &now);
+    assert_reader_matches_state(&e.kv, r, &now);
     e.kv.ops->reader_close(e.kv.engine, r);
     e.close(&e);
 }
@@ -1447,7 +1456,7 @@ static void a_reader_sees_one_commit_until_it_is_renewed(void **state)
 
 enum { PART_OPS = 300 };
 
-static bool is_mixed(const struct world *w)
+static bool checkpoint_is_partial(const struct suite_fixture *w)
 {
     struct term term;
     const struct log_index at = store_partial_checkpoint_index(w->store, &term);
@@ -1462,7 +1471,7 @@ static bool is_mixed(const struct world *w)
 
 /* Writes one more part of a checkpoint, which sometimes fails. Returns false once the
  * checkpoint is complete. */
-static bool write_part(struct world *w)
+static bool write_part(struct suite_fixture *w)
 {
     struct kv_job *job = begin_checkpoint(w);
 
@@ -1473,17 +1482,18 @@ static bool write_part(struct world *w)
     }
     do_job(w, w->store, job);
     store_renew_reader(w->store);
-    const bool more = is_mixed(w);
+    const bool more = checkpoint_is_partial(w);
     if (!more) end_checkpoint(w);
-    compare(w);
+    assert_store_matches_model(w);
     return more;
 }
 
-static void fill_without_wipes(struct world *w, struct staged *log, uint32_t n)
+static void apply_random_ops_without_flush(struct suite_fixture *w, struct model_op *log,
+                                           uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++) {
         do
-            log[i] = random_op(w, top(w) + 1);
+            log[i] = random_op(w, last_model_index(w) + 1);
         while (log[i].kind == EFFECT_FLUSH);
         apply(w, log[i]);
     }
@@ -1491,46 +1501,46 @@ static void fill_without_wipes(struct world *w, struct staged *log, uint32_t n)
 
 /* A partial checkpoint must not be visible, and replaying the log after a crash must give
  * the correct state. */
-static void a_checkpoint_in_parts_may_end_anywhere(void **state)
+static void multi_part_checkpoint_survives_crash_after_any_part(void **state)
 {
     (void)state;
-    struct staged *log = calloc(PART_OPS, sizeof *log);
+    struct model_op *log = calloc(PART_OPS, sizeof *log);
 
     for (uint64_t seed = 1; seed <= unit_seeds(20); seed++) {
-        struct world *w = world_new(suite, 100 + seed);
-        fill_without_wipes(w, log, PART_OPS);
+        struct suite_fixture *w = suite_fixture_new(suite, 100 + seed);
+        apply_random_ops_without_flush(w, log, PART_OPS);
         checkpoint(w);
         store_free(w->store);
         w->part_keys = 7;
         open_store(w);
 
-        fill_without_wipes(w, log, PART_OPS);
+        apply_random_ops_without_flush(w, log, PART_OPS);
         uint64_t parts = prng_range(&w->rng, 1, 6);
         while (write_part(w) && --parts > 0)
-            apply(w, random_op(w, top(w) + 1));
-        if (is_mixed(w)) {
+            apply(w, random_op(w, last_model_index(w) + 1));
+        if (checkpoint_is_partial(w)) {
             crash(w);
             for (uint32_t i = 0; i < PART_OPS; i++)
                 apply(w, log[i]);
-            compare(w);
+            assert_store_matches_model(w);
         }
         w->frozen = w->committed;
         while (write_part(w))
             continue;
         sweep(w, w->store);
-        compare_engine(w);
-        world_free(w);
+        assert_engine_matches_model(w);
+        suite_fixture_free(w);
     }
     free(log);
 }
 
-static void memory_is_given_back(void **state)
+static void memtable_and_read_cache_release_memory(void **state)
 {
     (void)state;
-    struct world *w = world_new(suite, 11);
+    struct suite_fixture *w = suite_fixture_new(suite, 11);
 
     const uint64_t empty = store_memtable_bytes(w->store);
-    w->kept.bytes_max = 64 << 20;
+    w->read_cache.bytes_max = 64 << 20;
     for (uint32_t i = 0, k = 0; i < 30000; k = (k + 1) % KEYS) {
         if (keys[k].len > 100) continue;
         /* Most versions differ in size from the previous version of their key. */
@@ -1548,44 +1558,44 @@ static void memory_is_given_back(void **state)
     /* Checkpointed versions stay in the read cache, and are evicted in steps when its
      * limit falls. */
     assert_true(store_read_cache_bytes(w->store) > KEYS / 2 * 1000);
-    w->kept.bytes_max = 0;
+    w->read_cache.bytes_max = 0;
     while (store_read_cache_bytes(w->store) > 0) {
         store_trim_memory(w->store);
-        compare_finds(w->store, &w->committed);
+        assert_lookups_match_model(w->store, &w->committed);
     }
     for (int i = 0; i < 100; i++)
         store_commit(w->store, (struct log_index){UINT64_MAX});
     assert_true(w->mem.used < 64 << 10);
-    world_free(w);
+    suite_fixture_free(w);
 }
 
 /* Memory must not grow even though some staged entries are always waiting for their
  * commit. */
-static void a_queue_that_never_ends_takes_no_more_room(void **state)
+static void memory_stays_flat_with_continuously_staged_entries(void **state)
 {
     (void)state;
-    struct world *w = world_new(suite, 13);
+    struct suite_fixture *w = suite_fixture_new(suite, 13);
     uint64_t used = 0;
 
     for (uint64_t i = 1; i <= 20000; i++) {
-        stage(w, (struct staged){.index = i,
-                                 .kind = EFFECT_PUT,
-                                 .key = (uint32_t)(i % 20),
-                                 .len = 1000,
-                                 .was_key = i > 20});
+        stage(w, (struct model_op){.index = i,
+                                   .kind = EFFECT_PUT,
+                                   .key = (uint32_t)(i % 20),
+                                   .len = 1000,
+                                   .was_key = i > 20});
         if (i > 10) commit(w, i - 10);
         if (i == 1000) used = w->mem.used;
     }
     assert_true(w->mem.used <= used + (64 << 10));
-    world_free(w);
+    suite_fixture_free(w);
 }
 
 /* Overwriting a key must not change a version that a checkpoint is writing or has written
  * (invariant S9 of store_state.h). */
-static void a_key_that_is_written_often_takes_no_more_room(void **state)
+static void overwriting_key_does_not_grow_memtable(void **state)
 {
     (void)state;
-    struct world *w = world_new(suite, 12);
+    struct suite_fixture *w = suite_fixture_new(suite, 12);
 
     for (uint32_t i = 0; i < 1000; i++)
         put(w, i % 20, 1000, 0);
@@ -1597,13 +1607,13 @@ static void a_key_that_is_written_often_takes_no_more_room(void **state)
     struct kv_job *job = begin_checkpoint(w);
     for (uint32_t i = 0; i < 40; i++)
         put(w, i % 20, 1000, 0);
-    compare(w);
+    assert_store_matches_model(w);
     do_job(w, w->store, job);
     end_checkpoint(w);
-    compare_engine(w);
+    assert_engine_matches_model(w);
     put(w, 0, 1000, 0);
-    compare(w);
-    world_free(w);
+    assert_store_matches_model(w);
+    suite_fixture_free(w);
 }
 
 static int setup(void **state)
@@ -1624,23 +1634,23 @@ int suite_run(const struct suite_engine *engine, const char *name)
 {
     suite = engine;
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_reader_sees_one_commit_until_it_is_renewed),
-        cmocka_unit_test(a_store_is_its_model_whatever_happens),
-        cmocka_unit_test(what_is_staged_is_seen_and_can_be_forgotten),
-        cmocka_unit_test(a_trial_that_is_taken_back_costs_nothing),
-        cmocka_unit_test(a_wipe_is_one_write_and_what_it_leaves_is_swept),
-        cmocka_unit_test(what_is_due_is_named_until_it_is_dealt_with),
-        cmocka_unit_test(a_snapshot_makes_an_equal_replica),
-        cmocka_unit_test(an_export_holds_each_key_once_and_no_more),
-        cmocka_unit_test(equal_logs_give_equal_digests),
-        cmocka_unit_test(a_crash_while_a_snapshot_arrives_leaves_the_old_state),
-        cmocka_unit_test(an_install_can_be_given_up_under_way),
-        cmocka_unit_test(a_damaged_stream_is_refused),
-        cmocka_unit_test(a_stream_that_lies_does_no_harm),
-        cmocka_unit_test(a_checkpoint_in_parts_may_end_anywhere),
-        cmocka_unit_test(memory_is_given_back),
-        cmocka_unit_test(a_queue_that_never_ends_takes_no_more_room),
-        cmocka_unit_test(a_key_that_is_written_often_takes_no_more_room),
+        cmocka_unit_test(engine_reader_sees_one_commit_until_renewed),
+        cmocka_unit_test(store_matches_model_under_random_operations),
+        cmocka_unit_test(staged_changes_are_visible_and_can_be_discarded),
+        cmocka_unit_test(discarded_staged_entries_use_no_memory),
+        cmocka_unit_test(flush_keeps_system_items_and_old_records_are_swept),
+        cmocka_unit_test(expired_key_is_reported_until_deleted),
+        cmocka_unit_test(installed_snapshot_equals_its_source),
+        cmocka_unit_test(export_contains_each_checkpointed_key_exactly_once),
+        cmocka_unit_test(equal_logs_produce_equal_digests),
+        cmocka_unit_test(crash_during_snapshot_install_keeps_old_state),
+        cmocka_unit_test(snapshot_install_can_be_aborted_midway),
+        cmocka_unit_test(corrupt_snapshot_stream_is_refused),
+        cmocka_unit_test(altered_snapshot_with_valid_checksums_does_not_crash),
+        cmocka_unit_test(multi_part_checkpoint_survives_crash_after_any_part),
+        cmocka_unit_test(memtable_and_read_cache_release_memory),
+        cmocka_unit_test(memory_stays_flat_with_continuously_staged_entries),
+        cmocka_unit_test(overwriting_key_does_not_grow_memtable),
     };
     return cmocka_run_group_tests_name(name, tests, setup, teardown);
 }

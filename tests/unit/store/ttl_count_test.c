@@ -11,14 +11,14 @@
 
 enum { KEYS = 9000, EXPIRY_MS = 1000000 };
 
-struct rig {
+struct ttl_fixture {
     struct mem mem;
     struct kv_memory *engine;
     struct store *store;
     struct log_index index;
 };
 
-static void open_store(struct rig *r)
+static void open_store(struct ttl_fixture *r)
 {
     const struct store_config config = {
         .group = {1}, .kv = kv_memory_as_kv(r->engine), .mem = &r->mem};
@@ -27,7 +27,7 @@ static void open_store(struct rig *r)
     r->store = store_open(&config, &found);
 }
 
-static void stage(struct rig *r, uint32_t key, struct effect e)
+static void stage(struct ttl_fixture *r, uint32_t key, struct effect e)
 {
     char name[16];
 
@@ -38,22 +38,22 @@ static void stage(struct rig *r, uint32_t key, struct effect e)
     store_stage(r->store, r->index, &e);
 }
 
-static void run(struct rig *r, struct kv_job *job)
+static void run(struct ttl_fixture *r, struct kv_job *job)
 {
     assert_non_null(job);
     store_job_done(r->store, job, kv_memory_run_job(r->engine, job, 0));
 }
 
-static void checkpoint(struct rig *r)
+static void checkpoint(struct ttl_fixture *r)
 {
     store_commit(r->store, r->index);
     run(r, store_checkpoint_job(r->store, &(struct store_base){.index = r->index}));
 }
 
 /* Writes KEYS keys with a TTL to the storage engine, and opens the store again. */
-static void rig_begin(struct rig *r)
+static void ttl_fixture_open(struct ttl_fixture *r)
 {
-    *r = (struct rig){.mem = mem_for_test()};
+    *r = (struct ttl_fixture){.mem = mem_for_test()};
     r->engine = kv_memory_new(&r->mem);
     open_store(r);
     for (uint32_t key = 0; key < KEYS; key++)
@@ -67,7 +67,7 @@ static void rig_begin(struct rig *r)
     assert_true(store_ttl_totals(r->store).keys < 100);
 }
 
-static void rig_end(struct rig *r, uint64_t keys)
+static void finish_ttl_count_and_close(struct ttl_fixture *r, uint64_t keys)
 {
     for (struct kv_job *job; (job = store_count_ttls_job(r->store)) != NULL;)
         run(r, job);
@@ -80,12 +80,12 @@ static void rig_end(struct rig *r, uint64_t keys)
     assert_int_equal(r->mem.used, 0);
 }
 
-static void changes_during_the_count_are_counted_once(void **state)
+static void changes_during_ttl_count_are_counted_once(void **state)
 {
     (void)state;
-    struct rig r;
+    struct ttl_fixture r;
 
-    rig_begin(&r);
+    ttl_fixture_open(&r);
     run(&r, store_count_ttls_job(r.store));
     for (uint32_t key = 0; key < 100; key++) {
         stage(&r, key, (struct effect){.kind = EFFECT_PUT});
@@ -95,29 +95,29 @@ static void changes_during_the_count_are_counted_once(void **state)
         stage(&r, 200 + key, (struct effect){.kind = EFFECT_PUT, .flags = EFFECT_CREATED});
     }
     checkpoint(&r);
-    rig_end(&r, KEYS - 300);
+    finish_ttl_count_and_close(&r, KEYS - 300);
 }
 
-static void a_wipe_discards_a_running_count(void **state)
+static void flush_discards_running_ttl_count(void **state)
 {
     (void)state;
-    struct rig r;
+    struct ttl_fixture r;
 
-    rig_begin(&r);
+    ttl_fixture_open(&r);
     struct kv_job *job = store_count_ttls_job(r.store);
     stage(&r, 0, (struct effect){.kind = EFFECT_FLUSH});
     stage(&r, 0,
           (struct effect){.kind = EFFECT_PUT, .flags = EFFECT_CREATED, .expires_at_ms = EXPIRY_MS});
     store_commit(r.store, r.index);
     run(&r, job);
-    rig_end(&r, 1);
+    finish_ttl_count_and_close(&r, 1);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(changes_during_the_count_are_counted_once),
-        cmocka_unit_test(a_wipe_discards_a_running_count),
+        cmocka_unit_test(changes_during_ttl_count_are_counted_once),
+        cmocka_unit_test(flush_discards_running_ttl_count),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -13,58 +13,59 @@
 
 /* ---- page storage, which frees a dropped or replaced page only after the call ---- */
 
-enum { PAGES_MAX = 1 << 16, OLD_MAX = 1 << 12 };
+enum { PAGES_MAX = 1 << 16, RETIRED_PAGES_MAX = 1 << 12 };
 
-struct shelf {
+struct page_storage {
     struct buf page[PAGES_MAX];
-    bool apart[PAGES_MAX];
-    struct buf old[OLD_MAX];
-    uint32_t n_old;
-    uint64_t pages, written;
+    bool is_external[PAGES_MAX];
+    struct buf retired[RETIRED_PAGES_MAX];
+    uint32_t n_retired;
+    uint64_t n_pages, written_bytes;
     struct mem *mem;
 };
 
-static struct bytes shelf_find(void *ctx, uint64_t number)
+static struct bytes storage_find_page(void *ctx, uint64_t number)
 {
-    struct shelf *s = ctx;
+    struct page_storage *s = ctx;
 
     assert_true(number < PAGES_MAX && s->page[number].at != NULL);
     return buf_bytes(&s->page[number]);
 }
 
-static void shelf_drop(void *ctx, uint64_t number)
+static void storage_drop_page(void *ctx, uint64_t number)
 {
-    struct shelf *s = ctx;
+    struct page_storage *s = ctx;
 
     assert_true(number < PAGES_MAX && s->page[number].at != NULL);
-    assert_true(s->n_old < OLD_MAX);
-    s->old[s->n_old++] = s->page[number];
+    assert_true(s->n_retired < RETIRED_PAGES_MAX);
+    s->retired[s->n_retired++] = s->page[number];
     s->page[number] = buf_new(s->mem);
-    s->pages--;
+    s->n_pages--;
 }
 
-static void shelf_put(void *ctx, uint64_t number, struct bytes content, bool apart)
+static void storage_put_page(void *ctx, uint64_t number, struct bytes content, bool is_external)
 {
-    struct shelf *s = ctx;
+    struct page_storage *s = ctx;
 
-    assert_true(apart || page_is_valid(content));
+    assert_true(is_external || page_is_valid(content));
 
     assert_true(number > 0 && number < PAGES_MAX);
-    if (s->page[number].at != NULL) shelf_drop(ctx, number);
+    if (s->page[number].at != NULL) storage_drop_page(ctx, number);
     s->page[number] = buf_new(s->mem);
     buf_put(&s->page[number], content.at, content.len);
-    s->apart[number] = apart;
-    s->pages++;
-    s->written += content.len;
+    s->is_external[number] = is_external;
+    s->n_pages++;
+    s->written_bytes += content.len;
 }
 
 /* Edits a page in place, and checks that the inverse of the edit restores the page. */
-static bool shelf_edit(void *ctx, uint64_t number, struct bytes page, const struct page_edit *edit)
+static bool storage_edit_page(void *ctx, uint64_t number, struct bytes page,
+                              const struct page_edit *edit)
 {
-    struct shelf *s = ctx;
+    struct page_storage *s = ctx;
 
     if (number == 0) return false;
-    assert_ptr_equal(shelf_find(ctx, number).at, page.at);
+    assert_ptr_equal(storage_find_page(ctx, number).at, page.at);
     assert_int_equal(s->page[number].len, page.len);
     struct buf *now = &s->page[number], old = buf_new(s->mem), undone = buf_new(s->mem);
     buf_put(&old, page.at, page.len);
@@ -81,25 +82,25 @@ static bool shelf_edit(void *ctx, uint64_t number, struct bytes page, const stru
     return true;
 }
 
-static struct bytes shelf_peek(void *ctx, uint64_t number)
+static struct bytes storage_peek_page(void *ctx, uint64_t number)
 {
-    const struct shelf *s = ctx;
+    const struct page_storage *s = ctx;
 
-    return s->apart[number] ? (struct bytes){NULL, 0} : buf_bytes(&s->page[number]);
+    return s->is_external[number] ? (struct bytes){NULL, 0} : buf_bytes(&s->page[number]);
 }
 
-static void shelf_forget(struct shelf *s)
+static void storage_free_retired(struct page_storage *s)
 {
-    while (s->n_old > 0)
-        buf_free(&s->old[--s->n_old]);
+    while (s->n_retired > 0)
+        buf_free(&s->retired[--s->n_retired]);
 }
 
 /* ---- the model ---- */
 
-enum { MODEL_MAX = 20000, KEY_ROOM = 900 };
+enum { MODEL_MAX = 20000, KEY_BYTES_MAX = 900 };
 
 struct pair {
-    uint8_t key[KEY_ROOM];
+    uint8_t key[KEY_BYTES_MAX];
     uint32_t key_len, value_len;
     uint8_t fill; /* Every byte of the value is this byte. */
 };
@@ -114,7 +115,7 @@ static struct bytes key_of(const struct pair *p)
     return (struct bytes){p->key, p->key_len};
 }
 
-static uint32_t model_place(const struct model *m, struct bytes key)
+static uint32_t model_lower_bound(const struct model *m, struct bytes key)
 {
     uint32_t lo = 0, hi = m->count;
 
@@ -130,12 +131,12 @@ static uint32_t model_place(const struct model *m, struct bytes key)
 
 static bool model_has(const struct model *m, struct bytes key)
 {
-    const uint32_t at = model_place(m, key);
+    const uint32_t at = model_lower_bound(m, key);
 
     return at < m->count && bytes_equal(key_of(&m->pairs[at]), key);
 }
 
-static void model_cut(struct model *m, uint32_t from, uint32_t to)
+static void model_remove_range(struct model *m, uint32_t from, uint32_t to)
 {
     memmove(&m->pairs[from], &m->pairs[to], (m->count - to) * sizeof m->pairs[0]);
     m->count -= to - from;
@@ -143,7 +144,7 @@ static void model_cut(struct model *m, uint32_t from, uint32_t to)
 
 static void model_put(struct model *m, const struct pair *p)
 {
-    const uint32_t at = model_place(m, key_of(p));
+    const uint32_t at = model_lower_bound(m, key_of(p));
 
     if (!model_has(m, key_of(p))) {
         check(m->count < MODEL_MAX);
@@ -155,37 +156,37 @@ static void model_put(struct model *m, const struct pair *p)
 
 /* ---- the tree and the model together ---- */
 
-struct pack {
+struct fixture {
     struct mem mem;
-    struct shelf *shelf;
+    struct page_storage *storage;
     struct tree_pages pages;
-    struct tree_search_cache finger;
+    struct tree_search_cache search_cache;
     struct model *model;
     struct buf stored; /* The encoded tree, between changes. */
     struct prng prng;
 };
 
-static struct pack *pack_new(uint64_t seed)
+static struct fixture *fixture_new(uint64_t seed)
 {
-    struct pack *p = calloc(1, sizeof *p);
+    struct fixture *p = calloc(1, sizeof *p);
 
     p->mem = mem_for_test();
-    p->shelf = calloc(1, sizeof *p->shelf);
-    p->shelf->mem = &p->mem;
+    p->storage = calloc(1, sizeof *p->storage);
+    p->storage->mem = &p->mem;
     p->model = calloc(1, sizeof *p->model);
-    p->pages = (struct tree_pages){shelf_find,
-                                   shelf_put,
-                                   shelf_drop,
-                                   p->shelf,
-                                   seed % 2 == 0 ? shelf_edit : NULL,
-                                   seed % 3 != 0 ? &p->finger : NULL,
-                                   shelf_peek};
+    p->pages = (struct tree_pages){storage_find_page,
+                                   storage_put_page,
+                                   storage_drop_page,
+                                   p->storage,
+                                   seed % 2 == 0 ? storage_edit_page : NULL,
+                                   seed % 3 != 0 ? &p->search_cache : NULL,
+                                   storage_peek_page};
     p->stored = buf_new(&p->mem);
     p->prng = prng_seed(seed);
     return p;
 }
 
-static struct tree tree_of(struct pack *p)
+static struct tree open_tree(struct fixture *p)
 {
     struct tree t;
 
@@ -193,7 +194,7 @@ static struct tree tree_of(struct pack *p)
     return t;
 }
 
-static void store(struct pack *p, struct tree *t)
+static void save_and_close_tree(struct fixture *p, struct tree *t)
 {
     struct buf now = buf_new(&p->mem);
 
@@ -201,22 +202,22 @@ static void store(struct pack *p, struct tree *t)
     tree_close(t);
     buf_free(&p->stored);
     p->stored = now;
-    shelf_forget(p->shelf);
+    storage_free_retired(p->storage);
     assert_true(tree_is_valid(buf_bytes(&now)));
 }
 
-static void pack_free(struct pack *p)
+static void fixture_free(struct fixture *p)
 {
-    struct tree t = tree_of(p);
+    struct tree t = open_tree(p);
 
     tree_remove_range(&t, (struct bytes){NULL, 0}, (struct bytes){NULL, 0}, UINT64_MAX);
     assert_int_equal(t.count, 0);
     assert_true(tree_is_single_page(&t));
-    store(p, &t);
-    assert_int_equal(p->shelf->pages, 0); /* No page has leaked. */
+    save_and_close_tree(p, &t);
+    assert_int_equal(p->storage->n_pages, 0); /* No page has leaked. */
     buf_free(&p->stored);
     assert_int_equal(p->mem.used, 0);
-    free(p->shelf);
+    free(p->storage);
     free(p->model);
     free(p);
 }
@@ -229,10 +230,10 @@ static void assert_element(const struct tree_element *e, const struct pair *p)
     assert_int_equal(e->external_page != 0, p->value_len >= TREE_EXTERNAL_BYTES_MIN);
 }
 
-static void assert_same(struct pack *p)
+static void assert_matches_model(struct fixture *p)
 {
     const struct model *m = p->model;
-    struct tree t = tree_of(p);
+    struct tree t = open_tree(p);
     struct tree_iter w;
     struct tree_element e;
 
@@ -255,11 +256,11 @@ static void assert_same(struct pack *p)
 
 /* Compares the tree with the model for `key`, which need not exist: the lookup, the rank,
  * the element at that rank, and the preceding element. */
-static void assert_finds(struct pack *p, struct bytes key)
+static void assert_lookup_matches_model(struct fixture *p, struct bytes key)
 {
     const struct model *m = p->model;
-    const uint32_t at = model_place(m, key);
-    struct tree t = tree_of(p);
+    const uint32_t at = model_lower_bound(m, key);
+    struct tree t = open_tree(p);
     struct tree_iter w;
     struct tree_element e;
 
@@ -277,35 +278,35 @@ static void assert_finds(struct pack *p, struct bytes key)
     tree_close(&t);
 }
 
-static void put(struct pack *p, const struct pair *pair)
+static void put_pair(struct fixture *p, const struct pair *pair)
 {
     static uint8_t value[8000];
-    struct tree t = tree_of(p);
+    struct tree t = open_tree(p);
 
     memset(value, pair->fill, pair->value_len);
-    const bool was = tree_put(&t, key_of(pair), (struct bytes){value, pair->value_len});
-    assert_int_equal(was, model_has(p->model, key_of(pair)));
-    store(p, &t);
+    const bool existed = tree_put(&t, key_of(pair), (struct bytes){value, pair->value_len});
+    assert_int_equal(existed, model_has(p->model, key_of(pair)));
+    save_and_close_tree(p, &t);
     model_put(p->model, pair);
 }
 
-static void cut(struct pack *p, struct bytes from, struct bytes to, uint64_t most)
+static void remove_range(struct fixture *p, struct bytes from, struct bytes to, uint64_t count_max)
 {
     struct model *m = p->model;
-    const uint32_t first = model_place(m, from);
-    const uint32_t end = to.len > 0 ? model_place(m, to) : m->count;
+    const uint32_t first = model_lower_bound(m, from);
+    const uint32_t end = to.len > 0 ? model_lower_bound(m, to) : m->count;
     uint64_t n = end > first ? end - first : 0;
-    struct tree t = tree_of(p);
+    struct tree t = open_tree(p);
 
-    if (n > most) n = most;
-    assert_int_equal(tree_remove_range(&t, from, to, most), n);
-    store(p, &t);
-    model_cut(m, first, first + (uint32_t)n);
+    if (n > count_max) n = count_max;
+    assert_int_equal(tree_remove_range(&t, from, to, count_max), n);
+    save_and_close_tree(p, &t);
+    model_remove_range(m, first, first + (uint32_t)n);
 }
 
 /* ---- random keys, shaped like those of collections or unusual ---- */
 
-static struct pair draw(struct pack *p, uint32_t kind, uint64_t range)
+static struct pair random_pair(struct fixture *p, uint32_t kind, uint64_t range)
 {
     const uint64_t n = prng_below(&p->prng, range);
     struct pair pair = {.fill = (uint8_t)n};
@@ -317,15 +318,15 @@ static struct pair draw(struct pack *p, uint32_t kind, uint64_t range)
         break;
     case 1: /* A hash followed by a field name. */
         store_u64be(pair.key, n * UINT64_C(0x9e3779b97f4a7c15));
-        pair.key_len = 4 +
-                       (uint32_t)snprintf((char *)pair.key + 4, KEY_ROOM - 4, "f%u", (unsigned)n);
+        pair.key_len = 4 + (uint32_t)snprintf((char *)pair.key + 4, KEY_BYTES_MAX - 4, "f%u",
+                                              (unsigned)n);
         break;
     case 2: /* Short keys that are prefixes of each other. */
-        while (pair.key_len < KEY_ROOM && prng_below(&p->prng, 5) > 0)
+        while (pair.key_len < KEY_BYTES_MAX && prng_below(&p->prng, 5) > 0)
             pair.key[pair.key_len++] = (uint8_t)("\0a\xff"[prng_below(&p->prng, 3)]);
         break;
     default: /* Keys with long common prefixes. */
-        pair.key_len = n % 7 == 0 ? KEY_ROOM : 40;
+        pair.key_len = n % 7 == 0 ? KEY_BYTES_MAX : 40;
         memset(pair.key, 'x', pair.key_len);
         store_u32be(pair.key + pair.key_len - 4, (uint32_t)n);
     }
@@ -339,7 +340,7 @@ static struct pair draw(struct pack *p, uint32_t kind, uint64_t range)
 }
 
 /* Caches the path to `key` in the finger. */
-static void expect_path(const struct pack *p, const struct tree *t, struct bytes key)
+static void prefetch_path(const struct fixture *p, const struct tree *t, struct bytes key)
 {
     struct page page = page_open(t->root);
 
@@ -347,61 +348,61 @@ static void expect_path(const struct pack *p, const struct tree *t, struct bytes
         const uint32_t at = tree_predict_search(p->pages.search_cache, &page, number, key);
         if (page.level == 0) return;
         number = page_child_number(&page, at);
-        page = page_open(shelf_find(p->pages.ctx, number));
+        page = page_open(storage_find_page(p->pages.ctx, number));
     }
 }
 
-/* Looks up the key `due` and prefetches `next` in its place. A key is prefetched several
+/* Looks up the key `prefetched` and prefetches `next` in its place. A key is prefetched several
  * changes before its lookup, so the key's page may have been split or removed by then. */
-static void look_ahead(struct pack *p, struct pair *due, struct pair next)
+static void lookup_and_prefetch(struct fixture *p, struct pair *prefetched, struct pair next)
 {
-    struct tree t = tree_of(p);
+    struct tree t = open_tree(p);
 
-    assert_finds(p, key_of(due));
-    *due = next;
-    if (p->pages.search_cache != NULL) expect_path(p, &t, key_of(due));
+    assert_lookup_matches_model(p, key_of(prefetched));
+    *prefetched = next;
+    if (p->pages.search_cache != NULL) prefetch_path(p, &t, key_of(prefetched));
     tree_close(&t);
 }
 
-static void play(uint64_t seed, uint32_t kind, uint32_t steps, uint64_t range)
+static void run_random_changes(uint64_t seed, uint32_t kind, uint32_t steps, uint64_t range)
 {
     enum { AHEAD = 24 };
-    struct pack *p = pack_new(seed);
+    struct fixture *p = fixture_new(seed);
     struct pair ahead[AHEAD] = {0};
 
     for (uint32_t i = 0; i < steps; i++) {
         /* The tree alternates between growing and shrinking. */
         const bool grows = i / (steps / 4) % 2 == 0;
-        const struct pair pair = draw(p, kind, range);
-        const uint64_t what = prng_below(&p->prng, 100);
+        const struct pair pair = random_pair(p, kind, range);
+        const uint64_t choice = prng_below(&p->prng, 100);
 
-        if (what < (grows ? 80 : 20)) {
-            put(p, &pair);
-        } else if (what < 97) {
-            struct tree t = tree_of(p);
-            const bool was = model_has(p->model, key_of(&pair));
-            assert_int_equal(tree_remove(&t, key_of(&pair)), was);
-            store(p, &t);
-            const uint32_t at = model_place(p->model, key_of(&pair));
-            if (was) model_cut(p->model, at, at + 1);
+        if (choice < (grows ? 80 : 20)) {
+            put_pair(p, &pair);
+        } else if (choice < 97) {
+            struct tree t = open_tree(p);
+            const bool existed = model_has(p->model, key_of(&pair));
+            assert_int_equal(tree_remove(&t, key_of(&pair)), existed);
+            save_and_close_tree(p, &t);
+            const uint32_t at = model_lower_bound(p->model, key_of(&pair));
+            if (existed) model_remove_range(p->model, at, at + 1);
         } else {
-            const struct pair to = draw(p, kind, range);
-            cut(p, key_of(&pair), key_of(&to), prng_below(&p->prng, grows ? 30 : 3000));
+            const struct pair to = random_pair(p, kind, range);
+            remove_range(p, key_of(&pair), key_of(&to), prng_below(&p->prng, grows ? 30 : 3000));
         }
-        assert_finds(p, key_of(&pair));
-        look_ahead(p, &ahead[i % AHEAD], draw(p, kind, range));
-        if (i % 512 == 0) assert_same(p);
+        assert_lookup_matches_model(p, key_of(&pair));
+        lookup_and_prefetch(p, &ahead[i % AHEAD], random_pair(p, kind, range));
+        if (i % 512 == 0) assert_matches_model(p);
     }
-    assert_same(p);
-    pack_free(p);
+    assert_matches_model(p);
+    fixture_free(p);
 }
 
-static void test_as_a_sorted_array(void **state)
+static void random_changes_match_sorted_array(void **state)
 {
     (void)state;
     for (uint32_t kind = 0; kind < 4; kind++) {
-        play(kind, kind, 3000, 50);
-        play(10 + kind, kind, unit_is_quick() ? 4000 : 12000, 10000);
+        run_random_changes(kind, kind, 3000, 50);
+        run_random_changes(10 + kind, kind, unit_is_quick() ? 4000 : 12000, 10000);
     }
 }
 
@@ -409,7 +410,7 @@ static void test_as_a_sorted_array(void **state)
  * them. */
 /* Passes the model's elements to tree_put_all(), in batches of random
  * length. */
-static void put_batches(struct pack *p)
+static void put_batches(struct fixture *p)
 {
     struct buf all = buf_new(&p->mem);
 
@@ -420,9 +421,9 @@ static void put_batches(struct pack *p)
         buf_put_varint(&all, pair->value_len);
         memset(buf_extend(&all, pair->value_len), pair->fill, pair->value_len);
         if (i + 1 < p->model->count && prng_below(&p->prng, 150) > 0) continue;
-        struct tree t = tree_of(p);
+        struct tree t = open_tree(p);
         tree_put_all(&t, buf_bytes(&all));
-        store(p, &t);
+        save_and_close_tree(p, &t);
         all.len = 0;
     }
     buf_free(&all);
@@ -430,55 +431,55 @@ static void put_batches(struct pack *p)
 
 /* Marks each element from a random rank on with the probability `percent`, and removes the
  * marked elements. The bitmap may extend past the last element. */
-static void remove_marked(struct pack *p, uint64_t percent)
+static void remove_marked(struct fixture *p, uint64_t percent)
 {
     struct model *m = p->model;
     const uint32_t rank = (uint32_t)prng_below(&p->prng, m->count + 1);
     uint8_t marks[100] = {0};
-    uint32_t kept = rank;
-    struct tree t = tree_of(p);
+    uint32_t n_retained = rank;
+    struct tree t = open_tree(p);
 
     for (uint32_t bit = 0; bit < 8 * sizeof marks; bit++)
         if (prng_below(&p->prng, 100) < percent) marks[bit / 8] |= (uint8_t)(1 << bit % 8);
     tree_remove_marked(&t, rank, (struct bytes){marks, sizeof marks});
-    store(p, &t);
+    save_and_close_tree(p, &t);
     for (uint32_t bit = 0; rank + bit < m->count; bit++)
         if (bit >= 8 * sizeof marks || (marks[bit / 8] >> bit % 8 & 1) == 0)
-            m->pairs[kept++] = m->pairs[rank + bit];
-    m->count = kept;
+            m->pairs[n_retained++] = m->pairs[rank + bit];
+    m->count = n_retained;
 }
 
-static void test_batches_match_a_sorted_array(void **state)
+static void batch_puts_and_removals_match_sorted_array(void **state)
 {
     static const uint64_t percents[] = {2, 50, 97, 100};
 
     (void)state;
     for (uint32_t seed = 0; seed < 8; seed++) {
-        struct pack *p = pack_new(seed);
+        struct fixture *p = fixture_new(seed);
 
         for (uint32_t round = 0; round < 3; round++) {
             /* After the first round, most new keys lie between existing keys. */
             for (uint32_t i = 0; i < 1500; i++) {
-                const struct pair pair = draw(p, seed % 4, 5000 * (round + 1));
+                const struct pair pair = random_pair(p, seed % 4, 5000 * (round + 1));
                 model_put(p->model, &pair);
             }
             put_batches(p);
-            assert_same(p);
+            assert_matches_model(p);
             for (uint32_t i = 0; i < 4; i++) {
                 remove_marked(p, percents[i]);
-                assert_same(p);
+                assert_matches_model(p);
             }
             for (uint32_t i = 0; i < p->model->count; i++)
-                assert_finds(p, key_of(&p->model->pairs[i]));
+                assert_lookup_matches_model(p, key_of(&p->model->pairs[i]));
         }
-        pack_free(p);
+        fixture_free(p);
     }
 }
 
-static void test_a_sorted_batch_is_written_per_page(void **state)
+static void sorted_batch_is_written_per_page_not_per_element(void **state)
 {
     enum { N = 15000 };
-    struct pack *p = pack_new(2);
+    struct fixture *p = fixture_new(2);
 
     (void)state;
     for (uint32_t i = 0; i < N; i++) {
@@ -487,83 +488,83 @@ static void test_a_sorted_batch_is_written_per_page(void **state)
         model_put(p->model, &pair);
     }
     put_batches(p);
-    assert_same(p);
+    assert_matches_model(p);
     /* Inserting one element at a time writes about 500 bytes per element. */
-    assert_true(p->shelf->written < 120 * N);
-    pack_free(p);
+    assert_true(p->storage->written_bytes < 120 * N);
+    fixture_free(p);
 }
 
-static void test_a_queue_fills_its_pages(void **state)
+static void queue_workload_fills_and_frees_pages(void **state)
 {
     (void)state;
-    struct pack *p = pack_new(1);
+    struct fixture *p = fixture_new(1);
     struct pair pair = {.key_len = 8, .value_len = 16, .fill = 7};
 
     for (uint64_t i = 0; i < 10000; i++) {
         store_u64be(pair.key, (UINT64_C(1) << 63) + i);
-        put(p, &pair);
+        put_pair(p, &pair);
     }
-    assert_true(p->shelf->pages < 10000 * 21 / TREE_DENSE_PAGE_MAX * 11 / 10 + 5);
-    cut(p, (struct bytes){NULL, 0}, (struct bytes){NULL, 0}, 9900);
-    assert_same(p);
-    assert_true(p->shelf->pages <= 100 * 21 / TREE_DENSE_PAGE_MAX + 2);
-    pack_free(p);
+    assert_true(p->storage->n_pages < 10000 * 21 / TREE_DENSE_PAGE_MAX * 11 / 10 + 5);
+    remove_range(p, (struct bytes){NULL, 0}, (struct bytes){NULL, 0}, 9900);
+    assert_matches_model(p);
+    assert_true(p->storage->n_pages <= 100 * 21 / TREE_DENSE_PAGE_MAX + 2);
+    fixture_free(p);
 }
 
 /* With very long keys, pages exceed 64 KB and interior pages hold few keys. The tree must
  * still have few levels. */
-static void test_long_keys_in_order(void **state)
+static void long_ascending_keys_keep_tree_shallow(void **state)
 {
     (void)state;
     enum { LONG = 40000, KEYS = 200 };
-    static uint8_t room[LONG];
-    const struct bytes key = {room, LONG};
-    struct pack *p = pack_new(1);
+    static uint8_t key_bytes[LONG];
+    const struct bytes key = {key_bytes, LONG};
+    struct fixture *p = fixture_new(1);
 
     for (uint32_t i = 0; i < KEYS; i++) {
-        struct tree t = tree_of(p);
-        room[0] = (uint8_t)(i / 2);
-        room[LONG - 1] = (uint8_t)i;
+        struct tree t = open_tree(p);
+        key_bytes[0] = (uint8_t)(i / 2);
+        key_bytes[LONG - 1] = (uint8_t)i;
         assert_false(tree_put(&t, key, BYTES_OF("v")));
         assert_int_equal(tree_rank(&t, key), i);
         assert_in_range(t.root.at[0], 0, 8);
-        store(p, &t);
+        save_and_close_tree(p, &t);
     }
-    pack_free(p);
+    fixture_free(p);
 }
 
-static void test_damage_is_refused(void **state)
+static void truncated_tree_is_invalid(void **state)
 {
     (void)state;
-    struct pack *p = pack_new(1);
+    struct fixture *p = fixture_new(1);
 
     for (uint32_t i = 0; i < 30; i++) {
-        const struct pair pair = draw(p, 1, 1000);
-        put(p, &pair);
+        const struct pair pair = random_pair(p, 1, 1000);
+        put_pair(p, &pair);
     }
-    struct bytes whole = buf_bytes(&p->stored);
-    for (size_t len = 0; len < whole.len; len++) {
+    struct bytes encoded = buf_bytes(&p->stored);
+    for (size_t len = 0; len < encoded.len; len++) {
         /* Copy the prefix, so that the sanitizer detects a read past the end. */
         uint8_t *part = malloc(len + 1);
-        memcpy(part, whole.at, len);
-        const bool sound = tree_is_valid((struct bytes){part, len});
-        assert_true(!sound || len > 2);
+        memcpy(part, encoded.at, len);
+        const bool is_valid = tree_is_valid((struct bytes){part, len});
+        assert_true(!is_valid || len > 2);
         free(part);
     }
-    assert_false(tree_is_valid((struct bytes){whole.at, whole.len - 1}));
+    assert_false(tree_is_valid((struct bytes){encoded.at, encoded.len - 1}));
     assert_false(tree_is_valid((struct bytes){NULL, 0}));
-    pack_free(p);
+    fixture_free(p);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_as_a_sorted_array),
-        cmocka_unit_test(test_batches_match_a_sorted_array),
-        cmocka_unit_test(test_a_sorted_batch_is_written_per_page),
-        cmocka_unit_test(test_a_queue_fills_its_pages),
-        cmocka_unit_test(test_long_keys_in_order),
-        cmocka_unit_test(test_damage_is_refused),
+        cmocka_unit_test(random_changes_match_sorted_array),
+        cmocka_unit_test(batch_puts_and_removals_match_sorted_array),
+        cmocka_unit_test(sorted_batch_is_written_per_page_not_per_element),
+        cmocka_unit_test(queue_workload_fills_and_frees_pages),
+        cmocka_unit_test(long_ascending_keys_keep_tree_shallow),
+        cmocka_unit_test(truncated_tree_is_invalid),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -79,7 +79,7 @@ struct bytes caller_encode_permissions(struct server *s, const struct client_ctx
 
 /* ---- helpers that build and compare plans as text ---- */
 
-struct rig {
+struct plan_fixture {
     struct mem mem;
     struct server server;
     struct client_ctx client_ctx;
@@ -87,11 +87,11 @@ struct rig {
     struct buf text;
 };
 
-static struct rig *rig_at_level(uint32_t feature)
+static struct plan_fixture *plan_fixture_at_level(uint32_t feature)
 {
-    static struct rig r;
+    static struct plan_fixture r;
 
-    r = (struct rig){.mem = mem_for_test(), .client_ctx = {.resp = 2}};
+    r = (struct plan_fixture){.mem = mem_for_test(), .client_ctx = {.resp = 2}};
     r.server.mem = &r.mem;
     r.server.meta.cluster.feature_level = feature;
     r.text = buf_new(&r.mem);
@@ -99,19 +99,19 @@ static struct rig *rig_at_level(uint32_t feature)
     return &r;
 }
 
-static struct rig *rig_new(void)
+static struct plan_fixture *plan_fixture_new(void)
 {
-    return rig_at_level(META_FEATURE_TXN);
+    return plan_fixture_at_level(META_FEATURE_TXN);
 }
 
-static void rig_free(struct rig *r)
+static void plan_fixture_free(struct plan_fixture *r)
 {
     txn_plan_free(r->plan);
     buf_free(&r->text);
     assert_int_equal(r->mem.used, 0);
 }
 
-static void queue(struct rig *r, const char *line)
+static void queue_plan_command(struct plan_fixture *r, const char *line)
 {
     struct bytes args[16];
     uint32_t n = 0;
@@ -125,7 +125,7 @@ static void queue(struct rig *r, const char *line)
     r->plan->n_commands++;
 }
 
-static void expect_part(struct rig *r, uint32_t i, const char *commands)
+static void expect_part(struct plan_fixture *r, uint32_t i, const char *commands)
 {
     const struct plan_part *part = &r->plan->parts[i];
     struct forward f = {.commands = cursor_of(buf_bytes(&part->commands))};
@@ -146,175 +146,177 @@ static void expect_part(struct rig *r, uint32_t i, const char *commands)
     assert_string_equal((const char *)r->text.at, commands);
 }
 
-static void make(struct rig *r, uint32_t n_parts)
+static void build_plan_and_expect_parts(struct plan_fixture *r, uint32_t n_parts)
 {
     assert_int_equal(txn_plan_build(r->plan, &r->client_ctx), ERROR_NONE);
     assert_int_equal(r->plan->n_parts, n_parts);
 }
 
-static void expect_joined(struct rig *r, const char *a, const char *b, const char *whole)
+static void expect_joined(struct plan_fixture *r, const char *a, const char *b,
+                          const char *expected)
 {
     const struct bytes replies[] = {bytes_of_str(a), bytes_of_str(b)};
 
     r->text.len = 0;
     assert_true(txn_plan_join_replies(r->plan, replies, &r->text));
     buf_put_u8(&r->text, 0);
-    assert_string_equal((const char *)r->text.at, whole);
+    assert_string_equal((const char *)r->text.at, expected);
 }
 
 /* ---- tests ---- */
 
 #define DUMP_A "TXDUMP a 16777216 16777216, PEXPIRETIME a"
 
-static void a_value_moves_as_the_commands_before_left_it(void **state)
+static void rename_moves_value_written_by_earlier_commands(void **state)
 {
-    struct rig *r = rig_new();
-    struct buf expects = buf_new(&r->mem);
+    struct plan_fixture *r = plan_fixture_new();
+    struct buf expected_replies = buf_new(&r->mem);
     (void)state;
 
-    queue(r, "INCR a");
-    queue(r, "RENAME a b");
-    queue(r, "GET b");
-    make(r, 2);
+    queue_plan_command(r, "INCR a");
+    queue_plan_command(r, "RENAME a b");
+    queue_plan_command(r, "GET b");
+    build_plan_and_expect_parts(r, 2);
     assert_true(r->plan->parts[0].has_unknown_reply && !r->plan->parts[1].has_unknown_reply);
     expect_part(r, 0, "INCR a, " DUMP_A);
     expect_part(r, 1, "GET b");
 
     const char *first = ":7\r\n$1\r\n7\r\n:90\r\n";
     assert_true(txn_plan_learn_replies(r->plan, 0, bytes_of_str(first)));
-    make(r, 2);
+    build_plan_and_expect_parts(r, 2);
     assert_false(r->plan->has_unknown_reply);
     expect_part(r, 0, "INCR a, " DUMP_A ", DEL a");
     expect_part(r, 1, "RESTORE b 90 7 REPLACE ABSTTL, GET b");
-    txn_plan_encode_expected(r->plan, 0, &expects);
-    assert_memory_equal(expects.at, "\1\0\0\0\7$1\r\n7\r\n\2\0\0\0\5:90\r\n", expects.len);
-    assert_int_equal(expects.len, 22);
+    txn_plan_encode_expected(r->plan, 0, &expected_replies);
+    assert_memory_equal(expected_replies.at, "\1\0\0\0\7$1\r\n7\r\n\2\0\0\0\5:90\r\n",
+                        expected_replies.len);
+    assert_int_equal(expected_replies.len, 22);
     assert_false(txn_plan_learn_replies(r->plan, 0, bytes_of_str(first)));
     expect_joined(r, ":7\r\n$1\r\n7\r\n:90\r\n:1\r\n", "+OK\r\n$1\r\n7\r\n",
                   "*3\r\n:7\r\n+OK\r\n$1\r\n7\r\n");
-    buf_free(&expects);
-    rig_free(r);
+    buf_free(&expected_replies);
+    plan_fixture_free(r);
 }
 
-static void a_name_is_taken_for_free_until_its_shard_says_otherwise(void **state)
+static void msetnx_assumes_keys_are_absent_until_shard_replies(void **state)
 {
-    struct rig *r = rig_new();
+    struct plan_fixture *r = plan_fixture_new();
     (void)state;
 
-    queue(r, "MSETNX a 1 b 2");
-    make(r, 2);
+    queue_plan_command(r, "MSETNX a 1 b 2");
+    build_plan_and_expect_parts(r, 2);
     assert_false(r->plan->has_unknown_reply);
     expect_part(r, 0, "EXISTS a, MSET a 1");
     expect_part(r, 1, "EXISTS b, MSET b 2");
     expect_joined(r, ":0\r\n+OK\r\n", ":0\r\n+OK\r\n", "*1\r\n:1\r\n");
 
     assert_true(txn_plan_learn_replies(r->plan, 1, BYTES_OF(":1\r\n+OK\r\n")));
-    make(r, 2);
+    build_plan_and_expect_parts(r, 2);
     expect_part(r, 0, "EXISTS a");
     expect_part(r, 1, "EXISTS b");
     assert_false(r->plan->writes);
     expect_joined(r, ":0\r\n", ":1\r\n", "*1\r\n:0\r\n");
-    rig_free(r);
+    plan_fixture_free(r);
 }
 
-static void an_error_of_one_command_is_its_reply(void **state)
+static void command_error_becomes_only_that_commands_reply(void **state)
 {
-    struct rig *r = rig_new();
+    struct plan_fixture *r = plan_fixture_new();
     (void)state;
 
-    queue(r, "RENAME a b");
-    queue(r, "COPY a b BOGUS");
-    queue(r, "MSET a 1 b");
-    queue(r, "SET b 1");
-    make(r, 2);
+    queue_plan_command(r, "RENAME a b");
+    queue_plan_command(r, "COPY a b BOGUS");
+    queue_plan_command(r, "MSET a 1 b");
+    queue_plan_command(r, "SET b 1");
+    build_plan_and_expect_parts(r, 2);
     assert_true(txn_plan_learn_replies(r->plan, 0, BYTES_OF("$-1\r\n:-2\r\n")));
-    make(r, 2);
+    build_plan_and_expect_parts(r, 2);
     expect_part(r, 0, DUMP_A);
     expect_joined(r, "$-1\r\n:-2\r\n", "+OK\r\n",
                   "*4\r\n-ERR no such key\r\n-ERR syntax error\r\n"
                   "-ERR wrong number of arguments for 'mset' command\r\n+OK\r\n");
-    rig_free(r);
+    plan_fixture_free(r);
 }
 
-static void a_source_stays_if_its_destination_refuses_the_value(void **state)
+static void rename_aborts_if_destination_refuses_value(void **state)
 {
-    struct rig *r = rig_new();
-    struct buf expects = buf_new(&r->mem);
+    struct plan_fixture *r = plan_fixture_new();
+    struct buf expected_replies = buf_new(&r->mem);
     (void)state;
 
-    queue(r, "RENAME a b");
-    make(r, 1);
+    queue_plan_command(r, "RENAME a b");
+    build_plan_and_expect_parts(r, 1);
     assert_true(txn_plan_learn_replies(r->plan, 0, BYTES_OF("$1\r\n7\r\n:-1\r\n")));
-    make(r, 2);
-    txn_plan_encode_expected(r->plan, 1, &expects);
-    assert_true(bytes_equal(buf_bytes(&expects), BYTES_OF("\0\0\0\0\5+OK\r\n")));
+    build_plan_and_expect_parts(r, 2);
+    txn_plan_encode_expected(r->plan, 1, &expected_replies);
+    assert_true(bytes_equal(buf_bytes(&expected_replies), BYTES_OF("\0\0\0\0\5+OK\r\n")));
     assert_true(txn_plan_learn_replies(r->plan, 1, BYTES_OF("-FULL\r\n")));
     assert_int_equal(txn_plan_build(r->plan, &r->client_ctx), ERROR_TXN_TARGET);
-    buf_free(&expects);
-    rig_free(r);
+    buf_free(&expected_replies);
+    plan_fixture_free(r);
 }
 
-static void of_a_list_only_the_element_travels(void **state)
+static void rpoplpush_transfers_only_the_element(void **state)
 {
-    struct rig *r = rig_new();
+    struct plan_fixture *r = plan_fixture_new();
     (void)state;
 
-    queue(r, "RPOPLPUSH a b");
-    make(r, 2);
+    queue_plan_command(r, "RPOPLPUSH a b");
+    build_plan_and_expect_parts(r, 2);
     assert_true(txn_plan_learn_replies(r->plan, 0, BYTES_OF("$1\r\nx\r\n")));
-    make(r, 2);
+    build_plan_and_expect_parts(r, 2);
     expect_part(r, 0, "LINDEX a -1, RPOP a");
     expect_part(r, 1, "LRANGE b 1 0, LPUSH b x");
     expect_joined(r, "$1\r\nx\r\n$1\r\nx\r\n", "*0\r\n:9\r\n", "*1\r\n$1\r\nx\r\n");
-    rig_free(r);
+    plan_fixture_free(r);
 }
 
 /* The payloads in these tests are placeholders, because the plan only passes them on. */
-static void only_the_smallest_source_of_an_intersection_moves(void **state)
+static void intersection_transfers_only_smallest_source(void **state)
 {
-    struct rig *r = rig_at_level(META_FEATURE_TXN_RESERVATIONS);
+    struct plan_fixture *r = plan_fixture_at_level(META_FEATURE_TXN_RESERVATIONS);
     (void)state;
 
-    queue(r, "SINTER a b");
-    make(r, 2);
+    queue_plan_command(r, "SINTER a b");
+    build_plan_and_expect_parts(r, 2);
     assert_false(r->plan->has_unknown_reply);
     expect_part(r, 0, "TXSIZE a, TXDUMP a 268435456 1024");
     assert_true(txn_plan_learn_replies(r->plan, 0, BYTES_OF(":20\r\n-ERR\r\n")));
-    make(r, 2);
+    build_plan_and_expect_parts(r, 2);
     expect_part(r, 0, "TXSIZE a");
     assert_true(txn_plan_learn_replies(r->plan, 1, BYTES_OF(":0\r\n$5\r\nsmall\r\n")));
-    make(r, 2);
+    build_plan_and_expect_parts(r, 2);
     assert_false(r->plan->has_unknown_reply || r->plan->writes);
     expect_part(r, 0, "TXSIZE a, TXFILTER a small");
     expect_part(r, 1, "TXSIZE b, TXDUMP b 268435456 1024");
-    rig_free(r);
+    plan_fixture_free(r);
 }
 
 static void only_the_result_moves_if_one_shard_has_all_sources(void **state)
 {
-    struct rig *r = rig_at_level(META_FEATURE_TXN_RESERVATIONS);
+    struct plan_fixture *r = plan_fixture_at_level(META_FEATURE_TXN_RESERVATIONS);
     (void)state;
 
-    queue(r, "ZRANGESTORE b a 0 9");
-    make(r, 1);
+    queue_plan_command(r, "ZRANGESTORE b a 0 9");
+    build_plan_and_expect_parts(r, 1);
     expect_part(r, 0, "TXRESULT 1 a ZRANGESTORE b a 0 9");
     assert_true(txn_plan_learn_replies(r->plan, 0, BYTES_OF("$2\r\n\5\12\r\n")));
-    make(r, 2);
+    build_plan_and_expect_parts(r, 2);
     expect_part(r, 1, "RESTORE b 0 \5\12 REPLACE ABSTTL");
     expect_joined(r, "$2\r\n\5\12\r\n", "+OK\r\n", "*1\r\n:10\r\n");
-    rig_free(r);
+    plan_fixture_free(r);
 }
 
-static void released_servers_get_only_commands_that_they_know(void **state)
+static void older_feature_level_gets_only_compatible_commands(void **state)
 {
-    struct rig *r = rig_new();
+    struct plan_fixture *r = plan_fixture_new();
     (void)state;
 
-    queue(r, "SINTER a b");
-    queue(r, "ZRANGESTORE b a 0 9");
-    make(r, 2);
+    queue_plan_command(r, "SINTER a b");
+    queue_plan_command(r, "ZRANGESTORE b a 0 9");
+    build_plan_and_expect_parts(r, 2);
     expect_part(r, 0, "TXDUMP a 16777216 100000, TXDUMP a 16777216 100000");
-    rig_free(r);
+    plan_fixture_free(r);
 }
 
 /* ---- leaders whose clocks differ ---- */
@@ -340,7 +342,7 @@ static void evaluate_all(struct scratch_store *w, struct bytes commands, uint32_
 
 /* Evaluates one shard's commands on an empty database, at the time that the shard's
  * leader would use. Stores the replies in `replies`. */
-static void run_part(struct rig *r, const struct plan_part *part, struct buf *replies)
+static void run_part(struct plan_fixture *r, const struct plan_part *part, struct buf *replies)
 {
     struct wall_time now = move_latest_eval_time(r->plan, (struct wall_time){DESTINATION_MS});
 
@@ -355,14 +357,14 @@ static void run_part(struct rig *r, const struct plan_part *part, struct buf *re
  * asserts that the reply equals `reply`. */
 static void expect_with_skew(const char *const *lines, const char *reply)
 {
-    struct rig *r = rig_new();
+    struct plan_fixture *r = plan_fixture_new();
     struct buf replies[2] = {buf_new(&r->mem), buf_new(&r->mem)};
 
     r->server.wall.ms = DESTINATION_MS;
     for (; *lines != NULL; lines++)
-        queue(r, *lines);
+        queue_plan_command(r, *lines);
     for (bool again = true; again;) {
-        make(r, 2);
+        build_plan_and_expect_parts(r, 2);
         again = false;
         for (uint32_t i = 0; i < 2; i++) {
             run_part(r, &r->plan->parts[i], &replies[i]);
@@ -375,12 +377,12 @@ static void expect_with_skew(const char *const *lines, const char *reply)
     assert_string_equal((const char *)r->text.at, reply);
     buf_free(&replies[0]);
     buf_free(&replies[1]);
-    rig_free(r);
+    plan_fixture_free(r);
 }
 
 #define LINES(...) ((const char *const[]){__VA_ARGS__, NULL})
 
-static void a_moved_key_survives_a_destination_clock_that_is_ahead(void **state)
+static void moved_key_survives_fast_destination_clock(void **state)
 {
     (void)state;
     expect_with_skew(LINES("SET a v PXAT 10100", "RENAME a b", "PERSIST b", "GET b"),
@@ -391,7 +393,7 @@ static void a_moved_key_survives_a_destination_clock_that_is_ahead(void **state)
                      "*4\r\n:2\r\n:1\r\n:1\r\n:2\r\n");
 }
 
-static void moved_hash_fields_survive_a_destination_clock_that_is_ahead(void **state)
+static void moved_hash_fields_survive_fast_destination_clock(void **state)
 {
     (void)state;
     expect_with_skew(LINES("HSET a f 1 g 2 h 3", "HPEXPIRE a 200 FIELDS 1 f",
@@ -399,7 +401,7 @@ static void moved_hash_fields_survive_a_destination_clock_that_is_ahead(void **s
                      "*5\r\n:3\r\n*1\r\n:1\r\n*1\r\n:1\r\n+OK\r\n:3\r\n");
 }
 
-static void the_coordinators_clock_does_not_expire_a_source_of_a_store(void **state)
+static void coordinator_clock_does_not_expire_sunionstore_source(void **state)
 {
     (void)state;
     expect_with_skew(
@@ -408,7 +410,7 @@ static void the_coordinators_clock_does_not_expire_a_source_of_a_store(void **st
         "-WRONGTYPE Operation against a key holding the wrong kind of value\r\n:0\r\n");
 }
 
-static void a_later_expiry_time_does_not_change_the_evaluation_time(void **state)
+static void later_expiry_does_not_change_evaluation_time(void **state)
 {
     (void)state;
     expect_with_skew(LINES("SET a v PXAT 20000", "RENAME a b", "PTTL b"),
@@ -418,18 +420,18 @@ static void a_later_expiry_time_does_not_change_the_evaluation_time(void **state
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_value_moves_as_the_commands_before_left_it),
-        cmocka_unit_test(a_name_is_taken_for_free_until_its_shard_says_otherwise),
-        cmocka_unit_test(an_error_of_one_command_is_its_reply),
-        cmocka_unit_test(a_source_stays_if_its_destination_refuses_the_value),
-        cmocka_unit_test(of_a_list_only_the_element_travels),
-        cmocka_unit_test(only_the_smallest_source_of_an_intersection_moves),
+        cmocka_unit_test(rename_moves_value_written_by_earlier_commands),
+        cmocka_unit_test(msetnx_assumes_keys_are_absent_until_shard_replies),
+        cmocka_unit_test(command_error_becomes_only_that_commands_reply),
+        cmocka_unit_test(rename_aborts_if_destination_refuses_value),
+        cmocka_unit_test(rpoplpush_transfers_only_the_element),
+        cmocka_unit_test(intersection_transfers_only_smallest_source),
         cmocka_unit_test(only_the_result_moves_if_one_shard_has_all_sources),
-        cmocka_unit_test(released_servers_get_only_commands_that_they_know),
-        cmocka_unit_test(a_moved_key_survives_a_destination_clock_that_is_ahead),
-        cmocka_unit_test(moved_hash_fields_survive_a_destination_clock_that_is_ahead),
-        cmocka_unit_test(the_coordinators_clock_does_not_expire_a_source_of_a_store),
-        cmocka_unit_test(a_later_expiry_time_does_not_change_the_evaluation_time),
+        cmocka_unit_test(older_feature_level_gets_only_compatible_commands),
+        cmocka_unit_test(moved_key_survives_fast_destination_clock),
+        cmocka_unit_test(moved_hash_fields_survive_fast_destination_clock),
+        cmocka_unit_test(coordinator_clock_does_not_expire_sunionstore_source),
+        cmocka_unit_test(later_expiry_does_not_change_evaluation_time),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

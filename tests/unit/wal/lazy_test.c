@@ -7,11 +7,11 @@
 #include "wal/wal_state.h"
 #include "wal_disk.h"
 
-enum { SEGMENT = 4096 };
+enum { SEGMENT_BYTES = 4096 };
 
-static struct world *world_lazy(void)
+static struct world *start_lazy_world(void)
 {
-    struct world *w = world_new(1, SEGMENT);
+    struct world *w = world_new(1, SEGMENT_BYTES);
 
     w->config.sync_every_ns = NS_PER_SEC;
     world_start(w);
@@ -21,7 +21,7 @@ static struct world *world_lazy(void)
 }
 
 /* Appends an entry, runs the log until it is idle, and returns the entry's end LSN. */
-static uint64_t put(struct world *w, uint64_t index, bool lazy)
+static uint64_t append_and_run(struct world *w, uint64_t index, bool lazy)
 {
     const struct wal_record record = {
         .kind = WAL_ENTRY,
@@ -37,7 +37,7 @@ static uint64_t put(struct world *w, uint64_t index, bool lazy)
     return lsn;
 }
 
-static uint32_t syncs_queued(const struct world *w)
+static uint32_t count_queued_syncs(const struct world *w)
 {
     uint32_t n = 0;
 
@@ -46,61 +46,61 @@ static uint32_t syncs_queued(const struct world *w)
     return n;
 }
 
-static void a_batch_of_lazy_records_is_written_and_not_synced(void **state)
+static void lazy_batch_is_written_without_sync(void **state)
 {
-    struct world *w = world_lazy();
+    struct world *w = start_lazy_world();
     (void)state;
-    put(w, 1, false);
+    append_and_run(w, 1, false);
     const uint64_t before = w->durable;
-    const uint64_t lsn = put(w, 2, true);
+    const uint64_t lsn = append_and_run(w, 2, true);
     assert_int_equal(w->out.written.v, lsn);
     assert_int_equal(w->durable, before);
-    assert_int_equal(syncs_queued(w), 0);
+    assert_int_equal(count_queued_syncs(w), 0);
     world_free(w);
 }
 
-static void it_outlives_the_process_and_not_the_power(void **state)
+static void lazy_records_survive_crash_but_not_power_loss(void **state)
 {
     (void)state;
-    for (int power = 0; power < 2; power++) {
-        struct world *w = world_lazy();
-        put(w, 1, false);
-        put(w, 2, true);
-        put(w, 3, true);
+    for (int loses_power = 0; loses_power < 2; loses_power++) {
+        struct world *w = start_lazy_world();
+        append_and_run(w, 1, false);
+        append_and_run(w, 2, true);
+        append_and_run(w, 3, true);
         world_stop(w);
-        if (power) disk_crash(w->disk, DISK_LOSE_ALL);
+        if (loses_power) disk_crash(w->disk, DISK_LOSE_ALL);
         world_start(w);
         assert_true(w->opened);
-        assert_int_equal(w->n_damage, 0);
-        assert_int_equal(kept_entries(&w->recovered), power ? 1 : 3);
+        assert_int_equal(w->n_corrupt_ranges, 0);
+        assert_int_equal(record_list_n_entries(&w->recovered), loses_power ? 1 : 3);
         world_free(w);
     }
 }
 
-static void what_must_be_synced_takes_along_what_need_not(void **state)
+static void synced_record_makes_earlier_lazy_records_durable(void **state)
 {
-    struct world *w = world_lazy();
+    struct world *w = start_lazy_world();
     (void)state;
-    put(w, 1, false);
-    put(w, 2, true);
-    const uint64_t lsn = put(w, 3, false);
+    append_and_run(w, 1, false);
+    append_and_run(w, 2, true);
+    const uint64_t lsn = append_and_run(w, 3, false);
     assert_int_equal(w->durable, lsn);
     world_stop(w);
     disk_crash(w->disk, DISK_LOSE_ALL);
     world_start(w);
-    assert_int_equal(kept_entries(&w->recovered), 3);
+    assert_int_equal(record_list_n_entries(&w->recovered), 3);
     world_free(w);
 }
 
-static void nothing_waits_longer_than_it_may(void **state)
+static void busy_log_syncs_lazy_records_periodically(void **state)
 {
-    struct world *w = world_lazy();
+    struct world *w = start_lazy_world();
     (void)state;
-    put(w, 1, false);
+    append_and_run(w, 1, false);
     uint64_t index = 2, lsn = 0;
     for (; index < 40; index++) { /* Write every 30 ms, so that the log is never idle. */
         w->now.ns += 30 * NS_PER_MS;
-        lsn = put(w, index, true);
+        lsn = append_and_run(w, index, true);
     }
     assert_true(w->durable > 0);
     assert_true(lsn - w->durable < 40 * 128);
@@ -110,25 +110,25 @@ static void nothing_waits_longer_than_it_may(void **state)
 
 /* New batches are written during a background sync, and must not count as covered by that
  * sync. */
-static void nothing_waits_for_a_sync_beside(void **state)
+static void background_sync_does_not_block_or_cover_new_writes(void **state)
 {
-    struct world *w = world_lazy();
+    struct world *w = start_lazy_world();
     (void)state;
-    put(w, 1, false);
-    const uint64_t before = put(w, 2, true);
+    append_and_run(w, 1, false);
+    const uint64_t before = append_and_run(w, 2, true);
     w->now.ns += w->config.sync_every_ns;
     /* The test disk performs this write before the background sync. */
-    const uint64_t lsn = put(w, 3, true);
+    const uint64_t lsn = append_and_run(w, 3, true);
     assert_int_equal(w->out.written.v, lsn);
     assert_int_equal(w->durable, before);
     world_stop(w);
     disk_crash(w->disk, DISK_LOSE_ALL);
     world_start(w);
-    assert_true(kept_entries(&w->recovered) >= 2);
+    assert_true(record_list_n_entries(&w->recovered) >= 2);
     world_free(w);
 }
 
-static void the_room_of_a_burst_is_given_back_once_it_is_synced(void **state)
+static void burst_memory_is_freed_after_sync(void **state)
 {
     static const uint8_t body[10000];
     struct world *w = world_new(1, 16 << 20);
@@ -137,86 +137,86 @@ static void the_room_of_a_burst_is_given_back_once_it_is_synced(void **state)
     (void)state;
     w->config.sync_every_ns = NS_PER_SEC;
     world_start(w);
-    put(w, 1, false);
+    append_and_run(w, 1, false);
     const size_t before = w->mem.used;
     for (record.index.v = 2; record.index.v < 400; record.index.v++) {
         world_append(w, &record);
         world_run(w);
     }
     assert_true(w->mem.used > before + (3 << 20));
-    world_idle(w);
+    world_run_until_watermark(w);
     assert_true(w->mem.used < before + (1 << 20));
     world_free(w);
 }
 
-static void an_idle_log_is_synced_by_its_mark(void **state)
+static void idle_watermark_syncs_lazy_records(void **state)
 {
-    struct world *w = world_lazy();
+    struct world *w = start_lazy_world();
     (void)state;
-    put(w, 1, false);
-    const uint64_t lsn = put(w, 2, true);
-    world_idle(w);
+    append_and_run(w, 1, false);
+    const uint64_t lsn = append_and_run(w, 2, true);
+    world_run_until_watermark(w);
     assert_true(w->durable >= lsn);
     world_free(w);
 }
 
 /* Otherwise a new segment's header would wrongly imply that the previous segment is
  * durable. */
-static void a_segment_is_synced_before_the_next_one_begins(void **state)
+static void segment_is_synced_before_next_one_starts(void **state)
 {
     (void)state;
     for (enum disk_loss loss = DISK_LOSE_ALL; loss <= DISK_LOSE_SOME; loss++) {
-        struct world *w = world_lazy();
-        put(w, 1, false);
+        struct world *w = start_lazy_world();
+        append_and_run(w, 1, false);
         uint64_t index = 2;
         for (; index < 120; index++)
-            put(w, index, true);
+            append_and_run(w, index, true);
         /* Only the last segment can have unsynced records. */
-        assert_true(w->durable > SEGMENT);
+        assert_true(w->durable > SEGMENT_BYTES);
         world_stop(w);
         disk_crash(w->disk, loss);
         world_start(w);
         assert_true(w->opened);
-        assert_int_equal(w->n_damage, 0);
-        assert_true(kept_entries(&w->recovered) > 50);
+        assert_int_equal(w->n_corrupt_ranges, 0);
+        assert_true(record_list_n_entries(&w->recovered) > 50);
         world_free(w);
     }
 }
 
 /* Records that wait for a new segment on a full disk must not delay the sync of records
  * that are already written. */
-static void what_is_written_is_synced_though_the_disk_is_full(void **state)
+static void written_records_are_synced_on_full_disk(void **state)
 {
     (void)state;
-    struct world *w = world_new(1, SEGMENT);
+    struct world *w = world_new(1, SEGMENT_BYTES);
     uint64_t index = 1;
     w->config.sync_every_ns = NS_PER_SEC;
-    w->disk->bytes_max = 2 * SEGMENT + 100;
+    w->disk->bytes_max = 2 * SEGMENT_BYTES + 100;
     world_start(w);
     w->now.ns += NS_PER_SEC;
     world_run(w);
-    put(w, index, false);
+    append_and_run(w, index, false);
     while (w->wal->shortage_errno == 0) /* A real server refuses client writes earlier. */
-        put(w, ++index, true);
-    put(w, ++index, true);
+        append_and_run(w, ++index, true);
+    append_and_run(w, ++index, true);
     const uint64_t written = w->out.written.v;
     assert_true(w->durable < written);
     assert_true(written < w->wal->end);
     assert_true(w->out.wake_at.ns > w->now.ns && w->out.wake_at.ns <= w->now.ns + NS_PER_SEC);
 
     w->now = w->out.wake_at;
-    world_turn(w);
-    assert_int_equal(syncs_queued(w), 1);
-    world_turn(w);
-    assert_int_equal(syncs_queued(w), 1); /* Only one sync is pending at a time. */
+    world_end_iteration(w);
+    assert_int_equal(count_queued_syncs(w), 1);
+    world_end_iteration(w);
+    assert_int_equal(count_queued_syncs(w), 1); /* Only one sync is pending at a time. */
     world_run(w);
     assert_true(w->full);
     assert_int_equal(w->durable, written);
     /* There is nothing to sync until space is free. */
     assert_int_equal(w->out.wake_at.ns, 0);
     w->now.ns += 2 * NS_PER_SEC;
-    world_turn(w);
-    assert_int_equal(syncs_queued(w), 0);
+    world_end_iteration(w);
+    assert_int_equal(count_queued_syncs(w), 0);
     w->disk->bytes_max = 0;
     wal_allow_retry(w->wal);
     world_run(w);
@@ -227,20 +227,20 @@ static void what_is_written_is_synced_though_the_disk_is_full(void **state)
     world_stop(w);
     disk_crash(w->disk, DISK_LOSE_ALL);
     world_start(w);
-    assert_int_equal(w->n_damage, 0);
-    assert_int_equal(kept_entries(&w->recovered), index);
+    assert_int_equal(w->n_corrupt_ranges, 0);
+    assert_int_equal(record_list_n_entries(&w->recovered), index);
     world_free(w);
 }
 
 /* Entries may be evicted from memory once written, so they must be readable from disk
  * even before their sync. */
-static void written_entries_are_read_back(void **state)
+static void unsynced_entries_are_readable(void **state)
 {
-    struct world *w = world_lazy();
+    struct world *w = start_lazy_world();
     (void)state;
-    put(w, 1, false);
-    put(w, 2, true);
-    put(w, 3, true);
+    append_and_run(w, 1, false);
+    append_and_run(w, 2, true);
+    append_and_run(w, 3, true);
     world_read(w, 1, 1, 3, 4096);
     assert_true(w->read_done);
     assert_false(w->read_failed);
@@ -251,16 +251,16 @@ static void written_entries_are_read_back(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_batch_of_lazy_records_is_written_and_not_synced),
-        cmocka_unit_test(it_outlives_the_process_and_not_the_power),
-        cmocka_unit_test(what_must_be_synced_takes_along_what_need_not),
-        cmocka_unit_test(nothing_waits_longer_than_it_may),
-        cmocka_unit_test(nothing_waits_for_a_sync_beside),
-        cmocka_unit_test(the_room_of_a_burst_is_given_back_once_it_is_synced),
-        cmocka_unit_test(an_idle_log_is_synced_by_its_mark),
-        cmocka_unit_test(a_segment_is_synced_before_the_next_one_begins),
-        cmocka_unit_test(what_is_written_is_synced_though_the_disk_is_full),
-        cmocka_unit_test(written_entries_are_read_back),
+        cmocka_unit_test(lazy_batch_is_written_without_sync),
+        cmocka_unit_test(lazy_records_survive_crash_but_not_power_loss),
+        cmocka_unit_test(synced_record_makes_earlier_lazy_records_durable),
+        cmocka_unit_test(busy_log_syncs_lazy_records_periodically),
+        cmocka_unit_test(background_sync_does_not_block_or_cover_new_writes),
+        cmocka_unit_test(burst_memory_is_freed_after_sync),
+        cmocka_unit_test(idle_watermark_syncs_lazy_records),
+        cmocka_unit_test(segment_is_synced_before_next_one_starts),
+        cmocka_unit_test(written_records_are_synced_on_full_disk),
+        cmocka_unit_test(unsynced_entries_are_readable),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

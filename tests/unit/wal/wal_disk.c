@@ -10,14 +10,14 @@
 
 /* ---- disk ---- */
 
-struct disk_file *disk_find(struct disk *disk, uint32_t file)
+struct disk_file *disk_find_file(struct disk *disk, uint32_t file)
 {
     for (uint32_t i = 0; i < disk->n_files; i++)
-        if (disk->files[i].there && disk->files[i].file == file) return &disk->files[i];
+        if (disk->files[i].exists && disk->files[i].file == file) return &disk->files[i];
     return NULL;
 }
 
-static void file_drop(struct disk_file *f)
+static void remove_file(struct disk_file *f)
 {
     free(f->cached);
     free(f->durable);
@@ -25,19 +25,19 @@ static void file_drop(struct disk_file *f)
     *f = (struct disk_file){0};
 }
 
-static struct disk_file *file_make(struct disk *disk, uint32_t file, uint64_t length)
+static struct disk_file *create_file(struct disk *disk, uint32_t file, uint64_t length)
 {
     uint32_t at = 0;
 
-    check(disk_find(disk, file) == NULL);
-    while (at < disk->n_files && disk->files[at].there)
+    check(disk_find_file(disk, file) == NULL);
+    while (at < disk->n_files && disk->files[at].exists)
         at++;
     if (at == disk->n_files) disk->n_files++;
     check(disk->n_files <= DISK_FILES_MAX);
     struct disk_file *f = &disk->files[at];
     *f = (struct disk_file){
         .file = file,
-        .there = true,
+        .exists = true,
         .length = length,
         .cached = calloc(1, length + 1),
         .durable = calloc(1, length + 1),
@@ -45,9 +45,9 @@ static struct disk_file *file_make(struct disk *disk, uint32_t file, uint64_t le
     return f;
 }
 
-void disk_add(struct disk *disk, uint32_t file, uint64_t length)
+void disk_add_file(struct disk *disk, uint32_t file, uint64_t length)
 {
-    file_make(disk, file, length);
+    create_file(disk, file, length);
 }
 
 static uint64_t disk_bytes(const struct disk *disk)
@@ -60,15 +60,15 @@ static uint64_t disk_bytes(const struct disk *disk)
 
 /* Makes a random part of an unsynced write durable: all, none, a prefix, a suffix or some
  * sectors. */
-static void write_settle(struct disk *disk, struct disk_file *f, struct disk_write w)
+static void persist_random_part(struct disk *disk, struct disk_file *f, struct disk_write w)
 {
     uint64_t from = w.offset, upto = w.offset + w.length;
-    const uint64_t fate = prng_below(&disk->prng, 5);
+    const uint64_t outcome = prng_below(&disk->prng, 5);
 
-    if (fate == 0 || w.length == 0) return;
-    if (fate == 1) upto = from + prng_below(&disk->prng, w.length + 1);
-    if (fate == 2) from += prng_below(&disk->prng, w.length + 1);
-    if (fate == 3) { /* Random 512-byte sectors become durable. */
+    if (outcome == 0 || w.length == 0) return;
+    if (outcome == 1) upto = from + prng_below(&disk->prng, w.length + 1);
+    if (outcome == 2) from += prng_below(&disk->prng, w.length + 1);
+    if (outcome == 3) { /* Random 512-byte sectors become durable. */
         for (uint64_t at = from; at < upto;) {
             uint64_t next = (at / 512 + 1) * 512;
             if (next > upto) next = upto;
@@ -84,11 +84,11 @@ void disk_crash(struct disk *disk, enum disk_loss loss)
 {
     for (uint32_t i = 0; i < disk->n_files; i++) {
         struct disk_file *f = &disk->files[i];
-        if (!f->there) continue;
+        if (!f->exists) continue;
         if (loss == DISK_LOSE_NONE) memcpy(f->durable, f->cached, f->length);
         if (loss == DISK_LOSE_SOME)
             for (size_t k = 0; k < f->n_unsynced; k++)
-                write_settle(disk, f, f->unsynced[k]);
+                persist_random_part(disk, f, f->unsynced[k]);
         memcpy(f->cached, f->durable, f->length);
         f->n_unsynced = 0;
     }
@@ -97,7 +97,7 @@ void disk_crash(struct disk *disk, enum disk_loss loss)
 void disk_free(struct disk *disk)
 {
     for (uint32_t i = 0; i < disk->n_files; i++)
-        file_drop(&disk->files[i]);
+        remove_file(&disk->files[i]);
     free(disk);
 }
 
@@ -110,32 +110,32 @@ struct disk *disk_copy(const struct disk *disk)
     memset(copy->files, 0, sizeof copy->files);
     for (uint32_t i = 0; i < disk->n_files; i++) {
         const struct disk_file *f = &disk->files[i];
-        if (!f->there) continue;
-        struct disk_file *g = file_make(copy, f->file, f->length);
+        if (!f->exists) continue;
+        struct disk_file *g = create_file(copy, f->file, f->length);
         memcpy(g->cached, f->cached, f->length);
         memcpy(g->durable, f->durable, f->length);
     }
     return copy;
 }
 
-static int op_create(struct disk *disk, const struct wal_op *op, bool cut)
+static int op_create(struct disk *disk, const struct wal_op *op, bool loses_power)
 {
-    if (cut) { /* The power fails: the file is shorter than requested, or missing. */
+    if (loses_power) { /* The power fails: the file is shorter than requested, or missing. */
         if (prng_below(&disk->prng, 3) > 0)
-            file_make(disk, op->file, prng_below(&disk->prng, op->length + 1));
+            create_file(disk, op->file, prng_below(&disk->prng, op->length + 1));
         return 0;
     }
     if (disk->bytes_max > 0 && disk_bytes(disk) + op->length > disk->bytes_max) {
-        file_make(disk, op->file, op->length / 2);
+        create_file(disk, op->file, op->length / 2);
         return ENOSPC;
     }
-    file_make(disk, op->file, op->length);
+    create_file(disk, op->file, op->length);
     return disk->create_error;
 }
 
 static int op_read(struct disk *disk, const struct wal_op *op, uint64_t *got)
 {
-    struct disk_file *f = disk_find(disk, op->file);
+    struct disk_file *f = disk_find_file(disk, op->file);
     const uint64_t upto = op->offset + op->length;
     check(f != NULL);
 
@@ -151,7 +151,7 @@ static int op_read(struct disk *disk, const struct wal_op *op, uint64_t *got)
 
 static void op_write(struct disk *disk, const struct wal_op *op)
 {
-    struct disk_file *f = disk_find(disk, op->file);
+    struct disk_file *f = disk_find_file(disk, op->file);
 
     check(f != NULL);
     check(op->data.len == op->length);
@@ -166,7 +166,7 @@ static void op_write(struct disk *disk, const struct wal_op *op)
 
 static void op_sync(struct disk *disk, const struct wal_op *op)
 {
-    struct disk_file *f = disk_find(disk, op->file);
+    struct disk_file *f = disk_find_file(disk, op->file);
 
     check(f != NULL);
     for (size_t i = 0; i < f->n_unsynced; i++)
@@ -178,9 +178,9 @@ static void op_sync(struct disk *disk, const struct wal_op *op)
 /* Simulates a failed sync, after which the kernel drops its dirty pages. Some writes are
  * durable, reads return either the new or the old data, and a later sync writes
  * nothing. */
-static void sync_gives_up(struct disk *disk, const struct wal_op *op)
+static void fail_sync(struct disk *disk, const struct wal_op *op)
 {
-    struct disk_file *f = disk_find(disk, op->file);
+    struct disk_file *f = disk_find_file(disk, op->file);
     const bool reverts = prng_below(&disk->prng, 2) == 0;
 
     for (size_t i = 0; i < f->n_unsynced; i++) {
@@ -192,16 +192,16 @@ static void sync_gives_up(struct disk *disk, const struct wal_op *op)
     f->n_unsynced = 0;
 }
 
-static int op_lacks(struct disk *disk, const struct wal_op *op)
+static int op_fail_transiently(struct disk *disk, const struct wal_op *op)
 {
-    if (op->kind == WAL_OP_CREATE) file_make(disk, op->file, op->length / 2);
-    if (op->kind == WAL_OP_SYNC) sync_gives_up(disk, op);
+    if (op->kind == WAL_OP_CREATE) create_file(disk, op->file, op->length / 2);
+    if (op->kind == WAL_OP_SYNC) fail_sync(disk, op);
     if (op->kind == WAL_OP_WRITE) { /* A short write. */
         struct wal_op part = *op;
         part.length = part.data.len = prng_below(&disk->prng, op->length);
         op_write(disk, &part);
     }
-    return disk->lack;
+    return disk->transient_errno;
 }
 
 static int op_perform(struct disk *disk, const struct wal_op *op, uint64_t *got, bool *powered)
@@ -210,9 +210,9 @@ static int op_perform(struct disk *disk, const struct wal_op *op, uint64_t *got,
     *got = 0;
     *powered = disk->n_ops != disk->crash_at;
     if (disk->n_ops == disk->error_at) return EIO;
-    if (disk->lack != 0 && op->kind != WAL_OP_READ && disk->n_ops >= disk->lacks_from &&
-        disk->n_ops < disk->lacks_upto)
-        return op_lacks(disk, op);
+    if (disk->transient_errno != 0 && op->kind != WAL_OP_READ &&
+        disk->n_ops >= disk->transient_from && disk->n_ops < disk->transient_upto)
+        return op_fail_transiently(disk, op);
     switch (op->kind) {
     case WAL_OP_CREATE: return op_create(disk, op, !*powered);
     case WAL_OP_READ: return op_read(disk, op, got);
@@ -221,8 +221,9 @@ static int op_perform(struct disk *disk, const struct wal_op *op, uint64_t *got,
         if (*powered || prng_below(&disk->prng, 2) == 0) op_sync(disk, op);
         return 0;
     case WAL_OP_REMOVE:
-        check(disk_find(disk, op->file) != NULL);
-        if (*powered || prng_below(&disk->prng, 2) == 0) file_drop(disk_find(disk, op->file));
+        check(disk_find_file(disk, op->file) != NULL);
+        if (*powered || prng_below(&disk->prng, 2) == 0)
+            remove_file(disk_find_file(disk, op->file));
         return 0;
     }
     return EINVAL;
@@ -230,24 +231,24 @@ static int op_perform(struct disk *disk, const struct wal_op *op, uint64_t *got,
 
 /* ---- the driver ---- */
 
-static void kept_clear(struct kept_list *list)
+static void record_list_clear(struct record_list *list)
 {
     for (size_t i = 0; i < list->n; i++)
         free(list->at[i].body);
     free(list->at);
-    *list = (struct kept_list){0};
+    *list = (struct record_list){0};
 }
 
-static void kept_add(struct kept_list *list, const struct wal_record *record)
+static void record_list_add(struct record_list *list, const struct wal_record *record)
 {
     if (list->n == list->cap) {
         list->cap = list->cap * 2 + 64;
         list->at = realloc(list->at, list->cap * sizeof *list->at);
     }
-    struct kept *kept = &list->at[list->n++];
-    *kept = (struct kept){*record, malloc(record->body.len + 1)};
-    if (record->body.len > 0) memcpy(kept->body, record->body.at, record->body.len);
-    kept->record.body.at = kept->body;
+    struct record_copy *copy = &list->at[list->n++];
+    *copy = (struct record_copy){*record, malloc(record->body.len + 1)};
+    if (record->body.len > 0) memcpy(copy->body, record->body.at, record->body.len);
+    copy->record.body.at = copy->body;
 }
 
 struct world *world_new(uint64_t seed, uint64_t segment_bytes)
@@ -283,12 +284,12 @@ void world_free(struct world *world)
 {
     world_stop(world);
     disk_free(world->disk);
-    kept_clear(&world->recovered);
-    kept_clear(&world->read);
+    record_list_clear(&world->recovered);
+    record_list_clear(&world->read);
     free(world);
 }
 
-static void opened_take(struct world *world)
+static void save_open_result(struct world *world)
 {
     const struct wal_out *out = &world->out;
 
@@ -297,12 +298,13 @@ static void opened_take(struct world *world)
     world->open_error = out->open_error;
     if (out->open_text != NULL)
         snprintf(world->open_text, sizeof world->open_text, "%s", out->open_text);
-    world->n_damage = out->n_corrupt_ranges < 64 ? out->n_corrupt_ranges : 64;
-    if (world->n_damage > 0)
-        memcpy(world->damage, out->corrupt_ranges, world->n_damage * sizeof *world->damage);
+    world->n_corrupt_ranges = out->n_corrupt_ranges < 64 ? out->n_corrupt_ranges : 64;
+    if (world->n_corrupt_ranges > 0)
+        memcpy(world->corrupt_ranges, out->corrupt_ranges,
+               world->n_corrupt_ranges * sizeof *world->corrupt_ranges);
 }
 
-static void out_take(struct world *world)
+static void collect_output(struct world *world)
 {
     const struct wal_out *out = &world->out;
 
@@ -313,29 +315,29 @@ static void out_take(struct world *world)
         world->queue[world->queue_n++] = out->ops[i];
     }
     for (uint32_t i = 0; i < out->n_recovered; i++)
-        kept_add(&world->recovered, &out->recovered[i]);
+        record_list_add(&world->recovered, &out->recovered[i]);
     check(out->durable.v >= world->durable || !world->opened);
     world->durable = out->durable.v;
     world->failed = out->failed;
     world->full = out->shortage_errno;
-    if (out->opened) opened_take(world);
+    if (out->opened) save_open_result(world);
     for (uint32_t i = 0; i < out->n_reads; i++) {
         world->read_done = true;
         world->read_tag = out->reads[i].tag;
         world->read_failed = out->reads[i].failed;
-        kept_clear(&world->read);
+        record_list_clear(&world->read);
         for (uint32_t k = 0; k < out->reads[i].n_records; k++)
-            kept_add(&world->read, &out->reads[i].records[k]);
+            record_list_add(&world->read, &out->reads[i].records[k]);
     }
 }
 
-void world_turn(struct world *world)
+void world_end_iteration(struct world *world)
 {
     wal_end_iteration(world->wal, world->now, &world->out);
-    out_take(world);
+    collect_output(world);
 }
 
-bool world_perform(struct world *world)
+bool world_perform_op(struct world *world)
 {
     if (!world->powered || world->queue_at == world->queue_n) return false;
 
@@ -352,18 +354,18 @@ bool world_perform(struct world *world)
     const int error = op_perform(world->disk, &op, &got, &world->powered);
     if (!world->powered) return false;
     wal_op_done(world->wal, op.id, error, got, world->now, &world->out);
-    out_take(world);
+    collect_output(world);
     return true;
 }
 
 void world_run(struct world *world)
 {
-    world_turn(world);
-    while (world_perform(world))
+    world_end_iteration(world);
+    while (world_perform_op(world))
         ;
 }
 
-void world_idle(struct world *world)
+void world_run_until_watermark(struct world *world)
 {
     world_run(world);
     world->now.ns += world->config.idle_watermark_ns;
@@ -376,21 +378,21 @@ void world_start(struct world *world)
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < world->disk->n_files; i++)
-        if (world->disk->files[i].there)
+        if (world->disk->files[i].exists)
             files[n++] = (struct wal_file){world->disk->files[i].file,
                                            world->disk->files[i].length};
-    kept_clear(&world->recovered);
+    record_list_clear(&world->recovered);
     world->opened = world->torn = world->failed = world->full = false;
     world->open_error = WAL_OPEN_OK;
     world->open_text[0] = 0;
-    world->n_damage = 0;
+    world->n_corrupt_ranges = 0;
     world->durable = 0;
     world->queue_at = world->queue_n = 0;
     world->powered = true;
     world->wal = wal_new(&world->config);
     wal_open(world->wal, files, n, &world->out);
-    out_take(world);
-    while (world_perform(world))
+    collect_output(world);
+    while (world_perform_op(world))
         ;
 }
 
@@ -399,8 +401,8 @@ uint64_t world_append(struct world *world, const struct wal_record *record)
     return wal_append(world->wal, record).v;
 }
 
-uint64_t world_entry(struct world *world, uint32_t group, uint64_t index, uint64_t serial,
-                     size_t len)
+uint64_t world_append_entry(struct world *world, uint32_t group, uint64_t index, uint64_t serial,
+                            size_t len)
 {
     uint8_t *body = malloc(len + 8);
     struct wal_record record = {
@@ -408,7 +410,7 @@ uint64_t world_entry(struct world *world, uint32_t group, uint64_t index, uint64
         .group = {group},
         .index = {index},
         .term = {1},
-        .lazy = world->lazy && serial % 2 == 0,
+        .lazy = world->mixes_lazy_entries && serial % 2 == 0,
         .body = {body, len + 8},
     };
 
@@ -432,16 +434,16 @@ uint64_t world_entry(struct world *world, uint32_t group, uint64_t index, uint64
     return lsn;
 }
 
-uint64_t kept_serial(const struct kept *kept)
+uint64_t record_copy_serial(const struct record_copy *copy)
 {
-    check(kept->record.body.len >= 8);
-    const uint64_t serial = load_u64le(kept->body);
-    for (size_t i = 8; i < kept->record.body.len; i++)
-        check(kept->body[i] == (uint8_t)(serial * 31 + (i - 8) * 7 + 1));
+    check(copy->record.body.len >= 8);
+    const uint64_t serial = load_u64le(copy->body);
+    for (size_t i = 8; i < copy->record.body.len; i++)
+        check(copy->body[i] == (uint8_t)(serial * 31 + (i - 8) * 7 + 1));
     return serial;
 }
 
-size_t kept_entries(const struct kept_list *list)
+size_t record_list_n_entries(const struct record_list *list)
 {
     size_t n = 0;
     for (size_t i = 0; i < list->n; i++)

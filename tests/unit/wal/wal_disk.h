@@ -13,7 +13,7 @@ struct disk_write {
 
 struct disk_file {
     uint32_t file;
-    bool there;
+    bool exists;
     uint64_t length;
     uint8_t *cached;  /* The content that reads return. */
     uint8_t *durable; /* The content that survives a power failure. */
@@ -31,10 +31,10 @@ struct disk {
     /* The power fails during this operation, counted from 1. 0 means never. */
     uint64_t crash_at;
     uint64_t error_at; /* This operation fails with EIO. 0 means never. */
-    /* Writing operations with numbers in [lacks_from, lacks_upto) fail with this errno. 0
+    /* Writing operations with numbers in [transient_from, transient_upto) fail with this errno. 0
      * disables the failures. */
-    int lack;
-    uint64_t lacks_from, lacks_upto;
+    int transient_errno;
+    uint64_t transient_from, transient_upto;
     /* A CREATE that would exceed this disk size fails with ENOSPC. 0 means unlimited. */
     uint64_t bytes_max;
     int create_error; /* If not 0, every CREATE fails with this errno. */
@@ -48,9 +48,9 @@ struct disk {
 enum disk_loss { DISK_LOSE_ALL, DISK_LOSE_NONE, DISK_LOSE_SOME };
 
 /* Returns the file with this number, or NULL. */
-struct disk_file *disk_find(struct disk *disk, uint32_t file);
+struct disk_file *disk_find_file(struct disk *disk, uint32_t file);
 /* Adds a file of `length` zero bytes. */
-void disk_add(struct disk *disk, uint32_t file, uint64_t length);
+void disk_add_file(struct disk *disk, uint32_t file, uint64_t length);
 /* Simulates a power failure that loses all, none or some of the unsynced writes. */
 void disk_crash(struct disk *disk, enum disk_loss loss);
 /* Frees the disk and all files. */
@@ -59,13 +59,13 @@ void disk_free(struct disk *disk);
 struct disk *disk_copy(const struct disk *disk);
 
 /* A record that recovery or a read returned, with a copy of the body. */
-struct kept {
+struct record_copy {
     struct wal_record record;
     uint8_t *body;
 };
 
-struct kept_list {
-    struct kept *at;
+struct record_list {
+    struct record_copy *at;
     size_t n, cap;
 };
 
@@ -78,19 +78,19 @@ struct world {
     struct instant now;
     struct wal_op queue[4096];
     size_t queue_at, queue_n;
-    bool powered; /* False after the power failed during an operation. */
-    bool lazy;    /* If true, half of the entries are lazy records. */
+    bool powered;            /* False after the power failed during an operation. */
+    bool mixes_lazy_entries; /* If true, half of the entries are lazy records. */
 
-    struct kept_list recovered;
+    struct record_list recovered;
     bool opened, torn;
     enum wal_open_error open_error;
     char open_text[200];
-    struct wal_corrupt_range damage[64];
-    uint32_t n_damage;
+    struct wal_corrupt_range corrupt_ranges[64];
+    uint32_t n_corrupt_ranges;
     bool failed, full;
     uint64_t durable;
 
-    struct kept_list read;
+    struct record_list read;
     uint64_t read_tag;
     bool read_done, read_failed;
 };
@@ -105,25 +105,25 @@ void world_start(struct world *world);
 void world_stop(struct world *world);
 /* Ends the event loop iteration and queues the log's disk operations without performing
  * them. */
-void world_turn(struct world *world);
+void world_end_iteration(struct world *world);
 /* Performs one queued operation. Returns false if there is none or the power has
  * failed. */
-bool world_perform(struct world *world);
+bool world_perform_op(struct world *world);
 /* Runs iterations and disk operations until the log has nothing left to do. */
 void world_run(struct world *world);
 /* Advances time so that the idle log writes a MARK record. */
-void world_idle(struct world *world);
+void world_run_until_watermark(struct world *world);
 /* Appends a record and returns the end LSN. */
 uint64_t world_append(struct world *world, const struct wal_record *record);
 /* Appends an entry and returns the end LSN. The body is `serial`, followed by `len` bytes
  * derived from `serial`. */
-uint64_t world_entry(struct world *world, uint32_t group, uint64_t index, uint64_t serial,
-                     size_t len);
-/* Returns the serial number of an entry from world_entry(), and verifies the rest of the
+uint64_t world_append_entry(struct world *world, uint32_t group, uint64_t index, uint64_t serial,
+                            size_t len);
+/* Returns the serial number of an entry from world_append_entry(), and verifies the rest of the
  * body. */
-uint64_t kept_serial(const struct kept *kept);
+uint64_t record_copy_serial(const struct record_copy *copy);
 /* Returns the number of entries among the records in `list`. */
-size_t kept_entries(const struct kept_list *list);
+size_t record_list_n_entries(const struct record_list *list);
 /* Reads the group's entries `from` to `upto` into world->read. */
 void world_read(struct world *world, uint32_t group, uint64_t from, uint64_t upto,
                 uint64_t bytes_max);

@@ -29,7 +29,7 @@ struct model {
     uint64_t state[GROUPS], state_durable[GROUPS], state_end[GROUPS];
 };
 
-static void entry_put(struct model *m, uint32_t group)
+static void append_entry(struct model *m, uint32_t group)
 {
     uint64_t index = m->last[group] + 1;
     const uint64_t serial = m->serial_next++;
@@ -43,10 +43,10 @@ static void entry_put(struct model *m, uint32_t group)
     m->entry[group][index] = serial;
     m->last[group] = index;
     const size_t len = prng_below(&m->prng, 200) == 0 ? 6000 : prng_below(&m->prng, 150);
-    m->log_end[m->n_log++] = world_entry(m->w, group, index, serial, len);
+    m->log_end[m->n_log++] = world_append_entry(m->w, group, index, serial, len);
 }
 
-static void state_put(struct model *m, uint32_t group)
+static void append_state(struct model *m, uint32_t group)
 {
     uint8_t body[8];
     const struct wal_record record = {
@@ -60,14 +60,14 @@ static void state_put(struct model *m, uint32_t group)
     m->state_end[group] = world_append(m->w, &record);
 }
 
-static void durable_note(struct model *m)
+static void update_durable_terms(struct model *m)
 {
     for (uint32_t g = 0; g < GROUPS; g++)
         if (m->state_end[g] != 0 && m->state_end[g] <= m->w->durable)
             m->state_durable[g] = m->state[g];
 }
 
-static void read_check(struct model *m)
+static void check_random_read(struct model *m)
 {
     struct world *w = m->w;
     const uint32_t group = (uint32_t)prng_below(&m->prng, GROUPS);
@@ -84,61 +84,61 @@ static void read_check(struct model *m)
     assert_true(w->read.n > 0);
     for (size_t i = 0; i < w->read.n; i++) {
         assert_int_equal(w->read.at[i].record.index.v, from + i);
-        assert_int_equal(kept_serial(&w->read.at[i]), m->entry[group][from + i]);
+        assert_int_equal(record_copy_serial(&w->read.at[i]), m->entry[group][from + i]);
     }
 }
 
-static void work(struct model *m, uint32_t steps)
+static void run_workload(struct model *m, uint32_t steps)
 {
     struct world *w = m->w;
 
     for (uint32_t i = 0; i < steps && w->powered && !w->failed; i++) {
-        const uint64_t dice = prng_below(&m->prng, 100);
+        const uint64_t choice = prng_below(&m->prng, 100);
         const uint32_t group = (uint32_t)prng_below(&m->prng, GROUPS);
 
-        if (w->full && dice < 20) {
+        if (w->full && choice < 20) {
             if (w->disk->bytes_max > 0) w->disk->bytes_max += 8192;
             wal_allow_retry(w->wal);
         }
-        if (dice == 99) wal_set_engine_out_of_space(w->wal, !w->wal->is_engine_out_of_space);
-        if (dice < 60) {
-            if (wal_has_space(w->wal)) entry_put(m, group);
-        } else if (dice < 64) {
-            if (wal_has_space(w->wal)) state_put(m, group);
-        } else if (dice < 70) {
+        if (choice == 99) wal_set_engine_out_of_space(w->wal, !w->wal->is_engine_out_of_space);
+        if (choice < 60) {
+            if (wal_has_space(w->wal)) append_entry(m, group);
+        } else if (choice < 64) {
+            if (wal_has_space(w->wal)) append_state(m, group);
+        } else if (choice < 70) {
             if (m->last[group] > m->released[group] + 5) m->released[group] = m->last[group] - 5;
             wal_release_entries(w->wal, (struct group_id){group},
                                 (struct log_index){m->released[group]});
-        } else if (dice < 74) {
-            read_check(m);
-        } else if (dice < 76) {
-            world_idle(w);
-        } else if (dice < 88) {
-            world_turn(w);
+        } else if (choice < 74) {
+            check_random_read(m);
+        } else if (choice < 76) {
+            world_run_until_watermark(w);
+        } else if (choice < 88) {
+            world_end_iteration(w);
         } else {
-            for (uint64_t k = prng_below(&m->prng, 6); k > 0 && world_perform(w); k--)
+            for (uint64_t k = prng_below(&m->prng, 6); k > 0 && world_perform_op(w); k--)
                 ;
         }
-        durable_note(m);
+        update_durable_terms(m);
     }
 }
 
 /* Checks that the recovered entries are a contiguous part of the model's log that
  * includes the last durable entry. Then updates the model to the recovered state. */
-static void recovered_check(struct model *m, uint64_t durable, bool clean)
+static void check_recovered(struct model *m, uint64_t durable, bool clean)
 {
     struct world *w = m->w;
     uint64_t state[GROUPS] = {0};
     size_t at = SIZE_MAX;
 
     assert_true(w->opened);
-    assert_int_equal(w->n_damage, 0);
+    assert_int_equal(w->n_corrupt_ranges, 0);
     if (clean) assert_false(w->torn);
     for (size_t i = 0; i < w->recovered.n; i++) {
         const struct wal_record *record = &w->recovered.at[i].record;
         if (record->kind == WAL_STATE) state[record->group.v] = record->term.v;
         if (record->kind != WAL_ENTRY) continue;
-        const uint64_t serial = kept_serial(&w->recovered.at[i]);
+        const uint64_t serial = record_copy_serial(&w->recovered.at[i]);
         if (at == SIZE_MAX)
             for (at = 0; at < m->n_log && m->log[at] != serial;)
                 at++;
@@ -147,11 +147,11 @@ static void recovered_check(struct model *m, uint64_t durable, bool clean)
         assert_int_equal(m->log_index[at], record->index.v);
         at++;
     }
-    size_t whole = 0; /* Number of entries that were durable. */
-    while (whole < m->n_log && m->log_end[whole] <= durable)
-        whole++;
-    if (at == SIZE_MAX) at = whole;
-    assert_true(at >= whole);
+    size_t n_durable = 0; /* Number of entries that were durable. */
+    while (n_durable < m->n_log && m->log_end[n_durable] <= durable)
+        n_durable++;
+    if (at == SIZE_MAX) at = n_durable;
+    assert_true(at >= n_durable);
     for (uint32_t g = 0; g < GROUPS; g++) {
         assert_true(state[g] >= m->state_durable[g]);
         assert_true(state[g] <= m->state[g]);
@@ -179,7 +179,7 @@ static void model_reset(struct model *m, uint64_t seed, uint64_t segment_bytes)
     m->serial_next = 1;
 }
 
-static void lives(struct model *m, uint64_t seed)
+static void run_incarnations(struct model *m, uint64_t seed)
 {
     model_reset(m, seed, 2048 + 512 * (seed % 5));
     struct world *w = m->w;
@@ -189,12 +189,12 @@ static void lives(struct model *m, uint64_t seed)
     world_start(w);
     for (int incarnation = 0; incarnation < 12; incarnation++) {
         bool clean = false;
-        work(m, 60 + (uint32_t)prng_below(&m->prng, 200));
+        run_workload(m, 60 + (uint32_t)prng_below(&m->prng, 200));
         switch (prng_below(&m->prng, 4)) {
         case 0: /* Finish all writes and stop cleanly. */
             wal_set_engine_out_of_space(w->wal, false);
             world_run(w);
-            durable_note(m);
+            update_durable_terms(m);
             clean = !w->full && w->powered;
             break;
         case 1: disk_crash(w->disk, DISK_LOSE_ALL); break;
@@ -214,22 +214,22 @@ static void lives(struct model *m, uint64_t seed)
             disk_crash(w->disk, DISK_LOSE_SOME);
         }
         world_start(w);
-        recovered_check(m, durable, clean);
+        check_recovered(m, durable, clean);
     }
     world_free(w);
 }
 
-static void what_was_durable_comes_back_over_many_seeds(void **state)
+static void durable_records_survive_random_crashes(void **state)
 {
     struct model *m = *state;
 
     for (uint64_t seed = 1; seed <= unit_seeds(300); seed++)
-        lives(m, seed);
+        run_incarnations(m, seed);
 }
 
 /* R112: the power fails during the n-th disk operation, for every n that the workload
  * reaches. */
-static void every_point_of_a_run_can_be_the_last(void **state)
+static void log_recovers_from_power_loss_at_every_op(void **state)
 {
     struct model *m = *state;
     bool ended = false;
@@ -239,22 +239,22 @@ static void every_point_of_a_run_can_be_the_last(void **state)
         struct world *w = m->w;
         w->disk->crash_at = n;
         world_start(w);
-        if (w->powered) work(m, 400);
+        if (w->powered) run_workload(m, 400);
         ended = w->powered;
         const uint64_t durable = w->durable;
         world_stop(w);
         w->disk->crash_at = 0;
         disk_crash(w->disk, DISK_LOSE_SOME);
         world_start(w);
-        recovered_check(m, durable, false);
-        work(m, 100);
+        check_recovered(m, durable, false);
+        run_workload(m, 100);
         world_free(w);
         assert_true(n < 5000);
     }
 }
 
 /* R105: the n-th disk operation fails with EIO, and the process restarts. */
-static void every_op_can_fail(void **state)
+static void log_recovers_from_io_error_at_every_op(void **state)
 {
     struct model *m = *state;
     bool ended = false;
@@ -264,14 +264,14 @@ static void every_op_can_fail(void **state)
         struct world *w = m->w;
         w->disk->error_at = n;
         world_start(w);
-        work(m, 400);
+        run_workload(m, 400);
         ended = !w->failed && w->disk->n_ops < n;
         const uint64_t durable = w->durable;
         world_stop(w);
         w->disk->error_at = 0;
         if (n % 2 == 0) disk_crash(w->disk, DISK_LOSE_SOME);
         world_start(w);
-        recovered_check(m, durable, false);
+        check_recovered(m, durable, false);
         world_free(w);
         assert_true(n < 5000);
     }
@@ -280,39 +280,39 @@ static void every_op_can_fail(void **state)
 /* The n-th disk operation and the next few fail with a transient error, such as ENOSPC.
  * The log must keep running and lose no durable record. When the errors end, all other
  * records must become durable. */
-static void every_op_can_lack_something(void **state)
+static void log_survives_transient_error_at_every_op(void **state)
 {
     struct model *m = *state;
     uint64_t ended = 0, n = 1;
-    int lack = 0;
+    int transient_errno = 0;
 
     for (; ended < 10; n++) {
         do
-            lack = lack % 200 + 1;
-        while (!file_error_is_transient(lack));
+            transient_errno = transient_errno % 200 + 1;
+        while (!file_error_is_transient(transient_errno));
         model_reset(m, 9 + n % 4, 2048);
         struct world *w = m->w;
-        w->lazy = n % 2 == 0;
+        w->mixes_lazy_entries = n % 2 == 0;
         w->config.sync_every_ns = n % 3 * 20 * NS_PER_MS;
-        w->disk->lack = lack;
-        w->disk->lacks_from = n;
-        w->disk->lacks_upto = n + 1 + n % 7;
+        w->disk->transient_errno = transient_errno;
+        w->disk->transient_from = n;
+        w->disk->transient_upto = n + 1 + n % 7;
         world_start(w);
-        work(m, 400);
+        run_workload(m, 400);
         ended = w->disk->n_ops < n ? ended + 1 : 0;
-        w->disk->lack = 0;
+        w->disk->transient_errno = 0;
         wal_set_engine_out_of_space(w->wal, false);
         wal_allow_retry(w->wal);
         world_run(w);
         w->now.ns += NS_PER_SEC;
-        world_idle(w);
+        world_run_until_watermark(w);
         assert_false(w->failed);
         assert_int_equal(w->full, 0);
         assert_int_equal(w->durable, w->wal->end);
         world_stop(w);
         disk_crash(w->disk, DISK_LOSE_ALL);
         world_start(w);
-        recovered_check(m, m->log_end[m->n_log - 1], true);
+        check_recovered(m, m->log_end[m->n_log - 1], true);
         world_free(w);
         assert_true(n < 5000);
     }
@@ -320,67 +320,67 @@ static void every_op_can_lack_something(void **state)
 }
 
 /* Flips one random bit on the disk. */
-static void flip_somewhere(struct model *m)
+static void flip_random_bit(struct model *m)
 {
     struct disk *disk = m->w->disk;
     struct disk_file *f;
 
     do
         f = &disk->files[prng_below(&m->prng, disk->n_files)];
-    while (!f->there || f->length == 0);
+    while (!f->exists || f->length == 0);
     f->cached[prng_below(&m->prng, f->length)] ^= (uint8_t)(1u << prng_below(&m->prng, 8));
 }
 
 /* R102: after any single bit flip the log opens and loses at most one record. If a record
  * is lost, the log reports corruption. */
-static void a_flip_anywhere_costs_one_record_at_most(void **state)
+static void bit_flip_loses_at_most_one_record(void **state)
 {
     struct model *m = *state;
-    uint64_t n_damaged = 0, n_lost = 0;
+    uint64_t n_corrupt = 0, n_lost = 0;
 
     for (uint64_t seed = 1; seed <= 3200; seed++) {
         model_reset(m, seed, 2048 + 512 * (seed % 5));
         struct world *w = m->w;
         world_start(w);
-        work(m, 200);
+        run_workload(m, 200);
         /* Make sure that there is space for the final MARK record. */
         wal_set_engine_out_of_space(w->wal, false);
         wal_allow_retry(w->wal);
-        world_idle(w);
+        world_run_until_watermark(w);
         world_stop(w);
         world_start(w);
-        assert_int_equal(w->n_damage, 0);
-        const size_t before = kept_entries(&w->recovered);
+        assert_int_equal(w->n_corrupt_ranges, 0);
+        const size_t before = record_list_n_entries(&w->recovered);
         world_stop(w);
-        flip_somewhere(m);
+        flip_random_bit(m);
         world_start(w);
         assert_true(w->opened);
-        const size_t after = kept_entries(&w->recovered);
+        const size_t after = record_list_n_entries(&w->recovered);
         /* There can be more entries than before: if a retirement note was hit, the
          * retired segment is recovered again. */
         assert_true(after + 1 >= before);
-        if (after > before) assert_int_equal(w->n_damage, 0);
-        if (after < before) assert_true(w->n_damage > 0);
+        if (after > before) assert_int_equal(w->n_corrupt_ranges, 0);
+        if (after < before) assert_true(w->n_corrupt_ranges > 0);
         /* The flip hit the final MARK record. */
         if (w->torn) assert_int_equal(after, before);
-        n_damaged += w->n_damage > 0;
+        n_corrupt += w->n_corrupt_ranges > 0;
         n_lost += after < before;
-        world_entry(w, 1, 1, m->serial_next, 20);
-        world_idle(w);
+        world_append_entry(w, 1, 1, m->serial_next, 20);
+        world_run_until_watermark(w);
         assert_int_equal(w->durable, w->wal->end);
         world_free(w);
     }
-    assert_true(n_damaged > 50);
+    assert_true(n_corrupt > 50);
     assert_true(n_lost > 20);
 }
 
-static int make(void **state)
+static int setup_model(void **state)
 {
     *state = malloc(sizeof(struct model));
     return *state == NULL;
 }
 
-static int unmake(void **state)
+static int teardown_model(void **state)
 {
     free(*state);
     return 0;
@@ -389,11 +389,11 @@ static int unmake(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(what_was_durable_comes_back_over_many_seeds),
-        cmocka_unit_test(every_point_of_a_run_can_be_the_last),
-        cmocka_unit_test(every_op_can_fail),
-        cmocka_unit_test(every_op_can_lack_something),
-        cmocka_unit_test(a_flip_anywhere_costs_one_record_at_most),
+        cmocka_unit_test(durable_records_survive_random_crashes),
+        cmocka_unit_test(log_recovers_from_power_loss_at_every_op),
+        cmocka_unit_test(log_recovers_from_io_error_at_every_op),
+        cmocka_unit_test(log_survives_transient_error_at_every_op),
+        cmocka_unit_test(bit_flip_loses_at_most_one_record),
     };
-    return cmocka_run_group_tests(tests, make, unmake);
+    return cmocka_run_group_tests(tests, setup_model, teardown_model);
 }

@@ -8,7 +8,7 @@
 
 /* Asserts that `decode` refuses every truncation of the body `b`, and the body with an
  * extra byte, without changing the output. */
-#define ASSERT_ONLY_WHOLE(b, decode, type)                                                         \
+#define ASSERT_REJECTS_WRONG_LENGTH(b, decode, type)                                               \
     do {                                                                                           \
         type out_, before_;                                                                        \
         memset(&out_, 0x5a, sizeof out_);                                                          \
@@ -22,7 +22,7 @@
         (b)->len--;                                                                                \
     } while (0)
 
-static void a_hello_comes_back_or_is_refused_whole(void **state)
+static void hello_round_trips_and_rejects_malformed_input(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -41,7 +41,7 @@ static void a_hello_comes_back_or_is_refused_whole(void **state)
     assert_memory_equal(got.nonce, sent.nonce, sizeof sent.nonce);
     assert_true(got.has_secret);
     assert_int_equal(got.feature_level, 7);
-    ASSERT_ONLY_WHOLE(&b, hello_decode, struct hello);
+    ASSERT_REJECTS_WRONG_LENGTH(&b, hello_decode, struct hello);
 
     /* Set the boolean `has_secret` to an invalid value. */
     b.at[2 + sent.name.len + sent.to_name.len + sizeof sent.nonce] = 2;
@@ -49,7 +49,7 @@ static void a_hello_comes_back_or_is_refused_whole(void **state)
     buf_free(&b);
 }
 
-static void a_name_longer_than_64_bytes_is_refused(void **state)
+static void hello_rejects_name_longer_than_64_bytes(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -69,7 +69,7 @@ static void a_name_longer_than_64_bytes_is_refused(void **state)
     buf_free(&b);
 }
 
-static void a_join_comes_back_or_is_refused_whole(void **state)
+static void join_request_round_trips_and_rejects_malformed_input(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -86,7 +86,7 @@ static void a_join_comes_back_or_is_refused_whole(void **state)
     assert_true(bytes_equal(got.peer, sent.peer));
     assert_true(bytes_equal(got.zone, sent.zone));
     assert_false(got.replace_lost);
-    ASSERT_ONLY_WHOLE(&b, join_request_decode, struct join_request);
+    ASSERT_REJECTS_WRONG_LENGTH(&b, join_request_decode, struct join_request);
 
     b.len = 0;
     join_request_encode(&b, &(struct join_request){.replace_lost = true});
@@ -100,7 +100,7 @@ static void a_join_comes_back_or_is_refused_whole(void **state)
     buf_free(&b);
 }
 
-static void a_joined_comes_back_or_is_refused_whole(void **state)
+static void join_reply_round_trips_and_rejects_malformed_input(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -112,7 +112,7 @@ static void a_joined_comes_back_or_is_refused_whole(void **state)
     assert_true(got.ok);
     assert_int_equal(got.cluster.v, 8);
     assert_int_equal(got.server.v, 9);
-    ASSERT_ONLY_WHOLE(&b, join_reply_decode, struct join_reply);
+    ASSERT_REJECTS_WRONG_LENGTH(&b, join_reply_decode, struct join_reply);
 
     memset(b.at + 2, 0, 8); /* A cluster id of 0 is invalid. */
     assert_false(join_reply_decode(buf_bytes(&b), &got));
@@ -125,7 +125,7 @@ static void a_joined_comes_back_or_is_refused_whole(void **state)
     buf_free(&b);
 }
 
-static void a_piece_lies_within_its_stream(void **state)
+static void piece_outside_its_stream_is_rejected(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -155,11 +155,11 @@ static void a_piece_lies_within_its_stream(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_hello_comes_back_or_is_refused_whole),
-        cmocka_unit_test(a_name_longer_than_64_bytes_is_refused),
-        cmocka_unit_test(a_join_comes_back_or_is_refused_whole),
-        cmocka_unit_test(a_joined_comes_back_or_is_refused_whole),
-        cmocka_unit_test(a_piece_lies_within_its_stream),
+        cmocka_unit_test(hello_round_trips_and_rejects_malformed_input),
+        cmocka_unit_test(hello_rejects_name_longer_than_64_bytes),
+        cmocka_unit_test(join_request_round_trips_and_rejects_malformed_input),
+        cmocka_unit_test(join_reply_round_trips_and_rejects_malformed_input),
+        cmocka_unit_test(piece_outside_its_stream_is_rejected),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -26,7 +26,7 @@ static void put_exec(struct buf *b)
     forward_put_command(b, get, 2);
 }
 
-static void a_forward_comes_back_as_it_was_sent(void **state)
+static void forwarded_request_round_trips(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -88,7 +88,7 @@ static void a_forward_comes_back_as_it_was_sent(void **state)
     buf_free(&b);
 }
 
-static void a_cut_or_overlong_forward_is_refused_whole(void **state)
+static void truncated_or_overlong_request_is_rejected(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -106,8 +106,8 @@ static void a_cut_or_overlong_forward_is_refused_whole(void **state)
     buf_free(&b);
 }
 
-static bool decodes(struct buf *b, uint8_t kind, uint8_t resp, uint64_t n_watches,
-                    uint64_t n_commands, struct bytes rest)
+static bool can_decode_request(struct buf *b, uint8_t kind, uint8_t resp, uint64_t n_watches,
+                               uint64_t n_commands, struct bytes rest)
 {
     struct forward f;
 
@@ -126,32 +126,32 @@ static bool decodes(struct buf *b, uint8_t kind, uint8_t resp, uint64_t n_watche
     return forward_decode(buf_bytes(b), &f);
 }
 
-static void what_could_not_be_carried_out_is_refused(void **state)
+static void request_with_invalid_fields_is_rejected(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
     struct buf b = buf_new(&mem);
     const struct bytes none = BYTES_OF(""), ping = BYTES_OF("\1\4PING");
 
-    assert_true(decodes(&b, FORWARD_COMMANDS, 2, 0, 1, ping));
-    assert_true(decodes(&b, FORWARD_WATCH, 0, 0, 0, none));
-    assert_false(decodes(&b, 0, 2, 0, 1, ping));
-    assert_false(decodes(&b, FORWARD_KIND_END, 2, 0, 1, ping));
-    assert_false(decodes(&b, FORWARD_COMMANDS, 0, 0, 1, ping));
-    assert_false(decodes(&b, FORWARD_COMMANDS, 4, 0, 1, ping));
-    assert_false(decodes(&b, FORWARD_META, 2, 0, 0, none));
-    assert_false(decodes(&b, FORWARD_WAIT, 2, 0, 0, none));
+    assert_true(can_decode_request(&b, FORWARD_COMMANDS, 2, 0, 1, ping));
+    assert_true(can_decode_request(&b, FORWARD_WATCH, 0, 0, 0, none));
+    assert_false(can_decode_request(&b, 0, 2, 0, 1, ping));
+    assert_false(can_decode_request(&b, FORWARD_KIND_END, 2, 0, 1, ping));
+    assert_false(can_decode_request(&b, FORWARD_COMMANDS, 0, 0, 1, ping));
+    assert_false(can_decode_request(&b, FORWARD_COMMANDS, 4, 0, 1, ping));
+    assert_false(can_decode_request(&b, FORWARD_META, 2, 0, 0, none));
+    assert_false(can_decode_request(&b, FORWARD_WAIT, 2, 0, 0, none));
     /* A command without a name. */
-    assert_false(decodes(&b, FORWARD_COMMANDS, 2, 0, 1, BYTES_OF("\0")));
-    assert_false(decodes(&b, FORWARD_COMMANDS, 2, 0, 1, BYTES_OF("\2\4PING")));
-    assert_false(decodes(&b, FORWARD_COMMANDS, 2, 0, FORWARD_COMMANDS_MAX + 1, ping));
-    assert_false(decodes(&b, FORWARD_COMMANDS, 2, UINT64_MAX, 1, ping));
-    assert_false(
-        decodes(&b, FORWARD_COMMANDS, 2, 0, 1, BYTES_OF("\xff\xff\xff\xff\xff\xff\xff\xff\xff\1")));
+    assert_false(can_decode_request(&b, FORWARD_COMMANDS, 2, 0, 1, BYTES_OF("\0")));
+    assert_false(can_decode_request(&b, FORWARD_COMMANDS, 2, 0, 1, BYTES_OF("\2\4PING")));
+    assert_false(can_decode_request(&b, FORWARD_COMMANDS, 2, 0, FORWARD_COMMANDS_MAX + 1, ping));
+    assert_false(can_decode_request(&b, FORWARD_COMMANDS, 2, UINT64_MAX, 1, ping));
+    assert_false(can_decode_request(&b, FORWARD_COMMANDS, 2, 0, 1,
+                                    BYTES_OF("\xff\xff\xff\xff\xff\xff\xff\xff\xff\1")));
     buf_free(&b);
 }
 
-static void a_reply_comes_back_or_is_refused_whole(void **state)
+static void reply_round_trips_and_rejects_malformed_input(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -190,10 +190,10 @@ static void a_reply_comes_back_or_is_refused_whole(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_forward_comes_back_as_it_was_sent),
-        cmocka_unit_test(a_cut_or_overlong_forward_is_refused_whole),
-        cmocka_unit_test(what_could_not_be_carried_out_is_refused),
-        cmocka_unit_test(a_reply_comes_back_or_is_refused_whole),
+        cmocka_unit_test(forwarded_request_round_trips),
+        cmocka_unit_test(truncated_or_overlong_request_is_rejected),
+        cmocka_unit_test(request_with_invalid_fields_is_rejected),
+        cmocka_unit_test(reply_round_trips_and_rejects_malformed_input),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

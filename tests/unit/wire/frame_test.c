@@ -6,7 +6,7 @@
 #include "mem_test_alloc.h"
 #include "wire/frame.h"
 
-static const struct frame head_of_batch = {
+static const struct frame batch_header = {
     .kind = FRAME_BATCH,
     .cluster = {UINT64_C(0x1122334455667788)},
     .from = {3},
@@ -21,7 +21,7 @@ static void put_frame(struct buf *out, const struct frame *head, const char *bod
     frame_end(out, start);
 }
 
-static void a_frame_comes_back_as_it_was_sent(void **state)
+static void frame_round_trips(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -29,16 +29,16 @@ static void a_frame_comes_back_as_it_was_sent(void **state)
     size_t used = 0, want = 0;
     struct frame f;
 
-    put_frame(&b, &head_of_batch, "first");
+    put_frame(&b, &batch_header, "first");
     put_frame(&b, &(struct frame){.kind = FRAME_HELLO}, "");
 
     assert_int_equal(frame_decode(buf_bytes(&b), &used, &want, &f), FRAME_OK);
     assert_int_equal(used, FRAME_HEADER_BYTES + 5);
     assert_int_equal(f.kind, FRAME_BATCH);
-    assert_int_equal(f.cluster.v, head_of_batch.cluster.v);
+    assert_int_equal(f.cluster.v, batch_header.cluster.v);
     assert_int_equal(f.from.v, 3);
     assert_int_equal(f.to.v, UINT32_MAX);
-    assert_int_equal(f.incarnation.v, head_of_batch.incarnation.v);
+    assert_int_equal(f.incarnation.v, batch_header.incarnation.v);
     assert_true(bytes_equal(f.body, BYTES_OF("first")));
 
     const struct bytes rest = {b.at + used, b.len - used};
@@ -50,37 +50,37 @@ static void a_frame_comes_back_as_it_was_sent(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-static void the_layout_is_that_of_the_header_file(void **state)
+static void frame_has_documented_byte_layout(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
     struct buf b = buf_new(&mem);
 
-    put_frame(&b, &head_of_batch, "xy");
+    put_frame(&b, &batch_header, "xy");
     assert_int_equal(load_u32le(b.at), FRAME_HEADER_BYTES + 2);
     assert_int_equal(load_u16le(b.at + 4), 0x5353);
     assert_int_equal(b.at[6], 1);
     assert_int_equal(b.at[7], FRAME_BATCH);
-    assert_int_equal(load_u64le(b.at + 16), head_of_batch.cluster.v);
+    assert_int_equal(load_u64le(b.at + 16), batch_header.cluster.v);
     assert_int_equal(load_u32le(b.at + 24), 3);
     assert_int_equal(load_u32le(b.at + 28), UINT32_MAX);
-    assert_int_equal(load_u64le(b.at + 32), head_of_batch.incarnation.v);
+    assert_int_equal(load_u64le(b.at + 32), batch_header.incarnation.v);
     assert_memory_equal(b.at + 40, "xy", 2);
     buf_free(&b);
 }
 
-static void a_cut_frame_says_how_much_it_wants(void **state)
+static void incomplete_frame_reports_needed_length(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
     struct buf b = buf_new(&mem);
     struct frame f = {.kind = FRAME_JOIN};
 
-    put_frame(&b, &head_of_batch, "0123456789");
+    put_frame(&b, &batch_header, "0123456789");
     for (size_t len = 0; len < b.len; len++) {
         size_t used = 77, want = 0;
-        const struct bytes cut = {b.at, len};
-        assert_int_equal(frame_decode(cut, &used, &want, &f), FRAME_INCOMPLETE);
+        const struct bytes truncated = {b.at, len};
+        assert_int_equal(frame_decode(truncated, &used, &want, &f), FRAME_INCOMPLETE);
         assert_int_equal(want, len < 8 ? FRAME_HEADER_BYTES : b.len);
         assert_int_equal(used, 77);
         assert_int_equal(f.kind, FRAME_JOIN);
@@ -88,13 +88,13 @@ static void a_cut_frame_says_how_much_it_wants(void **state)
     buf_free(&b);
 }
 
-static void any_flipped_bit_is_refused_and_touches_nothing(void **state)
+static void flipped_bit_is_rejected_and_output_is_unchanged(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
     struct buf b = buf_new(&mem);
 
-    put_frame(&b, &head_of_batch, "0123456789");
+    put_frame(&b, &batch_header, "0123456789");
     for (size_t bit = 0; bit < b.len * 8; bit++) {
         struct frame f = {.kind = FRAME_JOIN};
         size_t used = 77, want = 88;
@@ -111,7 +111,7 @@ static void any_flipped_bit_is_refused_and_touches_nothing(void **state)
     buf_free(&b);
 }
 
-static void what_is_wrong_has_a_name(void **state)
+static void each_frame_defect_has_own_error_code(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -119,7 +119,7 @@ static void what_is_wrong_has_a_name(void **state)
     size_t used, want;
     struct frame f;
 
-    put_frame(&b, &head_of_batch, "0123456789");
+    put_frame(&b, &batch_header, "0123456789");
     assert_int_equal(frame_decode(BYTES_OF("PING\r\n\r\n"), &used, &want, &f), FRAME_BAD_MAGIC);
     b.at[6] = 2;
     assert_int_equal(frame_decode(buf_bytes(&b), &used, &want, &f), FRAME_BAD_VERSION);
@@ -144,7 +144,7 @@ static void what_is_wrong_has_a_name(void **state)
     buf_free(&b);
 }
 
-static void the_largest_frame_is_whole(void **state)
+static void frame_of_max_size_decodes(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -152,7 +152,7 @@ static void the_largest_frame_is_whole(void **state)
     size_t used, want;
     struct frame f;
 
-    const size_t start = frame_begin(&b, &head_of_batch);
+    const size_t start = frame_begin(&b, &batch_header);
     memset(buf_extend(&b, FRAME_BYTES_MAX - FRAME_HEADER_BYTES), 'x',
            FRAME_BYTES_MAX - FRAME_HEADER_BYTES);
     frame_end(&b, start);
@@ -161,7 +161,7 @@ static void the_largest_frame_is_whole(void **state)
     buf_free(&b);
 }
 
-static void messages_come_back_in_order_until_the_end(void **state)
+static void batched_messages_decode_in_order(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -187,7 +187,7 @@ static void messages_come_back_in_order_until_the_end(void **state)
     buf_free(&b);
 }
 
-static void a_malformed_message_moves_neither_cursor_nor_output(void **state)
+static void malformed_message_leaves_cursor_and_output_unchanged(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -221,14 +221,14 @@ static void a_malformed_message_moves_neither_cursor_nor_output(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_frame_comes_back_as_it_was_sent),
-        cmocka_unit_test(the_layout_is_that_of_the_header_file),
-        cmocka_unit_test(a_cut_frame_says_how_much_it_wants),
-        cmocka_unit_test(any_flipped_bit_is_refused_and_touches_nothing),
-        cmocka_unit_test(what_is_wrong_has_a_name),
-        cmocka_unit_test(the_largest_frame_is_whole),
-        cmocka_unit_test(messages_come_back_in_order_until_the_end),
-        cmocka_unit_test(a_malformed_message_moves_neither_cursor_nor_output),
+        cmocka_unit_test(frame_round_trips),
+        cmocka_unit_test(frame_has_documented_byte_layout),
+        cmocka_unit_test(incomplete_frame_reports_needed_length),
+        cmocka_unit_test(flipped_bit_is_rejected_and_output_is_unchanged),
+        cmocka_unit_test(each_frame_defect_has_own_error_code),
+        cmocka_unit_test(frame_of_max_size_decodes),
+        cmocka_unit_test(batched_messages_decode_in_order),
+        cmocka_unit_test(malformed_message_leaves_cursor_and_output_unchanged),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -6,21 +6,21 @@
 
 #define COMPARE "\3\7\0\0\0\0\0\0\0"
 
-static void test_a_message_decodes_only_if_it_is_complete(void **state)
+static void message_decodes_only_with_exact_length(void **state)
 {
-    const struct bytes whole = BYTES_OF(COMPARE "\5\1\11");
+    const struct bytes complete = BYTES_OF(COMPARE "\5\1\11");
     struct integrity_message m;
 
     (void)state;
-    assert_true(integrity_decode(whole, &m));
+    assert_true(integrity_decode(complete, &m));
     assert_true(m.kind == INTEGRITY_COMPARE && m.id == 7 && m.compare.index == 5 &&
                 m.compare.outcome == OUTCOME_MAJORITY && m.compare.hash == 9);
-    for (size_t len = 0; len < whole.len; len++)
-        assert_false(integrity_decode((struct bytes){whole.at, len}, &m));
+    for (size_t len = 0; len < complete.len; len++)
+        assert_false(integrity_decode((struct bytes){complete.at, len}, &m));
     assert_false(integrity_decode(BYTES_OF(COMPARE "\5\1\11\0"), &m));
 }
 
-static void test_invalid_fields_are_rejected(void **state)
+static void invalid_fields_are_rejected(void **state)
 {
     struct integrity_message m;
 
@@ -34,8 +34,8 @@ static void test_invalid_fields_are_rejected(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_a_message_decodes_only_if_it_is_complete),
-        cmocka_unit_test(test_invalid_fields_are_rejected),
+        cmocka_unit_test(message_decodes_only_with_exact_length),
+        cmocka_unit_test(invalid_fields_are_rejected),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -14,10 +14,10 @@
         (const uint8_t *)(text_), sizeof(text_) - 1                                                \
     }
 
-static const struct travels {
-    struct meta_command order;
+static const struct encoding_case {
+    struct meta_command command;
     struct bytes bytes;
-} orders[] = {
+} cases[] = {
     {{.kind = META_COMMAND_JOIN,
       .name = TEXT("n"),
       .client = TEXT("c:1"),
@@ -82,66 +82,66 @@ static const struct travels {
     {{.kind = META_COMMAND_RESUME, .group = {5}, .version = 7},
      TEXT("\2\6RESUME\14\5\0\0\0\7\0\0\0\0\0\0\0")},
 };
-enum { ORDERS = sizeof orders / sizeof orders[0], ARGS = 2 + META_COMMAND_ROWS_MAX + 1 };
+enum { N_CASES = sizeof cases / sizeof cases[0], ARGS_MAX = 2 + META_COMMAND_ROWS_MAX + 1 };
 
 /* Splits an encoded command into `args` and returns the number of arguments. */
-static uint32_t read_args(struct bytes in, struct bytes args[ARGS])
+static uint32_t read_args(struct bytes in, struct bytes args[ARGS_MAX])
 {
     struct cursor c = cursor_of(in);
     uint64_t n;
 
-    assert_true(get_varint(&c, &n) && n <= ARGS);
+    assert_true(get_varint(&c, &n) && n <= ARGS_MAX);
     for (uint64_t i = 0; i < n; i++)
         assert_true(get_blob(&c, &args[i]));
     assert_int_equal(cursor_remaining(&c), 0);
     return (uint32_t)n;
 }
 
-static void each_order_has_its_bytes(void **state)
+static void each_meta_command_has_fixed_encoding(void **state)
 {
     struct mem mem = mem_for_test();
     struct buf b = buf_new(&mem);
 
     (void)state;
-    assert_int_equal(ORDERS, META_COMMAND_KIND_END - 1);
-    for (size_t i = 0; i < ORDERS; i++) {
-        assert_int_equal(orders[i].order.kind, i + 1);
+    assert_int_equal(N_CASES, META_COMMAND_KIND_END - 1);
+    for (size_t i = 0; i < N_CASES; i++) {
+        assert_int_equal(cases[i].command.kind, i + 1);
         b.len = 0;
-        meta_command_encode(&b, &orders[i].order);
-        assert_int_equal(b.len, orders[i].bytes.len);
-        assert_memory_equal(b.at, orders[i].bytes.at, b.len);
+        meta_command_encode(&b, &cases[i].command);
+        assert_int_equal(b.len, cases[i].bytes.len);
+        assert_memory_equal(b.at, cases[i].bytes.at, b.len);
     }
     buf_free(&b);
 }
 
-static void an_order_comes_back_as_it_was_sent(void **state)
+static void meta_command_round_trips(void **state)
 {
     struct mem mem = mem_for_test();
     struct buf b = buf_new(&mem);
-    struct bytes args[ARGS];
+    struct bytes args[ARGS_MAX];
     struct meta_command o;
 
     (void)state;
-    for (size_t i = 0; i < ORDERS; i++) {
-        const uint32_t n = read_args(orders[i].bytes, args);
+    for (size_t i = 0; i < N_CASES; i++) {
+        const uint32_t n = read_args(cases[i].bytes, args);
         assert_true(meta_command_decode(args, n, &o));
         b.len = 0;
         meta_command_encode(&b, &o);
-        assert_true(bytes_equal(buf_bytes(&b), orders[i].bytes));
+        assert_true(bytes_equal(buf_bytes(&b), cases[i].bytes));
     }
     buf_free(&b);
 }
 
-static void an_order_with_other_arguments_is_refused_whole(void **state)
+static void meta_command_with_wrong_arguments_is_rejected(void **state)
 {
-    struct bytes args[ARGS];
+    struct bytes args[ARGS_MAX];
     struct meta_command o = {.keyspace = 1234};
 
     (void)state;
-    for (size_t i = 0; i < ORDERS; i++) {
-        const bool has_rows = orders[i].order.n_rows > 0;
-        const uint32_t n = read_args(orders[i].bytes, args);
-        for (uint32_t at = 1; at < n - (has_rows ? orders[i].order.n_rows - 1 : 0); at++)
+    for (size_t i = 0; i < N_CASES; i++) {
+        const bool has_rows = cases[i].command.n_rows > 0;
+        const uint32_t n = read_args(cases[i].bytes, args);
+        for (uint32_t at = 1; at < n - (has_rows ? cases[i].command.n_rows - 1 : 0); at++)
             assert_false(meta_command_decode(args, at, &o)); /* Too few arguments. */
         args[n] = BYTES_OF("");
         assert_false(meta_command_decode(args, n + 1, &o));
@@ -159,20 +159,20 @@ static void an_order_with_other_arguments_is_refused_whole(void **state)
     assert_int_equal(o.keyspace, 1234);
 }
 
-static void no_more_rows_are_taken_than_there_is_room_for(void **state)
+static void meta_command_with_too_many_rows_is_rejected(void **state)
 {
-    struct bytes args[ARGS] = {BYTES_OF("SETTLED")};
+    struct bytes args[ARGS_MAX] = {BYTES_OF("SETTLED")};
     struct meta_command o;
 
     (void)state;
-    for (uint32_t i = 1; i < ARGS; i++)
+    for (uint32_t i = 1; i < ARGS_MAX; i++)
         args[i] = BYTES_OF("123456789012");
     assert_true(meta_command_decode(args, 1 + META_COMMAND_ROWS_MAX, &o));
     assert_int_equal(o.n_rows, META_COMMAND_ROWS_MAX);
     assert_false(meta_command_decode(args, 2 + META_COMMAND_ROWS_MAX, &o));
 }
 
-static void a_clients_command_is_no_order(void **state)
+static void client_command_decodes_as_no_meta_command(void **state)
 {
     const struct bytes drop[] = {BYTES_OF("keyspace"), BYTES_OF("DROP"), BYTES_OF("x")};
     const struct bytes join[] = {BYTES_OF("join")};
@@ -188,11 +188,11 @@ static void a_clients_command_is_no_order(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(each_order_has_its_bytes),
-        cmocka_unit_test(an_order_comes_back_as_it_was_sent),
-        cmocka_unit_test(an_order_with_other_arguments_is_refused_whole),
-        cmocka_unit_test(no_more_rows_are_taken_than_there_is_room_for),
-        cmocka_unit_test(a_clients_command_is_no_order),
+        cmocka_unit_test(each_meta_command_has_fixed_encoding),
+        cmocka_unit_test(meta_command_round_trips),
+        cmocka_unit_test(meta_command_with_wrong_arguments_is_rejected),
+        cmocka_unit_test(meta_command_with_too_many_rows_is_rejected),
+        cmocka_unit_test(client_command_decodes_as_no_meta_command),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -23,7 +23,8 @@ static const struct report_row digests[] = {
     {.group = {2}, .applied = {13}, .digest = 1},
 };
 
-static struct buf encoded(struct mem *mem, const struct report *r, const struct report_row *rows)
+static struct buf encode_report(struct mem *mem, const struct report *r,
+                                const struct report_row *rows)
 {
     struct buf b = buf_new(mem);
 
@@ -35,7 +36,7 @@ static struct buf encoded(struct mem *mem, const struct report *r, const struct 
 
 /* Asserts that report_decode() refuses every truncation of the body `b`, and the body
  * with an extra byte, without changing the output. */
-static void assert_only_whole(struct buf *b)
+static void assert_rejects_wrong_length(struct buf *b)
 {
     struct report got = {.id = 77};
 
@@ -48,7 +49,7 @@ static void assert_only_whole(struct buf *b)
     b->len--;
 }
 
-static void questions_come_back_or_are_refused_whole(void **state)
+static void requests_round_trip_and_reject_wrong_length(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -59,24 +60,24 @@ static void questions_come_back_or_are_refused_whole(void **state)
     };
 
     for (size_t i = 0; i < sizeof sent / sizeof sent[0]; i++) {
-        struct buf b = encoded(&mem, &sent[i], NULL);
+        struct buf b = encode_report(&mem, &sent[i], NULL);
         struct report got;
         assert_true(report_decode(buf_bytes(&b), &got));
         assert_int_equal(got.kind, sent[i].kind);
         assert_int_equal(got.id, sent[i].id);
         assert_int_equal(got.keyspace, sent[i].keyspace);
         assert_int_equal(got.n_rows, 0);
-        assert_only_whole(&b);
+        assert_rejects_wrong_length(&b);
         buf_free(&b);
     }
 }
 
-static void replicas_come_back_or_are_refused_whole(void **state)
+static void replica_rows_round_trip_and_reject_wrong_length(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct buf b = encoded(&mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 3},
-                           replicas);
+    struct buf b = encode_report(
+        &mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 3}, replicas);
     struct report got;
 
     assert_true(report_decode(buf_bytes(&b), &got));
@@ -93,15 +94,15 @@ static void replicas_come_back_or_are_refused_whole(void **state)
         assert_int_equal(row.keys, replicas[i].keys);
         assert_true(bytes_equal(row.problem, replicas[i].problem));
     }
-    assert_only_whole(&b);
+    assert_rejects_wrong_length(&b);
     buf_free(&b);
 }
 
-static void an_acceptor_comes_back_with_those_that_it_reaches(void **state)
+static void acceptor_stats_round_trip_with_reachable_peers(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct buf said = buf_new(&mem);
+    struct buf stats = buf_new(&mem);
     const struct report_acceptor sent = {.slots_owned = 1,
                                          .slots_acquired = 2,
                                          .ballot_conflicts = 3,
@@ -116,11 +117,11 @@ static void an_acceptor_comes_back_with_those_that_it_reaches(void **state)
     struct server_id id;
     struct report got;
 
-    report_put_acceptor(&said, &sent);
-    buf_put_u32(&said, 9);
-    row = (struct report_row){.role = REPORT_ACCEPTOR, .mode_stats = buf_bytes(&said)};
-    struct buf b = encoded(&mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1},
-                           &row);
+    report_put_acceptor(&stats, &sent);
+    buf_put_u32(&stats, 9);
+    row = (struct report_row){.role = REPORT_ACCEPTOR, .mode_stats = buf_bytes(&stats)};
+    struct buf b = encode_report(
+        &mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1}, &row);
     assert_true(report_decode(buf_bytes(&b), &got));
     report_next_row(&got, &row);
     assert_true(report_decode_acceptor(row.mode_stats, &a));
@@ -128,38 +129,38 @@ static void an_acceptor_comes_back_with_those_that_it_reaches(void **state)
     assert_true(report_next_reachable(&a, &id));
     assert_int_equal(id.v, 9);
     assert_false(report_next_reachable(&a, &id));
-    assert_only_whole(&b);
+    assert_rejects_wrong_length(&b);
 
     buf_free(&b);
-    row.mode_stats = (struct bytes){said.at, said.len - 1};
-    b = encoded(&mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1}, &row);
+    row.mode_stats = (struct bytes){stats.at, stats.len - 1};
+    b = encode_report(&mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1}, &row);
     assert_false(report_decode(buf_bytes(&b), &got));
     buf_free(&b);
-    buf_free(&said);
+    buf_free(&stats);
 }
 
-static void a_site_comes_back_with_what_it_sends(void **state)
+static void site_stats_round_trip_with_peer_progress(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct buf said = buf_new(&mem);
-    const struct report_peer_progress sends[] = {{{2}, 1240, 350, UINT64_MAX},
-                                                 {{3}, REPORT_UNKNOWN, 0, 0}};
+    struct buf stats = buf_new(&mem);
+    const struct report_peer_progress sent_progress[] = {{{2}, 1240, 350, UINT64_MAX},
+                                                         {{3}, REPORT_UNKNOWN, 0, 0}};
     struct report_site site = {.n_tombstones = 5,
                                .oldest_tombstone_ms = 7,
                                .waits_for = {3},
                                .conflicts = 9,
                                .recent_conflicts = 8};
-    struct report_peer_progress send;
+    struct report_peer_progress progress;
     struct report_row row;
     struct report got;
 
-    report_put_site(&said, &site);
-    report_put_peer_progress(&said, &sends[0]);
-    report_put_peer_progress(&said, &sends[1]);
-    row = (struct report_row){.role = REPORT_SITE, .mode_stats = buf_bytes(&said)};
-    struct buf b = encoded(&mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1},
-                           &row);
+    report_put_site(&stats, &site);
+    report_put_peer_progress(&stats, &sent_progress[0]);
+    report_put_peer_progress(&stats, &sent_progress[1]);
+    row = (struct report_row){.role = REPORT_SITE, .mode_stats = buf_bytes(&stats)};
+    struct buf b = encode_report(
+        &mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1}, &row);
     assert_true(report_decode(buf_bytes(&b), &got));
     report_next_row(&got, &row);
     assert_true(report_decode_site(row.mode_stats, &site));
@@ -169,30 +170,30 @@ static void a_site_comes_back_with_what_it_sends(void **state)
     assert_int_equal(site.conflicts, 9);
     assert_int_equal(site.recent_conflicts, 8);
     for (size_t i = 0; i < 2; i++) {
-        assert_true(report_next_peer_progress(&site, &send));
-        assert_int_equal(send.to.v, sends[i].to.v);
-        assert_int_equal(send.missing_writes, sends[i].missing_writes);
-        assert_int_equal(send.lag_ms, sends[i].lag_ms);
-        assert_int_equal(send.sent_bytes, sends[i].sent_bytes);
+        assert_true(report_next_peer_progress(&site, &progress));
+        assert_int_equal(progress.to.v, sent_progress[i].to.v);
+        assert_int_equal(progress.missing_writes, sent_progress[i].missing_writes);
+        assert_int_equal(progress.lag_ms, sent_progress[i].lag_ms);
+        assert_int_equal(progress.sent_bytes, sent_progress[i].sent_bytes);
     }
-    assert_false(report_next_peer_progress(&site, &send));
-    assert_only_whole(&b);
+    assert_false(report_next_peer_progress(&site, &progress));
+    assert_rejects_wrong_length(&b);
 
     buf_free(&b);
     /* The blob itself is complete, but its content is truncated. */
-    row.mode_stats = (struct bytes){said.at, said.len - 1};
-    b = encoded(&mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1}, &row);
+    row.mode_stats = (struct bytes){stats.at, stats.len - 1};
+    b = encode_report(&mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1}, &row);
     assert_false(report_decode(buf_bytes(&b), &got));
     buf_free(&b);
-    buf_free(&said);
+    buf_free(&stats);
 }
 
-static void digests_come_back_or_are_refused_whole(void **state)
+static void digest_rows_round_trip_and_reject_wrong_length(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct buf b = encoded(&mem, &(struct report){.kind = REPORT_DIGESTS, .id = 3, .n_rows = 2},
-                           digests);
+    struct buf b = encode_report(
+        &mem, &(struct report){.kind = REPORT_DIGESTS, .id = 3, .n_rows = 2}, digests);
     struct report got;
 
     assert_true(report_decode(buf_bytes(&b), &got));
@@ -204,37 +205,37 @@ static void digests_come_back_or_are_refused_whole(void **state)
         assert_int_equal(row.digest, digests[i].digest);
         assert_int_equal(row.keys, digests[i].keys);
     }
-    assert_only_whole(&b);
+    assert_rejects_wrong_length(&b);
     buf_free(&b);
 }
 
-static void assert_refused(struct mem *mem, enum report_kind kind, const struct report_row *rows,
-                           uint32_t n)
+static void assert_rows_rejected(struct mem *mem, enum report_kind kind,
+                                 const struct report_row *rows, uint32_t n)
 {
-    struct buf b = encoded(mem, &(struct report){.kind = kind, .id = 3, .n_rows = n}, rows);
+    struct buf b = encode_report(mem, &(struct report){.kind = kind, .id = 3, .n_rows = n}, rows);
     struct report got;
 
     assert_false(report_decode(buf_bytes(&b), &got));
     buf_free(&b);
 }
 
-static void rows_out_of_order_or_twice_are_refused(void **state)
+static void unsorted_or_duplicate_rows_are_rejected(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    const struct report_row fall[] = {digests[1], digests[0]};
+    const struct report_row descending[] = {digests[1], digests[0]};
     const struct report_row twice[] = {replicas[2], replicas[2]};
 
-    assert_refused(&mem, REPORT_DIGESTS, fall, 2);
-    assert_refused(&mem, REPORT_REPLICAS, twice, 2);
+    assert_rows_rejected(&mem, REPORT_DIGESTS, descending, 2);
+    assert_rows_rejected(&mem, REPORT_REPLICAS, twice, 2);
 }
 
-static void what_no_version_1_sender_says_is_refused(void **state)
+static void unknown_version_kind_or_role_is_rejected(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct buf b = encoded(&mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 3},
-                           replicas);
+    struct buf b = encode_report(
+        &mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 3}, replicas);
     enum { AT_VERSION = 0, AT_KIND = 1, AT_ROLE = 2 + 8 + 1 + 4 };
     const struct {
         size_t at;
@@ -256,14 +257,14 @@ static void what_no_version_1_sender_says_is_refused(void **state)
     buf_free(&b);
 }
 
-static void a_trouble_longer_than_255_bytes_is_refused(void **state)
+static void problem_text_longer_than_255_bytes_is_rejected(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
     uint8_t text[REPORT_PROBLEM_MAX + 1] = {0};
     const struct report_row row = {.role = REPORT_LEADER, .problem = {text, REPORT_PROBLEM_MAX}};
-    struct buf b = encoded(&mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1},
-                           &row);
+    struct buf b = encode_report(
+        &mem, &(struct report){.kind = REPORT_REPLICAS, .id = 3, .n_rows = 1}, &row);
     struct report got;
 
     assert_true(report_decode(buf_bytes(&b), &got));
@@ -273,7 +274,7 @@ static void a_trouble_longer_than_255_bytes_is_refused(void **state)
     buf_free(&b);
 }
 
-static void more_rows_than_there_may_be_are_refused_before_they_are_looked_for(void **state)
+static void excessive_row_count_is_rejected(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
@@ -290,15 +291,15 @@ static void more_rows_than_there_may_be_are_refused_before_they_are_looked_for(v
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(questions_come_back_or_are_refused_whole),
-        cmocka_unit_test(replicas_come_back_or_are_refused_whole),
-        cmocka_unit_test(a_site_comes_back_with_what_it_sends),
-        cmocka_unit_test(an_acceptor_comes_back_with_those_that_it_reaches),
-        cmocka_unit_test(digests_come_back_or_are_refused_whole),
-        cmocka_unit_test(rows_out_of_order_or_twice_are_refused),
-        cmocka_unit_test(what_no_version_1_sender_says_is_refused),
-        cmocka_unit_test(a_trouble_longer_than_255_bytes_is_refused),
-        cmocka_unit_test(more_rows_than_there_may_be_are_refused_before_they_are_looked_for),
+        cmocka_unit_test(requests_round_trip_and_reject_wrong_length),
+        cmocka_unit_test(replica_rows_round_trip_and_reject_wrong_length),
+        cmocka_unit_test(site_stats_round_trip_with_peer_progress),
+        cmocka_unit_test(acceptor_stats_round_trip_with_reachable_peers),
+        cmocka_unit_test(digest_rows_round_trip_and_reject_wrong_length),
+        cmocka_unit_test(unsorted_or_duplicate_rows_are_rejected),
+        cmocka_unit_test(unknown_version_kind_or_role_is_rejected),
+        cmocka_unit_test(problem_text_longer_than_255_bytes_is_rejected),
+        cmocka_unit_test(excessive_row_count_is_rejected),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -11,7 +11,7 @@
 
 static struct mem mem;
 
-static struct manifest sample(void)
+static struct manifest sample_manifest(void)
 {
     struct manifest m = manifest_new(&mem);
     static const char *const names[] = {"default", "a.b_C-9"};
@@ -40,54 +40,54 @@ static struct manifest sample(void)
     return m;
 }
 
-static void what_is_printed_is_read_back(void **state)
+static void manifest_round_trips(void **state)
 {
     (void)state;
     mem = mem_for_test();
-    struct manifest m = sample(), back;
+    struct manifest m = sample_manifest(), parsed;
     struct buf text = buf_new(&mem);
 
     buf_put(&m.functions, "a \n\0b", 5);
     manifest_encode(&m, &text);
-    assert_int_equal(manifest_parse(&mem, buf_bytes(&text), &back), MANIFEST_OK);
-    assert_true(bytes_equal(buf_bytes(&back.functions), buf_bytes(&m.functions)));
-    assert_int_equal(back.cluster.v, m.cluster.v);
-    assert_string_equal(back.version, m.version);
-    assert_int_equal(back.time_ms, m.time_ms);
-    assert_int_equal(back.n_keyspaces, m.n_keyspaces);
-    assert_int_equal(back.n_shards, m.n_shards);
+    assert_int_equal(manifest_parse(&mem, buf_bytes(&text), &parsed), MANIFEST_OK);
+    assert_true(bytes_equal(buf_bytes(&parsed.functions), buf_bytes(&m.functions)));
+    assert_int_equal(parsed.cluster.v, m.cluster.v);
+    assert_string_equal(parsed.version, m.version);
+    assert_int_equal(parsed.time_ms, m.time_ms);
+    assert_int_equal(parsed.n_keyspaces, m.n_keyspaces);
+    assert_int_equal(parsed.n_shards, m.n_shards);
     for (uint32_t i = 0; i < m.n_keyspaces; i++) {
-        assert_string_equal(back.keyspaces[i].name, m.keyspaces[i].name);
-        assert_string_equal(back.keyspaces[i].policy, m.keyspaces[i].policy);
+        assert_string_equal(parsed.keyspaces[i].name, m.keyspaces[i].name);
+        assert_string_equal(parsed.keyspaces[i].policy, m.keyspaces[i].policy);
     }
     struct buf again = buf_new(&mem);
-    manifest_encode(&back, &again);
+    manifest_encode(&parsed, &again);
     assert_true(bytes_equal(buf_bytes(&again), buf_bytes(&text)));
     buf_free(&again);
     buf_free(&text);
     manifest_free(&m);
-    manifest_free(&back);
+    manifest_free(&parsed);
     assert_int_equal(mem.used, 0);
 }
 
-static void a_changed_or_cut_one_is_refused(void **state)
+static void modified_or_truncated_manifest_is_rejected(void **state)
 {
     (void)state;
     mem = mem_for_test();
-    struct manifest m = sample(), back;
+    struct manifest m = sample_manifest(), parsed;
     struct buf text = buf_new(&mem);
 
     manifest_encode(&m, &text);
     manifest_free(&m);
     for (size_t len = 0; len < text.len; len++)
-        assert_true(manifest_parse(&mem, (struct bytes){text.at, len}, &back) != MANIFEST_OK);
+        assert_true(manifest_parse(&mem, (struct bytes){text.at, len}, &parsed) != MANIFEST_OK);
     for (size_t at = 0; at < text.len; at++) {
         text.at[at] ^= 1;
-        assert_true(manifest_parse(&mem, buf_bytes(&text), &back) != MANIFEST_OK);
+        assert_true(manifest_parse(&mem, buf_bytes(&text), &parsed) != MANIFEST_OK);
         text.at[at] ^= 1;
     }
     buf_put(&text, "\n", 1);
-    assert_int_equal(manifest_parse(&mem, buf_bytes(&text), &back), MANIFEST_CORRUPT);
+    assert_int_equal(manifest_parse(&mem, buf_bytes(&text), &parsed), MANIFEST_CORRUPT);
     buf_free(&text);
     assert_int_equal(mem.used, 0);
 }
@@ -112,7 +112,7 @@ static enum manifest_result parse_lines(const char *lines)
     "shard " id " keyspace " keyspace " slots " slots                                              \
     " epoch 0 term 1 index 2 time 3 keys 4 bytes 5 size 6 xxh3 0123456789abcdef\n"
 
-static void what_checks_but_makes_no_sense_is_refused(void **state)
+static void invalid_manifest_with_valid_checksum_is_rejected(void **state)
 {
     (void)state;
     mem = mem_for_test();
@@ -142,7 +142,7 @@ static void what_checks_but_makes_no_sense_is_refused(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-static void other_formats_are_told_from_damage(void **state)
+static void other_formats_are_distinguished_from_corruption(void **state)
 {
     (void)state;
     mem = mem_for_test();
@@ -155,10 +155,10 @@ static void other_formats_are_told_from_damage(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(what_is_printed_is_read_back),
-        cmocka_unit_test(a_changed_or_cut_one_is_refused),
-        cmocka_unit_test(what_checks_but_makes_no_sense_is_refused),
-        cmocka_unit_test(other_formats_are_told_from_damage),
+        cmocka_unit_test(manifest_round_trips),
+        cmocka_unit_test(modified_or_truncated_manifest_is_rejected),
+        cmocka_unit_test(invalid_manifest_with_valid_checksum_is_rejected),
+        cmocka_unit_test(other_formats_are_distinguished_from_corruption),
     };
     return cmocka_run_group_tests_name("manifest", tests, NULL, NULL);
 }

@@ -6,7 +6,7 @@
 
 #include "unit.h"
 
-static void errors_are_counted_by_their_first_word_with_the_first_text(void **state)
+static void errors_are_counted_by_code_with_first_text(void **state)
 {
     (void)state;
     static struct error_counts a, b;
@@ -23,7 +23,7 @@ static void errors_are_counted_by_their_first_word_with_the_first_text(void **st
     assert_string_equal(a.items[1].text, "ERR");
 }
 
-static void kinds_and_texts_without_end_lose_no_count(void **state)
+static void too_many_codes_and_long_texts_lose_no_count(void **state)
 {
     (void)state;
     static struct error_counts f;
@@ -45,8 +45,8 @@ static void kinds_and_texts_without_end_lose_no_count(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(errors_are_counted_by_their_first_word_with_the_first_text),
-        cmocka_unit_test(kinds_and_texts_without_end_lose_no_count),
+        cmocka_unit_test(errors_are_counted_by_code_with_first_text),
+        cmocka_unit_test(too_many_codes_and_long_texts_lose_no_count),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

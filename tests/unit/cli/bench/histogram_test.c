@@ -9,25 +9,25 @@
 #include "base/prng.h"
 #include "unit.h"
 
-enum { TIMES = 20000 };
-static const double shares[] = {0.001, 0.1, 0.5, 0.9, 0.99, 0.999, 1};
-enum { SHARES = sizeof shares / sizeof shares[0] };
+enum { N_SAMPLES = 20000 };
+static const double quantiles[] = {0.001, 0.1, 0.5, 0.9, 0.99, 0.999, 1};
+enum { N_QUANTILES = sizeof quantiles / sizeof quantiles[0] };
 
-static int by_size(const void *a, const void *b)
+static int compare_u64(const void *a, const void *b)
 {
     const uint64_t x = *(const uint64_t *)a, y = *(const uint64_t *)b;
 
     return (x > y) - (x < y);
 }
 
-static void assert_within_1_percent(uint64_t told, uint64_t exact)
+static void assert_within_1_percent(uint64_t reported, uint64_t exact)
 {
-    assert_true(fabs((double)told - (double)exact) <= 0.01 * (double)exact);
+    assert_true(fabs((double)reported - (double)exact) <= 0.01 * (double)exact);
 }
 
 /* Returns a random duration of up to 2^40 ns (about 18 minutes). Each power of two is
  * about equally likely. */
-static uint64_t any_time(struct prng *prng)
+static uint64_t random_duration_ns(struct prng *prng)
 {
     return prng_next(prng) >> (24 + prng_below(prng, 40));
 }
@@ -35,32 +35,32 @@ static uint64_t any_time(struct prng *prng)
 static void quantiles_are_within_1_percent_of_the_exact_ones(void **state)
 {
     (void)state;
-    static uint64_t times[TIMES];
+    static uint64_t times[N_SAMPLES];
 
     for (uint64_t seed = 1; seed <= 20; seed++) {
         static struct histogram h;
         struct prng prng = prng_seed(seed);
         double sum = 0;
         h = (struct histogram){.sum_ns = 0};
-        for (uint32_t i = 0; i < TIMES; i++) {
-            times[i] = any_time(&prng);
+        for (uint32_t i = 0; i < N_SAMPLES; i++) {
+            times[i] = random_duration_ns(&prng);
             sum += (double)times[i];
             histogram_add(&h, times[i]);
         }
-        qsort(times, TIMES, sizeof times[0], by_size);
-        for (uint32_t i = 0; i < SHARES; i++) {
-            const uint32_t rank = (uint32_t)ceil(shares[i] * TIMES);
-            assert_within_1_percent(histogram_quantile(&h, shares[i]), times[rank - 1]);
+        qsort(times, N_SAMPLES, sizeof times[0], compare_u64);
+        for (uint32_t i = 0; i < N_QUANTILES; i++) {
+            const uint32_t rank = (uint32_t)ceil(quantiles[i] * N_SAMPLES);
+            assert_within_1_percent(histogram_quantile(&h, quantiles[i]), times[rank - 1]);
         }
-        assert_int_equal(histogram_count(&h), TIMES);
-        assert_int_equal(h.max_ns, times[TIMES - 1]);
-        assert_true(fabs(histogram_mean(&h) - sum / TIMES) <= 1e-6 * sum / TIMES);
+        assert_int_equal(histogram_count(&h), N_SAMPLES);
+        assert_int_equal(h.max_ns, times[N_SAMPLES - 1]);
+        assert_true(fabs(histogram_mean(&h) - sum / N_SAMPLES) <= 1e-6 * sum / N_SAMPLES);
     }
 }
 
 /* Tests each power of two and its two neighbours, because histogram buckets begin at
  * powers of two. */
-static void every_single_time_is_told_within_1_percent(void **state)
+static void bucket_boundaries_are_within_1_percent(void **state)
 {
     (void)state;
 
@@ -76,7 +76,7 @@ static void every_single_time_is_told_within_1_percent(void **state)
         }
 }
 
-static void an_empty_one_tells_zeros(void **state)
+static void empty_histogram_reports_zeros(void **state)
 {
     (void)state;
     static const struct histogram h;
@@ -86,7 +86,7 @@ static void an_empty_one_tells_zeros(void **state)
     assert_true(histogram_mean(&h) == 0);
 }
 
-static void what_is_longer_than_all_parts_is_its_maximum(void **state)
+static void quantile_above_last_bucket_is_maximum(void **state)
 {
     (void)state;
     static struct histogram h;
@@ -97,14 +97,14 @@ static void what_is_longer_than_all_parts_is_its_maximum(void **state)
     assert_int_equal(histogram_quantile(&h, 0.5), UINT64_C(1) << 60);
 }
 
-static void two_merged_are_one_that_saw_all(void **state)
+static void merge_equals_adding_all_samples(void **state)
 {
     (void)state;
     static struct histogram a, b, both;
     struct prng prng = prng_seed(1);
 
-    for (uint32_t i = 0; i < TIMES; i++) {
-        const uint64_t ns = any_time(&prng);
+    for (uint32_t i = 0; i < N_SAMPLES; i++) {
+        const uint64_t ns = random_duration_ns(&prng);
         histogram_add(i % 3 == 0 ? &a : &b, ns);
         histogram_add(&both, ns);
     }
@@ -117,7 +117,7 @@ static void two_merged_are_one_that_saw_all(void **state)
     assert_int_equal(sum.sum_ns, b.sum_ns);
 }
 
-static void counts_below_a_time_add_up(void **state)
+static void count_below_matches_samples(void **state)
 {
     (void)state;
     static struct histogram h;
@@ -134,11 +134,11 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(quantiles_are_within_1_percent_of_the_exact_ones),
-        cmocka_unit_test(every_single_time_is_told_within_1_percent),
-        cmocka_unit_test(an_empty_one_tells_zeros),
-        cmocka_unit_test(what_is_longer_than_all_parts_is_its_maximum),
-        cmocka_unit_test(two_merged_are_one_that_saw_all),
-        cmocka_unit_test(counts_below_a_time_add_up),
+        cmocka_unit_test(bucket_boundaries_are_within_1_percent),
+        cmocka_unit_test(empty_histogram_reports_zeros),
+        cmocka_unit_test(quantile_above_last_bucket_is_maximum),
+        cmocka_unit_test(merge_equals_adding_all_samples),
+        cmocka_unit_test(count_below_matches_samples),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

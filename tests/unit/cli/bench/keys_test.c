@@ -7,17 +7,17 @@
 
 #include "unit.h"
 
-enum { DRAWS = 400000, KEYS = 1000 };
+enum { N_DRAWS = 400000, N_KEYS = 1000 };
 
-static void draw(struct key_distribution how, uint32_t counts[KEYS])
+static void count_draws(struct key_distribution distribution, uint32_t counts[N_KEYS])
 {
     struct prng prng = prng_seed(1);
-    struct key_generator keys = key_generator_new(how, KEYS, 0);
+    struct key_generator keys = key_generator_new(distribution, N_KEYS, 0);
 
-    memset(counts, 0, KEYS * sizeof counts[0]);
-    for (uint32_t i = 0; i < DRAWS; i++) {
+    memset(counts, 0, N_KEYS * sizeof counts[0]);
+    for (uint32_t i = 0; i < N_DRAWS; i++) {
         const uint64_t key = key_generator_next(&keys, &prng);
-        assert_true(key < KEYS);
+        assert_true(key < N_KEYS);
         counts[key]++;
     }
 }
@@ -30,33 +30,33 @@ static void assert_near(uint32_t count, double expected)
     assert_true(fabs(count - expected) <= 6 * sqrt(expected) + 1);
 }
 
-static void each_key_is_as_frequent_as_the_law_says(void **state)
+static void zipf_frequencies_follow_zipf_law(void **state)
 {
     (void)state;
     static const double thetas[] = {0.01, 0.5, 0.99, 1, 1.2, 3, 10};
-    uint32_t counts[KEYS];
+    uint32_t counts[N_KEYS];
 
     for (size_t i = 0; i < sizeof thetas / sizeof thetas[0]; i++) {
         double sum = 0;
-        for (uint32_t k = 1; k <= KEYS; k++)
+        for (uint32_t k = 1; k <= N_KEYS; k++)
             sum += pow(k, -thetas[i]);
-        draw((struct key_distribution){KEYS_ZIPF, thetas[i]}, counts);
-        for (uint32_t k = 1; k <= KEYS; k++)
-            assert_near(counts[k - 1], DRAWS * pow(k, -thetas[i]) / sum);
+        count_draws((struct key_distribution){KEYS_ZIPF, thetas[i]}, counts);
+        for (uint32_t k = 1; k <= N_KEYS; k++)
+            assert_near(counts[k - 1], N_DRAWS * pow(k, -thetas[i]) / sum);
     }
 }
 
 static void uniform_keys_are_equally_frequent(void **state)
 {
     (void)state;
-    uint32_t counts[KEYS];
+    uint32_t counts[N_KEYS];
 
-    draw((struct key_distribution){.kind = KEYS_UNIFORM}, counts);
-    for (uint32_t k = 0; k < KEYS; k++)
-        assert_near(counts[k], (double)DRAWS / KEYS);
+    count_draws((struct key_distribution){.kind = KEYS_UNIFORM}, counts);
+    for (uint32_t k = 0; k < N_KEYS; k++)
+        assert_near(counts[k], (double)N_DRAWS / N_KEYS);
 }
 
-static void sequential_keys_come_in_turn_and_begin_again(void **state)
+static void sequential_keys_increase_and_wrap_around(void **state)
 {
     (void)state;
     struct prng prng = prng_seed(1);
@@ -67,7 +67,7 @@ static void sequential_keys_come_in_turn_and_begin_again(void **state)
         assert_int_equal(key_generator_next(&keys, &prng), i % 3);
 }
 
-static void the_extremes_of_zipf_stay_within_the_keys(void **state)
+static void extreme_zipf_parameters_stay_in_key_range(void **state)
 {
     (void)state;
     static const uint64_t ns[] = {1, 2, 3, 1000000000000};
@@ -76,14 +76,14 @@ static void the_extremes_of_zipf_stay_within_the_keys(void **state)
 
     for (size_t i = 0; i < sizeof ns / sizeof ns[0]; i++)
         for (size_t t = 0; t < sizeof thetas / sizeof thetas[0]; t++) {
-            const struct key_distribution how = {KEYS_ZIPF, thetas[t]};
-            struct key_generator keys = key_generator_new(how, ns[i], 0);
+            const struct key_distribution distribution = {KEYS_ZIPF, thetas[t]};
+            struct key_generator keys = key_generator_new(distribution, ns[i], 0);
             for (uint32_t k = 0; k < 10000; k++)
                 assert_true(key_generator_next(&keys, &prng) < ns[i]);
         }
 }
 
-static void a_distribution_is_read_as_it_is_written(void **state)
+static void distribution_text_round_trips(void **state)
 {
     (void)state;
     static const char *const good[] = {"uniform", "sequential", "zipf:0.99", "zipf:1.5"};
@@ -106,11 +106,11 @@ static void a_distribution_is_read_as_it_is_written(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(each_key_is_as_frequent_as_the_law_says),
+        cmocka_unit_test(zipf_frequencies_follow_zipf_law),
         cmocka_unit_test(uniform_keys_are_equally_frequent),
-        cmocka_unit_test(sequential_keys_come_in_turn_and_begin_again),
-        cmocka_unit_test(the_extremes_of_zipf_stay_within_the_keys),
-        cmocka_unit_test(a_distribution_is_read_as_it_is_written),
+        cmocka_unit_test(sequential_keys_increase_and_wrap_around),
+        cmocka_unit_test(extreme_zipf_parameters_stay_in_key_range),
+        cmocka_unit_test(distribution_text_round_trips),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -11,7 +11,7 @@
 
 static const struct resp_limits limits = {512 << 20, 1024, 65536};
 
-static struct bench_traffic traffic_of(const char *mix, uint64_t value_min, uint64_t value_max)
+static struct bench_traffic make_traffic(const char *mix, uint64_t value_min, uint64_t value_max)
 {
     struct bench_traffic t = {.distribution = {.kind = KEYS_SEQUENTIAL},
                               .keys = 1000000000000,
@@ -25,11 +25,11 @@ static struct bench_traffic traffic_of(const char *mix, uint64_t value_min, uint
 
 /* The server's RESP parser must read each generated request as exactly one command, with
  * no bytes left over. */
-static void requests_are_whole_commands_of_no_more_than_their_bound(void **state)
+static void requests_are_complete_commands_within_size_limit(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    const struct bench_traffic t = traffic_of("set=2,get=2,del,incr", 0, 2000);
+    const struct bench_traffic t = make_traffic("set=2,get=2,del,incr", 0, 2000);
     uint8_t *out = malloc(traffic_request_bytes_max(&t));
     struct request_generator r;
     struct resp_parser parser;
@@ -57,10 +57,10 @@ static void requests_are_whole_commands_of_no_more_than_their_bound(void **state
     free(out);
 }
 
-static void a_request_is_as_redis_benchmark_writes_it(void **state)
+static void request_matches_redis_benchmark_format(void **state)
 {
     (void)state;
-    struct bench_traffic t = traffic_of("set", 3, 3);
+    struct bench_traffic t = make_traffic("set", 3, 3);
     struct request_generator r;
     uint8_t out[200];
     static const char head[] = "*3\r\n$3\r\nSET\r\n$16\r\nkey:000000000042\r\n$3\r\n";
@@ -73,13 +73,13 @@ static void a_request_is_as_redis_benchmark_writes_it(void **state)
     request_generator_free(&r);
 }
 
-static void commands_are_sent_as_they_are_written(void **state)
+static void command_templates_are_expanded(void **state)
 {
     (void)state;
-    struct bench_traffic t = traffic_of("set", 3, 3);
+    struct bench_traffic t = make_traffic("set", 3, 3);
     struct request_generator r;
-    static const char wanted[] = "*1\r\n$5\r\nMULTI\r\n"
-                                 "*3\r\n$3\r\nSET\r\n$26\r\nbank:{a}key:000000000042:x\r\n$3\r\n";
+    static const char expected[] = "*1\r\n$5\r\nMULTI\r\n"
+                                   "*3\r\n$3\r\nSET\r\n$26\r\nbank:{a}key:000000000042:x\r\n$3\r\n";
     static const char last[] = "\r\n*2\r\n$3\r\nGET\r\n$21\r\nbank:key:000000000043\r\n";
 
     t.commands = " MULTI;SET {a}__key__:x  __data__ ; GET __key__";
@@ -87,31 +87,31 @@ static void commands_are_sent_as_they_are_written(void **state)
     request_generator_init(&r, &t, 1, 42);
     assert_int_equal(r.replies_per_request, 3);
     const uint8_t *end = request_generator_encode_next(&r, out);
-    assert_int_equal(end - out, strlen(wanted) + 3 + strlen(last));
-    assert_memory_equal(out, wanted, strlen(wanted));
+    assert_int_equal(end - out, strlen(expected) + 3 + strlen(last));
+    assert_memory_equal(out, expected, strlen(expected));
     assert_memory_equal(end - strlen(last), last, strlen(last));
     request_generator_free(&r);
     free(out);
 }
 
-static void a_number_is_below_that_of_the_keys(void **state)
+static void number_placeholder_is_below_key_count(void **state)
 {
     (void)state;
-    struct bench_traffic t = traffic_of("set", 3, 3);
+    struct bench_traffic t = make_traffic("set", 3, 3);
     struct request_generator r;
-    static const char wanted[] = "*2\r\n$4\r\nECHO\r\n$1\r\n0\r\n";
+    static const char expected[] = "*2\r\n$4\r\nECHO\r\n$1\r\n0\r\n";
 
     t.commands = "ECHO __number__";
     t.keys = 1;
     uint8_t *out = malloc(traffic_request_bytes_max(&t));
     request_generator_init(&r, &t, 1, 0);
-    assert_int_equal(request_generator_encode_next(&r, out) - out, strlen(wanted));
-    assert_memory_equal(out, wanted, strlen(wanted));
+    assert_int_equal(request_generator_encode_next(&r, out) - out, strlen(expected));
+    assert_memory_equal(out, expected, strlen(expected));
     request_generator_free(&r);
     free(out);
 }
 
-static void an_empty_command_is_found(void **state)
+static void empty_command_template_is_rejected(void **state)
 {
     (void)state;
     static const char *const bad[] = {"", " ", ";", "PING;", ";PING", "PING; ;PING"};
@@ -121,10 +121,10 @@ static void an_empty_command_is_found(void **state)
     assert_int_equal(count_request_commands("PING"), 1);
 }
 
-static void operations_come_in_the_proportions_of_the_mix(void **state)
+static void operations_follow_proportions_of_mix(void **state)
 {
     (void)state;
-    const struct bench_traffic t = traffic_of("get=95,set=5", 0, 0);
+    const struct bench_traffic t = make_traffic("get=95,set=5", 0, 0);
     struct request_generator r;
     uint8_t out[200];
     uint32_t sets = 0;
@@ -138,7 +138,7 @@ static void operations_come_in_the_proportions_of_the_mix(void **state)
     request_generator_free(&r);
 }
 
-static void a_mix_is_read_as_it_is_written(void **state)
+static void mix_text_round_trips(void **state)
 {
     (void)state;
     static const char *const good[] = {"set", "get=95,set=5", "get=1,set=1,incr=1,del=7"};
@@ -159,13 +159,13 @@ static void a_mix_is_read_as_it_is_written(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(requests_are_whole_commands_of_no_more_than_their_bound),
-        cmocka_unit_test(a_request_is_as_redis_benchmark_writes_it),
-        cmocka_unit_test(commands_are_sent_as_they_are_written),
-        cmocka_unit_test(a_number_is_below_that_of_the_keys),
-        cmocka_unit_test(an_empty_command_is_found),
-        cmocka_unit_test(operations_come_in_the_proportions_of_the_mix),
-        cmocka_unit_test(a_mix_is_read_as_it_is_written),
+        cmocka_unit_test(requests_are_complete_commands_within_size_limit),
+        cmocka_unit_test(request_matches_redis_benchmark_format),
+        cmocka_unit_test(command_templates_are_expanded),
+        cmocka_unit_test(number_placeholder_is_below_key_count),
+        cmocka_unit_test(empty_command_template_is_rejected),
+        cmocka_unit_test(operations_follow_proportions_of_mix),
+        cmocka_unit_test(mix_text_round_trips),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

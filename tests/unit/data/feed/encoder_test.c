@@ -83,15 +83,15 @@ static const struct example examples[] = {
 
 static const struct feed_filter all_keys = {0};
 
-struct rig {
+struct fixture {
     struct mem mem;
     struct buf payload, out;
-    size_t steps, longest_step;
+    size_t n_steps, step_bytes_max;
 };
 
 static int set_up(void **state)
 {
-    struct rig *r = calloc(1, sizeof *r);
+    struct fixture *r = calloc(1, sizeof *r);
 
     r->mem = mem_for_test();
     r->payload = r->out = buf_new(&r->mem);
@@ -101,7 +101,7 @@ static int set_up(void **state)
 
 static int tear_down(void **state)
 {
-    struct rig *r = *state;
+    struct fixture *r = *state;
 
     buf_free(&r->payload);
     buf_free(&r->out);
@@ -109,28 +109,28 @@ static int tear_down(void **state)
     return 0;
 }
 
-static enum feed_result encode(struct rig *r, enum feed_form form, struct feed_filter filter,
-                               size_t each)
+static enum feed_result encode_in_steps(struct fixture *r, enum feed_form form,
+                                        struct feed_filter filter, size_t step_budget)
 {
     struct feed_encoder enc;
     enum feed_result result;
 
-    r->out.len = r->steps = r->longest_step = 0;
+    r->out.len = r->n_steps = r->step_bytes_max = 0;
     feed_encoder_begin(&enc, form, filter, &r->out);
     feed_encoder_add(&enc, buf_bytes(&r->payload));
     do {
         const size_t before = r->out.len;
-        size_t budget = each;
+        size_t budget = step_budget;
         result = feed_encoder_step(&enc, &budget, &r->out);
-        if (r->longest_step < r->out.len - before) r->longest_step = r->out.len - before;
-        r->steps++;
+        if (r->step_bytes_max < r->out.len - before) r->step_bytes_max = r->out.len - before;
+        r->n_steps++;
     } while (result == FEED_MORE);
     feed_encoder_end(&enc, &r->out);
     return result;
 }
 
 /* `json` has single quotes in place of double quotes. */
-static void expect_json(struct rig *r, const char *json)
+static void expect_json(struct fixture *r, const char *json)
 {
     for (size_t i = 0; i < r->out.len; i++)
         if (r->out.at[i] == '"') r->out.at[i] = '\'';
@@ -141,15 +141,15 @@ static void expect_json(struct rig *r, const char *json)
 static void each_effect_has_the_same_form_with_any_budget(void **state)
 {
     static const size_t budgets[] = {1, 2, 5, 50, SIZE_MAX};
-    struct rig *r = *state;
+    struct fixture *r = *state;
 
     for (size_t i = 0; i < sizeof examples / sizeof *examples; i++) {
         r->payload.len = 0;
         effect_encode(&r->payload, &examples[i].effect);
         for (size_t k = 0; k < sizeof budgets / sizeof *budgets; k++) {
-            assert_int_equal(encode(r, FEED_JSON, all_keys, budgets[k]), FEED_DONE);
+            assert_int_equal(encode_in_steps(r, FEED_JSON, all_keys, budgets[k]), FEED_DONE);
             expect_json(r, examples[i].json);
-            assert_int_equal(encode(r, FEED_RAW, all_keys, budgets[k]), FEED_DONE);
+            assert_int_equal(encode_in_steps(r, FEED_RAW, all_keys, budgets[k]), FEED_DONE);
             assert_true(bytes_equal(buf_bytes(&r->out), buf_bytes(&r->payload)));
         }
     }
@@ -157,7 +157,7 @@ static void each_effect_has_the_same_form_with_any_budget(void **state)
 
 static void internal_effects_are_omitted(void **state)
 {
-    struct rig *r = *state;
+    struct fixture *r = *state;
 
     entry_encode_meta(&r->payload, BYTES_OF("meta"));
     effect_encode(&r->payload, &(struct effect){.kind = EFFECT_PUT,
@@ -171,9 +171,9 @@ static void internal_effects_are_omitted(void **state)
                                                 .flags = EFFECT_CREATED,
                                                 .type = ITEM_SET,
                                                 .value = TEXT("record")});
-    assert_int_equal(encode(r, FEED_RAW, all_keys, 1), FEED_DONE);
+    assert_int_equal(encode_in_steps(r, FEED_RAW, all_keys, 1), FEED_DONE);
     assert_int_equal(r->out.len, 0);
-    assert_int_equal(encode(r, FEED_JSON, all_keys, 1), FEED_DONE);
+    assert_int_equal(encode_in_steps(r, FEED_JSON, all_keys, 1), FEED_DONE);
     expect_json(r, "[]");
 }
 
@@ -183,44 +183,44 @@ static bool is_not_secret(void *ctx, struct bytes key)
     return !bytes_equal(key, BYTES_OF("secret"));
 }
 
-static void hidden_names_never_appear(void **state)
+static void filtered_keys_never_appear(void **state)
 {
     const struct feed_filter filter = {.includes_key = is_not_secret};
-    struct rig *r = *state;
+    struct fixture *r = *state;
 
     effect_encode(&r->payload, &(struct effect){.kind = EFFECT_DELETE, .key = TEXT("secret")});
     effect_encode(
         &r->payload,
         &(struct effect){.kind = EFFECT_RENAME, .key = TEXT("a"), .value = TEXT("secret")});
-    assert_int_equal(encode(r, FEED_JSON, filter, 1), FEED_DONE);
+    assert_int_equal(encode_in_steps(r, FEED_JSON, filter, 1), FEED_DONE);
     expect_json(r, "[{'op':'delete','key':'a'}]");
-    assert_int_equal(encode(r, FEED_RAW, filter, 1), FEED_DONE);
+    assert_int_equal(encode_in_steps(r, FEED_RAW, filter, 1), FEED_DONE);
     assert_true(bytes_equal(buf_bytes(&r->out), BYTES_OF("\5\x40\1a")));
 
     effect_encode(
         &r->payload,
         &(struct effect){.kind = EFFECT_RENAME, .key = TEXT("secret"), .value = TEXT("a")});
-    assert_int_equal(encode(r, FEED_JSON, filter, 1), FEED_GAP);
+    assert_int_equal(encode_in_steps(r, FEED_JSON, filter, 1), FEED_GAP);
 }
 
-static void an_expiry_without_names_is_a_gap(void **state)
+static void field_expiry_without_names_is_a_gap(void **state)
 {
-    struct rig *r = *state;
+    struct fixture *r = *state;
 
     effect_encode(&r->payload, &(struct effect){.kind = EFFECT_REMOVE_RANGE,
                                                 .field = TEXT("\x11"),
                                                 .value = TEXT("\x11\0\0\0\0\0\0\0\1")});
-    assert_int_equal(encode(r, FEED_JSON, all_keys, 1), FEED_GAP);
-    assert_int_equal(encode(r, FEED_RAW, all_keys, 1), FEED_DONE);
+    assert_int_equal(encode_in_steps(r, FEED_JSON, all_keys, 1), FEED_GAP);
+    assert_int_equal(encode_in_steps(r, FEED_RAW, all_keys, 1), FEED_DONE);
     r->payload.len--;
-    assert_int_equal(encode(r, FEED_JSON, all_keys, 1), FEED_MALFORMED);
+    assert_int_equal(encode_in_steps(r, FEED_JSON, all_keys, 1), FEED_MALFORMED);
 }
 
 static void a_large_value_takes_many_steps(void **state)
 {
     enum { VALUE_BYTES = 100000, BUDGET = 1000 };
     static const uint8_t fillers[] = {'x', 0, 0xff};
-    struct rig *r = *state;
+    struct fixture *r = *state;
 
     for (size_t i = 0; i < sizeof fillers; i++) {
         r->payload.len = 0;
@@ -229,16 +229,16 @@ static void a_large_value_takes_many_steps(void **state)
                                                            .value = {NULL, VALUE_BYTES}});
         memset(buf_extend(&r->payload, VALUE_BYTES), fillers[i], VALUE_BYTES);
         for (enum feed_form form = FEED_JSON; form <= FEED_RAW; form++) {
-            assert_int_equal(encode(r, form, all_keys, BUDGET), FEED_DONE);
-            assert_true(r->steps >= VALUE_BYTES / (BUDGET + 2));
-            assert_true(r->longest_step <= 6 * BUDGET + 100);
+            assert_int_equal(encode_in_steps(r, form, all_keys, BUDGET), FEED_DONE);
+            assert_true(r->n_steps >= VALUE_BYTES / (BUDGET + 2));
+            assert_true(r->step_bytes_max <= 6 * BUDGET + 100);
         }
     }
 }
 
 static void single_changes_are_separated_by_commas(void **state)
 {
-    struct rig *r = *state;
+    struct fixture *r = *state;
 
     buf_put_u8(&r->out, '[');
     feed_change_write(&r->out, &(struct feed_change){.op = FEED_PUT,
@@ -257,8 +257,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(each_effect_has_the_same_form_with_any_budget),
         TEST(internal_effects_are_omitted),
-        TEST(hidden_names_never_appear),
-        TEST(an_expiry_without_names_is_a_gap),
+        TEST(filtered_keys_never_appear),
+        TEST(field_expiry_without_names_is_a_gap),
         TEST(a_large_value_takes_many_steps),
         TEST(single_changes_are_separated_by_commas),
     };

@@ -14,84 +14,84 @@
 /* A stream without entries and groups, as in the kinds 19 and later. */
 #define EMPTY_STREAM "\0\0\0\0\0\0\0\0\0\0"
 
-struct result {
+struct read_result {
     struct mem mem;
     struct rdb_file f;
     struct rdb_record key; /* The last key. Its name is no longer valid. */
-    uint64_t keys, parts, bytes, reports, offset;
-    size_t peak;
+    uint64_t n_keys, n_parts, bytes, n_progress_calls, offset;
+    size_t peak_bytes;
 };
 
-static void note_memory(struct result *r)
+static void update_peak_memory(struct read_result *r)
 {
-    if (r->mem.used > r->peak) r->peak = r->mem.used;
+    if (r->mem.used > r->peak_bytes) r->peak_bytes = r->mem.used;
 }
 
-static void progress(void *ctx, uint64_t offset)
+static void on_progress(void *ctx, uint64_t offset)
 {
-    struct result *r = ctx;
+    struct read_result *r = ctx;
 
     assert_true(offset <= r->offset + (1 << 20));
     r->offset = offset;
-    r->reports++;
-    note_memory(r);
+    r->n_progress_calls++;
+    update_peak_memory(r);
 }
 
-static bool take_piece(void *ctx, struct bytes piece)
+static bool on_string_piece(void *ctx, struct bytes piece)
 {
-    struct result *r = ctx;
+    struct read_result *r = ctx;
 
-    r->parts++;
+    r->n_parts++;
     r->bytes += piece.len;
-    note_memory(r);
+    update_peak_memory(r);
     return true;
 }
 
-static bool take_part(void *ctx, struct bytes payload, uint64_t before)
+static bool on_collection_part(void *ctx, struct bytes payload, uint64_t before)
 {
-    const struct result *r = ctx;
+    const struct read_result *r = ctx;
 
     assert_true(dump_footer_is_valid(payload));
-    assert_int_equal(before, r->parts * RDB_PART_ELEMENTS);
-    return take_piece(ctx, payload);
+    assert_int_equal(before, r->n_parts * RDB_PART_ELEMENTS);
+    return on_string_piece(ctx, payload);
 }
 
 /* Reads a file and all its values. Returns whether the file is valid. */
-static bool read_file(struct bytes file, struct result *r)
+static bool read_file(struct bytes file, struct read_result *r)
 {
     struct rdb_record record;
-    bool good;
+    bool is_valid;
 
-    *r = (struct result){.mem = mem_for_test()};
+    *r = (struct read_result){.mem = mem_for_test()};
     rdb_file_open(&r->f, file, &r->mem);
-    r->f.progress = progress;
+    r->f.progress = on_progress;
     r->f.ctx = r;
-    while ((good = rdb_file_next(&r->f, &record)) && record.kind != RDB_END) {
+    while ((is_valid = rdb_file_next(&r->f, &record)) && record.kind != RDB_END) {
         if (record.kind != RDB_KEY) continue;
-        r->keys++;
+        r->n_keys++;
         r->key = record;
-        r->parts = r->bytes = 0;
+        r->n_parts = r->bytes = 0;
         assert_true(record.type == ITEM_STRING
-                        ? rdb_key_read_string(&r->f, &record, take_piece, r)
-                        : rdb_key_split_into_parts(&r->f, &record, take_part, r));
+                        ? rdb_key_read_string(&r->f, &record, on_string_piece, r)
+                        : rdb_key_split_into_parts(&r->f, &record, on_collection_part, r));
     }
-    note_memory(r);
+    update_peak_memory(r);
     rdb_file_close(&r->f);
     assert_int_equal(r->mem.used, 0);
-    return good;
+    return is_valid;
 }
 
 static void expect_refusal(struct bytes file, uint64_t offset, const char *cause)
 {
-    struct result r;
+    struct read_result r;
 
     assert_false(read_file(file, &r));
     if (strstr(r.f.error.text, cause) == NULL)
         fail_msg("expected '%s' in '%s'", cause, r.f.error.text);
     assert_int_equal(r.f.error.offset, offset);
-    assert_in_range(r.peak, 0, 20 * file.len + 4096);
+    assert_in_range(r.peak_bytes, 0, 20 * file.len + 4096);
 }
-#define REFUSED(file, offset, cause) expect_refusal(BYTES_OF(file), offset, cause)
+#define EXPECT_REFUSAL(file, offset, cause) expect_refusal(BYTES_OF(file), offset, cause)
 
 static void end_file(struct buf *file)
 {
@@ -115,7 +115,7 @@ static void the_checksum_matches_its_definition(void **state)
 
 static void opcodes_describe_only_the_next_key(void **state)
 {
-    struct result r;
+    struct read_result r;
 
     (void)state;
     assert_true(read_file(BYTES_OF(HEADER "\xfe\3\xfb\1\1\xf4\1\2\3\xfd\2\0\0\0\xf8\x09"
@@ -128,18 +128,18 @@ static void opcodes_describe_only_the_next_key(void **state)
     assert_int_equal(r.key.frequency, 255);
     /* The first key is an empty set, which is skipped. Version 4 has no checksum. */
     assert_true(read_file(BYTES_OF("REDIS0004\xfd\2\0\0\0\xf9\1\2\1s\0\0\1k\1v\xff"), &r));
-    assert_int_equal(r.keys, 1);
+    assert_int_equal(r.n_keys, 1);
     assert_true(r.key.expiry_ms == 0 && r.key.frequency == -1 && r.key.idle_s == -1);
     /* The expiry time 0 has passed. */
     assert_true(read_file(BYTES_OF(HEADER "\xfc\0\0\0\0\0\0\0\0\0\1k\1v" NO_CHECKSUM), &r));
     assert_int_equal(r.key.expiry_ms, 1);
 }
 
-static void the_version_decides_what_a_type_means(void **state)
+static void rdb_version_determines_meaning_of_type_byte(void **state)
 {
 #define REDIS_22 "\x16\1k\1\5\1f\1v" NO_CHECKSUM
 #define VALKEY_22 "\x16\1k\1\1f\1v\5\0\0\0\0\0\0\0" NO_CHECKSUM
-    struct result r;
+    struct read_result r;
 
     (void)state;
     assert_true(read_file(BYTES_OF(HEADER REDIS_22), &r) && r.key.has_field_ttls);
@@ -150,47 +150,47 @@ static void the_version_decides_what_a_type_means(void **state)
         BYTES_OF("REDIS0013\x1a\1k" EMPTY_STREAM "\x40\x64\x40\x64\0\0\0" NO_CHECKSUM), &r));
     assert_true(read_file(BYTES_OF("REDIS0015\0\1k\1v" NO_CHECKSUM), &r));
     assert_true(read_file(BYTES_OF("VALKEY081\0\1k\1v" NO_CHECKSUM), &r));
-    REFUSED("VALKEY080\x18\1k", 9, "unknown type 24 in RDB version 80 of Valkey");
-    REFUSED("REDIS0015\x1d\1k", 9, "type 29 in RDB version 15 of Redis; upgrade sennit");
-    REFUSED("REDIS0014\x1c\1k", 9, "the array type");
-    REFUSED("REDIS0013\xf3\1", 9, "key metadata of a module");
-    REFUSED("VALKEY080\xf3\1", 9, "slot migration");
-    REFUSED("REDIS0010\xf6\1", 9, "release candidates");
-    REFUSED("REDIS0003\x09\1k", 9, "zipmap");
-    REFUSED(HEADER "\xf7\x81\x45\xe2\x52\x38\xdf\x91\x2c\3", 9, "type 'ReJSON-RL'");
-    REFUSED("REDIS0099" NO_CHECKSUM, 0, "unknown RDB version 99 of Redis");
-    REFUSED("REDIS0080" NO_CHECKSUM, 0, "unknown RDB version 80 of Redis");
-    REFUSED("REDIS0000" NO_CHECKSUM, 0, "unknown RDB version 0");
-    REFUSED("VALKEY011" NO_CHECKSUM, 0, "unknown RDB version 11 of Valkey");
-    REFUSED("*2\r\n$6\r\nSELECT\r\n", 0, "not an RDB file");
+    EXPECT_REFUSAL("VALKEY080\x18\1k", 9, "unknown type 24 in RDB version 80 of Valkey");
+    EXPECT_REFUSAL("REDIS0015\x1d\1k", 9, "type 29 in RDB version 15 of Redis; upgrade sennit");
+    EXPECT_REFUSAL("REDIS0014\x1c\1k", 9, "the array type");
+    EXPECT_REFUSAL("REDIS0013\xf3\1", 9, "key metadata of a module");
+    EXPECT_REFUSAL("VALKEY080\xf3\1", 9, "slot migration");
+    EXPECT_REFUSAL("REDIS0010\xf6\1", 9, "release candidates");
+    EXPECT_REFUSAL("REDIS0003\x09\1k", 9, "zipmap");
+    EXPECT_REFUSAL(HEADER "\xf7\x81\x45\xe2\x52\x38\xdf\x91\x2c\3", 9, "type 'ReJSON-RL'");
+    EXPECT_REFUSAL("REDIS0099" NO_CHECKSUM, 0, "unknown RDB version 99 of Redis");
+    EXPECT_REFUSAL("REDIS0080" NO_CHECKSUM, 0, "unknown RDB version 80 of Redis");
+    EXPECT_REFUSAL("REDIS0000" NO_CHECKSUM, 0, "unknown RDB version 0");
+    EXPECT_REFUSAL("VALKEY011" NO_CHECKSUM, 0, "unknown RDB version 11 of Valkey");
+    EXPECT_REFUSAL("*2\r\n$6\r\nSELECT\r\n", 0, "not an RDB file");
 }
 
-static void false_claims_allocate_nothing(void **state)
+static void oversized_declared_lengths_allocate_nothing(void **state)
 {
     (void)state;
-    REFUSED("", 0, "truncated");
-    REFUSED(HEADER "\0\1k\x80\x1f\0\0\0v", 12, "expected 520093696 more bytes");
-    REFUSED(HEADER "\0\x81\xff\xff\xff\xff\xff\xff\xff\xff", 10, "only 0 bytes remain");
-    REFUSED(HEADER "\2\1k\x80\xff\xff\xff\xff\1a", 12, "4294967295 more elements");
-    REFUSED(HEADER "\0\1k\xc3\2\x80\x1f\0\0\0\0a", 12, "does not expand");
-    REFUSED(HEADER "\1\1k\1\xc3\2\x80\x1f\0\0\0\0a", 13, "does not expand");
-    REFUSED(HEADER "\0\1k\xc3\2\x80\x21\0\0\0\0a", 12, "at most 536870912");
-    REFUSED(HEADER "\0\xc3\2\x80\0\1\0\1\0a", 10, "a key has 65537 bytes");
-    REFUSED(HEADER "\0\1k\xc4", 12, "invalid encoding");
+    EXPECT_REFUSAL("", 0, "truncated");
+    EXPECT_REFUSAL(HEADER "\0\1k\x80\x1f\0\0\0v", 12, "expected 520093696 more bytes");
+    EXPECT_REFUSAL(HEADER "\0\x81\xff\xff\xff\xff\xff\xff\xff\xff", 10, "only 0 bytes remain");
+    EXPECT_REFUSAL(HEADER "\2\1k\x80\xff\xff\xff\xff\1a", 12, "4294967295 more elements");
+    EXPECT_REFUSAL(HEADER "\0\1k\xc3\2\x80\x1f\0\0\0\0a", 12, "does not expand");
+    EXPECT_REFUSAL(HEADER "\1\1k\1\xc3\2\x80\x1f\0\0\0\0a", 13, "does not expand");
+    EXPECT_REFUSAL(HEADER "\0\1k\xc3\2\x80\x21\0\0\0\0a", 12, "at most 536870912");
+    EXPECT_REFUSAL(HEADER "\0\xc3\2\x80\0\1\0\1\0a", 10, "a key has 65537 bytes");
+    EXPECT_REFUSAL(HEADER "\0\1k\xc4", 12, "invalid encoding");
 }
 
-static void values_that_restore_refuses_are_found(void **state)
+static void values_that_restore_would_reject_are_rejected(void **state)
 {
     struct mem mem = mem_for_test();
     struct buf file = buf_new(&mem);
 
     (void)state;
-    REFUSED(HEADER "\2\1k\3\0011\1a\xc0\1", 12, "the same name twice");
-    REFUSED(HEADER "\5\1k\1\1a\0\0\0\0\0\0\xf8\x7f", 15, "NaN");
-    REFUSED(HEADER "\x10\1k\x09\x09\0\0\0\1\0\7\1\xff", 12, "has no value");
-    REFUSED(HEADER "\x14\1k\x09\x09\0\0\0\1\0\7\2\xff", 12, "a listpack is invalid");
-    REFUSED("VALKEY080\x16\1k\1\1f\1v\0\0\0\0\0\x40\0\0", 17, "at most 70368744177663");
-    REFUSED(HEADER "\x13\1k\0\0\0\0\0\0\0\0\0\2\1g\0\0\0\0\0\1g\0\0\0\0\0", 12, "twice");
+    EXPECT_REFUSAL(HEADER "\2\1k\3\0011\1a\xc0\1", 12, "the same name twice");
+    EXPECT_REFUSAL(HEADER "\5\1k\1\1a\0\0\0\0\0\0\xf8\x7f", 15, "NaN");
+    EXPECT_REFUSAL(HEADER "\x10\1k\x09\x09\0\0\0\1\0\7\1\xff", 12, "has no value");
+    EXPECT_REFUSAL(HEADER "\x14\1k\x09\x09\0\0\0\1\0\7\2\xff", 12, "a listpack is invalid");
+    EXPECT_REFUSAL("VALKEY080\x16\1k\1\1f\1v\0\0\0\0\0\x40\0\0", 17, "at most 70368744177663");
+    EXPECT_REFUSAL(HEADER "\x13\1k\0\0\0\0\0\0\0\0\0\2\1g\0\0\0\0\0\1g\0\0\0\0\0", 12, "twice");
 
     buf_putf(&file, HEADER "\2\1k\1");
     dump_put_length(&file, 65521);
@@ -204,11 +204,11 @@ static void values_that_restore_refuses_are_found(void **state)
     buf_free(&file);
 }
 
-static void every_cut_and_every_changed_bit_is_refused(void **state)
+static void every_truncation_and_bit_flip_is_rejected(void **state)
 {
     struct mem mem = mem_for_test();
     struct buf file = buf_new(&mem);
-    struct result r;
+    struct read_result r;
 
     (void)state;
     rdb_put_header(&file, 10);
@@ -237,7 +237,7 @@ static void a_large_collection_needs_little_memory(void **state)
     enum { ELEMENTS = 100 * RDB_PART_ELEMENTS + 1 };
     struct mem mem = mem_for_test();
     struct buf file = buf_new(&mem);
-    struct result r;
+    struct read_result r;
 
     (void)state;
     rdb_put_header(&file, 10);
@@ -249,9 +249,9 @@ static void a_large_collection_needs_little_memory(void **state)
     assert_true(read_file(buf_bytes(&file), &r));
     assert_false(rdb_key_is_small(&r.key));
     assert_int_equal(r.key.n_elements, ELEMENTS);
-    assert_int_equal(r.parts, 101);
-    assert_in_range(r.reports, 2 * (file.len >> 20) - 1, 2 * (file.len >> 20));
-    assert_in_range(r.peak, 1, 2 * RDB_PART_BYTES);
+    assert_int_equal(r.n_parts, 101);
+    assert_in_range(r.n_progress_calls, 2 * (file.len >> 20) - 1, 2 * (file.len >> 20));
+    assert_in_range(r.peak_bytes, 1, 2 * RDB_PART_BYTES);
     buf_free(&file);
 }
 
@@ -260,7 +260,7 @@ static void a_large_compressed_string_needs_little_memory(void **state)
     enum { COPIES = 200000, LENGTH = 1 + 264 * COPIES };
     struct mem mem = mem_for_test();
     struct buf file = buf_new(&mem);
-    struct result r;
+    struct read_result r;
 
     (void)state;
     buf_put(&file, HEADER "\0\1k\xc3", 13);
@@ -272,7 +272,7 @@ static void a_large_compressed_string_needs_little_memory(void **state)
     end_file(&file);
     assert_true(read_file(buf_bytes(&file), &r));
     assert_true(r.key.decoded_bytes == LENGTH && r.bytes == LENGTH);
-    assert_in_range(r.peak, 1, 3 * RDB_PART_BYTES);
+    assert_in_range(r.peak_bytes, 1, 3 * RDB_PART_BYTES);
     buf_free(&file);
 }
 
@@ -281,10 +281,10 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_checksum_matches_its_definition),
         cmocka_unit_test(opcodes_describe_only_the_next_key),
-        cmocka_unit_test(the_version_decides_what_a_type_means),
-        cmocka_unit_test(false_claims_allocate_nothing),
-        cmocka_unit_test(values_that_restore_refuses_are_found),
-        cmocka_unit_test(every_cut_and_every_changed_bit_is_refused),
+        cmocka_unit_test(rdb_version_determines_meaning_of_type_byte),
+        cmocka_unit_test(oversized_declared_lengths_allocate_nothing),
+        cmocka_unit_test(values_that_restore_would_reject_are_rejected),
+        cmocka_unit_test(every_truncation_and_bit_flip_is_rejected),
         cmocka_unit_test(a_large_collection_needs_little_memory),
         cmocka_unit_test(a_large_compressed_string_needs_little_memory),
     };

@@ -9,8 +9,8 @@
 #include "mem_test_alloc.h"
 #include "unit.h"
 
-/* Checks the edit of the file `now`, for a server that read `at_start`. */
-static void assert_edit(const char *at_start, const char *now, enum setting_id id,
+/* Checks the edit of the file `current_text`, for a server that read `startup_text`. */
+static void assert_edit(const char *startup_text, const char *current_text, enum setting_id id,
                         const char *value, const char *expected)
 {
     static struct config c;
@@ -19,16 +19,16 @@ static void assert_edit(const char *at_start, const char *now, enum setting_id i
     struct buf out = buf_new(&mem);
 
     config_init_defaults(&c);
-    config_parse_text(&c, bytes_of_str(at_start), &problems);
+    config_parse_text(&c, bytes_of_str(startup_text), &problems);
     const bool replaced = config_edit_setting(
-        bytes_of_str(now), &(struct config_change){id, value, c.file_hashes[id]}, &out);
+        bytes_of_str(current_text), &(struct config_change){id, value, c.file_hashes[id]}, &out);
     buf_put_u8(&out, 0);
     assert_string_equal((const char *)out.at, expected);
     assert_int_equal(replaced, strstr(expected, "replaced by") != NULL);
     buf_free(&out);
 }
 
-static void only_the_value_changes(void **state)
+static void rewrite_changes_only_the_value(void **state)
 {
     static const char *const cases[][2] = {
         {"", "memory = 2gb\n"},
@@ -60,7 +60,7 @@ static void empty_values_are_read_and_written(void **state)
     assert_edit(full, full, SETTING_NOTIFY, "", "notify-keyspace-events = \"\" # all\n");
 }
 
-static void an_edit_of_the_same_setting_becomes_a_comment(void **state)
+static void manual_edit_of_same_setting_becomes_comment(void **state)
 {
     (void)state;
     assert_edit("memory = 1gb\n", "memory = 5gb # new\nzone = a\n", SETTING_MEMORY, "2gb",
@@ -75,9 +75,9 @@ static void an_edit_of_the_same_setting_becomes_a_comment(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(only_the_value_changes),
+        cmocka_unit_test(rewrite_changes_only_the_value),
         cmocka_unit_test(empty_values_are_read_and_written),
-        cmocka_unit_test(an_edit_of_the_same_setting_becomes_a_comment),
+        cmocka_unit_test(manual_edit_of_same_setting_becomes_comment),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -31,128 +31,128 @@ static int remove_file(void **state)
     return unlink(path);
 }
 
-static void save(const void *at, size_t len)
+static void write_file(const void *data, size_t len)
 {
     FILE *f = fopen(path, "w");
 
     assert_non_null(f);
-    assert_int_equal(fwrite(at, 1, len, f), len);
+    assert_int_equal(fwrite(data, 1, len, f), len);
     assert_int_equal(fclose(f), 0);
 }
 
 /* ---- ways to write a line of a config file ---- */
 
-#define JUST(before, between, after)                                                               \
+#define FORMAT_LINE(before, between, after)                                                        \
     snprintf(out, TEXT_MAX, "%s" before "%s" between "%s" after, "", name, value)
 
 static void as_clean(char *out, const char *name, const char *value)
 {
-    JUST("", " = ", "\n");
+    FORMAT_LINE("", " = ", "\n");
 }
 
-static void as_comment_behind(char *out, const char *name, const char *value)
+static void as_trailing_comment(char *out, const char *name, const char *value)
 {
-    JUST("", " = ", "   # disk 2\n");
+    FORMAT_LINE("", " = ", "   # disk 2\n");
 }
 
-static void as_comment_at_once(char *out, const char *name, const char *value)
+static void as_unspaced_comment(char *out, const char *name, const char *value)
 {
-    JUST("#x = 1\n", "=", " #disk 2");
+    FORMAT_LINE("#x = 1\n", "=", " #disk 2");
 }
 
 static void as_double_quotes(char *out, const char *name, const char *value)
 {
-    JUST("", " = \"", "\"\n");
+    FORMAT_LINE("", " = \"", "\"\n");
 }
 
 static void as_single_quotes(char *out, const char *name, const char *value)
 {
-    JUST("", "='", "' # disk 2\n");
+    FORMAT_LINE("", "='", "' # disk 2\n");
 }
 
 static void as_crlf(char *out, const char *name, const char *value)
 {
-    JUST("# Windows\r\n\r\n", " = ", "\r\n");
+    FORMAT_LINE("# Windows\r\n\r\n", " = ", "\r\n");
 }
 
 static void as_cr(char *out, const char *name, const char *value)
 {
-    JUST("# an old Mac\r\r", " = ", "\r# end\r");
+    FORMAT_LINE("# an old Mac\r\r", " = ", "\r# end\r");
 }
 
 static void as_tabs(char *out, const char *name, const char *value)
 {
-    JUST("\t", "\t=\t", "\t\n");
+    FORMAT_LINE("\t", "\t=\t", "\t\n");
 }
 
 static void as_no_last_newline(char *out, const char *name, const char *value)
 {
-    JUST("\n", " = ", "");
+    FORMAT_LINE("\n", " = ", "");
 }
 
-static void as_marked(char *out, const char *name, const char *value)
+static void as_with_bom(char *out, const char *name, const char *value)
 {
-    JUST("\xef\xbb\xbf", " = ", "\r\n");
+    FORMAT_LINE("\xef\xbb\xbf", " = ", "\r\n");
 }
 
 static void as_joined_files(char *out, const char *name, const char *value)
 {
-    JUST("# one\n\xef\xbb\xbf", " = ", "\n");
+    FORMAT_LINE("# one\n\xef\xbb\xbf", " = ", "\n");
 }
 
-static void as_copied_from_a_page(char *out, const char *name, const char *value)
+static void as_no_break_spaces(char *out, const char *name, const char *value)
 {
-    JUST("\xc2\xa0", "\xc2\xa0=\xc2\xa0", "\xc2\xa0\n");
+    FORMAT_LINE("\xc2\xa0", "\xc2\xa0=\xc2\xa0", "\xc2\xa0\n");
 }
 
 static const struct {
-    const char *what;
+    const char *description;
     void (*write)(char *out, const char *name, const char *value);
     /* 0 for UTF-8, 1 for UTF-16 little-endian, 2 for UTF-16 big-endian. */
     unsigned utf16;
 } spellings[] = {
     {"clean", as_clean, 0},
-    {"a comment behind it", as_comment_behind, 0},
-    {"a comment at once", as_comment_at_once, 0},
+    {"a comment behind it", as_trailing_comment, 0},
+    {"a comment at once", as_unspaced_comment, 0},
     {"double quotes", as_double_quotes, 0},
     {"single quotes", as_single_quotes, 0},
     {"CR LF", as_crlf, 0},
     {"CR", as_cr, 0},
     {"tabs", as_tabs, 0},
     {"no last newline", as_no_last_newline, 0},
-    {"a byte order mark", as_marked, 0},
+    {"a byte order mark", as_with_bom, 0},
     {"joined files", as_joined_files, 0},
-    {"no-break spaces", as_copied_from_a_page, 0},
+    {"no-break spaces", as_no_break_spaces, 0},
     {"UTF-16", as_crlf, 1},
     {"UTF-16, big-endian", as_clean, 2},
 };
-enum { SPELLINGS = sizeof spellings / sizeof spellings[0] };
+enum { N_SPELLINGS = sizeof spellings / sizeof spellings[0] };
 
-static void save_text(const char *text, unsigned utf16)
+static void write_text_file(const char *text, unsigned utf16)
 {
     char wide[2 * TEXT_MAX + 2] = {0};
     const size_t len = strlen(text);
 
     if (utf16 == 0) {
-        save(text, len);
+        write_file(text, len);
         return;
     }
     memcpy(wide, utf16 == 1 ? (uint8_t[]){0xff, 0xfe} : (uint8_t[]){0xfe, 0xff}, 2);
     for (size_t i = 0; i < len; i++)
         wide[2 + 2 * i + (utf16 == 2)] = text[i];
-    save(wide, 2 + 2 * len);
+    write_file(wide, 2 + 2 * len);
 }
 
 /* ---- flags ---- */
 
-/* Stores sample values for the setting `at` in `out` and returns their number. `room`
+/* Stores sample values for the setting `setting` in `out` and returns their number. `scratch`
  * provides storage for generated values. */
-static size_t values_of(const struct setting *at, const char *out[VALUES_MAX],
-                        char room[VALUES_MAX][SETTING_TEXT_MAX])
+static size_t sample_values(const struct setting *setting, const char *out[VALUES_MAX],
+                            char scratch[VALUES_MAX][SETTING_TEXT_MAX])
 {
     size_t n = 0;
 
-    switch (at->kind) {
+    switch (setting->kind) {
     case SETTING_IS_FIXED:
     case SETTING_IS_DERIVED: break;
     case SETTING_IS_NAME: out[n++] = "rack-1.b_c"; break;
@@ -172,7 +172,7 @@ static size_t values_of(const struct setting *at, const char *out[VALUES_MAX],
         out[n++] = "db1:7001, [::1]:7001";
         break;
     case SETTING_IS_WORD:
-        for (const struct setting_word *w = at->words; w->word != NULL; w++)
+        for (const struct setting_word *w = setting->words; w->word != NULL; w++)
             out[n++] = w->word;
         break;
     case SETTING_IS_WORD_SET:
@@ -197,14 +197,14 @@ static size_t values_of(const struct setting *at, const char *out[VALUES_MAX],
     case SETTING_IS_TIME:
     case SETTING_IS_MICROS:
     case SETTING_IS_COUNT:
-        setting_format_with_unit(at, at->max, room[n]);
-        out[n] = room[n];
+        setting_format_with_unit(setting, setting->max, scratch[n]);
+        out[n] = scratch[n];
         n++;
-        setting_format(at, at->max, room[n]);
-        out[n] = room[n];
+        setting_format(setting, setting->max, scratch[n]);
+        out[n] = scratch[n];
         n++;
-        setting_format_with_unit(at, at->max / 2, room[n]);
-        out[n] = room[n];
+        setting_format_with_unit(setting, setting->max / 2, scratch[n]);
+        out[n] = scratch[n];
         n++;
         break;
     }
@@ -212,7 +212,8 @@ static size_t values_of(const struct setting *at, const char *out[VALUES_MAX],
     return n;
 }
 
-static bool load(struct config *c, struct config_error *why, int n, const char *const *args)
+static bool load_config(struct config *c, struct config_error *error, int n,
+                        const char *const *args)
 {
     static struct config_problems problems;
 
@@ -220,14 +221,14 @@ static bool load(struct config *c, struct config_error *why, int n, const char *
     config_load(c, n, args, &problems);
     for (unsigned i = problems.n_listed; i-- > 0;)
         if (problems.listed[i].is_error)
-            memcpy(why->text, problems.listed[i].text, sizeof why->text);
+            memcpy(error->text, problems.listed[i].text, sizeof error->text);
     return problems.n_errors == 0;
 }
 
 /* Fails the test if `a` and `b` differ in any command-line setting except --config.
  * `what` and `name` describe the case in the failure message. */
-static void assert_same(const struct config *a, const struct config *b, const char *what,
-                        const char *name)
+static void assert_same_config(const struct config *a, const struct config *b, const char *what,
+                               const char *name)
 {
     char one[CONFIG_PATH_MAX + 1], other[CONFIG_PATH_MAX + 1];
 
@@ -242,7 +243,7 @@ static void assert_same(const struct config *a, const struct config *b, const ch
 }
 
 /* Sets the variables that a setting requires, or unsets them for any other setting. */
-static void give_prerequisites(enum setting_id id)
+static void set_required_variables(enum setting_id id)
 {
     const bool needed = id == SETTING_REPLACE_LOST;
 
@@ -250,74 +251,75 @@ static void give_prerequisites(enum setting_id id)
     assert_int_equal(setenv("SENNIT_JOIN", needed ? "localhost:7001" : "", 1), 0);
 }
 
-static void try_value(const struct setting *at, const char *name, const char *value)
+static void check_all_spellings(const struct setting *setting, const char *name, const char *value)
 {
     static struct config by_flag, by_file;
-    struct config_error why = {""};
+    struct config_error error = {""};
     char flag[TEXT_MAX], text[TEXT_MAX];
 
     snprintf(flag, sizeof flag, "--%s=%s", name, value);
-    if (!load(&by_flag, &why, 2, (const char *const[]){"--insecure", flag}) &&
-        at->kind != SETTING_IS_SWITCH)
-        fail_msg("%s: %s", flag, why.text);
-    for (size_t i = 0; i < SPELLINGS; i++) {
+    if (!load_config(&by_flag, &error, 2, (const char *const[]){"--insecure", flag}) &&
+        setting->kind != SETTING_IS_SWITCH)
+        fail_msg("%s: %s", flag, error.text);
+    for (size_t i = 0; i < N_SPELLINGS; i++) {
         spellings[i].write(text, name, value);
-        save_text(text, spellings[i].utf16);
+        write_text_file(text, spellings[i].utf16);
         /* When testing `insecure` itself, omit the --insecure flag, which would override
          * the file. */
-        const bool is_insecure = at == &settings[SETTING_INSECURE];
+        const bool is_insecure = setting == &settings[SETTING_INSECURE];
         const char *const args[] = {"--config", path, "--insecure"};
-        if (!load(&by_file, &why, is_insecure ? 2 : 3, args))
-            fail_msg("%s = %s with %s: %s", name, value, spellings[i].what, why.text);
-        assert_same(&by_flag, &by_file, spellings[i].what, flag);
+        if (!load_config(&by_file, &error, is_insecure ? 2 : 3, args))
+            fail_msg("%s = %s with %s: %s", name, value, spellings[i].description, error.text);
+        assert_same_config(&by_flag, &by_file, spellings[i].description, flag);
     }
-    config_env_variable_name((enum setting_id)(at - settings), text);
+    config_env_variable_name((enum setting_id)(setting - settings), text);
     assert_int_equal(setenv(text, value, 1), 0);
-    assert_true(load(&by_file, &why, at != &settings[SETTING_INSECURE],
-                     (const char *const[]){"--insecure"}));
+    assert_true(load_config(&by_file, &error, setting != &settings[SETTING_INSECURE],
+                            (const char *const[]){"--insecure"}));
     assert_int_equal(unsetenv(text), 0);
-    assert_same(&by_flag, &by_file, text, flag);
+    assert_same_config(&by_flag, &by_file, text, flag);
 }
 
-static void every_flag_is_read_from_every_file(void **state)
+static void every_flag_is_read_from_file_and_environment(void **state)
 {
-    char room[VALUES_MAX][SETTING_TEXT_MAX];
+    char scratch[VALUES_MAX][SETTING_TEXT_MAX];
     const char *values[VALUES_MAX];
 
     (void)state;
     for (enum setting_id id = 0; id < SETTINGS; id++) {
-        const struct setting *at = &settings[id];
-        if (!at->is_flag || id == SETTING_CONFIG) continue;
-        give_prerequisites(id);
-        const size_t n = values_of(at, values, room);
+        const struct setting *setting = &settings[id];
+        if (!setting->is_flag || id == SETTING_CONFIG) continue;
+        set_required_variables(id);
+        const size_t n = sample_values(setting, values, scratch);
         for (size_t i = 0; i < n; i++) {
-            try_value(at, at->name, values[i]);
-            if (at->redis_name != NULL) try_value(at, at->redis_name, values[i]);
+            check_all_spellings(setting, setting->name, values[i]);
+            if (setting->redis_name != NULL)
+                check_all_spellings(setting, setting->redis_name, values[i]);
         }
     }
 }
 
 /* A value from CONFIG GET can be copied into a file or a flag. A duration needs the
  * suffix "ms". */
-static void what_config_get_tells_is_read_as_the_same(void **state)
+static void config_get_values_round_trip(void **state)
 {
     static struct config c, again;
-    struct config_error why;
-    char room[VALUES_MAX][SETTING_TEXT_MAX], flag[TEXT_MAX], value[TEXT_MAX / 2];
+    struct config_error error;
+    char scratch[VALUES_MAX][SETTING_TEXT_MAX], flag[TEXT_MAX], value[TEXT_MAX / 2];
     const char *values[VALUES_MAX];
 
     (void)state;
     for (enum setting_id id = 0; id < SETTINGS; id++) {
         if (!settings[id].is_flag || id == SETTING_CONFIG) continue;
-        give_prerequisites(id);
-        for (size_t i = values_of(&settings[id], values, room); i-- > 0;) {
+        set_required_variables(id);
+        for (size_t i = sample_values(&settings[id], values, scratch); i-- > 0;) {
             snprintf(flag, sizeof flag, "--%s=%s", settings[id].name, values[i]);
-            assert_true(load(&c, &why, 2, (const char *const[]){"--insecure", flag}));
+            assert_true(load_config(&c, &error, 2, (const char *const[]){"--insecure", flag}));
             config_format_value(&c, id, value, sizeof value);
             snprintf(flag, sizeof flag, "--%s=%s%s", settings[id].name, value,
                      settings[id].kind == SETTING_IS_TIME ? "ms" : "");
-            assert_true(load(&again, &why, 2, (const char *const[]){"--insecure", flag}));
-            assert_same(&c, &again, "what CONFIG GET tells", flag);
+            assert_true(load_config(&again, &error, 2, (const char *const[]){"--insecure", flag}));
+            assert_same_config(&c, &again, "what CONFIG GET tells", flag);
         }
     }
 }
@@ -344,30 +346,30 @@ static void every_flag_is_in_the_help(void **state)
 
 /* ---- encodings, the data directory and secret files ---- */
 
-static void a_file_that_is_no_text_is_refused(void **state)
+static void non_text_config_file_is_refused(void **state)
 {
     static struct config c;
-    struct config_error why;
+    struct config_error error;
     const char *const args[] = {"--config", path};
 
     (void)state;
-    save("n\0a\0m\0e\0=\0a\0", 12);
-    assert_false(load(&c, &why, 2, args));
-    assert_non_null(strstr(why.text, "UTF-8"));
-    save("\xff\xfe"
-         "a",
-         3);
-    assert_false(load(&c, &why, 2, args));
-    assert_non_null(strstr(why.text, path));
+    write_file("n\0a\0m\0e\0=\0a\0", 12);
+    assert_false(load_config(&c, &error, 2, args));
+    assert_non_null(strstr(error.text, "UTF-8"));
+    write_file("\xff\xfe"
+               "a",
+               3);
+    assert_false(load_config(&c, &error, 2, args));
+    assert_non_null(strstr(error.text, path));
 }
 
 /* Version 0.1.0 treated quotes and comments on the `data` line as part of the directory
  * name. The raw value is kept so that host.c can check whether such a directory
  * exists. */
-static void the_line_of_data_is_kept_where_it_could_be_read_otherwise(void **state)
+static void ambiguous_data_line_is_saved_verbatim(void **state)
 {
     static struct config c;
-    struct config_error why;
+    struct config_error error;
     const char *const args[] = {"--config", path, "--data", "x"};
     static const char *const lines[][2] = {
         {"data = /srv/a\n", ""},
@@ -378,15 +380,15 @@ static void the_line_of_data_is_kept_where_it_could_be_read_otherwise(void **sta
 
     (void)state;
     for (size_t i = 0; i < sizeof lines / sizeof lines[0]; i++) {
-        save_text(lines[i][0], 0);
-        assert_true(load(&c, &why, 2, args));
+        write_text_file(lines[i][0], 0);
+        assert_true(load_config(&c, &error, 2, args));
         assert_string_equal(c.data_verbatim, lines[i][1]);
-        assert_true(load(&c, &why, 4, args));
+        assert_true(load_config(&c, &error, 4, args));
         assert_string_equal(c.data_verbatim, "");
     }
 }
 
-static void a_secret_is_the_first_line_of_any_file(void **state)
+static void secret_is_first_line_in_any_encoding(void **state)
 {
     static const struct {
         const char *file;
@@ -410,20 +412,20 @@ static void a_secret_is_the_first_line_of_any_file(void **state)
         {"\x01\r\x02\xff\n\x03", 6, "\x01\r\x02\xff", false}, /* A binary secret. */
     };
     struct secret s;
-    struct config_error why;
+    struct config_error error;
 
     (void)state;
     for (size_t i = 0; i < sizeof files / sizeof files[0]; i++) {
-        save(files[i].file, files[i].len);
-        assert_true(secret_load(path, &s, &why));
+        write_file(files[i].file, files[i].len);
+        assert_true(secret_load(path, &s, &error));
         assert_int_equal(s.len, strlen(files[i].secret));
         assert_memory_equal(s.at, files[i].secret, s.len);
         assert_int_equal(secret_looks_mistyped(&s), files[i].needs_repair);
     }
-    save("\nhunter2\n", 9);
-    assert_false(secret_load(path, &s, &why));
-    save("\xef\xbb\xbf", 3);
-    assert_false(secret_load(path, &s, &why));
+    write_file("\nhunter2\n", 9);
+    assert_false(secret_load(path, &s, &error));
+    write_file("\xef\xbb\xbf", 3);
+    assert_false(secret_load(path, &s, &error));
 }
 
 #define TEST(f) cmocka_unit_test_setup_teardown(f, make_file, remove_file)
@@ -431,12 +433,12 @@ static void a_secret_is_the_first_line_of_any_file(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        TEST(every_flag_is_read_from_every_file),
-        TEST(what_config_get_tells_is_read_as_the_same),
+        TEST(every_flag_is_read_from_file_and_environment),
+        TEST(config_get_values_round_trip),
         TEST(every_flag_is_in_the_help),
-        TEST(a_file_that_is_no_text_is_refused),
-        TEST(the_line_of_data_is_kept_where_it_could_be_read_otherwise),
-        TEST(a_secret_is_the_first_line_of_any_file),
+        TEST(non_text_config_file_is_refused),
+        TEST(ambiguous_data_line_is_saved_verbatim),
+        TEST(secret_is_first_line_in_any_encoding),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -5,51 +5,51 @@
 
 #include "unit.h"
 
-static void decoded(const char *in, size_t len, const char *wanted)
+static void expect_decoded(const char *in, size_t len, const char *expected)
 {
     uint8_t out[TEXT_DECODED_BYTES_MAX(64)];
     size_t n = 0;
 
     assert_true(len <= 64);
-    const char *why = text_file_decode((struct bytes){(const uint8_t *)in, len}, out, &n);
-    if (wanted == NULL) {
-        assert_non_null(why);
+    const char *error = text_file_decode((struct bytes){(const uint8_t *)in, len}, out, &n);
+    if (expected == NULL) {
+        assert_non_null(error);
         return;
     }
-    assert_null(why);
-    assert_int_equal(n, strlen(wanted));
-    assert_memory_equal(out, wanted, n);
+    assert_null(error);
+    assert_int_equal(n, strlen(expected));
+    assert_memory_equal(out, expected, n);
 }
-#define DECODED(in, wanted) decoded(in, sizeof(in) - 1, wanted)
+#define EXPECT_DECODED(in, expected) expect_decoded(in, sizeof(in) - 1, expected)
 
-static void the_mark_at_the_beginning_says_how_to_read_a_file(void **state)
+static void byte_order_mark_selects_encoding(void **state)
 {
     (void)state;
-    DECODED("", "");
-    DECODED("a=\xc3\xa4", "a=\xc3\xa4");
-    DECODED("\xef\xbb\xbf"
-            "a",
-            "a");
-    DECODED("\xff\xfe"
-            "a\0\n\0",
-            "a\n");
-    DECODED("\xfe\xff"
-            "\0a\0\xe4",
-            "a\xc3\xa4");
-    DECODED("\xff\xfe\xac\x20\x3d\xd8\x00\xde", "\xe2\x82\xac\xf0\x9f\x98\x80");
-    DECODED("\xff\xfe"
-            "a",
-            NULL);
-    DECODED("\xff\xfe\x3d\xd8", NULL);         /* Incomplete surrogate pair. */
-    DECODED("\xff\xfe\x3d\xd8\x3d\xd8", NULL); /* Two high surrogates. */
-    DECODED("\xff\xfe\x00\xde", NULL);
-    DECODED("a\0\n\0", NULL); /* UTF-16 without a byte order mark. */
-    DECODED("\xff\xfe\0\0a\0\0\0", NULL);
+    EXPECT_DECODED("", "");
+    EXPECT_DECODED("a=\xc3\xa4", "a=\xc3\xa4");
+    EXPECT_DECODED("\xef\xbb\xbf"
+                   "a",
+                   "a");
+    EXPECT_DECODED("\xff\xfe"
+                   "a\0\n\0",
+                   "a\n");
+    EXPECT_DECODED("\xfe\xff"
+                   "\0a\0\xe4",
+                   "a\xc3\xa4");
+    EXPECT_DECODED("\xff\xfe\xac\x20\x3d\xd8\x00\xde", "\xe2\x82\xac\xf0\x9f\x98\x80");
+    EXPECT_DECODED("\xff\xfe"
+                   "a",
+                   NULL);
+    EXPECT_DECODED("\xff\xfe\x3d\xd8", NULL);         /* Incomplete surrogate pair. */
+    EXPECT_DECODED("\xff\xfe\x3d\xd8\x3d\xd8", NULL); /* Two high surrogates. */
+    EXPECT_DECODED("\xff\xfe\x00\xde", NULL);
+    EXPECT_DECODED("a\0\n\0", NULL); /* UTF-16 without a byte order mark. */
+    EXPECT_DECODED("\xff\xfe\0\0a\0\0\0", NULL);
 }
 
 /* The output buffer must be large enough for the worst case, in which every 2 bytes of
  * UTF-16 become 3 bytes of UTF-8. */
-static void a_decoded_file_has_room(void **state)
+static void decode_buffer_fits_worst_case_utf16(void **state)
 {
     uint8_t in[2 + 2 * 20], out[TEXT_DECODED_BYTES_MAX(sizeof in)];
     size_t len;
@@ -63,7 +63,7 @@ static void a_decoded_file_has_room(void **state)
     assert_true(len <= sizeof out);
 }
 
-static void a_line_ends_as_any_editor_ends_it(void **state)
+static void lines_end_with_lf_crlf_or_cr(void **state)
 {
     static const char *const texts[] = {"a\nb\n\nc\n", "a\r\nb\r\n\r\nc", "a\rb\r\rc\r",
                                         "a\nb\r\n\rc"};
@@ -83,7 +83,7 @@ static void a_line_ends_as_any_editor_ends_it(void **state)
 
 static const struct {
     const char *line, *value; /* `value` is NULL if the line must be refused. */
-} values[] = {
+} value_cases[] = {
     {"a", "a"},
     {"  a b\t", "a b"},
     {"", ""},
@@ -127,31 +127,31 @@ static const struct {
     {"a # \xe4", "a"},
 };
 
-static void a_value_is_what_its_writer_sees(void **state)
+static void values_parse_with_quotes_and_comments(void **state)
 {
     uint8_t out[64];
     size_t len = 0;
 
     (void)state;
-    for (size_t i = 0; i < sizeof values / sizeof values[0]; i++) {
-        const char *why = text_parse_value(bytes_of_str(values[i].line), out, &len);
-        if (values[i].value == NULL) {
-            if (why == NULL) fail_msg("%s is taken", values[i].line);
+    for (size_t i = 0; i < sizeof value_cases / sizeof value_cases[0]; i++) {
+        const char *error = text_parse_value(bytes_of_str(value_cases[i].line), out, &len);
+        if (value_cases[i].value == NULL) {
+            if (error == NULL) fail_msg("%s is taken", value_cases[i].line);
             continue;
         }
-        if (why != NULL) fail_msg("%s: %s", values[i].line, why);
-        if (!bytes_equal((struct bytes){out, len}, bytes_of_str(values[i].value)))
-            fail_msg("%s is %.*s", values[i].line, (int)len, (const char *)out);
+        if (error != NULL) fail_msg("%s: %s", value_cases[i].line, error);
+        if (!bytes_equal((struct bytes){out, len}, bytes_of_str(value_cases[i].value)))
+            fail_msg("%s is %.*s", value_cases[i].line, (int)len, (const char *)out);
     }
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(the_mark_at_the_beginning_says_how_to_read_a_file),
-        cmocka_unit_test(a_decoded_file_has_room),
-        cmocka_unit_test(a_line_ends_as_any_editor_ends_it),
-        cmocka_unit_test(a_value_is_what_its_writer_sees),
+        cmocka_unit_test(byte_order_mark_selects_encoding),
+        cmocka_unit_test(decode_buffer_fits_worst_case_utf16),
+        cmocka_unit_test(lines_end_with_lf_crlf_or_cr),
+        cmocka_unit_test(values_parse_with_quotes_and_comments),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

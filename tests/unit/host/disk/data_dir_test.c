@@ -13,34 +13,34 @@
 
 #include "unit.h"
 
-struct place {
-    char top[64], data[128];
+struct temp_dirs {
+    char root[64], data[128];
 };
 
-static int make_place(void **state)
+static int make_temp_dir(void **state)
 {
-    struct place *p = calloc(1, sizeof *p);
+    struct temp_dirs *p = calloc(1, sizeof *p);
 
     check(p != NULL);
-    strcpy(p->top, "/tmp/sennit-data-dir-XXXXXX");
-    check(mkdtemp(p->top) != NULL);
-    snprintf(p->data, sizeof p->data, "%s/data", p->top);
+    strcpy(p->root, "/tmp/sennit-data-dir-XXXXXX");
+    check(mkdtemp(p->root) != NULL);
+    snprintf(p->data, sizeof p->data, "%s/data", p->root);
     *state = p;
     return 0;
 }
 
-static int remove_place(void **state)
+static int remove_temp_dir(void **state)
 {
-    struct place *p = *state;
+    struct temp_dirs *p = *state;
     char command[128];
 
-    snprintf(command, sizeof command, "rm -rf '%s'", p->top);
+    snprintf(command, sizeof command, "rm -rf '%s'", p->root);
     const int status = system(command); /* NOLINT: mkdtemp() created the path. */
     free(p);
     return status;
 }
 
-static void put_file(const struct place *p, const char *name, const char *text)
+static void put_file(const struct temp_dirs *p, const char *name, const char *text)
 {
     char path[256];
 
@@ -51,17 +51,17 @@ static void put_file(const struct place *p, const char *name, const char *text)
     close(fd);
 }
 
-static void a_new_directory_is_made_whole(void **state)
+static void new_data_dir_is_fully_initialized(void **state)
 {
-    const struct place *p = *state;
+    const struct temp_dirs *p = *state;
     struct data_dir d;
-    struct data_dir_error why;
+    struct data_dir_error error;
     char path[256], text[32] = {0};
 
-    assert_true(data_dir_open(&d, p->data, &why));
+    assert_true(data_dir_open(&d, p->data, &error));
     assert_true(d.is_new);
     assert_string_equal(d.path, p->data);
-    assert_true(data_dir_sync(&d, &why));
+    assert_true(data_dir_sync(&d, &error));
     assert_int_equal(d.n_wal_files, 0);
     assert_int_equal(access(d.wal, F_OK), 0);
     assert_int_equal(access(d.store, F_OK), 0);
@@ -71,37 +71,37 @@ static void a_new_directory_is_made_whole(void **state)
     assert_int_equal(read(fd, text, sizeof text - 1), 9);
     close(fd);
     assert_string_equal(text, "sennit 2\n");
-    assert_true(data_dir_open(&d, p->data, &why)); /* Reopen the existing directory. */
+    assert_true(data_dir_open(&d, p->data, &error)); /* Reopen the existing directory. */
     assert_false(d.is_new);
     data_dir_close(&d);
 }
 
 /* The mount point of a disk that was not mounted is an existing, empty directory. */
-static void an_empty_directory_is_as_new_as_one_that_was_made(void **state)
+static void existing_empty_directory_counts_as_new(void **state)
 {
-    const struct place *p = *state;
+    const struct temp_dirs *p = *state;
     struct data_dir d;
-    struct data_dir_error why;
+    struct data_dir_error error;
 
     assert_int_equal(mkdir(p->data, 0700), 0);
-    assert_true(data_dir_open(&d, p->data, &why));
+    assert_true(data_dir_open(&d, p->data, &error));
     assert_true(d.is_new);
     data_dir_close(&d);
 }
 
 static void only_log_files_are_listed(void **state)
 {
-    const struct place *p = *state;
+    const struct temp_dirs *p = *state;
     struct data_dir d;
-    struct data_dir_error why;
+    struct data_dir_error error;
 
-    assert_true(data_dir_open(&d, p->data, &why));
+    assert_true(data_dir_open(&d, p->data, &error));
     data_dir_close(&d);
     put_file(p, "wal/wal-0000000a", "0123456789");
     put_file(p, "wal/wal-0000000a.bak", "x");
     put_file(p, "wal/wal-0000000A", "x");
     put_file(p, "wal/wal-fffffffe", "");
-    assert_true(data_dir_open(&d, p->data, &why));
+    assert_true(data_dir_open(&d, p->data, &error));
     assert_int_equal(d.n_wal_files, 2);
     for (uint32_t i = 0; i < 2; i++) {
         const bool first = d.wal_files[i].file == 10;
@@ -111,93 +111,93 @@ static void only_log_files_are_listed(void **state)
     data_dir_close(&d);
 }
 
-static void a_second_process_is_told_who_has_it(void **state)
+static void second_open_reports_pid_of_lock_holder(void **state)
 {
-    const struct place *p = *state;
+    const struct temp_dirs *p = *state;
     struct data_dir d, other;
-    struct data_dir_error why;
+    struct data_dir_error error;
     char pid[16];
 
-    assert_true(data_dir_open(&d, p->data, &why));
-    assert_false(data_dir_open(&other, p->data, &why));
+    assert_true(data_dir_open(&d, p->data, &error));
+    assert_false(data_dir_open(&other, p->data, &error));
     snprintf(pid, sizeof pid, "%ld", (long)getpid());
-    assert_non_null(strstr(why.text, pid));
-    assert_int_equal(why.exit_code, 1);
+    assert_non_null(strstr(error.text, pid));
+    assert_int_equal(error.exit_code, 1);
     data_dir_close(&d);
-    assert_true(data_dir_open(&other, p->data, &why));
+    assert_true(data_dir_open(&other, p->data, &error));
     data_dir_close(&other);
 }
 
 static void a_newer_format_is_refused(void **state)
 {
     static const char *const texts[] = {"sennit 3\n", "sennit\n", "", "sennit 1", "redis 1\n"};
-    const struct place *p = *state;
+    const struct temp_dirs *p = *state;
     struct data_dir d;
-    struct data_dir_error why;
+    struct data_dir_error error;
 
-    assert_true(data_dir_open(&d, p->data, &why));
+    assert_true(data_dir_open(&d, p->data, &error));
     data_dir_close(&d);
     for (size_t i = 0; i < sizeof texts / sizeof texts[0]; i++) {
         put_file(p, "FORMAT", texts[i]);
-        assert_false(data_dir_open(&d, p->data, &why));
-        assert_int_equal(why.exit_code, 2);
-        if (i == 0) assert_non_null(strstr(why.text, "newer"));
+        assert_false(data_dir_open(&d, p->data, &error));
+        assert_int_equal(error.exit_code, 2);
+        if (i == 0) assert_non_null(strstr(error.text, "newer"));
     }
 }
 
-static void the_format_changes_only_on_request(void **state)
+static void data_dir_format_changes_only_on_request(void **state)
 {
-    const struct place *p = *state;
+    const struct temp_dirs *p = *state;
     struct data_dir d;
-    struct data_dir_error why;
+    struct data_dir_error error;
 
-    assert_false(data_dir_open_existing(&d, p->data, &why));
-    assert_int_equal(why.exit_code, 2);
-    assert_true(data_dir_open(&d, p->data, &why));
+    assert_false(data_dir_open_existing(&d, p->data, &error));
+    assert_int_equal(error.exit_code, 2);
+    assert_true(data_dir_open(&d, p->data, &error));
     data_dir_close(&d);
     put_file(p, "FORMAT", "sennit 1\n");
-    assert_true(data_dir_open_existing(&d, p->data, &why));
+    assert_true(data_dir_open_existing(&d, p->data, &error));
     assert_int_equal(d.format, DATA_DIR_FORMAT_LMDB);
     assert_int_equal(data_dir_set_format(&d, DATA_DIR_FORMAT), 0);
     data_dir_close(&d);
-    assert_true(data_dir_open(&d, p->data, &why));
+    assert_true(data_dir_open(&d, p->data, &error));
     assert_int_equal(d.format, DATA_DIR_FORMAT);
     data_dir_close(&d);
 }
 
-static void a_directory_of_something_else_is_left_alone(void **state)
+static void foreign_directory_is_refused_and_untouched(void **state)
 {
-    const struct place *p = *state;
+    const struct temp_dirs *p = *state;
     struct data_dir d;
-    struct data_dir_error why;
+    struct data_dir_error error;
     char path[256];
 
     assert_int_equal(mkdir(p->data, 0700), 0);
     put_file(p, "thesis.tex", "x");
-    assert_false(data_dir_open(&d, p->data, &why));
-    assert_int_equal(why.exit_code, 2);
+    assert_false(data_dir_open(&d, p->data, &error));
+    assert_int_equal(error.exit_code, 2);
     snprintf(path, sizeof path, "%s/FORMAT", p->data);
     assert_int_not_equal(access(path, F_OK), 0);
-    snprintf(path, sizeof path, "%s/none/data", p->top);
-    assert_false(data_dir_open(&d, path, &why));
-    assert_int_equal(why.exit_code, 2);
+    snprintf(path, sizeof path, "%s/none/data", p->root);
+    assert_false(data_dir_open(&d, path, &error));
+    assert_int_equal(error.exit_code, 2);
     snprintf(path, sizeof path, "%s/thesis.tex", p->data);
-    assert_false(data_dir_open(&d, path, &why));
-    assert_int_equal(why.exit_code, 2);
+    assert_false(data_dir_open(&d, path, &error));
+    assert_int_equal(error.exit_code, 2);
 }
 
-#define TEST(f) cmocka_unit_test_setup_teardown(f, make_place, remove_place)
+#define TEST(f) cmocka_unit_test_setup_teardown(f, make_temp_dir, remove_temp_dir)
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        TEST(a_new_directory_is_made_whole),
-        TEST(an_empty_directory_is_as_new_as_one_that_was_made),
+        TEST(new_data_dir_is_fully_initialized),
+        TEST(existing_empty_directory_counts_as_new),
         TEST(only_log_files_are_listed),
-        TEST(a_second_process_is_told_who_has_it),
+        TEST(second_open_reports_pid_of_lock_holder),
         TEST(a_newer_format_is_refused),
-        TEST(the_format_changes_only_on_request),
-        TEST(a_directory_of_something_else_is_left_alone),
+        TEST(data_dir_format_changes_only_on_request),
+        TEST(foreign_directory_is_refused_and_untouched),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -17,225 +17,230 @@
 #include "host/disk/wal_file.h"
 #include "unit.h"
 
-enum { FILE_BYTES = 3 << 20, DONES_MAX = 4096 };
+enum { FILE_BYTES = 3 << 20, RESULTS_MAX = 4096 };
 
-struct bench {
+struct fixture {
     char dir[64];
     struct wal_thread *thread;
     sem_t notified;
     uint64_t next_id;
-    struct wal_op_result dones[DONES_MAX];
-    size_t n_dones;
+    struct wal_op_result results[RESULTS_MAX];
+    size_t n_results;
 };
 
 static void on_notify(void *ctx)
 {
-    struct bench *b = ctx;
+    struct fixture *fx = ctx;
 
-    check(sem_post(&b->notified) == 0);
+    check(sem_post(&fx->notified) == 0);
 }
 
-static int begin(void **state)
+static int setup(void **state)
 {
-    struct bench *b = calloc(1, sizeof *b);
+    struct fixture *fx = calloc(1, sizeof *fx);
 
-    check(b != NULL);
-    strcpy(b->dir, "/tmp/sennit-wal-XXXXXX");
-    check(mkdtemp(b->dir) != NULL);
-    check(sem_init(&b->notified, 0, 0) == 0);
-    b->thread = wal_thread_start(b->dir, false, on_notify, b);
-    check(b->thread != NULL);
-    *state = b;
+    check(fx != NULL);
+    strcpy(fx->dir, "/tmp/sennit-wal-XXXXXX");
+    check(mkdtemp(fx->dir) != NULL);
+    check(sem_init(&fx->notified, 0, 0) == 0);
+    fx->thread = wal_thread_start(fx->dir, false, on_notify, fx);
+    check(fx->thread != NULL);
+    *state = fx;
     return 0;
 }
 
-static int end(void **state)
+static int teardown(void **state)
 {
-    struct bench *b = *state;
+    struct fixture *fx = *state;
     char command[128];
 
-    if (b->thread != NULL) wal_thread_stop(b->thread);
-    sem_destroy(&b->notified);
-    snprintf(command, sizeof command, "rm -rf '%s'", b->dir);
+    if (fx->thread != NULL) wal_thread_stop(fx->thread);
+    sem_destroy(&fx->notified);
+    snprintf(command, sizeof command, "rm -rf '%s'", fx->dir);
     const int status = system(command); /* NOLINT: mkdtemp() created the path. */
-    free(b);
+    free(fx);
     return status;
 }
 
-static void push(struct bench *b, struct wal_op op)
+static void push_op(struct fixture *fx, struct wal_op op)
 {
-    op.id = ++b->next_id;
-    wal_thread_push(b->thread, &op);
+    op.id = ++fx->next_id;
+    wal_thread_push(fx->thread, &op);
 }
 
 /* Submits the queued operations to the thread, waits for all of them, and asserts that
  * they completed in order. */
-static void settle(struct bench *b)
+static void submit_and_wait(struct fixture *fx)
 {
     const struct wal_op_result *done;
 
-    wal_thread_submit(b->thread);
-    while (b->n_dones < b->next_id) {
-        while (sem_wait(&b->notified) != 0)
+    wal_thread_submit(fx->thread);
+    while (fx->n_results < fx->next_id) {
+        while (sem_wait(&fx->notified) != 0)
             continue;
-        const size_t n = wal_thread_take_results(b->thread, &done);
+        const size_t n = wal_thread_take_results(fx->thread, &done);
         for (size_t i = 0; i < n; i++)
-            b->dones[b->n_dones++] = done[i];
+            fx->results[fx->n_results++] = done[i];
     }
-    for (size_t i = 0; i < b->n_dones; i++)
-        assert_int_equal(b->dones[i].op, i + 1);
+    for (size_t i = 0; i < fx->n_results; i++)
+        assert_int_equal(fx->results[i].op, i + 1);
 }
 
-static struct bytes run_of(const uint8_t *at, size_t len)
+static struct bytes make_bytes(const uint8_t *at, size_t len)
 {
     return (struct bytes){at, len};
 }
 
-static void what_is_written_is_read_back(void **state)
+static void written_data_is_read_back(void **state)
 {
-    struct bench *b = *state;
-    static uint8_t back[FILE_BYTES + 100], data[5000];
+    struct fixture *fx = *state;
+    static uint8_t read_back[FILE_BYTES + 100], data[5000];
 
     for (size_t i = 0; i < sizeof data; i++)
         data[i] = (uint8_t)(i * 7 + 1);
-    memset(back, 0xee, sizeof back);
-    push(b, (struct wal_op){.kind = WAL_OP_CREATE, .file = 1, .length = FILE_BYTES});
-    push(b, (struct wal_op){
-                .kind = WAL_OP_WRITE, .file = 1, .offset = 777, .data = run_of(data, 5000)});
-    push(b, (struct wal_op){.kind = WAL_OP_SYNC, .file = 1});
-    push(b, (struct wal_op){.kind = WAL_OP_READ, .file = 1, .length = sizeof back, .into = back});
-    settle(b);
-    for (size_t i = 0; i < b->n_dones; i++)
-        assert_int_equal(b->dones[i].error, 0);
+    memset(read_back, 0xee, sizeof read_back);
+    push_op(fx, (struct wal_op){.kind = WAL_OP_CREATE, .file = 1, .length = FILE_BYTES});
+    push_op(fx,
+            (struct wal_op){
+                .kind = WAL_OP_WRITE, .file = 1, .offset = 777, .data = make_bytes(data, 5000)});
+    push_op(fx, (struct wal_op){.kind = WAL_OP_SYNC, .file = 1});
+    push_op(fx, (struct wal_op){
+                    .kind = WAL_OP_READ, .file = 1, .length = sizeof read_back, .into = read_back});
+    submit_and_wait(fx);
+    for (size_t i = 0; i < fx->n_results; i++)
+        assert_int_equal(fx->results[i].error, 0);
     /* The read stops at the end of the file. */
-    assert_int_equal(b->dones[3].n_read, FILE_BYTES);
+    assert_int_equal(fx->results[3].n_read, FILE_BYTES);
     for (size_t i = 0; i < FILE_BYTES; i++) {
         const uint8_t want = i >= 777 && i < 5777 ? data[i - 777] : 0;
-        if (back[i] != want) fail_msg("byte %zu is %u", i, back[i]);
+        if (read_back[i] != want) fail_msg("byte %zu is %u", i, read_back[i]);
     }
 }
 
-static void a_file_made_again_is_of_zeros_again(void **state)
+static void recreated_file_contains_zeros(void **state)
 {
-    struct bench *b = *state;
-    uint8_t back[8], data[8] = "old life";
+    struct fixture *fx = *state;
+    uint8_t read_back[8], data[8] = "old life";
     const struct wal_op read = {
-        .kind = WAL_OP_READ, .file = 7, .length = sizeof back, .into = back};
+        .kind = WAL_OP_READ, .file = 7, .length = sizeof read_back, .into = read_back};
 
-    push(b, (struct wal_op){.kind = WAL_OP_CREATE, .file = 7, .length = 4096});
-    push(b, (struct wal_op){.kind = WAL_OP_WRITE, .file = 7, .data = run_of(data, 8)});
-    push(b, (struct wal_op){.kind = WAL_OP_CREATE, .file = 7, .length = 4096});
-    push(b, read);
-    settle(b);
-    assert_memory_equal(back, "\0\0\0\0\0\0\0\0", 8);
-    push(b, (struct wal_op){.kind = WAL_OP_REMOVE, .file = 7});
-    push(b, read);
-    settle(b);
-    assert_int_equal(b->dones[4].error, 0);
-    assert_int_equal(b->dones[5].error, ENOENT);
+    push_op(fx, (struct wal_op){.kind = WAL_OP_CREATE, .file = 7, .length = 4096});
+    push_op(fx, (struct wal_op){.kind = WAL_OP_WRITE, .file = 7, .data = make_bytes(data, 8)});
+    push_op(fx, (struct wal_op){.kind = WAL_OP_CREATE, .file = 7, .length = 4096});
+    push_op(fx, read);
+    submit_and_wait(fx);
+    assert_memory_equal(read_back, "\0\0\0\0\0\0\0\0", 8);
+    push_op(fx, (struct wal_op){.kind = WAL_OP_REMOVE, .file = 7});
+    push_op(fx, read);
+    submit_and_wait(fx);
+    assert_int_equal(fx->results[4].error, 0);
+    assert_int_equal(fx->results[5].error, ENOENT);
 }
 
-static void the_caller_writes_only_what_is_short_while_the_thread_rests(void **state)
+static void inline_write_needs_short_data_and_idle_thread(void **state)
 {
-    struct bench *b = *state;
+    struct fixture *fx = *state;
     static uint8_t data[1 << 20];
-    uint8_t back[4] = {0};
+    uint8_t read_back[4] = {0};
     const struct wal_op_result *done;
-    struct wal_op write = {.kind = WAL_OP_WRITE, .file = 1, .data = run_of(data, 4)};
+    struct wal_op write = {.kind = WAL_OP_WRITE, .file = 1, .data = make_bytes(data, 4)};
 
     memcpy(data, (char[]){'h', 'e', 'r', 'e'}, 4);
-    assert_false(wal_thread_can_write_inline(b->thread)); /* No operation is queued. */
-    push(b, (struct wal_op){.kind = WAL_OP_CREATE, .file = 1, .length = FILE_BYTES});
-    assert_false(wal_thread_can_write_inline(b->thread));
-    settle(b);
+    assert_false(wal_thread_can_write_inline(fx->thread)); /* No operation is queued. */
+    push_op(fx, (struct wal_op){.kind = WAL_OP_CREATE, .file = 1, .length = FILE_BYTES});
+    assert_false(wal_thread_can_write_inline(fx->thread));
+    submit_and_wait(fx);
 
-    push(b, write);
-    assert_true(wal_thread_can_write_inline(b->thread));
-    wal_thread_write_inline(b->thread);
-    assert_int_equal(wal_thread_take_results(b->thread, &done), 1);
-    assert_int_equal(done->op, b->next_id);
+    push_op(fx, write);
+    assert_true(wal_thread_can_write_inline(fx->thread));
+    wal_thread_write_inline(fx->thread);
+    assert_int_equal(wal_thread_take_results(fx->thread, &done), 1);
+    assert_int_equal(done->op, fx->next_id);
     assert_int_equal(done->error, 0);
-    b->dones[b->n_dones++] = *done;
+    fx->results[fx->n_results++] = *done;
 
-    push(b, write);
-    push(b, (struct wal_op){.kind = WAL_OP_SYNC, .file = 1});
-    assert_false(wal_thread_can_write_inline(b->thread));
-    settle(b);
+    push_op(fx, write);
+    push_op(fx, (struct wal_op){.kind = WAL_OP_SYNC, .file = 1});
+    assert_false(wal_thread_can_write_inline(fx->thread));
+    submit_and_wait(fx);
     write.data.len = sizeof data;
-    push(b, write);
-    assert_false(wal_thread_can_write_inline(b->thread));
-    wal_thread_submit(b->thread);
+    push_op(fx, write);
+    assert_false(wal_thread_can_write_inline(fx->thread));
+    wal_thread_submit(fx->thread);
     /* The thread is either still writing, or has finished and its result has not been
      * collected yet. */
-    push(b, (struct wal_op){.kind = WAL_OP_READ, .file = 1, .length = 4, .into = back});
-    settle(b);
-    assert_memory_equal(back, "here", 4);
+    push_op(fx, (struct wal_op){.kind = WAL_OP_READ, .file = 1, .length = 4, .into = read_back});
+    submit_and_wait(fx);
+    assert_memory_equal(read_back, "here", 4);
 }
 
-static void errors_are_told_and_the_rest_goes_on(void **state)
+static void failed_op_is_reported_and_later_ops_run(void **state)
 {
-    struct bench *b = *state;
+    struct fixture *fx = *state;
     uint8_t data[1] = {1};
 
-    push(b, (struct wal_op){.kind = WAL_OP_WRITE, .file = 9, .data = run_of(data, 1)});
-    push(b, (struct wal_op){.kind = WAL_OP_SYNC, .file = 9});
-    push(b, (struct wal_op){.kind = WAL_OP_REMOVE, .file = 9});
-    push(b, (struct wal_op){.kind = WAL_OP_CREATE, .file = 9, .length = 100});
-    settle(b);
-    assert_int_equal(b->dones[0].error, ENOENT);
-    assert_int_equal(b->dones[1].error, ENOENT);
-    assert_int_equal(b->dones[2].error, ENOENT);
-    assert_int_equal(b->dones[3].error, 0);
+    push_op(fx, (struct wal_op){.kind = WAL_OP_WRITE, .file = 9, .data = make_bytes(data, 1)});
+    push_op(fx, (struct wal_op){.kind = WAL_OP_SYNC, .file = 9});
+    push_op(fx, (struct wal_op){.kind = WAL_OP_REMOVE, .file = 9});
+    push_op(fx, (struct wal_op){.kind = WAL_OP_CREATE, .file = 9, .length = 100});
+    submit_and_wait(fx);
+    assert_int_equal(fx->results[0].error, ENOENT);
+    assert_int_equal(fx->results[1].error, ENOENT);
+    assert_int_equal(fx->results[2].error, ENOENT);
+    assert_int_equal(fx->results[3].error, 0);
 }
 
 static void more_files_than_descriptors_are_served(void **state)
 {
-    struct bench *b = *state;
-    static uint8_t back[3 * WAL_FDS_MAX];
+    struct fixture *fx = *state;
+    static uint8_t read_back[3 * WAL_FDS_MAX];
     static uint8_t data[3 * WAL_FDS_MAX];
 
     for (uint32_t i = 0; i < 3 * WAL_FDS_MAX; i++) {
         data[i] = (uint8_t)(i + 1);
-        push(b, (struct wal_op){.kind = WAL_OP_CREATE, .file = i, .length = 16});
-        push(b, (struct wal_op){.kind = WAL_OP_WRITE, .file = i, .data = run_of(data + i, 1)});
+        push_op(fx, (struct wal_op){.kind = WAL_OP_CREATE, .file = i, .length = 16});
+        push_op(fx,
+                (struct wal_op){.kind = WAL_OP_WRITE, .file = i, .data = make_bytes(data + i, 1)});
     }
     for (uint32_t i = 0; i < 3 * WAL_FDS_MAX; i++)
-        push(b, (struct wal_op){.kind = WAL_OP_READ, .file = i, .length = 1, .into = back + i});
-    settle(b);
-    assert_memory_equal(back, data, sizeof data);
+        push_op(fx, (struct wal_op){
+                        .kind = WAL_OP_READ, .file = i, .length = 1, .into = read_back + i});
+    submit_and_wait(fx);
+    assert_memory_equal(read_back, data, sizeof data);
 }
 
 /* Operations complete in the order of submission, however they are split into batches.
  * Stopping the thread first performs all queued operations. */
-static void all_is_done_in_order(void **state)
+static void ops_complete_in_submission_order(void **state)
 {
-    struct bench *b = *state;
+    struct fixture *fx = *state;
     struct prng random = prng_seed(1);
     char path[96];
     struct stat st;
     static uint8_t data[64];
 
-    push(b, (struct wal_op){.kind = WAL_OP_CREATE, .file = 3, .length = 4096});
+    push_op(fx, (struct wal_op){.kind = WAL_OP_CREATE, .file = 3, .length = 4096});
     for (uint32_t i = 0; i < 1000; i++) {
-        push(b, (struct wal_op){
-                    .kind = WAL_OP_WRITE, .file = 3, .offset = i, .data = run_of(data, 64)});
-        if (prng_chance(&random, 200)) push(b, (struct wal_op){.kind = WAL_OP_SYNC, .file = 3});
-        if (prng_chance(&random, 300)) wal_thread_submit(b->thread);
-        if (prng_chance(&random, 50)) settle(b);
+        push_op(fx,
+                (struct wal_op){
+                    .kind = WAL_OP_WRITE, .file = 3, .offset = i, .data = make_bytes(data, 64)});
+        if (prng_chance(&random, 200)) push_op(fx, (struct wal_op){.kind = WAL_OP_SYNC, .file = 3});
+        if (prng_chance(&random, 300)) wal_thread_submit(fx->thread);
+        if (prng_chance(&random, 50)) submit_and_wait(fx);
     }
-    settle(b);
-    push(b, (struct wal_op){.kind = WAL_OP_CREATE, .file = 4, .length = 10});
-    wal_thread_stop(b->thread);
-    b->thread = NULL;
-    snprintf(path, sizeof path, "%s/wal-00000004", b->dir);
+    submit_and_wait(fx);
+    push_op(fx, (struct wal_op){.kind = WAL_OP_CREATE, .file = 4, .length = 10});
+    wal_thread_stop(fx->thread);
+    fx->thread = NULL;
+    snprintf(path, sizeof path, "%s/wal-00000004", fx->dir);
     assert_int_equal(stat(path, &st), 0);
     assert_int_equal(st.st_size, 10);
 }
 
 /* Simulates a full disk with a limit on the file size. */
-static void a_file_that_cannot_be_made_is_not_there(void **state)
+static void failed_create_leaves_no_file(void **state)
 {
-    struct bench *b = *state;
+    struct fixture *fx = *state;
     const struct rlimit small = {1 << 20, RLIM_INFINITY};
     struct rlimit before;
     char path[96];
@@ -243,29 +248,29 @@ static void a_file_that_cannot_be_made_is_not_there(void **state)
     signal(SIGXFSZ, SIG_IGN); /* With the signal ignored, write() fails with EFBIG. */
     assert_int_equal(getrlimit(RLIMIT_FSIZE, &before), 0);
     assert_int_equal(setrlimit(RLIMIT_FSIZE, &small), 0);
-    push(b, (struct wal_op){.kind = WAL_OP_CREATE, .file = 5, .length = FILE_BYTES});
-    settle(b);
+    push_op(fx, (struct wal_op){.kind = WAL_OP_CREATE, .file = 5, .length = FILE_BYTES});
+    submit_and_wait(fx);
     assert_int_equal(setrlimit(RLIMIT_FSIZE, &before), 0);
-    assert_int_equal(b->dones[0].error, EFBIG);
-    snprintf(path, sizeof path, "%s/wal-00000005", b->dir);
+    assert_int_equal(fx->results[0].error, EFBIG);
+    snprintf(path, sizeof path, "%s/wal-00000005", fx->dir);
     assert_int_not_equal(access(path, F_OK), 0);
-    push(b, (struct wal_op){.kind = WAL_OP_CREATE, .file = 5, .length = FILE_BYTES});
-    settle(b);
-    assert_int_equal(b->dones[1].error, 0);
+    push_op(fx, (struct wal_op){.kind = WAL_OP_CREATE, .file = 5, .length = FILE_BYTES});
+    submit_and_wait(fx);
+    assert_int_equal(fx->results[1].error, 0);
 }
 
-#define TEST(f) cmocka_unit_test_setup_teardown(f, begin, end)
+#define TEST(f) cmocka_unit_test_setup_teardown(f, setup, teardown)
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        TEST(what_is_written_is_read_back),
-        TEST(a_file_made_again_is_of_zeros_again),
-        TEST(the_caller_writes_only_what_is_short_while_the_thread_rests),
-        TEST(errors_are_told_and_the_rest_goes_on),
+        TEST(written_data_is_read_back),
+        TEST(recreated_file_contains_zeros),
+        TEST(inline_write_needs_short_data_and_idle_thread),
+        TEST(failed_op_is_reported_and_later_ops_run),
         TEST(more_files_than_descriptors_are_served),
-        TEST(all_is_done_in_order),
-        TEST(a_file_that_cannot_be_made_is_not_there),
+        TEST(ops_complete_in_submission_order),
+        TEST(failed_create_leaves_no_file),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -18,21 +18,21 @@
 
 enum { OPEN_DIRS_MAX = 8, COPY_ATTEMPTS_MAX = 100 };
 
-static char temporary[FILES_PATH_MAX];
+static char temp_dir[FILES_PATH_MAX];
 static const char *copy_from, *copy_to;
 
-void files_enter_temporary(void)
+void files_enter_temp_dir(void)
 {
     const char *parent = getenv("TMPDIR");
 
-    snprintf(temporary, sizeof temporary, "%s/sennit-engine-XXXXXX",
+    snprintf(temp_dir, sizeof temp_dir, "%s/sennit-engine-XXXXXX",
              parent != NULL ? parent : "/tmp");
-    check(mkdtemp(temporary) != NULL && chdir(temporary) == 0);
+    check(mkdtemp(temp_dir) != NULL && chdir(temp_dir) == 0);
 }
 
-void files_leave_temporary(void)
+void files_remove_temp_dir(void)
 {
-    files_remove(temporary);
+    files_remove(temp_dir);
 }
 
 bool files_exist(const char *path)
@@ -79,7 +79,7 @@ void files_copy(const char *from, const char *to)
     assert_true(try_copy(from, to));
 }
 
-void files_copy_open(const char *from, const char *to, const char *manifest)
+void files_copy_open_database(const char *from, const char *to, const char *manifest)
 {
     for (uint32_t i = 0; i < COPY_ATTEMPTS_MAX; i++) {
         const size_t size = files_list(manifest).at[0].size;
@@ -105,7 +105,7 @@ struct file_list files_list(const char *pattern)
     return list;
 }
 
-static uint8_t *map(const char *path, size_t *size)
+static uint8_t *map_file(const char *path, size_t *size)
 {
     const int fd = open(path, O_RDWR);
     struct stat file;
@@ -118,10 +118,10 @@ static uint8_t *map(const char *path, size_t *size)
     return bytes;
 }
 
-void files_change(const char *path, size_t at, size_t len, uint8_t keep, uint8_t flip)
+void files_change_bytes(const char *path, size_t at, size_t len, uint8_t keep, uint8_t flip)
 {
     size_t size;
-    uint8_t *bytes = map(path, &size);
+    uint8_t *bytes = map_file(path, &size);
 
     assert_true(at < size);
     for (size_t i = at; i < at + len && i < size; i++)
@@ -129,10 +129,10 @@ void files_change(const char *path, size_t at, size_t len, uint8_t keep, uint8_t
     munmap(bytes, size);
 }
 
-size_t files_find(const char *path, const void *bytes, size_t len)
+size_t files_find_bytes(const char *path, const void *bytes, size_t len)
 {
     size_t size;
-    uint8_t *file = map(path, &size);
+    uint8_t *file = map_file(path, &size);
     const uint8_t *found = memmem(file, size, bytes, len);
     const size_t at = found != NULL ? (size_t)(found - file) : SIZE_MAX;
 

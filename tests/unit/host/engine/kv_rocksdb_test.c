@@ -31,7 +31,7 @@ static void open_engine(enum kv_rocksdb_mode mode)
     kv = kv_rocksdb_as_kv(engine);
 }
 
-static void reopen(void)
+static void reopen_engine(void)
 {
     kv_rocksdb_close(engine);
     open_engine(ROCKSDB_SERVE);
@@ -64,7 +64,7 @@ static void suite_open(struct suite_engine *e)
 
 static void suite_reopen(struct suite_engine *e)
 {
-    reopen();
+    reopen_engine();
     e->kv = kv;
     e->impl = engine;
 }
@@ -81,7 +81,7 @@ static int suite_run_job(struct suite_engine *e, struct kv_job *job)
 
 /* ---- commits ---- */
 
-static int run(int (*function)(struct kv_job *job, struct kv_txn *txn))
+static int run_write_job(int (*function)(struct kv_job *job, struct kv_txn *txn))
 {
     return kv_rocksdb_run_job(engine,
                               &(struct kv_job){.run = function, .writes = true, .ops = kv.ops});
@@ -92,32 +92,33 @@ static void write_rounds(uint32_t first, uint32_t end)
     sample_write(kv, kv_rocksdb_run_job, first, end);
 }
 
-static bool has(struct kv_reader *reader, const char *key)
+static bool has_record(struct kv_reader *reader, const char *key)
 {
     struct bytes value;
 
     return kv.ops->get(reader, bytes_of_str(key), &value);
 }
 
-static void expect_record(struct kv_reader *reader, const char *key, const char *wanted)
+static void expect_record(struct kv_reader *reader, const char *key, const char *expected)
 {
     struct bytes value;
 
     assert_true(kv.ops->get(reader, bytes_of_str(key), &value));
-    assert_true(bytes_equal(value, bytes_of_str(wanted)));
+    assert_true(bytes_equal(value, bytes_of_str(expected)));
 }
 
-static void put(const struct kv_job *job, struct kv_txn *txn, const char *key, const char *value)
+static void put_record(const struct kv_job *job, struct kv_txn *txn, const char *key,
+                       const char *value)
 {
     assert_int_equal(job->ops->put(txn, bytes_of_str(key), bytes_of_str(value)), 0);
 }
 
 static int put_small(struct kv_job *job, struct kv_txn *txn)
 {
-    put(job, txn, "Da1", "one");
-    put(job, txn, "Db1", "two");
-    put(job, txn, "Db2", "three");
-    put(job, txn, "Dc1", "");
+    put_record(job, txn, "Da1", "one");
+    put_record(job, txn, "Db1", "two");
+    put_record(job, txn, "Db2", "three");
+    put_record(job, txn, "Dc1", "");
     return 0;
 }
 
@@ -129,11 +130,11 @@ static int put_large(struct kv_job *job, struct kv_txn *txn)
 
     for (size_t i = 0; i < sizeof filler; i += sizeof(uint64_t))
         store_u64le(filler + i, prng_next(&prng));
-    put(job, txn, "Db2", "replaced");
-    put(job, txn, "Db1", "deleted");
+    put_record(job, txn, "Db2", "replaced");
+    put_record(job, txn, "Db1", "deleted");
     assert_int_equal(job->ops->remove(txn, BYTES_OF("Da1")), 0);
-    put(job, txn, "Db2", "large");
-    put(job, txn, "Da1", "again");
+    put_record(job, txn, "Db2", "large");
+    put_record(job, txn, "Da1", "again");
     assert_int_equal(job->ops->remove(txn, BYTES_OF("Db1")), 0);
     return job->ops->put(txn, BYTES_OF("P"), (struct bytes){filler, sizeof filler});
 }
@@ -149,12 +150,12 @@ static void expect_small(struct kv_reader *reader)
 static void expect_large(struct kv_reader *reader)
 {
     expect_record(reader, "Da1", "again");
-    assert_false(has(reader, "Db1"));
+    assert_false(has_record(reader, "Db1"));
     expect_record(reader, "Db2", "large");
-    assert_true(has(reader, "P"));
+    assert_true(has_record(reader, "P"));
 }
 
-static void expect_now(void (*expect)(struct kv_reader *reader))
+static void check_with_new_reader(void (*expect)(struct kv_reader *reader))
 {
     struct kv_reader *reader = kv.ops->reader_open(engine);
 
@@ -168,17 +169,17 @@ static void readers_are_isolated_from_both_kinds_of_commit(void **state)
     struct kv_reader *empty = kv.ops->reader_open(engine);
     struct bytes key, value;
 
-    assert_int_equal(run(put_small), 0);
+    assert_int_equal(run_write_job(put_small), 0);
     assert_int_equal(files_list("db/*.sst").n, 0);
     struct kv_reader *small = kv.ops->reader_open(engine);
-    assert_int_equal(run(put_large), 0);
+    assert_int_equal(run_write_job(put_large), 0);
     assert_true(kv_rocksdb_stats(engine).file_bytes > 3 << 20);
     struct kv_reader *large = kv.ops->reader_open(engine);
-    assert_int_equal(run(put_small), 0);
+    assert_int_equal(run_write_job(put_small), 0);
 
     assert_false(kv.ops->seek(empty, BYTES_OF(""), &key, &value));
     expect_small(small);
-    assert_false(has(small, "P"));
+    assert_false(has_record(small, "P"));
     expect_large(large);
     kv.ops->reader_renew(engine, large);
     expect_small(large);
@@ -191,14 +192,14 @@ static void commits_keep_their_order_and_number_after_a_crash(void **state)
 {
     (void)state;
     for (uint64_t commit = 1; commit <= 5; commit++) {
-        assert_int_equal(run(commit % 2 == 0 ? put_large : put_small), 0);
-        files_copy_open("db", "crashed", "db/MANIFEST-*");
+        assert_int_equal(run_write_job(commit % 2 == 0 ? put_large : put_small), 0);
+        files_copy_open_database("db", "crashed", "db/MANIFEST-*");
         kv_rocksdb_close(engine);
         files_copy("crashed", "db");
         assert_int_equal(identity_file_read("IDENTITY").commit, commit);
         open_engine(ROCKSDB_SERVE);
         assert_int_equal(kv_rocksdb_last_commit(engine), commit);
-        expect_now(commit % 2 == 0 ? expect_large : expect_small);
+        check_with_new_reader(commit % 2 == 0 ? expect_large : expect_small);
     }
 }
 
@@ -238,8 +239,8 @@ static void borrowed_values_are_stored_by_both_kinds_of_commit(void **state)
         borrowed[i] = (uint8_t)prng_next(&prng);
     for (size_t i = 0; i < sizeof lengths / sizeof lengths[0]; i++) {
         borrowed_len = lengths[i];
-        assert_int_equal(run(put_borrowed), 0);
-        expect_now(expect_borrowed);
+        assert_int_equal(run_write_job(put_borrowed), 0);
+        check_with_new_reader(expect_borrowed);
     }
 }
 
@@ -253,11 +254,11 @@ static int put_large_and_fail(struct kv_job *job, struct kv_txn *txn)
 static void a_failed_job_changes_nothing(void **state)
 {
     (void)state;
-    assert_int_equal(run(put_small), 0);
-    assert_int_equal(run(put_large_and_fail), ECANCELED);
-    expect_now(expect_small);
-    reopen();
-    expect_now(expect_small);
+    assert_int_equal(run_write_job(put_small), 0);
+    assert_int_equal(run_write_job(put_large_and_fail), ECANCELED);
+    check_with_new_reader(expect_small);
+    reopen_engine();
+    check_with_new_reader(expect_small);
     assert_int_equal(kv_rocksdb_last_commit(engine), 1);
 }
 
@@ -266,15 +267,15 @@ static void a_failed_write_reports_its_cause_and_can_be_repeated(void **state)
     (void)state;
     struct rlimit before;
 
-    assert_int_equal(run(put_small), 0);
+    assert_int_equal(run_write_job(put_small), 0);
     assert_int_equal(getrlimit(RLIMIT_FSIZE, &before), 0);
     assert_int_equal(setrlimit(RLIMIT_FSIZE, &(struct rlimit){1 << 20, before.rlim_max}), 0);
-    const int error = run(put_large);
+    const int error = run_write_job(put_large);
     assert_int_equal(setrlimit(RLIMIT_FSIZE, &before), 0);
     assert_int_equal(error, EFBIG);
-    expect_now(expect_small);
-    assert_int_equal(run(put_large), 0);
-    expect_now(expect_large);
+    check_with_new_reader(expect_small);
+    assert_int_equal(run_write_job(put_large), 0);
+    check_with_new_reader(expect_large);
 }
 
 static int remove_prefix(struct kv_job *job, struct kv_txn *txn)
@@ -286,7 +287,7 @@ static void expect_no_prefix(struct kv_reader *reader)
 {
     struct bytes key, value;
 
-    assert_false(has(reader, "Db1") || has(reader, "Db2"));
+    assert_false(has_record(reader, "Db1") || has_record(reader, "Db2"));
     assert_false(kv.ops->seek_in(reader, BYTES_OF("Db"), 2, &key, &value));
     assert_true(kv.ops->seek(reader, BYTES_OF("D"), &key, &value));
     assert_true(bytes_equal(key, BYTES_OF("Da1")));
@@ -295,18 +296,18 @@ static void expect_no_prefix(struct kv_reader *reader)
     assert_false(kv.ops->next(reader, &key, &value));
 }
 
-static void removing_a_prefix_spares_its_neighbours_and_older_readers(void **state)
+static void remove_prefix_leaves_neighbours_and_older_readers(void **state)
 {
     (void)state;
-    assert_int_equal(run(put_small), 0);
-    reopen();
+    assert_int_equal(run_write_job(put_small), 0);
+    reopen_engine();
     struct kv_reader *older = kv.ops->reader_open(engine);
-    assert_int_equal(run(remove_prefix), 0);
+    assert_int_equal(run_write_job(remove_prefix), 0);
     expect_small(older);
     kv.ops->reader_close(engine, older);
-    expect_now(expect_no_prefix);
-    reopen();
-    expect_now(expect_no_prefix);
+    check_with_new_reader(expect_no_prefix);
+    reopen_engine();
+    check_with_new_reader(expect_no_prefix);
 }
 
 /* ---- readers ---- */
@@ -323,7 +324,7 @@ static void a_seek_finds_the_same_key_from_any_cursor_position(void **state)
     const size_t n = sizeof seeks / sizeof seeks[0];
     struct bytes key, value;
 
-    assert_int_equal(run(put_small), 0);
+    assert_int_equal(run_write_job(put_small), 0);
     struct kv_reader *reader = kv.ops->reader_open(engine);
     for (size_t step = 0; step < 2 * n * n; step++) {
         const size_t i = step % 2 == 0 ? step / 2 / n : step / 2 % n;
@@ -335,16 +336,16 @@ static void a_seek_finds_the_same_key_from_any_cursor_position(void **state)
     kv.ops->reader_close(engine, reader);
 }
 
-static void a_release_keeps_the_named_records_and_the_cursor(void **state)
+static void release_keeps_named_records_and_cursor(void **state)
 {
     (void)state;
     struct bytes key, first, second, again;
 
-    assert_int_equal(run(put_small), 0);
+    assert_int_equal(run_write_job(put_small), 0);
     struct kv_reader *reader = kv.ops->reader_open(engine);
     assert_true(kv.ops->seek(reader, BYTES_OF("D"), &key, &first));
     assert_true(kv.ops->next(reader, &key, &second));
-    assert_int_equal(run(put_large), 0);
+    assert_int_equal(run_write_job(put_large), 0);
     assert_true(bytes_equal(second, BYTES_OF("two")));
     kv.ops->release(reader, &(const void *){first.at}, 1);
     assert_true(kv.ops->next(reader, &key, &second));
@@ -366,7 +367,7 @@ static void a_fetch_brings_a_record_into_the_cache(void **state)
     (void)state;
     kv.ops->enable_checksums(engine);
     write_rounds(0, SAMPLE_ROUNDS);
-    reopen();
+    reopen_engine();
     struct kv_reader *reader = kv.ops->reader_open(engine);
     const struct engine_key cold = sample_key(1000);
     assert_false(kv.ops->is_cached(reader, engine_key_bytes(&cold)));
@@ -381,13 +382,13 @@ static void a_fetch_brings_a_record_into_the_cache(void **state)
 static void a_fetch_does_not_change_what_another_snapshot_sees(void **state)
 {
     (void)state;
-    assert_int_equal(run(put_small), 0);
+    assert_int_equal(run_write_job(put_small), 0);
     struct kv_reader *old = kv.ops->reader_open(engine);
     kv_rocksdb_fetch(engine, BYTES_OF("Da1"));
-    assert_int_equal(run(remove_first_key), 0);
+    assert_int_equal(run_write_job(remove_first_key), 0);
     struct kv_reader *reader = kv.ops->reader_open(engine);
     (void)kv.ops->is_cached(reader, BYTES_OF("Da1"));
-    assert_false(has(reader, "Da1"));
+    assert_false(has_record(reader, "Da1"));
     kv_rocksdb_fetch(engine, BYTES_OF("Da1"));
     (void)kv.ops->is_cached(old, BYTES_OF("Da1"));
     expect_record(old, "Da1", "one");
@@ -396,23 +397,24 @@ static void a_fetch_does_not_change_what_another_snapshot_sees(void **state)
 }
 
 /* get() uses the result of is_cached(), so an uncached newer block must not expose an older one. */
-static void asking_for_the_cache_changes_no_result(void **state)
+static void is_cached_does_not_change_get_result(void **state)
 {
     (void)state;
     for (uint32_t round = 0; round < SAMPLE_ROUNDS; round++) {
         write_rounds(round, round + 1);
-        reopen();
+        reopen_engine();
     }
-    struct kv_reader *asking = kv.ops->reader_open(engine), *plain = kv.ops->reader_open(engine);
+    struct kv_reader *cache_checking = kv.ops->reader_open(engine),
+                     *plain = kv.ops->reader_open(engine);
     for (uint32_t i = 0; i < SAMPLE_RECORDS; i++) {
         const struct engine_key key = sample_key(i * 997 % SAMPLE_RECORDS);
-        struct bytes value = {0}, wanted = {0};
-        (void)kv.ops->is_cached(asking, engine_key_bytes(&key));
-        const bool found = kv.ops->get(asking, engine_key_bytes(&key), &value);
-        assert_int_equal(found, kv.ops->get(plain, engine_key_bytes(&key), &wanted));
-        assert_true(!found || bytes_equal(value, wanted));
+        struct bytes value = {0}, expected = {0};
+        (void)kv.ops->is_cached(cache_checking, engine_key_bytes(&key));
+        const bool found = kv.ops->get(cache_checking, engine_key_bytes(&key), &value);
+        assert_int_equal(found, kv.ops->get(plain, engine_key_bytes(&key), &expected));
+        assert_true(!found || bytes_equal(value, expected));
     }
-    kv.ops->reader_close(engine, asking);
+    kv.ops->reader_close(engine, cache_checking);
     kv.ops->reader_close(engine, plain);
     sample_expect_intact(kv, SAMPLE_ROUNDS);
 }
@@ -428,8 +430,8 @@ static int put_control_record(struct kv_job *job, struct kv_txn *txn)
 
     for (size_t i = 0; i < sizeof filler; i++)
         filler[i] = (uint8_t)prng_next(&prng);
-    put(job, txn, "R1", "first");
-    put(job, txn, "R2", "second");
+    put_record(job, txn, "R1", "first");
+    put_record(job, txn, "R2", "second");
     for (const char *kind = "DPT"; rc == 0 && *kind != 0; kind++)
         rc = job->ops->put(txn, (struct bytes){(const uint8_t *)kind, 1},
                            (struct bytes){filler, sizeof filler});
@@ -454,20 +456,20 @@ static void a_mirror_replaces_a_corrupt_control_record(void **state)
     (void)state;
     struct bytes key, value;
 
-    assert_int_equal(run(put_control_record), 0);
+    assert_int_equal(run_write_job(put_control_record), 0);
     kv_rocksdb_close(engine);
     const struct file table = files_list("db/*.sst").at[0];
     /* The first occurrence is the mirror. The original is in the third block, with the key "T". */
-    const size_t mirror = files_find(table.path, "second", strlen("second"));
-    files_change(table.path, 5 * 4096, 1, UINT8_MAX, 1);
+    const size_t mirror = files_find_bytes(table.path, "second", strlen("second"));
+    files_change_bytes(table.path, 5 * 4096, 1, UINT8_MAX, 1);
     open_engine(ROCKSDB_SERVE);
-    expect_now(expect_control_records);
+    check_with_new_reader(expect_control_records);
     assert_true(kv.ops->status(engine).has_corrupt_file);
     assert_true(identity_file_read("IDENTITY").has_corrupt_file);
-    assert_int_equal(run(put_small), EILSEQ);
+    assert_int_equal(run_write_job(put_small), EILSEQ);
 
     kv_rocksdb_close(engine);
-    files_change(table.path, mirror, 1, UINT8_MAX, 1);
+    files_change_bytes(table.path, mirror, 1, UINT8_MAX, 1);
     open_engine(ROCKSDB_INSPECT);
     struct kv_reader *reader = kv.ops->reader_open(engine);
     assert_true(kv.ops->get(reader, BYTES_OF("R2"), &value) && kv_is_corrupt(value));
@@ -487,12 +489,12 @@ static int read_and_put(struct kv_job *job, struct kv_txn *txn)
 static void a_job_that_reads_a_corrupt_block_does_not_commit(void **state)
 {
     (void)state;
-    assert_int_equal(run(put_large), 0);
+    assert_int_equal(run_write_job(put_large), 0);
     kv_rocksdb_close(engine);
-    files_change(files_list("db/*.sst").at[0].path, 1 << 20, 1, UINT8_MAX, 1);
+    files_change_bytes(files_list("db/*.sst").at[0].path, 1 << 20, 1, UINT8_MAX, 1);
     open_engine(ROCKSDB_SERVE);
-    assert_int_equal(run(read_and_put), EILSEQ);
-    reopen();
+    assert_int_equal(run_write_job(read_and_put), EILSEQ);
+    reopen_engine();
     assert_int_equal(kv_rocksdb_last_commit(engine), 1);
 }
 
@@ -526,26 +528,26 @@ static int miss_often_and_remove(struct kv_job *job, struct kv_txn *txn)
 
 static int put_new_key(struct kv_job *job, struct kv_txn *txn)
 {
-    put(job, txn, "Dnew", "four");
+    put_record(job, txn, "Dnew", "four");
     return 0;
 }
 
 static void the_key_filter_hides_no_key_from_any_reader(void **state)
 {
     (void)state;
-    assert_int_equal(run(put_small), 0);
+    assert_int_equal(run_write_job(put_small), 0);
     assert_null(engine->filter);
     struct kv_reader *old = kv.ops->reader_open(engine);
-    assert_int_equal(run(miss_often_and_remove), 0);
+    assert_int_equal(run_write_job(miss_often_and_remove), 0);
     assert_non_null(engine->filter);
     while (engine->filter->first_serial == 0)
         usleep(10000);
-    assert_int_equal(run(put_new_key), 0);
+    assert_int_equal(run_write_job(put_new_key), 0);
 
     struct kv_reader *reader = kv.ops->reader_open(engine);
     assert_true(key_filter_excludes(engine->filter, UINT64_MAX, BYTES_OF("Da1")));
     assert_false(key_filter_excludes(engine->filter, 1, BYTES_OF("Da1")));
-    assert_false(has(reader, "Da1"));
+    assert_false(has_record(reader, "Da1"));
     expect_record(reader, "Db2", "three");
     expect_record(reader, "Dnew", "four");
     expect_record(old, "Da1", "one");
@@ -568,21 +570,21 @@ int main(void)
         TEST(borrowed_values_are_stored_by_both_kinds_of_commit),
         TEST(a_failed_job_changes_nothing),
         TEST(a_failed_write_reports_its_cause_and_can_be_repeated),
-        TEST(removing_a_prefix_spares_its_neighbours_and_older_readers),
+        TEST(remove_prefix_leaves_neighbours_and_older_readers),
         TEST(a_seek_finds_the_same_key_from_any_cursor_position),
-        TEST(a_release_keeps_the_named_records_and_the_cursor),
+        TEST(release_keeps_named_records_and_cursor),
         TEST(a_fetch_brings_a_record_into_the_cache),
         TEST(a_fetch_does_not_change_what_another_snapshot_sees),
-        TEST(asking_for_the_cache_changes_no_result),
+        TEST(is_cached_does_not_change_get_result),
         TEST(the_key_filter_hides_no_key_from_any_reader),
         TEST(a_mirror_replaces_a_corrupt_control_record),
         TEST(a_job_that_reads_a_corrupt_block_does_not_commit),
         cmocka_unit_test(only_some_modes_create_a_database),
     };
 
-    files_enter_temporary();
+    files_enter_temp_dir();
     const int failed = cmocka_run_group_tests_name("kv_rocksdb", tests, NULL, NULL) +
                        suite_run(&suite, "store over RocksDB");
-    files_leave_temporary();
+    files_remove_temp_dir();
     return failed;
 }

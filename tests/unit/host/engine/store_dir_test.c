@@ -23,77 +23,78 @@
 #include "store/disk/sample_records.h"
 #include "store/lost_ranges.h"
 
-#define DB "data/store/db"
-#define NEW "data/store/new"
-#define CORRUPT "data/store/corrupt"
-#define LMDB "data/store/data.mdb"
-#define IDENTITY "data/IDENTITY"
+#define DB_PATH "data/store/db"
+#define NEW_PATH "data/store/new"
+#define CORRUPT_PATH "data/store/corrupt"
+#define LMDB_PATH "data/store/data.mdb"
+#define IDENTITY_PATH "data/IDENTITY"
 
 /* The conversion's sample keeps the obsolete generation, because the LMDB engine cannot delete a
  * prefix. */
-enum { LMDB_ROUNDS = SAMPLE_ROUNDS - 1, FOOTER_BYTES = 53, TEMPLATES = 5 };
+enum { LMDB_ROUNDS = SAMPLE_ROUNDS - 1, FOOTER_BYTES = 53, N_TEMPLATES = 5 };
 
 /* Data directories with all rounds of the sample. A "running" one was copied while the store was
  * open, so its last rounds are only in RocksDB's log. The "converted" one has a table file without
  * control records, like most files of a large store. */
-static const char *const templates[TEMPLATES] = {"closed", "running", "closed-unchecked",
-                                                 "running-unchecked", "converted"};
+static const char *const templates[N_TEMPLATES] = {"closed", "running", "closed-unchecked",
+                                                   "running-unchecked", "converted"};
 
 static struct log test_log = {.level = LOG_INFO};
 static struct data_dir dir = {.lock_fd = -1};
-static struct data_dir_error why;
+static struct data_dir_error last_error;
 static const struct store_dir_config config = {.dir = &dir, .log = &test_log};
 static struct kv_rocksdb *engine;
 static struct kv kv;
-static char trial[FILES_PATH_MAX + 100]; /* Describes the running trial, if there is one. */
+static char
+    trial_description[FILES_PATH_MAX + 100]; /* Describes the running trial, if there is one. */
 
-static uint64_t given(const char *name, uint64_t otherwise)
+static uint64_t env_number(const char *name, uint64_t fallback)
 {
     const char *text = getenv(name);
 
-    return text != NULL ? strtoull(text, NULL, 10) : otherwise;
+    return text != NULL ? strtoull(text, NULL, 10) : fallback;
 }
 
 static void open_dir(void)
 {
-    if (!data_dir_open(&dir, "data", &why)) fail_msg("%s", why.text);
+    if (!data_dir_open(&dir, "data", &last_error)) fail_msg("%s", last_error.text);
 }
 
-static bool try_start(void)
+static bool try_open_store(void)
 {
     open_dir();
-    engine = store_dir_open(&config, &why);
+    engine = store_dir_open(&config, &last_error);
     if (engine == NULL) data_dir_close(&dir);
     kv = kv_rocksdb_as_kv(engine);
     return engine != NULL;
 }
 
-static void start(void)
+static void open_store(void)
 {
-    if (!try_start()) fail_msg("%s", why.text);
+    if (!try_open_store()) fail_msg("%s", last_error.text);
 }
 
-static void stop(void)
+static void close_store(void)
 {
     kv_rocksdb_close(engine);
     data_dir_close(&dir);
 }
 
-static void restart(void)
+static void reopen_store(void)
 {
-    stop();
-    start();
+    close_store();
+    open_store();
 }
 
-static bool downgrade(void)
+static bool try_downgrade(void)
 {
     open_dir();
-    const bool is_done = store_dir_downgrade(&config, &why);
+    const bool is_done = store_dir_downgrade(&config, &last_error);
     data_dir_close(&dir);
     return is_done;
 }
 
-static unsigned format(void)
+static unsigned read_format(void)
 {
     open_dir();
     const unsigned result = dir.format;
@@ -124,7 +125,7 @@ static int put_probe(struct kv_job *job, struct kv_txn *txn)
     return job->ops->put(txn, BYTES_OF("X"), BYTES_OF("probe"));
 }
 
-static int run(int (*function)(struct kv_job *job, struct kv_txn *txn))
+static int run_write_job(int (*function)(struct kv_job *job, struct kv_txn *txn))
 {
     return kv_rocksdb_run_job(engine,
                               &(struct kv_job){.run = function, .writes = true, .ops = kv.ops});
@@ -133,29 +134,29 @@ static int run(int (*function)(struct kv_job *job, struct kv_txn *txn))
 static void make_templates(const char *closed, const char *running, bool checksums)
 {
     files_remove("data");
-    start();
+    open_store();
     kv.ops->set_has_peers(engine, true);
     if (checksums) kv.ops->enable_checksums(engine);
     sample_write(kv, kv_rocksdb_run_job, 0, SAMPLE_ROUNDS / 2);
-    restart();
+    reopen_store();
     sample_write(kv, kv_rocksdb_run_job, SAMPLE_ROUNDS / 2, SAMPLE_ROUNDS);
-    files_copy_open("data", running, DB "/MANIFEST-*");
-    stop();
+    files_copy_open_database("data", running, DB_PATH "/MANIFEST-*");
+    close_store();
     files_copy("data", closed);
 }
 
 static int set_up_all(void **state)
 {
     (void)state;
-    files_enter_temporary();
+    files_enter_temp_dir();
     test_log.fd = open("log", O_WRONLY | O_CREAT, 0600);
     make_templates(templates[0], templates[1], true);
     make_templates(templates[2], templates[3], false);
-    assert_true(downgrade());
-    start();
+    assert_true(try_downgrade());
+    open_store();
     kv.ops->set_has_peers(engine, true);
-    assert_int_equal(run(put_probe), 0);
-    stop();
+    assert_int_equal(run_write_job(put_probe), 0);
+    close_store();
     files_copy("data", templates[4]);
     return 0;
 }
@@ -164,7 +165,7 @@ static int tear_down_all(void **state)
 {
     (void)state;
     close(test_log.fd);
-    files_leave_temporary();
+    files_remove_temp_dir();
     return 0;
 }
 
@@ -190,7 +191,7 @@ static struct kv_rocksdb *open_engine(const char *path, enum kv_rocksdb_mode mod
 /* Runs the first `jobs` jobs of a copy to store/new. Returns whether the copy is complete. */
 static bool copy_partly(struct kv from, uint32_t jobs)
 {
-    struct kv_rocksdb *to = open_engine(NEW, ROCKSDB_COPY_TARGET);
+    struct kv_rocksdb *to = open_engine(NEW_PATH, ROCKSDB_COPY_TARGET);
     struct mem mem = mem_for_test();
 
     jobs_left = jobs;
@@ -209,7 +210,7 @@ static bool copy_partly(struct kv from, uint32_t jobs)
 static struct kv_lmdb *open_lmdb(uint64_t create_bytes)
 {
     const char *text = NULL;
-    struct kv_lmdb *l = kv_lmdb_open(LMDB, create_bytes, &text);
+    struct kv_lmdb *l = kv_lmdb_open(LMDB_PATH, create_bytes, &text);
 
     if (l == NULL) fail_msg("%s", text);
     return l;
@@ -229,12 +230,12 @@ static void make_lmdb_dir(bool checksums, uint32_t rounds)
 static void expect_converted(uint32_t rounds)
 {
     for (int i = 0; i < 2; i++) {
-        start();
+        open_store();
         sample_expect_intact(kv, rounds);
-        assert_int_equal(run(put_probe), 0);
-        stop();
-        assert_int_equal(format(), DATA_DIR_FORMAT);
-        assert_false(files_exist(LMDB) || files_exist(NEW) || files_exist(CORRUPT));
+        assert_int_equal(run_write_job(put_probe), 0);
+        close_store();
+        assert_int_equal(read_format(), DATA_DIR_FORMAT);
+        assert_false(files_exist(LMDB_PATH) || files_exist(NEW_PATH) || files_exist(CORRUPT_PATH));
     }
 }
 
@@ -244,10 +245,10 @@ static void a_conversion_keeps_the_records_and_their_format(void **state)
     for (int checksums = 0; checksums <= 1; checksums++) {
         make_lmdb_dir(checksums, LMDB_ROUNDS);
         expect_converted(LMDB_ROUNDS);
-        start();
+        open_store();
         assert_int_equal(has_checksums(kv, BYTES_OF("D")), checksums);
         assert_int_equal(has_checksums(kv, BYTES_OF("X")), checksums);
-        stop();
+        close_store();
     }
 }
 
@@ -257,11 +258,11 @@ static void a_conversion_keeps_a_corrupt_record_corrupt(void **state)
     const struct engine_key key = sample_key(0);
 
     make_lmdb_dir(true, 1);
-    const size_t at = files_find(LMDB, key.at, key.len);
-    files_change(LMDB, at + key.len + 100, 1, UINT8_MAX, 1);
-    start();
+    const size_t at = files_find_bytes(LMDB_PATH, key.at, key.len);
+    files_change_bytes(LMDB_PATH, at + key.len + 100, 1, UINT8_MAX, 1);
+    open_store();
     const struct sample_result result = sample_check(kv, 1);
-    stop();
+    close_store();
     assert_int_equal(result.corrupt, 1);
     assert_int_equal(result.lost, 0);
 }
@@ -283,42 +284,42 @@ static void a_conversion_restarts_after_a_crash_in_the_copy(void **state)
 }
 
 /* After such a crash, an earlier release may have run again and changed data.mdb. */
-static void a_conversion_restarts_while_the_old_file_exists(void **state)
+static void conversion_restarts_while_lmdb_file_exists(void **state)
 {
     (void)state;
     make_lmdb_dir(true, 1);
     expect_converted(1);
-    files_copy(DB, "outdated");
+    files_copy(DB_PATH, "outdated");
     for (unsigned f = DATA_DIR_FORMAT_LMDB; f <= DATA_DIR_FORMAT; f++) {
         make_lmdb_dir(true, LMDB_ROUNDS);
-        files_copy("outdated", DB);
+        files_copy("outdated", DB_PATH);
         set_format(f);
         expect_converted(LMDB_ROUNDS);
     }
-    files_remove(IDENTITY); /* A crash directly after the deletion of data.mdb. */
+    files_remove(IDENTITY_PATH); /* A crash directly after the deletion of data.mdb. */
     expect_converted(LMDB_ROUNDS);
 }
 
-static void an_unreadable_old_file_is_refused_and_kept(void **state)
+static void unreadable_lmdb_file_is_refused_and_not_deleted(void **state)
 {
     (void)state;
     make_lmdb_dir(true, 1);
-    files_change(LMDB, 0, 2 * (size_t)getpagesize(), 0, 'x');
-    assert_false(try_start());
-    assert_true(files_exist(LMDB));
-    assert_int_equal(format(), DATA_DIR_FORMAT_LMDB);
+    files_change_bytes(LMDB_PATH, 0, 2 * (size_t)getpagesize(), 0, 'x');
+    assert_false(try_open_store());
+    assert_true(files_exist(LMDB_PATH));
+    assert_int_equal(read_format(), DATA_DIR_FORMAT_LMDB);
 }
 
-static void an_old_file_does_not_replace_a_store_in_use(void **state)
+static void lmdb_file_does_not_replace_store_in_use(void **state)
 {
     (void)state;
     make_lmdb_dir(true, 1);
-    files_copy(LMDB, "old.mdb");
+    files_copy(LMDB_PATH, "old.mdb");
     files_copy("closed", "data");
-    files_copy("old.mdb", LMDB);
-    assert_false(try_start());
-    assert_non_null(strstr(why.text, "data.mdb"));
-    files_remove(LMDB);
+    files_copy("old.mdb", LMDB_PATH);
+    assert_false(try_open_store());
+    assert_non_null(strstr(last_error.text, "data.mdb"));
+    files_remove(LMDB_PATH);
     expect_converted(SAMPLE_ROUNDS);
 }
 
@@ -329,18 +330,19 @@ static void expect_downgraded(bool checksums)
     sample_expect_intact(kv_lmdb_as_kv(l), SAMPLE_ROUNDS);
     assert_int_equal(has_checksums(kv_lmdb_as_kv(l), BYTES_OF("D")), checksums);
     kv_lmdb_close(l);
-    assert_int_equal(format(), DATA_DIR_FORMAT_LMDB);
-    assert_false(files_exist(DB) || files_exist(IDENTITY) || files_exist("data/store/data.new"));
+    assert_int_equal(read_format(), DATA_DIR_FORMAT_LMDB);
+    assert_false(files_exist(DB_PATH) || files_exist(IDENTITY_PATH) ||
+                 files_exist("data/store/data.new"));
 }
 
 static void a_downgraded_store_converts_again(void **state)
 {
     (void)state;
-    for (uint32_t i = 0; i < TEMPLATES; i++) {
+    for (uint32_t i = 0; i < N_TEMPLATES; i++) {
         files_copy(templates[i], "data");
-        assert_true(downgrade());
+        assert_true(try_downgrade());
         expect_downgraded(i < 2);
-        assert_true(downgrade());
+        assert_true(try_downgrade());
         expect_downgraded(i < 2);
         expect_converted(SAMPLE_ROUNDS);
     }
@@ -350,15 +352,15 @@ static void a_crash_in_a_downgrade_allows_both_directions(void **state)
 {
     (void)state;
     files_copy("closed", "data");
-    assert_true(downgrade());
-    files_copy(LMDB, "written.mdb");
+    assert_true(try_downgrade());
+    files_copy(LMDB_PATH, "written.mdb");
     for (uint32_t step = 0; step < 4; step++) {
         files_copy("closed", "data");
-        files_copy("written.mdb", step < 2 ? "data/store/data.new" : LMDB);
-        if (step >= 1) files_remove(IDENTITY);
+        files_copy("written.mdb", step < 2 ? "data/store/data.new" : LMDB_PATH);
+        if (step >= 1) files_remove(IDENTITY_PATH);
         if (step >= 3) set_format(DATA_DIR_FORMAT_LMDB);
         files_copy("data", "crashed");
-        assert_true(downgrade());
+        assert_true(try_downgrade());
         expect_downgraded(true);
         files_copy("crashed", "data");
         expect_converted(SAMPLE_ROUNDS);
@@ -374,20 +376,20 @@ static void a_downgrade_is_refused_at_a_newer_feature_level(void **state)
 {
     (void)state;
     files_copy("closed", "data");
-    start();
-    assert_int_equal(run(put_newer_identity), 0);
-    stop();
-    assert_false(downgrade());
-    assert_non_null(strstr(why.text, "feature level"));
-    assert_true(files_exist(DB) && !files_exist(LMDB));
-    assert_int_equal(format(), DATA_DIR_FORMAT);
+    open_store();
+    assert_int_equal(run_write_job(put_newer_identity), 0);
+    close_store();
+    assert_false(try_downgrade());
+    assert_non_null(strstr(last_error.text, "feature level"));
+    assert_true(files_exist(DB_PATH) && !files_exist(LMDB_PATH));
+    assert_int_equal(read_format(), DATA_DIR_FORMAT);
 }
 
 /* ---- repair ---- */
 
 static struct file largest_table(void)
 {
-    const struct file_list tables = files_list(DB "/*.sst");
+    const struct file_list tables = files_list(DB_PATH "/*.sst");
     const struct file *largest = &tables.at[0];
 
     for (uint32_t i = 1; i < tables.n; i++)
@@ -399,7 +401,7 @@ static void corrupt_one_block(void)
 {
     const struct file table = largest_table();
 
-    files_change(table.path, table.size / 4, 1, UINT8_MAX, 1);
+    files_change_bytes(table.path, table.size / 4, 1, UINT8_MAX, 1);
 }
 
 static uint32_t n_unreadable; /* The records that corrupt_one_block() destroys. */
@@ -409,27 +411,27 @@ static void make_corrupt_dir(void)
 {
     files_copy("closed", "data");
     corrupt_one_block();
-    start();
+    open_store();
     n_unreadable = sample_check(kv, SAMPLE_ROUNDS).corrupt;
     assert_in_range(n_unreadable, 1, SAMPLE_RECORDS / 50);
     assert_true(kv.ops->status(engine).has_corrupt_file);
-    assert_int_equal(run(put_probe), EILSEQ);
-    stop();
+    assert_int_equal(run_write_job(put_probe), EILSEQ);
+    close_store();
 }
 
 /* Starts twice, and expects that only the records of about one block are lost. */
 static void expect_salvaged(void)
 {
     for (int i = 0; i < 2; i++) {
-        start();
+        open_store();
         const struct sample_result result = sample_check(kv, SAMPLE_ROUNDS);
         assert_false(result.was_replaced || kv.ops->status(engine).has_corrupt_file);
         assert_int_equal(result.corrupt, 0);
         assert_in_range(result.lost, 1, n_unreadable + 2);
-        assert_int_equal(run(put_probe), 0);
-        stop();
-        assert_true(files_exist(CORRUPT) && !files_exist(NEW));
-        assert_int_equal(files_list(CORRUPT "-*").n, 0);
+        assert_int_equal(run_write_job(put_probe), 0);
+        close_store();
+        assert_true(files_exist(CORRUPT_PATH) && !files_exist(NEW_PATH));
+        assert_int_equal(files_list(CORRUPT_PATH "-*").n, 0);
     }
 }
 
@@ -446,9 +448,9 @@ static void a_store_with_lost_records_is_not_downgraded(void **state)
     make_corrupt_dir();
     files_copy("closed", "data");
     corrupt_one_block(); /* The downgrade itself finds this block. */
-    assert_false(downgrade());
-    assert_false(downgrade()); /* This attempt first salvages the store. */
-    assert_false(files_exist(LMDB));
+    assert_false(try_downgrade());
+    assert_false(try_downgrade()); /* This attempt first salvages the store. */
+    assert_false(files_exist(LMDB_PATH));
     expect_salvaged();
 }
 
@@ -459,11 +461,11 @@ static void a_salvage_continues_after_a_crash_in_the_copy(void **state)
 
     make_corrupt_dir();
     files_copy("data", "before");
-    assert_int_equal(mkdir(NEW, 0700), 0);
+    assert_int_equal(mkdir(NEW_PATH, 0700), 0);
     expect_salvaged();
     for (uint32_t jobs = 0; !is_complete; jobs++) {
         files_copy("before", "data");
-        struct kv_rocksdb *from = open_engine(DB, ROCKSDB_INSPECT);
+        struct kv_rocksdb *from = open_engine(DB_PATH, ROCKSDB_INSPECT);
         is_complete = copy_partly(kv_rocksdb_as_kv(from), jobs);
         kv_rocksdb_close(from);
         expect_salvaged();
@@ -475,14 +477,14 @@ static void a_salvage_continues_after_a_crash_in_the_copy(void **state)
 static void crash_in_each_rename(void (*expect)(void))
 {
     files_copy("data", "before");
-    start();
-    stop();
-    files_copy(DB, "repaired");
+    open_store();
+    close_store();
+    files_copy(DB_PATH, "repaired");
     for (uint32_t renames = 0; renames <= 2; renames++) {
         files_copy("before", "data");
-        files_copy("repaired", NEW);
-        if (renames >= 1) assert_int_equal(rename(DB, CORRUPT), 0);
-        if (renames >= 2) assert_int_equal(rename(NEW, DB), 0);
+        files_copy("repaired", NEW_PATH);
+        if (renames >= 1) assert_int_equal(rename(DB_PATH, CORRUPT_PATH), 0);
+        if (renames >= 2) assert_int_equal(rename(NEW_PATH, DB_PATH), 0);
         expect();
     }
 }
@@ -498,16 +500,16 @@ static void a_second_salvage_keeps_the_earlier_loss_and_files(void **state)
 {
     (void)state;
     make_corrupt_dir();
-    start();
+    open_store();
     const uint32_t lost = sample_check(kv, SAMPLE_ROUNDS).lost;
-    stop();
+    close_store();
     corrupt_one_block();
-    start();
+    open_store();
     assert_true(sample_check(kv, SAMPLE_ROUNDS).corrupt > 0);
-    restart();
+    reopen_store();
     assert_true(sample_check(kv, SAMPLE_ROUNDS).lost > lost);
-    stop();
-    assert_int_equal(files_list(CORRUPT "*").n, 2);
+    close_store();
+    assert_int_equal(files_list(CORRUPT_PATH "*").n, 2);
 }
 
 /* That block has the mirrors, and every search for a kind of key before 'D' reads it. */
@@ -515,10 +517,10 @@ static void a_corrupt_first_block_is_salvaged(void **state)
 {
     (void)state;
     files_copy("closed", "data");
-    files_change(largest_table().path, 0, 1, UINT8_MAX, 1);
-    start();
+    files_change_bytes(largest_table().path, 0, 1, UINT8_MAX, 1);
+    open_store();
     const struct sample_result result = sample_check(kv, SAMPLE_ROUNDS);
-    stop();
+    close_store();
     assert_false(result.was_replaced);
     assert_in_range(result.lost, 1, SAMPLE_RECORDS / 50);
 }
@@ -530,11 +532,11 @@ static void a_truncated_or_deleted_data_file_is_salvaged(void **state)
         files_copy("converted", "data");
         const struct file table = largest_table();
         assert_int_equal(deletes ? unlink(table.path) : truncate(table.path, 1000), 0);
-        start();
+        open_store();
         (void)sample_check(kv, SAMPLE_ROUNDS);
-        restart();
+        reopen_store();
         const struct sample_result result = sample_check(kv, SAMPLE_ROUNDS);
-        stop();
+        close_store();
         assert_false(result.was_replaced);
         assert_int_equal(result.corrupt, 0);
         assert_in_range(result.lost, 1, SAMPLE_RECORDS * 3 / 4);
@@ -544,12 +546,12 @@ static void a_truncated_or_deleted_data_file_is_salvaged(void **state)
 static void expect_replaced(void)
 {
     for (int i = 0; i < 2; i++) {
-        start();
+        open_store();
         assert_true(sample_check(kv, SAMPLE_ROUNDS).was_replaced);
         assert_true(has_checksums(kv, BYTES_OF("I")));
-        assert_int_equal(run(put_probe), 0);
-        stop();
-        assert_false(files_exist(NEW));
+        assert_int_equal(run_write_job(put_probe), 0);
+        close_store();
+        assert_false(files_exist(NEW_PATH));
     }
 }
 
@@ -557,9 +559,9 @@ static void an_unopenable_store_is_replaced_also_after_a_crash(void **state)
 {
     (void)state;
     files_copy("closed", "data");
-    files_remove(DB "/CURRENT");
+    files_remove(DB_PATH "/CURRENT");
     crash_in_each_rename(expect_replaced);
-    assert_true(files_list(CORRUPT "/*.sst").n > 0);
+    assert_true(files_list(CORRUPT_PATH "/*.sst").n > 0);
     files_copy("closed", "data");
     files_remove("data/store");
     expect_replaced();
@@ -569,14 +571,14 @@ static void a_server_without_peers_keeps_an_unopenable_store(void **state)
 {
     (void)state;
     files_copy("closed", "data");
-    start();
+    open_store();
     kv.ops->set_has_peers(engine, false);
-    stop();
-    const struct file manifest = files_list(DB "/MANIFEST-*").at[0];
+    close_store();
+    const struct file manifest = files_list(DB_PATH "/MANIFEST-*").at[0];
     files_copy(manifest.path, "manifest");
     assert_int_equal(truncate(manifest.path, (off_t)manifest.size / 2), 0);
-    assert_false(try_start());
-    assert_non_null(strstr(why.text, "cannot be read"));
+    assert_false(try_open_store());
+    assert_non_null(strstr(last_error.text, "cannot be read"));
     files_copy("manifest", manifest.path);
     expect_converted(SAMPLE_ROUNDS);
 }
@@ -591,30 +593,30 @@ struct outcomes {
 static void run_trial(struct outcomes *outcomes)
 {
     if (getenv("STORE_DIR_SEEDS") != NULL || getenv("STORE_DIR_TAIL") != NULL)
-        fprintf(stderr, "%s\n", trial);
-    start();
+        fprintf(stderr, "%s\n", trial_description);
+    open_store();
     struct sample_result result = sample_check(kv, SAMPLE_ROUNDS);
-    if (run(put_probe) != 0) {
+    if (run_write_job(put_probe) != 0) {
         assert_true(kv.ops->status(engine).has_corrupt_file);
-        restart();
+        reopen_store();
         result = sample_check(kv, SAMPLE_ROUNDS);
-        assert_int_equal(run(put_probe), 0);
+        assert_int_equal(run_write_job(put_probe), 0);
     }
     assert_int_equal(result.corrupt, 0);
-    restart();
+    reopen_store();
     const struct sample_result again = sample_check(kv, SAMPLE_ROUNDS);
     assert_false(kv.ops->status(engine).has_corrupt_file);
-    stop();
+    close_store();
     assert_int_equal(again.corrupt, 0);
     assert_int_equal(again.lost, result.lost);
     assert_int_equal(again.was_replaced, result.was_replaced);
     if (result.was_replaced)
         outcomes->replaced++;
-    else if (files_exist(CORRUPT))
+    else if (files_exist(CORRUPT_PATH))
         outcomes->salvaged++;
     else
         outcomes->intact++;
-    trial[0] = 0;
+    trial_description[0] = 0;
 }
 
 static void print_outcomes(const struct outcomes *o)
@@ -636,25 +638,28 @@ static void corrupt_random_file(uint64_t seed)
     static const char *const names[] = {"flip", "overwrite", "zero", "truncate", "delete"};
     static const uint8_t kinds[] = {0, 0, 0, 0, 1, 1, 2, 2, 3, 3, 4};
     struct prng prng = prng_seed(seed);
-    const char *template = templates[prng_below(&prng, TEMPLATES)];
+    const char *template = templates[prng_below(&prng, N_TEMPLATES)];
 
     files_copy(template, "data");
     const struct file_list files = files_list(
         prng_chance(&prng, 400)
-            ? DB "/*.sst"
-            : "{" DB "/{*.sst,*.log,MANIFEST-*,OPTIONS-*,CURRENT,IDENTITY}," IDENTITY "}");
+            ? DB_PATH "/*.sst"
+            : "{" DB_PATH "/{*.sst,*.log,MANIFEST-*,OPTIONS-*,CURRENT,IDENTITY}," IDENTITY_PATH
+              "}");
     const struct file *file = &files.at[prng_below(&prng, files.n)];
     const size_t at = random_offset(&prng, file->size);
     const size_t len = prng_range(&prng, 1, (uint64_t)2 << prng_below(&prng, 14));
     const uint8_t kind = kinds[prng_below(&prng, sizeof kinds)];
 
-    snprintf(trial, sizeof trial, "seed %llu: %s %s of the %s store at %zu of %zu, length %zu",
-             (unsigned long long)seed, names[kind], file->path, template, at, file->size,
-             kind == 0 ? 1 : len);
+    snprintf(trial_description, sizeof trial_description,
+             "seed %llu: %s %s of the %s store at %zu of %zu, length %zu", (unsigned long long)seed,
+             names[kind], file->path, template, at, file->size, kind == 0 ? 1 : len);
     switch (kind) {
-    case 0: files_change(file->path, at, 1, UINT8_MAX, (uint8_t)(1 << prng_below(&prng, 8))); break;
-    case 1: files_change(file->path, at, len, 0, (uint8_t)prng_next(&prng)); break;
-    case 2: files_change(file->path, at, len, 0, 0); break;
+    case 0:
+        files_change_bytes(file->path, at, 1, UINT8_MAX, (uint8_t)(1 << prng_below(&prng, 8)));
+        break;
+    case 1: files_change_bytes(file->path, at, len, 0, (uint8_t)prng_next(&prng)); break;
+    case 2: files_change_bytes(file->path, at, len, 0, 0); break;
     case 3: assert_int_equal(truncate(file->path, (off_t)at), 0); break;
     default: files_remove(file->path); break;
     }
@@ -663,8 +668,8 @@ static void corrupt_random_file(uint64_t seed)
 static void trials_find_no_wrong_or_silently_missing_record(void **state)
 {
     (void)state;
-    const uint64_t first = given("STORE_DIR_SEED", 1);
-    const uint64_t seeds = given("STORE_DIR_SEEDS", unit_seeds(40));
+    const uint64_t first = env_number("STORE_DIR_SEED", 1);
+    const uint64_t seeds = env_number("STORE_DIR_SEEDS", unit_seeds(40));
     struct outcomes outcomes = {0};
 
     for (uint64_t seed = first; seed < first + seeds; seed++) {
@@ -679,20 +684,21 @@ static void trials_find_no_wrong_or_silently_missing_record(void **state)
 static void footers_may_have_any_changed_byte(void **state)
 {
     (void)state;
-    const uint64_t tail = given("STORE_DIR_TAIL", 0);
+    const uint64_t tail = env_number("STORE_DIR_TAIL", 0);
     struct outcomes outcomes = {0};
 
     files_copy("converted", "data");
-    const struct file_list tables = files_list(DB "/*.sst");
+    const struct file_list tables = files_list(DB_PATH "/*.sst");
     const uint64_t n = tail > 0 ? tail * tables.n * 8 : unit_seeds(FOOTER_BYTES);
     for (uint64_t i = 0; i < n; i++) {
         const struct file *file = &tables.at[i % tables.n];
         const size_t from_end = tail > 0 ? i / tables.n / 8 : FOOTER_BYTES - 1 - i;
         const unsigned bit = i / tables.n % 8;
-        snprintf(trial, sizeof trial, "bit %u of byte %zu from the end of %s", bit, from_end,
-                 file->path);
+        snprintf(trial_description, sizeof trial_description,
+                 "bit %u of byte %zu from the end of %s", bit, from_end, file->path);
         files_copy("converted", "data");
-        files_change(file->path, file->size - 1 - from_end, 1, UINT8_MAX, (uint8_t)(1 << bit));
+        files_change_bytes(file->path, file->size - 1 - from_end, 1, UINT8_MAX,
+                           (uint8_t)(1 << bit));
         run_trial(&outcomes);
     }
     print_outcomes(&outcomes);
@@ -701,7 +707,7 @@ static void footers_may_have_any_changed_byte(void **state)
 static int print_failed_trial(void **state)
 {
     (void)state;
-    if (trial[0] != 0) print_error("failed trial: %s\n", trial);
+    if (trial_description[0] != 0) print_error("failed trial: %s\n", trial_description);
     return 0;
 }
 
@@ -711,9 +717,9 @@ int main(void)
         cmocka_unit_test(a_conversion_keeps_the_records_and_their_format),
         cmocka_unit_test(a_conversion_keeps_a_corrupt_record_corrupt),
         cmocka_unit_test(a_conversion_restarts_after_a_crash_in_the_copy),
-        cmocka_unit_test(a_conversion_restarts_while_the_old_file_exists),
-        cmocka_unit_test(an_unreadable_old_file_is_refused_and_kept),
-        cmocka_unit_test(an_old_file_does_not_replace_a_store_in_use),
+        cmocka_unit_test(conversion_restarts_while_lmdb_file_exists),
+        cmocka_unit_test(unreadable_lmdb_file_is_refused_and_not_deleted),
+        cmocka_unit_test(lmdb_file_does_not_replace_store_in_use),
         cmocka_unit_test(a_downgraded_store_converts_again),
         cmocka_unit_test(a_crash_in_a_downgrade_allows_both_directions),
         cmocka_unit_test(a_downgrade_is_refused_at_a_newer_feature_level),

@@ -21,11 +21,11 @@
 #include "host/os/clock.h"
 
 enum {
-    WORKERS = 2,
-    CONNS = 8,
+    N_WORKERS = 2,
+    N_CONNS = 8,
     STREAM_MAX_BYTES = 1 << 20,
     RANDOM_STEPS = 3000,
-    SEEDS = 200,
+    N_SEEDS = 200,
 };
 
 static const char WRONG_INPUT[] = "the core received wrong bytes";
@@ -42,10 +42,10 @@ enum ending {
     CLIENT_SHUTS_DOWN, /* The client sends all its input, and reads until the close. */
     CLIENT_ABORTS,     /* The client closes its socket after its input. */
     CORE_CLOSES,       /* The core closes the connection after its output. */
-    ENDINGS,
+    N_ENDINGS,
 };
 
-struct conn {
+struct test_conn {
     struct conn_id id; /* 0 until the client connects. */
     enum ending ending;
     struct bytes input, output; /* The complete streams. */
@@ -68,13 +68,13 @@ enum thread_phase { PREPARES, SLEEPS, ENDS_ITERATION };
 struct server {
     struct prng prng;
     struct loop loop;
-    enum thread_phase loop_phase, worker_phases[WORKERS];
+    enum thread_phase loop_phase, worker_phases[N_WORKERS];
     bool loop_has_work;
-    struct io_wait waits[WORKERS];
-    struct conn conns[CONNS];
+    struct io_wait waits[N_WORKERS];
+    struct test_conn conns[N_CONNS];
     /* The run is ending, so nobody pauses and no timer wakes the event loop. */
     bool is_ending;
-    uint8_t space[64 << 10];
+    uint8_t scratch[64 << 10];
     const char *violation;
 };
 
@@ -85,12 +85,12 @@ static void require(struct server *s, bool holds, const char *violation)
     if (!holds && s->violation == NULL) s->violation = violation;
 }
 
-/* Returns a size from 1 to `most`. Small sizes are more likely. */
-static size_t random_size(struct server *s, size_t most)
+/* Returns a size from 1 to `size_max`. Small sizes are more likely. */
+static size_t random_size(struct server *s, size_t size_max)
 {
     const size_t size = prng_range(&s->prng, 1, (size_t)1 << prng_range(&s->prng, 4, 20));
 
-    return size < most ? size : most;
+    return size < size_max ? size : size_max;
 }
 
 static bool is_readable(int fd)
@@ -149,9 +149,9 @@ SSL_CTX *tls_credentials_context(struct tls_credentials *credentials, enum tls_r
 
 /* ---- the core's events ---- */
 
-static struct conn *open_conn(struct server *s, struct conn_id id)
+static struct test_conn *expect_open_conn(struct server *s, struct conn_id id)
 {
-    struct conn *c = &s->conns[id.v / 2];
+    struct test_conn *c = &s->conns[id.v / 2];
 
     require(s, !c->is_closed, AFTER_CLOSE);
     return c;
@@ -161,7 +161,7 @@ void server_on_client_open(struct server *s, struct conn_id conn, struct bytes a
                            bool is_local_socket)
 {
     (void)address, (void)is_local_socket;
-    assert_int_equal(open_conn(s, conn)->id.v, 0);
+    assert_int_equal(expect_open_conn(s, conn)->id.v, 0);
     s->conns[conn.v / 2].id = conn;
 }
 
@@ -178,26 +178,27 @@ void server_prefetch_client_keys(const struct server *s, const struct bytes *inp
 
 uint8_t *server_get_client_read_buffer(struct server *s, struct conn_id conn, size_t *capacity)
 {
-    (void)open_conn(s, conn);
-    *capacity = random_size(s, sizeof s->space);
-    return s->space;
+    (void)expect_open_conn(s, conn);
+    *capacity = random_size(s, sizeof s->scratch);
+    return s->scratch;
 }
 
 void server_on_client_data(struct server *s, struct conn_id conn, size_t len)
 {
-    struct conn *c = open_conn(s, conn);
+    struct test_conn *c = expect_open_conn(s, conn);
 
     require(s, !c->is_paused, WHILE_PAUSED);
-    require(
-        s, len <= c->written - c->received && memcmp(s->space, c->input.at + c->received, len) == 0,
-        WRONG_INPUT);
+    require(s,
+            len <= c->written - c->received &&
+                memcmp(s->scratch, c->input.at + c->received, len) == 0,
+            WRONG_INPUT);
     c->received += len;
 }
 
 /* Overwrites the bytes, so that a worker that still uses them sends wrong output. */
 bool server_on_sent(struct server *s, struct conn_id conn, size_t n_sent)
 {
-    struct conn *c = &s->conns[conn.v / 2];
+    struct test_conn *c = &s->conns[conn.v / 2];
 
     assert_non_null(c->sending);
     assert_true(n_sent <= c->sending_len);
@@ -211,7 +212,7 @@ bool server_on_sent(struct server *s, struct conn_id conn, size_t n_sent)
 
 void server_on_writable(struct server *s, struct conn_id conn)
 {
-    struct conn *c = open_conn(s, conn);
+    struct test_conn *c = expect_open_conn(s, conn);
 
     assert_true(c->is_blocked);
     c->is_blocked = false;
@@ -219,12 +220,12 @@ void server_on_writable(struct server *s, struct conn_id conn)
 
 void server_on_client_read_progress(struct server *s, struct conn_id conn)
 {
-    (void)open_conn(s, conn);
+    (void)expect_open_conn(s, conn);
 }
 
 void server_on_client_closed(struct server *s, struct conn_id conn)
 {
-    struct conn *c = open_conn(s, conn);
+    struct test_conn *c = expect_open_conn(s, conn);
 
     assert_null(c->sending);
     require(s, c->ending == CLIENT_ABORTS || (c->has_shut_down && c->received == c->written),
@@ -234,7 +235,7 @@ void server_on_client_closed(struct server *s, struct conn_id conn)
 
 /* ---- the steps; each returns whether it did anything ---- */
 
-static void core_send(struct server *s, struct conn *c)
+static void core_send(struct server *s, struct test_conn *c)
 {
     c->sending_len = random_size(s, c->output.len - c->sent);
     c->sending = malloc(c->sending_len);
@@ -243,7 +244,7 @@ static void core_send(struct server *s, struct conn *c)
     (void)io_proxy_send(s->loop.io, c->id, (struct bytes){c->sending, c->sending_len});
 }
 
-static void core_act(struct server *s, struct conn *c)
+static void core_act(struct server *s, struct test_conn *c)
 {
     const bool must_pause = !s->is_ending && c->is_paused != (bool)prng_chance(&s->prng, 100);
 
@@ -277,7 +278,7 @@ static bool step_loop(struct server *s)
         io_proxy_receive(loop->io);
         break;
     case ENDS_ITERATION:
-        for (size_t i = 0; i < CONNS; i++)
+        for (size_t i = 0; i < N_CONNS; i++)
             core_act(s, &s->conns[i]);
         io_proxy_publish(loop->io);
         loop->has_pending_work = io_proxy_report_sent(loop->io);
@@ -310,7 +311,7 @@ static struct bytes random_stream(struct server *s)
                                                          : random_size(s, STREAM_MAX_BYTES)};
 }
 
-static void client_connect(struct server *s, struct conn *c)
+static void client_connect(struct server *s, struct test_conn *c)
 {
     const int server_buffer_bytes = (int)random_size(s, 128 << 10);
     int pair[2];
@@ -321,7 +322,7 @@ static void client_connect(struct server *s, struct conn *c)
     assert_int_equal(setsockopt(pair[0], SOL_SOCKET, SO_SNDBUF, &(int){200 << 10}, sizeof(int)), 0);
     c->fd = pair[0];
     c->server_fd = pair[1];
-    c->ending = (enum ending)prng_below(&s->prng, ENDINGS);
+    c->ending = (enum ending)prng_below(&s->prng, N_ENDINGS);
     c->input = random_stream(s);
     c->output = random_stream(s);
     c->read_per_thousand = (uint32_t)random_size(s, 1000);
@@ -329,7 +330,7 @@ static void client_connect(struct server *s, struct conn *c)
                         "client");
 }
 
-static bool client_write(struct server *s, struct conn *c)
+static bool client_write(struct server *s, struct test_conn *c)
 {
     if (c->written < c->input.len) {
         const ssize_t done = send(c->fd, c->input.at + c->written,
@@ -347,9 +348,9 @@ static bool client_write(struct server *s, struct conn *c)
     return true;
 }
 
-static bool client_read(struct server *s, struct conn *c)
+static bool client_read(struct server *s, struct test_conn *c)
 {
-    const ssize_t done = recv(c->fd, s->space, random_size(s, sizeof s->space), 0);
+    const ssize_t done = recv(c->fd, s->scratch, random_size(s, sizeof s->scratch), 0);
 
     if (done < 0 && errno == EAGAIN) return false;
     if (done <= 0) {
@@ -360,13 +361,13 @@ static bool client_read(struct server *s, struct conn *c)
     }
     require(s,
             (size_t)done <= c->output.len - c->read &&
-                memcmp(s->space, c->output.at + c->read, (size_t)done) == 0,
+                memcmp(s->scratch, c->output.at + c->read, (size_t)done) == 0,
             WRONG_OUTPUT);
     c->read += (size_t)done;
     return true;
 }
 
-static bool step_client(struct server *s, struct conn *c)
+static bool step_client(struct server *s, struct test_conn *c)
 {
     if (c->id.v == 0) {
         /* The event loop accepts clients only while it is awake. */
@@ -381,7 +382,7 @@ static bool step_client(struct server *s, struct conn *c)
 
 /* ---- a run ---- */
 
-static void check_limits(struct server *s, const struct conn *c)
+static void check_limits(struct server *s, const struct test_conn *c)
 {
     if (c->id.v == 0 || c->is_closed || c->fd < 0) return;
     require(s,
@@ -392,13 +393,13 @@ static void check_limits(struct server *s, const struct conn *c)
             OUTPUT_LIMIT);
 }
 
-enum { ACTORS = 1 + WORKERS + CONNS };
+enum { N_ACTORS = 1 + N_WORKERS + N_CONNS };
 
-static bool step(struct server *s, size_t actor)
+static bool step_actor(struct server *s, size_t actor)
 {
     if (actor == 0) return step_loop(s);
-    if (actor <= WORKERS) return step_worker(s, actor - 1);
-    struct conn *c = &s->conns[actor - 1 - WORKERS];
+    if (actor <= N_WORKERS) return step_worker(s, actor - 1);
+    struct test_conn *c = &s->conns[actor - 1 - N_WORKERS];
     check_limits(s, c);
     return step_client(s, c);
 }
@@ -406,37 +407,37 @@ static bool step(struct server *s, size_t actor)
 /* Each seed gives the actors different speeds, so that each queue fills in some runs. */
 static void take_random_steps(struct server *s)
 {
-    uint32_t speeds[ACTORS];
+    uint32_t speeds[N_ACTORS];
 
-    for (size_t i = 0; i < ACTORS; i++)
+    for (size_t i = 0; i < N_ACTORS; i++)
         speeds[i] = (uint32_t)prng_range(&s->prng, 50, 1000);
     for (int i = 0; i < RANDOM_STEPS && s->violation == NULL; i++) {
-        const size_t actor = prng_below(&s->prng, ACTORS);
-        if (prng_chance(&s->prng, speeds[actor])) (void)step(s, actor);
+        const size_t actor = prng_below(&s->prng, N_ACTORS);
+        if (prng_chance(&s->prng, speeds[actor])) (void)step_actor(s, actor);
     }
 }
 
 /* Runs until nobody can take a step, and then checks that all connections have ended. */
-static void finish(struct server *s)
+static void run_to_completion(struct server *s)
 {
     s->is_ending = s->loop.has_pending_work = s->loop_has_work = true;
     for (bool has_moved = true; has_moved && s->violation == NULL;) {
         has_moved = false;
-        for (size_t actor = 0; actor < ACTORS; actor++)
-            has_moved = step(s, actor) || has_moved;
+        for (size_t actor = 0; actor < N_ACTORS; actor++)
+            has_moved = step_actor(s, actor) || has_moved;
     }
     require(s, io_proxy_socket_count(s->loop.io) == 0, STUCK);
-    for (const struct conn *c = s->conns; c < s->conns + CONNS; c++) {
+    for (const struct test_conn *c = s->conns; c < s->conns + N_CONNS; c++) {
         require(s, c->is_closed && c->fd < 0 && c->sending == NULL, STUCK);
         require(s, c->ending == CLIENT_ABORTS || c->read >= c->sent, OUTPUT_LOST);
     }
 }
 
 /* Returns the first violation of a run, or NULL. */
-static const char *run(uint64_t seed, enum io_mutant mutant)
+static const char *run_seed(uint64_t seed, enum io_mutant mutant)
 {
     struct server *s = calloc(1, sizeof *s);
-    const struct config config = {.io_threads = 1 + WORKERS};
+    const struct config config = {.io_threads = 1 + N_WORKERS};
 
     assert_non_null(s);
     s->prng = prng_seed(seed);
@@ -445,12 +446,12 @@ static const char *run(uint64_t seed, enum io_mutant mutant)
     s->loop.io = io_proxy_new(&s->loop, &config, NULL, s->loop.io_fd, mutant);
     assert_non_null(s->loop.io);
     take_random_steps(s);
-    finish(s);
+    run_to_completion(s);
 
     const char *violation = s->violation;
     io_proxy_free(s->loop.io);
     close(s->loop.io_fd);
-    for (struct conn *c = s->conns; c < s->conns + CONNS; c++) {
+    for (struct test_conn *c = s->conns; c < s->conns + N_CONNS; c++) {
         if (c->id.v != 0 && c->fd >= 0) close(c->fd);
         free(c->sending);
     }
@@ -458,16 +459,16 @@ static const char *run(uint64_t seed, enum io_mutant mutant)
     return violation;
 }
 
-static void test_random_schedules_violate_nothing(void **state)
+static void random_thread_schedules_keep_proxy_invariants(void **state)
 {
     (void)state;
-    for (uint64_t seed = 1; seed <= unit_seeds(SEEDS); seed++) {
-        const char *violation = run(seed, IO_MUTANT_NONE);
+    for (uint64_t seed = 1; seed <= unit_seeds(N_SEEDS); seed++) {
+        const char *violation = run_seed(seed, IO_MUTANT_NONE);
         if (violation != NULL) fail_msg("seed %d: %s", (int)seed, violation);
     }
 }
 
-static void test_each_mutant_is_caught(void **state)
+static void every_io_mutant_is_caught(void **state)
 {
     static const char *const expected[IO_MUTANTS] = {
         [IO_MUTANT_CLOSE_OVERTAKES_INPUT] = INPUT_LOST,
@@ -482,9 +483,9 @@ static void test_each_mutant_is_caught(void **state)
     for (enum io_mutant mutant = 1; mutant < IO_MUTANTS; mutant++) {
         uint64_t seed = 1;
 
-        while (seed <= SEEDS && run(seed, mutant) != expected[mutant])
+        while (seed <= N_SEEDS && run_seed(seed, mutant) != expected[mutant])
             seed++;
-        if (seed > SEEDS) fail_msg("no seed shows that %s", expected[mutant]);
+        if (seed > N_SEEDS) fail_msg("no seed shows that %s", expected[mutant]);
         print_message("seed %d: %s\n", (int)seed, expected[mutant]);
     }
 }
@@ -492,8 +493,8 @@ static void test_each_mutant_is_caught(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_random_schedules_violate_nothing),
-        cmocka_unit_test(test_each_mutant_is_caught),
+        cmocka_unit_test(random_thread_schedules_keep_proxy_invariants),
+        cmocka_unit_test(every_io_mutant_is_caught),
     };
     struct prng prng = prng_seed(1);
 

@@ -12,110 +12,112 @@
 #include "base/check.h"
 #include "unit.h"
 
-enum { PAIRS = SOCKET_BATCH_MAX, TEXT = 100 };
+enum { N_PAIRS = SOCKET_BATCH_MAX, TEXT_BYTES = 100 };
 
-struct line {
-    int near, far;
-    uint8_t text[TEXT];
+struct socket_pair {
+    int local_fd, remote_fd;
+    uint8_t text[TEXT_BYTES];
 };
 
-static struct line *lines_open(void)
+static struct socket_pair *open_pairs(void)
 {
-    struct line *lines = calloc(PAIRS, sizeof *lines);
+    struct socket_pair *pairs = calloc(N_PAIRS, sizeof *pairs);
 
-    check(lines != NULL);
-    for (int i = 0; i < PAIRS; i++) {
+    check(pairs != NULL);
+    for (int i = 0; i < N_PAIRS; i++) {
         int pair[2];
         check(socketpair(AF_UNIX, SOCK_STREAM, 0, pair) == 0);
-        lines[i].near = pair[0];
-        lines[i].far = pair[1];
-        memset(lines[i].text, 'a' + i % 26, TEXT);
+        pairs[i].local_fd = pair[0];
+        pairs[i].remote_fd = pair[1];
+        memset(pairs[i].text, 'a' + i % 26, TEXT_BYTES);
     }
-    return lines;
+    return pairs;
 }
 
-static void lines_close(struct line *lines)
+static void close_pairs(struct socket_pair *pairs)
 {
-    for (int i = 0; i < PAIRS; i++) {
-        close(lines[i].near);
-        if (lines[i].far >= 0) close(lines[i].far);
+    for (int i = 0; i < N_PAIRS; i++) {
+        close(pairs[i].local_fd);
+        if (pairs[i].remote_fd >= 0) close(pairs[i].remote_fd);
     }
-    free(lines);
+    free(pairs);
 }
 
 /* Runs with a batch of one socket and with a full batch. A batch of one does not use
  * io_uring, so both code paths are tested. */
-static void each_line_gets_its_own(void **state)
+static void batch_transfers_each_sockets_own_bytes(void **state)
 {
     (void)state;
-    for (uint32_t n = 1; n <= PAIRS; n = n == 1 ? PAIRS : n + 1) {
+    for (uint32_t n = 1; n <= N_PAIRS; n = n == 1 ? N_PAIRS : n + 1) {
         struct socket_batch *b = socket_batch_new();
-        struct line *lines = lines_open();
+        struct socket_pair *pairs = open_pairs();
         struct socket_transfer parts[SOCKET_BATCH_MAX];
-        uint8_t back[SOCKET_BATCH_MAX][TEXT + 1];
+        uint8_t received[SOCKET_BATCH_MAX][TEXT_BYTES + 1];
 
         for (uint32_t i = 0; i < n; i++)
-            parts[i] = (struct socket_transfer){lines[i].near, lines[i].text, 1 + i % TEXT, 0};
+            parts[i] = (struct socket_transfer){pairs[i].local_fd, pairs[i].text,
+                                                1 + i % TEXT_BYTES, 0};
         socket_batch_send(b, parts, n);
         for (uint32_t i = 0; i < n; i++) {
-            assert_int_equal(parts[i].result, 1 + i % TEXT);
-            parts[i] = (struct socket_transfer){lines[i].far, back[i], sizeof back[i], 0};
+            assert_int_equal(parts[i].result, 1 + i % TEXT_BYTES);
+            parts[i] = (struct socket_transfer){pairs[i].remote_fd, received[i], sizeof received[i],
+                                                0};
         }
         socket_batch_receive(b, parts, n);
         for (uint32_t i = 0; i < n; i++) {
-            assert_int_equal(parts[i].result, 1 + i % TEXT);
-            assert_memory_equal(back[i], lines[i].text, 1 + i % TEXT);
+            assert_int_equal(parts[i].result, 1 + i % TEXT_BYTES);
+            assert_memory_equal(received[i], pairs[i].text, 1 + i % TEXT_BYTES);
         }
-        lines_close(lines);
+        close_pairs(pairs);
         socket_batch_free(b);
     }
 }
 
 /* A socket that is not ready returns EAGAIN, and does not block the other sockets of the
  * batch. */
-static void nothing_waits(void **state)
+static void unready_socket_does_not_block_batch(void **state)
 {
     (void)state;
-    static uint8_t much[8 << 20];
+    static uint8_t large[8 << 20];
     struct socket_batch *b = socket_batch_new();
-    struct line *lines = lines_open();
-    uint8_t back[3][TEXT];
+    struct socket_pair *pairs = open_pairs();
+    uint8_t received[3][TEXT_BYTES];
 
     for (int round = 0; round < 2; round++) {
         struct socket_transfer parts[3] = {
-            {lines[0].near, much, sizeof much, 0},
-            {lines[1].near, lines[1].text, TEXT, 0},
-            {lines[2].near, lines[2].text, TEXT, 0},
+            {pairs[0].local_fd, large, sizeof large, 0},
+            {pairs[1].local_fd, pairs[1].text, TEXT_BYTES, 0},
+            {pairs[2].local_fd, pairs[2].text, TEXT_BYTES, 0},
         };
         if (round == 0) {
-            close(lines[2].far);
-            lines[2].far = -1;
+            close(pairs[2].remote_fd);
+            pairs[2].remote_fd = -1;
         }
         socket_batch_send(b, parts, 3);
         if (round == 0) assert_true(parts[0].result > 0);
         if (round == 1) assert_int_equal(parts[0].result, -EAGAIN);
-        assert_true(parts[0].result < (ssize_t)sizeof much);
-        assert_int_equal(parts[1].result, TEXT);
+        assert_true(parts[0].result < (ssize_t)sizeof large);
+        assert_int_equal(parts[1].result, TEXT_BYTES);
         assert_int_equal(parts[2].result, -EPIPE);
     }
     struct socket_transfer parts[3] = {
-        {lines[0].near, back[0], TEXT, 0},
-        {lines[1].far, back[1], TEXT, 0},
-        {lines[2].near, back[2], TEXT, 0},
+        {pairs[0].local_fd, received[0], TEXT_BYTES, 0},
+        {pairs[1].remote_fd, received[1], TEXT_BYTES, 0},
+        {pairs[2].local_fd, received[2], TEXT_BYTES, 0},
     };
     socket_batch_receive(b, parts, 3);
     assert_int_equal(parts[0].result, -EAGAIN);
-    assert_int_equal(parts[1].result, TEXT);
+    assert_int_equal(parts[1].result, TEXT_BYTES);
     assert_int_equal(parts[2].result, 0);
-    lines_close(lines);
+    close_pairs(pairs);
     socket_batch_free(b);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(each_line_gets_its_own),
-        cmocka_unit_test(nothing_waits),
+        cmocka_unit_test(batch_transfers_each_sockets_own_bytes),
+        cmocka_unit_test(unready_socket_does_not_block_batch),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

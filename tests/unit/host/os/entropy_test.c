@@ -10,7 +10,7 @@
 
 #include "unit.h"
 
-static uint64_t boot_of(const char *text)
+static uint64_t boot_id_of_text(const char *text)
 {
     char path[] = "/tmp/sennit-boot-XXXXXX";
     const int fd = mkstemp(path);
@@ -23,19 +23,19 @@ static uint64_t boot_of(const char *text)
     return boot;
 }
 
-static void each_boot_has_its_number(void **state)
+static void boot_number_is_stable_and_differs_between_boots(void **state)
 {
-    const uint64_t one = boot_of("2ddbc2fa-5ce4-4a25-8b6e-0f2f8a2fa0c1\n");
+    const uint64_t first = boot_id_of_text("2ddbc2fa-5ce4-4a25-8b6e-0f2f8a2fa0c1\n");
 
     (void)state;
-    assert_int_not_equal(one, 0);
-    assert_int_equal(one, boot_of("2ddbc2fa-5ce4-4a25-8b6e-0f2f8a2fa0c1"));
-    assert_int_not_equal(one, boot_of("2ddbc2fa-5ce4-4a25-8b6e-0f2f8a2fa0c2\n"));
+    assert_int_not_equal(first, 0);
+    assert_int_equal(first, boot_id_of_text("2ddbc2fa-5ce4-4a25-8b6e-0f2f8a2fa0c1"));
+    assert_int_not_equal(first, boot_id_of_text("2ddbc2fa-5ce4-4a25-8b6e-0f2f8a2fa0c2\n"));
 }
 
 /* The boot is unknown (0) if /proc is missing, a container has masked the file, or a
  * sandbox supplies a dummy id. */
-static void what_tells_nothing_is_no_boot(void **state)
+static void missing_or_dummy_boot_id_is_zero(void **state)
 {
     static const char *const texts[] = {"", "\n", "not available\n",
                                         "00000000-0000-0000-0000-000000000000\n"};
@@ -44,14 +44,14 @@ static void what_tells_nothing_is_no_boot(void **state)
     assert_int_equal(entropy_boot_id_from_file("/tmp"), 0);
     assert_int_equal(entropy_boot_id_from_file("/dev/null"), 0);
     for (size_t i = 0; i < sizeof texts / sizeof texts[0]; i++)
-        assert_int_equal(boot_of(texts[i]), 0);
+        assert_int_equal(boot_id_of_text(texts[i]), 0);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(each_boot_has_its_number),
-        cmocka_unit_test(what_tells_nothing_is_no_boot),
+        cmocka_unit_test(boot_number_is_stable_and_differs_between_boots),
+        cmocka_unit_test(missing_or_dummy_boot_id_is_zero),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -39,7 +39,7 @@ static int remove_directory(void **state)
 }
 
 /* Writes a file, and creates its directories. */
-static void put(const char *path, const char *text)
+static void write_file(const char *path, const char *text)
 {
     char parent[256];
 
@@ -65,55 +65,55 @@ static void assert_limit(uint64_t bytes, const char *file)
 static void v2_container_sees_its_cgroup_as_the_root(void **state)
 {
     (void)state;
-    put("proc/cgroup", "0::/\n");
-    put("proc/mountinfo", V2_MOUNT);
-    put("v2/memory.max", "max\n");
+    write_file("proc/cgroup", "0::/\n");
+    write_file("proc/mountinfo", V2_MOUNT);
+    write_file("v2/memory.max", "max\n");
     assert_limit(memory_size_of_machine(), "");
-    put("v2/memory.max", "200000000\n");
+    write_file("v2/memory.max", "200000000\n");
     assert_limit(200000000, "v2/memory.max");
 }
 
 static void v2_lowest_limit_of_all_ancestors_applies(void **state)
 {
     (void)state;
-    put("proc/cgroup", "0::/system.slice/sennit@a:b.service\n");
-    put("proc/mountinfo", V2_MOUNT);
-    put("v2/system.slice/sennit@a:b.service/memory.max", "300000000\n");
-    put("v2/other.slice/memory.max", "1000\n");
+    write_file("proc/cgroup", "0::/system.slice/sennit@a:b.service\n");
+    write_file("proc/mountinfo", V2_MOUNT);
+    write_file("v2/system.slice/sennit@a:b.service/memory.max", "300000000\n");
+    write_file("v2/other.slice/memory.max", "1000\n");
     assert_limit(300000000, "v2/system.slice/sennit@a:b.service/memory.max");
-    put("v2/system.slice/memory.max", "200000000\n");
+    write_file("v2/system.slice/memory.max", "200000000\n");
     assert_limit(200000000, "v2/system.slice/memory.max");
-    put("v2/system.slice/sennit@a:b.service/memory.high", "100000000\n");
+    write_file("v2/system.slice/sennit@a:b.service/memory.high", "100000000\n");
     assert_limit(100000000, "v2/system.slice/sennit@a:b.service/memory.high");
 }
 
 static void v1_container_mounts_its_cgroup_as_the_root(void **state)
 {
     (void)state;
-    put("proc/cgroup", "5:cpu,cpuacct:/x\n4:blkio,memory:/docker/ab/inner\n0::/\n");
-    put("proc/mountinfo",
-        V2_MOUNT "31 23 0:27 /docker/ab cpu ro - cgroup cgroup rw,cpu,cpuacct\n"
-                 "32 23 0:28 /docker/a other ro - cgroup cgroup rw,blkio,memory\n"
-                 "33 23 0:28 /docker/ab v\\0401 ro - cgroup cgroup rw,blkio,memory\n");
-    put("cpu/memory.limit_in_bytes", "1000\n");
-    put("other/memory.limit_in_bytes", "1000\n");
-    put("v 1/inner/memory.limit_in_bytes", V1_UNLIMITED);
-    put("v 1/memory.limit_in_bytes", V1_UNLIMITED);
+    write_file("proc/cgroup", "5:cpu,cpuacct:/x\n4:blkio,memory:/docker/ab/inner\n0::/\n");
+    write_file("proc/mountinfo",
+               V2_MOUNT "31 23 0:27 /docker/ab cpu ro - cgroup cgroup rw,cpu,cpuacct\n"
+                        "32 23 0:28 /docker/a other ro - cgroup cgroup rw,blkio,memory\n"
+                        "33 23 0:28 /docker/ab v\\0401 ro - cgroup cgroup rw,blkio,memory\n");
+    write_file("cpu/memory.limit_in_bytes", "1000\n");
+    write_file("other/memory.limit_in_bytes", "1000\n");
+    write_file("v 1/inner/memory.limit_in_bytes", V1_UNLIMITED);
+    write_file("v 1/memory.limit_in_bytes", V1_UNLIMITED);
     assert_limit(memory_size_of_machine(), "");
-    put("v 1/memory.limit_in_bytes", "200000000\n");
+    write_file("v 1/memory.limit_in_bytes", "200000000\n");
     assert_limit(200000000, "v 1/memory.limit_in_bytes");
 }
 
 static void v1_limit_of_a_hidden_parent_applies(void **state)
 {
     (void)state;
-    put("proc/cgroup", "4:memory:/pod/container\n");
-    put("proc/mountinfo", "33 23 0:28 /pod/container v1 ro - cgroup cgroup rw,memory\n");
-    put("v1/memory.limit_in_bytes", V1_UNLIMITED);
-    put("v1/memory.stat", "cache 4096\nhierarchical_memory_limit " V1_UNLIMITED);
+    write_file("proc/cgroup", "4:memory:/pod/container\n");
+    write_file("proc/mountinfo", "33 23 0:28 /pod/container v1 ro - cgroup cgroup rw,memory\n");
+    write_file("v1/memory.limit_in_bytes", V1_UNLIMITED);
+    write_file("v1/memory.stat", "cache 4096\nhierarchical_memory_limit " V1_UNLIMITED);
     assert_limit(memory_size_of_machine(), "");
-    put("v1/memory.stat", "cache 4096\nhierarchical_memory_limit 300000000\n"
-                          "hierarchical_memsw_limit 400000000\ntotal_rss 1\n");
+    write_file("v1/memory.stat", "cache 4096\nhierarchical_memory_limit 300000000\n"
+                                 "hierarchical_memsw_limit 400000000\ntotal_rss 1\n");
     assert_limit(300000000, "v1/memory.stat");
 }
 
@@ -121,11 +121,11 @@ static void missing_or_malformed_files_mean_no_limit(void **state)
 {
     (void)state;
     assert_limit(memory_size_of_machine(), "");
-    put("proc/cgroup", "\n:\n4:memory\n4:memory:\n0::/a\n");
+    write_file("proc/cgroup", "\n:\n4:memory\n4:memory:\n0::/a\n");
     assert_limit(memory_size_of_machine(), "");
-    put("proc/mountinfo", "\n - \n1 2 - cgroup2\n1 2 - cgroup\n" V2_MOUNT);
-    put("v2/a/memory.max", "");
-    put("v2/memory.max", "lots\n");
+    write_file("proc/mountinfo", "\n - \n1 2 - cgroup2\n1 2 - cgroup\n" V2_MOUNT);
+    write_file("v2/a/memory.max", "");
+    write_file("v2/memory.max", "lots\n");
     assert_limit(memory_size_of_machine(), "");
 }
 

@@ -5,7 +5,7 @@
 
 #include "unit.h"
 
-static void the_longest_step_is_known(void **state)
+static void stopwatch_reports_slowest_step(void **state)
 {
     struct stopwatch w = {0};
     (void)state;
@@ -30,7 +30,7 @@ static void the_longest_step_is_known(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(the_longest_step_is_known),
+        cmocka_unit_test(stopwatch_reports_slowest_step),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

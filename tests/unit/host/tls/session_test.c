@@ -15,7 +15,7 @@
 enum { DATA_BYTES = 3 * TLS_RECORD_BYTES + 77 };
 
 /* One end of a connection. */
-struct end {
+struct conn_end {
     struct tls_session *session;
     SSL *ssl; /* For actions that a session never performs by itself. */
     struct tls_output out;
@@ -24,11 +24,11 @@ struct end {
     struct tls_error error;
 };
 
-struct pair {
-    struct end client, server;
+struct session_pair {
+    struct conn_end client, server;
 };
 
-struct options {
+struct pair_options {
     int version;           /* 0 for the newest. */
     const char *host;      /* The name that the client expects; NULL for "db.example". */
     const char *names;     /* Subject alternative names; NULL for the usual ones. */
@@ -42,7 +42,7 @@ static void add_common_name(X509 *certificate, const char *name)
                                      (const uint8_t *)name, -1, -1, 0));
 }
 
-static X509 *self_signed(EVP_PKEY *key, const struct options *o)
+static X509 *make_self_signed_cert(EVP_PKEY *key, const struct pair_options *o)
 {
     X509 *certificate = X509_new();
     X509_EXTENSION *names = X509V3_EXT_conf_nid(
@@ -61,20 +61,21 @@ static X509 *self_signed(EVP_PKEY *key, const struct options *o)
     return certificate;
 }
 
-static struct pair *current;
+static struct session_pair *current_pair;
 
 static void remember_ssl(const SSL *ssl, int where, int returned)
 {
     (void)where;
     (void)returned;
-    (SSL_is_server(ssl) ? &current->server : &current->client)->ssl = (SSL *)(uintptr_t)ssl;
+    (SSL_is_server(ssl) ? &current_pair->server : &current_pair->client)->ssl =
+        (SSL *)(uintptr_t)ssl;
 }
 
 /* Both ends present and trust the same certificate. */
-static void pair_open(struct pair *p, struct options o)
+static void pair_open(struct session_pair *p, struct pair_options o)
 {
     EVP_PKEY *key = EVP_EC_gen("P-256");
-    X509 *certificate = self_signed(key, &o);
+    X509 *certificate = make_self_signed_cert(key, &o);
     SSL_CTX *context = SSL_CTX_new(TLS_method());
 
     check(SSL_CTX_use_cert_and_key(context, certificate, key, NULL, 1));
@@ -82,8 +83,8 @@ static void pair_open(struct pair *p, struct options o)
     check(SSL_CTX_set_max_proto_version(context, o.version));
     SSL_CTX_set_verify(context, SSL_VERIFY_PEER, NULL);
     SSL_CTX_set_info_callback(context, remember_ssl);
-    current = p;
-    *p = (struct pair){0};
+    current_pair = p;
+    *p = (struct session_pair){0};
     p->client.session = tls_session_connect(context, o.host ? o.host : "db.example");
     p->server.session = tls_session_accept(context);
     p->client.result = p->server.result = TLS_NEEDS_INPUT;
@@ -92,7 +93,7 @@ static void pair_open(struct pair *p, struct options o)
     EVP_PKEY_free(key);
 }
 
-static void pair_close(struct pair *p)
+static void pair_close(struct session_pair *p)
 {
     tls_session_free(p->client.session);
     tls_session_free(p->server.session);
@@ -100,15 +101,15 @@ static void pair_close(struct pair *p)
     free(p->server.out.at);
 }
 
-static struct bytes next_piece(const struct end *from, size_t most)
+static struct bytes next_piece(const struct conn_end *from, size_t len_max)
 {
     const size_t left = from->out.len - from->delivered;
 
     if (left == 0) return (struct bytes){0};
-    return (struct bytes){from->out.at + from->delivered, left < most ? left : most};
+    return (struct bytes){from->out.at + from->delivered, left < len_max ? left : len_max};
 }
 
-static void handshake_step(struct end *e, struct end *from, size_t piece)
+static void handshake_step(struct conn_end *e, struct conn_end *from, size_t piece)
 {
     struct tls_io io = {.in = next_piece(from, piece), .out = &e->out};
     const size_t offered = io.in.len;
@@ -121,7 +122,7 @@ static void handshake_step(struct end *e, struct end *from, size_t piece)
 }
 
 /* Returns whether both ends have completed the handshake. */
-static bool handshake(struct pair *p, size_t piece)
+static bool run_handshake(struct session_pair *p, size_t piece)
 {
     for (int i = 0; i < 10000; i++) {
         handshake_step(&p->client, &p->server, piece);
@@ -130,9 +131,10 @@ static bool handshake(struct pair *p, size_t piece)
     return p->client.result == TLS_OK && p->server.result == TLS_OK;
 }
 
-/* Reads all output of `from`, in pieces of `piece` bytes and into spaces of `room` bytes.
+/* Reads all output of `from`, in pieces of `piece` bytes and into spaces of `space` bytes.
  * Returns the number of bytes of plain text. */
-static size_t receive(struct end *e, struct end *from, size_t piece, size_t room, uint8_t *plain)
+static size_t receive_all(struct conn_end *e, struct conn_end *from, size_t piece, size_t space,
+                          uint8_t *plain)
 {
     size_t total = 0;
 
@@ -143,8 +145,8 @@ static size_t receive(struct end *e, struct end *from, size_t piece, size_t room
         from->delivered += io.in.len;
         do {
             size_t len = SIZE_MAX;
-            e->result = tls_session_read(e->session, &io, plain + total, room, &len);
-            assert_true(len <= room);
+            e->result = tls_session_read(e->session, &io, plain + total, space, &len);
+            assert_true(len <= space);
             total += len;
         } while (e->result == TLS_OK);
         if (e->result == TLS_NEEDS_INPUT) assert_int_equal(io.in.len, 0);
@@ -153,21 +155,21 @@ static size_t receive(struct end *e, struct end *from, size_t piece, size_t room
     return total;
 }
 
-static void send_bytes(struct end *e, struct bytes plain)
+static void send_bytes(struct conn_end *e, struct bytes plain)
 {
     assert_true(tls_session_write(e->session, plain, &e->out));
 }
 
-static void transfer(struct end *from, struct end *to, size_t piece, size_t room)
+static void check_transfer(struct conn_end *from, struct conn_end *to, size_t piece, size_t space)
 {
     static uint8_t sent[DATA_BYTES], got[2 * DATA_BYTES];
 
     for (size_t i = 0; i < DATA_BYTES; i++)
-        sent[i] = (uint8_t)(i * 31 + piece + room);
+        sent[i] = (uint8_t)(i * 31 + piece + space);
     send_bytes(from, (struct bytes){sent, 1});
     send_bytes(from, (struct bytes){sent + 1, 0});
     send_bytes(from, (struct bytes){sent + 1, DATA_BYTES - 1});
-    assert_int_equal(receive(to, from, piece, room, got), DATA_BYTES);
+    assert_int_equal(receive_all(to, from, piece, space, got), DATA_BYTES);
     assert_int_equal(to->result, TLS_NEEDS_INPUT);
     assert_memory_equal(got, sent, DATA_BYTES);
 }
@@ -177,27 +179,27 @@ static void data_arrives_in_pieces_of_any_size(void **state)
     static const size_t sizes[] = {1, 5, 1000, TLS_RECORD_BYTES, DATA_BYTES};
     static const int versions[] = {TLS1_2_VERSION, TLS1_3_VERSION};
     const size_t n = sizeof sizes / sizeof sizes[0];
-    struct pair p;
+    struct session_pair p;
 
     (void)state;
     for (size_t i = 0; i < 2 * n; i++) {
-        pair_open(&p, (struct options){.version = versions[i / n]});
-        assert_true(handshake(&p, sizes[i % n]));
-        for (size_t room = 0; room < n; room++) {
-            transfer(&p.client, &p.server, sizes[i % n], sizes[room]);
-            transfer(&p.server, &p.client, sizes[room], sizes[i % n]);
+        pair_open(&p, (struct pair_options){.version = versions[i / n]});
+        assert_true(run_handshake(&p, sizes[i % n]));
+        for (size_t space_index = 0; space_index < n; space_index++) {
+            check_transfer(&p.client, &p.server, sizes[i % n], sizes[space_index]);
+            check_transfer(&p.server, &p.client, sizes[space_index], sizes[i % n]);
         }
         pair_close(&p);
     }
 }
 
-static void data_that_follows_the_handshake_is_kept(void **state)
+static void data_right_after_handshake_is_not_lost(void **state)
 {
-    struct pair p;
+    struct session_pair p;
     uint8_t got[64];
 
     (void)state;
-    pair_open(&p, (struct options){0});
+    pair_open(&p, (struct pair_options){0});
     handshake_step(&p.client, &p.server, SIZE_MAX);
     assert_true(tls_is_hello(next_piece(&p.client, SIZE_MAX)));
     handshake_step(&p.server, &p.client, SIZE_MAX);
@@ -205,39 +207,39 @@ static void data_that_follows_the_handshake_is_kept(void **state)
     send_bytes(&p.client, BYTES_OF("PING"));
     handshake_step(&p.server, &p.client, SIZE_MAX);
     assert_int_equal(p.server.result, TLS_OK);
-    assert_int_equal(receive(&p.server, &p.client, SIZE_MAX, 32, got), 4);
+    assert_int_equal(receive_all(&p.server, &p.client, SIZE_MAX, 32, got), 4);
     assert_memory_equal(got, "PING", 4);
     pair_close(&p);
 }
 
 static void close_notify_comes_after_the_data(void **state)
 {
-    struct pair p;
+    struct session_pair p;
     uint8_t got[64];
 
     (void)state;
-    pair_open(&p, (struct options){0});
-    assert_true(handshake(&p, SIZE_MAX));
+    pair_open(&p, (struct pair_options){0});
+    assert_true(run_handshake(&p, SIZE_MAX));
     send_bytes(&p.client, BYTES_OF("QUIT"));
     tls_session_close(p.client.session, &p.client.out);
     assert_false(tls_session_write(p.client.session, BYTES_OF("x"), &p.client.out));
-    assert_int_equal(receive(&p.server, &p.client, SIZE_MAX, 32, got), 4);
+    assert_int_equal(receive_all(&p.server, &p.client, SIZE_MAX, 32, got), 4);
     assert_int_equal(p.server.result, TLS_CLOSED);
     pair_close(&p);
 }
 
 static void a_corrupt_record_ends_the_session(void **state)
 {
-    struct pair p;
+    struct session_pair p;
     uint8_t got[64];
 
     (void)state;
-    pair_open(&p, (struct options){0});
-    assert_true(handshake(&p, SIZE_MAX));
+    pair_open(&p, (struct pair_options){0});
+    assert_true(run_handshake(&p, SIZE_MAX));
     send_bytes(&p.client, BYTES_OF("good"));
     send_bytes(&p.client, BYTES_OF("corrupt"));
     p.client.out.at[p.client.out.len - 20] ^= 1;
-    assert_int_equal(receive(&p.server, &p.client, SIZE_MAX, 32, got), 4);
+    assert_int_equal(receive_all(&p.server, &p.client, SIZE_MAX, 32, got), 4);
     assert_int_equal(p.server.result, TLS_FAILED);
     assert_int_equal(p.server.error.cause, TLS_CAUSE_PROTOCOL);
     assert_false(tls_session_write(p.server.session, BYTES_OF("x"), &p.server.out));
@@ -247,31 +249,31 @@ static void a_corrupt_record_ends_the_session(void **state)
 /* Some clients update their keys after a fixed amount of data. */
 static void a_key_update_does_not_disturb_the_stream(void **state)
 {
-    struct pair p;
+    struct session_pair p;
 
     (void)state;
-    pair_open(&p, (struct options){0});
-    assert_true(handshake(&p, SIZE_MAX));
+    pair_open(&p, (struct pair_options){0});
+    assert_true(run_handshake(&p, SIZE_MAX));
     for (int i = 0; i < 4; i++) {
         assert_int_equal(SSL_key_update(p.client.ssl, SSL_KEY_UPDATE_REQUESTED), 1);
-        transfer(&p.client, &p.server, 7, 1000);
-        if (i != 1) transfer(&p.server, &p.client, 1000, 7);
+        check_transfer(&p.client, &p.server, 7, 1000);
+        if (i != 1) check_transfer(&p.server, &p.client, 1000, 7);
     }
     pair_close(&p);
 }
 
 static void replies_to_key_updates_do_not_pile_up(void **state)
 {
-    struct pair p;
+    struct session_pair p;
     uint8_t got[64];
 
     (void)state;
-    pair_open(&p, (struct options){0});
-    assert_true(handshake(&p, SIZE_MAX));
+    pair_open(&p, (struct pair_options){0});
+    assert_true(run_handshake(&p, SIZE_MAX));
     for (int i = 0; i < 1000 && p.server.result != TLS_FAILED; i++) {
         assert_int_equal(SSL_key_update(p.client.ssl, SSL_KEY_UPDATE_REQUESTED), 1);
         send_bytes(&p.client, BYTES_OF("x"));
-        (void)receive(&p.server, &p.client, SIZE_MAX, 32, got);
+        (void)receive_all(&p.server, &p.client, SIZE_MAX, 32, got);
     }
     assert_int_equal(p.server.result, TLS_FAILED);
     assert_non_null(strstr(p.server.error.text, "too many key updates"));
@@ -280,17 +282,17 @@ static void replies_to_key_updates_do_not_pile_up(void **state)
 
 static void a_renegotiation_ends_the_session(void **state)
 {
-    struct pair p;
+    struct session_pair p;
     uint8_t got[64];
 
     (void)state;
-    pair_open(&p, (struct options){.version = TLS1_2_VERSION});
-    assert_true(handshake(&p, SIZE_MAX));
+    pair_open(&p, (struct pair_options){.version = TLS1_2_VERSION});
+    assert_true(run_handshake(&p, SIZE_MAX));
     SSL_clear_options(p.client.ssl, SSL_OP_NO_RENEGOTIATION);
     assert_int_equal(SSL_renegotiate(p.client.ssl), 1);
     p.client.result = TLS_NEEDS_INPUT;
     handshake_step(&p.client, &p.server, SIZE_MAX);
-    assert_int_equal(receive(&p.server, &p.client, SIZE_MAX, 32, got), 0);
+    assert_int_equal(receive_all(&p.server, &p.client, SIZE_MAX, 32, got), 0);
     assert_int_equal(p.server.result, TLS_FAILED);
     assert_non_null(strstr(p.server.error.text, "renegotiation"));
     pair_close(&p);
@@ -299,7 +301,7 @@ static void a_renegotiation_ends_the_session(void **state)
 static void the_certificate_must_list_the_host(void **state)
 {
     static const struct {
-        struct options options;
+        struct pair_options options;
         const char *error; /* NULL if the handshake succeeds. */
     } cases[] = {
         {{.host = "DB.example."}, NULL},
@@ -313,12 +315,12 @@ static void the_certificate_must_list_the_host(void **state)
         {{.is_expired = true}, "has expired"},
     };
     static const char *const invalid_hosts[] = {"", ".", ".example"};
-    struct pair p;
+    struct session_pair p;
 
     (void)state;
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
         pair_open(&p, cases[i].options);
-        assert_int_equal(handshake(&p, SIZE_MAX), cases[i].error == NULL);
+        assert_int_equal(run_handshake(&p, SIZE_MAX), cases[i].error == NULL);
         if (cases[i].error != NULL) {
             assert_int_equal(p.client.error.cause, TLS_CAUSE_CERTIFICATE);
             assert_non_null(strstr(p.client.error.text, cases[i].error));
@@ -327,7 +329,7 @@ static void the_certificate_must_list_the_host(void **state)
         pair_close(&p);
     }
     for (size_t i = 0; i < sizeof invalid_hosts / sizeof invalid_hosts[0]; i++) {
-        pair_open(&p, (struct options){.host = invalid_hosts[i]});
+        pair_open(&p, (struct pair_options){.host = invalid_hosts[i]});
         assert_null(p.client.session);
         pair_close(&p);
     }
@@ -337,12 +339,12 @@ static void only_the_two_ends_share_a_channel_binding(void **state)
 {
     uint8_t client[TLS_BINDING_BYTES], server[TLS_BINDING_BYTES];
     uint8_t before[TLS_BINDING_BYTES] = {0};
-    struct pair p;
+    struct session_pair p;
 
     (void)state;
     for (int i = 0; i < 4; i++) {
-        pair_open(&p, (struct options){.version = i < 2 ? TLS1_2_VERSION : 0});
-        assert_true(handshake(&p, SIZE_MAX));
+        pair_open(&p, (struct pair_options){.version = i < 2 ? TLS1_2_VERSION : 0});
+        assert_true(run_handshake(&p, SIZE_MAX));
         assert_true(tls_session_channel_binding(p.client.session, client));
         assert_true(tls_session_channel_binding(p.server.session, server));
         assert_memory_equal(client, server, sizeof client);
@@ -354,13 +356,13 @@ static void only_the_two_ends_share_a_channel_binding(void **state)
 
 static void only_an_unambiguous_name_identifies_a_user(void **state)
 {
-    struct pair p;
+    struct session_pair p;
     uint8_t name[32];
 
     (void)state;
-    pair_open(&p, (struct options){0});
+    pair_open(&p, (struct pair_options){0});
     assert_int_equal(tls_session_common_name(p.server.session, name, sizeof name), 0);
-    assert_true(handshake(&p, SIZE_MAX));
+    assert_true(run_handshake(&p, SIZE_MAX));
     assert_int_equal(tls_session_common_name(p.server.session, name, sizeof name), 10);
     assert_memory_equal(name, "cn.example", 10);
     assert_int_equal(tls_session_common_name(p.server.session, name, 9), 0);
@@ -368,9 +370,9 @@ static void only_an_unambiguous_name_identifies_a_user(void **state)
     assert_memory_equal(name, "id://a", 6);
     pair_close(&p);
 
-    pair_open(&p, (struct options){.names = "DNS:db.example,URI:id://a,URI:id://b",
-                                   .second_cn = "admin"});
-    assert_true(handshake(&p, SIZE_MAX));
+    pair_open(&p, (struct pair_options){.names = "DNS:db.example,URI:id://a,URI:id://b",
+                                        .second_cn = "admin"});
+    assert_true(run_handshake(&p, SIZE_MAX));
     assert_int_equal(tls_session_common_name(p.server.session, name, sizeof name), 0);
     assert_int_equal(tls_session_uri(p.server.session, name, sizeof name), 0);
     pair_close(&p);
@@ -398,7 +400,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(data_arrives_in_pieces_of_any_size),
-        cmocka_unit_test(data_that_follows_the_handshake_is_kept),
+        cmocka_unit_test(data_right_after_handshake_is_not_lost),
         cmocka_unit_test(close_notify_comes_after_the_data),
         cmocka_unit_test(a_corrupt_record_ends_the_session),
         cmocka_unit_test(a_key_update_does_not_disturb_the_stream),

@@ -12,13 +12,13 @@ static void log_add(struct rig_site *s, struct bytes payload, struct block *bloc
     s->log[++s->last] = (struct rig_entry){payload, block};
 }
 
-static bool take(void *ctx, const struct causal_entry *e)
+static bool deliver_entry(void *ctx, const struct causal_entry *e)
 {
     struct rig_site *s = ctx;
     struct buf copy = buf_new(&s->rig->mem);
 
-    if (s->refuses) return false;
-    s->taken++;
+    if (s->declines_entries) return false;
+    s->n_delivered++;
     if (e->block != NULL) {
         log_add(s, e->payload, block_ref(e->block));
     } else {
@@ -36,18 +36,18 @@ static enum causal_lookup_result entry_at(void *ctx, struct log_index index,
     const struct rig_site *s = ctx;
 
     check(index.v > 0 && index.v <= s->last);
-    if (index.v < s->memory) return CAUSAL_ENTRY_ON_DISK;
+    if (index.v < s->first_in_memory) return CAUSAL_ENTRY_ON_DISK;
     if (s->log[index.v].block == NULL) return CAUSAL_ENTRY_LOCAL;
     out->block = s->log[index.v].block;
     out->payload = s->log[index.v].payload;
     return CAUSAL_ENTRY_FOUND;
 }
 
-static void start(struct rig *r, uint32_t site, struct bytes saved, uint64_t base)
+static void start_site(struct rig *r, uint32_t site, struct bytes saved, uint64_t base)
 {
     const struct server_id ids[] = {{1}, {2}, {3}};
     struct rig_site *s = &r->sites[site];
-    struct version_vector grew = version_vector_new(&r->mem);
+    struct version_vector deps = version_vector_new(&r->mem);
     struct stamp stamp;
 
     r->config.self.v = site;
@@ -57,11 +57,11 @@ static void start(struct rig *r, uint32_t site, struct bytes saved, uint64_t bas
     check(s->core != NULL);
     for (uint64_t i = base + 1; i <= s->last; i++) {
         if (s->log[i].block == NULL) continue;
-        const bool is_whole = causal_decode_entry_stamp(s->log[i].payload, &grew, &stamp);
-        check(is_whole);
+        const bool is_valid = causal_decode_entry_stamp(s->log[i].payload, &deps, &stamp);
+        check(is_valid);
         causal_on_logged(s->core, (struct log_index){i}, &stamp);
     }
-    version_vector_free(&grew);
+    version_vector_free(&deps);
     causal_finish_recovery(s->core, r->now);
     causal_set_members(s->core, 1, ids, RIG_SITES, true);
     for (uint32_t i = 1; i <= RIG_SITES; i++)
@@ -86,21 +86,21 @@ struct rig *rig_new(void)
         .in_flight_bytes_max = 1 << 20,
         .message_bytes_max = 64 << 10,
         .span_entries_max = 16,
-        .deliver = take,
+        .deliver = deliver_entry,
         .entry_at = entry_at,
     };
     for (uint32_t i = 1; i <= RIG_SITES; i++) {
         r->sites[i].rig = r;
-        start(r, i, (struct bytes){0}, 0);
+        start_site(r, i, (struct bytes){0}, 0);
     }
-    rig_carry(r);
+    rig_deliver_all(r);
     return r;
 }
 
 void rig_free(struct rig *r)
 {
-    while (r->n_wire > 0)
-        buf_free(&r->wire[--r->n_wire].bytes);
+    while (r->n_packets > 0)
+        buf_free(&r->packets[--r->n_packets].bytes);
     for (uint32_t i = 1; i <= RIG_SITES; i++) {
         causal_free(r->sites[i].core);
         for (uint64_t k = 1; k <= r->sites[i].last; k++)
@@ -110,14 +110,14 @@ void rig_free(struct rig *r)
     free(r);
 }
 
-void rig_restart(struct rig *r, uint32_t site, bool saves)
+void rig_restart(struct rig *r, uint32_t site, bool from_checkpoint)
 {
     struct rig_site *s = &r->sites[site];
     struct buf saved = buf_new(&r->mem);
 
-    if (saves) causal_save(s->core, &saved);
+    if (from_checkpoint) causal_save(s->core, &saved);
     causal_free(s->core);
-    start(r, site, buf_bytes(&saved), saves ? s->last : 0);
+    start_site(r, site, buf_bytes(&saved), from_checkpoint ? s->last : 0);
     buf_free(&saved);
     for (uint32_t i = 1; i <= RIG_SITES; i++) {
         if (i == site) continue;
@@ -145,66 +145,66 @@ struct dot rig_write(struct rig *r, uint32_t site, size_t bytes)
     return stamp.dot;
 }
 
-static void post(struct rig *r, uint32_t from, const struct causal_msg *m)
+static void queue_message(struct rig *r, uint32_t from, const struct causal_msg *m)
 {
     struct rig_packet p = {from, m->to.v, buf_new(&r->mem), m->external.block != NULL};
 
-    if (r->deaf[from][m->to.v]) return;
-    check(r->n_wire < RIG_WIRE_MAX);
+    if (r->drops_messages[from][m->to.v]) return;
+    check(r->n_packets < RIG_PACKETS_MAX);
     buf_put(&p.bytes, m->body.at, m->body.len);
-    if (p.is_far) {
+    if (p.has_external_block) {
         check(m->external.insert_offset == m->body.len);
         buf_put(&p.bytes, m->external.block->bytes.at + m->external.block_offset, m->external.len);
     }
-    r->wire[r->n_wire++] = p;
+    r->packets[r->n_packets++] = p;
 }
 
-const struct causal_out *rig_turn(struct rig *r, uint32_t site)
+const struct causal_out *rig_end_iteration(struct rig *r, uint32_t site)
 {
     struct rig_site *s = &r->sites[site];
 
     if (!s->is_sync_stalled) causal_on_durable(s->core, (struct log_index){s->last});
-    causal_end_iteration(s->core, r->now, r->wall, r->forgets, &s->out);
+    causal_end_iteration(s->core, r->now, r->wall, r->has_tombstones, &s->out);
     for (uint32_t i = 0; i < s->out.n_msgs; i++)
-        post(r, site, &s->out.msgs[i]);
+        queue_message(r, site, &s->out.msgs[i]);
     if (s->out.load_wanted) {
-        s->loads++;
-        s->memory = 0;
+        s->n_loads++;
+        s->first_in_memory = 0;
         causal_on_entries_loaded(s->core, true);
         s->out.wake_at = r->now;
     }
     return &s->out;
 }
 
-void rig_deliver(struct rig *r)
+void rig_deliver_next(struct rig *r)
 {
-    struct rig_packet p = r->wire[0];
+    struct rig_packet p = r->packets[0];
     struct rig_site *s = &r->sites[p.to];
 
-    r->n_wire--;
-    memmove(r->wire, r->wire + 1, r->n_wire * sizeof *r->wire);
+    r->n_packets--;
+    memmove(r->packets, r->packets + 1, r->n_packets * sizeof *r->packets);
     struct block *block = block_from_buf(&p.bytes);
-    const bool is_whole = causal_receive(s->core, (struct server_id){p.from},
+    const bool is_valid = causal_receive(s->core, (struct server_id){p.from},
                                          buf_bytes(&block->bytes), block, r->now, r->wall);
-    check(is_whole);
+    check(is_valid);
     block_unref(block);
 }
 
-void rig_carry(struct rig *r)
+void rig_deliver_all(struct rig *r)
 {
     do {
-        while (r->n_wire > 0)
-            rig_deliver(r);
+        while (r->n_packets > 0)
+            rig_deliver_next(r);
         for (uint32_t i = 1; i <= RIG_SITES; i++)
-            rig_turn(r, i);
-    } while (r->n_wire > 0);
+            rig_end_iteration(r, i);
+    } while (r->n_packets > 0);
 }
 
-void rig_pass(struct rig *r, uint64_t ns)
+void rig_advance_time(struct rig *r, uint64_t ns)
 {
     const uint64_t end = r->now.ns + ns;
 
-    for (rig_carry(r); r->now.ns < end; rig_carry(r)) {
+    for (rig_deliver_all(r); r->now.ns < end; rig_deliver_all(r)) {
         uint64_t next = end;
         for (uint32_t i = 1; i <= RIG_SITES; i++) {
             const uint64_t wake = r->sites[i].out.wake_at.ns;
@@ -215,15 +215,16 @@ void rig_pass(struct rig *r, uint64_t ns)
     }
 }
 
-bool rig_says(const struct rig *r, uint32_t from, uint32_t to, enum causal_msg_kind kind)
+bool rig_is_queued(const struct rig *r, uint32_t from, uint32_t to, enum causal_msg_kind kind)
 {
-    for (uint32_t i = 0; i < r->n_wire; i++)
-        if (r->wire[i].from == from && r->wire[i].to == to && r->wire[i].bytes.at[0] == kind)
+    for (uint32_t i = 0; i < r->n_packets; i++)
+        if (r->packets[i].from == from && r->packets[i].to == to &&
+            r->packets[i].bytes.at[0] == kind)
             return true;
     return false;
 }
 
-bool rig_has(const struct rig *r, uint32_t site, struct dot dot)
+bool rig_has_write(const struct rig *r, uint32_t site, struct dot dot)
 {
     return version_vector_includes(causal_logged_vector(r->sites[site].core), dot);
 }

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A test fixture for the MODE multi replication core. The fixture has three sites
- * (replicas), numbered 1 to 3, with in-memory logs. Messages wait in a queue (`wire`)
+ * (replicas), numbered 1 to 3, with in-memory logs. Messages wait in a queue (`packets`)
  * until the test delivers them. */
 #pragma once
 
 #include "replication/multi/causal_state.h"
 
-enum { RIG_SITES = 3, RIG_LOG_MAX = 4096, RIG_WIRE_MAX = 64 };
+enum { RIG_SITES = 3, RIG_LOG_MAX = 4096, RIG_PACKETS_MAX = 64 };
 
 struct rig_entry {
     struct bytes payload;
@@ -20,18 +20,18 @@ struct rig_site {
     struct rig_entry log[RIG_LOG_MAX];
     uint64_t last;
     /* Entries before this index count as on disk only, so the core must load them. */
-    uint64_t memory;
+    uint64_t first_in_memory;
     struct causal_out out;
-    bool refuses;
+    bool declines_entries;
     bool is_sync_stalled; /* New entries do not become durable. */
-    uint32_t taken, loads;
+    uint32_t n_delivered, n_loads;
 };
 
 struct rig_packet {
     uint32_t from, to;
     struct buf bytes;
     /* The sender passed the end of the message as a block reference, without copying. */
-    bool is_far;
+    bool has_external_block;
 };
 
 struct rig {
@@ -39,12 +39,12 @@ struct rig {
     struct causal_config config;
     struct instant now;
     struct wall_time wall;
-    bool forgets;
+    bool has_tombstones;
     struct rig_site sites[RIG_SITES + 1];
-    struct rig_packet wire[RIG_WIRE_MAX];
-    uint32_t n_wire;
+    struct rig_packet packets[RIG_PACKETS_MAX];
+    uint32_t n_packets;
     /* If deaf[from][to] is true, messages in that direction are lost. */
-    bool deaf[RIG_SITES + 1][RIG_SITES + 1];
+    bool drops_messages[RIG_SITES + 1][RIG_SITES + 1];
 };
 
 /* Returns three connected sites that have finished their initial exchange of messages. */
@@ -56,15 +56,15 @@ void rig_free(struct rig *r); /* Frees the fixture and checks that no memory lea
 struct dot rig_write(struct rig *r, uint32_t site, size_t bytes);
 /* Ends the site's event loop iteration, queues the messages, and returns the core's
  * output. */
-const struct causal_out *rig_turn(struct rig *r, uint32_t site);
-void rig_deliver(struct rig *r); /* Delivers the first queued message. */
-void rig_carry(struct rig *r);   /* Delivers messages until no site sends any more. */
+const struct causal_out *rig_end_iteration(struct rig *r, uint32_t site);
+void rig_deliver_next(struct rig *r); /* Delivers the first queued message. */
+void rig_deliver_all(struct rig *r);  /* Delivers messages until no site sends any more. */
 /* Advances time by `ns`, running the sites' timers. */
-void rig_pass(struct rig *r, uint64_t ns);
+void rig_advance_time(struct rig *r, uint64_t ns);
 /* Returns whether a message of this kind from `from` to `to` is queued. */
-bool rig_says(const struct rig *r, uint32_t from, uint32_t to, enum causal_msg_kind kind);
-/* Restarts a site, from a new checkpoint if `saves` is true and otherwise from its whole
+bool rig_is_queued(const struct rig *r, uint32_t from, uint32_t to, enum causal_msg_kind kind);
+/* Restarts a site, from a new checkpoint if `from_checkpoint` is true and otherwise from its whole
  * log. */
-void rig_restart(struct rig *r, uint32_t site, bool saves);
+void rig_restart(struct rig *r, uint32_t site, bool from_checkpoint);
 /* Returns whether the site has the write `dot`. */
-bool rig_has(const struct rig *r, uint32_t site, struct dot dot);
+bool rig_has_write(const struct rig *r, uint32_t site, struct dot dot);

@@ -4,24 +4,24 @@
 #include "rig.h"
 #include "unit.h"
 
-static void all_sites_are_sent_the_same_bytes(void **state)
+static void peers_share_one_encoded_message(void **state)
 {
     struct rig *r = rig_new();
 
     (void)state;
     rig_write(r, 1, 10);
     const struct dot last = rig_write(r, 1, 10);
-    const struct causal_out *out = rig_turn(r, 1);
+    const struct causal_out *out = rig_end_iteration(r, 1);
     assert_int_equal(out->n_msgs, 2);
     assert_ptr_equal(out->msgs[0].body.at, out->msgs[1].body.at);
-    rig_carry(r);
-    assert_true(rig_has(r, 2, last) && rig_has(r, 3, last));
+    rig_deliver_all(r);
+    assert_true(rig_has_write(r, 2, last) && rig_has_write(r, 3, last));
     /* No site forwarded entries that their writer sends directly. */
-    assert_int_equal(r->sites[2].taken, 2);
+    assert_int_equal(r->sites[2].n_delivered, 2);
     rig_free(r);
 }
 
-static void a_large_entry_is_not_copied(void **state)
+static void large_entry_is_sent_without_copying(void **state)
 {
     struct rig *r = rig_new();
 
@@ -30,19 +30,19 @@ static void a_large_entry_is_not_copied(void **state)
     rig_write(r, 1, 10);
     rig_write(r, 1, BLOCK_BYTES_MIN);
     const struct dot last = rig_write(r, 1, 10);
-    const struct causal_out *out = rig_turn(r, 1);
+    const struct causal_out *out = rig_end_iteration(r, 1);
     assert_ptr_equal(out->msgs[0].external.block, r->sites[1].log[2].block);
     /* The message body includes the first, small entry. */
     assert_true(out->msgs[0].body.len < 200);
-    rig_carry(r);
-    assert_true(rig_has(r, 2, last));
+    rig_deliver_all(r);
+    assert_true(rig_has_write(r, 2, last));
     /* The receiver does not copy the entry either: the payload points into the received
      * block. */
     assert_true(r->sites[2].log[2].payload.at > r->sites[2].log[2].block->bytes.at);
     rig_free(r);
 }
 
-static void no_more_is_on_its_way_than_allowed(void **state)
+static void in_flight_bytes_are_limited(void **state)
 {
     struct rig *r = rig_new();
     struct dot last = {0};
@@ -52,20 +52,20 @@ static void no_more_is_on_its_way_than_allowed(void **state)
     r->sites[1].core->config.message_bytes_max = 800;
     for (uint32_t i = 0; i < 100; i++)
         last = rig_write(r, 1, 100);
-    assert_int_equal(rig_turn(r, 1)->wake_at.ns, r->now.ns);
+    assert_int_equal(rig_end_iteration(r, 1)->wake_at.ns, r->now.ns);
     for (uint32_t i = 0; i < 20; i++)
-        rig_turn(r, 1);
-    assert_in_range(r->n_wire, 2 * 3, 2 * 4);
-    rig_carry(r);
-    rig_pass(r, 100 * NS_PER_MS);
-    assert_true(rig_has(r, 2, last) && rig_has(r, 3, last));
-    assert_int_equal(r->sites[3].taken, 100);
+        rig_end_iteration(r, 1);
+    assert_in_range(r->n_packets, 2 * 3, 2 * 4);
+    rig_deliver_all(r);
+    rig_advance_time(r, 100 * NS_PER_MS);
+    assert_true(rig_has_write(r, 2, last) && rig_has_write(r, 3, last));
+    assert_int_equal(r->sites[3].n_delivered, 100);
     rig_free(r);
 }
 
 /* Makes `count` writes on site 1 while site 2 is unreachable, and returns the last
  * dot. */
-static struct dot write_without(struct rig *r, uint32_t count)
+static struct dot write_while_site_2_is_down(struct rig *r, uint32_t count)
 {
     struct dot last = {0};
 
@@ -73,96 +73,96 @@ static struct dot write_without(struct rig *r, uint32_t count)
         causal_on_peer_disconnected(r->sites[i].core, (struct server_id){2}, r->now);
     for (uint32_t i = 0; i < count; i++)
         last = rig_write(r, 1, 10);
-    rig_pass(r, NS_PER_SEC);
+    rig_advance_time(r, NS_PER_SEC);
     return last;
 }
 
-static void come_back(struct rig *r)
+static void reconnect_site_2(struct rig *r)
 {
     for (uint32_t i = 1; i <= RIG_SITES; i += 2)
         causal_on_peer_connected(r->sites[i].core, (struct server_id){2}, r->now);
-    rig_carry(r);
+    rig_deliver_all(r);
 }
 
-static void entries_that_left_memory_are_read_back(void **state)
+static void evicted_entries_are_loaded_for_lagging_peer(void **state)
 {
     struct rig *r = rig_new();
 
     (void)state;
-    const struct dot last = write_without(r, 100);
-    r->sites[1].memory = 101;
-    come_back(r);
-    rig_pass(r, 10 * NS_PER_MS);
-    assert_true(rig_has(r, 2, last));
-    assert_int_equal(r->sites[1].loads, 1);
+    const struct dot last = write_while_site_2_is_down(r, 100);
+    r->sites[1].first_in_memory = 101;
+    reconnect_site_2(r);
+    rig_advance_time(r, 10 * NS_PER_MS);
+    assert_true(rig_has_write(r, 2, last));
+    assert_int_equal(r->sites[1].n_loads, 1);
     rig_free(r);
 }
 
-static void a_third_site_helps_where_the_log_is_cut(void **state)
+static void third_site_supplies_compacted_entries(void **state)
 {
     struct rig *r = rig_new();
 
     (void)state;
-    write_without(r, 100);
+    write_while_site_2_is_down(r, 100);
     causal_on_log_compacted(r->sites[1].core, (struct log_index){50});
-    come_back(r);
-    rig_pass(r, 2 * NS_PER_SEC);
+    reconnect_site_2(r);
+    rig_advance_time(r, 2 * NS_PER_SEC);
     assert_int_equal(r->sites[2].out.transfer_source.v, 0);
     const struct dot next = rig_write(r, 1, 10);
-    rig_carry(r);
-    assert_true(rig_has(r, 2, next));
+    rig_deliver_all(r);
+    assert_true(rig_has_write(r, 2, next));
     rig_free(r);
 }
 
 /* Returns a fixture in which site 2 lacks entries that no log has any more. */
-static struct rig *rig_with_cut_logs(void)
+static struct rig *rig_with_compacted_logs(void)
 {
     struct rig *r = rig_new();
 
-    write_without(r, 100);
+    write_while_site_2_is_down(r, 100);
     for (uint32_t i = 1; i <= RIG_SITES; i += 2)
         causal_on_log_compacted(r->sites[i].core, (struct log_index){50});
-    come_back(r);
+    reconnect_site_2(r);
     return r;
 }
 
 /* Waits until site 2 requests a state transfer, and returns the source. */
-static struct server_id next_source(struct rig *r)
+static struct server_id wait_for_transfer_source(struct rig *r)
 {
-    struct server_id cut = {0};
+    struct server_id source = {0};
 
-    for (uint32_t i = 0; i < 20000 && cut.v == 0; i++) {
-        rig_pass(r, NS_PER_MS);
-        cut = r->sites[2].out.transfer_source;
+    for (uint32_t i = 0; i < 20000 && source.v == 0; i++) {
+        rig_advance_time(r, NS_PER_MS);
+        source = r->sites[2].out.transfer_source;
     }
-    assert_int_not_equal(cut.v, 0);
-    return cut;
+    assert_int_not_equal(source.v, 0);
+    return source;
 }
 
-static void a_state_is_needed_when_all_logs_are_cut(void **state)
+static void state_transfer_starts_when_all_logs_are_compacted(void **state)
 {
-    struct rig *r = rig_with_cut_logs();
+    struct rig *r = rig_with_compacted_logs();
     const uint64_t began_ns = r->now.ns;
 
     (void)state;
-    next_source(r);
+    wait_for_transfer_source(r);
     assert_true(r->now.ns <= began_ns + 3 * NS_PER_SEC);
     rig_free(r);
 }
 
-static void a_failed_state_transfer_changes_the_source(void **state)
+static void failed_state_transfer_switches_source(void **state)
 {
-    struct rig *r = rig_with_cut_logs();
-    const struct server_id first = next_source(r);
+    struct rig *r = rig_with_compacted_logs();
+    const struct server_id first = wait_for_transfer_source(r);
 
     (void)state;
     causal_on_transfer_failed(r->sites[2].core, first);
-    assert_int_not_equal(next_source(r).v, first.v);
+    assert_int_not_equal(wait_for_transfer_source(r).v, first.v);
     rig_free(r);
 }
 
 /* Returns the number of changes that site 2 still expects from site 1. */
-static uint64_t to_come_from_first(const struct rig *r)
+static uint64_t n_expected_from_site_1(const struct rig *r)
 {
     struct causal_peer_status site;
 
@@ -171,7 +171,7 @@ static uint64_t to_come_from_first(const struct rig *r)
     return site.n_to_receive;
 }
 
-static void an_unsynced_write_of_a_peer_is_still_to_come(void **state)
+static void unsynced_peer_write_counts_as_backlog(void **state)
 {
     struct rig *r = rig_new();
 
@@ -181,28 +181,28 @@ static void an_unsynced_write_of_a_peer_is_still_to_come(void **state)
     /* A new member list makes site 1 send its status. */
     const struct server_id ids[] = {{1}, {2}, {3}};
     causal_set_members(r->sites[1].core, r->sites[1].core->members_version + 1, ids, 3, true);
-    rig_carry(r);
-    assert_false(rig_has(r, 2, unsynced));
-    assert_int_equal(to_come_from_first(r), 1);
+    rig_deliver_all(r);
+    assert_false(rig_has_write(r, 2, unsynced));
+    assert_int_equal(n_expected_from_site_1(r), 1);
 
     r->sites[1].is_sync_stalled = false;
-    rig_carry(r);
-    assert_true(rig_has(r, 2, unsynced));
-    assert_int_equal(to_come_from_first(r), 0);
+    rig_deliver_all(r);
+    assert_true(rig_has_write(r, 2, unsynced));
+    assert_int_equal(n_expected_from_site_1(r), 0);
     rig_free(r);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(all_sites_are_sent_the_same_bytes),
-        cmocka_unit_test(a_large_entry_is_not_copied),
-        cmocka_unit_test(no_more_is_on_its_way_than_allowed),
-        cmocka_unit_test(entries_that_left_memory_are_read_back),
-        cmocka_unit_test(a_third_site_helps_where_the_log_is_cut),
-        cmocka_unit_test(a_state_is_needed_when_all_logs_are_cut),
-        cmocka_unit_test(a_failed_state_transfer_changes_the_source),
-        cmocka_unit_test(an_unsynced_write_of_a_peer_is_still_to_come),
+        cmocka_unit_test(peers_share_one_encoded_message),
+        cmocka_unit_test(large_entry_is_sent_without_copying),
+        cmocka_unit_test(in_flight_bytes_are_limited),
+        cmocka_unit_test(evicted_entries_are_loaded_for_lagging_peer),
+        cmocka_unit_test(third_site_supplies_compacted_entries),
+        cmocka_unit_test(state_transfer_starts_when_all_logs_are_compacted),
+        cmocka_unit_test(failed_state_transfer_switches_source),
+        cmocka_unit_test(unsynced_peer_write_counts_as_backlog),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

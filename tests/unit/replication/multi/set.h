@@ -8,26 +8,26 @@
 
 enum { WRITES_MAX = 1024 };
 
-struct set {
+struct write_set {
     uint64_t bits[WRITES_MAX / 64];
 };
 
-static inline void set_add(struct set *s, uint32_t i)
+static inline void write_set_add(struct write_set *s, uint32_t i)
 {
     s->bits[i / 64] |= UINT64_C(1) << i % 64;
 }
 
-static inline bool set_has(const struct set *s, uint32_t i)
+static inline bool write_set_has(const struct write_set *s, uint32_t i)
 {
     return s->bits[i / 64] >> i % 64 & 1;
 }
 
 /* Returns the first write of `b` that is not in `a`, or 0 if there is none. */
-static inline uint32_t set_lacks(const struct set *a, const struct set *b)
+static inline uint32_t write_set_first_missing(const struct write_set *a, const struct write_set *b)
 {
     for (uint32_t i = 0; i < WRITES_MAX / 64; i++) {
-        const uint64_t more = b->bits[i] & ~a->bits[i];
-        if (more != 0) return i * 64 + (uint32_t)__builtin_ctzll(more);
+        const uint64_t missing = b->bits[i] & ~a->bits[i];
+        if (missing != 0) return i * 64 + (uint32_t)__builtin_ctzll(missing);
     }
     return 0;
 }

@@ -6,7 +6,7 @@
 
 /* Reports the log entries `from` to `upto` to the core, as recovery does. The entries
  * rotate among `writers` writers. */
-static void log_many(struct causal *c, uint64_t from, uint64_t upto, uint64_t writers)
+static void log_entries(struct causal *c, uint64_t from, uint64_t upto, uint64_t writers)
 {
     for (uint64_t i = from; i <= upto; i++) {
         const uint64_t writer = (i % writers + 1) << 32;
@@ -22,14 +22,14 @@ static struct causal *core_new(struct rig *r, struct bytes saved, uint64_t base)
     return causal_new(&r->config, saved, (struct log_index){base});
 }
 
-static void a_long_log_is_saved_in_little_room(void **state)
+static void span_index_of_long_log_is_small_and_round_trips(void **state)
 {
     struct rig *r = rig_new();
     struct buf saved = buf_new(&r->mem), again = buf_new(&r->mem);
     struct causal *c = core_new(r, (struct bytes){0}, 0);
 
     (void)state;
-    log_many(c, 1, 1000000, 5);
+    log_entries(c, 1, 1000000, 5);
     causal_save(c, &saved);
     print_message("%u spans, %zu bytes\n", c->n_spans, saved.len);
     assert_in_range(c->n_spans, 20, 60);
@@ -49,7 +49,7 @@ static void a_long_log_is_saved_in_little_room(void **state)
 
 /* Returns the index at which reading starts for a peer that has the first `n` log
  * entries, or 0 if that peer needs entries from before the log. */
-static uint64_t first_after(struct causal *c, uint64_t n, uint64_t writers)
+static uint64_t catch_up_start_index(struct causal *c, uint64_t n, uint64_t writers)
 {
     struct causal_peer p = {.vector = version_vector_new(c->mem), .resend_until = {1}};
 
@@ -66,38 +66,38 @@ static uint64_t first_after(struct causal *c, uint64_t n, uint64_t writers)
 }
 
 /* Invariant N3 of causal_state.h. */
-static void the_log_is_read_from_little_before_the_first_that_is_missing(void **state)
+static void catch_up_starts_near_first_missing_entry(void **state)
 {
     struct rig *r = rig_new();
     struct causal *c = core_new(r, (struct bytes){0}, 0);
 
     (void)state;
-    log_many(c, 1, 5000, 3);
+    log_entries(c, 1, 5000, 3);
     for (uint64_t n = 0; n < 5000; n += 7) {
-        const uint64_t first = first_after(c, n, 3);
+        const uint64_t first = catch_up_start_index(c, n, 3);
         assert_in_range(first, 1, n + 1);
-        const uint64_t in_vain = n + 1 - first;
-        assert_true(in_vain <= 16 || in_vain * 2 <= 5000 - first);
+        const uint64_t n_needless = n + 1 - first;
+        assert_true(n_needless <= 16 || n_needless * 2 <= 5000 - first);
     }
-    assert_int_equal(first_after(c, 5000, 3), 5001);
+    assert_int_equal(catch_up_start_index(c, 5000, 3), 5001);
     causal_free(c);
     rig_free(r);
 }
 
-static void a_log_that_is_cut_at_a_checkpoint_is_whole_from_there_on(void **state)
+static void catch_up_works_from_compaction_point(void **state)
 {
     struct rig *r = rig_new();
     struct buf saved = buf_new(&r->mem);
     struct causal *c = core_new(r, (struct bytes){0}, 0);
 
     (void)state;
-    log_many(c, 1, 1005, 3);
+    log_entries(c, 1, 1005, 3);
     causal_save(c, &saved);
-    log_many(c, 1006, 1010, 3);
+    log_entries(c, 1006, 1010, 3);
     causal_on_log_compacted(c, (struct log_index){1006});
-    assert_int_equal(first_after(c, 1004, 3), 0);
-    assert_int_equal(first_after(c, 1005, 3), 1006);
-    assert_int_equal(first_after(c, 1007, 3), 1006);
+    assert_int_equal(catch_up_start_index(c, 1004, 3), 0);
+    assert_int_equal(catch_up_start_index(c, 1005, 3), 1006);
+    assert_int_equal(catch_up_start_index(c, 1007, 3), 1006);
     causal_free(c);
     buf_free(&saved);
     rig_free(r);
@@ -106,9 +106,9 @@ static void a_log_that_is_cut_at_a_checkpoint_is_whole_from_there_on(void **stat
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_long_log_is_saved_in_little_room),
-        cmocka_unit_test(the_log_is_read_from_little_before_the_first_that_is_missing),
-        cmocka_unit_test(a_log_that_is_cut_at_a_checkpoint_is_whole_from_there_on),
+        cmocka_unit_test(span_index_of_long_log_is_small_and_round_trips),
+        cmocka_unit_test(catch_up_starts_near_first_missing_entry),
+        cmocka_unit_test(catch_up_works_from_compaction_point),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -7,19 +7,19 @@
 #include "replication/paxos/paxos_state.h"
 #include "unit.h"
 
-enum { SEEDS = 500, BROKEN_SEEDS = 1000 };
+enum { SEEDS = 500, MUTANT_SEEDS = 1000 };
 
-static void members_agree(void **state)
+static void random_schedules_are_linearizable(void **state)
 {
     (void)state;
     for (uint64_t seed = 1; seed <= unit_seeds(SEEDS); seed++) {
-        const char *problem = rig_play(seed, PAXOS_RULE_NONE);
+        const char *problem = rig_run_random(seed, PAXOS_RULE_NONE);
         if (problem != NULL) fail_msg("seed %llu: %s", (unsigned long long)seed, problem);
     }
 }
 
 /* Disabling any of these rules must make some random run fail. */
-static void each_rule_is_needed(void **state)
+static void disabled_rule_fails_some_random_schedule(void **state)
 {
     static const struct {
         const char *name;
@@ -35,20 +35,20 @@ static void each_rule_is_needed(void **state)
     if (unit_is_quick()) skip();
     for (size_t i = 0; i < sizeof rules / sizeof *rules; i++) {
         uint64_t seed = 1;
-        while (seed <= BROKEN_SEEDS && rig_play(seed, rules[i].rule) == NULL)
+        while (seed <= MUTANT_SEEDS && rig_run_random(seed, rules[i].rule) == NULL)
             seed++;
-        if (seed > BROKEN_SEEDS) fail_msg("nothing shows that '%s' is broken", rules[i].name);
+        if (seed > MUTANT_SEEDS) fail_msg("nothing shows that '%s' is broken", rules[i].name);
     }
 }
 
 /* Random runs rarely reach the failures that these rules prevent, so each has a scripted
  * schedule. rig.h explains the notation. */
-static void stories_end_well_with_their_rule_alone(void **state)
+static void scripted_schedules_fail_only_with_rule_disabled(void **state)
 {
     static const struct {
         enum paxos_rule rule;
-        const char *story;
-    } stories[] = {
+        const char *schedule;
+    } schedules[] = {
         /* A loses its first write in a restart. B has that write and mistakes A's second
          * write for the first. */
         {RULE_ROUND_ONCE, "Aa A>C C>A A>B A/C B/A A! Aa A>C C>A"},
@@ -95,29 +95,29 @@ static void stories_end_well_with_their_rule_alone(void **state)
     };
 
     (void)state;
-    for (size_t i = 0; i < sizeof stories / sizeof *stories; i++) {
-        const char *problem = rig_tell(stories[i].story, PAXOS_RULE_NONE);
+    for (size_t i = 0; i < sizeof schedules / sizeof *schedules; i++) {
+        const char *problem = rig_run_scripted(schedules[i].schedule, PAXOS_RULE_NONE);
         if (problem != NULL) fail_msg("story %zu: %s", i, problem);
-        if (rig_tell(stories[i].story, stories[i].rule) == NULL)
+        if (rig_run_scripted(schedules[i].schedule, schedules[i].rule) == NULL)
             fail_msg("story %zu ends well without its rule", i);
     }
 }
 
-static enum paxos_log_result note_promise(void *ctx, const struct paxos_stamp *s)
+static enum paxos_log_result record_promised_round(void *ctx, const struct paxos_stamp *s)
 {
     *(uint64_t *)ctx = s->ballot.round;
     return PAXOS_LOG_FULL;
 }
 
 /* Sends a PREPARE to server 1 of three, and returns the round that server 1 logs as
- * promised, or 0 for no promise. `is_sound` is whether the message must be accepted as
+ * promised, or 0 for no promise. `is_valid` is whether the message must be accepted as
  * valid. */
-static uint64_t promise_for(struct server_id from, uint64_t round, bool is_sound)
+static uint64_t send_prepare(struct server_id from, uint64_t round, bool is_valid)
 {
     static const struct server_id ids[] = {{1}, {2}, {3}};
-    static const struct paxos_log log = {.log_promise = note_promise};
+    static const struct paxos_log log = {.log_promise = record_promised_round};
     struct mem mem = mem_for_test();
-    struct buf letter = buf_new(&mem);
+    struct buf message = buf_new(&mem);
     uint64_t promised = 0;
     struct paxos *p = paxos_new(&(struct paxos_config){.mem = &mem,
                                                        .self = ids[0],
@@ -127,18 +127,18 @@ static uint64_t promise_for(struct server_id from, uint64_t round, bool is_sound
                                                        .ctx = &promised});
 
     paxos_set_members(p, 1, ids, 3, NULL, 0);
-    buf_put_u8(&letter, PAXOS_MSG_PREPARE);
-    buf_put_varint(&letter, 1); /* The epoch. */
-    buf_put_varint(&letter, 0); /* The hash slot. */
-    buf_put_varint(&letter, round);
-    assert_int_equal(paxos_receive(p, from, buf_bytes(&letter), NULL, (struct instant){1}),
-                     is_sound);
+    buf_put_u8(&message, PAXOS_MSG_PREPARE);
+    buf_put_varint(&message, 1); /* The epoch. */
+    buf_put_varint(&message, 0); /* The hash slot. */
+    buf_put_varint(&message, round);
+    assert_int_equal(paxos_receive(p, from, buf_bytes(&message), NULL, (struct instant){1}),
+                     is_valid);
     paxos_free(p);
-    buf_free(&letter);
+    buf_free(&message);
     return promised;
 }
 
-static void the_last_round_is_not_given_away_and_has_no_next(void **state)
+static void max_round_is_never_promised_and_has_no_successor(void **state)
 {
     const struct server_id member = {2};
     const uint64_t first = round_after(0, member);
@@ -147,16 +147,16 @@ static void the_last_round_is_not_given_away_and_has_no_next(void **state)
     (void)state;
     assert_true(last > first);
     assert_int_equal(round_after(last, member), 0);
-    assert_int_equal(promise_for(member, first, true), first);
-    assert_int_equal(promise_for(member, last, false), 0);
+    assert_int_equal(send_prepare(member, first, true), first);
+    assert_int_equal(send_prepare(member, last, false), 0);
 }
 
-static void a_server_that_is_no_member_gets_no_promise(void **state)
+static void non_member_gets_no_promise(void **state)
 {
     const struct server_id removed = {4};
 
     (void)state;
-    assert_int_equal(promise_for(removed, round_after(0, removed), true), 0);
+    assert_int_equal(send_prepare(removed, round_after(0, removed), true), 0);
 }
 
 /* Leaves nonzero bytes in the stack area that the next call will use. */
@@ -199,7 +199,7 @@ static void prefetch_wanted_slot(struct proposer *self, uint32_t slot, struct in
 
 /* A pipeline needs its hash slots at the same time. Slots that left at different times
  * would also return at different times. */
-static void prefetched_slots_are_passed_on_together(void **state)
+static void prefetched_slots_are_released_together(void **state)
 {
     static const struct server_id ids[] = {{1}, {2}};
     static const struct paxos_log log = {.log_promise = log_promise};
@@ -236,7 +236,7 @@ static void prefetched_slots_are_passed_on_together(void **state)
 
 /* A survey counts the `previous` ballot as accepted. Checkpoints do not store that
  * ballot, so loading must set it to zero. */
-static void a_slot_from_a_checkpoint_reports_no_previous_ballot(void **state)
+static void restored_slot_reports_no_previous_ballot(void **state)
 {
     struct mem mem = mem_for_test();
     struct paxos *p = paxos_new(&(struct paxos_config){.mem = &mem, .self = {1}});
@@ -256,13 +256,13 @@ static void a_slot_from_a_checkpoint_reports_no_previous_ballot(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(members_agree),
-        cmocka_unit_test(each_rule_is_needed),
-        cmocka_unit_test(stories_end_well_with_their_rule_alone),
-        cmocka_unit_test(the_last_round_is_not_given_away_and_has_no_next),
-        cmocka_unit_test(a_server_that_is_no_member_gets_no_promise),
-        cmocka_unit_test(prefetched_slots_are_passed_on_together),
-        cmocka_unit_test(a_slot_from_a_checkpoint_reports_no_previous_ballot),
+        cmocka_unit_test(random_schedules_are_linearizable),
+        cmocka_unit_test(disabled_rule_fails_some_random_schedule),
+        cmocka_unit_test(scripted_schedules_fail_only_with_rule_disabled),
+        cmocka_unit_test(max_round_is_never_promised_and_has_no_successor),
+        cmocka_unit_test(non_member_gets_no_promise),
+        cmocka_unit_test(prefetched_slots_are_released_together),
+        cmocka_unit_test(restored_slot_reports_no_previous_ballot),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -10,42 +10,42 @@
 #include "mem_test_alloc.h"
 
 struct value {
-    struct ballot change;
-    bool there;
-    uint8_t n, by[RIG_CALLS]; /* The `n` calls that appended to this value, in order. */
+    struct ballot last_change;
+    bool exists;
+    uint8_t n, appended_by[RIG_CALLS]; /* The `n` calls that appended to this value, in order. */
 };
 
-struct state {
+struct slot_state {
     struct value keys[RIG_KEYS];
 };
 
 struct entry {
     struct paxos_stamp stamp;
     bool deletes;
-    struct state after; /* The state of the hash slot after this entry. */
+    struct slot_state after; /* The state of the hash slot after this entry. */
 };
 
 struct node {
     struct rig *rig;
     struct server_id id;
     struct paxos *core;
-    struct state now;
+    struct slot_state state;
     struct entry *log; /* The entries, indexed from 1. */
     uint64_t last, durable;
     uint32_t epoch; /* The latest epoch that this member knows. */
 };
 
-enum call_state { CALL_BEGINS, CALL_WAITS, CALL_DONE, CALL_UNSURE };
+enum call_state { CALL_NOT_SENT, CALL_PENDING, CALL_DONE, CALL_OUTCOME_UNKNOWN };
 
 struct call {
     uint32_t node, key;
-    bool reads, deletes, sweeps;
+    bool is_read, is_delete, is_sweep;
     uint32_t tries;
     enum call_state state;
     /* The call's ticket, and the epoch in which it was written. */
     uint64_t ticket, epoch;
     uint32_t began, ended; /* The steps at which the call began and ended. */
-    struct value saw;
+    struct value observed;
 };
 
 struct packet {
@@ -59,124 +59,125 @@ struct rig {
     struct prng prng;
     struct instant time;
     struct node nodes[RIG_MEMBERS];
-    struct packet wire[RIG_WIRE_MAX];
-    uint32_t n_wire;
+    struct packet packets[RIG_PACKETS_MAX];
+    uint32_t n_packets;
     /* While deaf[from][to] is true, messages in that direction are lost. */
-    bool deaf[RIG_MEMBERS][RIG_MEMBERS];
-    struct call calls[RIG_CALLS_ALL];
+    bool drops_messages[RIG_MEMBERS][RIG_MEMBERS];
+    struct call calls[RIG_CALLS_TOTAL_MAX];
     uint32_t n_calls, step;
     /* The members before and after the membership change. */
-    struct server_id now[RIG_MEMBERS], later[RIG_MEMBERS];
-    uint32_t n_later, epoch;
-    enum paxos_rule without;
-    bool tells; /* True when running a scripted schedule (rig_tell()). */
+    struct server_id old_members[RIG_MEMBERS], new_members[RIG_MEMBERS];
+    uint32_t n_new_members, epoch;
+    enum paxos_rule disabled_rule;
+    bool is_scripted; /* True when running a scripted schedule (rig_run_scripted()). */
     bool has_turns;
-    bool must_be_definite; /* No call may end with an unknown outcome. */
-    bool must_be_kept;     /* No write may be discarded. */
+    bool forbids_unknown_outcome; /* No call may end with an unknown outcome. */
+    bool forbids_discard;         /* No write may be discarded. */
     uint32_t n_discarded;
 };
 
-static uint32_t below(struct rig *r, uint32_t n)
+static uint32_t random_below(struct rig *r, uint32_t n)
 {
     return (uint32_t)prng_below(&r->prng, n);
 }
 
 /* ---- the log and the data of a member ---- */
 
-static void append(struct node *n, const struct paxos_stamp *s, const struct state *after,
-                   bool deletes)
+static void append_entry(struct node *n, const struct paxos_stamp *s,
+                         const struct slot_state *after, bool deletes)
 {
     check(n->last + 1 < RIG_LOG_MAX);
-    n->now = *after;
+    n->state = *after;
     n->log[++n->last] = (struct entry){*s, deletes, *after};
     paxos_on_logged(n->core, (struct log_index){n->last}, s, deletes);
 }
 
-static enum paxos_log_result promise(void *ctx, const struct paxos_stamp *s)
+static enum paxos_log_result log_promise(void *ctx, const struct paxos_stamp *s)
 {
     struct node *n = ctx;
 
-    append(n, s, &n->now, false);
+    append_entry(n, s, &n->state, false);
     return PAXOS_LOG_OK;
 }
 
 /* Applies a change and returns whether it deleted a key. A change is two bytes: the key
  * number plus 1, and the number of the appending call, or 255 to delete the key. An empty
  * change does nothing. */
-static bool change(struct state *s, struct bytes change, struct ballot ballot)
+static bool apply_change(struct slot_state *s, struct bytes change, struct ballot ballot)
 {
     if (change.len == 0) return false;
     struct value *v = &s->keys[change.at[0] - 1];
 
     if (change.at[1] == 255) {
-        const bool was = v->there;
+        const bool existed = v->exists;
         *v = (struct value){0};
-        return was;
+        return existed;
     }
-    v->there = true;
-    v->by[v->n++] = change.at[1];
-    v->change = ballot;
+    v->exists = true;
+    v->appended_by[v->n++] = change.at[1];
+    v->last_change = ballot;
     return false;
 }
 
-static enum paxos_log_result write_entry(void *ctx, const struct paxos_stamp *s,
-                                         struct bytes payload, struct block *block)
+static enum paxos_log_result log_write(void *ctx, const struct paxos_stamp *s, struct bytes payload,
+                                       struct block *block)
 {
     struct node *n = ctx;
     struct cursor in = entry_effects_cursor(payload, NULL);
-    struct state after = n->now;
+    struct slot_state after = n->state;
 
     (void)block;
-    const bool deletes = change(&after, (struct bytes){in.at, cursor_remaining(&in)}, s->ballot);
-    append(n, s, &after, deletes);
+    const bool deletes = apply_change(&after, (struct bytes){in.at, cursor_remaining(&in)},
+                                      s->ballot);
+    append_entry(n, s, &after, deletes);
     return PAXOS_LOG_OK;
 }
 
-static enum paxos_log_result take_state(void *ctx, const struct paxos_stamp *s, struct bytes state)
+static enum paxos_log_result log_state(void *ctx, const struct paxos_stamp *s, struct bytes state)
 {
     struct node *n = ctx;
-    struct state after;
+    struct slot_state after;
 
     if (state.len != sizeof after) return PAXOS_LOG_MALFORMED;
     memcpy(&after, state.at, sizeof after);
-    append(n, s, &after, false);
+    append_entry(n, s, &after, false);
     return PAXOS_LOG_OK;
 }
 
-static void known(void *ctx, uint32_t bucket, struct buf *out)
+static void encode_summary(void *ctx, uint32_t slot, struct buf *out)
 {
     (void)ctx;
-    (void)bucket;
+    (void)slot;
     buf_put_u8(out, 0); /* Send no summary, so that the peer sends the whole hash slot. */
 }
 
-static bool put_state(void *ctx, uint32_t bucket, struct bytes known, struct buf *out)
+static bool encode_state(void *ctx, uint32_t slot, struct bytes summary, struct buf *out)
 {
     const struct node *n = ctx;
 
-    (void)bucket;
-    (void)known;
-    buf_put(out, &n->now, sizeof n->now);
+    (void)slot;
+    (void)summary;
+    buf_put(out, &n->state, sizeof n->state);
     return true;
 }
 
 /* Appends the key number (u8) and the key's version: the ballot of its last change, or of
  * the hash slot's last deletion if the key does not exist. */
-static void look(const struct node *n, uint32_t key, struct buf *out)
+static void encode_key_version(const struct node *n, uint32_t key, struct buf *out)
 {
-    const struct value *v = &n->now.keys[key];
+    const struct value *v = &n->state.keys[key];
     buf_put_u8(out, (uint8_t)key);
-    ballot_put(out, v->there ? v->change : paxos_last_delete_ballot(n->core, 0));
+    ballot_put(out, v->exists ? v->last_change : paxos_last_delete_ballot(n->core, 0));
 }
 
-static bool agrees(void *ctx, uint32_t bucket, struct bytes looks)
+static bool key_versions_match(void *ctx, uint32_t slot, struct bytes key_versions)
 {
     struct node *n = ctx;
     struct buf own = buf_new(&n->rig->mem);
 
-    (void)bucket;
-    look(n, looks.at[0], &own);
-    const bool same = bytes_equal(buf_bytes(&own), looks);
+    (void)slot;
+    encode_key_version(n, key_versions.at[0], &own);
+    const bool same = bytes_equal(buf_bytes(&own), key_versions);
     buf_free(&own);
     return same;
 }
@@ -187,20 +188,21 @@ static bool is_busy(void *ctx)
     return false;
 }
 
-static const struct paxos_log rig_log = {promise,   write_entry, take_state, known,
-                                         put_state, agrees,      is_busy};
+static const struct paxos_log rig_log = {
+    log_promise, log_write, log_state, encode_summary, encode_state, key_versions_match, is_busy};
 
 /* ---- members ---- */
 
 /* Gives member `n` the member list of `epoch`. Epoch 1 has the first three servers, epoch
- * 3 has r->later, and epoch 2 needs a majority of both lists. */
-static void learn(struct rig *r, struct node *n, uint32_t epoch)
+ * 3 has r->new_members, and epoch 2 needs a majority of both lists. */
+static void learn_epoch(struct rig *r, struct node *n, uint32_t epoch)
 {
     n->epoch = epoch;
     if (epoch == 1)
-        paxos_set_members(n->core, 1, r->now, 3, NULL, 0);
+        paxos_set_members(n->core, 1, r->old_members, 3, NULL, 0);
     else
-        paxos_set_members(n->core, epoch, r->later, r->n_later, r->now, epoch == 2 ? 3 : 0);
+        paxos_set_members(n->core, epoch, r->new_members, r->n_new_members, r->old_members,
+                          epoch == 2 ? 3 : 0);
     for (uint32_t i = 1; i <= RIG_MEMBERS; i++)
         paxos_on_peer_connected(n->core, (struct server_id){i});
 }
@@ -209,86 +211,86 @@ static bool is_member(const struct rig *r, const struct node *n)
 {
     if (n->epoch == 0) return false;
     if (r->epoch == 1) return true;
-    for (uint32_t i = 0; i < r->n_later; i++)
-        if (r->later[i].v == n->id.v) return true;
+    for (uint32_t i = 0; i < r->n_new_members; i++)
+        if (r->new_members[i].v == n->id.v) return true;
     return false;
 }
 
-static void begin(struct rig *r, struct node *n)
+static void start_member(struct rig *r, struct node *n)
 {
-    struct paxos_config config = {.disabled_rule = r->without};
+    struct paxos_config config = {.disabled_rule = r->disabled_rule};
 
     config.mem = &r->mem;
     config.self = n->id;
     config.seed = prng_next(&r->prng);
     config.resend_ns = 50 * NS_PER_MS;
-    config.always_preempts = r->tells || prng_below(&r->prng, 4) > 0;
+    config.always_preempts = r->is_scripted || prng_below(&r->prng, 4) > 0;
     config.backoff_ns = NS_PER_MS;
     config.log = &rig_log;
     config.ctx = n;
     n->core = paxos_new(&config);
     n->last = n->durable;
-    n->now = n->last > 0 ? n->log[n->last].after : (struct state){0};
+    n->state = n->last > 0 ? n->log[n->last].after : (struct slot_state){0};
     for (uint64_t i = 1; i <= n->last; i++)
         paxos_on_logged(n->core, (struct log_index){i}, &n->log[i].stamp, n->log[i].deletes);
     paxos_on_durable(n->core, (struct log_index){n->last});
-    if (n->epoch > 0) learn(r, n, n->epoch);
+    if (n->epoch > 0) learn_epoch(r, n, n->epoch);
 }
 
-static void turn(struct rig *r, struct node *n)
+static void run_iteration(struct rig *r, struct node *n)
 {
     struct paxos_out out;
 
     paxos_begin_iteration(n->core, &(struct paxos_network){.has_turns = r->has_turns}, r->time);
     paxos_end_iteration(n->core, r->time, &out);
-    for (uint32_t i = 0; i < out.n_msgs && r->n_wire < RIG_WIRE_MAX; i++) {
+    for (uint32_t i = 0; i < out.n_msgs && r->n_packets < RIG_PACKETS_MAX; i++) {
         const struct paxos_batch *m = &out.msgs[i];
-        struct packet *p = &r->wire[r->n_wire++];
+        struct packet *p = &r->packets[r->n_packets++];
         *p = (struct packet){n->id.v - 1, m->to.v - 1, malloc(m->body.len), m->body.len};
         memcpy(p->at, m->body.at, m->body.len);
     }
-    if (r->without == PAXOS_RULE_NONE) paxos_check_invariants(n->core);
+    if (r->disabled_rule == PAXOS_RULE_NONE) paxos_check_invariants(n->core);
 }
 
-static void flush(struct rig *r, struct node *n)
+static void sync_log(struct rig *r, struct node *n)
 {
     n->durable = n->last;
     paxos_on_durable(n->core, (struct log_index){n->last});
-    turn(r, n);
+    run_iteration(r, n);
 }
 
-static void restart(struct rig *r, struct node *n)
+static void restart_member(struct rig *r, struct node *n)
 {
     for (uint32_t i = 0; i < r->n_calls; i++) {
         struct call *c = &r->calls[i];
-        if (c->node != n->id.v - 1 || c->state > CALL_WAITS) continue;
-        c->state = CALL_UNSURE;
+        if (c->node != n->id.v - 1 || c->state > CALL_PENDING) continue;
+        c->state = CALL_OUTCOME_UNKNOWN;
     }
     paxos_free(n->core);
-    begin(r, n);
+    start_member(r, n);
 }
 
-/* Delivers the queued message at position `at`, possibly out of order. If `keeps` is
+/* Delivers the queued message at position `at`, possibly out of order. If `duplicates` is
  * true, the message stays queued as a duplicate. */
-static void deliver(struct rig *r, uint32_t at, bool keeps)
+static void deliver_packet(struct rig *r, uint32_t at, bool duplicates)
 {
-    const struct packet p = r->wire[at];
+    const struct packet p = r->packets[at];
     struct node *n = &r->nodes[p.to];
 
-    if (!keeps) r->wire[at] = r->wire[--r->n_wire];
+    if (!duplicates) r->packets[at] = r->packets[--r->n_packets];
     const bool ok = paxos_receive(n->core, r->nodes[p.from].id, (struct bytes){p.at, p.len}, NULL,
                                   r->time);
     check(ok);
-    if (!keeps) free(p.at);
-    turn(r, n);
+    if (!duplicates) free(p.at);
+    run_iteration(r, n);
 }
 
 /* ---- clients ---- */
 
-static void write_call(struct rig *r, struct call *c, uint32_t number)
+static void send_write(struct rig *r, struct call *c, uint32_t number)
 {
     struct node *n = &r->nodes[c->node];
-    const uint8_t does[2] = {(uint8_t)(c->key + 1), c->deletes ? 255 : (uint8_t)number};
+    const uint8_t change[2] = {(uint8_t)(c->key + 1), c->is_delete ? 255 : (uint8_t)number};
     struct buf payload = buf_new(&r->mem), meta = buf_new(&r->mem);
 
     if (!paxos_try_acquire(n->core, 0, r->time)) return;
@@ -296,115 +298,115 @@ static void write_call(struct rig *r, struct call *c, uint32_t number)
     c->epoch = s.epoch;
     paxos_stamp_encode(&meta, &s);
     entry_encode_meta(&payload, buf_bytes(&meta));
-    if (!c->reads) buf_put(&payload, does, sizeof does);
-    (void)write_entry(n, &s, buf_bytes(&payload), NULL);
-    c->saw = n->now.keys[c->key];
+    if (!c->is_read) buf_put(&payload, change, sizeof change);
+    (void)log_write(n, &s, buf_bytes(&payload), NULL);
+    c->observed = n->state.keys[c->key];
     c->ticket = paxos_propose_write(n->core, &s, buf_bytes(&payload), NULL);
-    c->state = CALL_WAITS;
+    c->state = CALL_PENDING;
     buf_free(&payload);
     buf_free(&meta);
 }
 
-static void read_call(struct rig *r, struct call *c)
+static void send_read(struct rig *r, struct call *c)
 {
     struct node *n = &r->nodes[c->node];
-    struct buf looks = buf_new(&r->mem);
+    struct buf key_versions = buf_new(&r->mem);
 
-    look(n, c->key, &looks);
-    c->saw = n->now.keys[c->key];
-    c->ticket = paxos_confirm_read(n->core, 0, buf_bytes(&looks), r->time);
-    c->state = CALL_WAITS;
-    buf_free(&looks);
+    encode_key_version(n, c->key, &key_versions);
+    c->observed = n->state.keys[c->key];
+    c->ticket = paxos_confirm_read(n->core, 0, buf_bytes(&key_versions), r->time);
+    c->state = CALL_PENDING;
+    buf_free(&key_versions);
 }
 
-static void go_on(struct rig *r, struct call *c, uint32_t number)
+static void advance_call(struct rig *r, struct call *c, uint32_t number)
 {
     struct node *n = &r->nodes[c->node];
 
-    if (c->state == CALL_BEGINS && !is_member(r, n) && n->epoch == r->epoch) {
-        c->node = r->later[0].v - 1;
+    if (c->state == CALL_NOT_SENT && !is_member(r, n) && n->epoch == r->epoch) {
+        c->node = r->new_members[0].v - 1;
         n = &r->nodes[c->node];
     }
-    if (c->state == CALL_BEGINS) {
-        if (c->reads && c->tries < 3)
-            read_call(r, c);
+    if (c->state == CALL_NOT_SENT) {
+        if (c->is_read && c->tries < 3)
+            send_read(r, c);
         else
-            write_call(r, c, number);
+            send_write(r, c, number);
     }
-    if (c->state != CALL_WAITS) return;
+    if (c->state != CALL_PENDING) return;
     const enum paxos_outcome outcome = paxos_ticket_outcome(n->core, c->ticket);
     if (outcome == PAXOS_PENDING) return;
     paxos_ticket_release(n->core, c->ticket);
     c->ended = r->step;
     r->n_discarded += outcome == PAXOS_DISCARDED;
-    c->state = outcome == PAXOS_AGREED                  ? CALL_DONE
-               : c->reads || outcome == PAXOS_DISCARDED ? CALL_BEGINS
-                                                        : CALL_UNSURE;
+    c->state = outcome == PAXOS_AGREED                    ? CALL_DONE
+               : c->is_read || outcome == PAXOS_DISCARDED ? CALL_NOT_SENT
+                                                          : CALL_OUTCOME_UNKNOWN;
     c->tries++;
-    if (c->sweeps && c->state == CALL_DONE && c->epoch == 2) r->epoch = 3;
+    if (c->is_sweep && c->state == CALL_DONE && c->epoch == 2) r->epoch = 3;
 }
 
-static void go_on_all(struct rig *r)
+static void advance_all_calls(struct rig *r)
 {
     for (uint32_t i = 0; i < r->n_calls; i++)
-        go_on(r, &r->calls[i], i);
+        advance_call(r, &r->calls[i], i);
     for (uint32_t i = 0; i < RIG_MEMBERS; i++)
-        turn(r, &r->nodes[i]);
+        run_iteration(r, &r->nodes[i]);
 }
 
 /* Starts a client call. In a random run, some writes of key 0 are deletes. Key 1 is never
  * deleted. */
-static void call(struct rig *r, uint32_t node, uint32_t key, bool reads)
+static void start_call(struct rig *r, uint32_t node, uint32_t key, bool reads)
 {
-    const bool deletes = !r->tells && !reads && key == 0 && r->n_calls % 5 == 4;
+    const bool deletes = !r->is_scripted && !reads && key == 0 && r->n_calls % 5 == 4;
 
     r->calls[r->n_calls++] = (struct call){
-        .node = node, .key = key, .reads = reads, .deletes = deletes, .began = r->step};
+        .node = node, .key = key, .is_read = reads, .is_delete = deletes, .began = r->step};
 }
 
 /* ---- membership changes ---- */
 
 /* Starts a sweep: an empty write in epoch 2, which ends that epoch. Afterwards a majority
  * of the new members has every chosen write. */
-static void sweep(struct rig *r, uint32_t node)
+static void start_sweep(struct rig *r, uint32_t node)
 {
     for (uint32_t i = 0; i < r->n_calls; i++)
-        if (r->calls[i].sweeps && r->calls[i].state <= CALL_WAITS) return;
-    if (r->n_calls == RIG_CALLS_ALL - RIG_MEMBERS * RIG_KEYS) return;
-    call(r, node, 0, true);
-    r->calls[r->n_calls - 1].sweeps = true;
+        if (r->calls[i].is_sweep && r->calls[i].state <= CALL_PENDING) return;
+    if (r->n_calls == RIG_CALLS_TOTAL_MAX - RIG_MEMBERS * RIG_KEYS) return;
+    start_call(r, node, 0, true);
+    r->calls[r->n_calls - 1].is_sweep = true;
     r->calls[r->n_calls - 1].tries = 3;
 }
 
 static void change_members(struct rig *r)
 {
-    struct node *n = &r->nodes[below(r, RIG_MEMBERS)];
+    struct node *n = &r->nodes[random_below(r, RIG_MEMBERS)];
 
     if (r->epoch == 1) return;
-    if (r->epoch == 2) sweep(r, r->later[below(r, r->n_later)].v - 1);
-    if (n->epoch < r->epoch) learn(r, n, n->epoch > 0 ? n->epoch + 1 : r->epoch);
+    if (r->epoch == 2) start_sweep(r, r->new_members[random_below(r, r->n_new_members)].v - 1);
+    if (n->epoch < r->epoch) learn_epoch(r, n, n->epoch > 0 ? n->epoch + 1 : r->epoch);
 }
 
 /* ---- checking the history ---- */
 
 static bool begins_with(const struct value *all, const struct value *v)
 {
-    return v->n <= all->n && memcmp(all->by, v->by, v->n) == 0;
+    return v->n <= all->n && memcmp(all->appended_by, v->appended_by, v->n) == 0;
 }
 
-static int place_of(const struct value *v, uint32_t number)
+static int find_append(const struct value *v, uint32_t number)
 {
     for (int i = 0; i < v->n; i++)
-        if (v->by[i] == number) return i;
+        if (v->appended_by[i] == number) return i;
     return -1;
 }
 
 /* Returns whether some delete may have taken effect after call `i`. */
-static bool was_deleted(const struct rig *r, uint32_t i)
+static bool may_be_deleted(const struct rig *r, uint32_t i)
 {
     for (uint32_t k = 0; k < r->n_calls; k++) {
         const struct call *c = &r->calls[k];
-        if (!c->deletes || k == i) continue;
+        if (!c->is_delete || k == i) continue;
         if (c->state != CALL_DONE || c->ended >= r->calls[i].began) return true;
     }
     return false;
@@ -412,12 +414,12 @@ static bool was_deleted(const struct rig *r, uint32_t i)
 
 /* Returns whether `b` saw an append that had completed before `a` began and that `a` did
  * not see. Such an append was deleted and must not reappear. */
-static bool is_back(const struct rig *r, const struct call *a, const struct call *b)
+static bool is_resurrected(const struct rig *r, const struct call *a, const struct call *b)
 {
-    for (int k = 0; k < b->saw.n; k++) {
-        const struct call *shown = &r->calls[b->saw.by[k]];
+    for (int k = 0; k < b->observed.n; k++) {
+        const struct call *shown = &r->calls[b->observed.appended_by[k]];
         if (shown->state == CALL_DONE && shown->ended < a->began &&
-            place_of(&a->saw, b->saw.by[k]) < 0)
+            find_append(&a->observed, b->observed.appended_by[k]) < 0)
             return true;
     }
     return false;
@@ -425,241 +427,246 @@ static bool is_back(const struct rig *r, const struct call *a, const struct call
 
 /* Checks call `b` against call `i`, which ended before `b` began. Returns a description
  * of the violation, or NULL. */
-static const char *wrong_after(const struct rig *r, uint32_t i, const struct call *b)
+static const char *check_real_time_order(const struct rig *r, uint32_t i, const struct call *b)
 {
     const struct call *a = &r->calls[i];
 
-    if (a->key > 0 && !begins_with(&b->saw, &a->saw)) return "an older value came back";
-    if (is_back(r, a, b)) return "a deleted value is back";
-    if (!a->reads && !a->deletes && place_of(&b->saw, i) < 0 && !was_deleted(r, i))
+    if (a->key > 0 && !begins_with(&b->observed, &a->observed)) return "an older value came back";
+    if (is_resurrected(r, a, b)) return "a deleted value is back";
+    if (!a->is_read && !a->is_delete && find_append(&b->observed, i) < 0 && !may_be_deleted(r, i))
         return "a write is lost";
     return NULL;
 }
 
-static const char *wrong_pair(const struct rig *r, uint32_t i, const struct call *b)
+static const char *check_call_pair(const struct rig *r, uint32_t i, const struct call *b)
 {
     const struct call *a = &r->calls[i];
 
     if (b->state != CALL_DONE || a == b || a->key != b->key) return NULL;
-    if (a->key > 0 && !begins_with(&a->saw, &b->saw) && !begins_with(&b->saw, &a->saw))
+    if (a->key > 0 && !begins_with(&a->observed, &b->observed) &&
+        !begins_with(&b->observed, &a->observed))
         return "two calls have seen different pasts";
-    return a->ended < b->began ? wrong_after(r, i, b) : NULL;
+    return a->ended < b->began ? check_real_time_order(r, i, b) : NULL;
 }
 
-static const char *wrong(const struct rig *r)
+static const char *check_history(const struct rig *r)
 {
-    if (r->must_be_kept && r->n_discarded > 0) return "a write was discarded";
+    if (r->forbids_discard && r->n_discarded > 0) return "a write was discarded";
     for (uint32_t i = 0; i < r->n_calls; i++) {
         const struct call *a = &r->calls[i];
         const char *problem = NULL;
-        if (a->state == CALL_UNSURE && r->must_be_definite)
+        if (a->state == CALL_OUTCOME_UNKNOWN && r->forbids_unknown_outcome)
             return "the outcome of a write is unknown";
         if (a->state != CALL_DONE) continue;
         for (uint32_t j = 0; j < r->n_calls && problem == NULL; j++)
-            problem = wrong_pair(r, i, &r->calls[j]);
+            problem = check_call_pair(r, i, &r->calls[j]);
         if (problem != NULL) return problem;
-        for (int k = 0; k < a->saw.n; k++)
-            if (place_of(&a->saw, a->saw.by[k]) != k) return "a call was carried out twice";
+        for (int k = 0; k < a->observed.n; k++)
+            if (find_append(&a->observed, a->observed.appended_by[k]) != k)
+                return "a call was carried out twice";
     }
     return NULL;
 }
 
-static void deliver_some(struct rig *r)
+static void deliver_random_packet(struct rig *r)
 {
-    const uint32_t at = below(r, r->n_wire);
+    const uint32_t at = random_below(r, r->n_packets);
 
-    if (!r->deaf[r->wire[at].from][r->wire[at].to]) deliver(r, at, below(r, 20) == 0);
+    if (!r->drops_messages[r->packets[at].from][r->packets[at].to])
+        deliver_packet(r, at, random_below(r, 20) == 0);
 }
 
-/* Partitions the members into those whose bit is set in `some` and the rest. */
-static void part(struct rig *r, uint32_t some)
+/* Partitions the members into those whose bit is set in `side_mask` and the rest. */
+static void partition(struct rig *r, uint32_t side_mask)
 {
     for (uint32_t i = 0; i < RIG_MEMBERS; i++)
         for (uint32_t k = 0; k < RIG_MEMBERS; k++)
-            r->deaf[i][k] = ((some >> i ^ some >> k) & 1) != 0;
+            r->drops_messages[i][k] = ((side_mask >> i ^ side_mask >> k) & 1) != 0;
 }
 
-static void problem(struct rig *r)
+static void run_random_action(struct rig *r)
 {
-    struct node *n = &r->nodes[below(r, RIG_MEMBERS)];
-    const uint32_t what = below(r, 1000);
+    struct node *n = &r->nodes[random_below(r, RIG_MEMBERS)];
+    const uint32_t choice = random_below(r, 1000);
 
-    if (what < 120 && r->n_calls < RIG_CALLS) {
-        if (is_member(r, n)) call(r, n->id.v - 1, below(r, RIG_KEYS), below(r, 3) == 0);
-    } else if (what < 600 && r->n_wire > 0) {
-        deliver_some(r);
-    } else if (what < 640 && r->n_wire > 0) {
-        const uint32_t at = below(r, r->n_wire);
-        free(r->wire[at].at);
-        r->wire[at] = r->wire[--r->n_wire];
-    } else if (what < 850) {
-        flush(r, n);
-    } else if (what < 854) {
-        restart(r, n);
-    } else if (what < 856) {
+    if (choice < 120 && r->n_calls < RIG_CALLS) {
+        if (is_member(r, n))
+            start_call(r, n->id.v - 1, random_below(r, RIG_KEYS), random_below(r, 3) == 0);
+    } else if (choice < 600 && r->n_packets > 0) {
+        deliver_random_packet(r);
+    } else if (choice < 640 && r->n_packets > 0) {
+        const uint32_t at = random_below(r, r->n_packets);
+        free(r->packets[at].at);
+        r->packets[at] = r->packets[--r->n_packets];
+    } else if (choice < 850) {
+        sync_log(r, n);
+    } else if (choice < 854) {
+        restart_member(r, n);
+    } else if (choice < 856) {
         if (r->epoch == 1) r->epoch = 2;
-    } else if (what < 870) {
+    } else if (choice < 870) {
         change_members(r);
-    } else if (what < 880) {
-        part(r, below(r, 2) == 0 ? 0 : below(r, 1 << RIG_MEMBERS));
-    } else if (what < 890) {
-        bool *deaf = &r->deaf[below(r, RIG_MEMBERS)][below(r, RIG_MEMBERS)];
-        *deaf = !*deaf;
+    } else if (choice < 880) {
+        partition(r, random_below(r, 2) == 0 ? 0 : random_below(r, 1 << RIG_MEMBERS));
+    } else if (choice < 890) {
+        bool *drops =
+            &r->drops_messages[random_below(r, RIG_MEMBERS)][random_below(r, RIG_MEMBERS)];
+        *drops = !*drops;
     } else {
         r->time.ns += prng_below(&r->prng, 20 * NS_PER_MS);
     }
-    go_on_all(r);
+    advance_all_calls(r);
 }
 
 /* Makes every member read every key, and runs without faults until all calls end. Returns
  * an error text if they do not, or NULL. */
-static const char *heal(struct rig *r)
+static const char *heal_and_read_keys(struct rig *r)
 {
     for (uint32_t i = 0; i < RIG_MEMBERS; i++)
         for (uint32_t key = 0; key < RIG_KEYS; key++)
-            if (is_member(r, &r->nodes[i])) call(r, i, key, true);
+            if (is_member(r, &r->nodes[i])) start_call(r, i, key, true);
     for (uint32_t i = 0; i < 4000; i++, r->step++) {
         change_members(r);
-        while (r->n_wire > 0)
-            deliver(r, 0, false);
+        while (r->n_packets > 0)
+            deliver_packet(r, 0, false);
         for (uint32_t k = 0; k < RIG_MEMBERS; k++)
-            flush(r, &r->nodes[k]);
+            sync_log(r, &r->nodes[k]);
         r->time.ns += 5 * NS_PER_MS;
-        go_on_all(r);
+        advance_all_calls(r);
         uint32_t waiting = 0;
         for (uint32_t k = 0; k < r->n_calls; k++)
-            waiting += r->calls[k].state <= CALL_WAITS;
+            waiting += r->calls[k].state <= CALL_PENDING;
         if (waiting == 0) return NULL;
     }
     return "a call has no end";
 }
 
-static struct rig *rig_new(uint64_t seed, enum paxos_rule without, bool tells)
+static struct rig *rig_new(uint64_t seed, enum paxos_rule disabled_rule, bool is_scripted)
 {
     struct rig *r = calloc(1, sizeof *r);
 
     r->mem = mem_for_test();
     r->prng = prng_seed(seed);
-    r->without = without;
-    r->tells = tells;
-    r->has_turns = !tells && seed % 2 == 0;
+    r->disabled_rule = disabled_rule;
+    r->is_scripted = is_scripted;
+    r->has_turns = !is_scripted && seed % 2 == 0;
     r->time.ns = NS_PER_SEC;
     r->epoch = r->step = 1;
     for (uint32_t i = 0; i < RIG_MEMBERS; i++)
-        r->now[i].v = i + 1;
+        r->old_members[i].v = i + 1;
     /* The fourth member either joins the other three or replaces the first. */
-    const uint32_t gone = tells ? 1 : below(r, 2);
-    for (uint32_t i = gone; i < RIG_MEMBERS; i++)
-        r->later[r->n_later++] = r->now[i];
+    const uint32_t n_removed = is_scripted ? 1 : random_below(r, 2);
+    for (uint32_t i = n_removed; i < RIG_MEMBERS; i++)
+        r->new_members[r->n_new_members++] = r->old_members[i];
     for (uint32_t i = 0; i < 3; i++)
         r->nodes[i].epoch = 1;
     for (uint32_t i = 0; i < RIG_MEMBERS; i++) {
         r->nodes[i].rig = r;
         r->nodes[i].id.v = i + 1;
         r->nodes[i].log = calloc(RIG_LOG_MAX, sizeof(struct entry));
-        begin(r, &r->nodes[i]);
+        start_member(r, &r->nodes[i]);
     }
     return r;
 }
 
-static const char *rig_end(struct rig *r)
+static const char *rig_check_and_free(struct rig *r)
 {
-    const char *problem = heal(r);
+    const char *problem = heal_and_read_keys(r);
 
-    if (problem == NULL) problem = wrong(r);
+    if (problem == NULL) problem = check_history(r);
     for (uint32_t i = 0; i < RIG_MEMBERS; i++) {
         paxos_free(r->nodes[i].core);
         free(r->nodes[i].log);
     }
-    while (r->n_wire > 0)
-        free(r->wire[--r->n_wire].at);
+    while (r->n_packets > 0)
+        free(r->packets[--r->n_packets].at);
     check(r->mem.used == 0);
     free(r);
     return problem;
 }
 
-const char *rig_play(uint64_t seed, enum paxos_rule without)
+const char *rig_run_random(uint64_t seed, enum paxos_rule disabled_rule)
 {
-    struct rig *r = rig_new(seed, without, false);
+    struct rig *r = rig_new(seed, disabled_rule, false);
 
     for (; r->step < 1500; r->step++)
-        problem(r);
-    return rig_end(r);
+        run_random_action(r);
+    return rig_check_and_free(r);
 }
 
 /* ---- scripted schedules ---- */
 
-/* Delivers or drops the queued messages from `from` to `to`, in order. `how` is one of
+/* Delivers or drops the queued messages from `from` to `to`, in order. `op` is one of
  * the operators >, =, ] and / that rig.h describes. */
-static void post(struct rig *r, uint32_t from, uint32_t to, char how)
+static void deliver_or_drop(struct rig *r, uint32_t from, uint32_t to, char op)
 {
     uint32_t left = 0, last = 0;
-    struct packet wire[RIG_WIRE_MAX];
-    const uint32_t n = r->n_wire;
+    struct packet packets[RIG_PACKETS_MAX];
+    const uint32_t n = r->n_packets;
 
-    memcpy(wire, r->wire, n * sizeof *wire);
-    r->n_wire = 0;
+    memcpy(packets, r->packets, n * sizeof *packets);
+    r->n_packets = 0;
     for (uint32_t i = 0; i < n; i++)
-        if (wire[i].from == from && wire[i].to == to) last = i;
+        if (packets[i].from == from && packets[i].to == to) last = i;
     for (uint32_t i = 0; i < n; i++) {
-        const struct packet *p = &wire[i];
-        const bool meant = p->from == from && p->to == to && (how != ']' || i == last);
-        const bool stays = !meant || how == '=';
-        if (meant && how != '/')
+        const struct packet *p = &packets[i];
+        const bool matches = p->from == from && p->to == to && (op != ']' || i == last);
+        const bool stays = !matches || op == '=';
+        if (matches && op != '/')
             check(paxos_receive(r->nodes[to].core, r->nodes[from].id, (struct bytes){p->at, p->len},
                                 NULL, r->time));
         if (stays)
-            wire[left++] = *p;
+            packets[left++] = *p;
         else
             free(p->at);
     }
-    memcpy(r->wire, wire, left * sizeof *wire);
-    r->n_wire = left;
-    if (how != '/') flush(r, &r->nodes[to]);
+    memcpy(r->packets, packets, left * sizeof *packets);
+    r->n_packets = left;
+    if (op != '/') sync_log(r, &r->nodes[to]);
 }
 
-static void tell_one(struct rig *r, uint32_t who, char what, uint32_t whom)
+static void run_scripted_step(struct rig *r, uint32_t member, char op, uint32_t peer)
 {
-    struct node *n = &r->nodes[who];
+    struct node *n = &r->nodes[member];
 
-    switch (what) {
-    case 'a': call(r, who, 1, false); break;
-    case 'r': call(r, who, 1, true); break;
-    case 'x': call(r, who, 0, false); break;
+    switch (op) {
+    case 'a': start_call(r, member, 1, false); break;
+    case 'r': start_call(r, member, 1, true); break;
+    case 'x': start_call(r, member, 0, false); break;
     case 'd':
-        call(r, who, 0, false);
-        r->calls[r->n_calls - 1].deletes = true;
+        start_call(r, member, 0, false);
+        r->calls[r->n_calls - 1].is_delete = true;
         break;
-    case 'q': call(r, who, 0, true); break;
-    case 's': sweep(r, who); break;
+    case 'q': start_call(r, member, 0, true); break;
+    case 's': start_sweep(r, member); break;
     case 't': check(!paxos_try_acquire(n->core, 0, r->time)); break;
     case 'w': r->time.ns += 20 * NS_PER_MS; break;
     case 'T': r->has_turns = true; break;
-    case 'k': r->must_be_kept = true; break;
-    case '.': r->must_be_definite = true; break;
-    case 'f': flush(r, n); break;
-    case '!': restart(r, n); break;
+    case 'k': r->forbids_discard = true; break;
+    case '.': r->forbids_unknown_outcome = true; break;
+    case 'f': sync_log(r, n); break;
+    case '!': restart_member(r, n); break;
     case '2':
     case '3':
         if (r->epoch == 1) r->epoch = 2;
-        check((uint32_t)(what - '0') == r->epoch);
-        learn(r, n, r->epoch);
+        check((uint32_t)(op - '0') == r->epoch);
+        learn_epoch(r, n, r->epoch);
         break;
-    default: post(r, who, whom, what);
+    default: deliver_or_drop(r, member, peer, op);
     }
 }
 
-const char *rig_tell(const char *story, enum paxos_rule without)
+const char *rig_run_scripted(const char *schedule, enum paxos_rule disabled_rule)
 {
-    struct rig *r = rig_new(1, without, true);
+    struct rig *r = rig_new(1, disabled_rule, true);
 
-    for (const char *at = story; *at != 0; at += *at == ' ') {
-        const uint32_t who = (uint32_t)(*at++ - 'A');
-        const char what = *at++;
-        const bool pair = *at >= 'A' && *at <= 'D';
-        tell_one(r, who, what, pair ? (uint32_t)(*at++ - 'A') : 0);
-        go_on_all(r);
+    for (const char *at = schedule; *at != 0; at += *at == ' ') {
+        const uint32_t member = (uint32_t)(*at++ - 'A');
+        const char op = *at++;
+        const bool has_peer = *at >= 'A' && *at <= 'D';
+        run_scripted_step(r, member, op, has_peer ? (uint32_t)(*at++ - 'A') : 0);
+        advance_all_calls(r);
         r->step++;
     }
-    return rig_end(r);
+    return rig_check_and_free(r);
 }

@@ -17,16 +17,16 @@ enum {
     RIG_KEYS = 2,
     RIG_CALLS = 60,
     /* Includes the sweeps that end a membership change, and the final reads. */
-    RIG_CALLS_ALL = 120,
+    RIG_CALLS_TOTAL_MAX = 120,
     RIG_LOG_MAX = 20000,
-    RIG_WIRE_MAX = 4000,
+    RIG_PACKETS_MAX = 4000,
 };
 
-/* Runs the random schedule for `seed` with the rule `without` disabled. Returns a
+/* Runs the random schedule for `seed` with the rule `disabled_rule` disabled. Returns a
  * description of the violation, or NULL if there was none. */
-const char *rig_play(uint64_t seed, enum paxos_rule without);
+const char *rig_run_random(uint64_t seed, enum paxos_rule disabled_rule);
 
-/* Like rig_play(), but runs the scripted schedule `story` and then ends all faults. The
+/* Like rig_run_random(), but runs the scripted schedule `schedule` and then ends all faults. The
  * members are A to D, and the steps are:
  *
  *      Aa Ar      A appends to, or reads, the key that is never deleted.
@@ -43,4 +43,4 @@ const char *rig_play(uint64_t seed, enum paxos_rule without);
  *      A. Ak      The run fails if an outcome stays unknown, or if a write is discarded.
  *      Af         A syncs its log.
  *      As         A starts the sweep that allows epoch 3. */
-const char *rig_tell(const char *story, enum paxos_rule without);
+const char *rig_run_scripted(const char *schedule, enum paxos_rule disabled_rule);

@@ -5,19 +5,19 @@
  * bug that a bug_ setting enables. */
 #include "rig.h"
 
-static const struct raft_rules async = {.replies_before_commit = true};
+static const struct raft_rules async_rules = {.replies_before_commit = true};
 
-static struct term in_epoch(uint32_t epoch, uint64_t term)
+static struct term term_in_epoch(uint32_t epoch, uint64_t term)
 {
     return (struct term){term_of_epoch(epoch).v + term};
 }
 
-static void fence(struct rig *rig, uint32_t epoch)
+static void start_epoch(struct rig *rig, uint32_t epoch)
 {
     rig_step(rig, (struct raft_event){.kind = RAFT_NEW_EPOCH, .term = term_of_epoch(epoch)});
 }
 
-static void decree(struct rig *rig, uint32_t epoch, const struct raft_config *config)
+static void force_failover(struct rig *rig, uint32_t epoch, const struct raft_config *config)
 {
     rig_step(rig, (struct raft_event){.kind = RAFT_FORCED_FAILOVER,
                                       .term = term_of_epoch(epoch),
@@ -26,23 +26,23 @@ static void decree(struct rig *rig, uint32_t epoch, const struct raft_config *co
 
 /* P5, P13: a new epoch from the meta shard ends the old epoch, however high the old
  * epoch's term is. */
-static void P5_a_higher_epoch_ends_all_that_was(void **state)
+static void P5_new_epoch_deposes_leader_and_rejects_old_terms(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_lead(&rig);
-    fence(&rig, 2);
+    rig_become_ready_leader(&rig);
+    start_epoch(&rig, 2);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
-    rig_append(&rig, 2, 500, 0, 0, TERMS(500), 0);
-    assert_true(rig_sent(&rig, RAFT_APPEND_REPLY, 2)->flags & RAFT_REJECT);
+    rig_recv_append(&rig, 2, 500, 0, 0, TERMS(500), 0);
+    assert_true(rig_last_sent(&rig, RAFT_APPEND_REPLY, 2)->flags & RAFT_REJECT);
     assert_int_equal(rig_info(&rig).term.v, term_of_epoch(2).v);
     rig_close(&rig);
 }
 
 /* The mutant allows an election in the new epoch, which could produce a second leader
  * besides the one that the meta shard names. */
-static void nobody_is_elected_in_an_epoch_that_has_not_begun(void **state)
+static void new_epoch_has_no_election_before_forced_failover(void **state)
 {
     (void)state;
     for (int mutant = 0; mutant < 2; mutant++) {
@@ -50,64 +50,64 @@ static void nobody_is_elected_in_an_epoch_that_has_not_begun(void **state)
         struct raft_settings s = rig_settings();
         s.bug_epoch_elects = mutant == 1;
         rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
-        rig_append(&rig, 2, 1, 0, 0, TERMS(1), 1);
-        rig_durable(&rig);
-        fence(&rig, 1);
-        rig_durable(&rig);
+        rig_recv_append(&rig, 2, 1, 0, 0, TERMS(1), 1);
+        rig_complete_writes(&rig);
+        start_epoch(&rig, 1);
+        rig_complete_writes(&rig);
         rig_tick_after(&rig, 3 * NS_PER_SEC);
         assert_int_equal(rig_info(&rig).role == RAFT_PRECANDIDATE, mutant == 1);
         rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE,
                                          .from = {3},
-                                         .term = in_epoch(1, 4),
+                                         .term = term_in_epoch(1, 4),
                                          .index = {9},
                                          .log_term = {1}});
-        const struct raft_msg *m = rig_sent(&rig, RAFT_VOTE_REPLY, 3);
+        const struct raft_msg *m = rig_last_sent(&rig, RAFT_VOTE_REPLY, 3);
         assert_non_null(m);
         assert_int_equal((m->flags & RAFT_REJECT) == 0, mutant == 1);
         rig_close(&rig);
     }
 }
 
-static void a_decree_needs_nobody_elses_vote_or_copy(void **state)
+static void forced_failover_needs_no_votes_or_acks(void **state)
 {
     struct rig rig;
     struct raft_config config = {
-        .n_voters = 1, .voters = {{1}}, .n_learners = 1, .learners = {{2}}, .rules = async};
+        .n_voters = 1, .voters = {{1}}, .n_learners = 1, .learners = {{2}}, .rules = async_rules};
     (void)state;
     rig_open(&rig, 1, rig_settings(), (struct raft_start){.config = rig_voters(3)});
-    rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1), 1);
-    rig_durable(&rig);
-    fence(&rig, 1);
-    decree(&rig, 1, &config);
+    rig_recv_append(&rig, 2, 1, 0, 0, TERMS(1, 1), 1);
+    rig_complete_writes(&rig);
+    start_epoch(&rig, 1);
+    force_failover(&rig, 1, &config);
     assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
-    assert_int_equal(rig_info(&rig).term.v, in_epoch(1, 1).v);
+    assert_int_equal(rig_info(&rig).term.v, term_in_epoch(1, 1).v);
     /* The new term must be durable before any message is sent. */
     assert_true(rig.out.write_state);
-    rig_durable(&rig);
+    rig_complete_writes(&rig);
     assert_int_equal(rig.out.commit.v, rig.raft->log.last.v);
     assert_int_equal(rig_info(&rig).config.n_voters, 1);
     assert_int_equal(rig_info(&rig).config.n_learners, 1);
     rig_close(&rig);
 }
 
-static void P31_a_decree_is_carried_out_once(void **state)
+static void P31_forced_failover_is_applied_once(void **state)
 {
     struct rig rig;
     const struct raft_config config = {.n_voters = 1, .voters = {{1}}};
     const struct raft_config without_us = {.n_voters = 1, .voters = {{2}}};
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    decree(&rig, 1, &without_us);
+    force_failover(&rig, 1, &without_us);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
-    decree(&rig, 1, &config); /* A decree also acts as the fence. */
-    rig_durable(&rig);
+    force_failover(&rig, 1, &config); /* A decree also acts as the fence. */
+    rig_complete_writes(&rig);
     const struct log_index last = rig.raft->log.last;
     const struct term term = rig_info(&rig).term;
-    decree(&rig, 1, &config);
+    force_failover(&rig, 1, &config);
     assert_int_equal(rig.raft->log.last.v, last.v);
     assert_int_equal(rig_info(&rig).term.v, term.v);
-    fence(&rig, 3);
-    decree(&rig, 2, &config); /* A decree for an old epoch is ignored. */
+    start_epoch(&rig, 3);
+    force_failover(&rig, 2, &config); /* A decree for an old epoch is ignored. */
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     rig_close(&rig);
 }
@@ -115,37 +115,38 @@ static void P31_a_decree_is_carried_out_once(void **state)
 /* P13: a decree stays in the cluster metadata for the whole epoch. If the named replica
  * was since replaced by a new one on the same server, the new replica must ignore the
  * decree. */
-static void P13_a_copy_that_was_placed_here_since_begins_no_epoch(void **state)
+static void P13_replacement_replica_ignores_old_forced_failover(void **state)
 {
     const struct raft_config config = {.n_voters = 1, .voters = {{1}}};
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
     raft_mark_needs_repair(rig.raft);
-    decree(&rig, 1, &config); /* The replica is still empty. */
+    force_failover(&rig, 1, &config); /* The replica is still empty. */
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
-    rig_append(&rig, 2, in_epoch(1, 2).v, 0, 0, TERMS(1, 1), 0);
-    rig_durable(&rig);
-    decree(&rig, 1, &config); /* The replica has no entry of this epoch yet. */
+    rig_recv_append(&rig, 2, term_in_epoch(1, 2).v, 0, 0, TERMS(1, 1), 0);
+    rig_complete_writes(&rig);
+    force_failover(&rig, 1, &config); /* The replica has no entry of this epoch yet. */
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
-    assert_int_equal(rig_info(&rig).term.v, in_epoch(1, 2).v);
+    assert_int_equal(rig_info(&rig).term.v, term_in_epoch(1, 2).v);
     rig_close(&rig);
 }
 
 /* P31: after a restart, the reported range of lost entries also includes entries below
  * the checkpoint, starting where the logs diverge. */
-static void what_an_epoch_gives_up_is_known_after_a_restart(void **state)
+static void lost_entry_range_is_reported_after_restart(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open(&rig, 1, rig_settings(),
              (struct raft_start){
                  .state = {.term = {1}}, .base = {6}, .base_term = {1}, .config = rig_voters(3)});
-    rig_restore(&rig, TERMS(1, 1, 1, 1, 1, 1, 1, 1));
+    rig_restore_entries(&rig, TERMS(1, 1, 1, 1, 1, 1, 1, 1));
     raft_finish_restore(rig.raft);
-    fence(&rig, 1);
-    rig_durable(&rig);
-    rig_append(&rig, 2, in_epoch(1, 1).v, 3, 1, (uint64_t[]){in_epoch(1, 1).v}, 1, 4);
+    start_epoch(&rig, 1);
+    rig_complete_writes(&rig);
+    rig_recv_append(&rig, 2, term_in_epoch(1, 1).v, 3, 1, (uint64_t[]){term_in_epoch(1, 1).v}, 1,
+                    4);
     assert_true(rig.out.is_diverged);
     assert_int_equal(rig.out.diverged_from.v, 4);
     assert_int_equal(rig.out.diverged_upto.v, 6);
@@ -156,23 +157,23 @@ static void what_an_epoch_gives_up_is_known_after_a_restart(void **state)
 /* The new epoch's leader sends an empty probe, because the next entries are only on its
  * disk. The probe is below the follower's commit index, and the leader's commit index is
  * higher. The follower's commit index must not change. */
-static void an_empty_probe_below_commit_takes_nothing_back(void **state)
+static void empty_probe_below_commit_keeps_commit_index(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_append(&rig, 3, 1, 0, 0, TERMS(1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1), 12);
-    rig_durable(&rig);
-    rig_apply(&rig);
-    fence(&rig, 1);
-    rig_durable(&rig);
+    rig_recv_append(&rig, 3, 1, 0, 0, TERMS(1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1), 12);
+    rig_complete_writes(&rig);
+    rig_apply_committed(&rig);
+    start_epoch(&rig, 1);
+    rig_complete_writes(&rig);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND,
                                      .from = {2},
-                                     .term = in_epoch(1, 1),
+                                     .term = term_in_epoch(1, 1),
                                      .index = {5},
                                      .log_term = {1},
                                      .commit = {300}});
-    const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND_REPLY, 2);
+    const struct raft_msg *m = rig_last_sent(&rig, RAFT_APPEND_REPLY, 2);
     assert_non_null(m);
     assert_false(m->flags & RAFT_REJECT);
     assert_int_equal(m->index.v, 5);
@@ -180,7 +181,7 @@ static void an_empty_probe_below_commit_takes_nothing_back(void **state)
     rig_close(&rig);
 }
 
-static void append_in(struct rig *rig, struct term term, uint64_t prev, struct term prev_term)
+static void append_in_term(struct rig *rig, struct term term, uint64_t prev, struct term prev_term)
 {
     const struct raft_entry entry = {{prev + 1}, term, RAFT_COMMAND, BYTES_OF("new"), NULL};
 
@@ -193,26 +194,26 @@ static void append_in(struct rig *rig, struct term term, uint64_t prev, struct t
                                     .entries = &entry});
 }
 
-static void a_follower_vouches_for_nothing_it_has_not_compared(void **state)
+static void follower_verifies_only_entries_it_has_compared(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_append(&rig, 3, 1, 0, 0, TERMS(1, 1, 1), 3);
-    rig_durable(&rig);
-    rig_apply(&rig);
+    rig_recv_append(&rig, 3, 1, 0, 0, TERMS(1, 1, 1), 3);
+    rig_complete_writes(&rig);
+    rig_apply_committed(&rig);
     /* This probe is past the end of the follower's log. */
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND,
                                      .from = {2},
-                                     .term = in_epoch(1, 1),
+                                     .term = term_in_epoch(1, 1),
                                      .index = {7},
-                                     .log_term = in_epoch(1, 1)});
-    const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND_REPLY, 2);
+                                     .log_term = term_in_epoch(1, 1)});
+    const struct raft_msg *m = rig_last_sent(&rig, RAFT_APPEND_REPLY, 2);
     assert_non_null(m);
     assert_true(m->flags & RAFT_REJECT);
     assert_int_equal(rig.raft->verified.v, 0);
-    append_in(&rig, in_epoch(1, 1), 3, (struct term){1});
-    rig_durable(&rig);
+    append_in_term(&rig, term_in_epoch(1, 1), 3, (struct term){1});
+    rig_complete_writes(&rig);
     assert_int_equal(rig.raft->verified.v, 4);
     assert_false(rig_info(&rig).is_diverged);
     rig_close(&rig);
@@ -220,23 +221,23 @@ static void a_follower_vouches_for_nothing_it_has_not_compared(void **state)
 
 /* The replica has committed entries that the new epoch's leader never had, so the replica
  * has diverged (`is_diverged`). */
-static void who_committed_what_the_epoch_lacks_is_apart(void **state)
+static void commits_missing_from_new_epoch_mark_replica_diverged(void **state)
 {
     (void)state;
     for (int below_base = 0; below_base < 2; below_base++) {
         struct rig rig;
         rig_open_voter(&rig, 1, 3);
-        rig_append(&rig, 3, 1, 0, 0, TERMS(1, 1, 1), 3);
-        rig_durable(&rig);
-        rig_apply(&rig);
+        rig_recv_append(&rig, 3, 1, 0, 0, TERMS(1, 1, 1), 3);
+        rig_complete_writes(&rig);
+        rig_apply_committed(&rig);
         if (below_base) rig_step(&rig, (struct raft_event){.kind = RAFT_COMPACT, .index = {3}});
-        append_in(&rig, in_epoch(1, 1), 1, (struct term){1});
+        append_in_term(&rig, term_in_epoch(1, 1), 1, (struct term){1});
         assert_true(rig.out.is_diverged);
         assert_true(rig_info(&rig).is_diverged);
         /* The discarded entries are reported, unless they were compacted. */
         assert_true(rig.out.n_discarded >= (below_base ? 0u : 2u));
         assert_int_equal(rig_info(&rig).divergence_point_unknown, below_base);
-        assert_null(rig_sent(&rig, RAFT_APPEND_REPLY, 2));
+        assert_null(rig_last_sent(&rig, RAFT_APPEND_REPLY, 2));
         rig_tick_after(&rig, 5 * NS_PER_SEC);
         assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
         rig_close(&rig);
@@ -246,21 +247,21 @@ static void who_committed_what_the_epoch_lacks_is_apart(void **state)
 /* All entries after the last common one are discarded, even committed entries. The new
  * leader's first probe does not show where the logs diverge, so the follower rejects the
  * probe. */
-static void the_place_where_an_epoch_split_off_is_looked_for(void **state)
+static void follower_rejects_probes_until_divergence_is_found(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_append(&rig, 3, 1, 0, 0, TERMS(1, 1, 1, 1, 1), 5);
-    rig_durable(&rig);
-    rig_apply(&rig);
-    append_in(&rig, in_epoch(1, 1), 5, in_epoch(1, 1));
+    rig_recv_append(&rig, 3, 1, 0, 0, TERMS(1, 1, 1, 1, 1), 5);
+    rig_complete_writes(&rig);
+    rig_apply_committed(&rig);
+    append_in_term(&rig, term_in_epoch(1, 1), 5, term_in_epoch(1, 1));
     assert_false(rig.out.is_diverged);
-    const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND_REPLY, 2);
+    const struct raft_msg *m = rig_last_sent(&rig, RAFT_APPEND_REPLY, 2);
     assert_non_null(m);
     assert_true(m->flags & RAFT_REJECT);
     assert_int_equal(m->commit.v, 4);
-    append_in(&rig, in_epoch(1, 1), 2, (struct term){1});
+    append_in_term(&rig, term_in_epoch(1, 1), 2, (struct term){1});
     assert_true(rig.out.is_diverged);
     assert_int_equal(rig.out.n_discarded, 3);
     assert_true(rig.out.discarded_are_lost);
@@ -269,19 +270,19 @@ static void the_place_where_an_epoch_split_off_is_looked_for(void **state)
     rig_close(&rig);
 }
 
-static void what_is_given_up_and_not_in_memory_is_named(void **state)
+static void evicted_lost_entries_are_reported_as_range(void **state)
 {
     struct rig rig;
     struct raft_settings s = rig_settings();
     (void)state;
     s.log_bytes_max = 1;
     rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
-    rig_append(&rig, 3, 1, 0, 0, TERMS(1, 1, 1, 1, 1), 4);
-    rig_durable(&rig);
-    rig_apply(&rig);
+    rig_recv_append(&rig, 3, 1, 0, 0, TERMS(1, 1, 1, 1, 1), 4);
+    rig_complete_writes(&rig);
+    rig_apply_committed(&rig);
     rig_tick_after(&rig, 1);
     assert_int_equal(rig.raft->log.first_in_memory.v, 5);
-    append_in(&rig, in_epoch(1, 1), 2, (struct term){1});
+    append_in_term(&rig, term_in_epoch(1, 1), 2, (struct term){1});
     assert_true(rig.out.is_diverged);
     assert_int_equal(rig.out.n_discarded, 1);
     assert_int_equal(rig.out.diverged_from.v, 3);
@@ -291,26 +292,26 @@ static void what_is_given_up_and_not_in_memory_is_named(void **state)
 
 /* Installing the snapshot would overwrite committed entries and hide that the replica has
  * diverged. */
-static void a_snapshot_of_another_epoch_is_not_laid_over_a_log(void **state)
+static void new_epoch_snapshot_does_not_overwrite_diverged_log(void **state)
 {
     (void)state;
-    for (int follows = 0; follows < 2; follows++) {
+    for (int matches_log = 0; matches_log < 2; matches_log++) {
         struct rig rig;
         rig_open_voter(&rig, 1, 3);
-        rig_append(&rig, 3, 1, 0, 0, TERMS(1, 1, 1), 2);
-        rig_durable(&rig);
-        rig_apply(&rig);
+        rig_recv_append(&rig, 3, 1, 0, 0, TERMS(1, 1, 1), 2);
+        rig_complete_writes(&rig);
+        rig_apply_committed(&rig);
         const struct raft_msg m = {.kind = RAFT_SNAPSHOT,
                                    .from = {2},
-                                   .term = in_epoch(1, 1),
-                                   .index = {follows ? 3 : 9},
+                                   .term = term_in_epoch(1, 1),
+                                   .index = {matches_log ? 3 : 9},
                                    .log_term = {1}};
         rig_recv(&rig, m);
-        assert_int_equal(rig.out.is_diverged, !follows);
+        assert_int_equal(rig.out.is_diverged, !matches_log);
         /* The snapshot may contain any of the entries, so the caller must compare them. */
-        assert_int_equal(rig_info(&rig).divergence_point_unknown, !follows);
+        assert_int_equal(rig_info(&rig).divergence_point_unknown, !matches_log);
         assert_int_equal(rig.out.n_discarded, 0);
-        assert_int_equal(raft_should_accept_snapshot(rig.raft, &m), follows);
+        assert_int_equal(raft_should_accept_snapshot(rig.raft, &m), matches_log);
         rig_close(&rig);
     }
 }
@@ -345,7 +346,7 @@ static void heartbeat_at_start(struct rig *rig, struct term term)
 
 static void assert_acknowledges(const struct rig *rig, uint64_t index)
 {
-    const struct raft_msg *reply = rig_sent(rig, RAFT_APPEND_REPLY, 2);
+    const struct raft_msg *reply = rig_last_sent(rig, RAFT_APPEND_REPLY, 2);
 
     assert_false(rig_info(rig).is_diverged);
     assert_non_null(reply);
@@ -353,75 +354,75 @@ static void assert_acknowledges(const struct rig *rig, uint64_t index)
     assert_int_equal(reply->index.v, index);
 }
 
-static void a_late_heartbeat_keeps_the_new_leaders_snapshot(void **state)
+static void late_heartbeat_keeps_new_leaders_snapshot(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    offer_snapshot(&rig, 2, in_epoch(1, 1));
-    rig_durable(&rig);
+    offer_snapshot(&rig, 2, term_in_epoch(1, 1));
+    rig_complete_writes(&rig);
     install_snapshot(&rig);
-    heartbeat_at_start(&rig, in_epoch(1, 1));
+    heartbeat_at_start(&rig, term_in_epoch(1, 1));
     assert_acknowledges(&rig, 9);
 
     /* The leader of a further epoch may lack the snapshot's entries. */
-    heartbeat_at_start(&rig, in_epoch(2, 1));
+    heartbeat_at_start(&rig, term_in_epoch(2, 1));
     assert_true(rig_info(&rig).is_diverged);
     rig_close(&rig);
 }
 
-static void an_entry_of_the_epoch_confirms_the_compacted_entries(void **state)
+static void new_epoch_entry_confirms_compacted_entries(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
     offer_snapshot(&rig, 3, (struct term){1});
     install_snapshot(&rig);
-    append_in(&rig, in_epoch(1, 1), 9, (struct term){1});
-    rig_durable(&rig);
-    heartbeat_at_start(&rig, in_epoch(1, 1));
+    append_in_term(&rig, term_in_epoch(1, 1), 9, (struct term){1});
+    rig_complete_writes(&rig);
+    heartbeat_at_start(&rig, term_in_epoch(1, 1));
     assert_acknowledges(&rig, 10);
     rig_close(&rig);
 }
 
-static void an_old_leaders_snapshot_is_not_acknowledged_in_a_new_epoch(void **state)
+static void old_leaders_snapshot_is_not_acked_in_new_epoch(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
     offer_snapshot(&rig, 3, (struct term){1});
-    heartbeat_at_start(&rig, in_epoch(1, 1));
-    rig_durable(&rig);
+    heartbeat_at_start(&rig, term_in_epoch(1, 1));
+    rig_complete_writes(&rig);
     install_snapshot(&rig);
     assert_acknowledges(&rig, 0);
-    heartbeat_at_start(&rig, in_epoch(1, 1));
+    heartbeat_at_start(&rig, term_in_epoch(1, 1));
     assert_true(rig_info(&rig).is_diverged);
     rig_close(&rig);
 }
 
-static void what_an_epoch_truncates_is_discarded(void **state)
+static void new_epoch_reports_truncated_entries_as_discarded(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_append(&rig, 3, 1, 0, 0, TERMS(1, 1, 1), 1);
-    rig_durable(&rig);
-    append_in(&rig, in_epoch(1, 1), 1, (struct term){1});
+    rig_recv_append(&rig, 3, 1, 0, 0, TERMS(1, 1, 1), 1);
+    rig_complete_writes(&rig);
+    append_in_term(&rig, term_in_epoch(1, 1), 1, (struct term){1});
     assert_false(rig.out.is_diverged);
     raft_take_discarded(rig.raft, &rig.out);
     assert_int_equal(rig.out.n_discarded, 2);
     rig_close(&rig);
 }
 
-static void within_an_epoch_such_a_leader_is_not_believed(void **state)
+static void same_epoch_append_conflicting_with_commit_is_ignored(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_append(&rig, 3, 1, 0, 0, TERMS(1, 1, 1), 3);
-    rig_durable(&rig);
+    rig_recv_append(&rig, 3, 1, 0, 0, TERMS(1, 1, 1), 3);
+    rig_complete_writes(&rig);
     const uint64_t before = rig_info(&rig).n_ignored;
-    append_in(&rig, (struct term){2}, 1, (struct term){1});
+    append_in_term(&rig, (struct term){2}, 1, (struct term){1});
     assert_false(rig.out.is_diverged);
     assert_int_equal(rig_info(&rig).n_ignored, before + 1);
     rig_close(&rig);
@@ -430,23 +431,23 @@ static void within_an_epoch_such_a_leader_is_not_believed(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(P5_a_higher_epoch_ends_all_that_was),
-        cmocka_unit_test(nobody_is_elected_in_an_epoch_that_has_not_begun),
-        cmocka_unit_test(a_decree_needs_nobody_elses_vote_or_copy),
-        cmocka_unit_test(P31_a_decree_is_carried_out_once),
-        cmocka_unit_test(P13_a_copy_that_was_placed_here_since_begins_no_epoch),
-        cmocka_unit_test(what_an_epoch_gives_up_is_known_after_a_restart),
-        cmocka_unit_test(an_empty_probe_below_commit_takes_nothing_back),
-        cmocka_unit_test(a_follower_vouches_for_nothing_it_has_not_compared),
-        cmocka_unit_test(who_committed_what_the_epoch_lacks_is_apart),
-        cmocka_unit_test(the_place_where_an_epoch_split_off_is_looked_for),
-        cmocka_unit_test(what_is_given_up_and_not_in_memory_is_named),
-        cmocka_unit_test(a_snapshot_of_another_epoch_is_not_laid_over_a_log),
-        cmocka_unit_test(a_late_heartbeat_keeps_the_new_leaders_snapshot),
-        cmocka_unit_test(an_entry_of_the_epoch_confirms_the_compacted_entries),
-        cmocka_unit_test(an_old_leaders_snapshot_is_not_acknowledged_in_a_new_epoch),
-        cmocka_unit_test(what_an_epoch_truncates_is_discarded),
-        cmocka_unit_test(within_an_epoch_such_a_leader_is_not_believed),
+        cmocka_unit_test(P5_new_epoch_deposes_leader_and_rejects_old_terms),
+        cmocka_unit_test(new_epoch_has_no_election_before_forced_failover),
+        cmocka_unit_test(forced_failover_needs_no_votes_or_acks),
+        cmocka_unit_test(P31_forced_failover_is_applied_once),
+        cmocka_unit_test(P13_replacement_replica_ignores_old_forced_failover),
+        cmocka_unit_test(lost_entry_range_is_reported_after_restart),
+        cmocka_unit_test(empty_probe_below_commit_keeps_commit_index),
+        cmocka_unit_test(follower_verifies_only_entries_it_has_compared),
+        cmocka_unit_test(commits_missing_from_new_epoch_mark_replica_diverged),
+        cmocka_unit_test(follower_rejects_probes_until_divergence_is_found),
+        cmocka_unit_test(evicted_lost_entries_are_reported_as_range),
+        cmocka_unit_test(new_epoch_snapshot_does_not_overwrite_diverged_log),
+        cmocka_unit_test(late_heartbeat_keeps_new_leaders_snapshot),
+        cmocka_unit_test(new_epoch_entry_confirms_compacted_entries),
+        cmocka_unit_test(old_leaders_snapshot_is_not_acked_in_new_epoch),
+        cmocka_unit_test(new_epoch_reports_truncated_entries_as_discarded),
+        cmocka_unit_test(same_epoch_append_conflicting_with_commit_is_ignored),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -15,7 +15,7 @@ static struct raft_health health_of(const struct rig *rig)
 }
 
 /* Delivers a heartbeat of leader 1 that follows entry 1 and echoes the current time. */
-static void heartbeat(struct rig *rig, uint64_t leader_last, uint8_t flags)
+static void recv_heartbeat(struct rig *rig, uint64_t leader_last, uint8_t flags)
 {
     rig_recv(rig, (struct raft_msg){.kind = RAFT_APPEND,
                                     .flags = flags,
@@ -26,36 +26,36 @@ static void heartbeat(struct rig *rig, uint64_t leader_last, uint8_t flags)
                                     .commit = {1},
                                     .last = {leader_last},
                                     .echo_ns = rig->now.ns});
-    rig_durable(rig);
+    rig_complete_writes(rig);
 }
 
-static void follow(struct rig *rig)
+static void open_follower(struct rig *rig)
 {
     rig_open_voter(rig, 2, 3);
     assert_false(health_of(rig).had_leader);
-    rig_append(rig, 1, 1, 0, 0, TERMS(1), 1);
-    rig_durable(rig);
-    rig_apply(rig);
+    rig_recv_append(rig, 1, 1, 0, 0, TERMS(1), 1);
+    rig_complete_writes(rig);
+    rig_apply_committed(rig);
     rig_tick_after(rig, 200 * NS_PER_MS);
-    heartbeat(rig, 1, 0);
+    recv_heartbeat(rig, 1, 0);
 }
 
-static void lag_is_the_age_of_the_missing_entries(void **state)
+static void lag_is_age_of_missing_entries(void **state)
 {
     (void)state;
     struct rig rig;
 
-    follow(&rig);
+    open_follower(&rig);
     for (uint32_t i = 0; i < 40; i++) {
         rig_tick_after(&rig, 500 * NS_PER_MS);
-        heartbeat(&rig, 2, 0);
+        recv_heartbeat(&rig, 2, 0);
     }
     assert_int_equal(health_of(&rig).lag_ns, 20 * NS_PER_SEC);
     assert_int_equal(health_of(&rig).leaderless_ns, 0);
 
-    rig_append(&rig, 1, 1, 1, 1, TERMS(1), 2);
-    rig_durable(&rig);
-    rig_apply(&rig);
+    rig_recv_append(&rig, 1, 1, 1, 1, TERMS(1), 2);
+    rig_complete_writes(&rig);
+    rig_apply_committed(&rig);
     rig_tick_after(&rig, 100 * NS_PER_MS);
     assert_int_equal(health_of(&rig).lag_ns, 0);
     rig_close(&rig);
@@ -66,8 +66,8 @@ static void idle_time_does_not_count_as_lag(void **state)
     (void)state;
     struct rig rig;
 
-    follow(&rig);
-    heartbeat(&rig, 1, RAFT_IDLE);
+    open_follower(&rig);
+    recv_heartbeat(&rig, 1, RAFT_IDLE);
     assert_true(rig.out.is_idle);
     rig_tick_after(&rig, HOUR_NS);
     assert_int_equal(health_of(&rig).lag_ns, 0);
@@ -88,7 +88,7 @@ static void time_as_leader_does_not_count_as_lag(void **state)
     struct rig rig;
 
     rig_open_voter(&rig, 1, 3);
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     rig_tick_after(&rig, HOUR_NS); /* The leader has lost its quorum and steps down. */
     rig_tick_after(&rig, 300 * NS_PER_MS);
     const struct raft_health health = health_of(&rig);
@@ -99,15 +99,15 @@ static void time_as_leader_does_not_count_as_lag(void **state)
     rig_close(&rig);
 }
 
-static void a_leader_lists_a_voter_that_needs_repair(void **state)
+static void leader_lists_voter_that_needs_repair(void **state)
 {
     (void)state;
     struct rig rig;
 
     rig_open_voter(&rig, 1, 3);
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     assert_int_equal(health_of(&rig).n_impaired, 0);
-    struct raft_msg refusal = rig_refusal(&rig, 3, rig.raft->log.last.v, 0, 0);
+    struct raft_msg refusal = rig_make_rejection(&rig, 3, rig.raft->log.last.v, 0, 0);
     refusal.flags |= RAFT_NEEDS_REPAIR;
     rig_recv(&rig, refusal);
     const struct raft_health health = health_of(&rig);
@@ -116,7 +116,7 @@ static void a_leader_lists_a_voter_that_needs_repair(void **state)
     rig_close(&rig);
 }
 
-static void a_single_voter_reports_its_stuck_disk(void **state)
+static void single_voter_reports_stuck_disk(void **state)
 {
     (void)state;
     struct rig rig;
@@ -124,15 +124,15 @@ static void a_single_voter_reports_its_stuck_disk(void **state)
     rig_open_voter(&rig, 1, 1);
     for (uint32_t i = 0; i < 3; i++) {
         rig_tick_after(&rig, NS_PER_SEC);
-        rig_durable(&rig);
+        rig_complete_writes(&rig);
     }
     assert_int_not_equal(rig_propose(&rig, "x").v, 0);
-    rig_turn(&rig);
+    rig_end_iteration(&rig);
     rig_tick_after(&rig, NS_PER_SEC);
     assert_false(health_of(&rig).disk_stuck);
     rig_tick_after(&rig, 4 * NS_PER_SEC);
     assert_true(health_of(&rig).disk_stuck);
-    rig_durable(&rig);
+    rig_complete_writes(&rig);
     assert_false(health_of(&rig).disk_stuck);
     rig_close(&rig);
 }
@@ -140,11 +140,11 @@ static void a_single_voter_reports_its_stuck_disk(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(lag_is_the_age_of_the_missing_entries),
+        cmocka_unit_test(lag_is_age_of_missing_entries),
         cmocka_unit_test(idle_time_does_not_count_as_lag),
         cmocka_unit_test(time_as_leader_does_not_count_as_lag),
-        cmocka_unit_test(a_leader_lists_a_voter_that_needs_repair),
-        cmocka_unit_test(a_single_voter_reports_its_stuck_disk),
+        cmocka_unit_test(leader_lists_voter_that_needs_repair),
+        cmocka_unit_test(single_voter_reports_stuck_disk),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

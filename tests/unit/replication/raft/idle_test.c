@@ -5,60 +5,60 @@
  * docs/internals/scenarios.md. */
 #include "rig.h"
 
-enum { QUIET_MS = 2000 };
+enum { IDLE_AFTER_MS = 2000 };
 
 static struct raft_settings settings_of(uint32_t self)
 {
     struct raft_settings s = rig_settings();
 
     s.self.v = self;
-    s.idle_after_ns = QUIET_MS * NS_PER_MS;
+    s.idle_after_ns = IDLE_AFTER_MS * NS_PER_MS;
     return s;
 }
 
-static void open(struct rig *rig, uint32_t self, uint32_t voters)
+static void open_connected(struct rig *rig, uint32_t self, uint32_t voters)
 {
     rig_open(rig, self, settings_of(self), (struct raft_start){.config = rig_voters(voters)});
-    rig_turn(rig);
+    rig_end_iteration(rig);
     for (uint32_t id = 1; id <= voters; id++)
         rig_step(rig, (struct raft_event){.kind = RAFT_PEER_UP, .peer = {id}});
 }
 
 /* Advances time by up to `ms` in heartbeat intervals, until the group is idle. The
  * followers whose bits are set in `mask` reply to each heartbeat. */
-static void idle(struct rig *rig, uint32_t mask, uint64_t ms)
+static void run_until_idle(struct rig *rig, uint32_t mask, uint64_t ms)
 {
     for (uint64_t t = 0; t < ms && !rig->out.is_idle; t += 100) {
         rig_tick_after(rig, 100 * NS_PER_MS);
         /* Complete the write of the commit index. */
-        if (!rig->out.is_idle) rig_durable(rig);
+        if (!rig->out.is_idle) rig_complete_writes(rig);
         for (uint32_t id = 1; id <= 5 && !rig->out.is_idle; id++)
-            if (mask & 1u << id) rig_ack(rig, id, rig->raft->log.last.v);
+            if (mask & 1u << id) rig_recv_ack(rig, id, rig->raft->log.last.v);
     }
 }
 
-static void lead_silently(struct rig *rig)
+static void open_idle_leader(struct rig *rig)
 {
-    open(rig, 1, 3);
-    rig_lead(rig);
-    idle(rig, 1u << 2 | 1u << 3, 5000);
+    open_connected(rig, 1, 3);
+    rig_become_ready_leader(rig);
+    run_until_idle(rig, 1u << 2 | 1u << 3, 5000);
     assert_true(rig->out.is_idle);
 }
 
-static void R114_a_group_with_nothing_to_do_falls_silent(void **state)
+static void R114_inactive_group_stops_heartbeats(void **state)
 {
     (void)state;
     struct rig rig;
 
-    open(&rig, 1, 3);
-    rig_lead(&rig);
-    idle(&rig, 1u << 2 | 1u << 3, QUIET_MS - 200);
+    open_connected(&rig, 1, 3);
+    rig_become_ready_leader(&rig);
+    run_until_idle(&rig, 1u << 2 | 1u << 3, IDLE_AFTER_MS - 200);
     assert_false(rig.out.is_idle);
-    idle(&rig, 1u << 2 | 1u << 3, 1000);
+    run_until_idle(&rig, 1u << 2 | 1u << 3, 1000);
     assert_true(rig.out.is_idle);
     assert_int_equal(rig.out.wake_at.ns, 0);
     for (uint32_t id = 2; id <= 3; id++) {
-        const struct raft_msg *last = rig_sent(&rig, RAFT_APPEND, id);
+        const struct raft_msg *last = rig_last_sent(&rig, RAFT_APPEND, id);
         assert_non_null(last);
         assert_true(last->flags & RAFT_IDLE);
         assert_int_equal(last->n_entries, 0);
@@ -74,74 +74,74 @@ static void R114_a_group_with_nothing_to_do_falls_silent(void **state)
 }
 
 /* The transfer must work although no follower has replied recently. */
-static void a_silent_leader_hands_over(void **state)
+static void idle_leader_transfers_leadership(void **state)
 {
     (void)state;
     struct rig rig;
 
-    lead_silently(&rig);
+    open_idle_leader(&rig);
     rig_tick_after(&rig, 60 * NS_PER_SEC);
     rig_step(&rig, (struct raft_event){.kind = RAFT_TRANSFER_TO});
     assert_true(rig_info(&rig).transferring);
-    assert_int_equal(rig_count(&rig, RAFT_TIMEOUT_NOW), 1);
+    assert_int_equal(rig_count_sent(&rig, RAFT_TIMEOUT_NOW), 1);
     rig_close(&rig);
 }
 
-static void it_does_not_while_a_member_lacks_something(void **state)
+static void group_stays_active_while_reachable_follower_lags(void **state)
 {
     (void)state;
     struct rig rig;
 
-    open(&rig, 1, 3);
-    rig_lead(&rig);
+    open_connected(&rig, 1, 3);
+    rig_become_ready_leader(&rig);
     rig_propose(&rig, "x");
-    rig_turn(&rig);
-    rig_durable(&rig);
-    rig_ack(&rig, 2, rig.raft->log.last.v);
-    rig_apply(&rig);
+    rig_end_iteration(&rig);
+    rig_complete_writes(&rig);
+    rig_recv_ack(&rig, 2, rig.raft->log.last.v);
+    rig_apply_committed(&rig);
     for (uint32_t i = 0; i < 100; i++) { /* Server 3 replies but lacks the last entry. */
         rig_tick_after(&rig, 100 * NS_PER_MS);
-        rig_durable(&rig);
-        rig_ack(&rig, 2, rig.raft->log.last.v);
-        rig_ack(&rig, 3, rig.raft->log.last.v - 1);
+        rig_complete_writes(&rig);
+        rig_recv_ack(&rig, 2, rig.raft->log.last.v);
+        rig_recv_ack(&rig, 3, rig.raft->log.last.v - 1);
         assert_false(rig.out.is_idle);
     }
     /* The group also stays active while server 3 does not reply but is not known to be
      * unreachable. */
-    idle(&rig, 1u << 2, 10000);
+    run_until_idle(&rig, 1u << 2, 10000);
     assert_false(rig.out.is_idle);
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {3}});
-    idle(&rig, 1u << 2, 10000);
+    run_until_idle(&rig, 1u << 2, 10000);
     assert_true(rig.out.is_idle);
-    assert_null(rig_sent(&rig, RAFT_APPEND, 3));
+    assert_null(rig_last_sent(&rig, RAFT_APPEND, 3));
     /* The group wakes when server 3 reconnects. */
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_UP, .peer = {3}});
     assert_false(rig.out.is_idle);
-    assert_non_null(rig_sent(&rig, RAFT_APPEND, 3));
+    assert_non_null(rig_last_sent(&rig, RAFT_APPEND, 3));
     rig_close(&rig);
 }
 
 /* A delayed reply arrives from a server that was considered unreachable. The reply shows
  * that the follower is running and lacks an entry. */
-static void a_late_answer_of_who_was_away_wakes_it(void **state)
+static void late_reply_from_lagging_follower_wakes_group(void **state)
 {
     (void)state;
     struct rig rig;
 
-    open(&rig, 1, 3);
-    rig_lead(&rig);
+    open_connected(&rig, 1, 3);
+    rig_become_ready_leader(&rig);
     const uint64_t before = rig.raft->log.last.v;
     rig_propose(&rig, "x");
-    rig_turn(&rig);
-    rig_durable(&rig);
-    rig_ack(&rig, 2, rig.raft->log.last.v);
-    rig_apply(&rig);
+    rig_end_iteration(&rig);
+    rig_complete_writes(&rig);
+    rig_recv_ack(&rig, 2, rig.raft->log.last.v);
+    rig_apply_committed(&rig);
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {3}});
-    idle(&rig, 1u << 2, 10000);
+    run_until_idle(&rig, 1u << 2, 10000);
     assert_true(rig.out.is_idle);
-    rig_ack(&rig, 3, before);
+    rig_recv_ack(&rig, 3, before);
     assert_false(rig.out.is_idle);
-    assert_non_null(rig_sent(&rig, RAFT_APPEND, 3));
+    assert_non_null(rig_last_sent(&rig, RAFT_APPEND, 3));
     rig_close(&rig);
 }
 
@@ -150,22 +150,22 @@ static void expect_awake(struct rig *rig)
     assert_false(rig->out.is_idle);
     assert_true(rig->out.wake_at.ns > 0);
     for (uint32_t id = 2; id <= 3; id++) {
-        const struct raft_msg *msg = rig_sent(rig, RAFT_APPEND, id);
+        const struct raft_msg *msg = rig_last_sent(rig, RAFT_APPEND, id);
         assert_non_null(msg);
         assert_false(msg->flags & RAFT_IDLE);
     }
 }
 
-static void a_leader_wakes_its_followers_before_it_serves(void **state)
+static void idle_leader_wakes_followers_before_serving(void **state)
 {
     (void)state;
-    for (uint32_t what = 0; what < 6; what++) {
+    for (uint32_t trigger = 0; trigger < 6; trigger++) {
         struct rig rig;
         const struct raft_config four = rig_voters(4);
 
-        lead_silently(&rig);
+        open_idle_leader(&rig);
         rig.now.ns += 60 * NS_PER_SEC;
-        switch (what) {
+        switch (trigger) {
         case 0: assert_int_equal(rig_propose(&rig, "x").v, 2); break;
         case 1: assert_true(raft_request_read(rig.raft, RAFT_READ_ROUND, rig.now) > 0); break;
         case 2: assert_true(raft_request_read(rig.raft, RAFT_READ_LEASE, rig.now) > 0); break;
@@ -177,7 +177,7 @@ static void a_leader_wakes_its_followers_before_it_serves(void **state)
             rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_UNREACHABLE, .peer = {3}});
             break;
         }
-        if (what < 3) rig_turn(&rig);
+        if (trigger < 3) rig_end_iteration(&rig);
         expect_awake(&rig);
         /* The idle period does not count against CheckQuorum. The leader steps down one
          * election timeout after waking. */
@@ -189,13 +189,13 @@ static void a_leader_wakes_its_followers_before_it_serves(void **state)
     }
 }
 
-static void a_late_answer_does_not_wake_it_and_all_else_does(void **state)
+static void idle_leader_wakes_on_any_message_except_late_ack(void **state)
 {
     (void)state;
     struct rig rig;
 
-    lead_silently(&rig);
-    rig_ack(&rig, 2, rig.raft->log.last.v);
+    open_idle_leader(&rig);
+    rig_recv_ack(&rig, 2, rig.raft->log.last.v);
     assert_true(rig.out.is_idle);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_PREVOTE,
                                      .from = {3},
@@ -203,10 +203,10 @@ static void a_late_answer_does_not_wake_it_and_all_else_does(void **state)
                                      .index = rig.raft->log.last,
                                      .log_term = rig.raft->state.term});
     expect_awake(&rig);
-    assert_true(rig_sent(&rig, RAFT_PREVOTE_REPLY, 3)->flags & RAFT_REJECT);
+    assert_true(rig_last_sent(&rig, RAFT_PREVOTE_REPLY, 3)->flags & RAFT_REJECT);
     rig_close(&rig);
 
-    lead_silently(&rig);
+    open_idle_leader(&rig);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND_REPLY,
                                      .flags = RAFT_NEEDS_REPAIR,
                                      .from = {3},
@@ -215,7 +215,7 @@ static void a_late_answer_does_not_wake_it_and_all_else_does(void **state)
     expect_awake(&rig);
     rig_close(&rig);
 
-    lead_silently(&rig); /* A deposed leader also leaves the idle state. */
+    open_idle_leader(&rig); /* A deposed leader also leaves the idle state. */
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND,
                                      .from = {2},
                                      .term = {rig.raft->state.term.v + 1},
@@ -228,7 +228,7 @@ static void a_late_answer_does_not_wake_it_and_all_else_does(void **state)
 
 /* Delivers an empty append with RAFT_IDLE from leader 2 in term 1, which asks the
  * follower to become idle. */
-static void tell_quiet(struct rig *rig, uint64_t index, uint64_t commit)
+static void recv_idle_request(struct rig *rig, uint64_t index, uint64_t commit)
 {
     rig_recv(rig, (struct raft_msg){.kind = RAFT_APPEND,
                                     .flags = RAFT_IDLE,
@@ -241,45 +241,45 @@ static void tell_quiet(struct rig *rig, uint64_t index, uint64_t commit)
                                     .sent_ns = 1});
 }
 
-static void follow_silently(struct rig *rig)
+static void open_idle_follower(struct rig *rig)
 {
-    open(rig, 1, 3);
-    rig_append(rig, 2, 1, 0, 0, TERMS(1), 1);
-    rig_durable(rig);
-    rig_apply(rig);
-    tell_quiet(rig, 1, 1);
+    open_connected(rig, 1, 3);
+    rig_recv_append(rig, 2, 1, 0, 0, TERMS(1), 1);
+    rig_complete_writes(rig);
+    rig_apply_committed(rig);
+    recv_idle_request(rig, 1, 1);
     assert_true(rig->out.is_idle);
     assert_int_equal(rig->out.n_msgs, 0);
 }
 
-static void a_follower_keeps_still_only_with_just_what_the_leader_has(void **state)
+static void follower_goes_idle_only_if_durable_log_matches_leader(void **state)
 {
     (void)state;
     struct rig rig;
 
-    open(&rig, 1, 3); /* The follower lacks the entry. */
-    tell_quiet(&rig, 1, 1);
+    open_connected(&rig, 1, 3); /* The follower lacks the entry. */
+    recv_idle_request(&rig, 1, 1);
     assert_false(rig.out.is_idle);
-    assert_non_null(rig_sent(&rig, RAFT_APPEND_REPLY, 2));
+    assert_non_null(rig_last_sent(&rig, RAFT_APPEND_REPLY, 2));
     rig_close(&rig);
 
-    open(&rig, 1, 3); /* The entry is not durable yet. */
-    rig_append(&rig, 2, 1, 0, 0, TERMS(1), 1);
-    tell_quiet(&rig, 1, 1);
-    assert_false(rig.out.is_idle);
-    rig_close(&rig);
-
-    open(&rig, 1, 3); /* The follower has more entries than the leader. */
-    rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1), 1);
-    rig_durable(&rig);
-    tell_quiet(&rig, 1, 1);
+    open_connected(&rig, 1, 3); /* The entry is not durable yet. */
+    rig_recv_append(&rig, 2, 1, 0, 0, TERMS(1), 1);
+    recv_idle_request(&rig, 1, 1);
     assert_false(rig.out.is_idle);
     rig_close(&rig);
 
-    follow_silently(&rig);
+    open_connected(&rig, 1, 3); /* The follower has more entries than the leader. */
+    rig_recv_append(&rig, 2, 1, 0, 0, TERMS(1, 1), 1);
+    rig_complete_writes(&rig);
+    recv_idle_request(&rig, 1, 1);
+    assert_false(rig.out.is_idle);
+    rig_close(&rig);
+
+    open_idle_follower(&rig);
     rig_tick_after(&rig, 3600 * NS_PER_SEC);
     assert_true(rig.out.is_idle);
-    tell_quiet(&rig, 1, 1); /* Repeating the request changes nothing. */
+    recv_idle_request(&rig, 1, 1); /* Repeating the request changes nothing. */
     assert_true(rig.out.is_idle);
     /* This request also says that the follower needs repair. */
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND,
@@ -295,27 +295,27 @@ static void a_follower_keeps_still_only_with_just_what_the_leader_has(void **sta
 
 /* R115: an idle follower starts an election like any other follower once the idle
  * heartbeats of the leader's server no longer cover the group. */
-static void R114_a_silent_follower_elects_within_a_timeout(void **state)
+static void R114_idle_follower_campaigns_after_losing_leader(void **state)
 {
     (void)state;
-    for (uint32_t what = 0; what < 3; what++) {
+    for (uint32_t trigger = 0; trigger < 3; trigger++) {
         struct rig rig;
 
-        follow_silently(&rig);
+        open_idle_follower(&rig);
         rig.now.ns += 3600 * NS_PER_SEC;
-        rig_step(&rig, (struct raft_event){.kind = what == 0   ? RAFT_PEER_UNREACHABLE
-                                                   : what == 1 ? RAFT_PEER_LOST
-                                                               : RAFT_WAKE,
+        rig_step(&rig, (struct raft_event){.kind = trigger == 0   ? RAFT_PEER_UNREACHABLE
+                                                   : trigger == 1 ? RAFT_PEER_LOST
+                                                                  : RAFT_WAKE,
                                            /* Server 3 is not the leader, so this has no effect. */
                                            .peer = {3}});
         assert_true(rig.out.is_idle);
-        rig_step(&rig, (struct raft_event){.kind = what == 0   ? RAFT_PEER_UNREACHABLE
-                                                   : what == 1 ? RAFT_PEER_LOST
-                                                               : RAFT_WAKE,
+        rig_step(&rig, (struct raft_event){.kind = trigger == 0   ? RAFT_PEER_UNREACHABLE
+                                                   : trigger == 1 ? RAFT_PEER_LOST
+                                                                  : RAFT_WAKE,
                                            .peer = {2}});
         assert_false(rig.out.is_idle);
         assert_true(rig.out.wake_at.ns > 0);
-        rig_tick_after(&rig, what < 2 ? 300 * NS_PER_MS : 2 * NS_PER_SEC);
+        rig_tick_after(&rig, trigger < 2 ? 300 * NS_PER_MS : 2 * NS_PER_SEC);
         assert_int_equal(rig_info(&rig).role, RAFT_PRECANDIDATE);
         rig_close(&rig);
     }
@@ -323,34 +323,34 @@ static void R114_a_silent_follower_elects_within_a_timeout(void **state)
 
 /* While idle heartbeats arrive from the leader's server, the follower treats the leader
  * as active. */
-static void a_silent_follower_refuses_who_would_depose_its_leader(void **state)
+static void idle_follower_ignores_vote_requests(void **state)
 {
     (void)state;
     struct rig rig;
 
-    follow_silently(&rig);
+    open_idle_follower(&rig);
     rig.now.ns += 3600 * NS_PER_SEC;
     rig_recv(&rig, (struct raft_msg){
                        .kind = RAFT_VOTE, .from = {3}, .term = {2}, .index = {1}, .log_term = {1}});
-    assert_null(rig_sent(&rig, RAFT_VOTE_REPLY, 3));
+    assert_null(rig_last_sent(&rig, RAFT_VOTE_REPLY, 3));
     assert_int_equal(rig_info(&rig).term.v, 1);
     rig_close(&rig);
 }
 
-static void who_stands_first_is_agreed_and_differs_by_group(void **state)
+static void campaign_order_is_shared_and_differs_by_group(void **state)
 {
     (void)state;
     uint64_t at[4][2];
 
     for (uint32_t self = 2; self <= 3; self++)
-        for (uint32_t spread = 0; spread < 2; spread++) {
+        for (uint32_t order_seed = 0; order_seed < 2; order_seed++) {
             struct rig rig;
             struct raft_settings s = settings_of(self);
-            s.campaign_order_seed = spread;
+            s.campaign_order_seed = order_seed;
             rig_open(&rig, self, s, (struct raft_start){.config = rig_voters(3)});
-            rig_append(&rig, 1, 1, 0, 0, NO_ENTRIES, 0);
+            rig_recv_append(&rig, 1, 1, 0, 0, NO_ENTRIES, 0);
             rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {1}});
-            at[self][spread] = rig.out.wake_at.ns - rig.now.ns;
+            at[self][order_seed] = rig.out.wake_at.ns - rig.now.ns;
             rig_close(&rig);
         }
     assert_true(at[2][0] <= 50 * NS_PER_MS && at[3][0] >= 100 * NS_PER_MS);
@@ -359,7 +359,7 @@ static void who_stands_first_is_agreed_and_differs_by_group(void **state)
 
 /* The followers of an idle group count as reachable, because their servers send idle
  * heartbeats. */
-static void a_write_after_the_silence_finds_its_followers(void **state)
+static void write_after_idle_period_treats_followers_as_reachable(void **state)
 {
     (void)state;
     struct rig rig;
@@ -368,11 +368,11 @@ static void a_write_after_the_silence_finds_its_followers(void **state)
     config.rules.replies_before_commit = true;
     config.rules.ack = RAFT_ACK_ALL;
     rig_open(&rig, 1, settings_of(1), (struct raft_start){.config = config});
-    rig_turn(&rig);
+    rig_end_iteration(&rig);
     for (uint32_t id = 2; id <= 3; id++)
         rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_UP, .peer = {id}});
-    rig_lead(&rig);
-    idle(&rig, 1u << 2 | 1u << 3, 5000);
+    rig_become_ready_leader(&rig);
+    run_until_idle(&rig, 1u << 2 | 1u << 3, 5000);
     assert_true(rig.out.is_idle);
     rig_tick_after(&rig, 60 * NS_PER_SEC);
     assert_int_equal(raft_may_propose(rig.raft), RAFT_PROPOSED);
@@ -382,17 +382,17 @@ static void a_write_after_the_silence_finds_its_followers(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(R114_a_group_with_nothing_to_do_falls_silent),
-        cmocka_unit_test(a_silent_leader_hands_over),
-        cmocka_unit_test(it_does_not_while_a_member_lacks_something),
-        cmocka_unit_test(a_late_answer_of_who_was_away_wakes_it),
-        cmocka_unit_test(a_leader_wakes_its_followers_before_it_serves),
-        cmocka_unit_test(a_late_answer_does_not_wake_it_and_all_else_does),
-        cmocka_unit_test(a_follower_keeps_still_only_with_just_what_the_leader_has),
-        cmocka_unit_test(R114_a_silent_follower_elects_within_a_timeout),
-        cmocka_unit_test(a_silent_follower_refuses_who_would_depose_its_leader),
-        cmocka_unit_test(who_stands_first_is_agreed_and_differs_by_group),
-        cmocka_unit_test(a_write_after_the_silence_finds_its_followers),
+        cmocka_unit_test(R114_inactive_group_stops_heartbeats),
+        cmocka_unit_test(idle_leader_transfers_leadership),
+        cmocka_unit_test(group_stays_active_while_reachable_follower_lags),
+        cmocka_unit_test(late_reply_from_lagging_follower_wakes_group),
+        cmocka_unit_test(idle_leader_wakes_followers_before_serving),
+        cmocka_unit_test(idle_leader_wakes_on_any_message_except_late_ack),
+        cmocka_unit_test(follower_goes_idle_only_if_durable_log_matches_leader),
+        cmocka_unit_test(R114_idle_follower_campaigns_after_losing_leader),
+        cmocka_unit_test(idle_follower_ignores_vote_requests),
+        cmocka_unit_test(campaign_order_is_shared_and_differs_by_group),
+        cmocka_unit_test(write_after_idle_period_treats_followers_as_reachable),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -12,7 +12,7 @@
 enum { MODEL_MAX = 20000 };
 
 struct model {
-    uint64_t base, last, mem_first;
+    uint64_t base, last, first_in_memory;
     uint64_t terms[MODEL_MAX]; /* The arrays are indexed by log index. */
     uint64_t values[MODEL_MAX];
     uint32_t sizes[MODEL_MAX];
@@ -30,7 +30,7 @@ static struct bytes payload_of(const struct model *m, uint64_t i)
 
 /* Appends entry `i` of the model to the log. A quarter of the payloads, including small
  * ones, are passed in blocks, which the log must reference without copying. */
-static void append(struct raft_log *log, const struct model *m, uint64_t i)
+static void append_from_model(struct raft_log *log, const struct model *m, uint64_t i)
 {
     struct bytes payload = payload_of(m, i);
     struct block *block = NULL;
@@ -50,7 +50,7 @@ static void compare_entry(const struct raft_log *log, const struct model *m, uin
 {
     const struct raft_entry *e = raft_log_entry(log, (struct log_index){i});
 
-    if (i < m->mem_first || i > m->last) {
+    if (i < m->first_in_memory || i > m->last) {
         assert_null(e);
         return;
     }
@@ -60,81 +60,83 @@ static void compare_entry(const struct raft_log *log, const struct model *m, uin
     assert_true(bytes_equal(e->payload, payload_of(m, i)));
 }
 
-static void compare(const struct raft_log *log, const struct model *m, struct prng *p)
+static void compare_with_model(const struct raft_log *log, const struct model *m, struct prng *p)
 {
     raft_log_check_invariants(log);
     assert_int_equal(log->base.v, m->base);
     assert_int_equal(log->last.v, m->last);
-    assert_int_equal(log->first_in_memory.v, m->mem_first);
+    assert_int_equal(log->first_in_memory.v, m->first_in_memory);
     for (uint32_t n = 0; n < 20; n++) {
         const uint64_t i = prng_range(p, m->base, m->last);
         const uint64_t term = prng_below(p, m->terms[m->last] + 2);
-        uint64_t meet = i;
+        uint64_t conflict_index = i;
         assert_int_equal(raft_log_term(log, (struct log_index){i}).v, m->terms[i]);
         compare_entry(log, m, i);
-        while (meet > m->base && m->terms[meet] > term)
-            meet--;
+        while (conflict_index > m->base && m->terms[conflict_index] > term)
+            conflict_index--;
         assert_int_equal(
             raft_log_find_conflict_by_term(log, (struct log_index){i}, (struct term){term}).v,
-            meet);
+            conflict_index);
     }
     assert_int_equal(raft_log_term(log, (struct log_index){m->last + 1}).v, 0);
     if (m->base > 0) assert_int_equal(raft_log_term(log, (struct log_index){m->base - 1}).v, 0);
 }
 
-static void model_cut_front(struct model *m, uint64_t mem_first)
+static void model_evict_before(struct model *m, uint64_t first_in_memory)
 {
-    m->mem_first = mem_first > m->mem_first ? mem_first : m->mem_first;
+    m->first_in_memory = first_in_memory > m->first_in_memory ? first_in_memory
+                                                              : m->first_in_memory;
 }
 
-static void append_one(struct raft_log *log, struct model *m, struct prng *p)
+static void append_random_entry(struct raft_log *log, struct model *m, struct prng *p)
 {
     const uint64_t i = ++m->last;
 
     m->terms[i] = m->terms[i - 1] + (prng_chance(p, 100) ? prng_below(p, 3) : 0);
     m->values[i] = prng_next(p);
     m->sizes[i] = (uint32_t)prng_below(p, prng_chance(p, 20) ? sizeof pattern : 200);
-    append(log, m, i);
+    append_from_model(log, m, i);
 }
 
-static void do_one(struct raft_log *log, struct model *m, struct prng *p)
+static void apply_random_op(struct raft_log *log, struct model *m, struct prng *p)
 {
-    const uint64_t what = prng_below(p, 100);
+    const uint64_t choice = prng_below(p, 100);
     /* Limit on the number of entries that this operation affects. */
-    const uint64_t most = prng_chance(p, 20) ? 2 * LOG_PIECE_ENTRIES : 30;
+    const uint64_t entries_max = prng_chance(p, 20) ? 2 * LOG_PIECE_ENTRIES : 30;
 
-    if (what < 80 && m->last < MODEL_MAX - 2 * LOG_PIECE_ENTRIES) {
-        for (uint64_t n = most == 30 ? 1 : prng_below(p, most); n > 0; n--)
-            append_one(log, m, p);
-    } else if (what < 88) {
-        const uint64_t far = m->last - m->base < most ? m->last - m->base : most;
-        m->last -= prng_below(p, far + 1);
+    if (choice < 80 && m->last < MODEL_MAX - 2 * LOG_PIECE_ENTRIES) {
+        for (uint64_t n = entries_max == 30 ? 1 : prng_below(p, entries_max); n > 0; n--)
+            append_random_entry(log, m, p);
+    } else if (choice < 88) {
+        const uint64_t truncate_max = m->last - m->base < entries_max ? m->last - m->base
+                                                                      : entries_max;
+        m->last -= prng_below(p, truncate_max + 1);
         raft_log_truncate(log, (struct log_index){m->last});
-        if (m->mem_first > m->last + 1) m->mem_first = m->last + 1;
-    } else if (what < 94) {
+        if (m->first_in_memory > m->last + 1) m->first_in_memory = m->last + 1;
+    } else if (choice < 94) {
         const uint64_t upto = prng_range(p, m->base, m->last);
         const uint64_t bytes_max = prng_below(p, 40000);
         raft_log_evict(log, (struct log_index){upto}, bytes_max);
-        while (m->mem_first <= upto && m->mem_first < log->first_in_memory.v)
-            m->mem_first++;
+        while (m->first_in_memory <= upto && m->first_in_memory < log->first_in_memory.v)
+            m->first_in_memory++;
         assert_true(log->bytes <= bytes_max || log->first_in_memory.v > upto);
-    } else if (what < 95) {
+    } else if (choice < 95) {
         assert_true(raft_log_shrink_idle(log) || log->bytes > LOG_IDLE_BYTES);
-        model_cut_front(m, log->first_in_memory.v);
-    } else if (what < 99) {
+        model_evict_before(m, log->first_in_memory.v);
+    } else if (choice < 99) {
         const uint64_t to = m->base + prng_below(p, (m->last - m->base) / 2 + 1);
         raft_log_compact(log, (struct log_index){to});
         m->base = to;
-        model_cut_front(m, to + 1);
+        model_evict_before(m, to + 1);
     } else if (m->last < MODEL_MAX - 10) {
         m->terms[m->last + 5] = m->terms[m->last] + 1;
         m->base = m->last = m->last + 5;
-        m->mem_first = m->base + 1;
+        m->first_in_memory = m->base + 1;
         raft_log_reset(log, (struct log_index){m->base}, (struct term){m->terms[m->base]});
     }
 }
 
-static void a_log_does_what_arrays_do(void **state)
+static void log_matches_array_model(void **state)
 {
     (void)state;
     for (uint64_t seed = 1; seed <= 20; seed++) {
@@ -143,11 +145,11 @@ static void a_log_does_what_arrays_do(void **state)
         struct model *m = calloc(1, sizeof *m);
         struct raft_log log;
 
-        m->mem_first = 1;
+        m->first_in_memory = 1;
         raft_log_init(&log, &mem, (struct log_index){0}, (struct term){0});
         for (uint32_t n = 0; n < 1500; n++) {
-            do_one(&log, m, &p);
-            compare(&log, m, &p);
+            apply_random_op(&log, m, &p);
+            compare_with_model(&log, m, &p);
         }
         raft_log_free(&log);
         assert_int_equal(mem.used, 0);
@@ -163,7 +165,7 @@ static void append_small(struct raft_log *log, uint64_t n)
 
 /* Messages point directly at slices of the in-memory log, so consecutive slices must
  * cover the log without gaps. */
-static void entries_lie_side_by_side_in_slices(void **state)
+static void slices_cover_log_without_gaps(void **state)
 {
     struct mem mem = mem_for_test();
     struct raft_log log;
@@ -192,7 +194,7 @@ static void entries_lie_side_by_side_in_slices(void **state)
 }
 
 /* An allocator that records the size of the largest allocation in *ctx. */
-static void *resize_noted(void *ctx, void *old, size_t size_old, size_t size_new)
+static void *resize_and_record_max(void *ctx, void *old, size_t size_old, size_t size_new)
 {
     size_t *largest = ctx;
 
@@ -203,10 +205,10 @@ static void *resize_noted(void *ctx, void *old, size_t size_old, size_t size_new
     return NULL;
 }
 
-static void a_long_log_grows_without_moving(void **state)
+static void growing_log_does_not_move_entries(void **state)
 {
     size_t largest = 0;
-    struct mem mem = {.resize = resize_noted, .ctx = &largest};
+    struct mem mem = {.resize = resize_and_record_max, .ctx = &largest};
     struct raft_log log;
 
     (void)state;
@@ -223,7 +225,7 @@ static void a_long_log_grows_without_moving(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-static void pieces_go_from_either_end(void **state)
+static void truncate_and_compact_free_log_memory(void **state)
 {
     const size_t piece_bytes = LOG_PIECE_ENTRIES * sizeof(struct raft_entry);
     struct mem mem = mem_for_test();
@@ -251,7 +253,7 @@ static void pieces_go_from_either_end(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-static void a_log_that_moves_along_allocates_nothing(void **state)
+static void append_and_evict_use_constant_memory(void **state)
 {
     struct mem mem = mem_for_test();
     struct raft_log log;
@@ -272,10 +274,10 @@ static void a_log_that_moves_along_allocates_nothing(void **state)
 
 /* However the last in-memory entry is removed, the log must release that entry's block.
  * An empty log reports zero bytes, so the block would not be counted anywhere. */
-static void an_empty_log_keeps_no_block(void **state)
+static void empty_log_releases_last_block(void **state)
 {
     (void)state;
-    for (int way = 0; way < 4; way++) {
+    for (int method = 0; method < 4; method++) {
         struct mem mem = mem_for_test();
         struct raft_log log;
         struct buf bytes = buf_new(&mem);
@@ -286,7 +288,7 @@ static void an_empty_log_keeps_no_block(void **state)
         raft_log_append(&log, (struct term){1}, RAFT_COMMAND, buf_bytes(&block->bytes), block);
         block_unref(block);
         assert_true(mem.used > BLOCK_BYTES_MIN);
-        switch (way) {
+        switch (method) {
         case 0: raft_log_compact(&log, (struct log_index){1}); break;
         case 1: raft_log_evict(&log, (struct log_index){1}, 0); break;
         case 2: raft_log_truncate(&log, (struct log_index){0}); break;
@@ -303,48 +305,48 @@ static void an_empty_log_keeps_no_block(void **state)
 
 /* A log that is split at any index and rejoined by raft_log_prepend_terms() has the same terms as
  * the original. */
-static void a_log_reaches_back_to_what_led_up_to_it(void **state)
+static void prepend_terms_restores_earlier_terms(void **state)
 {
     (void)state;
     for (uint64_t seed = 1; seed <= 200; seed++) {
         struct mem mem = mem_for_test();
         struct prng p = prng_seed(seed);
         const uint64_t cut = prng_range(&p, 10, 60);
-        struct raft_log whole, before, log;
+        struct raft_log original, before, log;
 
-        raft_log_init(&whole, &mem, (struct log_index){10}, (struct term){1});
+        raft_log_init(&original, &mem, (struct log_index){10}, (struct term){1});
         raft_log_init(&before, &mem, (struct log_index){10}, (struct term){1});
         for (uint64_t i = 11; i <= 60; i++) {
             const struct term term = {1 + i / prng_range(&p, 9, 12)};
-            const struct term last = raft_log_term(&whole, whole.last);
-            raft_log_append(&whole, term.v > last.v ? term : last, RAFT_COMMAND, BYTES_OF("x"),
+            const struct term last = raft_log_term(&original, original.last);
+            raft_log_append(&original, term.v > last.v ? term : last, RAFT_COMMAND, BYTES_OF("x"),
                             NULL);
         }
         for (uint64_t i = 11; i <= cut; i++)
-            raft_log_append_term_only(&before, raft_log_term(&whole, (struct log_index){i}));
-        raft_log_init(&log, &mem, before.last, raft_log_term(&whole, before.last));
+            raft_log_append_term_only(&before, raft_log_term(&original, (struct log_index){i}));
+        raft_log_init(&log, &mem, before.last, raft_log_term(&original, before.last));
         for (uint64_t i = cut + 1; i <= 60; i++)
-            raft_log_append(&log, raft_log_term(&whole, (struct log_index){i}), RAFT_COMMAND,
+            raft_log_append(&log, raft_log_term(&original, (struct log_index){i}), RAFT_COMMAND,
                             BYTES_OF("x"), NULL);
         raft_log_prepend_terms(&log, &before);
         raft_log_check_invariants(&log);
         assert_int_equal(log.base.v, 10);
         assert_int_equal(log.first_in_memory.v, cut + 1);
-        assert_int_equal(log.n_runs, whole.n_runs);
+        assert_int_equal(log.n_runs, original.n_runs);
         for (uint64_t i = 10; i <= 60; i++)
             assert_int_equal(raft_log_term(&log, (struct log_index){i}).v,
-                             raft_log_term(&whole, (struct log_index){i}).v);
+                             raft_log_term(&original, (struct log_index){i}).v);
         raft_log_truncate(&log, (struct log_index){prng_range(&p, 10, 60)});
         raft_log_check_invariants(&log);
         raft_log_compact(&log, (struct log_index){prng_range(&p, 10, log.last.v)});
         raft_log_check_invariants(&log);
         raft_log_free(&log);
-        raft_log_free(&whole);
+        raft_log_free(&original);
         assert_int_equal(mem.used, 0);
     }
 }
 
-static void a_log_at_rest_holds_little_and_goes_on(void **state)
+static void shrunk_idle_log_is_small_and_accepts_appends(void **state)
 {
     struct mem mem = mem_for_test();
     struct raft_log log;
@@ -378,7 +380,7 @@ static void a_log_at_rest_holds_little_and_goes_on(void **state)
     assert_int_equal(mem.used, 0);
 }
 
-static void a_long_log_comes_to_rest_in_steps(void **state)
+static void long_idle_log_shrinks_in_steps(void **state)
 {
     struct mem mem = mem_for_test();
     struct raft_log log;
@@ -402,15 +404,15 @@ static void a_long_log_comes_to_rest_in_steps(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_log_does_what_arrays_do),
-        cmocka_unit_test(entries_lie_side_by_side_in_slices),
-        cmocka_unit_test(a_long_log_grows_without_moving),
-        cmocka_unit_test(pieces_go_from_either_end),
-        cmocka_unit_test(a_log_that_moves_along_allocates_nothing),
-        cmocka_unit_test(an_empty_log_keeps_no_block),
-        cmocka_unit_test(a_log_reaches_back_to_what_led_up_to_it),
-        cmocka_unit_test(a_log_at_rest_holds_little_and_goes_on),
-        cmocka_unit_test(a_long_log_comes_to_rest_in_steps),
+        cmocka_unit_test(log_matches_array_model),
+        cmocka_unit_test(slices_cover_log_without_gaps),
+        cmocka_unit_test(growing_log_does_not_move_entries),
+        cmocka_unit_test(truncate_and_compact_free_log_memory),
+        cmocka_unit_test(append_and_evict_use_constant_memory),
+        cmocka_unit_test(empty_log_releases_last_block),
+        cmocka_unit_test(prepend_terms_restores_earlier_terms),
+        cmocka_unit_test(shrunk_idle_log_is_small_and_accepts_appends),
+        cmocka_unit_test(long_idle_log_shrinks_in_steps),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -3,52 +3,52 @@
  * docs/internals/scenarios.md. */
 #include "rig.h"
 
-static void change(struct rig *rig, struct raft_config config)
+static void change_config(struct rig *rig, struct raft_config config)
 {
     rig_step(rig, (struct raft_event){.kind = RAFT_CONFIG_CHANGE, .config = &config});
 }
 
-static void R85_no_change_before_an_entry_of_the_own_term_is_committed(void **state)
+static void R85_config_change_requires_commit_in_own_term(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_elect(&rig);
-    change(&rig, rig_voters(4));
+    change_config(&rig, rig_voters(4));
     assert_int_equal(rig_info(&rig).last.v, 1);
-    rig_ack(&rig, 2, 1);
-    change(&rig, rig_voters(4));
+    rig_recv_ack(&rig, 2, 1);
+    change_config(&rig, rig_voters(4));
     assert_int_equal(rig_info(&rig).last.v, 2);
     rig_close(&rig);
 }
 
-static void R86_one_change_at_a_time(void **state)
+static void R86_only_one_config_change_runs_at_a_time(void **state)
 {
     struct rig rig;
     struct raft_config with_learner = rig_voters(3), bad = rig_voters(3);
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     with_learner.learners[with_learner.n_learners++].v = 4;
-    change(&rig, with_learner); /* Adding a learner needs no joint consensus. */
+    change_config(&rig, with_learner); /* Adding a learner needs no joint consensus. */
     assert_false(rig_info(&rig).joint);
     assert_int_equal(rig_info(&rig).config_index.v, 2);
-    change(&rig, rig_voters(3));
+    change_config(&rig, rig_voters(3));
     assert_int_equal(rig_info(&rig).last.v, 2);
-    rig_durable(&rig);
-    rig_ack(&rig, 2, 2);
-    change(&rig, with_learner); /* This is already the configuration. */
+    rig_complete_writes(&rig);
+    rig_recv_ack(&rig, 2, 2);
+    change_config(&rig, with_learner); /* This is already the configuration. */
     bad.learners[bad.n_learners++].v = 2;
-    change(&rig, bad); /* A server cannot be both voter and learner. */
-    change(&rig, (struct raft_config){0});
+    change_config(&rig, bad); /* A server cannot be both voter and learner. */
+    change_config(&rig, (struct raft_config){0});
     assert_int_equal(rig_info(&rig).last.v, 2);
-    change(&rig, rig_voters(3));
+    change_config(&rig, rig_voters(3));
     assert_int_equal(rig_info(&rig).last.v, 3);
-    assert_int_equal(rig_count(&rig, RAFT_APPEND), 2);
+    assert_int_equal(rig_count_sent(&rig, RAFT_APPEND), 2);
     rig_close(&rig);
 }
 
-static void R87_a_new_leader_finishes_the_joint_phase(void **state)
+static void R87_new_leader_finishes_joint_consensus(void **state)
 {
     struct rig rig;
     struct raft_config joint = rig_voters(4);
@@ -56,14 +56,14 @@ static void R87_a_new_leader_finishes_the_joint_phase(void **state)
     for (uint8_t i = 0; i < 3; i++)
         joint.old[joint.n_old++] = joint.voters[i];
     rig_open_voter(&rig, 1, 3);
-    rig_append_config(&rig, 2, 1, 0, 0, &joint, 0);
-    rig_durable(&rig);
+    rig_recv_config(&rig, 2, 1, 0, 0, &joint, 0);
+    rig_complete_writes(&rig);
     rig_elect(&rig);
     assert_true(rig_info(&rig).joint);
-    rig_ack(&rig, 2, 2);
+    rig_recv_ack(&rig, 2, 2);
     /* Two of the four new voters are not a majority. */
     assert_true(rig_info(&rig).joint);
-    rig_ack(&rig, 4, 2);
+    rig_recv_ack(&rig, 4, 2);
     assert_int_equal(rig.out.commit.v, 2);
     assert_false(rig_info(&rig).joint);
     assert_int_equal(rig_info(&rig).config.n_voters, 4);
@@ -71,24 +71,24 @@ static void R87_a_new_leader_finishes_the_joint_phase(void **state)
     rig_close(&rig);
 }
 
-static void R96_a_smaller_quorum_commits_what_was_waiting(void **state)
+static void R96_smaller_quorum_commits_pending_entries(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_lead(&rig);
-    change(&rig, rig_voters(1));
-    rig_durable(&rig);
-    rig_ack(&rig, 2, 2); /* The joint configuration now has both majorities. */
+    rig_become_ready_leader(&rig);
+    change_config(&rig, rig_voters(1));
+    rig_complete_writes(&rig);
+    rig_recv_ack(&rig, 2, 2); /* The joint configuration now has both majorities. */
     assert_false(rig_info(&rig).joint);
     rig_propose(&rig, "a");
-    rig_turn(&rig);
-    rig_durable(&rig);
+    rig_end_iteration(&rig);
+    rig_complete_writes(&rig);
     assert_int_equal(rig.out.commit.v, 4);
     rig_close(&rig);
 }
 
-static void unsound_configs_are_refused(void **state)
+static void invalid_configs_fail_to_decode(void **state)
 {
     struct mem mem = mem_for_test();
     const struct raft_config bad[] = {
@@ -123,11 +123,11 @@ static void unsound_configs_are_refused(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(R85_no_change_before_an_entry_of_the_own_term_is_committed),
-        cmocka_unit_test(R86_one_change_at_a_time),
-        cmocka_unit_test(R87_a_new_leader_finishes_the_joint_phase),
-        cmocka_unit_test(R96_a_smaller_quorum_commits_what_was_waiting),
-        cmocka_unit_test(unsound_configs_are_refused),
+        cmocka_unit_test(R85_config_change_requires_commit_in_own_term),
+        cmocka_unit_test(R86_only_one_config_change_runs_at_a_time),
+        cmocka_unit_test(R87_new_leader_finishes_joint_consensus),
+        cmocka_unit_test(R96_smaller_quorum_commits_pending_entries),
+        cmocka_unit_test(invalid_configs_fail_to_decode),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -10,14 +10,14 @@
 
 /* [RAFT 5.1] "If a server receives a request with a stale term number, it rejects the
  * request." R9: the reply contains the newer term. */
-static void s5_1_a_stale_request_is_refused_with_the_newer_term(void **state)
+static void s5_1_stale_request_is_rejected_with_newer_term(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_append(&rig, 2, 5, 0, 0, NO_ENTRIES, 0);
-    rig_append(&rig, 3, 4, 0, 0, TERMS(4), 0);
-    const struct raft_msg *reply = rig_sent(&rig, RAFT_APPEND_REPLY, 3);
+    rig_recv_append(&rig, 2, 5, 0, 0, NO_ENTRIES, 0);
+    rig_recv_append(&rig, 3, 4, 0, 0, TERMS(4), 0);
+    const struct raft_msg *reply = rig_last_sent(&rig, RAFT_APPEND_REPLY, 3);
     assert_non_null(reply);
     assert_true(reply->flags & RAFT_REJECT);
     assert_int_equal(reply->term.v, 5);
@@ -27,12 +27,12 @@ static void s5_1_a_stale_request_is_refused_with_the_newer_term(void **state)
 
 /* [RAFT 5.1] "If a candidate or leader discovers that its term is out of date, it immediately
  * reverts to follower state." (R8) */
-static void s5_1_a_higher_term_in_an_answer_ends_leadership(void **state)
+static void s5_1_leader_steps_down_on_higher_term_reply(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     rig_recv(&rig, (struct raft_msg){
                        .kind = RAFT_APPEND_REPLY, .flags = RAFT_REJECT, .from = {2}, .term = {9}});
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
@@ -43,7 +43,7 @@ static void s5_1_a_higher_term_in_an_answer_ends_leadership(void **state)
 
 /* [RAFT 5.2] "If a follower receives no communication over a period of time called the election
  * timeout, then it assumes there is no viable leader and begins an election." */
-static void s5_2_a_follower_that_hears_nothing_stands(void **state)
+static void s5_2_follower_campaigns_after_election_timeout(void **state)
 {
     struct rig rig;
     (void)state;
@@ -54,30 +54,30 @@ static void s5_2_a_follower_that_hears_nothing_stands(void **state)
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     rig_tick_after(&rig, 1);
     assert_int_equal(rig_info(&rig).role, RAFT_PRECANDIDATE);
-    assert_int_equal(rig_count(&rig, RAFT_PREVOTE), 2);
+    assert_int_equal(rig_count_sent(&rig, RAFT_PREVOTE), 2);
     rig_close(&rig);
 }
 
 /* [RAFT 5.2] "Each server will vote for at most one candidate in a given term, on a
  * first-come-first-served basis." R2: the same candidate may ask again. */
-static void s5_2_one_vote_a_term(void **state)
+static void s5_2_server_votes_once_per_term(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE, .from = {2}, .term = {1}});
-    assert_false(rig_sent(&rig, RAFT_VOTE_REPLY, 2)->flags & RAFT_REJECT);
+    assert_false(rig_last_sent(&rig, RAFT_VOTE_REPLY, 2)->flags & RAFT_REJECT);
     assert_int_equal(rig.out.state.vote.v, 2);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE, .from = {3}, .term = {1}});
-    assert_true(rig_sent(&rig, RAFT_VOTE_REPLY, 3)->flags & RAFT_REJECT);
+    assert_true(rig_last_sent(&rig, RAFT_VOTE_REPLY, 3)->flags & RAFT_REJECT);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE, .from = {2}, .term = {1}});
-    assert_false(rig_sent(&rig, RAFT_VOTE_REPLY, 2)->flags & RAFT_REJECT);
+    assert_false(rig_last_sent(&rig, RAFT_VOTE_REPLY, 2)->flags & RAFT_REJECT);
     rig_close(&rig);
 }
 
 /* [RAFT 5.2] "A candidate wins an election if it receives votes from a majority of the servers
  * in the full cluster for the same term." */
-static void s5_2_a_majority_elects(void **state)
+static void s5_2_majority_of_votes_elects_leader(void **state)
 {
     struct rig rig;
     (void)state;
@@ -97,7 +97,7 @@ static void s5_2_a_majority_elects(void **state)
 
 /* [RAFT 5.2] "If the leader's term (included in its RPC) is at least as large as the candidate's
  * current term, then the candidate recognizes the leader as legitimate." (R7) */
-static void s5_2_a_candidate_gives_way_to_the_leader_of_its_term(void **state)
+static void s5_2_candidate_follows_leader_of_same_or_higher_term(void **state)
 {
     for (uint64_t term = 1; term <= 2; term++) {
         struct rig rig;
@@ -108,7 +108,7 @@ static void s5_2_a_candidate_gives_way_to_the_leader_of_its_term(void **state)
             rig_recv(&rig,
                      (struct raft_msg){.kind = RAFT_PREVOTE_REPLY, .from = {id}, .term = {1}});
         assert_int_equal(rig_info(&rig).role, RAFT_CANDIDATE);
-        rig_append(&rig, 3, term, 0, 0, NO_ENTRIES, 0);
+        rig_recv_append(&rig, 3, term, 0, 0, NO_ENTRIES, 0);
         assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
         assert_int_equal(rig_info(&rig).leader.v, 3);
         assert_int_equal(rig_info(&rig).term.v, term);
@@ -118,7 +118,7 @@ static void s5_2_a_candidate_gives_way_to_the_leader_of_its_term(void **state)
 
 /* [RAFT 5.2] "Raft uses randomized election timeouts to ensure that split votes are rare."
  * (R6) */
-static void s5_2_timeouts_differ_from_round_to_round(void **state)
+static void s5_2_election_timeouts_are_randomized(void **state)
 {
     struct rig rig;
     uint64_t before = 0, different = 0;
@@ -138,16 +138,16 @@ static void s5_2_timeouts_differ_from_round_to_round(void **state)
 /* [RAFT 5.3] "The leader appends the command to its log as a new entry, then issues
  * AppendEntries RPCs in parallel to each of the other servers." The leader does not wait
  * for its own disk write [THESIS 10.2.1]. */
-static void s5_3_entries_go_out_with_what_precedes_them(void **state)
+static void s5_3_append_carries_previous_index_and_term(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     assert_int_equal(rig_propose(&rig, "a").v, 2);
-    rig_turn(&rig);
+    rig_end_iteration(&rig);
     for (uint32_t id = 2; id <= 3; id++) {
-        const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, id);
+        const struct raft_msg *m = rig_last_sent(&rig, RAFT_APPEND, id);
         assert_int_equal(m->index.v, 1);
         assert_int_equal(m->log_term.v, 1);
         assert_int_equal(m->n_entries, 1);
@@ -161,36 +161,36 @@ static void s5_3_entries_go_out_with_what_precedes_them(void **state)
 
 /* [RAFT 5.3] "A log entry is committed once the leader that created the entry has replicated it
  * on a majority of the servers." */
-static void s5_3_a_majority_commits(void **state)
+static void s5_3_entry_commits_on_majority(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 5);
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     rig_propose(&rig, "a");
-    rig_turn(&rig);
-    rig_durable(&rig);
-    rig_ack(&rig, 2, 2);
+    rig_end_iteration(&rig);
+    rig_complete_writes(&rig);
+    rig_recv_ack(&rig, 2, 2);
     assert_int_equal(rig.out.commit.v, 1);
-    rig_ack(&rig, 4, 2);
+    rig_recv_ack(&rig, 4, 2);
     assert_int_equal(rig.out.commit.v, 2);
     rig_close(&rig);
 }
 
 /* [RAFT 5.3] "If the follower does not find an entry in its log with the same index and term,
  * then it refuses the new entries." */
-static void s5_3_the_log_matches_before_it_grows(void **state)
+static void s5_3_follower_rejects_mismatched_previous_entry(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_append(&rig, 2, 2, 0, 0, TERMS(1, 1, 2), 0);
-    rig_append(&rig, 2, 2, 4, 2, TERMS(2), 0);
-    assert_true(rig_sent(&rig, RAFT_APPEND_REPLY, 2)->flags & RAFT_REJECT);
-    rig_append(&rig, 2, 2, 3, 1, TERMS(2), 0);
-    assert_true(rig_sent(&rig, RAFT_APPEND_REPLY, 2)->flags & RAFT_REJECT);
-    rig_append(&rig, 2, 2, 3, 2, TERMS(2), 0);
-    assert_false(rig_sent(&rig, RAFT_APPEND_REPLY, 2)->flags & RAFT_REJECT);
+    rig_recv_append(&rig, 2, 2, 0, 0, TERMS(1, 1, 2), 0);
+    rig_recv_append(&rig, 2, 2, 4, 2, TERMS(2), 0);
+    assert_true(rig_last_sent(&rig, RAFT_APPEND_REPLY, 2)->flags & RAFT_REJECT);
+    rig_recv_append(&rig, 2, 2, 3, 1, TERMS(2), 0);
+    assert_true(rig_last_sent(&rig, RAFT_APPEND_REPLY, 2)->flags & RAFT_REJECT);
+    rig_recv_append(&rig, 2, 2, 3, 2, TERMS(2), 0);
+    assert_false(rig_last_sent(&rig, RAFT_APPEND_REPLY, 2)->flags & RAFT_REJECT);
     assert_int_equal(rig_info(&rig).last.v, 4);
     rig_close(&rig);
 }
@@ -210,44 +210,44 @@ static const struct {
 
 /* Exchanges appends and replies between the two cores until no more are sent. Returns the
  * number of appends. */
-static uint32_t converse(struct rig *leader, struct rig *follower, uint32_t follower_id)
+static uint32_t exchange_appends(struct rig *leader, struct rig *follower, uint32_t follower_id)
 {
     uint32_t appends = 0;
 
     for (;;) {
-        const struct raft_msg *m = rig_sent(leader, RAFT_APPEND, follower_id);
+        const struct raft_msg *m = rig_last_sent(leader, RAFT_APPEND, follower_id);
         if (m == NULL) return appends;
         appends++;
         rig_recv(follower, *m);
-        const struct raft_msg *reply = rig_sent(follower, RAFT_APPEND_REPLY, 1);
-        const struct raft_msg answer = reply != NULL ? *reply : (struct raft_msg){0};
-        rig_durable(follower);
-        rig_turn(leader);
-        if (answer.kind == 0) return appends;
-        rig_recv(leader, answer);
+        const struct raft_msg *reply = rig_last_sent(follower, RAFT_APPEND_REPLY, 1);
+        const struct raft_msg reply_copy = reply != NULL ? *reply : (struct raft_msg){0};
+        rig_complete_writes(follower);
+        rig_end_iteration(leader);
+        if (reply_copy.kind == 0) return appends;
+        rig_recv(leader, reply_copy);
     }
 }
 
 /* [RAFT 5.3], Figure 7: "When the leader at the top comes to power, it is possible that
  * any of scenarios (a-f) could occur in follower logs." R29: the search for the matching
  * index skips whole terms. */
-static void s5_3_figure_7_every_log_is_brought_into_line(void **state)
+static void s5_3_figure_7_follower_logs_converge_to_leader(void **state)
 {
-    static const uint64_t top[] = {1, 1, 1, 4, 4, 5, 5, 6, 6, 6};
+    static const uint64_t leader_terms[] = {1, 1, 1, 4, 4, 5, 5, 6, 6, 6};
 
     (void)state;
     for (uint32_t f = 0; f < sizeof figure_7 / sizeof figure_7[0]; f++) {
         struct rig leader, follower;
         const struct raft_start begin = {.state = {.term = {7}}, .config = rig_voters(2)};
         rig_open(&leader, 1, rig_settings(), begin);
-        rig_restore(&leader, top, 10);
+        rig_restore_entries(&leader, leader_terms, 10);
         rig_open(&follower, 2, rig_settings(), begin);
-        rig_restore(&follower, figure_7[f].terms, figure_7[f].n);
+        rig_restore_entries(&follower, figure_7[f].terms, figure_7[f].n);
 
         rig_elect(&leader);
         leader.now.ns += 100 * NS_PER_MS;
-        rig_turn(&leader);
-        const uint32_t appends = converse(&leader, &follower, 2);
+        rig_end_iteration(&leader);
+        const uint32_t appends = exchange_appends(&leader, &follower, 2);
         assert_in_range(appends, 1, 5);
         assert_int_equal(rig_info(&follower).last.v, 11);
         for (uint64_t i = 1; i <= 11; i++)
@@ -262,27 +262,27 @@ static void s5_3_figure_7_every_log_is_brought_into_line(void **state)
 /* [RAFT 5.4.1] "If the logs have last entries with different terms, then the log with the later
  * term is more up-to-date.  If the logs end with the same term, then whichever log is
  * longer is more up-to-date." (R10) */
-static void s5_4_1_only_a_log_as_new_as_ours_gets_our_vote(void **state)
+static void s5_4_1_vote_requires_up_to_date_log(void **state)
 {
     static const struct {
         uint64_t term, last;
         bool granted;
-    } asks[] = {{3, 1, true}, {2, 3, true}, {2, 2, true}, {2, 1, false}, {1, 9, false}};
+    } requests[] = {{3, 1, true}, {2, 3, true}, {2, 2, true}, {2, 1, false}, {1, 9, false}};
 
     (void)state;
     for (uint32_t i = 0; i < 5; i++) {
         struct rig rig;
         rig_open(&rig, 1, rig_settings(), (struct raft_start){.config = rig_voters(3)});
-        rig_restore(&rig, TERMS(1, 2));
+        rig_restore_entries(&rig, TERMS(1, 2));
         /* A restarted server ignores vote requests for one election timeout. */
         rig.now.ns += NS_PER_SEC;
         rig_recv(&rig, (struct raft_msg){.kind = RAFT_VOTE,
                                          .from = {2},
                                          .term = {5},
-                                         .index = {asks[i].last},
-                                         .log_term = {asks[i].term}});
-        const struct raft_msg *reply = rig_sent(&rig, RAFT_VOTE_REPLY, 2);
-        assert_int_equal((reply->flags & RAFT_REJECT) == 0, asks[i].granted);
+                                         .index = {requests[i].last},
+                                         .log_term = {requests[i].term}});
+        const struct raft_msg *reply = rig_last_sent(&rig, RAFT_VOTE_REPLY, 2);
+        assert_int_equal((reply->flags & RAFT_REJECT) == 0, requests[i].granted);
         assert_int_equal(reply->term.v, 5);
         rig_close(&rig);
     }
@@ -290,7 +290,7 @@ static void s5_4_1_only_a_log_as_new_as_ours_gets_our_vote(void **state)
 
 /* [RAFT 5.4.2], Figure 8: "Raft never commits log entries from previous terms by counting
  * replicas." R27. The mutant breaks this rule. */
-static void s5_4_2_old_entries_are_not_committed_by_counting(void **state)
+static void s5_4_2_old_term_entries_are_not_committed_by_counting(void **state)
 {
     (void)state;
     for (int mutant = 0; mutant < 2; mutant++) {
@@ -298,29 +298,29 @@ static void s5_4_2_old_entries_are_not_committed_by_counting(void **state)
         struct raft_settings s = rig_settings();
         s.bug_commit_old_term = mutant == 1;
         rig_open(&rig, 1, s, (struct raft_start){.state = {.term = {3}}, .config = rig_voters(5)});
-        rig_restore(&rig, TERMS(1, 2));
+        rig_restore_entries(&rig, TERMS(1, 2));
         rig_elect(&rig);
-        rig_ack(&rig, 2, 2);
-        rig_ack(&rig, 3, 2);
+        rig_recv_ack(&rig, 2, 2);
+        rig_recv_ack(&rig, 3, 2);
         assert_int_equal(rig.out.commit.v, mutant == 1 ? 2 : 0);
-        rig_ack(&rig, 2, 3);
-        rig_ack(&rig, 3, 3);
+        rig_recv_ack(&rig, 2, 3);
+        rig_recv_ack(&rig, 3, 3);
         assert_int_equal(rig.out.commit.v, 3);
         rig_close(&rig);
     }
 }
 
 /* [RAFT 5.5] "Raft RPCs are idempotent." (R30) */
-static void s5_5_a_message_may_come_twice(void **state)
+static void s5_5_duplicate_append_is_idempotent(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1), 2);
-    rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1), 2);
+    rig_recv_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1), 2);
+    rig_recv_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1), 2);
     assert_int_equal(rig.out.append_from.v, 0);
     /* An older, shorter append arrives late. */
-    rig_append(&rig, 2, 1, 0, 0, TERMS(1), 1);
+    rig_recv_append(&rig, 2, 1, 0, 0, TERMS(1), 1);
     assert_int_equal(rig_info(&rig).last.v, 3);
     assert_int_equal(rig_info(&rig).commit.v, 2);
     rig_close(&rig);
@@ -329,7 +329,7 @@ static void s5_5_a_message_may_come_twice(void **state)
 /* [RAFT 6] "Once a given server adds the new configuration entry to its log, it uses that
  * configuration for all future decisions". A joint configuration needs both majorities
  * (R88). The mutant requires only the new majority. */
-static void s6_a_joint_config_needs_both_majorities(void **state)
+static void s6_joint_config_needs_both_majorities(void **state)
 {
     (void)state;
     for (int mutant = 0; mutant < 2; mutant++) {
@@ -338,17 +338,17 @@ static void s6_a_joint_config_needs_both_majorities(void **state)
         struct raft_config next = rig_voters(1);
         s.bug_joint_one_majority = mutant == 1;
         rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
-        rig_turn(&rig);
-        rig_lead(&rig);
+        rig_end_iteration(&rig);
+        rig_become_ready_leader(&rig);
         next.voters[next.n_voters++].v = 4;
         next.voters[next.n_voters++].v = 5;
         rig_step(&rig, (struct raft_event){.kind = RAFT_CONFIG_CHANGE, .config = &next});
         assert_true(rig_info(&rig).joint);
-        rig_durable(&rig);
-        rig_ack(&rig, 4, 2);
-        rig_ack(&rig, 5, 2);
+        rig_complete_writes(&rig);
+        rig_recv_ack(&rig, 4, 2);
+        rig_recv_ack(&rig, 5, 2);
         assert_int_equal(rig.out.commit.v, mutant == 1 ? 2 : 1);
-        rig_ack(&rig, 3, 2);
+        rig_recv_ack(&rig, 3, 2);
         assert_int_equal(rig.out.commit.v, 2);
         /* The final configuration applies before it is committed. */
         assert_false(rig_info(&rig).joint);
@@ -359,18 +359,18 @@ static void s6_a_joint_config_needs_both_majorities(void **state)
 /* [RAFT 6] "When a leader is not part of the new configuration, it steps down once it has
  * committed the C_new log entry". Until then the leader does not count its own copy (R89,
  * R90). */
-static void s6_a_leader_that_is_removed_leads_until_that_is_committed(void **state)
+static void s6_removed_leader_leads_until_removal_commits(void **state)
 {
     struct rig rig;
     struct raft_config next = {.voters = {{2}}, .n_voters = 1};
     (void)state;
     rig_open_voter(&rig, 1, 2);
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     rig_step(&rig, (struct raft_event){.kind = RAFT_CONFIG_CHANGE, .config = &next});
-    rig_durable(&rig);
-    rig_ack(&rig, 2, 2);
+    rig_complete_writes(&rig);
+    rig_recv_ack(&rig, 2, 2);
     assert_int_equal(rig.out.commit.v, 2);
-    rig_durable(&rig);
+    rig_complete_writes(&rig);
     /* The leader's own copy of the final configuration does not count. */
     assert_int_equal(rig.out.commit.v, 2);
     assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
@@ -378,33 +378,33 @@ static void s6_a_leader_that_is_removed_leads_until_that_is_committed(void **sta
      * earlier entries. */
     assert_int_equal(raft_may_propose(rig.raft), RAFT_TRANSFERRING);
     assert_int_equal(raft_propose(rig.raft, BYTES_OF("a"), NULL).v, 0);
-    rig_ack(&rig, 2, 3);
+    rig_recv_ack(&rig, 2, 3);
     assert_int_equal(rig.out.commit.v, 3);
     assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
-    assert_null(rig_sent(&rig, RAFT_TIMEOUT_NOW, 0));
-    rig_apply(&rig);
+    assert_null(rig_last_sent(&rig, RAFT_TIMEOUT_NOW, 0));
+    rig_apply_committed(&rig);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
-    assert_non_null(rig_sent(&rig, RAFT_TIMEOUT_NOW, 2));
+    assert_non_null(rig_last_sent(&rig, RAFT_TIMEOUT_NOW, 2));
     rig_close(&rig);
 }
 
 /* [RAFT 6] "If a server receives a RequestVote RPC within the minimum election timeout of
  * hearing from a current leader, it does not update its term or grant its vote." (R8,
  * R93) */
-static void s6_a_vote_is_refused_while_the_leader_is_heard(void **state)
+static void s6_vote_request_is_ignored_while_leader_is_active(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_append(&rig, 2, 1, 0, 0, NO_ENTRIES, 0);
+    rig_recv_append(&rig, 2, 1, 0, 0, NO_ENTRIES, 0);
     rig.now.ns += NS_PER_SEC - 1;
-    const struct raft_msg ask = {.kind = RAFT_VOTE, .from = {3}, .term = {7}};
-    rig_recv(&rig, ask);
-    assert_null(rig_sent(&rig, RAFT_VOTE_REPLY, 3));
+    const struct raft_msg request = {.kind = RAFT_VOTE, .from = {3}, .term = {7}};
+    rig_recv(&rig, request);
+    assert_null(rig_last_sent(&rig, RAFT_VOTE_REPLY, 3));
     assert_int_equal(rig_info(&rig).term.v, 1);
     rig.now.ns += 1;
-    rig_recv(&rig, ask);
-    assert_false(rig_sent(&rig, RAFT_VOTE_REPLY, 3)->flags & RAFT_REJECT);
+    rig_recv(&rig, request);
+    assert_false(rig_last_sent(&rig, RAFT_VOTE_REPLY, 3)->flags & RAFT_REJECT);
     assert_int_equal(rig_info(&rig).term.v, 7);
     rig_close(&rig);
 }
@@ -412,13 +412,13 @@ static void s6_a_vote_is_refused_while_the_leader_is_heard(void **state)
 /* [RAFT 7] "If instead the follower receives a snapshot that describes a prefix of its log, then
  * log entries covered by the snapshot are deleted but entries following the snapshot are
  * still valid and must be retained." */
-static void s7_a_snapshot_of_a_prefix_keeps_what_follows(void **state)
+static void s7_snapshot_of_log_prefix_retains_later_entries(void **state)
 {
     struct rig rig;
     const struct raft_config config = rig_voters(3);
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1, 1), 0);
+    rig_recv_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1, 1), 0);
     rig_step(&rig,
              (struct raft_event){
                  .kind = RAFT_SNAPSHOT_INSTALLED, .index = {2}, .term = {1}, .config = &config});
@@ -430,27 +430,27 @@ static void s7_a_snapshot_of_a_prefix_keeps_what_follows(void **state)
 
 /* [RAFT 7] "... the follower discards its entire log; it is all superseded by the snapshot"
  * (R73) */
-static void s7_a_snapshot_of_another_history_ends_the_log(void **state)
+static void s7_conflicting_snapshot_discards_entire_log(void **state)
 {
     struct rig rig;
     const struct raft_config config = rig_voters(3);
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1, 1), 0);
-    rig_append(&rig, 3, 2, 0, 0, NO_ENTRIES, 0);
+    rig_recv_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1, 1), 0);
+    rig_recv_append(&rig, 3, 2, 0, 0, NO_ENTRIES, 0);
     rig_step(&rig,
              (struct raft_event){
                  .kind = RAFT_SNAPSHOT_INSTALLED, .index = {2}, .term = {2}, .config = &config});
     assert_int_equal(rig_info(&rig).base.v, 2);
     assert_int_equal(rig_info(&rig).last.v, 2);
-    const struct raft_msg *reply = rig_sent(&rig, RAFT_APPEND_REPLY, 3);
+    const struct raft_msg *reply = rig_last_sent(&rig, RAFT_APPEND_REPLY, 3);
     assert_int_equal(reply->index.v, 2);
     rig_close(&rig);
 }
 
 /* [RAFT 8] "Raft handles this by having each leader commit a blank no-op entry into the log at
  * the start of its term." (R28) */
-static void s8_a_leader_begins_with_a_noop(void **state)
+static void s8_new_leader_appends_noop(void **state)
 {
     struct rig rig;
     struct raft_entry e;
@@ -466,33 +466,33 @@ static void s8_a_leader_begins_with_a_noop(void **state)
 /* [THESIS 3.10] In a leadership transfer, the leader refuses proposals, brings the target
  * up to date, finishes pending writes and reads, and then sends TimeoutNow. The leader
  * abandons the transfer after an election timeout (R98, P15). */
-static void t3_10_leadership_is_handed_to_one_that_has_everything(void **state)
+static void t3_10_transfer_waits_until_target_is_caught_up(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     rig_propose(&rig, "a");
-    rig_turn(&rig);
+    rig_end_iteration(&rig);
     rig_step(&rig, (struct raft_event){.kind = RAFT_TRANSFER_TO, .peer = {3}});
     assert_int_equal(raft_may_propose(rig.raft), RAFT_TRANSFERRING);
     assert_int_equal(raft_propose(rig.raft, BYTES_OF("b"), NULL).v, 0);
-    assert_null(rig_sent(&rig, RAFT_TIMEOUT_NOW, 0));
-    rig_ack(&rig, 3, 2);
+    assert_null(rig_last_sent(&rig, RAFT_TIMEOUT_NOW, 0));
+    rig_recv_ack(&rig, 3, 2);
     /* A client still waits for entry 2, which is not committed. */
-    assert_null(rig_sent(&rig, RAFT_TIMEOUT_NOW, 0));
+    assert_null(rig_last_sent(&rig, RAFT_TIMEOUT_NOW, 0));
     assert_true(raft_may_confirm_reads(rig.raft)); /* Reads are still allowed. */
     const uint64_t round = raft_request_read(rig.raft, RAFT_READ_ROUND, rig.now);
-    rig_durable(&rig);
-    rig_apply(&rig);
-    assert_null(rig_sent(&rig, RAFT_TIMEOUT_NOW, 0)); /* A read is still pending. */
+    rig_complete_writes(&rig);
+    rig_apply_committed(&rig);
+    assert_null(rig_last_sent(&rig, RAFT_TIMEOUT_NOW, 0)); /* A read is still pending. */
     assert_false(raft_may_confirm_reads(rig.raft));
-    rig_ack(&rig, 2, 2);
+    rig_recv_ack(&rig, 2, 2);
     assert_int_equal(rig.out.confirmed_round, round);
-    assert_non_null(rig_sent(&rig, RAFT_TIMEOUT_NOW, 3));
+    assert_non_null(rig_last_sent(&rig, RAFT_TIMEOUT_NOW, 3));
     rig.now.ns += NS_PER_SEC / 2;
-    rig_ack(&rig, 2, 2);
-    rig_ack(&rig, 3, 2);
+    rig_recv_ack(&rig, 2, 2);
+    rig_recv_ack(&rig, 3, 2);
     rig_tick_after(&rig, NS_PER_SEC / 2);
     assert_int_equal(raft_may_propose(rig.raft), RAFT_PROPOSED);
     rig_close(&rig);
@@ -500,31 +500,31 @@ static void t3_10_leadership_is_handed_to_one_that_has_everything(void **state)
 
 /* [THESIS 6.4] A read waits for the leader's no-op to commit, and for a heartbeat round
  * that started after the read arrived (R52). */
-static void t6_4_a_read_waits_for_a_round_of_its_own(void **state)
+static void t6_4_read_waits_for_new_heartbeat_round(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_elect(&rig);
     const uint64_t early = raft_request_read(rig.raft, RAFT_READ_ROUND, rig.now);
-    rig_turn(&rig);
-    rig_ack(&rig, 2, 0);
+    rig_end_iteration(&rig);
+    rig_recv_ack(&rig, 2, 0);
     assert_true(rig.out.confirmed_round < early); /* The no-op is not committed yet. */
-    rig_ack(&rig, 2, 1);
+    rig_recv_ack(&rig, 2, 1);
     assert_true(rig.out.confirmed_round >= early);
     const uint64_t late = raft_request_read(rig.raft, RAFT_READ_ROUND, rig.now);
     assert_true(late > rig.out.confirmed_round);
-    rig_turn(&rig);
+    rig_end_iteration(&rig);
     /* The read triggers heartbeats to both followers. */
-    assert_int_equal(rig_count(&rig, RAFT_APPEND), 2);
-    assert_int_equal(rig_sent(&rig, RAFT_APPEND, 2)->round, late);
-    rig_ack(&rig, 3, 0);
+    assert_int_equal(rig_count_sent(&rig, RAFT_APPEND), 2);
+    assert_int_equal(rig_last_sent(&rig, RAFT_APPEND, 2)->round, late);
+    rig_recv_ack(&rig, 3, 0);
     assert_int_equal(rig.out.confirmed_round, late);
     rig_close(&rig);
 }
 
 /* [THESIS 9.6] A server that cannot win an election does not raise its term (R11). */
-static void t9_6_a_pre_vote_raises_no_term(void **state)
+static void t9_6_prevote_does_not_raise_term(void **state)
 {
     struct rig rig;
     (void)state;
@@ -539,29 +539,29 @@ static void t9_6_a_pre_vote_raises_no_term(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(s5_1_a_stale_request_is_refused_with_the_newer_term),
-        cmocka_unit_test(s5_1_a_higher_term_in_an_answer_ends_leadership),
-        cmocka_unit_test(s5_2_a_follower_that_hears_nothing_stands),
-        cmocka_unit_test(s5_2_one_vote_a_term),
-        cmocka_unit_test(s5_2_a_majority_elects),
-        cmocka_unit_test(s5_2_a_candidate_gives_way_to_the_leader_of_its_term),
-        cmocka_unit_test(s5_2_timeouts_differ_from_round_to_round),
-        cmocka_unit_test(s5_3_entries_go_out_with_what_precedes_them),
-        cmocka_unit_test(s5_3_a_majority_commits),
-        cmocka_unit_test(s5_3_the_log_matches_before_it_grows),
-        cmocka_unit_test(s5_3_figure_7_every_log_is_brought_into_line),
-        cmocka_unit_test(s5_4_1_only_a_log_as_new_as_ours_gets_our_vote),
-        cmocka_unit_test(s5_4_2_old_entries_are_not_committed_by_counting),
-        cmocka_unit_test(s5_5_a_message_may_come_twice),
-        cmocka_unit_test(s6_a_joint_config_needs_both_majorities),
-        cmocka_unit_test(s6_a_leader_that_is_removed_leads_until_that_is_committed),
-        cmocka_unit_test(s6_a_vote_is_refused_while_the_leader_is_heard),
-        cmocka_unit_test(s7_a_snapshot_of_a_prefix_keeps_what_follows),
-        cmocka_unit_test(s7_a_snapshot_of_another_history_ends_the_log),
-        cmocka_unit_test(s8_a_leader_begins_with_a_noop),
-        cmocka_unit_test(t3_10_leadership_is_handed_to_one_that_has_everything),
-        cmocka_unit_test(t6_4_a_read_waits_for_a_round_of_its_own),
-        cmocka_unit_test(t9_6_a_pre_vote_raises_no_term),
+        cmocka_unit_test(s5_1_stale_request_is_rejected_with_newer_term),
+        cmocka_unit_test(s5_1_leader_steps_down_on_higher_term_reply),
+        cmocka_unit_test(s5_2_follower_campaigns_after_election_timeout),
+        cmocka_unit_test(s5_2_server_votes_once_per_term),
+        cmocka_unit_test(s5_2_majority_of_votes_elects_leader),
+        cmocka_unit_test(s5_2_candidate_follows_leader_of_same_or_higher_term),
+        cmocka_unit_test(s5_2_election_timeouts_are_randomized),
+        cmocka_unit_test(s5_3_append_carries_previous_index_and_term),
+        cmocka_unit_test(s5_3_entry_commits_on_majority),
+        cmocka_unit_test(s5_3_follower_rejects_mismatched_previous_entry),
+        cmocka_unit_test(s5_3_figure_7_follower_logs_converge_to_leader),
+        cmocka_unit_test(s5_4_1_vote_requires_up_to_date_log),
+        cmocka_unit_test(s5_4_2_old_term_entries_are_not_committed_by_counting),
+        cmocka_unit_test(s5_5_duplicate_append_is_idempotent),
+        cmocka_unit_test(s6_joint_config_needs_both_majorities),
+        cmocka_unit_test(s6_removed_leader_leads_until_removal_commits),
+        cmocka_unit_test(s6_vote_request_is_ignored_while_leader_is_active),
+        cmocka_unit_test(s7_snapshot_of_log_prefix_retains_later_entries),
+        cmocka_unit_test(s7_conflicting_snapshot_discards_entire_log),
+        cmocka_unit_test(s8_new_leader_appends_noop),
+        cmocka_unit_test(t3_10_transfer_waits_until_target_is_caught_up),
+        cmocka_unit_test(t6_4_read_waits_for_new_heartbeat_round),
+        cmocka_unit_test(t9_6_prevote_does_not_raise_term),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

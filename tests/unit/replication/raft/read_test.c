@@ -6,7 +6,7 @@
 #include "rig.h"
 
 /* The mutant assigns a read to a round that has already started. */
-static void R53_an_answer_to_an_older_round_confirms_nothing(void **state)
+static void R53_reply_to_older_round_does_not_confirm_read(void **state)
 {
     (void)state;
     for (int mutant = 0; mutant < 2; mutant++) {
@@ -14,7 +14,7 @@ static void R53_an_answer_to_an_older_round_confirms_nothing(void **state)
         struct raft_settings s = rig_settings();
         s.bug_stale_read_round = mutant == 1;
         rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
-        rig_lead(&rig);
+        rig_become_ready_leader(&rig);
         rig_tick_after(&rig, 100 * NS_PER_MS);
         const struct raft_msg old = {.kind = RAFT_APPEND_REPLY,
                                      .from = {2},
@@ -22,24 +22,24 @@ static void R53_an_answer_to_an_older_round_confirms_nothing(void **state)
                                      .index = {1},
                                      .round = rig.raft->round};
         const uint64_t round = raft_request_read(rig.raft, RAFT_READ_ROUND, rig.now);
-        rig_turn(&rig);
+        rig_end_iteration(&rig);
         rig_recv(&rig, old); /* This reply was sent before the read arrived. */
         assert_int_equal(rig.out.confirmed_round >= round, mutant == 1);
-        rig_ack(&rig, 2, 1);
+        rig_recv_ack(&rig, 2, 1);
         assert_true(rig.out.confirmed_round >= round);
         rig_close(&rig);
     }
 }
 
-static void R51_rounds_of_a_cut_off_leader_are_never_confirmed(void **state)
+static void R51_partitioned_leader_never_confirms_read(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 5);
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     const uint64_t round = raft_request_read(rig.raft, RAFT_READ_ROUND, rig.now);
-    rig_turn(&rig);
-    rig_ack(&rig, 2, 1); /* Two of five voters are not a majority. */
+    rig_end_iteration(&rig);
+    rig_recv_ack(&rig, 2, 1); /* Two of five voters are not a majority. */
     assert_true(rig.out.confirmed_round < round);
     rig_tick_after(&rig, NS_PER_SEC);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
@@ -47,43 +47,43 @@ static void R51_rounds_of_a_cut_off_leader_are_never_confirmed(void **state)
     rig_close(&rig);
 }
 
-static void R55_R62_followers_ask_once_a_turn_and_answers_are_for_all(void **state)
+static void R55_R62_follower_batches_reads_into_one_read_index(void **state)
 {
     struct rig rig;
     uint64_t number = 0;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1), 1);
+    rig_recv_append(&rig, 2, 1, 0, 0, TERMS(1, 1), 1);
     for (uint32_t i = 0; i < 1000; i++) {
         const uint64_t n = raft_request_read(rig.raft, RAFT_READ_ROUND, rig.now);
         assert_true(i == 0 || n == number);
         number = n;
     }
-    rig_turn(&rig);
-    assert_int_equal(rig_count(&rig, RAFT_READ_INDEX), 1);
-    assert_int_equal(rig_sent(&rig, RAFT_READ_INDEX, 2)->round, number);
-    const struct raft_msg answer = {
+    rig_end_iteration(&rig);
+    assert_int_equal(rig_count_sent(&rig, RAFT_READ_INDEX), 1);
+    assert_int_equal(rig_last_sent(&rig, RAFT_READ_INDEX, 2)->round, number);
+    const struct raft_msg reply = {
         .kind = RAFT_READ_INDEX_REPLY, .from = {2}, .term = {1}, .index = {2}, .round = number};
-    rig_recv(&rig, answer);
+    rig_recv(&rig, reply);
     assert_int_equal(rig.out.n_reads, 1);
     assert_int_equal(rig.out.reads[0].round, number);
     assert_int_equal(rig.out.reads[0].index.v, 2);
     assert_int_equal(rig.out.commit.v, 2);
-    rig_recv(&rig, answer); /* A duplicate reply is ignored. */
+    rig_recv(&rig, reply); /* A duplicate reply is ignored. */
     assert_int_equal(rig.out.n_reads, 0);
 
     const uint64_t next = raft_request_read(rig.raft, RAFT_READ_ROUND, rig.now);
-    rig_turn(&rig);
+    rig_end_iteration(&rig);
     /* A leader change fails the pending read. */
-    rig_append(&rig, 3, 2, 0, 0, NO_ENTRIES, 0);
+    rig_recv_append(&rig, 3, 2, 0, 0, NO_ENTRIES, 0);
     assert_int_equal(rig.out.n_reads, 1);
     assert_int_equal(rig.out.reads[0].round, next);
     assert_int_equal(rig.out.reads[0].index.v, 0);
     const uint64_t last = raft_request_read(rig.raft, RAFT_READ_ROUND, rig.now);
-    rig_turn(&rig);
+    rig_end_iteration(&rig);
     rig_tick_after(&rig, 100 * NS_PER_MS);
     /* The request is sent again. */
-    assert_int_equal(rig_sent(&rig, RAFT_READ_INDEX, 3)->round, last);
+    assert_int_equal(rig_last_sent(&rig, RAFT_READ_INDEX, 3)->round, last);
     rig_tick_after(&rig, 900 * NS_PER_MS);
     /* R54: the read fails instead of returning stale data. */
     assert_int_equal(rig.out.reads[0].round, last);
@@ -91,7 +91,7 @@ static void R55_R62_followers_ask_once_a_turn_and_answers_are_for_all(void **sta
     rig_close(&rig);
 }
 
-static void R52_R55_a_leader_answers_followers_after_a_round(void **state)
+static void R52_R55_leader_replies_to_read_index_after_round(void **state)
 {
     struct rig rig;
     (void)state;
@@ -99,11 +99,11 @@ static void R52_R55_a_leader_answers_followers_after_a_round(void **state)
     rig_elect(&rig);
     rig_recv(&rig,
              (struct raft_msg){.kind = RAFT_READ_INDEX, .from = {3}, .term = {1}, .round = 77});
-    rig_ack(&rig, 2, 0);
+    rig_recv_ack(&rig, 2, 0);
     /* The leader does not reply before its no-op is committed. */
-    assert_null(rig_sent(&rig, RAFT_READ_INDEX_REPLY, 3));
-    rig_ack(&rig, 2, 1);
-    const struct raft_msg *reply = rig_sent(&rig, RAFT_READ_INDEX_REPLY, 3);
+    assert_null(rig_last_sent(&rig, RAFT_READ_INDEX_REPLY, 3));
+    rig_recv_ack(&rig, 2, 1);
+    const struct raft_msg *reply = rig_last_sent(&rig, RAFT_READ_INDEX_REPLY, 3);
     assert_int_equal(reply->index.v, 1);
     assert_int_equal(reply->round, 77);
     /* Requests that wait for different rounds each get their reply when their round is
@@ -111,11 +111,11 @@ static void R52_R55_a_leader_answers_followers_after_a_round(void **state)
     for (uint64_t n = 78; n <= 80; n++) {
         rig_recv(&rig,
                  (struct raft_msg){.kind = RAFT_READ_INDEX, .from = {3}, .term = {1}, .round = n});
-        assert_null(rig_sent(&rig, RAFT_READ_INDEX_REPLY, 3));
+        assert_null(rig_last_sent(&rig, RAFT_READ_INDEX_REPLY, 3));
     }
-    rig_ack(&rig, 2, 1);
-    assert_int_equal(rig_count(&rig, RAFT_READ_INDEX_REPLY), 2);
-    assert_int_equal(rig_sent(&rig, RAFT_READ_INDEX_REPLY, 3)->round, 80);
+    rig_recv_ack(&rig, 2, 1);
+    assert_int_equal(rig_count_sent(&rig, RAFT_READ_INDEX_REPLY), 2);
+    assert_int_equal(rig_last_sent(&rig, RAFT_READ_INDEX_REPLY, 3)->round, 80);
     rig_close(&rig);
 }
 
@@ -131,18 +131,18 @@ static void ack_with_lease(struct rig *rig, uint32_t from, uint64_t sent_ns, uin
 }
 
 /* P25: the lease is also shortened by the maximum clock drift. */
-static void R57_R58_a_lease_counts_from_when_the_round_was_sent(void **state)
+static void R57_R58_lease_starts_when_heartbeat_is_sent(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     rig.now.ns += 10 * NS_PER_MS;
     /* No follower has been asked for a lease yet. */
     assert_false(raft_lease_valid(rig.raft, rig.now));
     assert_true(raft_request_read(rig.raft, RAFT_READ_LEASE, rig.now) > 0);
-    rig_turn(&rig);
-    const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 2);
+    rig_end_iteration(&rig);
+    const struct raft_msg *m = rig_last_sent(&rig, RAFT_APPEND, 2);
     assert_true(m->flags & RAFT_LEASE);
     const uint64_t sent = m->sent_ns;
     rig.now.ns += 300 * NS_PER_MS;
@@ -154,7 +154,7 @@ static void R57_R58_a_lease_counts_from_when_the_round_was_sent(void **state)
 }
 
 /* The mutant keeps its lease during the transfer. */
-static void R59_a_transfer_ends_the_lease_first(void **state)
+static void R59_leadership_transfer_revokes_lease(void **state)
 {
     (void)state;
     for (int mutant = 0; mutant < 2; mutant++) {
@@ -162,13 +162,13 @@ static void R59_a_transfer_ends_the_lease_first(void **state)
         struct raft_settings s = rig_settings();
         s.bug_lease_through_transfer = mutant == 1;
         rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
-        rig_lead(&rig);
+        rig_become_ready_leader(&rig);
         raft_request_read(rig.raft, RAFT_READ_LEASE, rig.now);
-        rig_turn(&rig);
+        rig_end_iteration(&rig);
         ack_with_lease(&rig, 2, rig.now.ns, rig.raft->round);
         assert_true(raft_lease_valid(rig.raft, rig.now));
         rig_step(&rig, (struct raft_event){.kind = RAFT_TRANSFER_TO, .peer = {3}});
-        assert_non_null(rig_sent(&rig, RAFT_TIMEOUT_NOW, 3));
+        assert_non_null(rig_last_sent(&rig, RAFT_TIMEOUT_NOW, 3));
         assert_int_equal(raft_lease_valid(rig.raft, rig.now), mutant == 1);
         /* After the transfer is abandoned, the leader has no lease until the target
          * replies to a new round. */
@@ -186,32 +186,32 @@ static void R59_a_transfer_ends_the_lease_first(void **state)
     }
 }
 
-static void R59_a_timeout_now_older_than_a_round_seen_is_ignored(void **state)
+static void R59_timeout_now_from_older_round_is_ignored(void **state)
 {
     struct rig rig;
-    struct raft_msg now = {.kind = RAFT_TIMEOUT_NOW, .from = {2}, .term = {1}, .round = 3};
+    struct raft_msg timeout_now = {.kind = RAFT_TIMEOUT_NOW, .from = {2}, .term = {1}, .round = 3};
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND, .from = {2}, .term = {1}, .round = 4});
-    rig_recv(&rig, now);
+    rig_recv(&rig, timeout_now);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
-    now.round = 4;
-    rig_recv(&rig, now);
+    timeout_now.round = 4;
+    rig_recv(&rig, timeout_now);
     assert_int_equal(rig_info(&rig).role, RAFT_CANDIDATE);
-    assert_true(rig_sent(&rig, RAFT_VOTE, 3)->flags & RAFT_TRANSFER);
+    assert_true(rig_last_sent(&rig, RAFT_VOTE, 3)->flags & RAFT_TRANSFER);
     rig_close(&rig);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(R53_an_answer_to_an_older_round_confirms_nothing),
-        cmocka_unit_test(R51_rounds_of_a_cut_off_leader_are_never_confirmed),
-        cmocka_unit_test(R55_R62_followers_ask_once_a_turn_and_answers_are_for_all),
-        cmocka_unit_test(R52_R55_a_leader_answers_followers_after_a_round),
-        cmocka_unit_test(R57_R58_a_lease_counts_from_when_the_round_was_sent),
-        cmocka_unit_test(R59_a_transfer_ends_the_lease_first),
-        cmocka_unit_test(R59_a_timeout_now_older_than_a_round_seen_is_ignored),
+        cmocka_unit_test(R53_reply_to_older_round_does_not_confirm_read),
+        cmocka_unit_test(R51_partitioned_leader_never_confirms_read),
+        cmocka_unit_test(R55_R62_follower_batches_reads_into_one_read_index),
+        cmocka_unit_test(R52_R55_leader_replies_to_read_index_after_round),
+        cmocka_unit_test(R57_R58_lease_starts_when_heartbeat_is_sent),
+        cmocka_unit_test(R59_leadership_transfer_revokes_lease),
+        cmocka_unit_test(R59_timeout_now_from_older_round_is_ignored),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -7,46 +7,46 @@
 
 /* --- the follower --- */
 
-static void R31_entries_below_the_base_are_not_taken_again(void **state)
+static void R31_follower_skips_entries_below_log_base(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1), 3);
-    rig_apply(&rig);
+    rig_recv_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1), 3);
+    rig_apply_committed(&rig);
     rig_step(&rig, (struct raft_event){.kind = RAFT_COMPACT, .index = {2}});
     assert_int_equal(rig_info(&rig).base.v, 2);
-    rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1), 3);
-    assert_int_equal(rig_sent(&rig, RAFT_APPEND_REPLY, 2)->index.v, 3);
-    rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1, 1), 3);
+    rig_recv_append(&rig, 2, 1, 0, 0, TERMS(1, 1), 3);
+    assert_int_equal(rig_last_sent(&rig, RAFT_APPEND_REPLY, 2)->index.v, 3);
+    rig_recv_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1, 1), 3);
     assert_int_equal(rig_info(&rig).last.v, 4);
     rig_close(&rig);
 }
 
-static void R32_what_is_committed_is_never_truncated(void **state)
+static void R32_committed_entries_are_never_truncated(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1), 2);
-    rig_append(&rig, 3, 2, 0, 0, TERMS(1, 2), 0);
+    rig_recv_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1), 2);
+    rig_recv_append(&rig, 3, 2, 0, 0, TERMS(1, 2), 0);
     assert_int_equal(rig_info(&rig).n_ignored, 1);
     assert_int_equal(rig_info(&rig).last.v, 3);
-    rig_append(&rig, 3, 2, 2, 2, TERMS(2), 0);
+    rig_recv_append(&rig, 3, 2, 2, 2, TERMS(2), 0);
     assert_int_equal(rig_info(&rig).n_ignored, 2);
     assert_int_equal(raft_term_at(rig.raft, (struct log_index){2}).v, 1);
     rig_close(&rig);
 }
 
-static void R33_only_what_this_leader_matched_is_acknowledged(void **state)
+static void R33_follower_acks_only_prefix_matched_by_leader(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1, 1), 0);
-    rig_durable(&rig);
-    rig_append(&rig, 3, 2, 2, 1, NO_ENTRIES, 9);
-    const struct raft_msg *reply = rig_sent(&rig, RAFT_APPEND_REPLY, 3);
+    rig_recv_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1, 1), 0);
+    rig_complete_writes(&rig);
+    rig_recv_append(&rig, 3, 2, 2, 1, NO_ENTRIES, 9);
+    const struct raft_msg *reply = rig_last_sent(&rig, RAFT_APPEND_REPLY, 3);
     assert_int_equal(reply->index.v, 2);
     /* R38: the commit index also stops at the matching prefix. */
     assert_int_equal(rig_info(&rig).commit.v, 2);
@@ -55,18 +55,18 @@ static void R33_only_what_this_leader_matched_is_acknowledged(void **state)
 
 /* The entries are overwritten twice while their disk writes are pending. Completing an
  * older write must not make the newest entries count as durable. */
-static void R34_a_late_completion_does_not_speak_for_a_newer_entry(void **state)
+static void R34_old_disk_write_does_not_make_new_entries_durable(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1), 0);
+    rig_recv_append(&rig, 2, 1, 0, 0, TERMS(1, 1, 1), 0);
     const uint64_t first = rig.out.write_seq;
-    rig_append(&rig, 3, 2, 0, 0, TERMS(2, 2, 2), 0);
+    rig_recv_append(&rig, 3, 2, 0, 0, TERMS(2, 2, 2), 0);
     const uint64_t second = rig.out.write_seq;
-    rig_append(&rig, 2, 3, 0, 0, TERMS(3, 3, 3), 0);
+    rig_recv_append(&rig, 2, 3, 0, 0, TERMS(3, 3, 3), 0);
     const uint64_t third = rig.out.write_seq;
-    const struct raft_msg *reply = rig_sent(&rig, RAFT_APPEND_REPLY, 2);
+    const struct raft_msg *reply = rig_last_sent(&rig, RAFT_APPEND_REPLY, 2);
     assert_int_equal(reply->index.v, 3);
     assert_int_equal(reply->after_write_seq, third);
     rig_step(&rig, (struct raft_event){.kind = RAFT_DURABLE, .write_seq = first});
@@ -78,21 +78,21 @@ static void R34_a_late_completion_does_not_speak_for_a_newer_entry(void **state)
     rig_close(&rig);
 }
 
-static void an_ack_waits_for_the_disk_and_a_heartbeat_does_not(void **state)
+static void ack_waits_for_disk_but_heartbeat_reply_does_not(void **state)
 {
     struct rig rig;
     struct raft_settings s = rig_settings();
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_append(&rig, 2, 1, 0, 0, NO_ENTRIES, 0);
-    rig_durable(&rig);
-    rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1), 0);
-    assert_int_equal(rig_count(&rig, RAFT_APPEND_REPLY), 1);
-    assert_int_equal(rig_sent(&rig, RAFT_APPEND_REPLY, 2)->after_write_seq, rig.out.write_seq);
+    rig_recv_append(&rig, 2, 1, 0, 0, NO_ENTRIES, 0);
+    rig_complete_writes(&rig);
+    rig_recv_append(&rig, 2, 1, 0, 0, TERMS(1, 1), 0);
+    assert_int_equal(rig_count_sent(&rig, RAFT_APPEND_REPLY), 1);
+    assert_int_equal(rig_last_sent(&rig, RAFT_APPEND_REPLY, 2)->after_write_seq, rig.out.write_seq);
     /* A heartbeat gets an immediate reply, so a slow disk does not look like a dead
      * follower. */
-    rig_append(&rig, 2, 1, 2, 1, NO_ENTRIES, 0);
-    assert_int_equal(rig_count(&rig, RAFT_APPEND_REPLY), 2);
+    rig_recv_append(&rig, 2, 1, 2, 1, NO_ENTRIES, 0);
+    assert_int_equal(rig_count_sent(&rig, RAFT_APPEND_REPLY), 2);
     assert_int_equal(rig.out.msgs[0].index.v, 0);
     assert_int_equal(rig.out.msgs[0].after_write_seq, 0);
     assert_int_equal(rig.out.msgs[1].index.v, 2);
@@ -101,14 +101,14 @@ static void an_ack_waits_for_the_disk_and_a_heartbeat_does_not(void **state)
 
     s.bug_ack_before_durable = true;
     rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
-    rig_append(&rig, 2, 1, 0, 0, NO_ENTRIES, 0);
-    rig_durable(&rig);
-    rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1), 0);
-    assert_int_equal(rig_sent(&rig, RAFT_APPEND_REPLY, 2)->after_write_seq, 0);
+    rig_recv_append(&rig, 2, 1, 0, 0, NO_ENTRIES, 0);
+    rig_complete_writes(&rig);
+    rig_recv_append(&rig, 2, 1, 0, 0, TERMS(1, 1), 0);
+    assert_int_equal(rig_last_sent(&rig, RAFT_APPEND_REPLY, 2)->after_write_seq, 0);
     rig_close(&rig);
 }
 
-static void one_answer_serves_all_appends_of_a_turn(void **state)
+static void appends_in_one_iteration_share_one_reply(void **state)
 {
     struct rig rig;
     const struct raft_entry e[] = {{{1}, {1}, RAFT_COMMAND, BYTES_OF("a"), NULL},
@@ -127,8 +127,8 @@ static void one_answer_serves_all_appends_of_a_turn(void **state)
         const struct raft_event event = {.kind = RAFT_RECV, .now = rig.now, .msg = &m};
         raft_step(rig.raft, &event);
     }
-    rig_turn(&rig);
-    assert_int_equal(rig_count(&rig, RAFT_APPEND_REPLY), 1);
+    rig_end_iteration(&rig);
+    assert_int_equal(rig_count_sent(&rig, RAFT_APPEND_REPLY), 1);
     assert_int_equal(rig.out.append_from.v, 1);
     assert_int_equal(rig.out.append_upto.v, 2);
     rig_close(&rig);
@@ -136,7 +136,7 @@ static void one_answer_serves_all_appends_of_a_turn(void **state)
 
 /* A reply that was prepared for one leader, and especially its read round, must not go to
  * the next leader. */
-static void an_answer_does_not_outlive_its_leader(void **state)
+static void pending_reply_is_not_sent_to_next_leader(void **state)
 {
     struct rig rig;
     const struct raft_msg old = {.kind = RAFT_APPEND,
@@ -151,25 +151,25 @@ static void an_answer_does_not_outlive_its_leader(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 3);
     raft_step(rig.raft, &event);
-    rig_append(&rig, 3, 2, 0, 0, NO_ENTRIES, 0);
-    assert_int_equal(rig_count(&rig, RAFT_APPEND_REPLY), 1);
-    assert_int_equal(rig_sent(&rig, RAFT_APPEND_REPLY, 3)->round, 1);
-    assert_int_equal(rig_sent(&rig, RAFT_APPEND_REPLY, 3)->flags, 0);
+    rig_recv_append(&rig, 3, 2, 0, 0, NO_ENTRIES, 0);
+    assert_int_equal(rig_count_sent(&rig, RAFT_APPEND_REPLY), 1);
+    assert_int_equal(rig_last_sent(&rig, RAFT_APPEND_REPLY, 3)->round, 1);
+    assert_int_equal(rig_last_sent(&rig, RAFT_APPEND_REPLY, 3)->flags, 0);
     rig_close(&rig);
 }
 
-static void alone_by_an_uncommitted_change_it_does_not_hurry(void **state)
+static void sole_voter_in_uncommitted_config_waits_for_timeout(void **state)
 {
     struct rig rig;
     struct raft_config alone = rig_voters(1);
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_append_config(&rig, 2, 1, 0, 0, &alone, 0);
+    rig_recv_config(&rig, 2, 1, 0, 0, &alone, 0);
     assert_true(rig.out.wake_at.ns >= rig.now.ns + NS_PER_SEC);
     rig_tick_after(&rig, 10);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     /* The configuration commits, which removes leader 2. */
-    rig_append(&rig, 2, 1, 1, 1, NO_ENTRIES, 1);
+    rig_recv_append(&rig, 2, 1, 1, 1, NO_ENTRIES, 1);
     rig_tick_after(&rig, 10);
     assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
     rig_close(&rig);
@@ -177,80 +177,80 @@ static void alone_by_an_uncommitted_change_it_does_not_hurry(void **state)
 
 /* --- the leader --- */
 
-static void R35_a_commit_does_not_wait_for_the_leaders_own_disk(void **state)
+static void R35_commit_does_not_wait_for_leaders_disk(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     rig_propose(&rig, "a");
-    rig_turn(&rig);
-    rig_ack(&rig, 2, 2);
+    rig_end_iteration(&rig);
+    rig_recv_ack(&rig, 2, 2);
     assert_int_equal(rig.out.commit.v, 1);
-    rig_ack(&rig, 3, 2);
+    rig_recv_ack(&rig, 3, 2);
     assert_int_equal(rig.out.commit.v, 2);
     assert_int_equal(rig_info(&rig).durable.v, 1);
     rig_close(&rig);
 }
 
-static void R36_R110_a_leader_whose_disk_is_stuck_steps_down(void **state)
+static void R36_R110_leader_with_stuck_disk_steps_down(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     rig_propose(&rig, "a");
-    rig_turn(&rig);
+    rig_end_iteration(&rig);
     for (uint32_t i = 0; i < 60 && rig_info(&rig).role == RAFT_LEADER; i++) {
-        rig_ack(&rig, 2, 2);
-        rig_ack(&rig, 3, 2);
+        rig_recv_ack(&rig, 2, 2);
+        rig_recv_ack(&rig, 3, 2);
         rig_tick_after(&rig, 100 * NS_PER_MS);
     }
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     rig_close(&rig);
 }
 
-static void R37_an_idle_follower_is_told_the_commit_soon(void **state)
+static void R37_commit_index_is_sent_before_next_heartbeat(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     rig_propose(&rig, "a");
-    rig_turn(&rig);
-    rig_durable(&rig);
-    rig_ack(&rig, 2, 2);
+    rig_end_iteration(&rig);
+    rig_complete_writes(&rig);
+    rig_recv_ack(&rig, 2, 2);
     assert_in_range(rig.out.wake_at.ns - rig.now.ns, 1, 10 * NS_PER_MS);
     rig_tick_after(&rig, 10 * NS_PER_MS);
-    assert_int_equal(rig_sent(&rig, RAFT_APPEND, 2)->commit.v, 2);
-    assert_int_equal(rig_sent(&rig, RAFT_APPEND, 2)->index.v, 2);
+    assert_int_equal(rig_last_sent(&rig, RAFT_APPEND, 2)->commit.v, 2);
+    assert_int_equal(rig_last_sent(&rig, RAFT_APPEND, 2)->index.v, 2);
     rig_close(&rig);
 }
 
-static void R39_a_leader_cut_off_takes_no_more_than_its_bound(void **state)
+static void R39_partitioned_leader_limits_uncommitted_bytes(void **state)
 {
     struct rig rig;
     struct raft_settings s = rig_settings();
-    uint32_t taken = 0;
+    uint32_t n_accepted = 0;
     (void)state;
     s.uncommitted_bytes_max = 1000;
     rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     while (raft_may_propose(rig.raft) == RAFT_PROPOSED) {
         rig_propose(&rig, "some command");
-        taken++;
+        n_accepted++;
     }
-    assert_in_range(taken, 2, 100);
+    assert_in_range(n_accepted, 2, 100);
     assert_int_equal(raft_may_propose(rig.raft), RAFT_UNCOMMITTED_LIMIT);
-    rig_turn(&rig);
-    rig_durable(&rig);
-    rig_ack(&rig, 2, 1 + taken);
+    rig_end_iteration(&rig);
+    rig_complete_writes(&rig);
+    rig_recv_ack(&rig, 2, 1 + n_accepted);
     assert_int_equal(rig_info(&rig).uncommitted_bytes, 0);
     assert_int_equal(raft_may_propose(rig.raft), RAFT_PROPOSED);
     rig_close(&rig);
 }
 
-static void R45_a_window_is_freed_by_index(void **state)
+static void R45_ack_frees_inflight_window_up_to_its_index(void **state)
 {
     struct rig rig;
     struct raft_settings s = rig_settings();
@@ -258,68 +258,68 @@ static void R45_a_window_is_freed_by_index(void **state)
     s.inflight_max = 2;
     s.append_entries_max = 1;
     rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     for (uint32_t i = 0; i < 5; i++)
         rig_propose(&rig, "a");
-    rig_turn(&rig);
+    rig_end_iteration(&rig);
     /* Two appends for each follower. */
-    assert_int_equal(rig_count(&rig, RAFT_APPEND), 4);
+    assert_int_equal(rig_count_sent(&rig, RAFT_APPEND), 4);
     assert_int_equal(rig_peer(&rig, 2).next.v, 4);
-    rig_ack(&rig, 2, 1); /* A stale acknowledgement frees no in-flight slot. */
-    assert_int_equal(rig_count(&rig, RAFT_APPEND), 0);
-    rig_ack(&rig, 2, 3); /* This acknowledgement frees both slots. */
-    assert_int_equal(rig_count(&rig, RAFT_APPEND), 2);
+    rig_recv_ack(&rig, 2, 1); /* A stale acknowledgement frees no in-flight slot. */
+    assert_int_equal(rig_count_sent(&rig, RAFT_APPEND), 0);
+    rig_recv_ack(&rig, 2, 3); /* This acknowledgement frees both slots. */
+    assert_int_equal(rig_count_sent(&rig, RAFT_APPEND), 2);
     assert_int_equal(rig_peer(&rig, 2).next.v, 6);
     rig_close(&rig);
 }
 
-static void R46_lost_appends_are_found_by_the_next_heartbeat(void **state)
+static void R46_next_heartbeat_detects_lost_appends(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     rig_propose(&rig, "a");
     rig_propose(&rig, "b");
-    rig_turn(&rig); /* These appends are lost. */
+    rig_end_iteration(&rig); /* These appends are lost. */
     rig_tick_after(&rig, 100 * NS_PER_MS);
-    const struct raft_msg *beat = rig_sent(&rig, RAFT_APPEND, 2);
-    assert_int_equal(beat->n_entries, 0);
-    assert_int_equal(beat->index.v, 3);
-    rig_recv(&rig, rig_refusal(&rig, 2, 3, 1, 1));
-    const struct raft_msg *again = rig_sent(&rig, RAFT_APPEND, 2);
+    const struct raft_msg *heartbeat = rig_last_sent(&rig, RAFT_APPEND, 2);
+    assert_int_equal(heartbeat->n_entries, 0);
+    assert_int_equal(heartbeat->index.v, 3);
+    rig_recv(&rig, rig_make_rejection(&rig, 2, 3, 1, 1));
+    const struct raft_msg *again = rig_last_sent(&rig, RAFT_APPEND, 2);
     assert_int_equal(again->index.v, 1);
     assert_int_equal(again->n_entries, 2);
     assert_true(rig_peer(&rig, 2).probing);
-    rig_ack(&rig, 2, 3);
+    rig_recv_ack(&rig, 2, 3);
     assert_false(rig_peer(&rig, 2).probing);
     rig_close(&rig);
 }
 
-static void R48_a_probe_is_repeated_at_heartbeats_and_ends_with_an_answer(void **state)
+static void R48_probe_repeats_each_heartbeat_until_reply(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open_voter(&rig, 1, 3);
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {2}});
-    assert_int_equal(rig_count(&rig, RAFT_APPEND), 1);
+    assert_int_equal(rig_count_sent(&rig, RAFT_APPEND), 1);
     assert_true(rig_peer(&rig, 2).probing);
-    rig_turn(&rig);
+    rig_end_iteration(&rig);
     /* Only one probe is in flight at a time. */
-    assert_int_equal(rig_count(&rig, RAFT_APPEND), 0);
+    assert_int_equal(rig_count_sent(&rig, RAFT_APPEND), 0);
     rig_tick_after(&rig, 100 * NS_PER_MS);
-    assert_non_null(rig_sent(&rig, RAFT_APPEND, 2));
-    rig_ack(&rig, 2, 1);
+    assert_non_null(rig_last_sent(&rig, RAFT_APPEND, 2));
+    rig_recv_ack(&rig, 2, 1);
     assert_false(rig_peer(&rig, 2).probing);
     /* A rejection at or below the match index is stale. */
-    rig_recv(&rig, rig_refusal(&rig, 2, 1, 0, 0));
+    rig_recv(&rig, rig_make_rejection(&rig, 2, 1, 0, 0));
     assert_false(rig_peer(&rig, 2).probing);
     rig_close(&rig);
 }
 
 /* Scenarios R47, R70 and R80. */
-static void R47_a_follower_behind_the_log_is_sent_a_snapshot(void **state)
+static void R47_follower_behind_compacted_log_gets_snapshot(void **state)
 {
     struct rig rig;
     (void)state;
@@ -327,16 +327,16 @@ static void R47_a_follower_behind_the_log_is_sent_a_snapshot(void **state)
     rig_elect(&rig);
     for (uint32_t i = 0; i < 9; i++)
         rig_propose(&rig, "a");
-    rig_turn(&rig);
-    rig_durable(&rig);
-    rig_ack(&rig, 2, 10);
-    rig_apply(&rig);
+    rig_end_iteration(&rig);
+    rig_complete_writes(&rig);
+    rig_recv_ack(&rig, 2, 10);
+    rig_apply_committed(&rig);
     rig_step(&rig, (struct raft_event){.kind = RAFT_COMPACT, .index = {10}, .keep = {3}});
     assert_int_equal(rig_info(&rig).base.v, 7);
     assert_int_equal(rig_peer(&rig, 3).next.v, 1);
     assert_int_equal(rig.out.n_snapshots_wanted, 1);
     assert_int_equal(rig.out.snapshots_wanted[0].v, 3);
-    rig_turn(&rig);
+    rig_end_iteration(&rig);
     /* The snapshot is requested only once. */
     assert_int_equal(rig.out.n_snapshots_wanted, 0);
     rig_step(&rig, (struct raft_event){
@@ -344,10 +344,10 @@ static void R47_a_follower_behind_the_log_is_sent_a_snapshot(void **state)
     /* Compaction keeps the entries that follow the snapshot being sent. */
     for (uint32_t i = 0; i < 5; i++)
         rig_propose(&rig, "b");
-    rig_turn(&rig);
-    rig_durable(&rig);
-    rig_ack(&rig, 2, 15);
-    rig_apply(&rig);
+    rig_end_iteration(&rig);
+    rig_complete_writes(&rig);
+    rig_recv_ack(&rig, 2, 15);
+    rig_apply_committed(&rig);
     rig_step(&rig, (struct raft_event){.kind = RAFT_COMPACT, .index = {15}});
     assert_int_equal(rig_info(&rig).base.v, 10);
     /* After a failed transfer, the leader waits one heartbeat interval before requesting
@@ -355,56 +355,56 @@ static void R47_a_follower_behind_the_log_is_sent_a_snapshot(void **state)
     rig_step(&rig, (struct raft_event){.kind = RAFT_SNAPSHOT_SENT, .peer = {3}, .ok = false});
     assert_int_equal(rig.out.n_snapshots_wanted, 0);
     rig.now.ns += 100 * NS_PER_MS;
-    rig_ack(&rig, 2, 15);
+    rig_recv_ack(&rig, 2, 15);
     assert_int_equal(rig.out.n_snapshots_wanted, 1);
     rig_step(&rig, (struct raft_event){
                        .kind = RAFT_SNAPSHOT_READY, .peer = {3}, .index = {15}, .term = {1}});
     rig_step(&rig, (struct raft_event){.kind = RAFT_SNAPSHOT_SENT, .peer = {3}, .ok = true});
-    assert_int_equal(rig_sent(&rig, RAFT_APPEND, 3)->index.v, 15);
-    rig_ack(&rig, 3, 15);
+    assert_int_equal(rig_last_sent(&rig, RAFT_APPEND, 3)->index.v, 15);
+    rig_recv_ack(&rig, 3, 15);
     assert_false(rig_peer(&rig, 3).probing);
     assert_false(rig_peer(&rig, 3).snapshotting);
     rig_close(&rig);
 }
 
-static void cut_at_ten(struct rig *rig, bool past_followers)
+static void open_leader_and_compact_at_10(struct rig *rig, bool past_followers)
 {
     rig_open_voter(rig, 1, 3);
     rig->raft->settings.bug_compact_past_followers = past_followers;
     rig_elect(rig);
     for (uint32_t i = 0; i < 9; i++)
         rig_propose(rig, "a");
-    rig_turn(rig);
-    rig_durable(rig);
-    rig_ack(rig, 2, 10);
-    rig_ack(rig, 3, 5);
-    rig_apply(rig);
+    rig_end_iteration(rig);
+    rig_complete_writes(rig);
+    rig_recv_ack(rig, 2, 10);
+    rig_recv_ack(rig, 3, 5);
+    rig_apply_committed(rig);
     rig_step(rig, (struct raft_event){.kind = RAFT_COMPACT, .index = {10}});
 }
 
-static void the_log_is_not_cut_past_a_follower_that_answers(void **state)
+static void compaction_retains_entries_for_active_follower(void **state)
 {
     struct rig rig;
     (void)state;
-    cut_at_ten(&rig, false);
+    open_leader_and_compact_at_10(&rig, false);
     assert_int_equal(rig_info(&rig).base.v, 5);
     for (uint32_t i = 0; i < 12; i++) { /* Server 3 stops replying. */
         rig.now.ns += 100 * NS_PER_MS;
-        rig_ack(&rig, 2, 10);
+        rig_recv_ack(&rig, 2, 10);
     }
     assert_false(rig_peer(&rig, 3).active);
     rig_step(&rig, (struct raft_event){.kind = RAFT_COMPACT, .index = {10}});
     assert_int_equal(rig_info(&rig).base.v, 10);
     rig_close(&rig);
 
-    cut_at_ten(&rig, true);
+    open_leader_and_compact_at_10(&rig, true);
     assert_int_equal(rig_info(&rig).base.v, 10);
     rig_close(&rig);
 }
 
 /* R71: any snapshot that connects to the log can be sent. R81: no snapshot is started for
  * an unreachable follower. */
-static void R71_R81_any_snapshot_serves_that_the_log_connects_to(void **state)
+static void R71_R81_any_snapshot_connected_to_log_can_be_sent(void **state)
 {
     struct rig rig;
     (void)state;
@@ -412,34 +412,34 @@ static void R71_R81_any_snapshot_serves_that_the_log_connects_to(void **state)
     rig_elect(&rig);
     for (uint32_t i = 0; i < 9; i++)
         rig_propose(&rig, "a");
-    rig_turn(&rig);
-    rig_durable(&rig);
-    rig_ack(&rig, 2, 10);
-    rig_apply(&rig);
+    rig_end_iteration(&rig);
+    rig_complete_writes(&rig);
+    rig_recv_ack(&rig, 2, 10);
+    rig_apply_committed(&rig);
     for (uint32_t i = 0; i < 12; i++) { /* Server 3 does not reply. */
         rig.now.ns += 100 * NS_PER_MS;
-        rig_ack(&rig, 2, 10);
+        rig_recv_ack(&rig, 2, 10);
     }
     assert_false(rig_peer(&rig, 3).active);
     rig_step(&rig, (struct raft_event){.kind = RAFT_COMPACT, .index = {10}, .keep = {3}});
     rig_tick_after(&rig, 100 * NS_PER_MS);
     assert_int_equal(rig.out.n_snapshots_wanted, 0);
-    rig_recv(&rig, rig_refusal(&rig, 3, 10, 0, 0)); /* Server 3 replies again. */
+    rig_recv(&rig, rig_make_rejection(&rig, 3, 10, 0, 0)); /* Server 3 replies again. */
     assert_int_equal(rig.out.n_snapshots_wanted, 1);
     rig_step(&rig, (struct raft_event){
                        .kind = RAFT_SNAPSHOT_READY, .peer = {3}, .index = {8}, .term = {1}});
     rig_step(&rig, (struct raft_event){.kind = RAFT_SNAPSHOT_SENT, .peer = {3}, .ok = true});
-    const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 3);
+    const struct raft_msg *m = rig_last_sent(&rig, RAFT_APPEND, 3);
     assert_int_equal(m->index.v, 8);
     assert_int_equal(m->n_entries, 2);
-    rig_ack(&rig, 3, 10);
+    rig_recv_ack(&rig, 3, 10);
     assert_false(rig_peer(&rig, 3).snapshotting);
     assert_int_equal(rig_peer(&rig, 3).next.v, 11);
     rig_close(&rig);
 }
 
 /* R49: one follower never finishes writing the entries that it receives. */
-static void R49_a_slow_follower_holds_nobody_up_and_costs_no_memory(void **state)
+static void R49_slow_follower_neither_blocks_commit_nor_pins_memory(void **state)
 {
     struct rig rig;
     struct raft_settings s = rig_settings();
@@ -447,17 +447,17 @@ static void R49_a_slow_follower_holds_nobody_up_and_costs_no_memory(void **state
     s.log_bytes_max = 4000;
     s.append_entries_max = 4;
     rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     for (uint64_t i = 2; i <= 1000; i++) {
         rig_propose(&rig, "some command of a few bytes");
-        rig_turn(&rig);
-        rig_durable(&rig);
-        rig_ack(&rig, 2, i);
+        rig_end_iteration(&rig);
+        rig_complete_writes(&rig);
+        rig_recv_ack(&rig, 2, i);
         assert_int_equal(rig.out.commit.v, i);
-        rig_apply(&rig);
-        rig_turn(&rig);
+        rig_apply_committed(&rig);
+        rig_end_iteration(&rig);
         rig.now.ns += NS_PER_MS;
-        rig_ack(&rig, 3, 1); /* Server 3 replies, but has no new durable entries. */
+        rig_recv_ack(&rig, 3, 1); /* Server 3 replies, but has no new durable entries. */
         assert_true(rig_info(&rig).log_bytes <= 4000);
         assert_true(rig.raft->peers[1].inflight_count <= s.inflight_max);
     }
@@ -467,30 +467,30 @@ static void R49_a_slow_follower_holds_nobody_up_and_costs_no_memory(void **state
 }
 
 /* Applied entries stay in memory for lagging followers only while memory is available. */
-static void applied_entries_give_way_when_memory_is_short(void **state)
+static void applied_entries_are_evicted_under_memory_pressure(void **state)
 {
     struct rig rig;
     (void)state;
     rig_open(&rig, 1, rig_settings(), (struct raft_start){.config = rig_voters(1)});
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     for (uint32_t i = 0; i < 1000; i++)
         rig_propose(&rig, "some command of a few bytes");
-    rig_turn(&rig);
-    rig_durable(&rig);
-    rig_apply(&rig);
-    rig_turn(&rig);
+    rig_end_iteration(&rig);
+    rig_complete_writes(&rig);
+    rig_apply_committed(&rig);
+    rig_end_iteration(&rig);
     const uint64_t before = rig_info(&rig).log_bytes;
     assert_true(before > 50000);
     rig.mem.limit = 2 * (rig.mem.used + 320000); /* Only the lower half is for caching. */
-    rig_turn(&rig);
+    rig_end_iteration(&rig);
     assert_in_range(rig_info(&rig).log_bytes, 5000, 15000);
     rig.mem.limit = 1;
-    rig_turn(&rig);
+    rig_end_iteration(&rig);
     assert_in_range(rig_info(&rig).log_bytes, 1, 2048);
     rig_close(&rig);
 }
 
-static void evicted_entries_are_loaded_for_who_needs_them(void **state)
+static void evicted_entries_are_loaded_for_lagging_follower(void **state)
 {
     struct rig rig;
     struct raft_settings s = rig_settings();
@@ -498,32 +498,32 @@ static void evicted_entries_are_loaded_for_who_needs_them(void **state)
     (void)state;
     s.log_bytes_max = 200;
     rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     for (uint32_t i = 0; i < 9; i++)
         rig_propose(&rig, "aaaa");
-    rig_turn(&rig);
-    rig_durable(&rig);
-    rig_ack(&rig, 2, 10);
-    rig_apply(&rig);
-    rig_turn(&rig);
+    rig_end_iteration(&rig);
+    rig_complete_writes(&rig);
+    rig_recv_ack(&rig, 2, 10);
+    rig_apply_committed(&rig);
+    rig_end_iteration(&rig);
     assert_true(rig_info(&rig).log_bytes <= 200);
     assert_false(raft_entry_at(rig.raft, (struct log_index){2}, &e));
     assert_int_equal(raft_term_at(rig.raft, (struct log_index){2}).v, 1);
 
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_LOST, .peer = {3}});
-    assert_int_equal(rig_sent(&rig, RAFT_APPEND, 3)->n_entries, 0);
-    rig_ack(&rig, 3, 1);
+    assert_int_equal(rig_last_sent(&rig, RAFT_APPEND, 3)->n_entries, 0);
+    rig_recv_ack(&rig, 3, 1);
     assert_true(rig.out.load_wanted);
     assert_int_equal(rig.out.load.from.v, 2);
     const uint64_t upto = rig.out.load.upto.v;
     assert_true(upto >= 4 && upto < 10);
-    rig_turn(&rig);
+    rig_end_iteration(&rig);
     assert_false(rig.out.load_wanted); /* Only one load is pending at a time. */
     for (uint64_t i = 2; i <= 4; i++)
         entries[i - 2] = (struct raft_entry){{i}, {1}, RAFT_COMMAND, BYTES_OF("aaaa"), NULL};
     rig_step(&rig,
              (struct raft_event){.kind = RAFT_ENTRIES_LOADED, .entries = entries, .n_entries = 3});
-    const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 3);
+    const struct raft_msg *m = rig_last_sent(&rig, RAFT_APPEND, 3);
     assert_int_equal(m->index.v, 1);
     assert_int_equal(m->n_entries, 3);
     assert_true(rig.out.load_wanted);
@@ -537,13 +537,13 @@ static void evicted_entries_are_loaded_for_who_needs_them(void **state)
 
 /* --- large entries --- */
 
-enum { LARGE = 2 << 20 }; /* Larger than append_bytes_max in rig_settings(). */
+enum { LARGE_ENTRY_BYTES = 2 << 20 }; /* Larger than append_bytes_max in rig_settings(). */
 
 static struct log_index propose_large(struct rig *rig)
 {
     struct buf bytes = buf_new(&rig->mem);
 
-    memset(buf_extend(&bytes, LARGE), 'l', LARGE);
+    memset(buf_extend(&bytes, LARGE_ENTRY_BYTES), 'l', LARGE_ENTRY_BYTES);
     struct block *block = block_from_buf(&bytes);
     const struct log_index at = raft_propose(rig->raft, buf_bytes(&block->bytes), block);
     block_unref(block);
@@ -551,18 +551,18 @@ static struct log_index propose_large(struct rig *rig)
 }
 
 /* The log and the messages all reference the same block. */
-static void a_large_entry_is_not_copied(void **state)
+static void large_entry_is_sent_without_copying(void **state)
 {
     struct rig rig;
     (void)state;
 
     rig_open_voter(&rig, 1, 3);
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     const size_t used = rig.mem.used;
     const struct log_index at = propose_large(&rig);
-    rig_turn(&rig);
-    assert_true(rig.mem.used < used + LARGE + (64 << 10));
-    const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 2);
+    rig_end_iteration(&rig);
+    assert_true(rig.mem.used < used + LARGE_ENTRY_BYTES + (64 << 10));
+    const struct raft_msg *m = rig_last_sent(&rig, RAFT_APPEND, 2);
     assert_non_null(m);
     struct raft_entry e;
     assert_true(raft_entry_at(rig.raft, at, &e));
@@ -572,47 +572,47 @@ static void a_large_entry_is_not_copied(void **state)
     size_t gap = 0;
     assert_ptr_equal(raft_msg_encode_zero_copy(&out, m, &gap), &m->entries[0]);
     assert_true(out.len < 100);
-    struct buf whole = buf_new(&rig.mem);
-    buf_put(&whole, out.at, gap);
-    buf_put(&whole, e.payload.at, e.payload.len);
-    buf_put(&whole, out.at + gap, out.len - gap);
+    struct buf reassembled = buf_new(&rig.mem);
+    buf_put(&reassembled, out.at, gap);
+    buf_put(&reassembled, e.payload.at, e.payload.len);
+    buf_put(&reassembled, out.at + gap, out.len - gap);
     struct buf plain = buf_new(&rig.mem);
     raft_msg_encode(&plain, m);
-    assert_true(bytes_equal(buf_bytes(&whole), buf_bytes(&plain)));
+    assert_true(bytes_equal(buf_bytes(&reassembled), buf_bytes(&plain)));
     buf_free(&out);
-    buf_free(&whole);
+    buf_free(&reassembled);
     buf_free(&plain);
     rig_close(&rig);
 }
 
 /* A large entry is sent in pieces, and smaller messages can overtake it. Heartbeats
  * therefore refer to the match index, and later entries wait. */
-static void heartbeats_pass_a_large_entry(void **state)
+static void heartbeats_continue_while_large_entry_is_in_flight(void **state)
 {
     struct rig rig;
     (void)state;
 
     rig_open_voter(&rig, 1, 3);
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     const uint64_t match = rig.raft->log.last.v;
     propose_large(&rig);
     rig_propose(&rig, "small");
-    rig_turn(&rig);
-    assert_int_equal(rig_sent(&rig, RAFT_APPEND, 2)->n_entries, 1);
+    rig_end_iteration(&rig);
+    assert_int_equal(rig_last_sent(&rig, RAFT_APPEND, 2)->n_entries, 1);
     for (uint32_t i = 0; i < 50; i++) {
         rig_tick_after(&rig, 100 * NS_PER_MS);
-        const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 2);
+        const struct raft_msg *m = rig_last_sent(&rig, RAFT_APPEND, 2);
         assert_non_null(m);
         assert_int_equal(m->n_entries, 0);
         assert_int_equal(m->index.v, match);
-        rig_ack(&rig, 2, match);
-        rig_ack(&rig, 3, match);
+        rig_recv_ack(&rig, 2, match);
+        rig_recv_ack(&rig, 3, match);
         /* The leader's disk reports progress on the large entry. */
         rig_step(&rig, (struct raft_event){.kind = RAFT_DURABLE});
     }
     assert_int_equal(rig.raft->role, RAFT_LEADER);
-    rig_ack(&rig, 2, match + 1);
-    const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 2);
+    rig_recv_ack(&rig, 2, match + 1);
+    const struct raft_msg *m = rig_last_sent(&rig, RAFT_APPEND, 2);
     assert_int_equal(m->n_entries, 1);
     assert_int_equal(m->index.v, match + 1);
     rig_close(&rig);
@@ -620,48 +620,48 @@ static void heartbeats_pass_a_large_entry(void **state)
 
 /* A probe only guesses where the logs match, so sending a large entry with the probe
  * could be wasted. */
-static void a_probe_brings_no_large_entry(void **state)
+static void probe_omits_large_entry(void **state)
 {
     struct rig rig;
     (void)state;
 
     rig_open_voter(&rig, 1, 3);
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     const uint64_t match = rig.raft->log.last.v;
     propose_large(&rig);
-    rig_turn(&rig);
+    rig_end_iteration(&rig);
     rig_step(&rig, (struct raft_event){.kind = RAFT_MESSAGES_DROPPED, .peer = {2}});
-    const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 2);
+    const struct raft_msg *m = rig_last_sent(&rig, RAFT_APPEND, 2);
     assert_non_null(m);
     assert_int_equal(m->n_entries, 0);
     assert_int_equal(m->index.v, match);
-    rig_ack(&rig, 2, match);
-    assert_int_equal(rig_sent(&rig, RAFT_APPEND, 2)->n_entries, 1);
+    rig_recv_ack(&rig, 2, match);
+    assert_int_equal(rig_last_sent(&rig, RAFT_APPEND, 2)->n_entries, 1);
     rig_close(&rig);
 }
 
 /* A large entry that gets no reply is sent again, but only after the time that the
  * slowest supported link would need. */
-static void a_large_entry_that_is_lost_is_sent_again(void **state)
+static void lost_large_entry_is_resent_after_long_timeout(void **state)
 {
     struct rig rig;
     uint32_t sent = 0;
     (void)state;
 
     rig_open_voter(&rig, 1, 3);
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     const uint64_t match = rig.raft->log.last.v;
     propose_large(&rig);
-    rig_turn(&rig);
-    rig_durable(&rig);
+    rig_end_iteration(&rig);
+    rig_complete_writes(&rig);
     for (uint32_t ms = 0; ms < 6000; ms += 100) {
         rig_tick_after(&rig, 100 * NS_PER_MS);
-        const struct raft_msg *m = rig_sent(&rig, RAFT_APPEND, 2);
+        const struct raft_msg *m = rig_last_sent(&rig, RAFT_APPEND, 2);
         sent += m != NULL && m->n_entries == 1;
-        rig_ack(&rig, 2, match);
-        m = rig_sent(&rig, RAFT_APPEND, 2);
+        rig_recv_ack(&rig, 2, match);
+        m = rig_last_sent(&rig, RAFT_APPEND, 2);
         sent += m != NULL && m->n_entries == 1;
-        rig_ack(&rig, 3, match);
+        rig_recv_ack(&rig, 3, match);
         if (ms < 3000) assert_int_equal(sent, 0);
     }
     assert_int_equal(sent, 1);
@@ -670,26 +670,26 @@ static void a_large_entry_that_is_lost_is_sent_again(void **state)
 
 /* A large entry does not count against the limit on uncommitted bytes, so small writes
  * continue. Only memory limits large entries. */
-static void a_large_entry_does_not_fill_the_bound(void **state)
+static void large_entry_is_exempt_from_uncommitted_limit(void **state)
 {
     struct rig rig;
     (void)state;
 
     rig_open_voter(&rig, 1, 3);
-    rig_lead(&rig);
+    rig_become_ready_leader(&rig);
     propose_large(&rig);
     assert_int_equal(raft_may_propose(rig.raft), RAFT_PROPOSED);
-    assert_true(raft_uncommitted_bytes(rig.raft) > LARGE);
-    rig_turn(&rig);
-    rig_durable(&rig);
-    rig_ack(&rig, 2, rig.raft->log.last.v);
+    assert_true(raft_uncommitted_bytes(rig.raft) > LARGE_ENTRY_BYTES);
+    rig_end_iteration(&rig);
+    rig_complete_writes(&rig);
+    rig_recv_ack(&rig, 2, rig.raft->log.last.v);
     assert_int_equal(raft_uncommitted_bytes(rig.raft), 0);
     rig_close(&rig);
 }
 
 /* A follower without memory for new entries must reject them explicitly, because
  * heartbeats would not show the leader that they are missing. */
-static void entries_without_room_are_refused(void **state)
+static void follower_rejects_entries_when_log_memory_is_full(void **state)
 {
     struct raft_settings settings = rig_settings();
     struct rig rig;
@@ -697,23 +697,23 @@ static void entries_without_room_are_refused(void **state)
 
     settings.log_bytes_max = 1;
     rig_open(&rig, 1, settings, (struct raft_start){.config = rig_voters(3)});
-    rig_append(&rig, 2, 1, 0, 0, TERMS(1, 1), 2);
-    rig_durable(&rig);
+    rig_recv_append(&rig, 2, 1, 0, 0, TERMS(1, 1), 2);
+    rig_complete_writes(&rig);
     /* Entries 1 and 2 are committed but not applied, so they stay in memory. */
-    rig_append(&rig, 2, 1, 2, 1, TERMS(1), 2);
+    rig_recv_append(&rig, 2, 1, 2, 1, TERMS(1), 2);
     const struct raft_msg *m = NULL;
     for (uint32_t i = 0; i < rig.out.n_msgs; i++)
         if (rig.out.msgs[i].flags & RAFT_REJECT) m = &rig.out.msgs[i];
     assert_non_null(m);
     assert_int_equal(m->index.v, 3);
     assert_int_equal(m->commit.v, 2);
-    rig_apply(&rig);
-    rig_append(&rig, 2, 1, 2, 1, TERMS(1), 2);
+    rig_apply_committed(&rig);
+    rig_recv_append(&rig, 2, 1, 2, 1, TERMS(1), 2);
     assert_int_equal(rig.raft->log.last.v, 3);
     rig_close(&rig);
 }
 
-static void messages_survive_their_encoding(void **state)
+static void message_round_trips_and_truncation_is_rejected(void **state)
 {
     struct mem mem = mem_for_test();
     struct buf bytes = buf_new(&mem);
@@ -759,34 +759,34 @@ static void messages_survive_their_encoding(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(R31_entries_below_the_base_are_not_taken_again),
-        cmocka_unit_test(R32_what_is_committed_is_never_truncated),
-        cmocka_unit_test(R33_only_what_this_leader_matched_is_acknowledged),
-        cmocka_unit_test(R34_a_late_completion_does_not_speak_for_a_newer_entry),
-        cmocka_unit_test(an_ack_waits_for_the_disk_and_a_heartbeat_does_not),
-        cmocka_unit_test(one_answer_serves_all_appends_of_a_turn),
-        cmocka_unit_test(an_answer_does_not_outlive_its_leader),
-        cmocka_unit_test(alone_by_an_uncommitted_change_it_does_not_hurry),
-        cmocka_unit_test(R35_a_commit_does_not_wait_for_the_leaders_own_disk),
-        cmocka_unit_test(R36_R110_a_leader_whose_disk_is_stuck_steps_down),
-        cmocka_unit_test(R37_an_idle_follower_is_told_the_commit_soon),
-        cmocka_unit_test(R39_a_leader_cut_off_takes_no_more_than_its_bound),
-        cmocka_unit_test(R45_a_window_is_freed_by_index),
-        cmocka_unit_test(R46_lost_appends_are_found_by_the_next_heartbeat),
-        cmocka_unit_test(R48_a_probe_is_repeated_at_heartbeats_and_ends_with_an_answer),
-        cmocka_unit_test(R47_a_follower_behind_the_log_is_sent_a_snapshot),
-        cmocka_unit_test(the_log_is_not_cut_past_a_follower_that_answers),
-        cmocka_unit_test(R71_R81_any_snapshot_serves_that_the_log_connects_to),
-        cmocka_unit_test(R49_a_slow_follower_holds_nobody_up_and_costs_no_memory),
-        cmocka_unit_test(applied_entries_give_way_when_memory_is_short),
-        cmocka_unit_test(evicted_entries_are_loaded_for_who_needs_them),
-        cmocka_unit_test(messages_survive_their_encoding),
-        cmocka_unit_test(a_large_entry_is_not_copied),
-        cmocka_unit_test(heartbeats_pass_a_large_entry),
-        cmocka_unit_test(a_probe_brings_no_large_entry),
-        cmocka_unit_test(a_large_entry_that_is_lost_is_sent_again),
-        cmocka_unit_test(a_large_entry_does_not_fill_the_bound),
-        cmocka_unit_test(entries_without_room_are_refused),
+        cmocka_unit_test(R31_follower_skips_entries_below_log_base),
+        cmocka_unit_test(R32_committed_entries_are_never_truncated),
+        cmocka_unit_test(R33_follower_acks_only_prefix_matched_by_leader),
+        cmocka_unit_test(R34_old_disk_write_does_not_make_new_entries_durable),
+        cmocka_unit_test(ack_waits_for_disk_but_heartbeat_reply_does_not),
+        cmocka_unit_test(appends_in_one_iteration_share_one_reply),
+        cmocka_unit_test(pending_reply_is_not_sent_to_next_leader),
+        cmocka_unit_test(sole_voter_in_uncommitted_config_waits_for_timeout),
+        cmocka_unit_test(R35_commit_does_not_wait_for_leaders_disk),
+        cmocka_unit_test(R36_R110_leader_with_stuck_disk_steps_down),
+        cmocka_unit_test(R37_commit_index_is_sent_before_next_heartbeat),
+        cmocka_unit_test(R39_partitioned_leader_limits_uncommitted_bytes),
+        cmocka_unit_test(R45_ack_frees_inflight_window_up_to_its_index),
+        cmocka_unit_test(R46_next_heartbeat_detects_lost_appends),
+        cmocka_unit_test(R48_probe_repeats_each_heartbeat_until_reply),
+        cmocka_unit_test(R47_follower_behind_compacted_log_gets_snapshot),
+        cmocka_unit_test(compaction_retains_entries_for_active_follower),
+        cmocka_unit_test(R71_R81_any_snapshot_connected_to_log_can_be_sent),
+        cmocka_unit_test(R49_slow_follower_neither_blocks_commit_nor_pins_memory),
+        cmocka_unit_test(applied_entries_are_evicted_under_memory_pressure),
+        cmocka_unit_test(evicted_entries_are_loaded_for_lagging_follower),
+        cmocka_unit_test(message_round_trips_and_truncation_is_rejected),
+        cmocka_unit_test(large_entry_is_sent_without_copying),
+        cmocka_unit_test(heartbeats_continue_while_large_entry_is_in_flight),
+        cmocka_unit_test(probe_omits_large_entry),
+        cmocka_unit_test(lost_large_entry_is_resent_after_long_timeout),
+        cmocka_unit_test(large_entry_is_exempt_from_uncommitted_limit),
+        cmocka_unit_test(follower_rejects_entries_when_log_memory_is_full),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

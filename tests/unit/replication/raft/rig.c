@@ -42,7 +42,7 @@ void rig_open(struct rig *rig, uint32_t self, struct raft_settings settings,
 void rig_open_voter(struct rig *rig, uint32_t self, uint32_t voters)
 {
     rig_open(rig, self, rig_settings(), (struct raft_start){.config = rig_voters(voters)});
-    rig_turn(rig);
+    rig_end_iteration(rig);
 }
 
 void rig_close(struct rig *rig)
@@ -51,7 +51,7 @@ void rig_close(struct rig *rig)
     assert_int_equal(rig->mem.used, 0);
 }
 
-void rig_turn(struct rig *rig)
+void rig_end_iteration(struct rig *rig)
 {
     raft_end_iteration(rig->raft, rig->now, &rig->out);
     raft_check_invariants(rig->raft);
@@ -61,7 +61,7 @@ void rig_step(struct rig *rig, struct raft_event event)
 {
     event.now = rig->now;
     raft_step(rig->raft, &event);
-    rig_turn(rig);
+    rig_end_iteration(rig);
 }
 
 void rig_recv(struct rig *rig, struct raft_msg msg)
@@ -76,17 +76,17 @@ void rig_tick_after(struct rig *rig, uint64_t ns)
     rig_step(rig, (struct raft_event){.kind = RAFT_TICK});
 }
 
-void rig_durable(struct rig *rig)
+void rig_complete_writes(struct rig *rig)
 {
     rig_step(rig, (struct raft_event){.kind = RAFT_DURABLE, .write_seq = rig->raft->write_seq});
 }
 
-void rig_apply(struct rig *rig)
+void rig_apply_committed(struct rig *rig)
 {
     rig_step(rig, (struct raft_event){.kind = RAFT_APPLIED, .index = rig->out.commit});
 }
 
-const struct raft_msg *rig_sent(const struct rig *rig, enum raft_msg_kind kind, uint32_t to)
+const struct raft_msg *rig_last_sent(const struct rig *rig, enum raft_msg_kind kind, uint32_t to)
 {
     const struct raft_msg *found = NULL;
 
@@ -96,7 +96,7 @@ const struct raft_msg *rig_sent(const struct rig *rig, enum raft_msg_kind kind, 
     return found;
 }
 
-uint32_t rig_count(const struct rig *rig, enum raft_msg_kind kind)
+uint32_t rig_count_sent(const struct rig *rig, enum raft_msg_kind kind)
 {
     uint32_t count = 0;
 
@@ -121,7 +121,7 @@ struct raft_peer_status rig_peer(const struct rig *rig, uint32_t id)
     return (struct raft_peer_status){0};
 }
 
-static void grant(struct rig *rig, enum raft_msg_kind kind, struct term term)
+static void grant_votes(struct rig *rig, enum raft_msg_kind kind, struct term term)
 {
     const struct raft_members *c = raft_current_config(rig->raft);
     const enum raft_role role = rig->raft->role;
@@ -138,13 +138,13 @@ void rig_elect(struct rig *rig)
     const struct term term = {rig->raft->state.term.v + 1};
 
     rig_tick_after(rig, 3 * NS_PER_SEC);
-    if (rig->raft->role == RAFT_PRECANDIDATE) grant(rig, RAFT_PREVOTE_REPLY, term);
-    if (rig->raft->role == RAFT_CANDIDATE) grant(rig, RAFT_VOTE_REPLY, term);
+    if (rig->raft->role == RAFT_PRECANDIDATE) grant_votes(rig, RAFT_PREVOTE_REPLY, term);
+    if (rig->raft->role == RAFT_CANDIDATE) grant_votes(rig, RAFT_VOTE_REPLY, term);
     assert_int_equal(rig->raft->role, RAFT_LEADER);
-    rig_durable(rig);
+    rig_complete_writes(rig);
 }
 
-void rig_ack(struct rig *rig, uint32_t from, uint64_t match)
+void rig_recv_ack(struct rig *rig, uint32_t from, uint64_t match)
 {
     rig_recv(rig, (struct raft_msg){
                       .kind = RAFT_APPEND_REPLY,
@@ -156,15 +156,15 @@ void rig_ack(struct rig *rig, uint32_t from, uint64_t match)
                   });
 }
 
-void rig_lead(struct rig *rig)
+void rig_become_ready_leader(struct rig *rig)
 {
     rig_elect(rig);
     const uint64_t last = rig->raft->log.last.v;
     for (uint32_t i = rig->raft->n_peers; i-- > 0;)
-        rig_ack(rig, rig->raft->peers[i].id.v, last);
-    rig_turn(rig);
+        rig_recv_ack(rig, rig->raft->peers[i].id.v, last);
+    rig_end_iteration(rig);
     assert_int_equal(rig->out.commit.v, last);
-    rig_apply(rig);
+    rig_apply_committed(rig);
     assert_true(rig_info(rig).ready);
 }
 
@@ -173,8 +173,8 @@ struct log_index rig_propose(struct rig *rig, const char *text)
     return raft_propose(rig->raft, bytes_of_str(text), NULL);
 }
 
-void rig_append(struct rig *rig, uint32_t from, uint64_t term, uint64_t prev, uint64_t prev_term,
-                const uint64_t *terms, uint32_t n, uint64_t commit)
+void rig_recv_append(struct rig *rig, uint32_t from, uint64_t term, uint64_t prev,
+                     uint64_t prev_term, const uint64_t *terms, uint32_t n, uint64_t commit)
 {
     struct raft_entry entries[RIG_MSGS_MAX];
 
@@ -196,8 +196,8 @@ void rig_append(struct rig *rig, uint32_t from, uint64_t term, uint64_t prev, ui
                   });
 }
 
-void rig_append_config(struct rig *rig, uint32_t from, uint64_t term, uint64_t prev,
-                       uint64_t prev_term, const struct raft_config *config, uint64_t commit)
+void rig_recv_config(struct rig *rig, uint32_t from, uint64_t term, uint64_t prev,
+                     uint64_t prev_term, const struct raft_config *config, uint64_t commit)
 {
     struct buf encoded = buf_new(&rig->mem);
 
@@ -214,8 +214,8 @@ void rig_append_config(struct rig *rig, uint32_t from, uint64_t term, uint64_t p
     buf_free(&encoded);
 }
 
-struct raft_msg rig_refusal(const struct rig *rig, uint32_t from, uint64_t prev, uint64_t hint,
-                            uint64_t hint_term)
+struct raft_msg rig_make_rejection(const struct rig *rig, uint32_t from, uint64_t prev,
+                                   uint64_t hint, uint64_t hint_term)
 {
     return (struct raft_msg){.kind = RAFT_APPEND_REPLY,
                              .flags = RAFT_REJECT,
@@ -227,11 +227,11 @@ struct raft_msg rig_refusal(const struct rig *rig, uint32_t from, uint64_t prev,
                              .round = rig->raft->round};
 }
 
-void rig_restore(struct rig *rig, const uint64_t *terms, uint32_t n)
+void rig_restore_entries(struct rig *rig, const uint64_t *terms, uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++)
         raft_restore_entry(
             rig->raft,
             &(struct raft_entry){{i + 1}, {terms[i]}, RAFT_COMMAND, BYTES_OF("old"), NULL});
-    rig_turn(rig);
+    rig_end_iteration(rig);
 }

@@ -8,7 +8,7 @@
 #include "mem_test_alloc.h"
 #include "replication/raft/raft.h"
 
-static jmp_buf impossible;
+static jmp_buf check_failure_jump;
 
 /* Replaces the usual check_failed(), so that a failed check() returns to the test instead
  * of aborting. */
@@ -17,20 +17,20 @@ _Noreturn void check_failed(const char *what, const char *file, int line)
     (void)what;
     (void)file;
     (void)line;
-    longjmp(impossible, 1);
+    longjmp(check_failure_jump, 1);
 }
 
 /* Returns the state after `event`, or RAFT_TRUST_END if the transition fails a
  * check(). */
-static enum raft_trust after(uint32_t trust, uint32_t event)
+static enum raft_trust actual_next_state(uint32_t trust, uint32_t event)
 {
-    if (setjmp(impossible) != 0) return RAFT_TRUST_END;
+    if (setjmp(check_failure_jump) != 0) return RAFT_TRUST_END;
     return raft_trust_next_state((enum raft_trust)trust, (enum raft_trust_event)event);
 }
 
-static enum raft_trust expected(enum raft_trust from, enum raft_trust_event event)
+static enum raft_trust expected_next_state(enum raft_trust from, enum raft_trust_event event)
 {
-    const bool whole = from == RAFT_TRUST_INTACT;
+    const bool is_intact = from == RAFT_TRUST_INTACT;
 
     switch (event) {
     /* Corruption overrides every other state. */
@@ -39,8 +39,8 @@ static enum raft_trust expected(enum raft_trust from, enum raft_trust_event even
         /* A returning replica is empty, and so must not take part in elections. */
         return raft_trust_may_vote(from) ? RAFT_TRUST_REJOINED : from;
     /* The next two events do not change a replica that already needs repair. */
-    case RAFT_TRUST_ON_REBOOT: return whole ? RAFT_TRUST_REBOOTED : from;
-    case RAFT_TRUST_ON_LOSS_DETECTED: return whole ? RAFT_TRUST_CORRUPT : from;
+    case RAFT_TRUST_ON_REBOOT: return is_intact ? RAFT_TRUST_REBOOTED : from;
+    case RAFT_TRUST_ON_LOSS_DETECTED: return is_intact ? RAFT_TRUST_CORRUPT : from;
     case RAFT_TRUST_ON_REPAIRED:
     case RAFT_TRUST_ON_FORCED_FAILOVER: return RAFT_TRUST_INTACT;
     case RAFT_TRUST_ON_ELECTED:
@@ -50,29 +50,30 @@ static enum raft_trust expected(enum raft_trust from, enum raft_trust_event even
     return RAFT_TRUST_END;
 }
 
-static void each_event_moves_each_state_as_its_rule_says(void **state)
+static void every_trust_transition_matches_rules(void **state)
 {
     (void)state;
     for (uint32_t from = 0; from < RAFT_TRUST_END; from++)
         for (uint32_t event = 1; event < RAFT_TRUST_EVENT_END; event++)
-            assert_int_equal(after(from, event),
-                             expected((enum raft_trust)from, (enum raft_trust_event)event));
+            assert_int_equal(
+                actual_next_state(from, event),
+                expected_next_state((enum raft_trust)from, (enum raft_trust_event)event));
 }
 
-static void what_is_no_state_or_no_event_is_a_failed_check(void **state)
+static void invalid_trust_state_or_event_fails_check(void **state)
 {
     (void)state;
-    assert_int_equal(after(RAFT_TRUST_END, RAFT_TRUST_ON_REPAIRED), RAFT_TRUST_END);
-    assert_int_equal(after(RAFT_TRUST_INTACT, 0), RAFT_TRUST_END);
-    assert_int_equal(after(RAFT_TRUST_INTACT, RAFT_TRUST_EVENT_END), RAFT_TRUST_END);
+    assert_int_equal(actual_next_state(RAFT_TRUST_END, RAFT_TRUST_ON_REPAIRED), RAFT_TRUST_END);
+    assert_int_equal(actual_next_state(RAFT_TRUST_INTACT, 0), RAFT_TRUST_END);
+    assert_int_equal(actual_next_state(RAFT_TRUST_INTACT, RAFT_TRUST_EVENT_END), RAFT_TRUST_END);
 }
 
 /* Scenarios R102 and R103. */
-static void a_replica_may_do_what_its_state_allows(void **state)
+static void trust_state_determines_vote_and_quorum_rights(void **state)
 {
     static const struct {
-        bool elects, counts, recalls;
-    } may[RAFT_TRUST_END] = {
+        bool may_vote, counts_in_quorum, has_hard_state;
+    } expected[RAFT_TRUST_END] = {
         [RAFT_TRUST_INTACT] = {true, true, true},
         [RAFT_TRUST_REBOOTED] = {true, false, false},
         [RAFT_TRUST_REJOINED] = {false, false, true},
@@ -80,15 +81,15 @@ static void a_replica_may_do_what_its_state_allows(void **state)
     };
     (void)state;
     for (enum raft_trust t = 0; t < RAFT_TRUST_END; t++) {
-        assert_int_equal(raft_trust_may_vote(t), may[t].elects);
-        assert_int_equal(raft_trust_counts_in_quorum(t), may[t].counts);
-        assert_int_equal(raft_trust_has_hard_state(t), may[t].recalls);
+        assert_int_equal(raft_trust_may_vote(t), expected[t].may_vote);
+        assert_int_equal(raft_trust_counts_in_quorum(t), expected[t].counts_in_quorum);
+        assert_int_equal(raft_trust_has_hard_state(t), expected[t].has_hard_state);
     }
 }
 
 /* Checks the trust bits of the STATE record (docs/internals/disk-format.md). Bit patterns
  * that belong to no state are refused. */
-static void each_state_has_its_bits_on_disk(void **state)
+static void trust_states_have_fixed_disk_encoding(void **state)
 {
     static const int trust_of[8] = {RAFT_TRUST_INTACT,
                                     RAFT_TRUST_CORRUPT,
@@ -119,10 +120,10 @@ static void each_state_has_its_bits_on_disk(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(each_event_moves_each_state_as_its_rule_says),
-        cmocka_unit_test(what_is_no_state_or_no_event_is_a_failed_check),
-        cmocka_unit_test(a_replica_may_do_what_its_state_allows),
-        cmocka_unit_test(each_state_has_its_bits_on_disk),
+        cmocka_unit_test(every_trust_transition_matches_rules),
+        cmocka_unit_test(invalid_trust_state_or_event_fails_check),
+        cmocka_unit_test(trust_state_determines_vote_and_quorum_rights),
+        cmocka_unit_test(trust_states_have_fixed_disk_encoding),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

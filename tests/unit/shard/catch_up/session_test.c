@@ -11,44 +11,45 @@
 /* ---- two sessions ---- */
 
 /* A source of `n` random records. */
-struct records {
-    uint32_t n, bytes;
-    uint32_t changes_every, lacks_every; /* 0 means never. */
+struct record_generator {
+    uint32_t n, record_bytes;
+    uint32_t changes_every, skips_every; /* 0 means never. */
     uint32_t next;
     uint8_t record[1 << 17];
 };
 
-static bool next_record(void *ctx, uint64_t *place, struct bytes *record)
+static bool next_record(void *ctx, uint64_t *position, struct bytes *record)
 {
-    struct records *r = ctx;
+    struct record_generator *r = ctx;
 
-    if (r->lacks_every != 0 && r->next % r->lacks_every == 0) r->next++;
+    if (r->skips_every != 0 && r->next % r->skips_every == 0) r->next++;
     if (r->next >= r->n) return false;
     struct prng p = prng_seed(r->next);
-    *place = UINT64_MAX / 2 / r->n * r->next + prng_below(&p, UINT64_MAX / 2 / r->n);
-    for (uint32_t i = 0; i < r->bytes; i += 8)
+    *position = UINT64_MAX / 2 / r->n * r->next + prng_below(&p, UINT64_MAX / 2 / r->n);
+    for (uint32_t i = 0; i < r->record_bytes; i += 8)
         store_u64le(r->record + i, prng_next(&p));
-    if (r->changes_every != 0 && r->next % r->changes_every == 0) r->record[r->bytes / 2]++;
-    *record = (struct bytes){r->record, r->bytes};
+    if (r->changes_every != 0 && r->next % r->changes_every == 0) r->record[r->record_bytes / 2]++;
+    *record = (struct bytes){r->record, r->record_bytes};
     r->next++;
     return true;
 }
 
-struct pair {
-    struct shards *w;
+struct session_pair {
+    struct shard_world *w;
     struct shard *shard;
     struct catch_up *sender, *receiver;
-    struct records sent, expected, old[2];
-    uint32_t loses_every; /* One in this many messages is lost, on average. */
-    uint64_t bytes;       /* Of all messages. */
+    struct record_generator sent, expected, old[2];
+    uint32_t loses_every;   /* One in this many messages is lost, on average. */
+    uint64_t message_bytes; /* Of all messages. */
 };
 
-static struct pair *pair_new(const struct records *sent, const struct records *old)
+static struct session_pair *pair_new(const struct record_generator *sent,
+                                     const struct record_generator *old)
 {
-    struct pair *p = calloc(1, sizeof *p);
+    struct session_pair *p = calloc(1, sizeof *p);
 
     p->w = shards_new(1, 1);
-    p->shard = p->w->at[1].shard;
+    p->shard = p->w->replicas[1].shard;
     p->shard->config.snapshot_range_bytes = 512;
     p->shard->config.snapshot_piece_bytes = 16 << 10;
     p->sent = p->expected = *sent;
@@ -68,7 +69,7 @@ static struct pair *pair_new(const struct records *sent, const struct records *o
     return p;
 }
 
-static void pair_free(struct pair *p)
+static void pair_free(struct session_pair *p)
 {
     catch_up_free(p->sender);
     catch_up_free(p->receiver);
@@ -77,15 +78,15 @@ static void pair_free(struct pair *p)
 }
 
 /* Lets `from` work, and delivers its messages to `to`, unless `to` is NULL. */
-static void step(struct pair *p, struct catch_up *from, struct catch_up *to)
+static void step_session(struct session_pair *p, struct catch_up *from, struct catch_up *to)
 {
     struct buf message = buf_new(&p->w->mem);
     uint64_t space = UINT64_MAX;
 
     assert_in_range(catch_up_scan(from, 1000), 0, 1100);
     for (; catch_up_next_message(from, &space, &message); message.len = 0) {
-        p->bytes += message.len;
-        if (p->loses_every != 0 && prng_below(&p->w->starts, p->loses_every) == 0) continue;
+        p->message_bytes += message.len;
+        if (p->loses_every != 0 && prng_below(&p->w->prng, p->loses_every) == 0) continue;
         for (uint32_t i = 0; to != NULL && i < 2; i++)
             assert_true(catch_up_receive(to, buf_bytes(&message)));
     }
@@ -93,30 +94,30 @@ static void step(struct pair *p, struct catch_up *from, struct catch_up *to)
 }
 
 /* Runs the transfer, and checks each record that the receiver gets. */
-static enum catch_up_state run(struct pair *p)
+static enum catch_up_state run_transfer_and_verify(struct session_pair *p)
 {
     struct bytes got, expected;
-    uint64_t place;
+    uint64_t position;
 
     while (catch_up_state(p->receiver) == CATCH_UP_RUNNING) {
         p->shard->now.ns += 10 * NS_PER_MS;
-        step(p, p->receiver, p->sender);
-        step(p, p->sender, p->receiver);
+        step_session(p, p->receiver, p->sender);
+        step_session(p, p->sender, p->receiver);
         while (catch_up_take_record(p->receiver, &got)) {
-            assert_true(next_record(&p->expected, &place, &expected));
+            assert_true(next_record(&p->expected, &position, &expected));
             assert_true(bytes_equal(got, expected));
         }
     }
     if (catch_up_state(p->receiver) == CATCH_UP_COMPLETE)
-        assert_false(next_record(&p->expected, &place, &expected));
+        assert_false(next_record(&p->expected, &position, &expected));
     return catch_up_state(p->receiver);
 }
 
-static void the_traffic_follows_the_difference(void **state)
+static void catch_up_traffic_is_proportional_to_difference(void **state)
 {
     enum { N = 20000, SIZE = 240, ALL = N * SIZE };
     static const struct {
-        uint32_t n, bytes, changes_every, lacks_every, old_n, old_lacks_every;
+        uint32_t n, bytes, changes_every, skips_every, old_n, old_skips_every;
         uint64_t bytes_max;
     } cases[] = {
         {N, SIZE, 0, 0, N, 0, ALL / 100},       /* Equal. */
@@ -132,15 +133,16 @@ static void the_traffic_follows_the_difference(void **state)
     (void)state;
 
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
-        struct pair *p = pair_new(&(struct records){.n = cases[i].n,
-                                                    .bytes = cases[i].bytes,
-                                                    .changes_every = cases[i].changes_every,
-                                                    .lacks_every = cases[i].lacks_every},
-                                  &(struct records){.n = cases[i].old_n,
-                                                    .bytes = cases[i].bytes,
-                                                    .lacks_every = cases[i].old_lacks_every});
-        assert_int_equal(run(p), CATCH_UP_COMPLETE);
-        assert_in_range(p->bytes, 0, cases[i].bytes_max);
+        struct session_pair *p = pair_new(
+            &(struct record_generator){.n = cases[i].n,
+                                       .record_bytes = cases[i].bytes,
+                                       .changes_every = cases[i].changes_every,
+                                       .skips_every = cases[i].skips_every},
+            &(struct record_generator){.n = cases[i].old_n,
+                                       .record_bytes = cases[i].bytes,
+                                       .skips_every = cases[i].old_skips_every});
+        assert_int_equal(run_transfer_and_verify(p), CATCH_UP_COMPLETE);
+        assert_in_range(p->message_bytes, 0, cases[i].bytes_max);
         pair_free(p);
     }
 }
@@ -149,28 +151,30 @@ static void lost_messages_are_sent_again(void **state)
 {
     (void)state;
     for (uint32_t every = 5; every < 12; every += 3) {
-        struct pair *p = pair_new(&(struct records){.n = 3000, .bytes = 240, .changes_every = 9},
-                                  &(struct records){.n = 3000, .bytes = 240});
+        struct session_pair *p = pair_new(
+            &(struct record_generator){.n = 3000, .record_bytes = 240, .changes_every = 9},
+            &(struct record_generator){.n = 3000, .record_bytes = 240});
         p->loses_every = every;
-        assert_int_equal(run(p), CATCH_UP_COMPLETE);
+        assert_int_equal(run_transfer_and_verify(p), CATCH_UP_COMPLETE);
         pair_free(p);
     }
 }
 
 static void old_data_that_changes_between_the_scans_fails_verification(void **state)
 {
-    const struct records same = {.n = 3000, .bytes = 240};
-    struct pair *p = pair_new(&same, &same);
+    const struct record_generator same = {.n = 3000, .record_bytes = 240};
+    struct session_pair *p = pair_new(&same, &same);
     (void)state;
 
     p->old[1].changes_every = 2500;
-    assert_int_equal(run(p), CATCH_UP_INVALID);
+    assert_int_equal(run_transfer_and_verify(p), CATCH_UP_INVALID);
     pair_free(p);
 }
 
-static void a_distant_sender_keeps_8_mb_in_flight(void **state)
+static void high_latency_sender_keeps_8_mb_in_flight(void **state)
 {
-    struct pair *p = pair_new(&(struct records){.n = 200, .bytes = 1 << 17}, &(struct records){0});
+    struct session_pair *p = pair_new(&(struct record_generator){.n = 200, .record_bytes = 1 << 17},
+                                      &(struct record_generator){0});
     struct rtt_table rtts = rtt_table_new(&p->w->mem);
     (void)state;
 
@@ -178,37 +182,37 @@ static void a_distant_sender_keeps_8_mb_in_flight(void **state)
     p->shard->config.raft.rtts = &rtts;
     catch_up_free(p->receiver);
     p->receiver = catch_up_new(p->shard, &(struct catch_up_config){.peer = {2}});
-    step(p, p->receiver, p->sender);
+    step_session(p, p->receiver, p->sender);
     for (uint32_t i = 0; i < 100; i++)
-        step(p, p->sender, NULL);
-    assert_in_range(p->bytes, 8 << 20, 10 << 20);
+        step_session(p, p->sender, NULL);
+    assert_in_range(p->message_bytes, 8 << 20, 10 << 20);
     assert_false(catch_up_can_scan(p->sender));
     p->shard->config.raft.rtts = NULL;
     rtt_table_free(&rtts);
     pair_free(p);
 }
 
-static void a_server_without_free_memory_works_in_small_steps(void **state)
+static void catch_up_uses_small_steps_when_memory_is_full(void **state)
 {
-    const struct records same = {.n = 4000, .bytes = 1024};
-    struct pair *p = pair_new(&same, &(struct records){0});
+    const struct record_generator same = {.n = 4000, .record_bytes = 1024};
+    struct session_pair *p = pair_new(&same, &(struct record_generator){0});
     struct bytes record;
     uint32_t n_decoded = 0;
     (void)state;
 
     p->shard->config.mem->limit = 1;
-    step(p, p->receiver, p->sender);
-    step(p, p->sender, p->receiver);
-    assert_in_range(p->bytes, 64 << 10, 160 << 10);
-    assert_int_equal(run(p), CATCH_UP_COMPLETE);
+    step_session(p, p->receiver, p->sender);
+    step_session(p, p->sender, p->receiver);
+    assert_in_range(p->message_bytes, 64 << 10, 160 << 10);
+    assert_int_equal(run_transfer_and_verify(p), CATCH_UP_COMPLETE);
     pair_free(p);
 
     /* A few edits yield all records of an equal receiver. */
     p = pair_new(&same, &same);
     p->shard->config.mem->limit = 1;
     for (uint32_t i = 0; i < 100; i++) {
-        step(p, p->receiver, p->sender);
-        step(p, p->sender, p->receiver);
+        step_session(p, p->receiver, p->sender);
+        step_session(p, p->sender, p->receiver);
     }
     while (catch_up_take_record(p->receiver, &record))
         n_decoded++;
@@ -216,10 +220,10 @@ static void a_server_without_free_memory_works_in_small_steps(void **state)
     pair_free(p);
 }
 
-static void a_long_scan_is_no_timeout(void **state)
+static void slow_scan_does_not_time_out(void **state)
 {
-    const struct records same = {.n = 3000, .bytes = 240};
-    struct pair *p = pair_new(&same, &same);
+    const struct record_generator same = {.n = 3000, .record_bytes = 240};
+    struct session_pair *p = pair_new(&same, &same);
     struct buf message = buf_new(&p->w->mem);
     uint64_t space = UINT64_MAX;
     (void)state;
@@ -242,7 +246,7 @@ static void a_long_scan_is_no_timeout(void **state)
 
 static bool accepts_summaries(struct bytes summaries)
 {
-    struct pair *p = pair_new(&(struct records){0}, &(struct records){0});
+    struct session_pair *p = pair_new(&(struct record_generator){0}, &(struct record_generator){0});
     struct duplex peer = duplex_new(&p->w->mem, false);
     struct buf message = buf_new(&p->w->mem);
 
@@ -277,13 +281,13 @@ static void malformed_summaries_are_refused(void **state)
 
 enum { KEYS = 150, VALUE = 300 };
 
-static void set_keys(struct shards *w, uint32_t leader, uint32_t n, uint32_t version)
+static void set_keys(struct shard_world *w, uint32_t leader, uint32_t n, uint32_t version)
 {
     char line[VALUE + 50];
 
     for (uint32_t i = 0; i < n; i++) {
         snprintf(line, sizeof line, "SET key%u %0*u", i, VALUE, version);
-        assert_int_equal(shards_ask(w, leader, line), SHARD_ACCEPTED);
+        assert_int_equal(shards_submit(w, leader, line), SHARD_ACCEPTED);
         if (i % 10 == 9) shards_run(w, 20);
     }
     shards_run(w, 200);
@@ -291,94 +295,96 @@ static void set_keys(struct shards *w, uint32_t leader, uint32_t n, uint32_t ver
 
 /* Returns a shard whose isolated replica *away has missed changes to `n` keys. That
  * replica has written no checkpoint of its data. */
-static struct shards *fall_behind(uint32_t n, uint32_t *leader, uint32_t *away)
+static struct shard_world *create_shard_with_lagging_replica(uint32_t n, uint32_t *leader,
+                                                             uint32_t *lagging)
 {
-    struct shards *w = shards_new(3, 3);
+    struct shard_world *w = shards_new(3, 3);
 
     for (uint32_t id = 1; id <= 3; id++)
-        w->at[id].shard->config.snapshot_range_bytes = 512;
-    *leader = shards_lead(w);
-    *away = shards_follower(w, *leader, 0);
+        w->replicas[id].shard->config.snapshot_range_bytes = 512;
+    *leader = shards_await_leader(w);
+    *lagging = shards_follower(w, *leader, 0);
     set_keys(w, *leader, KEYS, 1);
-    shards_isolate(w, *away, true);
+    shards_isolate(w, *lagging, true);
     shards_run(w, 3000);
     set_keys(w, *leader, n, 2);
     for (uint32_t id = 1; id <= 3; id++)
-        if (id != *away) shard_request_checkpoint(w->at[id].shard);
+        if (id != *lagging) shard_request_checkpoint(w->replicas[id].shard);
     shards_run(w, 50);
     return w;
 }
 
-static void finish(struct shards *w, uint32_t away)
+static void reconnect_and_expect_snapshot(struct shard_world *w, uint32_t lagging)
 {
-    w->passes = NULL;
-    shards_isolate(w, away, false);
+    w->filter = NULL;
+    shards_isolate(w, lagging, false);
     shards_run(w, 10000);
-    assert_int_equal(w->at[away].counts.snapshots_installed, 1);
+    assert_int_equal(w->replicas[lagging].counts.snapshots_installed, 1);
     shards_assert_equal(w);
 }
 
-static void the_rate_limit_counts_only_the_bytes_that_are_sent(void **state)
+static void snapshot_rate_limit_counts_only_bytes_sent(void **state)
 {
-    uint32_t leader, away;
-    struct shards *w = fall_behind(2, &leader, &away);
+    uint32_t leader, lagging;
+    struct shard_world *w = create_shard_with_lagging_replica(2, &leader, &lagging);
     (void)state;
 
     w->rate.bytes_per_s = KEYS * VALUE / 20; /* A full snapshot would take 20 seconds. */
-    finish(w, away);
-    assert_in_range(w->at[leader].counts.snapshot_bytes_sent, 2 * VALUE, 10 * VALUE);
-    assert_true(w->at[away].counts.snapshot_bytes_reused > (KEYS - 10) * VALUE);
+    reconnect_and_expect_snapshot(w, lagging);
+    assert_in_range(w->replicas[leader].counts.snapshot_bytes_sent, 2 * VALUE, 10 * VALUE);
+    assert_true(w->replicas[lagging].counts.snapshot_bytes_reused > (KEYS - 10) * VALUE);
     shards_free(w);
 }
 
-static void a_failed_verification_causes_a_full_snapshot(void **state)
+static void failed_verification_falls_back_to_full_snapshot(void **state)
 {
-    uint32_t leader, away;
-    struct shards *w = fall_behind(2, &leader, &away);
+    uint32_t leader, lagging;
+    struct shard_world *w = create_shard_with_lagging_replica(2, &leader, &lagging);
     (void)state;
 
-    w->at[leader].shard->config.bug_range_same = true;
-    finish(w, away);
-    assert_int_equal(w->at[away].counts.snapshot_fallbacks, 1);
-    assert_true(w->at[away].counts.snapshot_bytes_received > KEYS * VALUE);
-    assert_false(w->at[away].shard->wants_full_snapshot);
+    w->replicas[leader].shard->config.bug_range_same = true;
+    reconnect_and_expect_snapshot(w, lagging);
+    assert_int_equal(w->replicas[lagging].counts.snapshot_fallbacks, 1);
+    assert_true(w->replicas[lagging].counts.snapshot_bytes_received > KEYS * VALUE);
+    assert_false(w->replicas[lagging].shard->wants_full_snapshot);
     shards_free(w);
 }
 
-static uint32_t pass_some(struct shards *w, uint32_t from, struct raft_msg *m)
+static uint32_t pass_first_n_snapshot_messages(struct shard_world *w, uint32_t from,
+                                               struct raft_msg *m)
 {
     (void)from;
     if (m->kind != RAFT_SNAPSHOT && m->kind != RAFT_SNAPSHOT_REPLY) return 1;
-    if (w->passed == 0) return 0;
-    w->passed--;
+    if (w->filter_count == 0) return 0;
+    w->filter_count--;
     return 1;
 }
 
-static void a_crash_after_any_message_loses_nothing(void **state)
+static void catch_up_completes_after_crash_at_any_message(void **state)
 {
     (void)state;
     for (uint32_t i = 0; i < 2 * 9; i++) {
-        uint32_t leader, away;
-        struct shards *w = fall_behind(2, &leader, &away);
-        const uint32_t victim = i % 2 == 0 ? leader : away;
+        uint32_t leader, lagging;
+        struct shard_world *w = create_shard_with_lagging_replica(2, &leader, &lagging);
+        const uint32_t victim = i % 2 == 0 ? leader : lagging;
 
-        w->passes = pass_some;
-        w->passed = i / 2;
-        shards_isolate(w, away, false);
+        w->filter = pass_first_n_snapshot_messages;
+        w->filter_count = i / 2;
+        shards_isolate(w, lagging, false);
         shards_run(w, 500);
         shards_crash(w, victim);
         shards_start(w, victim, false);
-        w->at[victim].shard->config.snapshot_range_bytes = 512;
-        finish(w, away);
-        assert_int_equal(w->at[away].counts.snapshot_fallbacks, 0);
+        w->replicas[victim].shard->config.snapshot_range_bytes = 512;
+        reconnect_and_expect_snapshot(w, lagging);
+        assert_int_equal(w->replicas[lagging].counts.snapshot_fallbacks, 0);
         shards_free(w);
     }
 }
 
-static void an_interrupted_snapshot_resumes(void **state)
+static void interrupted_differential_snapshot_resumes(void **state)
 {
-    uint32_t leader, away;
-    struct shards *w = fall_behind(KEYS, &leader, &away);
+    uint32_t leader, lagging;
+    struct shard_world *w = create_shard_with_lagging_replica(KEYS, &leader, &lagging);
     char line[1 << 15];
     (void)state;
 
@@ -388,55 +394,56 @@ static void an_interrupted_snapshot_resumes(void **state)
         line[sizeof line - 1] = 0;
         shards_expect(w, leader, line, "+OK\r\n");
     }
-    shard_request_checkpoint(w->at[leader].shard);
+    shard_request_checkpoint(w->replicas[leader].shard);
     shards_run(w, 50);
-    w->passes = pass_some;
-    w->passed = 500; /* Two thirds of the pieces. */
-    shards_isolate(w, away, false);
+    w->filter = pass_first_n_snapshot_messages;
+    w->filter_count = 500; /* Two thirds of the pieces. */
+    shards_isolate(w, lagging, false);
     shards_run(w, 25000);
-    const uint64_t before = w->at[away].counts.snapshot_bytes_received;
-    assert_true(before > 200000 && w->at[away].counts.snapshots_installed == 0);
-    finish(w, away);
-    assert_true(w->at[away].counts.snapshot_bytes_received - before < 250000);
-    assert_int_equal(w->at[away].counts.snapshot_fallbacks, 0);
+    const uint64_t before = w->replicas[lagging].counts.snapshot_bytes_received;
+    assert_true(before > 200000 && w->replicas[lagging].counts.snapshots_installed == 0);
+    reconnect_and_expect_snapshot(w, lagging);
+    assert_true(w->replicas[lagging].counts.snapshot_bytes_received - before < 250000);
+    assert_int_equal(w->replicas[lagging].counts.snapshot_fallbacks, 0);
     shards_free(w);
 }
 
-static uint32_t lose_first_done(struct shards *w, uint32_t from, struct raft_msg *m)
+static uint32_t drop_first_final_snapshot_reply(struct shard_world *w, uint32_t from,
+                                                struct raft_msg *m)
 {
     (void)from;
-    return m->kind != RAFT_SNAPSHOT_REPLY || !(m->flags & RAFT_LAST_CHUNK) || w->passed++ > 0;
+    return m->kind != RAFT_SNAPSHOT_REPLY || !(m->flags & RAFT_LAST_CHUNK) || w->filter_count++ > 0;
 }
 
-static void the_sender_learns_that_its_snapshot_is_not_needed(void **state)
+static void snapshot_sender_stops_even_if_final_reply_is_lost(void **state)
 {
-    uint32_t leader, away;
-    struct shards *w = fall_behind(2, &leader, &away);
+    uint32_t leader, lagging;
+    struct shard_world *w = create_shard_with_lagging_replica(2, &leader, &lagging);
     (void)state;
 
-    w->passes = lose_first_done;
-    shards_isolate(w, away, false);
+    w->filter = drop_first_final_snapshot_reply;
+    shards_isolate(w, lagging, false);
     shards_run(w, 2000);
-    assert_int_equal(w->passed, 2);
-    assert_int_equal(w->at[leader].shard->senders[0].to.v, 0);
+    assert_int_equal(w->filter_count, 2);
+    assert_int_equal(w->replicas[leader].shard->senders[0].to.v, 0);
     shards_free(w);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(the_traffic_follows_the_difference),
+        cmocka_unit_test(catch_up_traffic_is_proportional_to_difference),
         cmocka_unit_test(lost_messages_are_sent_again),
         cmocka_unit_test(old_data_that_changes_between_the_scans_fails_verification),
-        cmocka_unit_test(a_distant_sender_keeps_8_mb_in_flight),
-        cmocka_unit_test(a_server_without_free_memory_works_in_small_steps),
-        cmocka_unit_test(a_long_scan_is_no_timeout),
+        cmocka_unit_test(high_latency_sender_keeps_8_mb_in_flight),
+        cmocka_unit_test(catch_up_uses_small_steps_when_memory_is_full),
+        cmocka_unit_test(slow_scan_does_not_time_out),
         cmocka_unit_test(malformed_summaries_are_refused),
-        cmocka_unit_test(the_rate_limit_counts_only_the_bytes_that_are_sent),
-        cmocka_unit_test(a_failed_verification_causes_a_full_snapshot),
-        cmocka_unit_test(a_crash_after_any_message_loses_nothing),
-        cmocka_unit_test(the_sender_learns_that_its_snapshot_is_not_needed),
-        cmocka_unit_test(an_interrupted_snapshot_resumes),
+        cmocka_unit_test(snapshot_rate_limit_counts_only_bytes_sent),
+        cmocka_unit_test(failed_verification_falls_back_to_full_snapshot),
+        cmocka_unit_test(catch_up_completes_after_crash_at_any_message),
+        cmocka_unit_test(snapshot_sender_stops_even_if_final_reply_is_lost),
+        cmocka_unit_test(interrupted_differential_snapshot_resumes),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -16,9 +16,9 @@ static int remove_record(struct kv_job *job, struct kv_txn *txn)
 }
 
 /* Restarts replica `id` without the stored record of the key `name`. */
-static void hide(struct shards *w, uint32_t id, struct bytes name)
+static void restart_without_record(struct shard_world *w, uint32_t id, struct bytes name)
 {
-    struct kv_memory *kv = w->at[id].kv;
+    struct kv_memory *kv = w->replicas[id].kv;
     struct removal j = {
         .job = {.run = remove_record, .writes = true, .ops = kv_memory_as_kv(kv).ops}};
 
@@ -29,53 +29,54 @@ static void hide(struct shards *w, uint32_t id, struct bytes name)
     shards_start(w, id, false);
 }
 
-static void set_limit(struct shards *w)
+static void set_maxmemory_on_all_replicas(struct shard_world *w)
 {
-    for (uint32_t id = 1; id <= w->n; id++)
-        w->at[id].shard->evict_options.maxmemory_bytes = w->at[id].shard->evict_options.part_bytes =
-            1 << 20;
+    for (uint32_t id = 1; id <= w->n_replicas; id++)
+        w->replicas[id].shard->evict_options.maxmemory_bytes =
+            w->replicas[id].shard->evict_options.part_bytes = 1 << 20;
 }
 
-static void transfer(struct shards *w, uint32_t to)
+static void make_replica_leader(struct shard_world *w, uint32_t to)
 {
     shards_run(w, 500);
-    const uint32_t from = shards_lead(w);
-    if (from != to) shard_transfer_leadership(w->at[from].shard, (struct server_id){to}, w->now);
+    const uint32_t from = shards_await_leader(w);
+    if (from != to)
+        shard_transfer_leadership(w->replicas[from].shard, (struct server_id){to}, w->now);
     shards_run(w, 500);
-    assert_int_equal(shards_lead(w), to);
+    assert_int_equal(shards_await_leader(w), to);
 }
 
-static void test_a_repair_corrects_the_size_that_a_damaged_leader_logged(void **state)
+static void repair_corrects_data_size_logged_by_corrupt_leader(void **state)
 {
-    struct shards *w = shards_new(3, 3);
-    const uint32_t healthy = shards_lead(w), damaged = shards_follower(w, healthy, 0);
-    struct shard *leader = w->at[healthy].shard;
+    struct shard_world *w = shards_new(3, 3);
+    const uint32_t healthy = shards_await_leader(w), corrupt = shards_follower(w, healthy, 0);
+    struct shard *leader = w->replicas[healthy].shard;
 
     (void)state;
-    set_limit(w);
+    set_maxmemory_on_all_replicas(w);
     shards_expect(w, healthy, "SET key value", "+OK\r\n");
     shards_assert_equal(w);
     const uint64_t bytes = shard_data_size(leader).bytes;
     assert_true(bytes > 0);
 
-    hide(w, damaged, BYTES_OF("key"));
-    set_limit(w);
-    transfer(w, damaged);
-    shards_expect(w, damaged, "SET key value", "+OK\r\n");
-    transfer(w, healthy);
+    restart_without_record(w, corrupt, BYTES_OF("key"));
+    set_maxmemory_on_all_replicas(w);
+    make_replica_leader(w, corrupt);
+    shards_expect(w, corrupt, "SET key value", "+OK\r\n");
+    make_replica_leader(w, healthy);
     assert_int_equal(shard_data_size(leader).bytes, 2 * bytes);
 
-    shard_send_snapshot(leader, (struct server_id){damaged}, shard_applied_index(leader), w->now);
+    shard_send_snapshot(leader, (struct server_id){corrupt}, shard_applied_index(leader), w->now);
     shards_run(w, 500);
-    for (uint32_t id = 1; id <= w->n; id++)
-        assert_int_equal(shard_data_size(w->at[id].shard).bytes, bytes);
+    for (uint32_t id = 1; id <= w->n_replicas; id++)
+        assert_int_equal(shard_data_size(w->replicas[id].shard).bytes, bytes);
     shards_free(w);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_a_repair_corrects_the_size_that_a_damaged_leader_logged),
+        cmocka_unit_test(repair_corrects_data_size_logged_by_corrupt_leader),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

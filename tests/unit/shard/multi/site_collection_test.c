@@ -11,22 +11,22 @@
 #include "shard/multi/site.h"
 #include "shard/shard_world.h"
 
-static struct shards *sites_under(enum policy_conflict conflict)
+static struct shard_world *three_sites_with_conflict_policy(enum policy_conflict conflict)
 {
     static struct policy policy;
 
     policy = policy_default(MODE_MULTI);
     policy.conflict = conflict;
-    return shards_new_sites(3, &policy);
+    return shards_new_leaderless(3, &policy);
 }
 
-static struct shards *three_sites(void)
+static struct shard_world *three_crdt_sites(void)
 {
-    return sites_under(CONFLICT_CRDT);
+    return three_sites_with_conflict_policy(CONFLICT_CRDT);
 }
 
-__attribute__((format(printf, 3, 4))) static const char *ask(struct shards *w, uint32_t id,
-                                                             const char *format, ...)
+__attribute__((format(printf, 3, 4))) static const char *run_formatted_command(
+    struct shard_world *w, uint32_t id, const char *format, ...)
 {
     char line[4000];
     va_list args;
@@ -38,40 +38,40 @@ __attribute__((format(printf, 3, 4))) static const char *ask(struct shards *w, u
     return (const char *)w->reply.at;
 }
 
-static void part(struct shards *w, bool cut)
+static void settle_and_partition_sites(struct shard_world *w, bool cut)
 {
     shards_run(w, 500);
-    for (uint32_t id = 1; id <= w->n; id++) {
+    for (uint32_t id = 1; id <= w->n_replicas; id++) {
         shards_isolate(w, id, cut);
-        w->cut[id][id] = false;
+        w->link_down[id][id] = false;
     }
     shards_run(w, cut ? 0 : 20000);
 }
 
-static void forget(struct shards *w, uint32_t sites)
+static void run_tombstone_removal(struct shard_world *w, uint32_t n_sites)
 {
     for (int i = 0; i < 40; i++) {
         shards_run(w, 500);
-        for (uint32_t id = 1; id <= sites; id++)
-            (void)shard_remove_expired(w->at[id].shard, w->wall, w->now);
+        for (uint32_t id = 1; id <= n_sites; id++)
+            (void)shard_remove_expired(w->replicas[id].shard, w->wall, w->now);
     }
 }
 
-static void expect_digests_equal(struct shards *w)
+static void expect_digests_equal(struct shard_world *w)
 {
-    for (uint32_t id = 2; id <= w->n; id++)
+    for (uint32_t id = 2; id <= w->n_replicas; id++)
         assert_int_equal(shards_digest(w, id), shards_digest(w, 1));
 }
 
-static void expect_nothing_stored(struct shards *w)
+static void expect_nothing_stored(struct shard_world *w)
 {
     const struct key_position keys = {0}, pages = {(uint64_t)POSITION_PAGE << KEY_POSITION_BITS};
     struct key_position at;
     struct bytes key;
     struct item item;
 
-    for (uint32_t id = 1; id <= w->n; id++) {
-        struct store *store = shard_store(w->at[id].shard);
+    for (uint32_t id = 1; id <= w->n_replicas; id++) {
+        struct store *store = shard_store(w->replicas[id].shard);
         assert_false(store_next_key_or_tombstone(store, keys, 0, &at, &key, &item));
         assert_false(store_next_key_or_tombstone(store, pages, 0, &at, &key, &item));
         assert_int_equal(store_key_count(store), 0);
@@ -81,12 +81,12 @@ static void expect_nothing_stored(struct shards *w)
 /* Writes enough at sites 1 and 2 that their logs are truncated, so the sites must
  * exchange their whole state. The data exceeds one memtable, so merging it takes several
  * checkpoints. */
-static void outlive_logs(struct shards *w)
+static void write_until_logs_truncate(struct shard_world *w)
 {
     for (uint32_t id = 1; id <= 2; id++) {
         for (int i = 0; i < 400; i++)
-            ask(w, id, "HSET much %u.%d %03500d", id, i, i);
-        shard_request_checkpoint(w->at[id].shard);
+            run_formatted_command(w, id, "HSET much %u.%d %03500d", id, i, i);
+        shard_request_checkpoint(w->replicas[id].shard);
         shards_run(w, 1000);
     }
 }
@@ -96,215 +96,221 @@ static const char *const writes[][2] = {
     {"ZINCRBY", "2 a"}, {"RPUSH", "a b"},    {"SET", "5"},       {"HDEL", "a"},
     {"ZADD", "1 a"},    {"LPOP", ""},        {"DEL", ""},        {"PEXPIRE", "100"},
 };
-enum { FIRSTS = 7, WRITES = sizeof writes / sizeof *writes, KEYS = FIRSTS * WRITES * WRITES };
+enum {
+    INITIAL_STATES = 7,
+    WRITES = sizeof writes / sizeof *writes,
+    KEYS = INITIAL_STATES * WRITES * WRITES
+};
 
-static void write_nth(struct shards *w, uint32_t id, uint32_t key, uint32_t n)
+static void write_nth(struct shard_world *w, uint32_t id, uint32_t key, uint32_t n)
 {
-    ask(w, id, "%s k%u %s", writes[n][0], key, writes[n][1]);
+    run_formatted_command(w, id, "%s k%u %s", writes[n][0], key, writes[n][1]);
 }
 
 /* For each initial state of a key, runs every pair of concurrent writes at sites 1 and 2.
- * The two sites apply each pair in opposite orders. If `by_state` is true, the sites
+ * The two sites apply each pair in opposite orders. If `by_state_transfer` is true, the sites
  * catch up by state transfer instead of from the log. Appends the DUMP of every key at
  * site i to shown[i - 1]. */
-static void play_pairs(enum policy_conflict conflict, bool by_state, struct buf *shown)
+static void run_concurrent_write_pairs(enum policy_conflict conflict, bool by_state_transfer,
+                                       struct buf *dumps)
 {
-    struct shards *w = sites_under(conflict);
+    struct shard_world *w = three_sites_with_conflict_policy(conflict);
     /* A quick run plays every 17th case, which still includes every state and write. */
     const uint32_t step = unit_is_quick() ? 17 : 1;
 
     for (uint32_t k = 0; k < KEYS; k += step)
         write_nth(w, 3, k, k / WRITES / WRITES);
-    part(w, true);
+    settle_and_partition_sites(w, true);
     for (uint32_t id = 1; id <= 2; id++) {
         for (uint32_t k = 0; k < KEYS; k += step)
             write_nth(w, id, k, (id == 1 ? k : k / WRITES) % WRITES);
         shards_run(w, 500);
     }
-    if (by_state) outlive_logs(w);
-    part(w, false);
-    forget(w, 1);
+    if (by_state_transfer) write_until_logs_truncate(w);
+    settle_and_partition_sites(w, false);
+    run_tombstone_removal(w, 1);
     expect_digests_equal(w);
-    for (uint32_t id = 1; id <= w->n; id++) {
-        assert_int_equal(w->at[id].counts.snapshots_installed > 0, by_state);
-        assert_string_equal(ask(w, id, "HLEN much"), by_state ? ":800\r\n" : ":0\r\n");
+    for (uint32_t id = 1; id <= w->n_replicas; id++) {
+        assert_int_equal(w->replicas[id].counts.snapshots_installed > 0, by_state_transfer);
+        assert_string_equal(run_formatted_command(w, id, "HLEN much"),
+                            by_state_transfer ? ":800\r\n" : ":0\r\n");
         for (uint32_t k = 0; k < KEYS; k += step) {
-            ask(w, id, "DUMP k%u", k);
-            buf_put(&shown[id - 1], w->reply.at, w->reply.len);
+            run_formatted_command(w, id, "DUMP k%u", k);
+            buf_put(&dumps[id - 1], w->reply.at, w->reply.len);
         }
     }
-    while (ask(w, 2, "FLUSHALL")[0] != '+')
+    while (run_formatted_command(w, 2, "FLUSHALL")[0] != '+')
         shards_run(w, 100);
-    forget(w, w->n);
+    run_tombstone_removal(w, w->n_replicas);
     expect_nothing_stored(w);
     shards_free(w);
 }
 
-static void compare_plays(enum policy_conflict conflict)
+static void compare_log_and_state_transfer(enum policy_conflict conflict)
 {
     struct mem mem = mem_for_test();
-    struct buf shown[6];
+    struct buf dumps[6];
 
     for (int i = 0; i < 6; i++)
-        shown[i] = buf_new(&mem);
-    play_pairs(conflict, false, shown);
-    play_pairs(conflict, true, shown + 3);
+        dumps[i] = buf_new(&mem);
+    run_concurrent_write_pairs(conflict, false, dumps);
+    run_concurrent_write_pairs(conflict, true, dumps + 3);
     for (int i = 6; i-- > 0;) {
-        assert_true(bytes_equal(buf_bytes(&shown[i]), buf_bytes(&shown[0])));
-        buf_free(&shown[i]);
+        assert_true(bytes_equal(buf_bytes(&dumps[i]), buf_bytes(&dumps[0])));
+        buf_free(&dumps[i]);
     }
 }
 
-static void writes_commute_and_a_join_is_as_good_as_the_logs(void **state)
+static void writes_commute_and_state_transfer_matches_log_replay(void **state)
 {
     (void)state;
-    compare_plays(CONFLICT_CRDT);
-    compare_plays(CONFLICT_LWW);
+    compare_log_and_state_transfer(CONFLICT_CRDT);
+    compare_log_and_state_transfer(CONFLICT_LWW);
 }
 
-static void expect_everywhere(struct shards *w, const char *line, const char *reply)
+static void expect_everywhere(struct shard_world *w, const char *line, const char *reply)
 {
-    for (uint32_t id = 1; id <= w->n; id++)
-        assert_string_equal(ask(w, id, "%s", line), reply);
+    for (uint32_t id = 1; id <= w->n_replicas; id++)
+        assert_string_equal(run_formatted_command(w, id, "%s", line), reply);
 }
 
-static void under_lww_the_later_of_a_write_and_a_removal_holds(void **state)
+static void lww_later_of_element_add_and_remove_wins(void **state)
 {
-    struct shards *w = sites_under(CONFLICT_LWW);
+    struct shard_world *w = three_sites_with_conflict_policy(CONFLICT_LWW);
     (void)state;
 
-    ask(w, 3, "SADD s gone back stays");
-    part(w, true);
-    ask(w, 1, "SADD s gone");
-    ask(w, 1, "SREM s back");
-    ask(w, 2, "SREM s gone");
-    ask(w, 2, "SADD s back");
-    part(w, false);
+    run_formatted_command(w, 3, "SADD s gone back stays");
+    settle_and_partition_sites(w, true);
+    run_formatted_command(w, 1, "SADD s gone");
+    run_formatted_command(w, 1, "SREM s back");
+    run_formatted_command(w, 2, "SREM s gone");
+    run_formatted_command(w, 2, "SADD s back");
+    settle_and_partition_sites(w, false);
     for (int i = 0; i < 2; i++) {
         expect_everywhere(w, "SMISMEMBER s gone back stays", "*3\r\n:0\r\n:1\r\n:1\r\n");
-        forget(w, w->n);
+        run_tombstone_removal(w, w->n_replicas);
     }
     expect_digests_equal(w);
     shards_free(w);
 }
 
-static void play_del(bool by_state)
+static void run_concurrent_del_scenario(bool by_state_transfer)
 {
-    struct shards *w = sites_under(CONFLICT_LWW);
+    struct shard_world *w = three_sites_with_conflict_policy(CONFLICT_LWW);
 
-    ask(w, 3, "SADD gone a");
-    ask(w, 3, "SADD text a");
-    ask(w, 3, "SADD emptied a");
-    ask(w, 3, "SADD s a");
-    part(w, true);
+    run_formatted_command(w, 3, "SADD gone a");
+    run_formatted_command(w, 3, "SADD text a");
+    run_formatted_command(w, 3, "SADD emptied a");
+    run_formatted_command(w, 3, "SADD s a");
+    settle_and_partition_sites(w, true);
     for (int i = 0; i < 500; i++)
-        ask(w, 1, "SADD s older%d", i);
-    ask(w, 1, "SADD gone older");
-    ask(w, 1, "SADD text older");
-    ask(w, 1, "SADD emptied older");
+        run_formatted_command(w, 1, "SADD s older%d", i);
+    run_formatted_command(w, 1, "SADD gone older");
+    run_formatted_command(w, 1, "SADD text older");
+    run_formatted_command(w, 1, "SADD emptied older");
     shards_run(w, 500);
-    ask(w, 2, "DEL s gone");
-    ask(w, 2, "SET text t");
-    ask(w, 2, "SREM emptied a");
+    run_formatted_command(w, 2, "DEL s gone");
+    run_formatted_command(w, 2, "SET text t");
+    run_formatted_command(w, 2, "SREM emptied a");
     shards_run(w, 500);
-    ask(w, 1, "SADD s older7 later");
-    if (by_state) outlive_logs(w);
-    part(w, false);
+    run_formatted_command(w, 1, "SADD s older7 later");
+    if (by_state_transfer) write_until_logs_truncate(w);
+    settle_and_partition_sites(w, false);
     shards_crash(w, 3);
     shards_start(w, 3, false);
-    forget(w, w->n);
+    run_tombstone_removal(w, w->n_replicas);
     expect_everywhere(w, "SCARD s", ":2\r\n");
     expect_everywhere(w, "SMISMEMBER s older7 later", "*2\r\n:1\r\n:1\r\n");
     expect_everywhere(w, "EXISTS gone", ":0\r\n");
     expect_everywhere(w, "GET text", "$1\r\nt\r\n");
     expect_everywhere(w, "SISMEMBER emptied older", ":1\r\n");
-    assert_int_equal(w->at[1].counts.expired, 0);
+    assert_int_equal(w->replicas[1].counts.expired, 0);
     expect_digests_equal(w);
     shards_free(w);
 }
 
-static void under_lww_a_del_takes_older_elements_that_it_has_not_seen(void **state)
+static void lww_del_removes_older_unseen_elements(void **state)
 {
     (void)state;
-    play_del(false);
-    play_del(true);
+    run_concurrent_del_scenario(false);
+    run_concurrent_del_scenario(true);
 }
 
-static void the_type_begun_last_shows_whichever_has_got_a_deadline(void **state)
+static void type_created_last_wins_despite_later_expire(void **state)
 {
-    struct shards *w = three_sites();
+    struct shard_world *w = three_crdt_sites();
     (void)state;
 
-    part(w, true);
-    ask(w, 1, "HSET k a 1");
+    settle_and_partition_sites(w, true);
+    run_formatted_command(w, 1, "HSET k a 1");
     shards_run(w, 500);
-    ask(w, 2, "SADD k b");
+    run_formatted_command(w, 2, "SADD k b");
     shards_run(w, 500);
-    ask(w, 1, "EXPIRE k 1000");
-    part(w, false);
+    run_formatted_command(w, 1, "EXPIRE k 1000");
+    settle_and_partition_sites(w, false);
     expect_everywhere(w, "TYPE k", "+set\r\n");
-    for (uint32_t id = 1; id <= w->n; id++)
-        assert_true(w->at[id].counts.conflicts[CONFLICT_CRDT] > 0);
+    for (uint32_t id = 1; id <= w->n_replicas; id++)
+        assert_true(w->replicas[id].counts.conflicts[CONFLICT_CRDT] > 0);
     shards_free(w);
 }
 
 /* The set expires during a partition. Each of two replicas deletes the expired set and
  * then adds an element. Replica 2 does so later, and its delete must not remove the
  * element that replica 1 has added. */
-static void under_lww_what_has_expired_takes_no_new_element_along(void **state)
+static void lww_expiry_does_not_remove_new_elements(void **state)
 {
-    struct shards *w = sites_under(CONFLICT_LWW);
+    struct shard_world *w = three_sites_with_conflict_policy(CONFLICT_LWW);
     (void)state;
 
-    ask(w, 3, "SADD s a b");
-    ask(w, 3, "PEXPIRE s 100");
-    part(w, true);
-    ask(w, 1, "SADD s a");
-    ask(w, 2, "SADD s c");
-    part(w, false);
+    run_formatted_command(w, 3, "SADD s a b");
+    run_formatted_command(w, 3, "PEXPIRE s 100");
+    settle_and_partition_sites(w, true);
+    run_formatted_command(w, 1, "SADD s a");
+    run_formatted_command(w, 2, "SADD s c");
+    settle_and_partition_sites(w, false);
     expect_everywhere(w, "SMISMEMBER s a b c", "*3\r\n:1\r\n:0\r\n:1\r\n");
     expect_digests_equal(w);
     shards_free(w);
 }
 
-static void a_digest_tells_of_one_element(void **state)
+static void digest_detects_change_of_one_element(void **state)
 {
-    struct shards *w = three_sites();
+    struct shard_world *w = three_crdt_sites();
     (void)state;
 
     for (int i = 0; i < 300; i++)
-        ask(w, 1 + (uint32_t)i % 3, "ZINCRBY board 1 player%d", i);
-    part(w, true);
+        run_formatted_command(w, 1 + (uint32_t)i % 3, "ZINCRBY board 1 player%d", i);
+    settle_and_partition_sites(w, true);
     expect_digests_equal(w);
-    ask(w, 1, "ZINCRBY board 1 player0");
+    run_formatted_command(w, 1, "ZINCRBY board 1 player0");
     /* The log entry is small, regardless of the size of the sorted set. */
-    assert_in_range(w->at[1].shard->entry.len, 1, 120);
+    assert_in_range(w->replicas[1].shard->entry.len, 1, 120);
     assert_int_not_equal(shards_digest(w, 1), shards_digest(w, 2));
     shards_free(w);
 }
 
-static uint64_t stored_bytes(struct shards *w, uint32_t id)
+static uint64_t stored_bytes(struct shard_world *w, uint32_t id)
 {
     struct item item;
 
-    assert_true(store_find(shard_store(w->at[id].shard), BYTES_OF("board"), &item));
+    assert_true(store_find(shard_store(w->replicas[id].shard), BYTES_OF("board"), &item));
     return item.value.len;
 }
 
 /* B3 in data/multi/crdt_collection.h: an element's tombstone is removed even if the
  * collection is written continuously. A restart must not bring the tombstone back. */
-static void a_collection_that_never_rests_forgets_and_so_does_a_start(void **state)
+static void busy_collection_removes_tombstones_also_after_restart(void **state)
 {
-    struct shards *w = three_sites();
+    struct shard_world *w = three_crdt_sites();
     (void)state;
 
-    ask(w, 1, "ZINCRBY board 1 stays");
-    ask(w, 1, "ZINCRBY board 1 %0300d", 0);
-    ask(w, 1, "ZREM board %0300d", 0);
+    run_formatted_command(w, 1, "ZINCRBY board 1 stays");
+    run_formatted_command(w, 1, "ZINCRBY board 1 %0300d", 0);
+    run_formatted_command(w, 1, "ZREM board %0300d", 0);
     assert_true(stored_bytes(w, 1) > 300);
     for (int i = 0; i < 100; i++) {
-        ask(w, 1, "ZINCRBY board 1 stays");
-        (void)shard_remove_expired(w->at[1].shard, w->wall, w->now);
+        run_formatted_command(w, 1, "ZINCRBY board 1 stays");
+        (void)shard_remove_expired(w->replicas[1].shard, w->wall, w->now);
         shards_run(w, 100);
     }
     assert_true(stored_bytes(w, 1) < 300);
@@ -312,38 +318,38 @@ static void a_collection_that_never_rests_forgets_and_so_does_a_start(void **sta
     shards_start(w, 1, false);
     shards_run(w, 3000);
     assert_true(stored_bytes(w, 1) < 300);
-    assert_string_equal(ask(w, 1, "ZSCORE board stays"), "$3\r\n101\r\n");
+    assert_string_equal(run_formatted_command(w, 1, "ZSCORE board stays"), "$3\r\n101\r\n");
     expect_digests_equal(w);
     shards_free(w);
 }
 
 /* W1 in shard/multi/site.h: replay after a restart must restore the key count. */
-static void a_start_counts_a_string_that_took_the_place_of_a_collection(void **state)
+static void restart_counts_string_that_replaced_collection(void **state)
 {
-    struct shards *w = three_sites();
+    struct shard_world *w = three_crdt_sites();
     (void)state;
 
-    ask(w, 1, "RPUSH k a b");
-    ask(w, 1, "PEXPIRE k 100");
+    run_formatted_command(w, 1, "RPUSH k a b");
+    run_formatted_command(w, 1, "PEXPIRE k 100");
     shards_run(w, 500);
-    ask(w, 1, "SET k text");
+    run_formatted_command(w, 1, "SET k text");
     shards_run(w, 500);
     shards_crash(w, 1);
     shards_start(w, 1, false);
     shards_run(w, 3000);
-    assert_int_equal(store_key_count(shard_store(w->at[1].shard)), 1);
-    assert_string_equal(ask(w, 1, "DEL k"), ":1\r\n");
+    assert_int_equal(store_key_count(shard_store(w->replicas[1].shard)), 1);
+    assert_string_equal(run_formatted_command(w, 1, "DEL k"), ":1\r\n");
     shards_free(w);
 }
 
-static bool takes(uint8_t type, struct bytes field, struct cell_write w)
+static bool is_valid_collection_write(uint8_t type, struct bytes field, struct cell_write w)
 {
     const struct effect e = {.kind = EFFECT_REMOVE, .field = field, .meta = {&type, 1}};
 
     return site_collection_effect_is_valid(&e, w, false);
 }
 
-static void writes_that_no_command_makes_are_refused(void **state)
+static void malformed_collection_writes_are_refused(void **state)
 {
     struct mem mem = mem_for_test();
     struct buf name = buf_new(&mem);
@@ -355,30 +361,32 @@ static void writes_that_no_command_makes_are_refused(void **state)
     tree_key_append_field(&name, BYTES_OF("a"));
     const struct bytes field = buf_bytes(&name), head = {NULL, 0};
     score_encode(score, 1);
-    assert_true(takes(ITEM_ZSET, field, put));
-    assert_false(takes(ITEM_ZSET, field, empty));
-    assert_false(takes(ITEM_ZSET, head, empty));
-    assert_false(takes(ITEM_ZSET, BYTES_OF("\2a"), put));
-    assert_false(takes(ITEM_SET, field, put));
-    assert_false(takes(ITEM_LIST, field, put));
-    assert_false(takes(ITEM_STRING, field, put));
-    assert_false(takes(ITEM_ZSET | SITE_META_ONLY_SEEN, field, put));
-    assert_false(takes(ITEM_TOMBSTONE, head, put));
-    assert_false(takes(ITEM_TOMBSTONE, field, (struct cell_write){.kind = WRITE_REMOVE}));
-    assert_false(takes(ITEM_TYPE_END, field, put));
-    assert_false(takes(ITEM_HASH, field, (struct cell_write){.kind = WRITE_ADD}));
+    assert_true(is_valid_collection_write(ITEM_ZSET, field, put));
+    assert_false(is_valid_collection_write(ITEM_ZSET, field, empty));
+    assert_false(is_valid_collection_write(ITEM_ZSET, head, empty));
+    assert_false(is_valid_collection_write(ITEM_ZSET, BYTES_OF("\2a"), put));
+    assert_false(is_valid_collection_write(ITEM_SET, field, put));
+    assert_false(is_valid_collection_write(ITEM_LIST, field, put));
+    assert_false(is_valid_collection_write(ITEM_STRING, field, put));
+    assert_false(is_valid_collection_write(ITEM_ZSET | SITE_META_ONLY_SEEN, field, put));
+    assert_false(is_valid_collection_write(ITEM_TOMBSTONE, head, put));
+    assert_false(is_valid_collection_write(ITEM_TOMBSTONE, field,
+                                           (struct cell_write){.kind = WRITE_REMOVE}));
+    assert_false(is_valid_collection_write(ITEM_TYPE_END, field, put));
     assert_false(
-        takes(ITEM_HASH, field, (struct cell_write){.kind = WRITE_PUT, .expires_at_ms = 1}));
+        is_valid_collection_write(ITEM_HASH, field, (struct cell_write){.kind = WRITE_ADD}));
+    assert_false(is_valid_collection_write(
+        ITEM_HASH, field, (struct cell_write){.kind = WRITE_PUT, .expires_at_ms = 1}));
     assert_false(
         site_collection_effect_is_valid(&(struct effect){.kind = EFFECT_REMOVE}, empty, false));
     score_encode(score, NAN);
-    assert_false(takes(ITEM_ZSET, field, put));
+    assert_false(is_valid_collection_write(ITEM_ZSET, field, put));
     buf_free(&name);
 }
 
 /* Offers site 1 an entry whose mass write on the hash "h" needs a scan. Returns whether the
  * entry can be applied. */
-static bool offer_mass_write(struct shards *w, struct dot dot)
+static bool offer_bulk_write(struct shard_world *w, struct dot dot)
 {
     struct mem mem = mem_for_test();
     struct buf meta = buf_new(&mem), effects = buf_new(&mem);
@@ -388,24 +396,25 @@ static bool offer_mass_write(struct shards *w, struct dot dot)
     effect_encode(
         &effects,
         &(struct effect){.kind = EFFECT_REMOVE, .key = BYTES_OF("h"), .meta = buf_bytes(&meta)});
-    const bool is_ready = site_bulk_prepare(w->at[1].shard, dot, cursor_of(buf_bytes(&effects)));
+    const bool is_ready = site_bulk_prepare(w->replicas[1].shard, dot,
+                                            cursor_of(buf_bytes(&effects)));
     buf_free(&effects);
     buf_free(&meta);
     return is_ready;
 }
 
-static void a_discarded_entry_does_not_block_other_scans(void **state)
+static void discarded_bulk_write_does_not_block_other_scans(void **state)
 {
-    struct shards *w = three_sites();
+    struct shard_world *w = three_crdt_sites();
     uint32_t offers = 0;
 
     (void)state;
     for (int i = 0; i < 40; i++)
-        ask(w, 1, "HSET h %d x", i);
+        run_formatted_command(w, 1, "HSET h %d x", i);
     shards_run(w, 500);
-    w->at[1].budget.work_max = 16;
-    assert_false(offer_mass_write(w, (struct dot){7, 1}));
-    while (!offer_mass_write(w, (struct dot){8, 1}))
+    w->replicas[1].budget.work_max = 16;
+    assert_false(offer_bulk_write(w, (struct dot){7, 1}));
+    while (!offer_bulk_write(w, (struct dot){8, 1}))
         assert_in_range(++offers, 1, 1000);
     shards_run(w, 500);
     shards_free(w);
@@ -414,16 +423,16 @@ static void a_discarded_entry_does_not_block_other_scans(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(writes_commute_and_a_join_is_as_good_as_the_logs),
-        cmocka_unit_test(under_lww_the_later_of_a_write_and_a_removal_holds),
-        cmocka_unit_test(under_lww_a_del_takes_older_elements_that_it_has_not_seen),
-        cmocka_unit_test(the_type_begun_last_shows_whichever_has_got_a_deadline),
-        cmocka_unit_test(under_lww_what_has_expired_takes_no_new_element_along),
-        cmocka_unit_test(a_digest_tells_of_one_element),
-        cmocka_unit_test(a_collection_that_never_rests_forgets_and_so_does_a_start),
-        cmocka_unit_test(a_start_counts_a_string_that_took_the_place_of_a_collection),
-        cmocka_unit_test(a_discarded_entry_does_not_block_other_scans),
-        cmocka_unit_test(writes_that_no_command_makes_are_refused),
+        cmocka_unit_test(writes_commute_and_state_transfer_matches_log_replay),
+        cmocka_unit_test(lww_later_of_element_add_and_remove_wins),
+        cmocka_unit_test(lww_del_removes_older_unseen_elements),
+        cmocka_unit_test(type_created_last_wins_despite_later_expire),
+        cmocka_unit_test(lww_expiry_does_not_remove_new_elements),
+        cmocka_unit_test(digest_detects_change_of_one_element),
+        cmocka_unit_test(busy_collection_removes_tombstones_also_after_restart),
+        cmocka_unit_test(restart_counts_string_that_replaced_collection),
+        cmocka_unit_test(discarded_bulk_write_does_not_block_other_scans),
+        cmocka_unit_test(malformed_collection_writes_are_refused),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

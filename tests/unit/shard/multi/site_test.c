@@ -18,45 +18,45 @@ static struct policy policy_of(enum policy_conflict conflict)
 }
 
 /* Runs the command `line` at every replica and asserts that each returns `reply`. */
-static void expect_all(struct shards *w, const char *line, const char *reply)
+static void expect_reply_at_all_sites(struct shard_world *w, const char *line, const char *reply)
 {
-    for (uint32_t id = 1; id <= w->n; id++)
+    for (uint32_t id = 1; id <= w->n_replicas; id++)
         shards_expect(w, id, line, reply);
 }
 
-static void part(struct shards *w, bool cut)
+static void partition_all_sites(struct shard_world *w, bool cut)
 {
-    for (uint32_t id = 1; id <= w->n; id++)
+    for (uint32_t id = 1; id <= w->n_replicas; id++)
         shards_isolate(w, id, cut);
-    for (uint32_t id = 1; id <= w->n; id++)
-        w->cut[id][id] = false;
+    for (uint32_t id = 1; id <= w->n_replicas; id++)
+        w->link_down[id][id] = false;
     shards_run(w, cut ? 0 : 2000);
 }
 
-static void who_is_alone_writes_and_is_heard_later(void **state)
+static void isolated_sites_accept_writes_and_converge_later(void **state)
 {
     const struct policy crdt = policy_of(CONFLICT_CRDT);
-    struct shards *w = shards_new_sites(3, &crdt);
+    struct shard_world *w = shards_new_leaderless(3, &crdt);
     (void)state;
 
-    part(w, true);
+    partition_all_sites(w, true);
     shards_expect(w, 1, "INCRBY n 1", ":1\r\n");
     shards_expect(w, 2, "INCRBY n 10", ":10\r\n");
     shards_expect(w, 3, "INCRBYFLOAT n 0.5", "$3\r\n0.5\r\n");
     shards_expect(w, 3, "SET own 3", "+OK\r\n");
-    part(w, false);
-    expect_all(w, "GET n", "$4\r\n11.5\r\n");
-    expect_all(w, "GET own", "$1\r\n3\r\n");
-    expect_all(w, "DBSIZE", ":2\r\n");
+    partition_all_sites(w, false);
+    expect_reply_at_all_sites(w, "GET n", "$4\r\n11.5\r\n");
+    expect_reply_at_all_sites(w, "GET own", "$1\r\n3\r\n");
+    expect_reply_at_all_sites(w, "DBSIZE", ":2\r\n");
     shards_free(w);
 }
 
 /* W3 in shard/multi/site.h: another replica's entry is applied completely or not at
  * all. */
-static void a_transaction_is_seen_whole(void **state)
+static void remote_transaction_is_applied_atomically(void **state)
 {
     const struct policy crdt = policy_of(CONFLICT_CRDT);
-    struct shards *w = shards_new_sites(2, &crdt);
+    struct shard_world *w = shards_new_leaderless(2, &crdt);
     const char *both[] = {"SET x 1", "SET y 1", "SET x 2", "DEL z"};
     (void)state;
 
@@ -77,14 +77,14 @@ static void a_transaction_is_seen_whole(void **state)
 /* W1 and W2 in shard/multi/site.h. After an interrupted checkpoint, some stored keys are
  * newer than the rest. Replay merges the log into those keys again, and must not count
  * them twice. */
-static void a_crash_within_a_checkpoint_counts_no_key_twice(void **state)
+static void crash_during_checkpoint_counts_no_key_twice(void **state)
 {
     const struct policy crdt = policy_of(CONFLICT_CRDT);
-    struct shards *w = shards_new_sites(2, &crdt);
+    struct shard_world *w = shards_new_leaderless(2, &crdt);
     char line[64];
     (void)state;
 
-    w->part_keys = 8;
+    w->checkpoint_part_keys = 8;
     shards_crash(w, 1);
     shards_start(w, 1, false);
     shards_run(w, 3000);
@@ -96,26 +96,27 @@ static void a_crash_within_a_checkpoint_counts_no_key_twice(void **state)
             if (k % 3 == round) shards_expect(w, 1 + (uint32_t)k % 2, line, NULL);
         }
         shards_run(w, 500);
-        shard_request_checkpoint(w->at[1].shard);
-        shards_pump(w); /* Each iteration writes one part of the checkpoint. */
+        shard_request_checkpoint(w->replicas[1].shard);
+        shards_run_until_idle(w); /* Each iteration writes one part of the checkpoint. */
         struct term term;
         for (int i = 0;
-             i < 3 && store_partial_checkpoint_index(shard_store(w->at[1].shard), &term).v == 0;
+             i < 3 &&
+             store_partial_checkpoint_index(shard_store(w->replicas[1].shard), &term).v == 0;
              i++)
             shards_run(w, 5);
         shards_crash(w, 1);
         shards_start(w, 1, false);
         shards_run(w, 3000);
-        assert_int_equal(shards_ask(w, 1, "DBSIZE"), SHARD_ACCEPTED);
-        const struct buf mine = w->reply;
+        assert_int_equal(shards_submit(w, 1, "DBSIZE"), SHARD_ACCEPTED);
+        const struct buf site_1_reply = w->reply;
         w->reply = buf_new(&w->mem);
-        shards_expect(w, 2, "DBSIZE", (const char *)mine.at);
+        shards_expect(w, 2, "DBSIZE", (const char *)site_1_reply.at);
         buf_free(&w->reply);
-        w->reply = mine;
+        w->reply = site_1_reply;
         for (int k = 0; k < 60; k++) {
             char value[64];
             snprintf(line, sizeof line, "GET k%d", k);
-            assert_int_equal(shards_ask(w, 1, line), SHARD_ACCEPTED);
+            assert_int_equal(shards_submit(w, 1, line), SHARD_ACCEPTED);
             snprintf(value, sizeof value, "%s", (const char *)w->reply.at);
             shards_expect(w, 2, line, value);
         }
@@ -125,10 +126,10 @@ static void a_crash_within_a_checkpoint_counts_no_key_twice(void **state)
 
 /* Rule M12 in tests/model/README.md: a state transfer merges the sender's data with the
  * receiver's own writes. */
-static void a_site_that_no_log_reaches_takes_a_state_and_keeps_its_own(void **state)
+static void state_transfer_keeps_local_writes_of_receiver(void **state)
 {
     const struct policy crdt = policy_of(CONFLICT_CRDT);
-    struct shards *w = shards_new_sites(3, &crdt);
+    struct shard_world *w = shards_new_leaderless(3, &crdt);
     char line[4000];
     (void)state;
 
@@ -145,36 +146,36 @@ static void a_site_that_no_log_reaches_takes_a_state_and_keeps_its_own(void **st
     }
     /* The checkpoints truncate the logs. */
     for (uint32_t id = 1; id <= 2; id++)
-        shard_request_checkpoint(w->at[id].shard);
+        shard_request_checkpoint(w->replicas[id].shard);
     shards_run(w, 1000);
     shards_isolate(w, 3, false);
     shards_run(w, 10000);
-    assert_true(w->at[3].counts.snapshots_installed > 0);
-    expect_all(w, "GET n", "$3\r\n305\r\n");
-    expect_all(w, "GET mine", "$1\r\n1\r\n");
-    expect_all(w, "GET gone", "$-1\r\n");
-    expect_all(w, "DBSIZE", ":52\r\n");
+    assert_true(w->replicas[3].counts.snapshots_installed > 0);
+    expect_reply_at_all_sites(w, "GET n", "$3\r\n305\r\n");
+    expect_reply_at_all_sites(w, "GET mine", "$1\r\n1\r\n");
+    expect_reply_at_all_sites(w, "GET gone", "$-1\r\n");
+    expect_reply_at_all_sites(w, "DBSIZE", ":52\r\n");
     shards_crash(w, 3);
     shards_start(w, 3, false);
     shards_run(w, 3000);
-    expect_all(w, "GET n", "$3\r\n305\r\n");
-    expect_all(w, "DBSIZE", ":52\r\n");
+    expect_reply_at_all_sites(w, "GET n", "$3\r\n305\r\n");
+    expect_reply_at_all_sites(w, "DBSIZE", ":52\r\n");
     shards_free(w);
 }
 
-static void run_and_forget(struct shards *w)
+static void run_and_remove_tombstones(struct shard_world *w)
 {
     for (int i = 0; i < 20; i++) {
         shards_run(w, 500);
-        for (uint32_t id = 1; id <= w->n; id++)
-            (void)shard_remove_expired(w->at[id].shard, w->wall, w->now);
+        for (uint32_t id = 1; id <= w->n_replicas; id++)
+            (void)shard_remove_expired(w->replicas[id].shard, w->wall, w->now);
     }
 }
 
-static void a_delete_is_forgotten_once_all_have_it(void **state)
+static void tombstone_is_removed_after_all_sites_receive_delete(void **state)
 {
     const struct policy lww = policy_of(CONFLICT_LWW);
-    struct shards *w = shards_new_sites(2, &lww);
+    struct shard_world *w = shards_new_leaderless(2, &lww);
     struct wall_time at;
     (void)state;
 
@@ -182,96 +183,97 @@ static void a_delete_is_forgotten_once_all_have_it(void **state)
     shards_run(w, 500);
     shards_isolate(w, 2, true);
     shards_expect(w, 1, "DEL k", ":1\r\n");
-    run_and_forget(w);
+    run_and_remove_tombstones(w);
     /* The tombstone is kept, because replica 2 has not received the delete. */
-    assert_true(store_next_expiry_time(shard_store(w->at[1].shard), &at));
+    assert_true(store_next_expiry_time(shard_store(w->replicas[1].shard), &at));
     shards_isolate(w, 2, false);
-    run_and_forget(w);
+    run_and_remove_tombstones(w);
     for (uint32_t id = 1; id <= 2; id++) {
         struct item item;
-        assert_false(store_find(shard_store(w->at[id].shard), BYTES_OF("k"), &item));
+        assert_false(store_find(shard_store(w->replicas[id].shard), BYTES_OF("k"), &item));
     }
     shards_free(w);
 }
 
-static struct causal_peer_status link_of(struct shards *w, uint32_t id, uint32_t to)
+static struct causal_peer_status site_peer_status_of(struct shard_world *w, uint32_t id,
+                                                     uint32_t to)
 {
     struct causal_peer_status site = {.id = {0}};
 
     for (uint32_t i = 0; site.id.v != to; i++)
-        assert_true(shard_get_site_status(w->at[id].shard, i, w->now, w->wall, &site));
+        assert_true(shard_get_site_status(w->replicas[id].shard, i, w->now, w->wall, &site));
     return site;
 }
 
-static struct shard_site_stats info_of(struct shards *w, uint32_t id, uint64_t count_most)
+static struct shard_site_stats site_stats_of(struct shard_world *w, uint32_t id, uint64_t count_max)
 {
-    return shard_get_site_stats(w->at[id].shard, w->wall, count_most);
+    return shard_get_site_stats(w->replicas[id].shard, w->wall, count_max);
 }
 
-static void a_site_tells_who_lacks_what_and_what_waits(void **state)
+static void site_reports_peer_lag_tombstones_and_conflicts(void **state)
 {
     const struct policy lww = policy_of(CONFLICT_LWW);
-    struct shards *w = shards_new_sites(3, &lww);
+    struct shard_world *w = shards_new_leaderless(3, &lww);
     (void)state;
 
     shards_expect(w, 1, "MSET a 1 b 1 c 1", "+OK\r\n");
     shards_run(w, 3000);
-    assert_int_equal(link_of(w, 1, 3).n_to_send, 0);
-    assert_int_equal(link_of(w, 1, 3).lag_ns, 0);
+    assert_int_equal(site_peer_status_of(w, 1, 3).n_to_send, 0);
+    assert_int_equal(site_peer_status_of(w, 1, 3).lag_ns, 0);
     shards_isolate(w, 3, true);
     shards_expect(w, 1, "DEL a b", ":2\r\n");
     shards_expect(w, 1, "SET c 2", "+OK\r\n");
     shards_expect(w, 3, "SET c 3", "+OK\r\n");
     shards_run(w, 5000);
-    assert_int_equal(link_of(w, 1, 2).n_to_send, 0);
+    assert_int_equal(site_peer_status_of(w, 1, 2).n_to_send, 0);
     /* The count is of changed keys, not of commands. */
-    assert_int_equal(link_of(w, 1, 3).n_to_send, 3);
+    assert_int_equal(site_peer_status_of(w, 1, 3).n_to_send, 3);
     /* Replica 2 would forward replica 1's writes. */
-    assert_int_equal(link_of(w, 2, 3).n_to_send, 3);
-    assert_in_range(link_of(w, 1, 3).lag_ns / NS_PER_MS, 5000, 5500);
+    assert_int_equal(site_peer_status_of(w, 2, 3).n_to_send, 3);
+    assert_in_range(site_peer_status_of(w, 1, 3).lag_ns / NS_PER_MS, 5000, 5500);
 
-    struct shard_site_stats info = info_of(w, 1, 100);
+    struct shard_site_stats info = site_stats_of(w, 1, 100);
     assert_int_equal(info.n_tombstones, 2);
     assert_in_range(info.oldest_tombstone_ms, 5000, 5500);
     assert_int_equal(info.waits_for.v, 3);
-    assert_int_equal(info_of(w, 1, 1).n_tombstones, 1);
+    assert_int_equal(site_stats_of(w, 1, 1).n_tombstones, 1);
 
     shards_isolate(w, 3, false);
-    run_and_forget(w);
-    info = info_of(w, 1, 100);
-    assert_int_equal(link_of(w, 1, 3).n_to_send, 0);
+    run_and_remove_tombstones(w);
+    info = site_stats_of(w, 1, 100);
+    assert_int_equal(site_peer_status_of(w, 1, 3).n_to_send, 0);
     assert_int_equal(info.n_tombstones, 0);
     assert_int_equal(info.waits_for.v, 0);
     assert_int_equal(info.conflicts, 1);
     assert_in_range(info.recent_conflicts, 0, 1);
     shards_run(w, 120000);
-    assert_int_equal(info_of(w, 1, 100).recent_conflicts, 0);
-    assert_int_equal(info_of(w, 1, 100).conflicts, 1);
+    assert_int_equal(site_stats_of(w, 1, 100).recent_conflicts, 0);
+    assert_int_equal(site_stats_of(w, 1, 100).conflicts, 1);
     shards_free(w);
 }
 
-static void context_of(struct shards *w, uint32_t id, const char *key, char out[256])
+static void vget_context(struct shard_world *w, uint32_t id, const char *key, char out[256])
 {
     char line[64];
 
     snprintf(line, sizeof line, "VGET %s", key);
-    assert_int_equal(shards_ask(w, id, line), SHARD_ACCEPTED);
+    assert_int_equal(shards_submit(w, id, line), SHARD_ACCEPTED);
     const char *text = strchr((const char *)w->reply.at, '$');
     assert_int_equal(sscanf(strchr(text, '\n'), "%255s", out), 1);
 }
 
-static void a_context_replaces_what_it_names(void **state)
+static void vset_replaces_only_siblings_in_its_context(void **state)
 {
     const struct policy siblings = policy_of(CONFLICT_SIBLINGS);
-    struct shards *w = shards_new_sites(2, &siblings);
+    struct shard_world *w = shards_new_leaderless(2, &siblings);
     char line[512], context[256];
     (void)state;
 
-    part(w, true);
+    partition_all_sites(w, true);
     shards_expect(w, 1, "SET k a", "+OK\r\n");
     shards_expect(w, 2, "SET k b", "+OK\r\n");
-    part(w, false);
-    context_of(w, 1, "k", context);
+    partition_all_sites(w, false);
+    vget_context(w, 1, "k", context);
     assert_non_null(strstr((const char *)w->reply.at, "*2\r\n$1\r\na\r\n$1\r\nb\r\n"));
     shards_expect(w, 2, "SET other 1", "+OK\r\n");
     snprintf(line, sizeof line, "VSET other %s c", context);
@@ -280,39 +282,39 @@ static void a_context_replaces_what_it_names(void **state)
     snprintf(line, sizeof line, "VSET k %s c", context);
     shards_expect(w, 2, line, "+OK\r\n");
     shards_run(w, 500);
-    expect_all(w, "GET k", "$1\r\nc\r\n");
+    expect_reply_at_all_sites(w, "GET k", "$1\r\nc\r\n");
     /* The context names versions that were already replaced, so VDEL deletes nothing. */
     snprintf(line, sizeof line, "VDEL k %s", context);
     shards_expect(w, 1, line, "+OK\r\n");
-    expect_all(w, "GET k", "$1\r\nc\r\n");
+    expect_reply_at_all_sites(w, "GET k", "$1\r\nc\r\n");
     shards_free(w);
 }
 
 /* The digests must match although the replicas have different logs, and one replica has
  * removed more tombstones than the other. */
-static void sites_with_the_same_writes_have_the_same_digest(void **state)
+static void sites_with_same_writes_have_same_digest(void **state)
 {
     const struct policy crdt = policy_of(CONFLICT_CRDT);
-    struct shards *w = shards_new_sites(2, &crdt);
+    struct shard_world *w = shards_new_leaderless(2, &crdt);
     struct store_digest first, second;
     (void)state;
 
-    part(w, true);
+    partition_all_sites(w, true);
     shards_expect(w, 1, "SET k a", "+OK\r\n");
     shards_expect(w, 2, "SET k b", "+OK\r\n");
     shards_expect(w, 2, "INCR n", ":1\r\n");
     shards_expect(w, 1, "SET short 1 PX 10", "+OK\r\n");
     assert_true(shards_digest(w, 1) != shards_digest(w, 2));
-    part(w, false);
+    partition_all_sites(w, false);
     /* The deleted counter's state is kept for a while. */
     shards_expect(w, 1, "DEL n", ":1\r\n");
     shards_run(w, 3000);
     for (int i = 0; i < 3; i++)
-        (void)shard_remove_expired(w->at[1].shard, w->wall, w->now);
+        (void)shard_remove_expired(w->replicas[1].shard, w->wall, w->now);
     shards_run(w, 500);
     assert_true(shards_digest(w, 1) == shards_digest(w, 2));
-    assert_true(shard_get_digest(w->at[1].shard, &first));
-    assert_true(shard_get_digest(w->at[2].shard, &second));
+    assert_true(shard_get_digest(w->replicas[1].shard, &first));
+    assert_true(shard_get_digest(w->replicas[2].shard, &second));
     assert_int_equal(first.position, second.position);
     assert_int_equal(first.keys, 1);
     assert_int_equal(second.keys, 1);
@@ -321,36 +323,37 @@ static void sites_with_the_same_writes_have_the_same_digest(void **state)
 
 /* A client moves to another replica, for example because its server was drained. The new
  * replica has not yet received the client's last write. */
-static void a_client_that_moves_waits_for_its_write_even_if_the_site_is_down(void **state)
+static void moved_client_waits_for_its_write_even_if_origin_is_down(void **state)
 {
     const struct policy crdt = policy_of(CONFLICT_CRDT);
-    struct shards *w = shards_new_sites(2, &crdt);
+    struct shard_world *w = shards_new_leaderless(2, &crdt);
     (void)state;
 
     shards_isolate(w, 2, true);
     shards_expect(w, 1, "SET k a", "+OK\r\n");
-    const struct shard_position session = shard_position_at(w->at[1].shard, (struct log_index){0});
-    struct shard_position wrote = session;
-    wrote.is_committed = false;
-    w->position = wrote;
-    assert_int_equal(shards_ask(w, 2, "GET k"), SHARD_BEHIND);
-    shard_on_peer_lost(w->at[2].shard, (struct server_id){1}, w->now);
-    w->position = wrote;
-    assert_int_equal(shards_ask(w, 2, "GET k"), SHARD_BEHIND);
+    const struct shard_position session = shard_position_at(w->replicas[1].shard,
+                                                            (struct log_index){0});
+    struct shard_position write_position = session;
+    write_position.is_committed = false;
+    w->position = write_position;
+    assert_int_equal(shards_submit(w, 2, "GET k"), SHARD_BEHIND);
+    shard_on_peer_lost(w->replicas[2].shard, (struct server_id){1}, w->now);
+    w->position = write_position;
+    assert_int_equal(shards_submit(w, 2, "GET k"), SHARD_BEHIND);
     w->position = session;
-    assert_int_equal(shards_ask(w, 2, "GET k"), SHARD_BEHIND);
+    assert_int_equal(shards_submit(w, 2, "GET k"), SHARD_BEHIND);
     w->position = (struct shard_position){0};
     shards_isolate(w, 2, false);
-    shard_on_peer_up(w->at[2].shard, (struct server_id){1}, w->now);
+    shard_on_peer_up(w->replicas[2].shard, (struct server_id){1}, w->now);
     shards_run(w, 3000);
-    w->position = wrote;
+    w->position = write_position;
     shards_expect(w, 2, "GET k", "$1\r\na\r\n");
     shards_free(w);
 }
 
 /* Reads a backup of the shard and appends "k=v " to `text` for each key. If a key has n
  * siblings, "n:" precedes them. */
-static void put_copy(struct shard *s, struct buf *text)
+static void format_backup_contents(struct shard *s, struct buf *text)
 {
     struct store_export *x = shard_open_export(s);
     struct buf out = buf_new(text->mem);
@@ -375,14 +378,14 @@ static void put_copy(struct shard *s, struct buf *text)
     store_export_close(x);
 }
 
-static void a_copy_has_all_that_readers_see(void **state)
+static void backup_contains_all_visible_values_and_siblings(void **state)
 {
     const struct policy crdt = policy_of(CONFLICT_CRDT);
-    struct shards *w = shards_new_sites(2, &crdt);
+    struct shard_world *w = shards_new_leaderless(2, &crdt);
     struct buf text = buf_new(&w->mem);
     (void)state;
 
-    part(w, true);
+    partition_all_sites(w, true);
     shards_expect(w, 1, "SET k a", "+OK\r\n");
     shards_expect(w, 2, "SET k b", "+OK\r\n");
     shards_expect(w, 1, "INCR n", ":1\r\n");
@@ -390,10 +393,10 @@ static void a_copy_has_all_that_readers_see(void **state)
     shards_expect(w, 2, "SET one 1", "+OK\r\n");
     shards_expect(w, 2, "INCR gone", ":1\r\n");
     shards_expect(w, 2, "DEL gone", ":1\r\n");
-    part(w, false);
-    shard_request_checkpoint(w->at[1].shard);
+    partition_all_sites(w, false);
+    shard_request_checkpoint(w->replicas[1].shard);
     shards_run(w, 500);
-    put_copy(w->at[1].shard, &text);
+    format_backup_contents(w->replicas[1].shard, &text);
     assert_non_null(strstr((const char *)text.at, "2:k=a k=b "));
     assert_non_null(strstr((const char *)text.at, "n=2 "));
     assert_non_null(strstr((const char *)text.at, "one=1 "));
@@ -402,84 +405,85 @@ static void a_copy_has_all_that_readers_see(void **state)
     shards_free(w);
 }
 
-static uint64_t log_end(const struct shards *w, uint32_t id)
+static uint64_t log_end(const struct shard_world *w, uint32_t id)
 {
-    return shards_info(w, id).last.v;
+    return shards_raft_info(w, id).last.v;
 }
 
 /* Evaluates the command `line` and checks its reply, without ending the event loop
  * iteration. */
-static void in_turn(struct shards *w, uint32_t id, const char *line, const char *reply)
+static void expect_in_same_iteration(struct shard_world *w, uint32_t id, const char *line,
+                                     const char *reply)
 {
-    assert_int_equal(shards_ask(w, id, line), SHARD_ACCEPTED);
+    assert_int_equal(shards_submit(w, id, line), SHARD_ACCEPTED);
     assert_string_equal((const char *)w->reply.at, reply);
 }
 
-static void what_a_turn_writes_is_one_entry(void **state)
+static void writes_in_one_iteration_share_one_site_entry(void **state)
 {
     const struct policy crdt = policy_of(CONFLICT_CRDT);
-    struct shards *w = shards_new_sites(2, &crdt);
+    struct shard_world *w = shards_new_leaderless(2, &crdt);
     (void)state;
 
     shards_run(w, 500);
     const uint64_t before = log_end(w, 1);
-    in_turn(w, 1, "SET a 1", "+OK\r\n");
-    in_turn(w, 1, "INCR n", ":1\r\n");
-    in_turn(w, 1, "INCR n", ":2\r\n");
-    in_turn(w, 1, "GET a", "$1\r\n1\r\n");
+    expect_in_same_iteration(w, 1, "SET a 1", "+OK\r\n");
+    expect_in_same_iteration(w, 1, "INCR n", ":1\r\n");
+    expect_in_same_iteration(w, 1, "INCR n", ":2\r\n");
+    expect_in_same_iteration(w, 1, "GET a", "$1\r\n1\r\n");
     /* The GET waits until the entry with the writes is durable. */
     assert_int_equal(w->condition.index.v, before + 1);
-    in_turn(w, 1, "GET b", "$-1\r\n");
+    expect_in_same_iteration(w, 1, "GET b", "$-1\r\n");
     assert_int_equal(w->condition.index.v, before + 1);
-    assert_int_equal(shards_ask(w, 1, "VGET a"), SHARD_ACCEPTED);
+    assert_int_equal(shards_submit(w, 1, "VGET a"), SHARD_ACCEPTED);
     assert_int_equal(w->condition.index.v, before + 1);
-    in_turn(w, 1, "DEL a", ":1\r\n");
-    shards_pump(w);
+    expect_in_same_iteration(w, 1, "DEL a", ":1\r\n");
+    shards_run_until_idle(w);
     assert_int_equal(log_end(w, 1), before + 1);
     shards_run(w, 500);
-    expect_all(w, "GET n", "$1\r\n2\r\n");
-    expect_all(w, "DBSIZE", ":1\r\n");
+    expect_reply_at_all_sites(w, "GET n", "$1\r\n2\r\n");
+    expect_reply_at_all_sites(w, "DBSIZE", ":1\r\n");
     shards_free(w);
 }
 
 /* Siblings are distinguished by their dot (writer and sequence number), and a log entry
  * has only one dot. So several VSETs of one key in the same iteration need separate
  * entries. */
-static void versions_of_one_turn_stay_apart(void **state)
+static void vsets_in_one_iteration_stay_separate_siblings(void **state)
 {
     const struct policy siblings = policy_of(CONFLICT_SIBLINGS);
-    struct shards *w = shards_new_sites(2, &siblings);
+    struct shard_world *w = shards_new_leaderless(2, &siblings);
     char line[512], context[256];
     (void)state;
 
-    context_of(w, 1, "k", context);
+    vget_context(w, 1, "k", context);
     for (int i = 1; i <= 3; i++) {
         snprintf(line, sizeof line, "VSET k %s v%d", context, i);
-        in_turn(w, 1, line, "+OK\r\n");
-        in_turn(w, 1, "SET other 1", "+OK\r\n");
+        expect_in_same_iteration(w, 1, line, "+OK\r\n");
+        expect_in_same_iteration(w, 1, "SET other 1", "+OK\r\n");
     }
     shards_run(w, 500);
     for (uint32_t id = 1; id <= 2; id++) {
-        assert_int_equal(shards_ask(w, id, "VGET k"), SHARD_ACCEPTED);
+        assert_int_equal(shards_submit(w, id, "VGET k"), SHARD_ACCEPTED);
         assert_non_null(
             strstr((const char *)w->reply.at, "*3\r\n$2\r\nv1\r\n$2\r\nv2\r\n$2\r\nv3\r\n"));
     }
     shards_free(w);
 }
 
-static void a_watch_hears_of_a_write_in_the_same_turn(void **state)
+static void watch_detects_write_in_same_iteration(void **state)
 {
     const struct policy crdt = policy_of(CONFLICT_CRDT);
-    struct shards *w = shards_new_sites(2, &crdt);
+    struct shard_world *w = shards_new_leaderless(2, &crdt);
     struct shard_watch watch = {.key = BYTES_OF("k")};
     const char *lines[] = {"SET seen 1"};
     (void)state;
 
-    in_turn(w, 1, "SET k 1", "+OK\r\n");
+    expect_in_same_iteration(w, 1, "SET k 1", "+OK\r\n");
     assert_int_equal(shards_watch(w, 1, watch.key, &watch.change), SHARD_ACCEPTED);
     assert_int_equal(shards_exec(w, 1, lines, 1, &watch, 1), SHARD_ACCEPTED);
     assert_string_equal((const char *)w->reply.at, "*1\r\n+OK\r\n");
-    in_turn(w, 1, "SET k 2", "+OK\r\n");
+    expect_in_same_iteration(w, 1, "SET k 2", "+OK\r\n");
     assert_int_equal(shards_exec(w, 1, lines, 1, &watch, 1), SHARD_ACCEPTED);
     assert_string_equal((const char *)w->reply.at, "*-1\r\n");
     shards_free(w);
@@ -488,19 +492,19 @@ static void a_watch_hears_of_a_write_in_the_same_turn(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(who_is_alone_writes_and_is_heard_later),
-        cmocka_unit_test(a_transaction_is_seen_whole),
-        cmocka_unit_test(a_crash_within_a_checkpoint_counts_no_key_twice),
-        cmocka_unit_test(a_site_that_no_log_reaches_takes_a_state_and_keeps_its_own),
-        cmocka_unit_test(a_delete_is_forgotten_once_all_have_it),
-        cmocka_unit_test(a_site_tells_who_lacks_what_and_what_waits),
-        cmocka_unit_test(a_context_replaces_what_it_names),
-        cmocka_unit_test(sites_with_the_same_writes_have_the_same_digest),
-        cmocka_unit_test(a_copy_has_all_that_readers_see),
-        cmocka_unit_test(a_client_that_moves_waits_for_its_write_even_if_the_site_is_down),
-        cmocka_unit_test(what_a_turn_writes_is_one_entry),
-        cmocka_unit_test(versions_of_one_turn_stay_apart),
-        cmocka_unit_test(a_watch_hears_of_a_write_in_the_same_turn),
+        cmocka_unit_test(isolated_sites_accept_writes_and_converge_later),
+        cmocka_unit_test(remote_transaction_is_applied_atomically),
+        cmocka_unit_test(crash_during_checkpoint_counts_no_key_twice),
+        cmocka_unit_test(state_transfer_keeps_local_writes_of_receiver),
+        cmocka_unit_test(tombstone_is_removed_after_all_sites_receive_delete),
+        cmocka_unit_test(site_reports_peer_lag_tombstones_and_conflicts),
+        cmocka_unit_test(vset_replaces_only_siblings_in_its_context),
+        cmocka_unit_test(sites_with_same_writes_have_same_digest),
+        cmocka_unit_test(backup_contains_all_visible_values_and_siblings),
+        cmocka_unit_test(moved_client_waits_for_its_write_even_if_origin_is_down),
+        cmocka_unit_test(writes_in_one_iteration_share_one_site_entry),
+        cmocka_unit_test(vsets_in_one_iteration_stay_separate_siblings),
+        cmocka_unit_test(watch_detects_write_in_same_iteration),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

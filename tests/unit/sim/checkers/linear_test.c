@@ -28,92 +28,92 @@ static int tear_down(void **state)
     return 0;
 }
 
-static uint32_t v(const char *text)
+static uint32_t value_id(const char *text)
 {
     return linear_intern_value(&values, bytes_of_str(text));
 }
 
-static struct linear_op reads(uint64_t call, uint64_t done, const char *out)
+static struct linear_op read_op(uint64_t call, uint64_t done, const char *out)
 {
     return (struct linear_op){.invoked_ns = call,
                               .completed_ns = done,
                               .kind = LINEAR_READ,
-                              .result_value = out != NULL ? v(out) : 0};
+                              .result_value = out != NULL ? value_id(out) : 0};
 }
 
-static struct linear_op writes(uint64_t call, uint64_t done, const char *a)
+static struct linear_op write_op(uint64_t call, uint64_t done, const char *a)
 {
     return (struct linear_op){
-        .invoked_ns = call, .completed_ns = done, .kind = LINEAR_WRITE, .a = v(a)};
+        .invoked_ns = call, .completed_ns = done, .kind = LINEAR_WRITE, .a = value_id(a)};
 }
 
-static struct linear_op maybe_writes(uint64_t call, const char *a)
+static struct linear_op uncertain_write_op(uint64_t call, const char *a)
 {
     return (struct linear_op){
-        .invoked_ns = call, .is_unknown = true, .kind = LINEAR_WRITE, .a = v(a)};
+        .invoked_ns = call, .is_unknown = true, .kind = LINEAR_WRITE, .a = value_id(a)};
 }
 
-#define VERDICT(...)                                                                               \
-    verdict((struct linear_op[]){__VA_ARGS__},                                                     \
-            sizeof((struct linear_op[]){__VA_ARGS__}) / sizeof(struct linear_op))
+#define CHECK_OPS(...)                                                                             \
+    check_ops((struct linear_op[]){__VA_ARGS__},                                                   \
+              sizeof((struct linear_op[]){__VA_ARGS__}) / sizeof(struct linear_op))
 
-static enum linear_result verdict(struct linear_op *ops, size_t n)
+static enum linear_result check_ops(struct linear_op *ops, size_t n)
 {
     return linearizability_check(&values, ops, (uint32_t)n, 0, BUDGET, NULL);
 }
 
-static void a_sequence_reads_what_it_wrote(void **state)
+static void sequential_read_must_see_last_write(void **state)
 {
     (void)state;
-    assert_int_equal(VERDICT(writes(1, 2, "a"), reads(3, 4, "a")), LINEAR_VALID);
-    assert_int_equal(VERDICT(writes(1, 2, "a"), reads(3, 4, NULL)), LINEAR_INVALID);
-    assert_int_equal(VERDICT(writes(1, 2, "a"), writes(3, 4, "b"), reads(5, 6, "a")),
+    assert_int_equal(CHECK_OPS(write_op(1, 2, "a"), read_op(3, 4, "a")), LINEAR_VALID);
+    assert_int_equal(CHECK_OPS(write_op(1, 2, "a"), read_op(3, 4, NULL)), LINEAR_INVALID);
+    assert_int_equal(CHECK_OPS(write_op(1, 2, "a"), write_op(3, 4, "b"), read_op(5, 6, "a")),
                      LINEAR_INVALID);
 }
 
-static void a_read_beside_a_write_sees_either(void **state)
+static void read_concurrent_with_write_sees_either_value(void **state)
 {
     (void)state;
-    assert_int_equal(VERDICT(writes(1, 10, "a"), reads(2, 3, "a")), LINEAR_VALID);
-    assert_int_equal(VERDICT(writes(1, 10, "a"), reads(2, 3, NULL)), LINEAR_VALID);
+    assert_int_equal(CHECK_OPS(write_op(1, 10, "a"), read_op(2, 3, "a")), LINEAR_VALID);
+    assert_int_equal(CHECK_OPS(write_op(1, 10, "a"), read_op(2, 3, NULL)), LINEAR_VALID);
 }
 
-static void what_one_read_saw_a_later_one_must_not_lose(void **state)
+static void later_read_must_not_lose_observed_write(void **state)
 {
     (void)state;
-    assert_int_equal(VERDICT(writes(1, 10, "a"), reads(2, 3, "a"), reads(4, 5, NULL)),
+    assert_int_equal(CHECK_OPS(write_op(1, 10, "a"), read_op(2, 3, "a"), read_op(4, 5, NULL)),
                      LINEAR_INVALID);
-    assert_int_equal(VERDICT(writes(1, 10, "a"), reads(2, 5, "a"), reads(4, 6, NULL)),
+    assert_int_equal(CHECK_OPS(write_op(1, 10, "a"), read_op(2, 5, "a"), read_op(4, 6, NULL)),
                      LINEAR_VALID);
 }
 
 static void equal_times_count_as_overlapping(void **state)
 {
     (void)state;
-    assert_int_equal(VERDICT(writes(1, 5, "a"), reads(5, 6, NULL)), LINEAR_VALID);
+    assert_int_equal(CHECK_OPS(write_op(1, 5, "a"), read_op(5, 6, NULL)), LINEAR_VALID);
 }
 
-static void a_write_of_unknown_outcome_may_happen_late_or_never(void **state)
+static void uncertain_write_may_apply_late_or_never(void **state)
 {
     (void)state;
-    assert_int_equal(VERDICT(maybe_writes(1, "a"), reads(2, 3, NULL)), LINEAR_VALID);
-    assert_int_equal(VERDICT(maybe_writes(1, "a"), reads(2, 3, NULL), reads(4, 5, "a")),
+    assert_int_equal(CHECK_OPS(uncertain_write_op(1, "a"), read_op(2, 3, NULL)), LINEAR_VALID);
+    assert_int_equal(CHECK_OPS(uncertain_write_op(1, "a"), read_op(2, 3, NULL), read_op(4, 5, "a")),
                      LINEAR_VALID);
-    assert_int_equal(VERDICT(maybe_writes(1, "a"), reads(2, 3, "a"), reads(4, 5, NULL)),
+    assert_int_equal(CHECK_OPS(uncertain_write_op(1, "a"), read_op(2, 3, "a"), read_op(4, 5, NULL)),
                      LINEAR_INVALID);
     /* A write cannot take effect before it was sent. */
-    assert_int_equal(VERDICT(reads(1, 2, "a"), maybe_writes(3, "a")), LINEAR_INVALID);
+    assert_int_equal(CHECK_OPS(read_op(1, 2, "a"), uncertain_write_op(3, "a")), LINEAR_INVALID);
 }
 
-static void a_write_of_unknown_outcome_happens_once_only(void **state)
+static void uncertain_write_applies_at_most_once(void **state)
 {
     (void)state;
-    assert_int_equal(VERDICT(maybe_writes(1, "a"), reads(2, 3, "a"), writes(4, 5, "b"),
-                             reads(6, 7, "b"), reads(8, 9, "a")),
+    assert_int_equal(CHECK_OPS(uncertain_write_op(1, "a"), read_op(2, 3, "a"), write_op(4, 5, "b"),
+                               read_op(6, 7, "b"), read_op(8, 9, "a")),
                      LINEAR_INVALID);
 }
 
-static void counters_must_add_up(void **state)
+static void increment_results_must_add_up(void **state)
 {
     (void)state;
     struct linear_op add = {
@@ -121,79 +121,82 @@ static void counters_must_add_up(void **state)
     struct linear_op again = add;
 
     again.result_int = 2;
-    assert_int_equal(VERDICT(add, again), LINEAR_VALID);
+    assert_int_equal(CHECK_OPS(add, again), LINEAR_VALID);
     again.result_int = 1; /* Both increments return 1: a lost update. */
-    assert_int_equal(VERDICT(add, again), LINEAR_INVALID);
+    assert_int_equal(CHECK_OPS(add, again), LINEAR_INVALID);
     again.result_int = 3;
     struct linear_op maybe = {.invoked_ns = 1, .is_unknown = true, .kind = LINEAR_ADD, .amount = 1};
-    assert_int_equal(VERDICT(add, again, maybe), LINEAR_VALID);
-    assert_int_equal(VERDICT(add, again), LINEAR_INVALID);
+    assert_int_equal(CHECK_OPS(add, again, maybe), LINEAR_VALID);
+    assert_int_equal(CHECK_OPS(add, again), LINEAR_INVALID);
 }
 
-static void conditional_writes_are_told_the_truth(void **state)
+static void conditional_write_results_are_checked(void **state)
 {
     (void)state;
     struct linear_op one = {.invoked_ns = 1,
                             .completed_ns = 5,
                             .kind = LINEAR_WRITE_IF_ABSENT,
-                            .a = v("x"),
+                            .a = value_id("x"),
                             .result_flag = true};
     struct linear_op two = one;
 
-    two.a = v("y");
+    two.a = value_id("y");
     /* Two conditional writes cannot both have created the key. */
-    assert_int_equal(VERDICT(one, two), LINEAR_INVALID);
+    assert_int_equal(CHECK_OPS(one, two), LINEAR_INVALID);
     two.result_flag = false;
-    assert_int_equal(VERDICT(one, two), LINEAR_VALID);
+    assert_int_equal(CHECK_OPS(one, two), LINEAR_VALID);
 
     struct linear_op swap = {.invoked_ns = 6,
                              .completed_ns = 7,
                              .kind = LINEAR_COMPARE_AND_SET,
-                             .a = v("x"),
-                             .b = v("z"),
+                             .a = value_id("x"),
+                             .b = value_id("z"),
                              .result_flag = true};
-    assert_int_equal(VERDICT(one, two, swap, reads(8, 9, "z")), LINEAR_VALID);
+    assert_int_equal(CHECK_OPS(one, two, swap, read_op(8, 9, "z")), LINEAR_VALID);
     swap.result_flag = false;
-    assert_int_equal(VERDICT(one, two, swap), LINEAR_INVALID);
+    assert_int_equal(CHECK_OPS(one, two, swap), LINEAR_INVALID);
 }
 
-static void swaps_removes_and_appends_are_checked_by_their_answers(void **state)
+static void swap_remove_and_append_replies_are_checked(void **state)
 {
     (void)state;
     struct linear_op swap = {.invoked_ns = 3,
                              .completed_ns = 4,
                              .kind = LINEAR_SWAP,
-                             .a = v("b"),
-                             .result_value = v("a")};
-    assert_int_equal(VERDICT(writes(1, 2, "a"), swap), LINEAR_VALID);
+                             .a = value_id("b"),
+                             .result_value = value_id("a")};
+    assert_int_equal(CHECK_OPS(write_op(1, 2, "a"), swap), LINEAR_VALID);
     swap.result_value = 0;
-    assert_int_equal(VERDICT(writes(1, 2, "a"), swap), LINEAR_INVALID);
+    assert_int_equal(CHECK_OPS(write_op(1, 2, "a"), swap), LINEAR_INVALID);
 
     struct linear_op remove = {
         .invoked_ns = 3, .completed_ns = 4, .kind = LINEAR_REMOVE, .result_flag = true};
-    assert_int_equal(VERDICT(writes(1, 2, "a"), remove, reads(5, 6, NULL)), LINEAR_VALID);
-    assert_int_equal(VERDICT(writes(1, 2, "a"), remove, reads(5, 6, "a")), LINEAR_INVALID);
-    assert_int_equal(VERDICT(remove), LINEAR_INVALID);
+    assert_int_equal(CHECK_OPS(write_op(1, 2, "a"), remove, read_op(5, 6, NULL)), LINEAR_VALID);
+    assert_int_equal(CHECK_OPS(write_op(1, 2, "a"), remove, read_op(5, 6, "a")), LINEAR_INVALID);
+    assert_int_equal(CHECK_OPS(remove), LINEAR_INVALID);
 
-    struct linear_op append = {
-        .invoked_ns = 3, .completed_ns = 4, .kind = LINEAR_APPEND, .a = v("b"), .result_int = 2};
-    assert_int_equal(VERDICT(writes(1, 2, "a"), append, reads(5, 6, "ab")), LINEAR_VALID);
+    struct linear_op append = {.invoked_ns = 3,
+                               .completed_ns = 4,
+                               .kind = LINEAR_APPEND,
+                               .a = value_id("b"),
+                               .result_int = 2};
+    assert_int_equal(CHECK_OPS(write_op(1, 2, "a"), append, read_op(5, 6, "ab")), LINEAR_VALID);
     append.result_int = 3;
-    assert_int_equal(VERDICT(writes(1, 2, "a"), append), LINEAR_INVALID);
+    assert_int_equal(CHECK_OPS(write_op(1, 2, "a"), append), LINEAR_INVALID);
 }
 
-static void a_value_with_a_deadline_may_vanish_and_not_come_back(void **state)
+static void value_with_ttl_may_expire_but_not_return(void **state)
 {
     (void)state;
-    struct linear_op lapsing = writes(1, 2, "a");
+    struct linear_op expiring = write_op(1, 2, "a");
 
-    lapsing.has_ttl = true;
-    assert_int_equal(VERDICT(lapsing, reads(3, 4, "a"), reads(5, 6, NULL)), LINEAR_VALID);
-    assert_int_equal(VERDICT(lapsing, reads(3, 4, NULL), reads(5, 6, "a")), LINEAR_INVALID);
-    assert_int_equal(VERDICT(lapsing, writes(3, 4, "b"), reads(5, 6, NULL)), LINEAR_INVALID);
+    expiring.has_ttl = true;
+    assert_int_equal(CHECK_OPS(expiring, read_op(3, 4, "a"), read_op(5, 6, NULL)), LINEAR_VALID);
+    assert_int_equal(CHECK_OPS(expiring, read_op(3, 4, NULL), read_op(5, 6, "a")), LINEAR_INVALID);
+    assert_int_equal(CHECK_OPS(expiring, write_op(3, 4, "b"), read_op(5, 6, NULL)), LINEAR_INVALID);
 }
 
-static uint32_t bank(int64_t a, int64_t b)
+static uint32_t balances_id(int64_t a, int64_t b)
 {
     const int64_t balances[LINEAR_ACCOUNTS] = {a, b};
 
@@ -210,44 +213,50 @@ static void transfers_are_all_or_nothing(void **state)
          .amount = 3,
          .from = 0,
          .to = 1,
-         .result_value = bank(7, 13)},
-        {.invoked_ns = 3, .completed_ns = 4, .kind = LINEAR_READ, .result_value = bank(7, 13)},
+         .result_value = balances_id(7, 13)},
+        {.invoked_ns = 3,
+         .completed_ns = 4,
+         .kind = LINEAR_READ,
+         .result_value = balances_id(7, 13)},
         {.invoked_ns = 5,
          .completed_ns = 6,
          .kind = LINEAR_WRITE_WATCHED,
-         .a = bank(7, 13),
-         .b = bank(8, 12),
+         .a = balances_id(7, 13),
+         .b = balances_id(8, 12),
          .result_flag = true},
         {.invoked_ns = 7,
          .completed_ns = 8,
          .kind = LINEAR_WRITE_WATCHED,
-         .a = bank(7, 13),
-         .b = bank(0, 20),
+         .a = balances_id(7, 13),
+         .b = balances_id(0, 20),
          .result_flag = false},
-        {.invoked_ns = 9, .completed_ns = 10, .kind = LINEAR_READ, .result_value = bank(8, 12)},
+        {.invoked_ns = 9,
+         .completed_ns = 10,
+         .kind = LINEAR_READ,
+         .result_value = balances_id(8, 12)},
     };
-    assert_int_equal(linearizability_check(&values, ops, 5, bank(10, 10), BUDGET, NULL),
+    assert_int_equal(linearizability_check(&values, ops, 5, balances_id(10, 10), BUDGET, NULL),
                      LINEAR_VALID);
-    ops[1].result_value = bank(7, 10); /* The read sees only half of the transfer. */
-    assert_int_equal(linearizability_check(&values, ops, 5, bank(10, 10), BUDGET, NULL),
+    ops[1].result_value = balances_id(7, 10); /* The read sees only half of the transfer. */
+    assert_int_equal(linearizability_check(&values, ops, 5, balances_id(10, 10), BUDGET, NULL),
                      LINEAR_INVALID);
-    ops[1].result_value = bank(7, 13);
+    ops[1].result_value = balances_id(7, 13);
     ops[3].result_flag = true; /* The write succeeds although the watched value had changed. */
-    assert_int_equal(linearizability_check(&values, ops, 5, bank(10, 10), BUDGET, NULL),
+    assert_int_equal(linearizability_check(&values, ops, 5, balances_id(10, 10), BUDGET, NULL),
                      LINEAR_INVALID);
 }
 
-static void it_tells_how_far_it_came(void **state)
+static void checker_reports_number_of_placed_ops(void **state)
 {
     (void)state;
-    struct linear_op ops[] = {writes(1, 2, "a"), reads(3, 4, "a"), reads(5, 6, "never")};
-    uint32_t placed = 0;
+    struct linear_op ops[] = {write_op(1, 2, "a"), read_op(3, 4, "a"), read_op(5, 6, "never")};
+    uint32_t n_placed = 0;
 
-    assert_int_equal(linearizability_check(&values, ops, 3, 0, BUDGET, &placed), LINEAR_INVALID);
-    assert_int_equal(placed, 2);
+    assert_int_equal(linearizability_check(&values, ops, 3, 0, BUDGET, &n_placed), LINEAR_INVALID);
+    assert_int_equal(n_placed, 2);
 }
 
-static void past_its_budget_it_says_so(void **state)
+static void checker_is_undecided_beyond_its_budget(void **state)
 {
     (void)state;
     struct linear_op ops[24];
@@ -256,9 +265,9 @@ static void past_its_budget_it_says_so(void **state)
         ops[i] = (struct linear_op){.invoked_ns = 1,
                                     .completed_ns = 100,
                                     .kind = LINEAR_APPEND,
-                                    .a = v(i % 2 == 0 ? "x" : "y"),
+                                    .a = value_id(i % 2 == 0 ? "x" : "y"),
                                     .result_int = 7};
-    ops[23] = reads(200, 201, "never");
+    ops[23] = read_op(200, 201, "never");
     assert_int_equal(linearizability_check(&values, ops, 24, 0, 10, NULL), LINEAR_INVALID);
     for (uint32_t i = 0; i < 23; i++)
         ops[i].is_unknown = true;
@@ -267,7 +276,7 @@ static void past_its_budget_it_says_so(void **state)
 
 /* ---- comparison with a brute-force search over up to SMALL operations ---- */
 
-enum { SMALL = 6 };
+enum { BRUTE_FORCE_OPS_MAX = 6 };
 
 /* Returns whether running the reads and writes of `ops` in the given order explains every
  * read and respects real time. `order` has `n` indexes into `ops`, and may omit writes
@@ -289,7 +298,7 @@ static bool order_is_legal(const struct linear_op *ops, const uint32_t *order, u
 
 /* Advances `at` to the next permutation in lexicographic order. Returns false if there is
  * none. */
-static bool next_order(uint32_t *at, uint32_t n)
+static bool next_permutation(uint32_t *at, uint32_t n)
 {
     uint32_t i = n;
 
@@ -310,13 +319,13 @@ static bool next_order(uint32_t *at, uint32_t n)
     return true;
 }
 
-static bool model(const struct linear_op *ops, uint32_t n)
+static bool brute_force_check(const struct linear_op *ops, uint32_t n)
 {
-    for (uint32_t leave = 0; leave < 1u << n; leave++) {
-        uint32_t order[SMALL], m = 0;
+    for (uint32_t omitted_mask = 0; omitted_mask < 1u << n; omitted_mask++) {
+        uint32_t order[BRUTE_FORCE_OPS_MAX], m = 0;
         bool skip = false;
         for (uint32_t i = 0; i < n; i++) {
-            if ((leave & (1u << i)) == 0)
+            if ((omitted_mask & (1u << i)) == 0)
                 order[m++] = i;
             else
                 skip = skip || !ops[i].is_unknown;
@@ -324,12 +333,12 @@ static bool model(const struct linear_op *ops, uint32_t n)
         if (skip) continue;
         do {
             if (order_is_legal(ops, order, m)) return true;
-        } while (next_order(order, m));
+        } while (next_permutation(order, m));
     }
     return false;
 }
 
-static void it_agrees_with_trying_every_order(void **state)
+static void checker_agrees_with_brute_force(void **state)
 {
     (void)state;
     struct prng prng = prng_seed(7);
@@ -337,19 +346,19 @@ static void it_agrees_with_trying_every_order(void **state)
     static const char *const texts[] = {"a", "b", "c"};
 
     for (uint32_t round = 0; round < 3000; round++) {
-        struct linear_op ops[SMALL], copy[SMALL];
-        const uint32_t n = (uint32_t)prng_range(&prng, 2, SMALL);
+        struct linear_op ops[BRUTE_FORCE_OPS_MAX], copy[BRUTE_FORCE_OPS_MAX];
+        const uint32_t n = (uint32_t)prng_range(&prng, 2, BRUTE_FORCE_OPS_MAX);
         for (uint32_t i = 0; i < n; i++) {
             const uint64_t call = prng_below(&prng, 20);
             const char *text = texts[prng_below(&prng, 3)];
-            ops[i] = writes(call, call + prng_below(&prng, 10), text);
+            ops[i] = write_op(call, call + prng_below(&prng, 10), text);
             if (prng_chance(&prng, 550))
-                ops[i] = reads(call, ops[i].completed_ns, prng_chance(&prng, 200) ? NULL : text);
+                ops[i] = read_op(call, ops[i].completed_ns, prng_chance(&prng, 200) ? NULL : text);
             else
                 ops[i].is_unknown = prng_chance(&prng, 300);
         }
         memcpy(copy, ops, sizeof copy);
-        const bool expected = model(ops, n);
+        const bool expected = brute_force_check(ops, n);
         assert_int_equal(linearizability_check(&values, copy, n, 0, BUDGET, NULL),
                          expected ? LINEAR_VALID : LINEAR_INVALID);
         good += expected;
@@ -359,7 +368,7 @@ static void it_agrees_with_trying_every_order(void **state)
     assert_true(bad > 500);
 }
 
-static struct linear_op by(uint64_t conn, struct linear_op op)
+static struct linear_op on_conn(uint64_t conn, struct linear_op op)
 {
     op.conn = conn;
     return op;
@@ -367,44 +376,47 @@ static struct linear_op by(uint64_t conn, struct linear_op op)
 
 /* Pipelined operations overlap in time, but those of one connection must take effect in
  * the order in which they were sent. */
-static void what_a_connection_pipelines_happens_in_the_order_asked(void **state)
+static void pipelined_ops_must_apply_in_sent_order(void **state)
 {
     (void)state;
-    const struct linear_op a = writes(1, 9, "a"), b = writes(1, 9, "b");
-    const struct linear_op then_a = reads(10, 11, "a"), then_b = reads(10, 11, "b");
+    const struct linear_op a = write_op(1, 9, "a"), b = write_op(1, 9, "b");
+    const struct linear_op then_a = read_op(10, 11, "a"), then_b = read_op(10, 11, "b");
 
-    assert_int_equal(VERDICT(a, b, then_a), LINEAR_VALID);
-    assert_int_equal(VERDICT(by(1, a), by(2, b), then_a), LINEAR_VALID);
-    assert_int_equal(VERDICT(by(1, a), by(1, b), then_b), LINEAR_VALID);
-    assert_int_equal(VERDICT(by(1, a), by(1, b), then_a), LINEAR_INVALID);
-    assert_int_equal(VERDICT(by(1, reads(1, 9, "a")), by(1, a)), LINEAR_INVALID);
-    assert_int_equal(VERDICT(by(1, a), by(1, reads(1, 9, NULL))), LINEAR_INVALID);
+    assert_int_equal(CHECK_OPS(a, b, then_a), LINEAR_VALID);
+    assert_int_equal(CHECK_OPS(on_conn(1, a), on_conn(2, b), then_a), LINEAR_VALID);
+    assert_int_equal(CHECK_OPS(on_conn(1, a), on_conn(1, b), then_b), LINEAR_VALID);
+    assert_int_equal(CHECK_OPS(on_conn(1, a), on_conn(1, b), then_a), LINEAR_INVALID);
+    assert_int_equal(CHECK_OPS(on_conn(1, read_op(1, 9, "a")), on_conn(1, a)), LINEAR_INVALID);
+    assert_int_equal(CHECK_OPS(on_conn(1, a), on_conn(1, read_op(1, 9, NULL))), LINEAR_INVALID);
     /* The order also holds when another connection's operation lies in between. */
-    assert_int_equal(VERDICT(by(1, a), by(2, writes(1, 9, "c")), by(1, b), then_a), LINEAR_INVALID);
+    assert_int_equal(
+        CHECK_OPS(on_conn(1, a), on_conn(2, write_op(1, 9, "c")), on_conn(1, b), then_a),
+        LINEAR_INVALID);
     /* A write with an unknown outcome may take effect after later writes of its
      * connection. */
-    assert_int_equal(VERDICT(by(1, maybe_writes(1, "a")), by(1, b), then_a), LINEAR_VALID);
+    assert_int_equal(CHECK_OPS(on_conn(1, uncertain_write_op(1, "a")), on_conn(1, b), then_a),
+                     LINEAR_VALID);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
-        TEST(a_sequence_reads_what_it_wrote),
-        TEST(a_read_beside_a_write_sees_either),
-        TEST(what_one_read_saw_a_later_one_must_not_lose),
+        TEST(sequential_read_must_see_last_write),
+        TEST(read_concurrent_with_write_sees_either_value),
+        TEST(later_read_must_not_lose_observed_write),
         TEST(equal_times_count_as_overlapping),
-        TEST(a_write_of_unknown_outcome_may_happen_late_or_never),
-        TEST(a_write_of_unknown_outcome_happens_once_only),
-        TEST(counters_must_add_up),
-        TEST(conditional_writes_are_told_the_truth),
-        TEST(swaps_removes_and_appends_are_checked_by_their_answers),
-        TEST(a_value_with_a_deadline_may_vanish_and_not_come_back),
-        TEST(what_a_connection_pipelines_happens_in_the_order_asked),
+        TEST(uncertain_write_may_apply_late_or_never),
+        TEST(uncertain_write_applies_at_most_once),
+        TEST(increment_results_must_add_up),
+        TEST(conditional_write_results_are_checked),
+        TEST(swap_remove_and_append_replies_are_checked),
+        TEST(value_with_ttl_may_expire_but_not_return),
+        TEST(pipelined_ops_must_apply_in_sent_order),
         TEST(transfers_are_all_or_nothing),
-        TEST(it_tells_how_far_it_came),
-        TEST(past_its_budget_it_says_so),
-        TEST(it_agrees_with_trying_every_order),
+        TEST(checker_reports_number_of_placed_ops),
+        TEST(checker_is_undecided_beyond_its_budget),
+        TEST(checker_agrees_with_brute_force),
 #undef TEST
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -36,19 +36,19 @@ static uint8_t byte_at(uint32_t file, uint64_t offset)
     return v;
 }
 
-static struct bytes filled(uint8_t *at, size_t len, uint8_t v)
+static struct bytes fill_bytes(uint8_t *at, size_t len, uint8_t v)
 {
     memset(at, v, len);
     return (struct bytes){at, len};
 }
 
-static void what_was_synced_survives_a_power_cut(void **state)
+static void synced_write_survives_power_cut(void **state)
 {
     (void)state;
     uint8_t data[3000];
     struct prng prng = prng_seed(1);
 
-    assert_int_equal(disk_write(&disk, 1, 100, filled(data, sizeof data, 7)), 0);
+    assert_int_equal(disk_write(&disk, 1, 100, fill_bytes(data, sizeof data, 7)), 0);
     assert_int_equal(disk_sync(&disk, 1, UINT64_MAX), 0);
     const struct disk_loss loss = disk_power_cut(&disk, &prng);
     assert_int_equal(loss.n_dropped + loss.n_torn + loss.n_persisted, 0);
@@ -57,7 +57,7 @@ static void what_was_synced_survives_a_power_cut(void **state)
     assert_int_equal(byte_at(1, 3100), 0);
 }
 
-static void unsynced_writes_are_kept_dropped_or_torn_by_the_seed(void **state)
+static void unsynced_writes_survive_drop_or_tear_by_seed(void **state)
 {
     (void)state;
     uint8_t data[3000];
@@ -65,9 +65,9 @@ static void unsynced_writes_are_kept_dropped_or_torn_by_the_seed(void **state)
 
     for (uint64_t seed = 0; seed < 60; seed++) {
         struct prng prng = prng_seed(seed);
-        assert_int_equal(disk_write(&disk, 1, 0, filled(data, sizeof data, 0)), 0);
+        assert_int_equal(disk_write(&disk, 1, 0, fill_bytes(data, sizeof data, 0)), 0);
         assert_int_equal(disk_sync(&disk, 1, UINT64_MAX), 0);
-        assert_int_equal(disk_write(&disk, 1, 0, filled(data, sizeof data, 9)), 0);
+        assert_int_equal(disk_write(&disk, 1, 0, fill_bytes(data, sizeof data, 9)), 0);
         /* Reads see a write before it is synced. */
         assert_int_equal(byte_at(1, 2999), 9);
         const struct disk_loss loss = disk_power_cut(&disk, &prng);
@@ -83,7 +83,7 @@ static void unsynced_writes_are_kept_dropped_or_torn_by_the_seed(void **state)
     assert_true(sum.n_persisted > 5 && sum.n_dropped > 5 && sum.n_torn > 5);
 }
 
-static void a_failed_sync_makes_nothing_durable_later(void **state)
+static void write_may_be_lost_after_failed_sync_despite_retry(void **state)
 {
     (void)state;
     uint8_t data[16];
@@ -91,9 +91,9 @@ static void a_failed_sync_makes_nothing_durable_later(void **state)
 
     for (uint64_t seed = 0; seed < 20; seed++) {
         struct prng prng = prng_seed(seed);
-        assert_int_equal(disk_write(&disk, 1, 0, filled(data, sizeof data, 0)), 0);
+        assert_int_equal(disk_write(&disk, 1, 0, fill_bytes(data, sizeof data, 0)), 0);
         assert_int_equal(disk_sync(&disk, 1, UINT64_MAX), 0);
-        assert_int_equal(disk_write(&disk, 1, 0, filled(data, sizeof data, 5)), 0);
+        assert_int_equal(disk_write(&disk, 1, 0, fill_bytes(data, sizeof data, 5)), 0);
         disk_fail_sync(&disk, 1, &prng);
         /* The next sync succeeds, although the write may already be lost. */
         assert_int_equal(disk_sync(&disk, 1, UINT64_MAX), 0);
@@ -103,10 +103,10 @@ static void a_failed_sync_makes_nothing_durable_later(void **state)
     assert_true(lost > 3 && lost < 17);
 }
 
-static void removals_come_back_newest_first(void **state)
+static void power_cut_undoes_newest_removals_first(void **state)
 {
     (void)state;
-    uint32_t seen_back = 0;
+    uint32_t n_restored = 0;
 
     for (uint32_t round = 0; round < 40; round++) {
         struct prng prng = prng_seed(round);
@@ -119,15 +119,15 @@ static void removals_come_back_newest_first(void **state)
         const uint32_t n = disk_list_files(&disk, files, 8);
         for (uint32_t i = 1; i < n; i++)
             assert_int_equal(files[i].file, 13 - n + i);
-        seen_back += n > 1;
+        n_restored += n > 1;
         for (uint32_t i = 1; i < n; i++)
             assert_int_equal(disk_remove(&disk, files[i].file), 0);
         assert_int_equal(disk_sync(&disk, 1, UINT64_MAX), 0);
     }
-    assert_true(seen_back > 10);
+    assert_true(n_restored > 10);
 }
 
-static void flips_hit_old_bytes_only(void **state)
+static void bit_flips_hit_only_old_bytes(void **state)
 {
     (void)state;
     uint8_t data[64];
@@ -135,7 +135,7 @@ static void flips_hit_old_bytes_only(void **state)
 
     assert_false(disk_flip_bit(&disk, 2, &prng));
     for (uint8_t i = 0; i < 5; i++) {
-        assert_int_equal(disk_write(&disk, 1, i * 64u, filled(data, sizeof data, i)), 0);
+        assert_int_equal(disk_write(&disk, 1, i * 64u, fill_bytes(data, sizeof data, i)), 0);
         assert_int_equal(disk_sync(&disk, 1, UINT64_MAX), 0);
     }
     for (uint32_t i = 0; i < 20; i++)
@@ -149,7 +149,7 @@ static void flips_hit_old_bytes_only(void **state)
     assert_true(changed > 0);
 }
 
-static void a_short_read_ends_at_the_end_of_file(void **state)
+static void read_stops_at_end_of_file(void **state)
 {
     (void)state;
     uint8_t into[100];
@@ -166,12 +166,12 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
-        TEST(what_was_synced_survives_a_power_cut),
-        TEST(unsynced_writes_are_kept_dropped_or_torn_by_the_seed),
-        TEST(a_failed_sync_makes_nothing_durable_later),
-        TEST(removals_come_back_newest_first),
-        TEST(flips_hit_old_bytes_only),
-        TEST(a_short_read_ends_at_the_end_of_file),
+        TEST(synced_write_survives_power_cut),
+        TEST(unsynced_writes_survive_drop_or_tear_by_seed),
+        TEST(write_may_be_lost_after_failed_sync_despite_retry),
+        TEST(power_cut_undoes_newest_removals_first),
+        TEST(bit_flips_hit_only_old_bytes),
+        TEST(read_stops_at_end_of_file),
 #undef TEST
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -16,11 +16,11 @@ enum { ROUNDS = SAMPLE_ROUNDS - 1, STEP_BYTES = 500000 };
 
 static struct mem mem;
 static struct engine_copy copy;
-static uint32_t jobs, failing_job;
+static uint32_t n_jobs_run, failing_job;
 
-static int run(void *engine, struct kv_job *job)
+static int run_job_with_injected_failure(void *engine, struct kv_job *job)
 {
-    return kv_memory_run_job(engine, job, ++jobs == failing_job ? ENOSPC : 0);
+    return kv_memory_run_job(engine, job, ++n_jobs_run == failing_job ? ENOSPC : 0);
 }
 
 static int set_up(void **state)
@@ -29,13 +29,13 @@ static int set_up(void **state)
     mem = mem_for_test();
     copy = (struct engine_copy){.from = kv_memory_as_kv(kv_memory_new(&mem)),
                                 .to = kv_memory_as_kv(kv_memory_new(&mem)),
-                                .run = run,
+                                .run = run_job_with_injected_failure,
                                 .mem = &mem,
                                 .step_bytes = STEP_BYTES};
     failing_job = 0;
     copy.from.ops->enable_checksums(copy.from.engine);
-    sample_write(copy.from, run, 0, ROUNDS);
-    jobs = 0;
+    sample_write(copy.from, run_job_with_injected_failure, 0, ROUNDS);
+    n_jobs_run = 0;
     return 0;
 }
 
@@ -67,7 +67,7 @@ static void corrupt_range(uint32_t first, uint32_t last)
     kv_memory_corrupt_range(copy.from.engine, engine_key_bytes(&from), engine_key_bytes(&to));
 }
 
-static void a_copy_omits_only_obsolete_generations(void **state)
+static void engine_copy_omits_only_obsolete_generations(void **state)
 {
     (void)state;
     size_t len;
@@ -82,7 +82,7 @@ static void a_copy_omits_only_obsolete_generations(void **state)
     assert_int_equal(load_u32le(counter + len - sizeof(uint32_t)), 4);
 }
 
-static void a_corrupt_record_stays_corrupt(void **state)
+static void corrupt_record_stays_corrupt_in_copy(void **state)
 {
     (void)state;
     const struct engine_key key = sample_key(0);
@@ -93,11 +93,11 @@ static void a_corrupt_record_stays_corrupt(void **state)
     assert_int_equal(sample_check(copy.to, ROUNDS).corrupt, 1);
 }
 
-static void a_copy_continues_after_any_failed_job(void **state)
+static void engine_copy_resumes_after_any_failed_job(void **state)
 {
     corrupt_range(800, 808);
     assert_int_equal(engine_copy_run(&copy), 0);
-    const uint32_t n_jobs = jobs, lost = sample_check(copy.to, ROUNDS).lost;
+    const uint32_t n_jobs = n_jobs_run, lost = sample_check(copy.to, ROUNDS).lost;
     assert_in_range(lost, 1, 9);
     for (uint32_t job = 1; job <= n_jobs; job++) {
         assert_int_equal(tear_down(state) + set_up(state), 0);
@@ -139,7 +139,7 @@ static void change_destination(void *ctx, struct bytes next, uint64_t copied_byt
     kv_memory_raw_record(copy.to.engine, engine_key_bytes(&key), &len)[50] = 0;
 }
 
-static void a_changed_destination_fails_the_copy(void **state)
+static void engine_copy_fails_if_destination_changes(void **state)
 {
     (void)state;
     copy.on_progress = change_destination;
@@ -152,11 +152,11 @@ static void a_changed_destination_fails_the_copy(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        TEST(a_copy_omits_only_obsolete_generations),
-        TEST(a_corrupt_record_stays_corrupt),
-        TEST(a_copy_continues_after_any_failed_job),
+        TEST(engine_copy_omits_only_obsolete_generations),
+        TEST(corrupt_record_stays_corrupt_in_copy),
+        TEST(engine_copy_resumes_after_any_failed_job),
         TEST(records_outside_an_unreadable_range_are_copied),
-        TEST(a_changed_destination_fails_the_copy),
+        TEST(engine_copy_fails_if_destination_changes),
     };
 
     return cmocka_run_group_tests_name("engine_copy", tests, NULL, NULL);

@@ -14,29 +14,29 @@
 
 enum { ARGS_MAX = 16, CHUNK_BYTES = 3000, LARGE_BYTES = 2 * STORE_PIECE_BYTES + 5 };
 
-struct side {
+struct test_store {
     struct kv_memory *engine;
     struct store *store;
     struct log_index index;
-    struct side *mirror; /* Receives each effect too, or NULL. */
+    struct test_store *mirror; /* Receives each effect too, or NULL. */
     struct buf reply;
 };
 
-struct rig {
+struct export_fixture {
     struct mem mem;
-    struct side source, target;
+    struct test_store source, target;
     struct wall_time now;
     struct buf large;
 };
 
 static bool view_find(void *ctx, struct bytes key, struct item *out)
 {
-    return store_find(((struct side *)ctx)->store, key, out);
+    return store_find(((struct test_store *)ctx)->store, key, out);
 }
 
 static void view_emit(void *ctx, const struct effect *e)
 {
-    struct side *s = ctx;
+    struct test_store *s = ctx;
 
     assert_true(effect_is_valid(e));
     if (s->mirror != NULL) store_stage(s->mirror->store, s->mirror->index, e);
@@ -45,27 +45,27 @@ static void view_emit(void *ctx, const struct effect *e)
 
 static void view_read(void *ctx, struct bytes key, uint64_t from, uint64_t len, struct buf *out)
 {
-    store_read_value(((struct side *)ctx)->store, key, from, len, out);
+    store_read_value(((struct test_store *)ctx)->store, key, from, len, out);
 }
 
 static struct bytes view_page(void *ctx, struct tree_id id, uint64_t number)
 {
-    return store_get_page(((struct side *)ctx)->store, id, number);
+    return store_get_page(((struct test_store *)ctx)->store, id, number);
 }
 
 static void view_read_page(void *ctx, struct tree_id id, uint64_t number, struct buf *out)
 {
-    store_read_page(((struct side *)ctx)->store, id, number, out);
+    store_read_page(((struct test_store *)ctx)->store, id, number, out);
 }
 
-static void commit(struct side *s)
+static void commit(struct test_store *s)
 {
     store_commit(s->store, s->index);
     s->index.v++;
 }
 
 /* Runs the words of `text` as a command. The word LARGE stands for r->large. */
-static void run_on(struct rig *r, struct side *s, const char *text, bool may_write)
+static void run_on(struct export_fixture *r, struct test_store *s, const char *text, bool may_write)
 {
     const struct view view = {.ctx = s,
                               .find = view_find,
@@ -102,7 +102,7 @@ static void run_on(struct rig *r, struct side *s, const char *text, bool may_wri
     assert_true(s->reply.at[0] != '-');
 }
 
-static void run(struct rig *r, const char *text)
+static void run_on_source_and_commit(struct export_fixture *r, const char *text)
 {
     run_on(r, &r->source, text, true);
     commit(&r->source);
@@ -110,17 +110,18 @@ static void run(struct rig *r, const char *text)
 }
 
 /* Runs `before`, a number and `after` as a command, for each number below `n`. */
-static void repeat(struct rig *r, const char *before, uint32_t n, const char *after)
+static void run_numbered_commands(struct export_fixture *r, const char *before, uint32_t n,
+                                  const char *after)
 {
     char text[100];
 
     for (uint32_t i = 0; i < n; i++) {
         snprintf(text, sizeof text, "%s%u%s", before, i, after);
-        run(r, text);
+        run_on_source_and_commit(r, text);
     }
 }
 
-static void expect_same(struct rig *r, const char *text)
+static void expect_same_reply_from_both(struct export_fixture *r, const char *text)
 {
     run_on(r, &r->source, text, false);
     run_on(r, &r->target, text, false);
@@ -128,17 +129,18 @@ static void expect_same(struct rig *r, const char *text)
         fail_msg("the replies to %s differ", text);
 }
 
-static void side_open(struct rig *r, struct side *s)
+static void test_store_open(struct export_fixture *r, struct test_store *s)
 {
     bool found;
 
-    *s = (struct side){.engine = kv_memory_new(&r->mem), .index = {1}, .reply = buf_new(&r->mem)};
+    *s = (struct test_store){
+        .engine = kv_memory_new(&r->mem), .index = {1}, .reply = buf_new(&r->mem)};
     s->store = store_open(
         &(struct store_config){.group = {1}, .kv = kv_memory_as_kv(s->engine), .mem = &r->mem},
         &found);
 }
 
-static void side_close(struct side *s)
+static void test_store_close(struct test_store *s)
 {
     store_verify(s->store);
     store_free(s->store);
@@ -148,34 +150,34 @@ static void side_close(struct side *s)
 
 static int set_up(void **state)
 {
-    struct rig *r = calloc(1, sizeof *r);
+    struct export_fixture *r = calloc(1, sizeof *r);
 
     r->mem = mem_for_test();
     r->now.ms = 1000;
     r->large = buf_new(&r->mem);
     for (uint32_t i = 0; i < LARGE_BYTES; i++)
         buf_put_u8(&r->large, (uint8_t)(i % 251));
-    side_open(r, &r->source);
-    side_open(r, &r->target);
+    test_store_open(r, &r->source);
+    test_store_open(r, &r->target);
     *state = r;
     return 0;
 }
 
 static int tear_down(void **state)
 {
-    struct rig *r = *state;
+    struct export_fixture *r = *state;
 
-    side_close(&r->source);
-    side_close(&r->target);
+    test_store_close(&r->source);
+    test_store_close(&r->target);
     buf_free(&r->large);
     assert_int_equal(r->mem.used, 0);
     free(r);
     return 0;
 }
 
-static struct store_export *open_export(struct rig *r)
+static struct store_export *open_export(struct export_fixture *r)
 {
-    struct side *s = &r->source;
+    struct test_store *s = &r->source;
     struct kv_job *job = store_checkpoint_job(s->store,
                                               &(struct store_base){.index = {s->index.v - 1}});
 
@@ -185,7 +187,7 @@ static struct store_export *open_export(struct rig *r)
 
 /* Applies a snapshot of the source to the target, which then follows the source. Returns the
  * result of the last step. */
-static enum export_effects_result copy_snapshot(struct rig *r, struct store_export *x)
+static enum export_effects_result copy_snapshot(struct export_fixture *r, struct store_export *x)
 {
     struct buf chunk = buf_new(&r->mem);
     enum export_effects_result result;
@@ -210,115 +212,115 @@ static enum export_effects_result copy_snapshot(struct rig *r, struct store_expo
     return result;
 }
 
-static void begin_mirroring(struct rig *r)
+static void begin_mirroring(struct export_fixture *r)
 {
     assert_int_equal(copy_snapshot(r, open_export(r)), EXPORT_EFFECTS_END);
     assert_int_equal(store_key_count(r->target.store), store_key_count(r->source.store));
 }
 
-static void strings_keep_their_form(void **state)
+static void exported_strings_keep_content_and_expiry(void **state)
 {
-    struct rig *r = *state;
+    struct export_fixture *r = *state;
 
-    run(r, "set large LARGE pxat 5000");
-    run(r, "setrange sparse 200000 end");
-    run(r, "setrange sparse 915 across-two-chunks");
-    run(r, "pexpireat sparse 6000");
-    run(r, "hset hash f LARGE");
+    run_on_source_and_commit(r, "set large LARGE pxat 5000");
+    run_on_source_and_commit(r, "setrange sparse 200000 end");
+    run_on_source_and_commit(r, "setrange sparse 915 across-two-chunks");
+    run_on_source_and_commit(r, "pexpireat sparse 6000");
+    run_on_source_and_commit(r, "hset hash f LARGE");
     begin_mirroring(r);
-    run(r, "append sparse more");
-    expect_same(r, "mget large sparse");
-    expect_same(r, "pexpiretime large");
-    expect_same(r, "pexpiretime sparse");
-    expect_same(r, "hgetall hash");
+    run_on_source_and_commit(r, "append sparse more");
+    expect_same_reply_from_both(r, "mget large sparse");
+    expect_same_reply_from_both(r, "pexpiretime large");
+    expect_same_reply_from_both(r, "pexpiretime sparse");
+    expect_same_reply_from_both(r, "hgetall hash");
 }
 
-static void hashes_keep_their_order_and_expired_fields(void **state)
+static void exported_hashes_keep_order_and_expired_fields(void **state)
 {
-    struct rig *r = *state;
+    struct export_fixture *r = *state;
 
-    repeat(r, "hset small f", 200, " v");
-    repeat(r, "hsetex big pxat 2000 fields 1 f", 600, " v");
-    run(r, "hset big stays v");
-    run(r, "hpexpireat small 2000 fields 2 f3 f9");
-    run(r, "hpexpireat small 9000 fields 1 f4");
+    run_numbered_commands(r, "hset small f", 200, " v");
+    run_numbered_commands(r, "hsetex big pxat 2000 fields 1 f", 600, " v");
+    run_on_source_and_commit(r, "hset big stays v");
+    run_on_source_and_commit(r, "hpexpireat small 2000 fields 2 f3 f9");
+    run_on_source_and_commit(r, "hpexpireat small 9000 fields 1 f4");
     r->now.ms = 3000;
     begin_mirroring(r);
-    run(r, "hset small f3 again");
-    run(r, "hset big f1 again");
-    expect_same(r, "hgetall small");
-    expect_same(r, "hpexpiretime small fields 2 f3 f4");
+    run_on_source_and_commit(r, "hset small f3 again");
+    run_on_source_and_commit(r, "hset big f1 again");
+    expect_same_reply_from_both(r, "hgetall small");
+    expect_same_reply_from_both(r, "hpexpiretime small fields 2 f3 f4");
     r->now.ms = 1000;
-    expect_same(r, "hgetall big");
+    expect_same_reply_from_both(r, "hgetall big");
 }
 
-static void streams_keep_their_groups(void **state)
+static void exported_streams_keep_consumer_groups(void **state)
 {
-    struct rig *r = *state;
+    struct export_fixture *r = *state;
 
-    repeat(r, "xadd s 1", 300, "-1 a 1 b text");
-    run(r, "xadd s 9000-1 other LARGE");
-    run(r, "xgroup create s g 0");
-    run(r, "xreadgroup group g c count 200 streams s >");
-    run(r, "xdel s 15-1");
-    run(r, "xgroup create empty g $ mkstream");
+    run_numbered_commands(r, "xadd s 1", 300, "-1 a 1 b text");
+    run_on_source_and_commit(r, "xadd s 9000-1 other LARGE");
+    run_on_source_and_commit(r, "xgroup create s g 0");
+    run_on_source_and_commit(r, "xreadgroup group g c count 200 streams s >");
+    run_on_source_and_commit(r, "xdel s 15-1");
+    run_on_source_and_commit(r, "xgroup create empty g $ mkstream");
     begin_mirroring(r);
-    expect_same(r, "xinfo stream s full count 0");
-    run(r, "xgroup delconsumer s g c");
-    run(r, "xtrim s maxlen 10");
-    expect_same(r, "xinfo stream s full count 0");
-    expect_same(r, "xinfo stream empty full");
+    expect_same_reply_from_both(r, "xinfo stream s full count 0");
+    run_on_source_and_commit(r, "xgroup delconsumer s g c");
+    run_on_source_and_commit(r, "xtrim s maxlen 10");
+    expect_same_reply_from_both(r, "xinfo stream s full count 0");
+    expect_same_reply_from_both(r, "xinfo stream empty full");
 }
 
-static void batch_removals_apply_to_other_pages(void **state)
+static void batch_removals_apply_to_different_page_layout(void **state)
 {
-    struct rig *r = *state;
+    struct export_fixture *r = *state;
 
-    repeat(r, "sadd set m", 9000, "");
+    run_numbered_commands(r, "sadd set m", 9000, "");
     for (uint32_t i = 0; i < 100; i++)
-        repeat(r, "lpush list ", 3, "");
-    run(r, "linsert list before 1 between");
-    run(r, "zunionstore range 1 set");
-    repeat(r, "zadd lex 1 m", 300, "");
-    repeat(r, "zadd lex 2 m", 150, "");
+        run_numbered_commands(r, "lpush list ", 3, "");
+    run_on_source_and_commit(r, "linsert list before 1 between");
+    run_on_source_and_commit(r, "zunionstore range 1 set");
+    run_numbered_commands(r, "zadd lex 1 m", 300, "");
+    run_numbered_commands(r, "zadd lex 2 m", 150, "");
     begin_mirroring(r);
-    run(r, "spop set 1100");
-    run(r, "spop set 6000");
-    run(r, "lrem list 0 1");
-    run(r, "zremrangebyrank range 100 8500");
-    run(r, "zremrangebyrank range 300 -1");
-    run(r, "zremrangebylex lex [m1 (m3");
-    expect_same(r, "smembers set");
-    expect_same(r, "lrange list 0 -1");
-    expect_same(r, "zscan range 0 count 1");
-    expect_same(r, "zrange range 0 -1");
-    expect_same(r, "zrange lex 0 -1 withscores");
-    run(r, "zcard range");
+    run_on_source_and_commit(r, "spop set 1100");
+    run_on_source_and_commit(r, "spop set 6000");
+    run_on_source_and_commit(r, "lrem list 0 1");
+    run_on_source_and_commit(r, "zremrangebyrank range 100 8500");
+    run_on_source_and_commit(r, "zremrangebyrank range 300 -1");
+    run_on_source_and_commit(r, "zremrangebylex lex [m1 (m3");
+    expect_same_reply_from_both(r, "smembers set");
+    expect_same_reply_from_both(r, "lrange list 0 -1");
+    expect_same_reply_from_both(r, "zscan range 0 count 1");
+    expect_same_reply_from_both(r, "zrange range 0 -1");
+    expect_same_reply_from_both(r, "zrange lex 0 -1 withscores");
+    run_on_source_and_commit(r, "zcard range");
     assert_true(bytes_equal(buf_bytes(&r->source.reply), BYTES_OF(":300\r\n")));
 }
 
 /* A sorted set that has shrunk keeps its index by name, but its copy has none. */
-static void a_batch_removal_needs_no_index_by_name(void **state)
+static void zset_batch_removal_needs_no_index_by_name(void **state)
 {
-    struct rig *r = *state;
+    struct export_fixture *r = *state;
 
-    repeat(r, "zadd z 1 m", 1000, "");
-    run(r, "zremrangebyrank z 40 -1");
+    run_numbered_commands(r, "zadd z 1 m", 1000, "");
+    run_on_source_and_commit(r, "zremrangebyrank z 40 -1");
     begin_mirroring(r);
-    run(r, "zremrangebyrank z 2 30");
-    expect_same(r, "zrange z 0 -1");
-    expect_same(r, "zcard z");
+    run_on_source_and_commit(r, "zremrangebyrank z 2 30");
+    expect_same_reply_from_both(r, "zrange z 0 -1");
+    expect_same_reply_from_both(r, "zcard z");
 }
 
-static void a_corrupt_page_fails_the_snapshot(void **state)
+static void corrupt_page_fails_effects_export(void **state)
 {
-    struct rig *r = *state;
+    struct export_fixture *r = *state;
     const struct kv kv = kv_memory_as_kv(r->source.engine);
     struct bytes key, value;
     size_t len;
 
     kv.ops->enable_checksums(kv.engine);
-    repeat(r, "rpush list element-", 1000, "");
+    run_numbered_commands(r, "rpush list element-", 1000, "");
     struct store_export *x = open_export(r);
 
     /* The list's pages follow its record. */
@@ -337,12 +339,12 @@ static void a_corrupt_page_fails_the_snapshot(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        TEST(strings_keep_their_form),
-        TEST(hashes_keep_their_order_and_expired_fields),
-        TEST(streams_keep_their_groups),
-        TEST(batch_removals_apply_to_other_pages),
-        TEST(a_batch_removal_needs_no_index_by_name),
-        TEST(a_corrupt_page_fails_the_snapshot),
+        TEST(exported_strings_keep_content_and_expiry),
+        TEST(exported_hashes_keep_order_and_expired_fields),
+        TEST(exported_streams_keep_consumer_groups),
+        TEST(batch_removals_apply_to_different_page_layout),
+        TEST(zset_batch_removal_needs_no_index_by_name),
+        TEST(corrupt_page_fails_effects_export),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

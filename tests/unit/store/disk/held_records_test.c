@@ -26,7 +26,7 @@ static int tear_down(void **state)
     return 0;
 }
 
-static void a_record_is_copied_once_and_verified(void **state)
+static void held_record_is_copied_once_and_verified(void **state)
 {
     (void)state;
     const struct bytes key = BYTES_OF("Dkey");
@@ -46,7 +46,7 @@ static void a_record_is_copied_once_and_verified(void **state)
     assert_true(kv_is_corrupt(r->value));
 }
 
-static void a_release_keeps_only_the_records_that_are_pointed_into(void **state)
+static void release_keeps_only_referenced_records(void **state)
 {
     (void)state;
     const struct held_record *by_key = held_records_add(&held, BYTES_OF("a"), BYTES_OF("1"));
@@ -66,7 +66,7 @@ static void a_release_keeps_only_the_records_that_are_pointed_into(void **state)
     assert_true(bytes_equal(by_key->value, BYTES_OF("1")));
 }
 
-static void a_transient_record_replaces_the_previous_one(void **state)
+static void transient_record_replaces_previous_one(void **state)
 {
     (void)state;
     (void)held_records_add_transient(&held, BYTES_OF("a"), BYTES_OF("1"));
@@ -78,7 +78,7 @@ static void a_transient_record_replaces_the_previous_one(void **state)
     assert_null(held_records_find(&held, BYTES_OF("b")));
 }
 
-static void the_substitute_for_a_lost_key_is_never_found(void **state)
+static void lookup_never_returns_lost_key_placeholder(void **state)
 {
     (void)state;
     static const uint8_t longest[KV_KEY_MAX] = {'D'};
@@ -97,10 +97,10 @@ static void the_substitute_for_a_lost_key_is_never_found(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        TEST(a_record_is_copied_once_and_verified),
-        TEST(a_release_keeps_only_the_records_that_are_pointed_into),
-        TEST(a_transient_record_replaces_the_previous_one),
-        TEST(the_substitute_for_a_lost_key_is_never_found),
+        TEST(held_record_is_copied_once_and_verified),
+        TEST(release_keeps_only_referenced_records),
+        TEST(transient_record_replaces_previous_one),
+        TEST(lookup_never_returns_lost_key_placeholder),
     };
 
     return cmocka_run_group_tests_name("held_records", tests, NULL, NULL);

@@ -10,21 +10,21 @@
 #include "mem_test_alloc.h"
 #include "store/memory/memtable.h"
 
-static uint8_t key_room[KEY_MAX];
+static uint8_t key_scratch[KEY_MAX];
 
 static struct bytes key_of(size_t len)
 {
     for (size_t i = 0; i < len; i++)
-        key_room[i] = (uint8_t)(i * 7);
-    return (struct bytes){key_room, len};
+        key_scratch[i] = (uint8_t)(i * 7);
+    return (struct bytes){key_scratch, len};
 }
 
-static void a_node_holds_its_record_as_the_engine_will(void **state)
+static void memtable_node_holds_record_in_engine_format(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
-    struct chunk_pool grave = {.mem = &mem};
-    struct arena arena = {.pool = &grave};
+    struct chunk_pool pool = {.mem = &mem};
+    struct arena arena = {.pool = &pool};
     static const size_t key_lens[] = {0, 1, 399, 400, 401, 16383, 16384, KEY_MAX};
     static const size_t value_lens[] = {0, 1, 100, 1 << 20, (1 << 20) + 1, 3 << 20};
     static const size_t meta_lens[] = {0, 0, 1, 127, 128, ITEM_META_MAX};
@@ -33,62 +33,62 @@ static void a_node_holds_its_record_as_the_engine_will(void **state)
     for (size_t i = 0; i < sizeof key_lens / sizeof key_lens[0]; i++)
         for (size_t j = 0; j < sizeof value_lens / sizeof value_lens[0]; j++) {
             const size_t meta_len = meta_lens[(i + j) % 6];
-            const struct node_content of = {.kind = NODE_RECORD,
-                                            .key_delta = 1,
-                                            .position = 9,
-                                            .key = key_of(key_lens[i]),
-                                            .meta = {key_room + 9, meta_len},
-                                            .value = {value, value_lens[j]},
-                                            .type = ITEM_STRING,
-                                            .expires_at_ms = -5,
-                                            .changed_at_index = {UINT64_MAX}};
-            const struct node *n = node_new(&arena, 1, &of);
+            const struct node_content content = {.kind = NODE_RECORD,
+                                                 .key_delta = 1,
+                                                 .position = 9,
+                                                 .key = key_of(key_lens[i]),
+                                                 .meta = {key_scratch + 9, meta_len},
+                                                 .value = {value, value_lens[j]},
+                                                 .type = ITEM_STRING,
+                                                 .expires_at_ms = -5,
+                                                 .changed_at_index = {UINT64_MAX}};
+            const struct node *n = node_new(&arena, 1, &content);
             struct item_record r;
 
-            assert_true(bytes_equal(node_key(n), of.key));
-            assert_true(bytes_equal(node_meta(n), of.meta));
-            assert_true(bytes_equal(node_value(n), of.value));
+            assert_true(bytes_equal(node_key(n), content.key));
+            assert_true(bytes_equal(node_meta(n), content.meta));
+            assert_true(bytes_equal(node_value(n), content.value));
             assert_true(record_decode(node_record(n), &r));
             assert_int_equal(r.type, ITEM_STRING);
             assert_int_equal(r.expires_at_ms, -5);
             assert_int_equal(r.changed_at_index.v, UINT64_MAX);
-            assert_int_equal(r.length, of.value.len);
-            assert_true(bytes_equal(r.meta, of.meta));
+            assert_int_equal(r.length, content.value.len);
+            assert_true(bytes_equal(r.meta, content.meta));
             assert_int_equal((r.flags & RECORD_META) != 0, meta_len > 0);
-            assert_int_equal((r.flags & RECORD_LONG_KEY) != 0, of.key.len > 400);
-            assert_int_equal((r.flags & RECORD_PIECES) != 0, of.value.len > 1 << 20);
-            if ((r.flags & RECORD_LONG_KEY) != 0) assert_true(bytes_equal(r.key, of.key));
-            if ((r.flags & RECORD_PIECES) == 0) assert_true(bytes_equal(r.value, of.value));
+            assert_int_equal((r.flags & RECORD_LONG_KEY) != 0, content.key.len > 400);
+            assert_int_equal((r.flags & RECORD_PIECES) != 0, content.value.len > 1 << 20);
+            if ((r.flags & RECORD_LONG_KEY) != 0) assert_true(bytes_equal(r.key, content.key));
+            if ((r.flags & RECORD_PIECES) == 0) assert_true(bytes_equal(r.value, content.value));
         }
     arena_release_all(&arena);
-    chunk_pool_shrink(&grave, UINT32_MAX);
+    chunk_pool_shrink(&pool, UINT32_MAX);
 }
 
 /* The format must not change: existing disks use it, and version 0.1.0 must be able to
  * read it. */
-static void a_record_without_meta_is_as_ever(void **state)
+static void encoding_of_record_without_meta_is_unchanged(void **state)
 {
     (void)state;
     static const uint8_t want[] = "\1\0\7\0\0\0\0\0\0\0\11\0\0\0\0\0\0\0value";
     struct mem mem = mem_for_test();
-    struct chunk_pool grave = {.mem = &mem};
-    struct arena arena = {.pool = &grave};
-    const struct node_content of = {.kind = NODE_RECORD,
-                                    .key = BYTES_OF("key"),
-                                    .value = BYTES_OF("value"),
-                                    .type = ITEM_STRING,
-                                    .expires_at_ms = 7,
-                                    .changed_at_index = {9}};
+    struct chunk_pool pool = {.mem = &mem};
+    struct arena arena = {.pool = &pool};
+    const struct node_content content = {.kind = NODE_RECORD,
+                                         .key = BYTES_OF("key"),
+                                         .value = BYTES_OF("value"),
+                                         .type = ITEM_STRING,
+                                         .expires_at_ms = 7,
+                                         .changed_at_index = {9}};
 
-    const struct bytes record = node_record(node_new(&arena, 1, &of));
+    const struct bytes record = node_record(node_new(&arena, 1, &content));
     assert_true(bytes_equal(record, (struct bytes){want, sizeof want - 1}));
     arena_release_all(&arena);
-    chunk_pool_shrink(&grave, UINT32_MAX);
+    chunk_pool_shrink(&pool, UINT32_MAX);
 }
 
 /* Each input has its own heap allocation, so that the sanitizer detects a read past the
  * end. */
-static void no_bytes_make_a_decoder_read_past_them(void **state)
+static void record_decoders_never_read_past_random_input(void **state)
 {
     (void)state;
     struct prng rng = prng_seed(4);
@@ -113,37 +113,37 @@ static void no_bytes_make_a_decoder_read_past_them(void **state)
     }
 }
 
-static void a_root_comes_back_as_it_was(void **state)
+static void root_record_round_trips(void **state)
 {
     (void)state;
     static const size_t lens[] = {0, 1, 127, 128, 16383, 16384, ROOT_EXTRA_BYTES_MAX};
     struct mem mem = mem_for_test();
 
     for (size_t i = 0; i < sizeof lens / sizeof lens[0]; i++) {
-        struct root_record root = {.gen = 3, .keys = 4, .system_items = 5}, back = {0};
+        struct root_record root = {.gen = 3, .keys = 4, .system_items = 5}, decoded = {0};
         const struct store_base base = {{1}, {2}, key_of(lens[i])};
         uint8_t at[ROOT_RECORD_BYTES_MAX];
 
         root_record_set_base(&root, &mem, &base);
         const size_t len = root_record_encode(&root, at);
-        assert_true(root_record_decode((struct bytes){at, len}, &mem, &back));
-        assert_int_equal(back.gen, 3);
-        assert_int_equal(back.keys, 4);
-        assert_int_equal(back.system_items, 5);
-        assert_int_equal(root_record_base(&back).index.v, 1);
-        assert_int_equal(root_record_base(&back).term.v, 2);
-        assert_true(bytes_equal(root_record_base(&back).extra, base.extra));
-        assert_false(root_record_decode((struct bytes){at, len - 1}, &mem, &back));
+        assert_true(root_record_decode((struct bytes){at, len}, &mem, &decoded));
+        assert_int_equal(decoded.gen, 3);
+        assert_int_equal(decoded.keys, 4);
+        assert_int_equal(decoded.system_items, 5);
+        assert_int_equal(root_record_base(&decoded).index.v, 1);
+        assert_int_equal(root_record_base(&decoded).term.v, 2);
+        assert_true(bytes_equal(root_record_base(&decoded).extra, base.extra));
+        assert_false(root_record_decode((struct bytes){at, len - 1}, &mem, &decoded));
         root_record_free(&root, &mem);
-        root_record_free(&back, &mem);
+        root_record_free(&decoded, &mem);
         assert_int_equal(mem.used, 0);
     }
 }
 
-static void keys_order_as_their_parts_do(void **state)
+static void engine_keys_sort_by_their_components(void **state)
 {
     (void)state;
-    uint8_t room[KEY_SUFFIX_MAX];
+    uint8_t scratch[KEY_SUFFIX_MAX];
     struct engine_key a, b;
 
     engine_key_for_item(&a, 1, 5, BYTES_OF("zz"));
@@ -155,8 +155,8 @@ static void keys_order_as_their_parts_do(void **state)
     engine_key_for_expiry(&a, 1, 255, 9, BYTES_OF("z"));
     engine_key_for_expiry(&b, 1, 256, 1, BYTES_OF("a"));
     assert_true(bytes_compare(engine_key_bytes(&a), engine_key_bytes(&b)) < 0);
-    engine_key_for_piece(&a, 1, 1, engine_key_suffix(key_of(KEY_MAX), room), 255);
-    engine_key_for_piece(&b, 1, 1, engine_key_suffix(key_of(KEY_MAX), room), 256);
+    engine_key_for_piece(&a, 1, 1, engine_key_suffix(key_of(KEY_MAX), scratch), 255);
+    engine_key_for_piece(&b, 1, 1, engine_key_suffix(key_of(KEY_MAX), scratch), 256);
     assert_true(bytes_compare(engine_key_bytes(&a), engine_key_bytes(&b)) < 0);
     assert_true(a.len <= KV_KEY_MAX);
 }
@@ -164,11 +164,11 @@ static void keys_order_as_their_parts_do(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_node_holds_its_record_as_the_engine_will),
-        cmocka_unit_test(a_record_without_meta_is_as_ever),
-        cmocka_unit_test(no_bytes_make_a_decoder_read_past_them),
-        cmocka_unit_test(a_root_comes_back_as_it_was),
-        cmocka_unit_test(keys_order_as_their_parts_do),
+        cmocka_unit_test(memtable_node_holds_record_in_engine_format),
+        cmocka_unit_test(encoding_of_record_without_meta_is_unchanged),
+        cmocka_unit_test(record_decoders_never_read_past_random_input),
+        cmocka_unit_test(root_record_round_trips),
+        cmocka_unit_test(engine_keys_sort_by_their_components),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

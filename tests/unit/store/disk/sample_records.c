@@ -21,12 +21,12 @@ static uint32_t gen_of(uint32_t n)
     return gen_of_shard(n / (SAMPLE_RECORDS / SHARDS));
 }
 
-static uint64_t place_of(uint32_t n)
+static uint64_t sample_position(uint32_t n)
 {
     return (n + UINT64_C(1)) * ((UINT64_C(1) << KEY_POSITION_BITS) / (SAMPLE_RECORDS + 1));
 }
 
-static struct engine_key key_in(uint32_t gen, uint32_t n)
+static struct engine_key sample_key_in_generation(uint32_t gen, uint32_t n)
 {
     uint8_t suffix[sizeof n];
     const struct bytes name = {suffix, sizeof suffix};
@@ -34,45 +34,45 @@ static struct engine_key key_in(uint32_t gen, uint32_t n)
 
     store_u32be(suffix, n);
     if (n % 8 == 6)
-        engine_key_for_piece(&key, gen, place_of(n), name, 0);
+        engine_key_for_piece(&key, gen, sample_position(n), name, 0);
     else if (n % 8 == 7)
-        engine_key_for_expiry(&key, gen, 1000 + n, place_of(n), name);
+        engine_key_for_expiry(&key, gen, 1000 + n, sample_position(n), name);
     else
-        engine_key_for_item(&key, gen, place_of(n), name);
+        engine_key_for_item(&key, gen, sample_position(n), name);
     return key;
 }
 
 struct engine_key sample_key(uint32_t n)
 {
-    return key_in(gen_of(n), n);
+    return sample_key_in_generation(gen_of(n), n);
 }
 
 /* Returns the last of the first `rounds` rounds that has changed record `n`. */
-static uint32_t last_change(uint32_t n, uint32_t rounds)
+static uint32_t last_changed_round(uint32_t n, uint32_t rounds)
 {
     return n % CHANGED_PART < rounds ? n % CHANGED_PART : 0;
 }
 
 static bool exists(uint32_t n, uint32_t rounds)
 {
-    return last_change(n, rounds) == 0 || n % 3 != 0;
+    return last_changed_round(n, rounds) == 0 || n % 3 != 0;
 }
 
-static struct bytes value_of(uint32_t n, uint32_t rounds, uint8_t room[VALUE_BYTES_MAX])
+static struct bytes value_of(uint32_t n, uint32_t rounds, uint8_t scratch[VALUE_BYTES_MAX])
 {
-    struct prng prng = prng_seed((uint64_t)n * SAMPLE_ROUNDS + last_change(n, rounds));
+    struct prng prng = prng_seed((uint64_t)n * SAMPLE_ROUNDS + last_changed_round(n, rounds));
 
-    memset(room, 'v', VALUE_BYTES_MAX);
-    store_u64le(room + 1, prng_next(&prng)); /* No real item starts with a zero byte. */
-    return (struct bytes){room, n % 8 == 7 ? 0 : prng_range(&prng, 400, VALUE_BYTES_MAX)};
+    memset(scratch, 'v', VALUE_BYTES_MAX);
+    store_u64le(scratch + 1, prng_next(&prng)); /* No real item starts with a zero byte. */
+    return (struct bytes){scratch, n % 8 == 7 ? 0 : prng_range(&prng, 400, VALUE_BYTES_MAX)};
 }
 
 static struct bytes root_of(uint32_t shard, uint32_t rounds)
 {
-    static uint8_t room[ROOT_RECORD_BYTES_MAX];
+    static uint8_t scratch[ROOT_RECORD_BYTES_MAX];
     const struct root_record root = {.index = {rounds}, .term = {1}, .gen = gen_of_shard(shard)};
 
-    return (struct bytes){room, root_record_encode(&root, room)};
+    return (struct bytes){scratch, root_record_encode(&root, scratch)};
 }
 
 /* ---- writing ---- */
@@ -91,21 +91,21 @@ static void put(const struct kv_job *job, struct kv_txn *txn, struct engine_key 
 static int write_round(struct kv_job *job, struct kv_txn *txn)
 {
     const uint32_t round = ((struct round_job *)(void *)job)->round;
-    uint8_t room[VALUE_BYTES_MAX];
+    uint8_t scratch[VALUE_BYTES_MAX];
     struct engine_key key;
 
     if (round == 0) assert_int_equal(job->ops->put(txn, BYTES_OF("I"), SAMPLE_IDENTITY), 0);
     for (uint32_t n = 0; round == 0 && n < OBSOLETE_RECORDS; n++)
-        put(job, txn, key_in(SAMPLE_OBSOLETE_GEN, n), BYTES_OF("obsolete"));
+        put(job, txn, sample_key_in_generation(SAMPLE_OBSOLETE_GEN, n), BYTES_OF("obsolete"));
     for (uint32_t shard = 0; shard < SHARDS; shard++) {
         engine_key_for_root(&key, (struct group_id){shard + 1});
         put(job, txn, key, root_of(shard, round + 1));
     }
     for (uint32_t n = 0; n < SAMPLE_RECORDS; n++) {
-        if (last_change(n, round + 1) != round) continue;
+        if (last_changed_round(n, round + 1) != round) continue;
         key = sample_key(n);
         if (exists(n, round + 1))
-            put(job, txn, key, value_of(n, round + 1, room));
+            put(job, txn, key, value_of(n, round + 1, scratch));
         else
             assert_int_equal(job->ops->remove(txn, engine_key_bytes(&key)), 0);
     }
@@ -127,16 +127,16 @@ void sample_write(struct kv kv, int (*run)(void *engine, struct kv_job *job), ui
 
 /* ---- checking ---- */
 
-struct checker {
+struct sample_checker {
     const struct kv_ops *ops;
     struct kv_reader *reader;
     uint32_t rounds;
     struct sample_result result;
 };
 
-static void expect_covered(const struct checker *c, uint32_t n)
+static void expect_in_lost_range(const struct sample_checker *c, uint32_t n)
 {
-    const bool needs_place = sample_key(n).at[0] == 'D';
+    const bool needs_position = sample_key(n).at[0] == 'D';
     struct bytes list = BYTES_OF("");
     struct lost_range r;
     struct engine_key key;
@@ -144,21 +144,22 @@ static void expect_covered(const struct checker *c, uint32_t n)
     engine_key_for_prefix(&key, 'U', gen_of(n));
     (void)c->ops->get(c->reader, engine_key_bytes(&key), &list);
     for (struct cursor in = cursor_of(list); get_u64(&in, &r.first) && get_u64(&in, &r.last);)
-        if (!needs_place || (r.first <= place_of(n) && place_of(n) <= r.last)) return;
+        if (!needs_position || (r.first <= sample_position(n) && sample_position(n) <= r.last))
+            return;
     fail_msg("record %u is missing, and no lost range covers it", n);
 }
 
-static void expect_record(const struct checker *c, uint32_t n, struct bytes value)
+static void expect_record(const struct sample_checker *c, uint32_t n, struct bytes value)
 {
-    uint8_t room[VALUE_BYTES_MAX];
+    uint8_t scratch[VALUE_BYTES_MAX];
 
     if (kv_is_corrupt(value)) return;
     if (!exists(n, c->rounds)) fail_msg("the deleted record %u has returned", n);
-    if (!bytes_equal(value, value_of(n, c->rounds, room)))
+    if (!bytes_equal(value, value_of(n, c->rounds, scratch)))
         fail_msg("record %u has a wrong value", n);
 }
 
-static void check_lookups(struct checker *c)
+static void check_lookups(struct sample_checker *c)
 {
     struct bytes value;
 
@@ -168,14 +169,14 @@ static void check_lookups(struct checker *c)
             expect_record(c, n, value);
             c->result.corrupt += kv_is_corrupt(value);
         } else if (exists(n, c->rounds)) {
-            expect_covered(c, n);
+            expect_in_lost_range(c, n);
             c->result.lost++;
         }
         c->ops->release(c->reader, NULL, 0);
     }
 }
 
-static void check_iteration(const struct checker *c, char kind, uint32_t gen)
+static void check_iteration(const struct sample_checker *c, char kind, uint32_t gen)
 {
     struct bytes key, value;
     struct engine_key prefix;
@@ -191,14 +192,14 @@ static void check_iteration(const struct checker *c, char kind, uint32_t gen)
             c->ops->release(c->reader, NULL, 0);
             more = c->ops->next(c->reader, &key, &value);
         } else if (exists(n, c->rounds)) {
-            expect_covered(c, n);
+            expect_in_lost_range(c, n);
         }
     }
     if (more && c->ops->last_check(c->reader) != KV_KEY_LOST)
         fail_msg("generation %u has an unexpected key of the kind %c", gen, kind);
 }
 
-static void check_roots(struct checker *c)
+static void check_roots(struct sample_checker *c)
 {
     struct bytes value;
     struct engine_key key;
@@ -212,7 +213,8 @@ static void check_roots(struct checker *c)
 
 struct sample_result sample_check(struct kv kv, uint32_t rounds)
 {
-    struct checker c = {.ops = kv.ops, .reader = kv.ops->reader_open(kv.engine), .rounds = rounds};
+    struct sample_checker c = {
+        .ops = kv.ops, .reader = kv.ops->reader_open(kv.engine), .rounds = rounds};
     struct bytes key, value;
 
     assert_true(kv.ops->get(c.reader, BYTES_OF("I"), &value));

@@ -21,32 +21,32 @@ static struct node *version_new(struct arena *arena, uint32_t key, uint32_t vers
     char name[16];
     const int len = snprintf(name, sizeof name, "key:%u", key);
     const struct bytes at = {(const uint8_t *)name, (size_t)len};
-    const uint64_t place = key % 1000 == 1 ? key - 1 : key;
+    const uint64_t position = key % 1000 == 1 ? key - 1 : key;
 
     return node_new(arena, 0,
                     &(struct node_content){.kind = NODE_RECORD,
-                                           .position = place * 0x9E3779B97F4A7C15 >> 2,
+                                           .position = position * 0x9E3779B97F4A7C15 >> 2,
                                            .key = at,
                                            .type = ITEM_STRING,
                                            .changed_at_index = {version}});
 }
 
-static struct node *find(const struct hash_index *x, const struct node *like)
+static struct node *find(const struct hash_index *x, const struct node *probe)
 {
-    const uint64_t *entry = hash_index_find(x, like->position, node_key(like));
+    const uint64_t *entry = hash_index_find(x, probe->position, node_key(probe));
     return entry != NULL ? hash_index_entry_node(entry) : NULL;
 }
 
-static void each_key_is_found_while_it_grows_and_keys_come_and_go(void **state)
+static void hash_index_finds_every_key_during_growth_and_removal(void **state)
 {
     (void)state;
-    struct mem mem = mem_for_test(), own = mem_for_test();
-    struct chunk_pool grave = {.mem = &mem};
-    struct arena arena = {.pool = &grave}, probes = {.pool = &grave};
-    struct hash_index index = {.mem = &own};
+    struct mem mem = mem_for_test(), index_mem = mem_for_test();
+    struct chunk_pool pool = {.mem = &mem};
+    struct arena arena = {.pool = &pool}, probes = {.pool = &pool};
+    struct hash_index index = {.mem = &index_mem};
     struct prng rng = prng_seed(3);
     struct node **newest = calloc(KEYS, sizeof *newest);
-    uint64_t living = 0;
+    uint64_t n_live = 0;
 
     for (uint32_t i = 0; i < STEPS; i++) {
         const uint32_t key = (uint32_t)prng_below(&rng, i < KEYS ? i + 1 : KEYS);
@@ -58,11 +58,11 @@ static void each_key_is_found_while_it_grows_and_keys_come_and_go(void **state)
         if (newest[key] == NULL) {
             newest[key] = version_new(&arena, key, i);
             hash_index_add(&index, newest[key]);
-            living++;
+            n_live++;
         } else if (prng_chance(&rng, 300)) {
             hash_index_remove(&index, hash_index_find_node(&index, newest[key]));
             newest[key] = NULL;
-            living--;
+            n_live--;
         } else {
             struct node *n = version_new(&arena, key, i);
             hash_index_replace(hash_index_find(&index, n->position, node_key(n)), n);
@@ -71,31 +71,31 @@ static void each_key_is_found_while_it_grows_and_keys_come_and_go(void **state)
         }
         arena_reset(&probes);
     }
-    assert_int_equal(index.n_entries, living);
-    assert_true(own.used < living * 16);
+    assert_int_equal(index.n_entries, n_live);
+    assert_true(index_mem.used < n_live * 16);
     for (uint32_t key = 0; key < KEYS; key++) {
         assert_ptr_equal(find(&index, version_new(&probes, key, 0)), newest[key]);
         arena_reset(&probes);
     }
 
     /* Freeing in steps returns memory before the last step. */
-    const uint64_t before = own.used;
+    const uint64_t before = index_mem.used;
     assert_true(hash_index_free_buckets(&index, index.n_buckets - 1000) > 0);
-    assert_in_range(own.used, 1, before / 50);
+    assert_in_range(index_mem.used, 1, before / 50);
     hash_index_clear(&index);
     assert_null(find(&index, version_new(&probes, 0, 0)));
     arena_release_all(&arena);
     arena_release_all(&probes);
-    chunk_pool_shrink(&grave, UINT32_MAX);
+    chunk_pool_shrink(&pool, UINT32_MAX);
     assert_int_equal(mem.used, 0);
-    assert_int_equal(own.used, 0);
+    assert_int_equal(index_mem.used, 0);
     free(newest);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(each_key_is_found_while_it_grows_and_keys_come_and_go),
+        cmocka_unit_test(hash_index_finds_every_key_during_growth_and_removal),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -9,10 +9,10 @@
 #include "mem_test_alloc.h"
 #include "store/memory/runs.h"
 
-enum { MOST = 50000 };
+enum { ITEMS_MAX = 50000 };
 
 /* Orders items with equal keys by descending number. */
-static int the_greater_first(const void *ctx, uint32_t a, uint32_t b)
+static int compare_numbers_descending(const void *ctx, uint32_t a, uint32_t b)
 {
     (void)ctx;
     return a > b ? -1 : a < b;
@@ -23,44 +23,44 @@ static int compare(const void *a, const void *b)
     const struct runs_item *x = a, *y = b;
 
     if (x->key != y->key) return x->key < y->key ? -1 : 1;
-    return the_greater_first(NULL, x->number, y->number);
+    return compare_numbers_descending(NULL, x->number, y->number);
 }
 
 static void expect_same(const struct sorted_runs *r, const struct runs_item *sorted, uint32_t n,
                         uint64_t from)
 {
     /* The search hint is kept between calls, so it is often stale. */
-    static struct runs_iter near;
-    struct runs_iter walk = near = runs_iter_from(r, from, &near);
+    static struct runs_iter hint;
+    struct runs_iter iter = hint = runs_iter_from(r, from, &hint);
     struct runs_item item;
 
     for (uint32_t i = 0; i < n; i++) {
         if (sorted[i].key < from) continue;
-        assert_true(runs_iter_next(r, &walk, &item));
+        assert_true(runs_iter_next(r, &iter, &item));
         assert_int_equal(item.key, sorted[i].key);
         assert_int_equal(item.number, sorted[i].number);
     }
-    assert_false(runs_iter_next(r, &walk, &item));
+    assert_false(runs_iter_next(r, &iter, &item));
 }
 
 /* Covers keys from 64 bits down to a single bit, added in batches of one to thousands. */
-static void they_are_in_order_however_they_came(void **state)
+static void runs_iterate_in_sorted_order_for_any_batches(void **state)
 {
     (void)state;
     struct mem mem = mem_for_test();
     struct prng rng = prng_seed(5);
-    struct runs_item *sorted = malloc(MOST * sizeof *sorted);
-    struct runs_item *batch = malloc(MOST * sizeof *batch);
+    struct runs_item *sorted = malloc(ITEMS_MAX * sizeof *sorted);
+    struct runs_item *batch = malloc(ITEMS_MAX * sizeof *batch);
 
     for (uint32_t round = 0; round < 60; round += unit_is_quick() ? 14 : 1) {
-        struct sorted_runs r = {.mem = &mem, .compare_tied = the_greater_first};
+        struct sorted_runs r = {.mem = &mem, .compare_tied = compare_numbers_descending};
         const uint32_t shift = (uint32_t)prng_below(&rng, 64);
         uint32_t n = 0;
 
-        while (n < MOST / 60 * (round + 1)) {
-            const uint32_t most = prng_chance(&rng, 500) ? 5 : 5000;
-            uint32_t len = 1 + (uint32_t)prng_below(&rng, most);
-            if (len > MOST - n) len = MOST - n;
+        while (n < ITEMS_MAX / 60 * (round + 1)) {
+            const uint32_t batch_max = prng_chance(&rng, 500) ? 5 : 5000;
+            uint32_t len = 1 + (uint32_t)prng_below(&rng, batch_max);
+            if (len > ITEMS_MAX - n) len = ITEMS_MAX - n;
             for (uint32_t i = 0; i < len; i++)
                 batch[i] = sorted[n + i] = (struct runs_item){prng_next(&rng) >> shift, n + i};
             n += len;
@@ -82,7 +82,7 @@ static void they_are_in_order_however_they_came(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(they_are_in_order_however_they_came),
+        cmocka_unit_test(runs_iterate_in_sorted_order_for_any_batches),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -44,7 +44,7 @@ bool acl_key_allowed(const struct acl_user *user, const struct command *c, struc
                      uint32_t access);
 /* Returns the work (base/glob.h) that all checks for this user have spent on glob patterns. */
 uint64_t acl_glob_match_steps(const struct acl_user *user);
-/* Works like acl_key_allowed(), but asks for every possible key. */
+/* Works like acl_key_allowed(), but checks access to every possible key. */
 bool acl_all_keys_allowed(const struct acl_user *user, const struct command *c, uint32_t access);
 /* Returns whether one selector permits `c` and KEYSPACE FEED, and may read every key that
  * begins with "prefix:" or "{prefix:". An empty `prefix` stands for all keys. */

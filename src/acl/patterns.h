@@ -18,8 +18,8 @@
 
 #include "base/buf.h"
 
-/* The pattern ends in a "*" wildcard, so it matches every continuation of a text that it
- * matches. pattern_set_add() sets this bit beside ACL_READ and ACL_WRITE. */
+/* The pattern ends in a "*" wildcard, so it matches every continuation of a text that it matches.
+ * pattern_set_add() sets this bit in addition to ACL_READ and ACL_WRITE. */
 enum { PATTERN_OPEN_ENDED = 4 };
 
 /* What follows the prefix of a pattern. */
@@ -31,7 +31,8 @@ struct acl_pattern {
     uint8_t access;
     uint8_t rest;         /* An enum pattern_rest. */
     uint16_t glob_number; /* For REST_GLOB, the pattern's number in pattern_globs.all. */
-    const struct acl_pattern *next_candidate; /* The next candidate, or NULL. */
+    /* The candidate with the next shorter prefix, or NULL. */
+    const struct acl_pattern *next_candidate;
 };
 
 struct pattern_node {

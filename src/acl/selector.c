@@ -217,7 +217,7 @@ uint32_t selector_count_rules(const struct acl_selector *s)
 
 /* ---- Compiling the command rules ---- */
 
-/* The rules are read from last to first, so the first verdict on a command is final. */
+/* The rules are read from last to first, so the first decision on a command is final. */
 struct command_decisions {
     uint8_t sign[COMMAND_END]; /* '+', '-', or 0 if no rule has covered the command. */
     /* A cache of the categories that deny ([0]) and grant ([1]) a command; 0 if unknown. */

@@ -32,8 +32,8 @@ typedef void client_connection_stats_fn(const struct server *s,
 
 struct admin {
     struct client_ctx *current_client; /* The client whose command is being executed. */
-    /* Hash of the last assignment of hash slots to servers (struct deal) that CLUSTER
-     * reported, and the Redis Cluster config epoch that was reported with it. */
+    /* Hash of the last assignment of hash slots to servers (slot_map.h) that CLUSTER reported, and
+     * the Redis Cluster config epoch that was reported with it. */
     uint64_t slot_map_hash, slot_map_epoch;
     struct backup *backups;
     struct backup_time backup_time;
@@ -95,10 +95,9 @@ bool steer_should_redirect_keyspace(const struct server *s, const struct meta_ke
 bool steer_should_redirect_shard(const struct server *s, const struct meta_shard *shard);
 /* Returns whether the clients of every keyspace should use another server. */
 bool steer_should_redirect_all(const struct server *s);
-/* Returns whether SENTINEL and CLUSTER should recommend server `id` to clients. Normally
- * they recommend the servers that this server can reach. `has_no_quorum` means that this server
- * cannot reach a quorum. Any working majority then includes servers that this server
- * cannot reach, so those are recommended instead. */
+/* Returns whether SENTINEL and CLUSTER should recommend server `id` to clients. Normally they
+ * recommend the servers that this server can reach. If this server has no quorum, any working
+ * majority includes servers that this server cannot reach, so those are recommended instead. */
 bool steer_should_recommend_server(const struct server *s, bool has_no_quorum, struct server_id id);
 /* Guesses the master of a shard for which this server has no quorum. Returns a voter that
  * this server cannot reach, and that is therefore probably in the majority. Returns 0 if
@@ -108,10 +107,10 @@ struct server_id steer_guess_master(const struct server *s, const struct meta_sh
 /* ---- presentation.c ---- */
 /* The role of this server that ROLE, INFO and HELLO report to one connection. */
 struct presented_role {
-    const char *redis_mode; /* Value of the INFO field redis_mode. */
-    bool cluster_enabled;   /* Value of the INFO field cluster_enabled. */
-    /* The hash slots are divided among all servers, and each server appears as a master
-     * (--present cluster, see struct deal). */
+    const char *redis_mode;
+    bool cluster_enabled;
+    /* The hash slots are divided among all servers, and each server appears as a master (--present
+     * cluster, see slot_map.h). */
     bool divides_slots;
     /* True if the client is shown this server as a Redis replica of the server `master`,
      * and not as a master. */
@@ -133,8 +132,8 @@ const char *presentation_check_command(const struct server *s, struct client_ctx
 /* A reachable server, which ROLE and INFO list among the replicas of this server. */
 struct admin_replica {
     struct host_port address; /* The server's client address. */
-    /* Number of log entries that the server lacks, summed over the shards that this
-     * server leads. */
+    /* Number of log entries that the server is missing, summed over the shards that this server
+     * leads. */
     uint64_t lag_entries;
     uint64_t last_contact_s; /* Seconds since the last message from the server. */
 };

@@ -27,8 +27,8 @@ enum {
 
 struct server_view {
     struct server_id id;
-    /* A server that has exited is no longer `connected`, but still `responds` for a few
-     * seconds. Writes are judged by `responds`, so that a reconnection goes unnoticed. */
+    /* A server that has exited is no longer `connected`, but still `responds` for a few seconds.
+     * The availability of writes depends on `responds`, so that a reconnection goes unnoticed. */
     bool responds, connected;
     bool full;       /* The server refuses writes for lack of disk space or memory. */
     bool log_full;   /* The server cannot even store the writes of other servers. */
@@ -104,7 +104,7 @@ struct voter_tally {
     bool has_responding_quorum; /* Enough voters respond, although they may be unable to write. */
     bool any_refuses;
     uint32_t n_responding;
-    int32_t failures_tolerated; /* Number of voters that may still fail. */
+    int32_t failures_tolerated;
 };
 
 static bool is_voter_impaired(const struct assessment *a, const struct raft_health *local,

@@ -81,9 +81,8 @@ void backup_reply_export_failed(struct shard *shard, struct reply *r);
 /* Resumes the cross-shard transactions that the backup has paused, and closes the
  * checkpoint readers (exports) that BACKUP BEGIN has not taken over. */
 void backup_release_hold(struct server *s, struct backup *b);
-/* Returns the part that BACKUP FIX opened for a shard. The caller must close the part's
- * reader. That reader is NULL if there is no such part or it was already returned. `b` may
- * be NULL. */
+/* Returns the export that BACKUP FIX opened for a shard. The caller must close its reader. That
+ * reader is NULL if there is no such export or it was already returned. `b` may be NULL. */
 struct backup_shard_export backup_take_fixed_export(struct backup *b, struct group_id group);
 /* Checks the pause of cross-shard transactions that BACKUP HOLD started. Cancels its
  * timeout once BACKUP FIX has frozen the state of all the shards, or ends the pause if

@@ -87,9 +87,9 @@ static bool has_server_replied(const struct shard_view *view, struct server_id i
     return part != NULL && part->state == PART_RECEIVED;
 }
 
-/* Returns whether the replica that reported `row` should represent the shard (a->leader_report)
- * instead of the current choice. The leader with the highest term is preferred. In a
- * leaderless mode any replica qualifies, and a replica without a problem is preferred. */
+/* Returns whether the replica that reported `row` should represent the shard (`leader_report`)
+ * instead of the current choice. The leader with the highest term is preferred. In a leaderless
+ * mode any replica qualifies, and a replica without a problem is preferred. */
 static bool is_better_leader_report(const struct shard_view *view, const struct report_row *row)
 {
     if (view->is_leaderless)
@@ -134,9 +134,9 @@ static void classify_voters(struct shard_view *view)
     }
 }
 
-/* Evaluates one set of voters, and stores the result in `view` if this set tolerates fewer
- * failures than the set already stored there. Joint consensus needs a quorum in both the
- * old and the new set, so the weaker set decides. */
+/* Evaluates one set of voters, and stores the result in `view` if this set tolerates fewer failures
+ * than the set already stored there. Joint consensus needs a quorum in both the old and the new
+ * set, so the weaker set decides. */
 static void assess_voter_set(struct shard_view *view, const struct server_id *ids, uint32_t n,
                              const struct raft_rules *rules)
 {
@@ -166,8 +166,7 @@ static uint32_t count_working_voters(const struct shard_view *view)
 }
 
 /* Fills `view` with the state of a shard's voters. Uses the current membership of the local
- * replica, or the membership from the cluster metadata if there is no local Raft
- * replica. */
+ * replica, or the membership from the cluster metadata if there is no local Raft replica. */
 static void assess_shard_members(struct server *s, const struct gather *g,
                                  const struct meta_shard *shard, struct shard_view *view)
 {
@@ -195,9 +194,8 @@ static void assess_shard_members(struct server *s, const struct gather *g,
         assess_voter_set(view, shard->old, shard->n_old, &rules);
 }
 
-/* Fills `view` with the state of `shard`, from the servers' reports in `g`. A MODE paxos
- * shard without a working majority accepts no writes, so it is treated like a shard
- * without a leader. */
+/* Fills `view` with the state of `shard`, from the servers' reports in `g`. A MODE paxos shard
+ * without a working majority accepts no writes, so it is treated like a shard without a leader. */
 static void build_shard_view(struct server *s, const struct gather *g,
                              const struct meta_shard *shard, struct shard_view *view)
 {
@@ -516,10 +514,10 @@ struct broken_link {
     struct server_id x, y, relay;
 };
 
-/* Returns how many failures the shard tolerates, given that the voters alone tolerate
- * `tolerated`. Two voters with a broken link communicate through a third server, so at least
- * one server that can relay their traffic must stay up. If a link lowers the result, that
- * link is stored in `*weakest`. */
+/* Returns how many failures the shard tolerates, given that the voters alone tolerate `tolerated`.
+ * Two voters with a broken link communicate through a third server, so at least one server that can
+ * relay their traffic must stay up. If a link lowers the result, that link is stored in
+ * `*weakest`. */
 static int32_t limit_tolerance_by_links(const struct shard_view *view, int32_t tolerated,
                                         struct broken_link *weakest)
 {
@@ -554,8 +552,8 @@ static void explain_broken_link(const struct meta *m, const struct broken_link *
     h->remedy.kind = REMEDY_NONE;
 }
 
-/* Fills `view` and returns the shard's health, without the name and the texts. Formatting
- * texts for each of 10,000 shards would take longer than the assessment. */
+/* Fills `view` and returns the shard's health, without the name and the texts. Formatting texts for
+ * each of 10,000 shards would take longer than the assessment. */
 static struct health_row rate_shard_health(struct server *s, const struct gather *g,
                                            const struct meta_shard *shard, struct shard_view *view,
                                            struct broken_link *weakest)

@@ -17,9 +17,9 @@ enum {
     /* Writing a keyspace costs about as much as assessing this many shards. */
     KEYSPACE_WRITE_COST = 32,
     KEYSPACES_LISTED_MAX = 200,
-    /* A document has figures for each keyspace and server. This limits their product. */
+    /* A document has statistics for each keyspace and server. This limits their product. */
     KEYSPACE_SERVER_PAIRS_MAX = 4096,
-    /* The least time between the checks that no client requested. The time grows with the
+    /* The minimum time between the checks that no client requested. The time grows with the
      * cluster, to about 5 seconds at 10,000 shards or 100 servers. */
     PAUSE_MS = 500,
     PAUSE_US_PER_SHARD = 400,
@@ -41,7 +41,7 @@ static struct health_row *health_rows_in(const struct buf *rows, uint32_t *n)
     return (struct health_row *)(void *)rows->at;
 }
 
-/* ---- since when ---- */
+/* ---- how long a state has lasted ---- */
 
 static struct health_row *find_history_row(const struct health_history *h, uint32_t keyspace)
 {

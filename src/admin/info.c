@@ -31,8 +31,8 @@ enum { TOMBSTONES_COUNTED_MAX = 100000 };
  * over the shards that have a replica on both. */
 struct info_site {
     bool shares_shard, is_up;
-    /* Number of writes that the other server lacks, or -1 if it has not reported its
-     * state since a restart. */
+    /* Number of writes that the other server is missing, or -1 if it has not reported its state
+     * since a restart. */
     int64_t to_send;
     uint64_t to_receive, behind_ms, bytes_sent;
 };
@@ -71,8 +71,8 @@ struct info_values {
      * meta.servers. */
     struct info_site *sites;
     uint32_t n_sites; /* Number of local MODE multi shards. */
-    /* Tombstone statistics of the shard with the oldest tombstone, except that the number
-     * of tombstones (`n_tombstones`) is the total over all shards. */
+    /* Tombstone statistics of the shard with the oldest tombstone, except that the number of
+     * tombstones is the total over all shards. */
     struct shard_site_stats tombstones;
 
     /* Number of local MODE paxos shards. The three counters on the next line are sums

@@ -9,7 +9,7 @@ enum { REGION_ROWS_MAX = 32 };
 
 struct region_row {
     struct bytes name; /* Valid until the next meta_apply(). */
-    /* The replicas that REGIONS asks for, and how many of them the worst shard lacks. */
+    /* The replicas that REGIONS asks for, and how many of them are missing in the worst shard. */
     uint32_t wanted, missing;
     enum region_loss loss;
 };

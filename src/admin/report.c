@@ -364,8 +364,8 @@ static void reply_raft_replica_row(const struct server *s, const struct shard_su
 
 /* ---- SHARD LIST: MODE multi ---- */
 
-/* Returns how many writes the replica on server `id` lacks: the largest backlog that any
- * other replica reports for that server. Returns -1 if there is no such report. */
+/* Returns how many writes the replica on server `id` is missing: the largest backlog that any other
+ * replica reports for that server. Returns -1 if there is no such report. */
 static int64_t multi_replica_lag(const struct gather *g, struct group_id group, struct server_id id)
 {
     struct report_site site;

@@ -30,7 +30,7 @@ void scrub_enable_checksums(struct server *s);
 void scrub_on_tick(struct server *s);
 /* Handles the end of a storage job. Returns false if the job is not the scrub's. */
 bool scrub_on_job_done(struct server *s, const struct kv_job *job, int error);
-/* Returns the figures for INFO. */
+/* Returns the scrub's statistics for INFO. */
 struct scrub_status scrub_get_status(const struct server *s);
 /* Returns the number of corrupt keys and collections in all local replicas. A halted replica
  * counts as at least one. */

@@ -117,9 +117,9 @@ static void reply_sentinel_replicas(const struct server *s, const struct meta_ke
     struct server_id all[2 * META_REPLICAS_MAX];
     const uint32_t n = list_replicas_except_master(shard, leader, all);
     const bool has_no_quorum = steer_should_redirect_keyspace(s, k);
-    /* If this server cannot reach a quorum (`has_no_quorum`), report the replicas as down, unless
-     * they can serve reads without a quorum. Replicas can do that only in a keyspace with
-     * `READ any` and no MAXLAG. */
+    /* If this server cannot reach a quorum, report the replicas as down, unless they can serve
+     * reads without a quorum. Replicas can do that only in a keyspace with `READ any` and no
+     * MAXLAG. */
     const bool reads_stale = k->policy.read == READ_ANY && k->policy.maxlag_ms == 0;
     struct host_port at;
 

@@ -127,7 +127,7 @@ enum replica_role {
 static const char *const role_names[ROLE_COUNT] = {"leader",    "follower", "learner",
                                                    "candidate", "replica",  "lost"};
 
-/* One server's part in the current shard, and its totals for the keyspace. */
+/* One server's replica of the current shard, and the server's totals for the keyspace. */
 struct server_replica_state {
     const struct report_row *row;
     enum replica_role role;
@@ -162,8 +162,8 @@ static enum replica_role determine_replica_role(const struct meta_shard *shard,
     return part->state == PART_RECEIVED ? ROLE_LEARNER : ROLE_LOST;
 }
 
-/* Adds what a MODE multi replica reports about the writes that the others lack. Returns
- * the replica's number of conflicts. */
+/* Adds what a MODE multi replica reports about the writes that the other replicas are missing.
+ * Returns the replica's number of conflicts. */
 static uint64_t add_multi_backlog(struct keyspace_view *v, const struct report_row *row)
 {
     struct report_site site;

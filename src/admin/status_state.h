@@ -47,8 +47,8 @@ struct status_member {
 };
 
 struct timeline {
-    /* When this server's copy of the cluster metadata first was up to date, or 0. Earlier
-     * changes of the copy are old news, and are not logged. */
+    /* When this server's copy of the cluster metadata first was up to date, or 0. Earlier changes
+     * of the copy happened in the past, and are not logged. */
     struct wall_time started_at;
     uint64_t meta_version;       /* meta.version_non_shard at the last comparison. */
     struct hmap keyspaces;       /* Maps a keyspace id to its last known name and policy. */
@@ -61,7 +61,7 @@ struct timeline {
 
 struct event_exchange {
     bool has_history;
-    struct instant next_history_request_at; /* When to ask for the history again. */
+    struct instant next_history_request_at;
     uint64_t n_history_requests;
 };
 

@@ -23,7 +23,7 @@ enum { BLOCK_BYTES_MIN = 256 * 1024 };
 struct block {
     struct buf bytes;
     uint32_t refs;
-    /* The block will never be filled completely, because its source is corrupt. */
+    /* The block will never be filled completely. */
     bool is_source_corrupt;
 };
 
@@ -41,30 +41,25 @@ bool block_try_into_buf(struct block *b, struct buf *bytes);
 /* Frees the unused capacity of the block's buffer. The bytes may move. */
 void block_shrink_to_fit(struct block *b);
 
-/* struct external_section describes a large section of a message that stays in a reference-counted
- * buffer (struct block) instead of being copied into the message's own buffer. The block
- * may still be filling up; external_section_present_bytes() returns how much of the section is
- * present. */
+/* A large section of a message that stays in a block instead of being copied into the message's own
+ * buffer. The block may still be filling up. */
 struct external_section {
-    /* The shared buffer that holds this large section of a message, or NULL if the
-     * message has no such section. */
+    /* NULL if the message has no external section. */
     struct block *block;
-    /* Offset and length of the message's large section within `block`. */
+    /* Offset and length of the section within `block`. */
     uint64_t block_offset, len;
-    /* Offset in the message's own buffer at which the large section is to be inserted. */
+    /* The offset in the message's own buffer at which the section belongs. */
     size_t insert_offset;
 };
 
-/* Returns how many bytes of the message section `f` are already in its block, which may
- * still be filling up. */
+/* Returns how many bytes of the section are already in its block. */
 static inline uint64_t external_section_present_bytes(const struct external_section *f)
 {
     const uint64_t present_bytes = f->block->bytes.len - f->block_offset;
     return present_bytes < f->len ? present_bytes : f->len;
 }
 
-/* Releases the reference to the shared buffer of the message section `f`, and zeroes
- * `*f`. */
+/* Releases the section's reference to its block, and zeroes `*f`. */
 static inline void external_section_release(struct external_section *f)
 {
     block_unref(f->block);

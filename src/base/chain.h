@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A chain is an intrusive doubly linked list: each member embeds a struct dlist_link. A
- * zeroed chain is empty, and a zeroed link is in no chain. A link that is passed to the
- * functions below must be in the given chain or in no chain.
+/* An intrusive doubly linked list: each member embeds a struct dlist_link. A zeroed list is empty,
+ * and a zeroed link is in no list. A link that is passed to the functions below must be in the
+ * given list or in no list.
  *
- *      dlist_append(&queue, &job->link);
- *      struct job *oldest = CONTAINER_OF(queue.first, struct job, link); */
+ *     dlist_append(&queue, &job->link);
+ *     struct job *oldest = CONTAINER_OF(queue.first, struct job, link); */
 #pragma once
 
 #include <stdbool.h>
@@ -21,15 +21,13 @@ struct dlist {
     struct dlist_link *first, *last;
 };
 
-/* Returns whether `link` is in the linked list `list`. The link must not be in a different
- * list. */
+/* Returns whether `link` is in `list`. The link must not be in a different list. */
 static inline bool dlist_contains(const struct dlist *list, const struct dlist_link *link)
 {
     return link->prev != NULL || list->first == link;
 }
 
-/* Appends `link` to the linked list `list`. A link that is already in the list keeps its
- * position. */
+/* Appends `link` to `list`. A link that is already in the list keeps its position. */
 static inline void dlist_append(struct dlist *list, struct dlist_link *link)
 {
     if (dlist_contains(list, link)) return;
@@ -38,7 +36,7 @@ static inline void dlist_append(struct dlist *list, struct dlist_link *link)
     list->last = link;
 }
 
-/* Removes `link` from the linked list `list`. Does nothing if the link is in no list. */
+/* Removes `link` from `list`. Does nothing if the link is in no list. */
 static inline void dlist_remove(struct dlist *list, struct dlist_link *link)
 {
     if (!dlist_contains(list, link)) return;

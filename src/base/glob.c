@@ -72,7 +72,7 @@ struct mismatch {
     const uint8_t *block; /* The first element of that element's block. */
 };
 
-/* Returns whether the segment matches at the start of `text`, and fills *why if not. */
+/* Returns whether the segment matches at the start of `text`, and fills *mismatch if not. */
 static inline bool segment_matches(const struct glob_segment *s, const uint8_t *text,
                                    struct mismatch *mismatch, uint64_t *steps)
 {

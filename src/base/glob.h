@@ -27,8 +27,8 @@ struct glob glob_compile(struct mem *mem, struct bytes pattern);
 bool glob_matches_text(struct glob *g, struct bytes text);
 /* Frees the memory of glob_compile(). */
 void glob_free(struct glob *g);
-/* Returns roughly the most steps that it takes to match one text against `n_patterns` patterns,
- * which have `pattern_bytes` in all. */
+/* Returns the approximate maximum number of steps that it takes to match one text against
+ * `n_patterns` patterns, which have `pattern_bytes` in total. */
 uint64_t glob_estimate_steps(uint64_t n_patterns, uint64_t pattern_bytes, size_t text_len);
 
 /* ---- a match that can pause ---- */

@@ -8,21 +8,22 @@
 
 #include "base/check.h"
 
-/* A node has 512 bytes. That is large enough to hold a million keys in four or five
- * levels, and small enough that shifting keys within a node is a short memmove().
+/* A node has 512 bytes. That is large enough to hold a million keys in four or five levels, and
+ * small enough that shifting keys within a node is a short memmove().
  *
- * A node is rebalanced when less than a third full, rather than half full, so that
- * alternating insertions and removals do not keep merging and splitting the same nodes.
- * The last leaf may hold fewer keys: appending to a full last leaf starts a new leaf with
- * only the new key, which packs ascending keys such as log indexes densely.
+ * A node is rebalanced when less than a third full, rather than half full, so that alternating
+ * insertions and removals do not keep merging and splitting the same nodes. The last leaf may hold
+ * fewer keys: appending to a full last leaf starts a new leaf with only the new key, which packs
+ * ascending keys such as log indexes densely.
  *
  * Invariants:
- *  O1  Keys increase strictly within a node, and from leaf to leaf along `next`.
- *  O2  Every key under kids[i] of a branch is in [keys[i - 1], keys[i]).
- *  O3  Every leaf is at depth `height`. Every branch holds 1 to KEYS_MAX keys.
- *  O4  Every node except the root and the last leaf holds at least KEYS_MIN keys.
- *      No leaf is empty.
- *  O5  The leaves hold `count` keys in total. An empty tree has no nodes. */
+ *
+ *   O1  Keys increase strictly within a node, and from leaf to leaf along `next`.
+ *   O2  Every key under children[i] of a branch is in [keys[i - 1], keys[i]).
+ *   O3  Every leaf is at depth `height`. Every branch holds 1 to KEYS_MAX keys.
+ *   O4  Every node except the root and the last leaf holds at least KEYS_MIN keys.
+ *       No leaf is empty.
+ *   O5  The leaves hold `count` keys in total. An empty tree has no nodes. */
 enum {
     KEYS_MAX = 31,
     KEYS_MIN = 10,

@@ -1,18 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* An ordered map from 64-bit keys to pointers, implemented as a B+tree with linked
- * leaves. Each key has one pointer. A caller that needs several values per key, such as
- * for colliding hashes, must chain them.
+/* An ordered map from 64-bit keys to pointers, implemented as a B+tree with linked leaves. Each key
+ * has one pointer. A caller that needs several values per key, such as for colliding hashes, must
+ * chain them.
  *
  *      *omap_find_or_insert(map, hash) = node;
- *      struct omap_iter walk = omap_iter_from(map, 0);
- *      while (omap_iter_next(&walk, &hash, &value)) ...
+ *      struct omap_iter iter = omap_iter_from(map, 0);
+ *      while (omap_iter_next(&iter, &hash, &value)) ...
  *
- * Lookup, insertion and removal take O(log n). With a million keys, they visit four or
- * five nodes of 512 bytes, of which the top two or three stay in the CPU cache.
+ * Lookup, insertion and removal take O(log n). With a million keys, they visit four or five nodes
+ * of 512 bytes, of which the top two or three stay in the CPU cache.
  *
- * There are two ways to iterate. Calling omap_seek() with the last key + 1 works even if
- * the map changes between calls. A struct omap_iter takes O(1) per step, but is valid
- * only until the map changes.
+ * There are two ways to iterate. Calling omap_seek() with the last key + 1 works even if the map
+ * changes between calls. A struct omap_iter takes O(1) per step, but is valid only until the map
+ * changes.
  *
  * The map owns its nodes, but not the values. */
 #pragma once

@@ -7,8 +7,8 @@
 
 enum { INSERTION_SORT_MAX = 32 };
 
-/* Copies the items to `to`, ordered by the byte of their heads at bit `shift`. Items with
- * the same byte keep their order. */
+/* Copies the items to `to`, ordered by the byte of their sort keys at bit `shift`. Items with the
+ * same byte keep their order. */
 static void radix_sort_pass(const struct sort_item *from, struct sort_item *to, size_t n,
                             uint32_t shift)
 {

@@ -8,20 +8,20 @@
 #include "base/buf.h"
 
 struct sort_item {
-    uint64_t sort_key; /* An item with a lower head sorts first. */
+    uint64_t sort_key; /* An item with a lower key sorts first. */
     const void *at;
 };
 
 /* Bytes of memory per item during a sort, including the caller's array. */
 enum { SORT_ITEM_BYTES = 2 * sizeof(struct sort_item) };
 
-/* Sorts `n` items by their heads. `compare` orders items with equal heads, and receives
- * pointers to two struct sort_item. If `compare` is NULL, such items keep their order. */
+/* Sorts `n` items by their sort keys. `compare` orders items with equal keys, and receives pointers
+ * to two struct sort_item. If `compare` is NULL, such items keep their order. */
 void sort_items(struct sort_item *items, size_t n, int (*compare)(const void *a, const void *b),
                 struct mem *mem);
 
-/* Returns a head that sorts like the first eight bytes of `text`. */
+/* Returns a sort key that sorts like the first eight bytes of `text`. */
 uint64_t sort_key_of_text(struct bytes text);
-/* Returns the length of the common prefix of two texts. A prefix that all texts share is
- * useless in their heads. */
+/* Returns the length of the common prefix of two texts. A prefix that all texts share is useless in
+ * their sort keys. */
 size_t bytes_common_prefix_len(struct bytes a, struct bytes b);

@@ -73,7 +73,7 @@ int parse_server_address(struct bytes text, struct endpoint *out);
 /* A command-line option. Exactly one of `flag`, `value` and `values` is non-NULL. */
 struct cli_option {
     const char *name; /* The option's name, such as "--json". */
-    /* For an option that takes no value: *set becomes true if the option is present. */
+    /* For an option that takes no value: *flag becomes true if the option is present. */
     bool *flag;
     /* Receives the option's value: the next argument, or the text after '='. */
     const char **value;
@@ -101,11 +101,11 @@ bool arg_list_contains(const struct arg_list *list, const char *arg);
 
 struct subcommand {
     const char *name;
-    int args_min, args_max; /* Minimum and maximum number of arguments. */
+    int args_min, args_max; /* These limits do not count the subcommand's name. */
     /* The subcommand's name and arguments, as printed after "sennit COMMAND " in the
      * usage line. */
     const char *usage;
-    const char *summary; /* One-line summary of the subcommand, for the help text. */
+    const char *summary; /* One line for the help text. */
     const char *help;    /* Detailed help, with examples. */
 };
 enum { SUBCOMMANDS_MAX = 16 };
@@ -115,7 +115,7 @@ struct subcommand_table {
     const char *command;
     const struct subcommand *subcommands;
     size_t n_subcommands;
-    const char *options_help; /* Help text for the options of all subcommands. */
+    const char *options_help; /* Describes the options of all subcommands. */
     const char *example;
 };
 
@@ -123,8 +123,8 @@ struct subcommand_table {
  * whole command) and returns true. Otherwise returns false. */
 bool print_subcommand_help_if_requested(const struct subcommand_table *table, int n,
                                         const char *const *args);
-/* Returns the subcommand named by the first word. Prints a usage error and returns NULL
- * if the name is missing or unknown, or if the number of arguments is wrong. */
+/* Returns the subcommand named by the first argument. Prints a usage error and returns NULL if the
+ * name is missing or unknown, or if the number of arguments is wrong. */
 const struct subcommand *find_subcommand(const struct subcommand_table *table,
                                          const struct arg_list *args);
 

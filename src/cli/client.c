@@ -430,7 +430,7 @@ static bool receive_more(struct resp_client *c)
     }
 }
 
-/* Returns whether the first reply on a plain-text connection asks for TLS. */
+/* Returns whether the first reply on a plain-text connection is the error that demands TLS. */
 static bool reply_requires_tls(const struct resp_client *c)
 {
     const struct resp_value *v = c->values;

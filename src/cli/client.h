@@ -77,9 +77,9 @@ struct resp_client {
     uint32_t n_values, values_cap;
 };
 
-/* Connects to `to`, completes the TLS handshake and sends AUTH, as far as `credentials`
- * ask for those. `credentials` may be NULL, and must outlive the client. Returns false on
- * failure. Call resp_client_close() in either case. */
+/* Connects to `to`. Also completes the TLS handshake and sends AUTH, if `credentials` require those
+ * steps. `credentials` may be NULL, and must outlive the client. Returns false on failure. Call
+ * resp_client_close() in either case. */
 MUST_USE bool resp_client_open(struct resp_client *c, const struct endpoint *to,
                                unsigned timeout_ms, const struct cli_credentials *credentials);
 /* Closes the connection and frees the buffers. */
@@ -97,7 +97,7 @@ struct owned_reply {
 /* Moves the last reply out of the client into *out. No pipelined reply may be
  * buffered. */
 void resp_client_take_reply(struct resp_client *c, struct owned_reply *out);
-/* Frees the reply and resets *k to empty. */
+/* Frees the reply and resets *owned to empty. */
 void owned_reply_free(struct owned_reply *owned);
 
 /* Sends RESP-encoded commands without waiting for replies, for pipelining. Returns false

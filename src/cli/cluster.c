@@ -2,10 +2,9 @@
 /* Implements `sennit cluster`, which lists the servers, changes membership and transfers
  * leadership.
  *
- * Most subcommands send one SERVER or FAILOVER command. After drain, remove and replace,
- * the CLI polls SERVER LIST until the replicas have moved. To "renew" a server means
- * `replace NAME` without a second name: the server has lost its disk, and rejoins under
- * the same name with a new id. */
+ * Most subcommands send one SERVER or FAILOVER command. After drain, remove and replace, the CLI
+ * polls SERVER LIST until the replicas have moved. `replace NAME` without a second name replaces a
+ * server in place: the server has lost its disk, and rejoins under the same name with a new id. */
 #include <stdio.h>
 #include <string.h>
 
@@ -366,10 +365,10 @@ static int64_t departing_server_id(const struct resp_value *servers, const struc
     return id;
 }
 
-/* After `replace NAME`, returns whether the cluster still waits for that server to rejoin
- * with an empty disk. During the wait, the server's SERVER LIST row names the server as
- * its own successor. Returns false if the server came back with its old data, which
- * cancels the replacement. The first call prints instructions and sets *told. */
+/* After `replace NAME`, returns whether the cluster still waits for that server to rejoin with an
+ * empty disk. During the wait, the server's SERVER LIST row names the server as its own successor.
+ * Returns false if the server came back with its old data, which cancels the replacement. The first
+ * call prints instructions and sets *has_printed. */
 static bool is_awaiting_rejoin(const struct options *o, const struct resp_value *row,
                                bool *has_printed)
 {

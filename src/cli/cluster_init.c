@@ -32,7 +32,7 @@ static void set_problem(struct init_state *state, struct bytes text)
     snprintf(state->problem, sizeof state->problem, "%.*s", (int)text.len, (const char *)text.at);
 }
 
-/* Sends SERVER INIT once to the server with the index `server_index` in the link. */
+/* Sends SERVER INIT once, to link.servers[server_index]. */
 static enum init_status send_server_init(struct init_state *state, uint32_t server_index)
 {
     static const char *const args[] = {"SERVER", "INIT"};

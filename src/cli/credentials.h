@@ -33,12 +33,12 @@ void credentials_unset_env(void);
  * if the variable is unset or empty. */
 const char *getenv_trimmed(const char *name);
 
-/* Completes *options from the environment and reads the files. Reads no user and no
- * password unless `with_login` is set. Returns the credentials, which stay valid until the
- * process exits, or NULL after printing a usage error. Call this function only once. */
+/* Completes *options from the environment and reads the files. Reads no user and no password unless
+ * `with_login` is set. Returns the credentials, which stay valid until the process exits, or NULL
+ * after printing a usage error. Call this function only once. */
 const struct cli_credentials *credentials_load(struct credential_options *options, bool with_login);
-/* Works like credentials_load() with `logs_in`, for a command that connects to several
- * clusters. Returns false after printing a usage error. *out must start as all zeros. */
+/* Works like credentials_load() with `with_login`, for a command that connects to several clusters.
+ * Returns false after printing a usage error. *out must start as all zeros. */
 MUST_USE bool credentials_load_into(struct credential_options *options,
                                     struct cli_credentials *out);
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Lays out and prints text tables; grid.h describes how a wide table is folded. */
+/* Lays out and prints text tables; text_table.h describes how a wide table is split. */
 #include "cli/grid.h"
 
 #include <stdarg.h>
@@ -83,7 +83,7 @@ static struct bytes cell_text(const struct text_table *table, const struct text_
                           : (struct bytes){(const uint8_t *)table->text + cell->offset, cell->len};
 }
 
-/* ---- printing a table, or one section of a folded table ---- */
+/* ---- printing a table, or one section of a split table ---- */
 
 /* The columns of one section of a table that is too wide and is therefore printed in
  * several sections. */
@@ -120,9 +120,8 @@ static void print_row(const struct text_table *table, FILE *out, bool coloured,
     fputc('\n', out);
 }
 
-/* Returns whether the row has text in the table section `section`, apart from the columns that
- * identify the row. A wide table is printed in several sections, and rows without text
- * appear only in the first. */
+/* Returns whether the row has text in `section`, not counting the columns that identify the row.
+ * Rows without text appear only in the first section. */
 static bool row_has_text_in_section(const struct text_table *table,
                                     const struct table_section *section,
                                     const struct text_cell *cells)
@@ -197,8 +196,8 @@ static bool exceeds_width_limit(const struct text_table *table, const size_t *wi
     return table->width_max > 0 && total_width(table, widths) > table->width_max;
 }
 
-/* Omits COLUMN_OPTIONAL columns, from right to left, until the table fits. Returns whether any
- * column was omitted. */
+/* Omits optional columns, from right to left, until the table fits. Returns whether any column was
+ * omitted. */
 static bool omit_optional_columns(const struct text_table *table,
                                   size_t widths[TEXT_TABLE_COLUMNS_MAX])
 {

@@ -1,12 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Prints text tables. Each column is as wide as its widest cell, and a column whose cells
- * are all empty is omitted.
+/* Prints text tables. Each column is as wide as its widest cell, and a column whose cells are all
+ * empty is omitted.
  *
- * If the terminal is too narrow, the optional (COLUMN_OPTIONAL) columns are omitted first.
- * Then the table is folded: the columns that do not fit form a second table below, which
- * repeats the columns that identify a row. If those identifying columns leave too little
- * space, each cell gets its own line. No cell is truncated. Output to a pipe or file is
- * never folded. */
+ * If the terminal is too narrow, the optional columns are omitted first. Then the table is split
+ * into sections: the columns that do not fit form a second table below, which repeats the columns
+ * that identify a row. If those identifying columns leave too little space, each cell gets its own
+ * line. No cell is truncated. Output to a pipe or file is never split. */
 #pragma once
 
 #include <stdio.h>
@@ -19,7 +18,7 @@ enum { TEXT_TABLE_COLUMNS_MAX = 20 };
 enum text_style {
     STYLE_PLAIN = 0,
     STYLE_HEADER,
-    STYLE_WARNING, /* Yellow: a warning. */
+    STYLE_WARNING, /* Yellow. */
     STYLE_ERROR,   /* Red: the operator must act. */
 };
 
@@ -27,8 +26,7 @@ enum text_style {
 enum text_column_flags {
     COLUMN_TEXT = 0,
     COLUMN_NUMBER = 1, /* The column is right-aligned. */
-    /* The column is optional: it is omitted if the table is too wide, unless grid.show_all is
-     * set. */
+    /* The column is omitted if the table is too wide, unless text_table.show_all is set. */
     COLUMN_OPTIONAL = 2,
 };
 
@@ -38,7 +36,7 @@ struct text_column {
 };
 
 struct text_cell {
-    size_t offset, len; /* Offset and length of the cell's text within grid.text. */
+    size_t offset, len; /* The cell's text within text_table.text. */
     enum text_style style;
 };
 
@@ -48,16 +46,14 @@ struct text_table {
     /* Number of leading columns that identify a row, and that are repeated when a wide
      * table is split into sections. The default is 1. */
     uint32_t n_id_columns;
-    /* Width that the table must fit into, first by omitting optional (COLUMN_OPTIONAL)
-     * columns, and then by moving columns to a second table below (folding). 0 means no
-     * limit. */
+    /* Width that the table must fit into, first by omitting optional columns, and then by splitting
+     * the table into sections. 0 means no limit. */
     uint32_t width_max;
-    /* A second width limit, which applies even if the output is a pipe. Optional
-     * (COLUMN_OPTIONAL) columns are omitted to fit this width, but the table is never split
-     * into sections for this limit. 0 means no limit. */
+    /* A second width limit, which applies even if the output is a pipe. Optional columns are
+     * omitted to fit this width, but the table is never split into sections for this limit. 0 means
+     * no limit. */
     uint32_t optional_width_max;
-    /* True if the optional (COLUMN_OPTIONAL) columns are printed even when the table is too
-     * wide. */
+    /* Print the optional columns even if the table is too wide. */
     bool show_all;
     struct text_cell *cells;
     char *text;
@@ -71,8 +67,7 @@ void text_table_add(struct text_table *table, struct bytes text, enum text_style
 /* Appends a cell with printf-style text of at most 255 bytes. */
 PRINTF_LIKE(3, 4)
 void text_table_addf(struct text_table *table, enum text_style style, const char *format, ...);
-/* Prints the table. Returns false if any COLUMN_OPTIONAL column was omitted for lack of
- * space. */
+/* Prints the table. Returns false if an optional column was omitted for lack of space. */
 bool text_table_print(const struct text_table *table, FILE *out, bool coloured);
 /* Frees the table's cells. */
 void text_table_free(struct text_table *table);

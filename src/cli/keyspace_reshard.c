@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Starts a resharding and waits for its end. One connection sends the KEYSPACE command, and
- * a link asks for KEYSPACE INFO meanwhile. A resharding outlives both the command's timeout
- * and the server that received the command. In those cases, KEYSPACE INFO of any server
- * shows the result. */
+/* Starts a resharding and waits for its end. One connection sends the KEYSPACE command, and a
+ * cluster link polls KEYSPACE INFO meanwhile. A resharding outlives both the command's timeout and
+ * the server that received the command. In those cases, KEYSPACE INFO of any server shows the
+ * result. */
 #include "cli/keyspace_reshard.h"
 
 #include <poll.h>
@@ -28,7 +28,7 @@ struct reshard_watcher {
     struct cluster_link link;
     struct progress_line progress;
     const char *name;
-    int64_t target_shards; /* The number of shards that ALTER asks for, or 0 for ADOPT. */
+    int64_t target_shards; /* The value of SHARDS in an ALTER, or 0 for ADOPT. */
     char failure[STATUS_TEXT_MAX];
 };
 
@@ -61,7 +61,7 @@ static int64_t requested_shard_count(const struct arg_list *words)
     return parse_i64(bytes_of_str(words->items[at + 1]), &n) ? n : 0;
 }
 
-/* Asks any server for the state of the resharding, and updates the progress line. */
+/* Queries any server for the state of the resharding, and updates the progress line. */
 static enum reshard_poll_state poll_reshard_state(struct reshard_watcher *w)
 {
     const char *const args[] = {"KEYSPACE", "INFO", w->name};

@@ -49,7 +49,7 @@ void link_close(struct cluster_link *l);
 /* Reconnects to the most recent server or, failing that, to each other known server in
  * order. Returns false if no server accepts the connection. */
 MUST_USE bool link_reconnect(struct cluster_link *l);
-/* Connects to servers[at] only. Returns false on failure. */
+/* Connects to servers[server_index] only. Returns false on failure. */
 MUST_USE bool link_connect_by_index(struct cluster_link *l, uint32_t server_index);
 /* Connects to `address` ("host:port") and adds it to the known servers. Returns false on
  * failure. */

@@ -7,11 +7,8 @@
 #include <stdint.h>
 
 struct progress_line {
-    const char *verb; /* The verb that starts the line, such as "restored". */
-    /* `is_visible` means that the line is on the screen; `is_terminal` means that stderr is a
-     * terminal. */
+    const char *verb; /* Starts the line, such as "restored". */
     bool is_visible, is_terminal;
-    /* When the operation started, and when the line was last drawn. */
     uint64_t started_at_ms, drawn_at_ms;
     uint64_t keys, bytes;             /* Work done so far. */
     uint64_t total_keys, total_bytes; /* Expected totals, or 0 if unknown. */

@@ -331,7 +331,7 @@ static void check_replica_lag(struct safe_stop *s, const struct resp_value *serv
     }
 }
 
-/* ---- the whole check ---- */
+/* ---- the complete check ---- */
 
 /* Warns about keyspaces whose policy tolerates no stopped server. Version 0.1.0 has no
  * KEYSPACE HEALTH, so an error is ignored. */

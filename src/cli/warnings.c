@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Asks a server for the warnings of a command, and prints them. See warnings.h. */
+/* Requests the warnings of a command from a server, and prints them. See warnings.h. */
 #include "cli/warnings.h"
 
 #include <string.h>

@@ -7,7 +7,7 @@
 #include "client/client.h"
 #include "context/audit.h"
 
-/* Records that the client has connected or, if the client is `gone`, disconnected. */
+/* Records that the client has connected or, if client_ctx.is_disconnected is set, disconnected. */
 void audit_client_connection(struct server *s, const struct client *c);
 /* Calls session_dispatch_command(), and records the command if audit-events selects it. A command
  * in a transaction is recorded at EXEC. */

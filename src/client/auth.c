@@ -103,8 +103,8 @@ void auth_append_client_fields(const struct client *c, const struct client *view
 
     buf_putf(out, "tls=%s auth=%s password-hash=", c->login.is_tls ? "yes" : "no",
              methods[c->login.method]);
-    /* Even a part of a hash helps to guess a password, so another client sees the prefix
-     * only if that client may read whole hashes. */
+    /* Even a part of a hash helps to guess a password, so another client sees the prefix only if
+     * that client may read complete hashes. */
     if (c->login.method == LOGIN_PASSWORD && viewer != NULL &&
         (viewer == c || acl_check_command(viewer->client_ctx.user,
                                           command_by_id(COMMAND_ACL_GETUSER), getuser, 3, &denial)))

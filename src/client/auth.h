@@ -8,7 +8,7 @@
 
 #include "client/client.h"
 
-/* Gives the client the login of a new connection. */
+/* Logs the client in as a new connection would be. */
 void auth_set_initial_user(struct server *s, struct client *c);
 /* These two functions execute AUTH and HELLO. */
 void auth_command(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args);

@@ -29,7 +29,7 @@ static const char reason_output_bytes_max[] =
 
 /* ---- counting ---- */
 
-/* Returns the memory of the client's unfinished requests, apart from their commands. */
+/* Returns the memory of the client's unfinished requests, excluding their commands. */
 static uint64_t request_overhead_bytes(const struct client *c)
 {
     return c->client_ctx.n_empty_replies * (sizeof(struct request) + sizeof(struct pending_reply));
@@ -144,7 +144,7 @@ bool buffers_may_read_input(const struct server *s, const struct client *c)
 
 /* ---- eviction ---- */
 
-/* Returns whether only the client can end the wait: it is its turn to read or to send. */
+/* Returns whether only the client can end the wait, by reading or by sending. */
 static bool is_client_stalled(const struct server *s, const struct client *c)
 {
     return c->client_ctx.send_blocked ||

@@ -542,8 +542,7 @@ static void charge_command_bytes(struct client *c, size_t len)
     c->client_ctx.pending_command_bytes += len;
 }
 
-/* Prefetches the keys of the next commands in `input`. Returns the number of bytes
- * examined. */
+/* Prefetches the keys of the next commands in `input`. Returns the number of bytes examined. */
 static size_t prefetch_pipeline_keys(const struct server *s, struct bytes input)
 {
     struct resp_peeked keys[STORE_PREFETCH_BATCH];
@@ -613,8 +612,8 @@ static inline bool delay_command_if_needed(struct server *s, struct client *c,
     return true;
 }
 
-/* Parses and starts the commands in `input`, up to the limits for one event loop iteration.
- * Returns the number of bytes consumed. */
+/* Parses and starts the commands in `input`, up to the limits for one event loop iteration. Returns
+ * the number of bytes consumed. */
 static size_t parse_and_run_commands(struct server *s, struct client *c, struct bytes input)
 {
     struct client_memory *memory = &s->route->memory;
@@ -803,9 +802,9 @@ static bool may_buffer_more_input(struct server *s, const struct client *c)
     return false;
 }
 
-/* Pauses reading when new input could only be buffered, and resumes reading when the
- * input can be parsed. A client with many unread replies is an exception. Such a client
- * may be sending a whole pipeline before it reads, so a pause would deadlock. */
+/* Pauses reading when new input could only be buffered, and resumes reading when the input can be
+ * parsed. A client with many unread replies is an exception. Such a client may be sending an entire
+ * pipeline before it reads, so a pause would deadlock. */
 static void pause_or_resume_reading(struct server *s, struct client *c)
 {
     const bool waits = !may_parse(c) || c->client_ctx.needs_parse;
@@ -903,7 +902,7 @@ static bool try_start_serving_keys(struct server *s)
 {
     if (s->identity.state == IDENTITY_CLAIMED || s->bootstrap_wait_reason != NULL) return false;
     if (s->now.ns < s->serve_keys_at.ns && s->meta.n_servers <= 1) return false;
-    /* Without the cluster's time, the server cannot tell which keys have expired. */
+    /* Without the cluster's time, the server cannot know which keys have expired. */
     if (clock_sync_is_waiting(s) || route_postpones_commands(s)) return false;
     s->serve_keys_at.ns = 0;
     return true;

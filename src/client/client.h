@@ -1,20 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This module manages client connections. It parses commands from the received bytes,
- * passes each command to the module that executes it, and sends the replies in the order
- * of the commands. README.md lists the files.
+/* This module manages client connections. It parses commands from the received bytes, passes each
+ * command to the module that executes it, and sends the replies in the order of the commands.
+ * README.md lists the files.
  *
- *     server_on_client_data(s, conn, len);   parses and starts the received commands
- *     clients_end_iteration(s);           sends the replies that are ready
+ *     server_on_client_data(s, conn, len);    parses and starts the received commands
+ *     clients_end_iteration(s);               sends the replies that are ready
  *
- * A client is "held" while a command runs that must finish before the next one is parsed.
+ * A client is "held" (client_ctx.awaits_command) while a command runs that must finish before the
+ * next one is parsed.
  *
  * Invariants:
- *  C1  No commands are parsed while a client is held or has too many unsent replies.
- *      When the unparsed input grows, the server also stops reading from the socket.
- *  C2  A client that is `gone` is in no list of clients. The struct is freed when the
- *      host has finished the last send and the `dirty` and `going_on` lists have
- *      released the client.
- *  C3  At most one reply of a client, the oldest, is being sent at any time. */
+ *
+ *   C1  No commands are parsed while a client is held or has too many unsent replies.
+ *       When the unparsed input grows, the server also stops reading from the socket.
+ *   C2  A disconnected client is in no list of clients. The struct is freed when the
+ *       host has finished the last send and the lists route.clients_to_flush and
+ *       route.clients_to_parse have released the client.
+ *   C3  At most one reply of a client, the oldest, is being sent at any time. */
 #pragma once
 
 #include "admin/admin.h"
@@ -226,7 +228,7 @@ bool clients_end_iteration(struct server *s);
 void clients_run_periodic_checks(struct server *s);
 /* Frees all clients, together with their tasks and pending replies. */
 void clients_free(struct server *s);
-/* Records that the host has sent `sent_bytes` bytes. Returns false if `conn` is not a client
+/* Records that the host has sent `sent_bytes`. Returns false if `conn` is not a client
  * connection. */
 bool client_on_sent(struct server *s, struct conn_id conn, size_t sent_bytes);
 /* Records that the socket can accept more bytes. Returns false if `conn` is not a client

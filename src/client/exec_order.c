@@ -15,10 +15,9 @@
  * such commands run as separate steps. */
 enum { INLINED_COMMANDS_MAX = 32 };
 
-/* A transaction runs in rounds, each with up to four stages: commands without keys, one
- * atomic batch of commands on keys, more commands without keys, and a barrier (a command
- * that must run alone, such as SWAPDB). A command's step number is its round times
- * STAGES, plus its stage. */
+/* A transaction runs in rounds, each with up to four stages: commands without keys, one atomic
+ * batch of commands on keys, more commands without keys, and a barrier (a command that must run
+ * alone, such as SWAPDB). A command's step number is its round times N_STAGES, plus its stage. */
 enum round_stage { STAGE_BEFORE = 0, STAGE_BATCH, STAGE_AFTER, STAGE_BARRIER, N_STAGES };
 
 struct bytes *exec_command_decode_args(const struct exec_command *e, struct buf *scratch,

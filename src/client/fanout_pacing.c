@@ -63,7 +63,7 @@ void pacing_on_send_result(struct server *s, struct client *c)
 
     pacing->awaiting_bytes -= c->pacing.awaiting_bytes;
     c->pacing.awaiting_bytes = 0;
-    /* Touching a publisher causes another iteration, which may resume the publishers. */
+    /* Scheduling a publisher causes another iteration, which may resume the publishers. */
     if (pacing->publishers.first != NULL)
         client_schedule_flush(
             s, &CONTAINER_OF(pacing->publishers.first, struct client, pacing.publisher_link)

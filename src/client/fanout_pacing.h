@@ -44,7 +44,7 @@ void pacing_charge_publisher(struct server *s, struct client *c);
 bool pacing_is_publisher_paused(const struct client *c);
 /* Returns whether a subscriber may send now. If not, queues the subscriber. */
 bool pacing_may_send(struct server *s, struct client *c);
-/* Charges a send of `bytes` to the budget. `more` says whether more output is ready. */
+/* Charges a send of `bytes` to the budget. `more` is true if more output is ready. */
 void pacing_charge_send(struct server *s, size_t bytes, bool more);
 /* Records that all output of a subscriber awaits the result of a send. */
 void pacing_await_send_result(struct server *s, struct client *c);

@@ -29,7 +29,8 @@ struct input_grant {
     struct dlist_link link; /* In input_grants.clients, if `input_bytes` is not 0. */
     uint64_t input_bytes;   /* The known size of the large input, or 0. */
     uint64_t granted_bytes;
-    uint64_t shared_bytes;   /* The part of `granted_bytes` that counts toward I1. */
+    /* The part of `granted_bytes` that counts toward the limit of shared grants (I1). */
+    uint64_t shared_bytes;
     uint64_t command_number; /* The client's command count at the last update. */
     bool may_add_data, is_waiting;
     struct instant last_progress_at; /* When the client last sent bytes or received a grant. */

@@ -59,8 +59,7 @@ void observe_command_before_run(struct server *s, struct client *c, const struct
         observe_multi_queue(s, c);
     monitor_and_track(s, &c->client_ctx, command, args, n_args);
 
-    /* CLIENT CACHING applies to the next command other than CLIENT, or to a whole
-     * transaction. */
+    /* CLIENT CACHING applies to the next command other than CLIENT, or to an entire transaction. */
     const bool keeps_caching_flag = c->in_multi ? id != COMMAND_EXEC && id != COMMAND_DISCARD
                                                 : id == COMMAND_MULTI || (id >= COMMAND_CLIENT &&
                                                                           id < COMMAND_COMMAND);

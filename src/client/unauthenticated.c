@@ -4,7 +4,7 @@
 
 #include "context/users.h"
 
-/* A connection keeps its place at least this long, because its AUTH may be on the way. */
+/* A connection is not evicted for this long, because its AUTH may be in transit. */
 enum { EVICTION_GRACE_MS = 1000 };
 
 static bool may_evict(const struct server *s, const struct client *c)
@@ -43,7 +43,7 @@ bool unauthenticated_evict_one(struct server *s)
 {
     struct client *c = s->client->first;
 
-    /* The count spares a full server a search for each connection that it refuses. */
+    /* With the count, a full server need not search for each connection that it refuses. */
     if (s->client->n_unauthenticated == 0) return false;
     while (c != NULL && !may_evict(s, c))
         c = c->next;

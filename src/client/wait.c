@@ -24,20 +24,20 @@ enum {
 
 struct wait_task {
     struct task task;
-    bool is_waitaof; /* The command is WAITAOF. */
+    bool is_waitaof;
     /* The shards are checked one after another. This is the index in client_ctx.positions
      * of the shard being checked. */
     uint32_t position_index;
     int64_t n_replicas_needed, n_replicas_min;
-    /* For WAITAOF. `needs_leader_sync`: the numlocal argument requires the write to be on the
-     * leader's disk. `is_synced_at_leader`: the write is on the leader's disk. */
+    /* For WAITAOF: whether the numlocal argument requires the write to be on the leader's disk, and
+     * whether the write is there. */
     bool needs_leader_sync, is_synced_at_leader;
     struct instant timeout_at; /* When the command times out, or 0 for never. */
     /* A request was sent to the shard's leader, and its result has not been processed
      * yet. */
     bool awaits_result;
-    /* The shard being checked was replaced, and the new shard for this hash slot is asked
-     * next for its position. */
+    /* The shard being checked was replaced, and the next position request goes to the new shard for
+     * this hash slot. */
     uint32_t next_slot;
     bool requests_position; /* The request in flight is for such a position. */
     struct replica_poll *poll;
@@ -65,7 +65,7 @@ static void set_result_to_zero(struct wait_task *w)
     w->position_index = w->task.reply->client_ctx->n_positions;
 }
 
-/* ---- asking the leader ---- */
+/* ---- querying the leader ---- */
 
 static int64_t next_leader_wait_ms(const struct server *s, const struct wait_task *w)
 {
@@ -103,8 +103,8 @@ static void submit_wait_to_leader(struct server *s, struct wait_task *w,
     task_submit_request(s, &w->task, r);
 }
 
-/* Asks the next shard that replaces `source` for its position. Returns false if all have
- * been asked. */
+/* Requests the position of the next shard that replaces `source`. Returns false if there is no
+ * further such shard. */
 static bool request_successor_position(struct server *s, struct wait_task *w,
                                        struct group_id source)
 {
@@ -139,7 +139,7 @@ static void record_successor_position(struct server *s, struct wait_task *w)
     if (shard != NULL) w->next_slot = shard->slot_last + 1u;
 }
 
-/* Records that the client's write is committed, if the leader's reply says so. A later leader
+/* Records that the client's write is committed, if the leader's reply shows that. A later leader
  * that no longer has the log entry could otherwise not verify the write for the next WAIT. */
 static void record_write_committed(struct wait_task *w)
 {
@@ -171,7 +171,7 @@ static bool handle_leader_wait_reply(struct server *s, struct wait_task *w)
         set_result_to_zero(w);
         return false;
     }
-    if (is_deposed) return false; /* Ask the new leader. */
+    if (is_deposed) return false; /* Retry at the new leader. */
     if (requested_position && last->outcome == ERROR_NONE && last->bytes.len == 0) {
         record_successor_position(s, w);
         return false;

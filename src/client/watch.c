@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file implements WATCH. WATCH asks the shard of each key for the log position of
- * the key's last change. The connection keeps these positions for the next EXEC. */
+/* This file implements WATCH. WATCH queries the shard of each key for the log position of the key's
+ * last change. The connection keeps these positions for the next EXEC. */
 #include "client/multi.h"
 
 static bool is_watch_error_reply(struct bytes reply)
@@ -15,7 +15,7 @@ struct watch_task {
     struct task task;
     /* The watched keys by shard. The task sends one request to each shard. */
     struct txn_plan *plan;
-    uint32_t n_requested; /* The number of the plan's shards that have been asked. */
+    uint32_t n_requested; /* The number of the plan's shards that have been sent a request. */
 };
 
 /* Stores one shard's reply to WATCH, which has the log index of each key's last change.

@@ -27,14 +27,14 @@ static inline bool audit_class_is_on(const struct server *s, enum audit_class ev
     return audit_is_on(s) && (s->config.limits.audit_events & events) != 0;
 }
 
-/* Records a login. A failed login is recorded whatever audit-events says. `method` is
- * "password", "certificate" or "http". The name of a user that does not exist is omitted,
- * because it may be a misplaced password. Does nothing without an audit log. */
+/* Records a login. A failed login is recorded regardless of audit-events. `method` is "password",
+ * "certificate" or "http". The name of a user that does not exist is omitted, because it may be a
+ * misplaced password. Does nothing without an audit log. */
 void audit_login(struct server *s, struct bytes user, const char *address, const char *method,
                  bool ok);
-/* Records a denied command, whatever audit-events says. `reason` is "auth", "command",
- * "key" or "channel", and `object` is the name of what was denied. `address` and `command`
- * may be NULL, and `object` may be empty. Does nothing without an audit log. */
+/* Records a denied command, regardless of audit-events. `reason` is "auth", "command", "key" or
+ * "channel", and `object` is the name of what was denied. `address` and `command` may be NULL, and
+ * `object` may be empty. Does nothing without an audit log. */
 void audit_denial(struct server *s, struct bytes user, const char *address,
                   const struct command *command, const char *reason, struct bytes object);
 /* Appends a name that a client has chosen, such as a key, truncated if it is long. `field`

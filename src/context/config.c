@@ -19,8 +19,7 @@ struct server_limits server_limits_default(void)
         .client_input_bytes_max = UINT64_C(1) << 30,
         .value_bytes_max = VALUE_MAX,
         .memtable_bytes_max = 64 << 20,
-        /* Size limit of the read cache. A real server replaces this default with half of
-         * the machine's memory. */
+        /* A real server replaces this default with half of the machine's memory. */
         .read_cache_bytes_max = 192 << 20,
         .checkpoint_part_keys = 1 << 20,
         .log_bytes_checkpoint = 128 << 20,

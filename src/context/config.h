@@ -56,7 +56,7 @@ struct server_limits {
     /* A shard writes its memtable to the storage engine (a checkpoint) when the memtable
      * reaches this size. checkpoint_log_limit_bytes() raises the threshold for large shards. */
     uint64_t memtable_bytes_max;
-    uint64_t read_cache_bytes_max; /* Maximum size of the read cache. */
+    uint64_t read_cache_bytes_max;
     /* Maximum number of keys that a checkpoint writes in one storage engine
      * transaction. */
     uint32_t checkpoint_part_keys;
@@ -102,8 +102,8 @@ struct server_limits {
     uint64_t max_clock_skew_ms;
     /* SLOWLOG records commands that take this long. UINT64_MAX disables the slow log. */
     uint64_t slowlog_threshold_ns;
-    uint32_t slowlog_entries_max; /* Maximum number of SLOWLOG entries. */
-    uint32_t acl_log_max;         /* Maximum number of ACL LOG entries. */
+    uint32_t slowlog_entries_max;
+    uint32_t acl_log_max; /* Maximum number of ACL LOG entries. */
     /* LATENCY records events that take this long. 0 disables latency monitoring. */
     uint64_t latency_threshold_ns;
     uint64_t script_limit_ns; /* Maximum run time of one script. */
@@ -115,8 +115,7 @@ struct server_limits {
     uint32_t redis_compatibility;
     /* If 1, cross-shard transactions are allowed. If 0, they fail with CROSSSLOT. */
     uint32_t cross_shard;
-    /* If 1, an outage closes the client's connection instead of returning an error
-     * (--disconnect-on-outage). */
+    /* If 1, an outage closes the client's connection instead of returning an error. */
     uint32_t disconnect_on_outage;
     /* If 1, a server without data replaces the unreachable member of the same name. */
     uint32_t replace_lost;

@@ -74,8 +74,7 @@ struct group_state {
      * gets no Raft heartbeats, and relies on one heartbeat per connection that all idle
      * groups share (peer/idle_heartbeat.c). */
     bool leader_announced_idle;
-    /* Node in server->expiry_node, ordered by the earliest expiry time of the shard's keys. Used
-     * only while this server leads the shard. */
+    /* Node in server->expiry_heap. Used only while this server leads the shard. */
     struct heap_node expiry_node;
     /* A storage job of the shard, such as a checkpoint, that must wait until the shard's
      * discarded log entries have been saved in rollback/. */
@@ -215,11 +214,11 @@ struct server {
     /* The write-ahead log position at which the shards were last asked to checkpoint in
      * order to free log space. */
     struct lsn checkpoint_lsn;
-    /* Valid while `wal_errno` is set. If true, the WAL still has enough space to log
-     * deletes, although it refuses other writes. */
+    /* Valid while `wal_errno` is set. If true, the WAL still has enough space to log deletes,
+     * although it refuses other writes. */
     bool wal_allows_deletes;
-    /* The errno that currently prevents writes to the WAL (`wal_errno`) or to the storage
-     * engine (`store_errno`), or 0 if writes work (out_of_space.h). */
+    /* The errors that currently prevent writes to the WAL and to the storage engine. Each is 0 if
+     * writes work (out_of_space.h). */
     int wal_errno, store_errno;
     /* After a storage job has failed for lack of disk space, the storage engine has
      * priority over the WAL for free space until this time. 0 if no job has failed
@@ -356,10 +355,10 @@ enum { SERVER_NS_PER_BYTE = 64 };
  * allows request-timeout plus a transfer time of SERVER_NS_PER_BYTE per byte. If the
  * WAL's backlog is larger than `bytes`, the size of the backlog is used instead. */
 struct instant server_request_deadline(const struct server *s, uint64_t bytes);
-/* Returns whether a request with this deadline has timed out. A deadline is postponed
- * until `postponed_until`, but by at most twice busy-timeout: once for a long command, and
- * once for replicating its result. While data is crossing a slow link, the limit is at
- * least BACKLOG_WAIT_MAX_S. */
+/* Returns whether a request with this deadline has timed out. A deadline moves to
+ * `postponed_until`, but by at most twice busy-timeout: once for a long command, and once for
+ * replicating its result. While data is crossing a slow link, the limit is at least
+ * BACKLOG_WAIT_MAX_S. */
 static inline bool server_request_timed_out(const struct server *s, struct instant deadline,
                                             struct instant postponed_until)
 {

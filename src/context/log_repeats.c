@@ -57,9 +57,9 @@ static struct notice *evict_notice(struct server *s, enum server_log_level level
     return NULL;
 }
 
-/* Returns the table entry for the log line with this kind and subject (`subject`), and creates
- * the entry if necessary. If the table is full, returns entry 0, which counts all the
- * lines that did not fit (NOTICE_OVERFLOW). */
+/* Returns the table entry for the log line with this kind and subject, and creates the entry if
+ * necessary. If the table is full, returns entry 0, which counts all the lines that did not fit
+ * (NOTICE_OVERFLOW). */
 static struct notice *find_or_add_notice(struct server *s, enum notice_kind kind, uint64_t subject,
                                          enum server_log_level level)
 {

@@ -1,22 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Limits the rate of log lines that would otherwise repeat.
  *
- * Each line, called a notice, has a key: a kind and a subject (`subject`), such as a server
- * id. There are two types of notice.
+ * Each line, called a notice, has a key: a kind and a subject, such as a server id. There are two
+ * types of notice.
  *
- * An event is logged immediately the first time. After that, the event is logged at most
- * once a minute, with the number of occurrences.
+ * An event (notice_log_event()) is logged immediately the first time. After that, the event is
+ * logged at most once a minute, with the number of occurrences.
  *
- * A state has a start and an end. The end is logged only if the start was logged. A state
- * that returns and ends again within a minute is not logged. While a state lasts, it is
- * repeated once a minute if its level is LOG_ERROR.
+ * A state has a start and an end. Call notice_log_state() while the state lasts, and
+ * notice_log_state_end() while it does not. The end is logged only if the start was logged. A state
+ * that returns and ends again within a minute is not logged. While a state lasts, it is repeated
+ * once a minute if its level is LOG_ERROR.
  *
- *      notice_log_event(s, NOTICE_REFUSED, of, LOG_WARNING, "refused %s", ...)  on each event
- *      notice_log_state(s, NOTICE_NO_MAJORITY, 0, LOG_ERROR, "no majority ...")    while true
- *      notice_log_state_end(s, NOTICE_NO_MAJORITY, 0, "majority restored")               while false
- *
- * The table holds NOTICES_MAX keys. Lines with further keys are dropped, and one warning
- * reports that. */
+ * The table holds NOTICES_MAX keys. Lines with further keys are dropped, and one warning reports
+ * that. */
 #pragma once
 
 #include "context/action.h"
@@ -47,8 +44,8 @@ enum notice_kind {
     /* Log line: a client was disconnected. Rate-limited per address and reason. */
     NOTICE_CLIENT_CLOSED,
     NOTICE_BACKUP, /* Log line: a client started a backup. Rate-limited per client. */
-    /* Summarizes the Raft role changes that exceed the rate limit in server/role_log.c.
-     * There is only one such notice, so its subject (`subject`) is always 0. */
+    /* Summarizes the Raft role changes that exceed the rate limit in server/role_log.c. There is
+     * only one such notice, so its subject is always 0. */
     NOTICE_ROLE_CHANGES,
     /* Log line: another server's MODE multi writes are applied late, because their
      * timestamps are far in the future. Rate-limited per server. */
@@ -81,12 +78,12 @@ struct notice {
     char text[NOTICE_TEXT_MAX];
 };
 
-/* Returns the subject (`subject`) under which to rate-limit a log line about this network
- * address and reason. The port of the address is ignored. */
+/* Returns the subject under which to rate-limit a log line about this network address and reason.
+ * The port of the address is ignored. */
 uint64_t notice_subject_of_address(const char *address, const char *reason);
 
-/* Logs an event, subject to a rate limit. If a line with the same `kind` and subject
- * (`subject`, such as a server id) was logged in the last minute, only counts the event. */
+/* Logs an event, subject to a rate limit. If a line with the same `kind` and `subject`, such as a
+ * server id, was logged in the last minute, only counts the event. */
 void notice_log_event(struct server *s, enum notice_kind kind, uint64_t subject,
                       enum server_log_level level, const char *format, ...) PRINTF_LIKE(5, 6);
 /* Logs the start of a lasting condition (a state), such as an unreachable server, subject

@@ -21,7 +21,8 @@ const char *out_of_space_format_path(const struct server *s, const char *name, c
     return out;
 }
 
-/* Logs an event that `component` has become unwritable with `error`, or writable if that is 0. */
+/* Adds a cluster event: `component` has become unwritable with `error`, or writable if `error` is
+ * 0. */
 static void add_disk_event(struct server *s, const char *component, int error)
 {
     const struct bytes name = bytes_of_str(s->identity.name);

@@ -200,7 +200,7 @@ static bool is_secret_argument(const struct bytes *args, uint32_t n_args, uint32
     const struct command *container, *command = command_find(args, n_args, &container);
 
     if (command == NULL && hides_values) return true;
-    /* The name of an unknown subcommand is judged by itself. */
+    /* The name of an unknown subcommand is checked without its parent command. */
     if (command == NULL && container != NULL && i == 1) return is_secret_in_unknown(args + 1, 0);
     if (command == NULL) return is_secret_in_unknown(args, i);
     if (i == 0) return false;

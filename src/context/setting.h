@@ -1,14 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Looks up, parses and formats the settings in setting.def. That one table defines the
- * flags, the config file, CONFIG GET, CONFIG SET and the help text.
+/* Looks up, parses and formats the settings in setting.def. That one table defines the flags, the
+ * config file, CONFIG GET, CONFIG SET and the help text.
  *
- *      const struct setting *at = setting_find(name);
- *      if (at != NULL && setting_is_number(at) && setting_parse(at, text, &value)) ...
- *
- * A value has the same syntax under every name of its setting. A value may have a unit
- * (512mb, 5s). Without a unit, a size is in bytes and a time is in milliseconds;
- * host/config/config.c makes an exception for three flags. CONFIG GET returns numbers
- * without units, because programs parse them. */
+ * A value has the same syntax under every name of its setting. A value may have a unit (512mb, 5s).
+ * Without a unit, a size is in bytes and a time is in milliseconds; host/config/config.c makes an
+ * exception for three flags. CONFIG GET returns numbers without units, because programs parse
+ * them. */
 #pragma once
 
 #include "context/config.h"

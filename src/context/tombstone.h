@@ -17,6 +17,6 @@ enum { REPLICA_TOMBSTONE_KEY_BYTES = 5 };
 /* Writes the storage engine key of the group's tombstone. */
 void replica_tombstone_key(struct group_id group, uint8_t key[REPLICA_TOMBSTONE_KEY_BYTES]);
 /* Returns whether a replica of the Raft group was removed from this server. If so, sets
- * *promises to that replica's last Raft term and vote. `hard_state` may be NULL. */
+ * `*hard_state` to that replica's last Raft term and vote. `hard_state` may be NULL. */
 bool replica_tombstone_find(const struct server *s, struct group_id group,
                             struct bytes *hard_state);

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The users that this server enforces. They come from the record of the meta shard
- * (meta/users.h), and controller/users.c decides when a new record takes effect.
+/* The users that this server enforces. They come from the record of the meta shard (meta/users.h),
+ * and controller/users.c decides when a new record takes effect.
  *
- * The user `default` always exists. Until the record contains that user, `default` has
- * all permissions and no password. With password-file, the passwords of `default` are
- * those of this server's files, whatever the record says. */
+ * The user `default` always exists. Until the record contains that user, `default` has all
+ * permissions and no password. With password-file, the passwords of `default` are those of this
+ * server's files, regardless of the record. */
 #pragma once
 
 #include "context/context.h"

@@ -51,7 +51,8 @@ struct bootstrap {
      * processes that replied (0 if there is no such round), and when the round ended. */
     uint64_t empty_processes_hash;
     struct instant empty_since;
-    uint32_t n_join_attempts; /* Counts the choices of a member, so that each member is tried. */
+    /* Selects the member to join through, so that each is tried in turn. */
+    uint32_t n_join_attempts;
     char problem[PROBE_TEXT_MAX];      /* What needs an operator's attention, or empty. */
     char join_refusal[PROBE_TEXT_MAX]; /* The cluster's last reason not to admit this server. */
     char status[STATUS_MAX];           /* The text that s->bootstrap_wait_reason points to. */

@@ -8,8 +8,8 @@
 /* Makes a server without data wait for a cluster, and opens its client port. Does nothing
  * unless --join has several addresses. */
 void bootstrap_wait_for_cluster(struct server *s);
-/* Probes the listed servers when that is due, and updates s->waits_for. Returns true if
- * this server must create the cluster now. */
+/* Probes the listed servers when the next round is due, and updates the status text that says what
+ * this server waits for. Returns true if this server must create the cluster now. */
 bool bootstrap_on_iteration(struct server *s);
 /* Records why the cluster has not admitted this server yet. */
 void bootstrap_on_join_refused(struct server *s, struct bytes reason);
@@ -18,5 +18,5 @@ void bootstrap_on_join_refused(struct server *s, struct bytes reason);
 void bootstrap_request_init(struct server *s);
 /* Executes SERVER INIT: requests the cluster's creation, and replies with the progress. */
 void bootstrap_init_command(struct server *s, struct reply *r);
-/* Frees the state. */
+/* Frees the bootstrap state, if there is any. */
 void bootstrap_free(struct server *s);

@@ -166,7 +166,8 @@ static bool poll_members(struct server *s, struct group_state *gs, struct digest
         } else if (c->request.outcome == OUTCOME_PENDING) {
             record_member_digest(s, c, member, execute_compare_request(s, gs, c->id, &c->request));
         } else {
-            /* A diverged leader loses its leadership, so the leader is judged last. */
+            /* A diverged leader loses its leadership, so the leader applies the outcome to itself
+             * last. */
             continue;
         }
         is_waiting |= is_waiting_for_member(s, c, member);
@@ -233,8 +234,8 @@ static bool can_start_comparison(struct group_state *gs)
            !shard_raft_status(gs->shard).joint;
 }
 
-/* Returns whether this leader lacks records and no replica can repair it. All replicas may
- * then have the same wrong key count, which equal digests correct. */
+/* Returns whether records are missing on this leader and no replica can repair it. All replicas may
+ * then have the same wrong key count, which a comparison with equal digests corrects. */
 static bool needs_key_recount(const struct server *s, struct group_state *gs)
 {
     const struct integrity_tracker *integrity = gs->controller->integrity;

@@ -65,9 +65,9 @@ struct controller_group { /* The controller's state for one Raft group. */
     uint64_t reopened_version;
     /* The Raft term in which this server, as the shard's leader, set `reopened_version`. */
     struct term reopened_term;
-    /* In MODE paxos, a membership change needs a sweep, which copies the state of every
-     * hash slot to the new members (sites.c). `sweep_id` is the id of the last sweep, and
-     * `sweep_version` is the version of the membership that the sweep was started for. */
+    /* In MODE paxos, a membership change needs a sweep, which copies the state of every hash slot
+     * to the new members (sites.c). These fields identify the last sweep and the version of the
+     * membership that it was started for. */
     uint64_t sweep_id, sweep_version;
     struct paxos_change {        /* See paxos_change.c. */
         uint64_t epoch;          /* The member list for which the replica has paused, or 0. */
@@ -275,10 +275,11 @@ void functions_run_change_command(struct server *s, struct client_ctx *c, const 
 void functions_resume_if_current(struct server *s);
 
 /* ---- paxos_change.c ---- */
-/* Gives the local MODE paxos replica the member list of `record`, after a pause if needed. */
+/* Passes the member list of `record` to the local MODE paxos replica. If necessary, first pauses
+ * the replica's writes. */
 void paxos_change_apply_members(struct server *s, struct group_state *gs,
                                 const struct meta_shard *record);
-/* Continues that pause, if there is one. */
+/* Continues the pause that precedes a new member list, if there is such a pause. */
 void paxos_change_continue_pause(struct server *s, struct group_state *gs);
 /* Handles MESSAGE_PAUSED. */
 peer_message_fn paxos_change_handle_paused;
@@ -307,9 +308,11 @@ bool sites_is_change_complete(struct server *s, struct group_state *gs,
 /* ---- retire.c ---- */
 /* Starts removing the local replica of the group. */
 void retire_replica(struct server *s, struct group_state *gs);
-/* Starts removing the replica of a removed server, whose shard is in `epoch` by now. */
+/* Starts removing a replica after this server was removed from the cluster. `epoch` is the shard's
+ * current epoch. */
 void retire_replica_in_epoch(struct server *s, struct group_state *gs, uint32_t epoch);
-/* Continues the removal if the holdings that have arrived are sufficient. */
+/* Continues removing the replica if the members have reported enough about which writes they have
+ * (holdings.h). */
 void retire_on_holdings(struct server *s, struct group_state *gs);
 /* Returns whether the local replica is a site that the shard's record no longer lists. */
 bool retire_is_unlisted_site(const struct server *s, const struct group_state *gs);
@@ -352,9 +355,9 @@ void rollback_save_entries(struct server *s, struct group_state *gs,
                            struct log_index lost_from);
 /* Saves the entries of out->discarded, if there are any. */
 void rollback_save_discarded(struct server *s, struct group_state *gs, const struct shard_out *out);
-/* Saves the command entries after log index `from` that the shard may lack according to
- * `c`. For entries that are no longer in memory, only sets rollback_from and rollback_upto, so that
- * retire.c reads those entries from disk and saves them. */
+/* Saves the command entries after log index `from` that the other members may not have, according
+ * to `c`. For entries that are no longer in memory, only sets `rollback_from` and `rollback_upto`,
+ * so that retire.c reads those entries from disk and saves them. */
 void rollback_save_entries_after(struct server *s, struct group_state *gs, struct log_index from,
                                  struct log_comparison c);
 /* Saves the uncommitted entries that a snapshot replaces and does not contain. */

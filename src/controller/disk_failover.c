@@ -12,7 +12,7 @@
 enum { RANK_HEALTHY = 0, RANK_DELETES_ONLY, RANK_UNUSABLE, RANK_COUNT };
 enum {
     UPDATE_MS = 100,
-    /* A MODE multi replica serves again once it lacks no write that is older than this. */
+    /* A MODE multi replica serves again once it has every write that is older than this. */
     CAUGHT_UP_MS = 1000,
 };
 
@@ -187,7 +187,8 @@ bool disk_failover_accepts_writes(const struct group_state *gs)
     return !d->has_better_replicas || d->is_withheld;
 }
 
-/* Withholds the local replica, or lets it serve again (D2). */
+/* Stops the local replica from serving requests while its disk has failed and another replica
+ * works, or lets it serve again (rule D2). */
 static void update_replica_withheld(struct server *s, struct group_state *gs,
                                     const struct meta_shard *record)
 {

@@ -121,9 +121,8 @@ struct failover_task {
      * leadership is transferred. */
     uint32_t keyspace, shard_index;
     struct server_id to;
-    /* True if this task's last request asked the meta leader to record the shard's new
-     * leader as the preferred leader (request_preferred_leader()). False if the last request was
-     * the leadership transfer itself. */
+    /* True if this task's last request asked the meta leader to record the shard's new leader as
+     * the preferred leader. False if the last request was the leadership transfer itself. */
     bool is_pinning_leader;
     /* For TO REGION: the log index of META_COMMAND_HOME in the meta shard, and whether the
      * votes have moved since. */

@@ -87,7 +87,7 @@ static bool may_lose_writes(const struct server *s, const struct meta_shard *sha
            k->policy.mode == MODE_MULTI;
 }
 
-/* If not all shards fit, the removed server gets others when it connects again. */
+/* If not all shards fit, the removed server receives other shards when it connects again. */
 void holdings_encode_for_removed_server(struct server *s, struct server_id to, struct buf *out)
 {
     const uint32_t n = s->meta.n_shards;

@@ -15,11 +15,12 @@
 
 enum { STATUS_QUERY_HOLDINGS = 3, STATUS_HOLDINGS };
 
-/* Asks the voters of `target` for their holdings. */
+/* Asks each voter of `target` which writes it has (its holdings). */
 void holdings_query_voters(struct server *s, const struct meta_shard *target);
 /* Handles a STATUS message of kind 3 or 4. Returns false if the message is malformed. */
 peer_message_fn holdings_handle_message;
-/* Appends to `out` the holdings for the removed server `to`. */
+/* Appends the holdings of the local replicas to `out`, for the server `to` that was removed from
+ * the cluster. */
 void holdings_encode_for_removed_server(struct server *s, struct server_id to, struct buf *out);
-/* Handles the holdings with which `from` has refused this removed server. */
+/* Handles the holdings that `from` sent when it refused the connection of this removed server. */
 void holdings_on_connection_refused(struct server *s, struct server_id from, struct bytes holdings);

@@ -98,8 +98,8 @@ enum integrity_state integrity_replica_state(const struct server *s, const struc
                                         : integrity_peer_replica_state(s, gs, id);
 }
 
-/* Remembers the state of the replica on server `id`. Takes the place of that server's
- * previous note, or else of the oldest note. */
+/* Remembers the state of the replica on server `id`. Overwrites that server's previous entry, or
+ * else the oldest entry. */
 static void record_peer_state(struct server *s, struct integrity_tracker *tracker,
                               struct server_id id, enum integrity_state state)
 {

@@ -77,9 +77,9 @@ peer_message_fn integrity_handle_message; /* Handles MESSAGE_INTEGRITY. */
 void integrity_advance_checks(struct server *s, struct group_state *gs);
 /* Compares the replicas of all shards that this server leads. */
 void integrity_compare_all_shards(struct server *s);
-/* Returns the group's state, which the first call allocates. */
+/* Returns the group's integrity state, which the first call allocates. */
 struct integrity_tracker *integrity_get_tracker(struct server *s, struct group_state *gs);
-/* Frees the group's state. */
+/* Frees the group's integrity state. */
 void integrity_free(struct server *s, struct group_state *gs);
 /* Executes `query` for the local replica, and returns the replica's status. */
 struct integrity_status integrity_execute_query(struct server *s, struct group_state *gs,

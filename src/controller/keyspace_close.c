@@ -94,7 +94,7 @@ static void on_close_report_reply(struct server *s, struct request *r,
     (void)outcome;
     while (c != NULL && c->report_request != r)
         c = c->next;
-    /* The struct shard_close_task that sent this report was freed before the reply arrived. */
+    /* The close task that sent this report was freed before the reply arrived. */
     if (c == NULL) return;
     c->report_request = NULL;
     c->report_at.ns = s->now.ns + REPORT_MS * NS_PER_MS;
@@ -277,8 +277,8 @@ static void start_close_task(struct server *s, const struct meta_keyspace *k,
     s->controller->shard_closes = c;
 }
 
-/* Returns the next shard of keyspace `keyspace_id` that this server leads, or NULL. Starts at
- * shard index `*i` and advances it. */
+/* Returns the next shard of the keyspace that this server leads, or NULL. Starts at shard index
+ * `*i` and advances it. */
 static struct group_state *next_shard_led_here(struct server *s, uint32_t keyspace_id, uint32_t *i)
 {
     const struct meta_shard *shard;
@@ -412,10 +412,10 @@ bool controller_shard_can_commit(const struct server *s, const struct policy *po
     return policy->ack == ACK_ALL ? n_alive == members : n_alive > policy->ack;
 }
 
-/* Returns whether every replica (site) of a leaderless shard has reported that it no
- * longer accepts the keys of the keyspace that is being created or dropped. Unreachable
- * replicas are waited for only while `waits_for_unreachable` is set. A server that was skipped
- * removes its replica when it learns that the keyspace was dropped. */
+/* Returns whether every replica (site) of a leaderless shard has reported that it no longer accepts
+ * the keys of the keyspace that is being created or dropped. Unreachable replicas count only if
+ * `waits_for_unreachable` is set. A server that was skipped removes its replica when it learns that
+ * the keyspace was dropped. */
 static bool are_all_sites_closed(const struct server *s, struct close_tracker *t,
                                  const struct meta_shard *shard, bool waits_for_unreachable)
 {

@@ -14,7 +14,7 @@ struct promotion_check {
     /* The KEYSPACE ALTER that waits for the check, or NULL if no check is running. */
     struct request *command;
     uint32_t keyspace;
-    uint32_t n_queried; /* The number of shards that have been asked. */
+    uint32_t n_queried;
 };
 
 /* Starts a check and returns true if the KEYSPACE ALTER in `args` promotes a mirror. */

@@ -75,8 +75,8 @@ void reconcile_on_meta_reset(void *ctx)
 
 static void learn_peer_addresses(struct server *s, const struct meta *view);
 
-/* Discards metadata that lacks a corrupt record. Acting on it could delete replicas or let
- * clients in without a password. The server waits for a snapshot instead. */
+/* Discards metadata that is incomplete because a record is corrupt. Acting on such metadata could
+ * delete replicas or let clients in without a password. The server waits for a snapshot instead. */
 static void discard_incomplete_meta(struct server *s, struct group_state *gs)
 {
     server_log(s, LOG_ERROR,

@@ -23,8 +23,8 @@ enum {
     BEHIND_MAX_MS = 5000,
 };
 
-/* Returns how badly a replica in this state can serve: 0 for all keys, 1 for some keys,
- * and 2 for none. */
+/* Returns 0 if a replica in this state can serve all keys, 1 if it can serve some keys, and 2 if it
+ * can serve none. */
 static int integrity_severity(enum integrity_state state)
 {
     return state <= INTEGRITY_DISPUTED ? 0 : state == INTEGRITY_CORRUPT ? 1 : 2;
@@ -161,7 +161,8 @@ static bool has_old_majority(const struct server *s, const struct group_state *g
     return 2 * halted < n;
 }
 
-/* Chooses in->repair_source. Returns whether the shard can work without its corrupt replicas. */
+/* Chooses the healthy replica to repair from. Returns whether the shard can work without its
+ * corrupt replicas. */
 static bool choose_repair_source(struct server *s, struct group_state *gs,
                                  const struct meta_shard *record)
 {

@@ -306,8 +306,8 @@ static void stop_replica(struct server *s, struct group_state *gs)
     group_state_schedule_retry(s, gs);
 }
 
-/* Stops the replica, and saves its writes that a shard in `epoch` may lack. If `may_query`
- * is set, first waits for the members' holdings. */
+/* Stops the replica, and saves its writes that a shard in `epoch` may not have. If `may_query` is
+ * set, first waits for the members to report which writes they have. */
 static void stop_replica_and_save_writes(struct server *s, struct group_state *gs, uint32_t epoch,
                                          bool may_query)
 {
@@ -316,7 +316,7 @@ static void stop_replica_and_save_writes(struct server *s, struct group_state *g
 
     if (epoch > c->retire_epoch) c->retire_epoch = epoch;
     if (term_epoch(info.term) > c->retire_epoch) c->retire_epoch = term_epoch(info.term);
-    /* The Raft core has found the first lost entry, and rollback_from follows that entry. */
+    /* The Raft core has found the first lost entry, and `rollback_from` follows that entry. */
     if (info.is_diverged && !info.divergence_point_unknown) c->retire_comparison.lost_from.v = 1;
     stop_replica(s, gs);
     if (!may_query || !must_wait_for_holdings(s, gs)) {

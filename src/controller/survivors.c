@@ -23,7 +23,7 @@ struct verified_replica {
 };
 
 struct survivor_verification {
-    uint64_t version; /* The membership_change_version() the change. */
+    uint64_t version; /* The result of membership_change_version(). */
     struct term term;
     struct instant started_at, poll_at, compare_deadline;
     uint64_t comparison_number; /* The number of the requested comparison, or 0. */
@@ -151,8 +151,8 @@ void survivors_on_integrity_status(struct group_state *gs, struct server_id from
     }
 }
 
-/* Has the replica on server `id` scrubbed once. Returns its state, or INTEGRITY_ABSENT until
- * the scrub has ended. */
+/* Requests one scrub of the replica on server `id`. Returns the replica's state, or
+ * INTEGRITY_ABSENT until the scrub has ended. */
 static enum integrity_state poll_scrubbed_state(struct server *s, struct group_state *gs,
                                                 struct survivor_verification *v,
                                                 struct server_id id)

@@ -32,7 +32,7 @@ void survivors_advance_verification(struct server *s, struct group_state *gs,
 /* Returns whether the local MODE multi or MODE paxos replica is a survivor, and a leaving
  * replica is reachable and may be healthy. */
 bool survivors_have_leaving_source(const struct server *s, const struct group_state *gs);
-/* Handles another replica's reply to ASK. */
+/* Handles another replica's reply to an integrity query. */
 void survivors_on_integrity_status(struct group_state *gs, struct server_id from,
                                    const struct integrity_status *status);
 /* Frees the group's verification, if any. */

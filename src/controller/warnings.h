@@ -17,8 +17,9 @@
 struct warning_check {
     struct buf text; /* The warnings that have been found. */
     struct keyspace_transition transition;
-    struct gather *gather;             /* The outstanding request for the activity, or NULL. */
-    struct keyspace_activity activity; /* This server's part, from the start. */
+    struct gather *gather; /* The outstanding request for the activity, or NULL. */
+    /* This server's part of the activity, measured when the check started. */
+    struct keyspace_activity activity;
 };
 
 /* Starts to check a KEYSPACE or SERVER command. Call this before the command is sent. */

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements cells, the per-key CRDT state of MODE multi. cell.h defines the terms. A
- * "part" of a cell is either one written value (a version) or one writer's sum of
- * increments (a counter row). Each write carries an encoded list of the parts that it
- * observed, and struct seen_element is one element of that list. */
+/* Implements cells, the per-key CRDT state of MODE multi. cell.h defines the terms. A "part" of a
+ * cell is either one written value (a version) or one writer's sum of increments (a counter row).
+ * Each write carries an encoded list of the parts that it observed, and struct seen_element is one
+ * element of that list. */
 #include "crdt/cell.h"
 
 #include "base/hash.h"
@@ -83,19 +83,18 @@ static void remove_orphan_row_expiries(struct cell *c)
 enum seen_kind { SEEN_VERSION, SEEN_ROW, SEEN_FLOAT_ROW, SEEN_EXPIRY };
 enum { SEEN_ROW_KINDS = 1 << SEEN_ROW | 1 << SEEN_FLOAT_ROW };
 
-/* One decoded element of write.seen, the list of values, counter sums and expiry times
- * that the writing replica had seen. cell_prepare_write() in cell.h describes the encoding. */
+/* One decoded element of cell_write.seen, the list of values, counter sums and expiry times that
+ * the writing replica had seen. cell_prepare_write() in cell.h describes the encoding. */
 struct seen_element {
     enum seen_kind kind;
     struct dot dot;
     /* For a counter row (one writer's sum of increments): the state of the row that the
      * write observed, or for WRITE_ADD the state after the increment. */
     struct increment_sum row;
-    /* The encoded rule for combining the written value with concurrent values (rule.h).
-     * In write.seen, a WRITE_PUT tags its rule as SEEN_EXPIRY, a kind that WRITE_PUT
-     * has no other use for. */
+    /* The encoded rule for combining the written value with concurrent values (rule.h). A WRITE_PUT
+     * tags its rule as SEEN_EXPIRY, a kind that WRITE_PUT has no other use for. */
     struct bytes rule;
-    int64_t ttl_extended_at_ms; /* write.ttl_extended_at_ms, which is tagged like a rule. */
+    int64_t ttl_extended_at_ms; /* From struct cell_write; tagged like a rule. */
 };
 
 static void encode_seen_dot(struct buf *out, const struct cell_write *w, enum seen_kind kind,
@@ -134,7 +133,7 @@ static bool decode_seen_dot(struct cursor *in, const struct cell_write *w, struc
     return true;
 }
 
-/* Decodes the blob of a WRITE_PUT, which holds a merge rule or write.ttl_extended_at_ms. */
+/* Decodes the blob of a WRITE_PUT, which holds a merge rule or `ttl_extended_at_ms`. */
 static bool decode_put_option(struct cursor *in, struct seen_element *out)
 {
     uint64_t ms;
@@ -196,10 +195,9 @@ bool write_is_valid(const struct cell_write *w, bool lww)
 
 /* ---- preparing a write on its originating replica ---- */
 
-/* Returns true if a value or a writer's counter sum with the expiry time `expires_at_ms` has
- * expired so recently that the write `w` must not replace it. Another replica may have
- * extended the TTL concurrently, and the data then becomes visible again when that
- * extension arrives. See write.retain_expired_from_ms. */
+/* Returns true if a value or a writer's counter sum has expired so recently that the write `w` must
+ * not replace it. Another replica may have extended the TTL concurrently, and the data then becomes
+ * visible again when that extension arrives. */
 static bool should_retain_expired(const struct cell_write *w, int64_t expires_at_ms, int64_t now_ms)
 {
     return w->retain_expired_from_ms != 0 && w->retain_expired_from_ms <= expires_at_ms &&

@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A cell is the CRDT state of one key, or of one collection element, in MODE multi. A
- * cell combines a register (crdt/reg.h), a counter (crdt/counter.h) and expiry times
- * (crdt/deadlines.h).
+/* A cell is the CRDT state of one key, or of one collection element, in MODE multi. A cell combines
+ * a register (crdt/reg.h), a counter (crdt/counter.h) and expiry times (crdt/expiry_set.h).
  *
  * Terms:
  *
@@ -12,28 +11,27 @@
  *    part     A version or a row. A part is "live" if it has neither expired nor been
  *             deleted.
  *
- * Cells are replicated by operations, in two steps. On the replica that runs the client's
- * command, cell_prepare_write() records which parts exist there; the write has "observed" those
- * parts. Then every replica, including that one, applies the write with cell_apply_write().
- * Given causal delivery, replicas that have applied the same writes have identical cells.
- * cell_merge() merges whole states, for a replica that catches up from another replica's
- * checkpoint.
+ * Cells are replicated by operations, in two steps. On the replica that runs the client's command,
+ * cell_prepare_write() records which parts exist there; the write has "observed" those parts. Then
+ * every replica, including that one, applies the write with cell_apply_write(). Given causal
+ * delivery, replicas that have applied the same writes have identical cells. cell_merge() merges
+ * whole states, for a replica that catches up from another replica's checkpoint.
  *
  *      struct cell_write w = {.kind = WRITE_PUT, .dot = dot, .time = time, .value = value};
- *      cell_prepare_write(&seen, &cell, &w, more, NULL, now_ms);      on the originating replica
+ *      cell_prepare_write(&seen, &cell, &w, amount, NULL, now_ms);  on the originating replica
  *      w.seen = buf_bytes(&seen);
- *      cell_apply_write(&cell, &w, NULL);                         on every replica
+ *      cell_apply_write(&cell, &w, NULL);                           on every replica
  *
  * There are four kinds of write:
  *
  *    PUT       Adds a version, replaces the observed versions and resets the observed
  *              increments.
  *    REMOVE    Like PUT, but adds no version. In a last-writer-wins register, adds a
- *              tombstone. If no client requested the delete (write.removes_only_seen), turns
- *              the observed versions of such a register into tombstones instead.
+ *              tombstone. If no client requested the delete (`removes_only_seen`),
+ *              turns the observed versions of such a register into tombstones instead.
  *    ADD       Increments the writer's counter row, or begins a new row if the writer has
  *              no live row. A new row inherits the TTL of the key's existing parts.
- *    DEADLINE  Sets the expiry time of each observed live part.
+ *    EXPIRY    Sets the expiry time of each observed live part.
  *
  * These invariants hold:
  *
@@ -45,12 +43,12 @@
  *  G4  Replaying a write, followed by all later writes in their original order, leaves
  *      the cell unchanged.
  *
- * Timestamps (`time`) are in microseconds and expiry times in milliseconds. Values are
- * borrowed, not copied, and a reused cell keeps its allocated arrays.
+ * Timestamps (`time`) are in microseconds and expiry times in milliseconds. Values are borrowed,
+ * not copied, and a reused cell keeps its allocated arrays.
  *
- * The bytes of a large value may be stored outside the cell (data/item.h), in which case
- * value.at is NULL. Only cell_encode() needs the bytes, and only if the cell has more
- * than that one part. The caller must then load them into reg.at[].value first. */
+ * The bytes of a large value may be stored outside the cell (data/item.h), in which case value.at
+ * is NULL. Only cell_encode() needs the bytes, and only if the cell has more than that one part.
+ * The caller must then load them into reg.at[].value first. */
 #pragma once
 
 #include "crdt/counter.h"
@@ -114,9 +112,9 @@ struct cell_write {
     int64_t only_expiring_at_ms;
 };
 
-/* A write leaves recently expired values and per-writer counter sums in place, because
- * another replica may have extended their TTL (write.retain_expired_from_ms). This is the maximum
- * number that one write leaves in place. */
+/* A write leaves recently expired values and per-writer counter sums in place, because another
+ * replica may have extended their TTL (`retain_expired_from_ms`). This is the maximum number that
+ * one write leaves in place. */
 enum { CELL_RETAINED_MAX = 8 };
 
 /* A causal context: the ids of the value versions that a client has read with VGET. */
@@ -125,28 +123,28 @@ struct version_context {
     uint32_t n;
 };
 
-/* Prepares the write `w` on the replica that runs the client's command. Appends to `seen`
- * a list of the data in `c` that the write affects, so that other replicas can
- * distinguish that data from concurrent writes. The list contains versions (written
- * values) and counter rows (per-writer sums of increments).
+/* Prepares the write `w` on the replica that runs the client's command. Appends to `seen` a list of
+ * the data in `c` that the write affects, so that other replicas can distinguish that data from
+ * concurrent writes. The list contains versions (written values) and counter rows (per-writer sums
+ * of increments).
  *
- * For ADD, `increment` is the increment. If the ADD begins a new row, the row inherits the
- * key's expiry time, which this function stores in w->expires_at_ms. For PUT and REMOVE, a
- * `context` limits the write to the versions listed in that context and leaves the
- * counter alone; NULL means all versions and rows.
+ * Only ADD uses `increment`. If the ADD begins a new row, the row inherits the key's expiry time,
+ * which this function stores in w->expires_at_ms. For PUT and REMOVE, a `context` limits the write
+ * to the versions listed in that context and leaves the counter alone; NULL means all versions and
+ * rows.
  *
- * The output is a list of write ids (dots), each tagged with a kind. A dot is a writer id
- * and a sequence number n. `since` and `n` of a row are the sequence numbers of its first
- * and last increment. Feature level 4 is a format version.
+ * The output is a list of write ids (dots), each tagged with a kind. A dot is a writer id and a
+ * sequence number n. `since` and `n` of a row are the sequence numbers of its first and last
+ * increment. Feature level 4 is a format version.
  *
  *    PUT, REMOVE  For each version: dot. For each non-empty row: dot, varint n - since,
  *                 sum. From feature level 4, a PUT may start with its own dot as kind 3,
  *                 followed by a blob with its merge rule (rule.h). A second such element
  *                 may follow, whose blob is a zero byte and i64 `ttl_extended_at_ms`.
  *    ADD          The row: dot, sum. For a new row, feature level 4 adds a dot of kind 0
- *                 for each older row that is kept, and a dot of kind 3 for the version or
+ *                 for each older row that is retained, and a dot of kind 3 for the version or
  *                 row whose TTL the new row inherits.
- *    DEADLINE     For each unexpired version or row: dot, then the dot of each replaced
+ *    EXPIRY       For each unexpired version or row: dot, then the dot of each replaced
  *                 expiry time.
  *
  *    dot          varint m * 8 + kind * 2 + other, then u64 writer if `other` is 1.
@@ -168,11 +166,11 @@ void cell_list_partial_resets(struct buf *seen, const struct cell *c, const stru
 
 /* Describes the conflict that cell_apply_write() found between a write and concurrent writes.
  *
- *    any    True if a WRITE_PUT or WRITE_REMOVE found a value that the writing replica
- *           had not seen, or if a WRITE_EXPIRY (TTL change) found that the value which
- *           it was meant for has been replaced.
- *    lost   The value or delete that lost the conflict, which may be the write's own.
- *           lost.dot.n is 0 if nothing lost, because all values remain as siblings. */
+ * `has_conflict` is true if a WRITE_PUT or WRITE_REMOVE found a value that the writing replica had
+ * not seen, or if a WRITE_EXPIRY found that its target value has been replaced.
+ *
+ * `loser` is the value or delete that lost the conflict, which may be the write's own. loser.dot.n
+ * is 0 if nothing lost, because all values remain as siblings. */
 struct write_conflict {
     bool has_conflict;
     struct value_version loser;
@@ -186,10 +184,10 @@ uint64_t write_last_reset_seq(const struct cell_write *w, struct dot row);
 /* Returns the id of the first value version that the write `w` lists as seen. The id has
  * n = 0 if there is none. */
 struct dot write_first_seen_version(const struct cell_write *w);
-/* Decodes the options of an increment `w` that begins a new per-writer sum (counter row).
- * Stores in `retained` the ids of the writer's older rows that the increment does not
- * replace, and returns their number. Sets *follows to the id of the value version or row
- * whose TTL the new row inherits; follows->n is 0 if there is none. */
+/* Decodes the options of an increment `w` that begins a new per-writer sum (counter row). Stores in
+ * `retained` the ids of the writer's older rows that the increment does not replace, and returns
+ * their number. Sets `*ttl_source` to the id of the value version or row whose TTL the new row
+ * inherits; ttl_source->n is 0 if there is none. */
 uint32_t write_retained_rows(const struct cell_write *w, struct dot retained[CELL_RETAINED_MAX],
                              struct dot *ttl_source);
 /* Returns the encoded rule by which the value of the WRITE_PUT `w` combines with
@@ -215,10 +213,10 @@ void cell_merge(struct cell *out, const struct cell *a, const struct version_vec
 
 /* The client-visible state of one key or element.
  *
- *    value        The latest unexpired value, or NULL if the key has only increments.
- *    sum          The sum of all writers' increments that have neither expired nor been
- *                 reset by a SET or DEL.
- *    deadline_ms  The latest expiry time of any value or increment, or 0 for no TTL. */
+ *     value          The latest unexpired value, or NULL if the key has only increments.
+ *     sum            The sum of all writers' increments that have neither expired nor
+ *                    been reset by a SET or DEL.
+ *     expires_at_ms  The latest expiry time of any value or increment, or 0 for no TTL. */
 struct visible_state {
     const struct value_version *value;
     struct amount sum;
@@ -269,11 +267,9 @@ void cell_remove_garbage(struct cell *c, int64_t stable_ms);
  * stored. */
 bool cell_is_empty(const struct cell *c);
 
-/* The parameters of cell_digest(), which hashes the CRDT state of a key so that replicas
- * can be compared.
- *
- *    from_ms  Values and increments that expire before this time are ignored.
- *    value    A callback that returns the hash of one stored value. */
+/* The parameters of cell_digest(), which hashes the CRDT state of a key so that replicas can be
+ * compared. Values and increments that expire before `from_ms` are ignored. `hash_value` returns
+ * the hash of one stored value. */
 struct cell_digest_params {
     int64_t from_ms; /* Must not be earlier than the current time. */
     uint64_t (*hash_value)(void *ctx, struct bytes value);

@@ -283,10 +283,8 @@ static void encode_row_extras(struct buf *out, const struct counter_row *row,
     buf_put_blob(out, row->float_result);
 }
 
-/* Decodes the optional fields of one writer's sum of increments (row): `ttl_source`, the
- * source of an inherited TTL, and `float_result`, the exact result of a floating-point
- * increment. The caller has read the 0 byte that introduces them. Returns false if they
- * are malformed. */
+/* Decodes the optional fields of a row, `ttl_source` and `float_result`. The caller has read the 0
+ * byte that introduces them. Returns false if they are malformed. */
 static bool decode_row_extras(struct cursor *in, const struct writer_table *w,
                               struct counter_row *out)
 {

@@ -1,58 +1,55 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A counter CRDT that supports increments, decrements and resets (SET and DEL). A reset
- * removes only the increments that its replica had seen, so no concurrent increment is
- * lost.
+/* A counter CRDT that supports increments, decrements and resets (SET and DEL). A reset removes
+ * only the increments that its replica had seen, so no concurrent increment is lost.
  *
  * Terms:
  *
- *    writer  The id under which a replica numbers its writes (dot.h).
- *    dot     The id of one write: its writer and sequence number.
- *    tally   The sum of one writer's increments from sequence number `since` to `n`.
- *    row     The counter's record for one writer. `total` is the writer's latest tally.
- *            `reset_sum` is the portion of that sum which has been reset, and `reset_seq` is the
- *            sequence number of the last increment in that portion.
+ *     writer  The id under which a replica numbers its writes (dot.h).
+ *     dot     The id of one write: its writer and sequence number.
+ *     sum     The sum of one writer's increments from sequence number `since` to `n`
+ *             (struct increment_sum).
+ *     row     The counter's record for one writer. `total` is the writer's latest sum.
+ *             `reset_sum` is the portion of that sum which has been reset, and
+ *             `reset_seq` is the sequence number of the last increment in that portion.
  *
- * An increment is replicated as the row's new tally, not as a delta. A SET or DEL is
- * replicated with the tallies that its replica had seen, and each row records the latest
- * such tally in `reset_sum` and `reset_seq`. Increments that were concurrent with the reset
- * therefore survive:
+ * An increment is replicated as the row's new sum, not as a delta. A SET or DEL is replicated with
+ * the sums that its replica had seen, and each row records the latest such sum in `reset_sum` and
+ * `reset_seq`. Increments that were concurrent with the reset therefore survive:
  *
- *      value = the latest SET (crdt/reg.h) + the sum over all rows of (all.sum - gone)
+ *     value = the latest SET (crdt/reg.h) + the sum over all rows of (total.sum - reset_sum)
+ *     t = counter_next_sum(row, dot, amount);    INCR, on the writing replica
+ *     counter_apply_increment(&c, &t, NULL, 0);  INCR, on every replica
+ *     counter_apply_reset(&c, seen, n_seen);     SET or DEL, on every replica
  *
- *      struct increment_sum t = counter_next_sum(row, dot, amount);  INCR, on the writing replica
- *      counter_apply_increment(&c, &t, NULL, 0);                     INCR, on every replica
- *      counter_apply_reset(&c, seen, n_seen);                   SET or DEL, on every replica
+ * If the key has a TTL, each row expires separately. The expiry times are stored outside the
+ * counter, in struct cell (cell.h). When a writer's row has expired or has been reset completely,
+ * the writer's next increment begins a new row with a higher `since`.
  *
- * If the key has a TTL, each row expires separately. The expiry times are stored outside
- * the counter, in struct cell (cell.h). When a writer's row has expired or has been reset
- * completely, the writer's next increment begins a new row with a higher `since`.
+ *     K1  counter_merge() is commutative, associative and idempotent on pairs of a
+ *         counter and its version vector.
+ *     K2  Rows are sorted by writer and then by `since`, so replicas that have seen the
+ *         same writes have identical counters.
+ *     K3  A row that has been reset completely (reset_seq == total.n) never grows again,
+ *         because its writer begins a new row. The row can be removed once every replica
+ *         has seen the reset.
+ *     K4  A new row replaces the older rows of the same writer, except those that the
+ *         increment lists as retained. The increment lists recently expired rows,
+ *         because another replica may have extended the key's TTL concurrently. Those
+ *         rows count again when that extension arrives.
  *
- *  K1  counter_merge() is commutative, associative and idempotent on pairs of a counter
- *      and its version vector.
- *  K2  Rows are sorted by writer and then by `since`, so replicas that have seen the same
- *      writes have identical counters.
- *  K3  A row that has been reset completely (gone_n == all.n) never grows again, because
- *      its writer begins a new row. The row can be removed once every replica has seen
- *      the reset.
- *  K4  A new row replaces the older rows of the same writer, except those that the
- *      increment lists as kept. The increment lists recently expired rows, because
- *      another replica may have extended the key's TTL concurrently. Those rows count
- *      again when that extension arrives.
+ * Integer increments are summed modulo 2^128 and clamped to 64 bits when read. Floating-point
+ * increments (INCRBYFLOAT) are summed separately and in writer order, so all replicas compute the
+ * same digits. That sum is clamped to a finite value.
  *
- * Integer increments are summed modulo 2^128 and clamped to 64 bits when read.
- * Floating-point increments (INCRBYFLOAT) are summed separately and in writer order, so
- * all replicas compute the same digits. That sum is clamped to a finite value.
- *
- * The number of rows is not limited, because a replica must accept every remote write.
- * The caller uses its version vector to deliver each write once. */
+ * The number of rows is not limited, because a replica must accept every remote write. The caller
+ * uses its version vector to deliver each write once. */
 #pragma once
 
 #include "crdt/dot.h"
 
 __extension__ typedef __int128 counter_int_t;
 
-/* An increment or a sum: `integer` is the integer component, and `floating` the floating-point
- * component. */
+/* An increment or a sum. Integer and floating-point increments are summed separately. */
 struct amount {
     counter_int_t integer;
     double floating;
@@ -69,13 +66,12 @@ struct increment_sum {
 
 struct counter_row {
     struct increment_sum total;
-    /* This writer's increments up to the sequence number `reset_seq` have been reset by a
-     * SET or DEL, and `reset_sum` is their sum. `reset_seq` is 0 if there was no reset. */
+    /* A SET or DEL has reset this writer's increments up to this sequence number. 0 if there was no
+     * reset. */
     uint64_t reset_seq;
     struct amount reset_sum;
-    /* A row (one writer's sum of increments) that begins while the key has a TTL inherits
-     * that TTL from an existing value or row of the key. This field is the id of that
-     * value or row. follows.n is 0 if no TTL was inherited. */
+    /* The id of the value or row from which this row inherited its TTL. A row inherits a TTL if it
+     * begins while the key has one; otherwise ttl_source.n is 0. */
     struct dot ttl_source;
     /* If this writer's last increment was a floating-point one, the exact result that the
      * client received, as encoded by cell_encode_float_result(). Otherwise empty. This struct does
@@ -149,8 +145,8 @@ struct amount amount_add(struct amount a, struct amount b);
 struct amount counter_row_sum(const struct counter_row *row);
 /* Returns the sum of all increments, by any writer, that no SET or DEL has reset. */
 struct amount counter_sum(const struct counter *c);
-/* Returns the integer component clamped to int64_t, and sets *bounded to true if the
- * value was out of range. */
+/* Returns the integer component clamped to int64_t, and sets `*was_clamped` to true if the value
+ * was out of range. */
 int64_t amount_clamp_i64(struct amount a, bool *was_clamped);
 
 /* Appends the integer component as a zigzag varint of at most 19 bytes. If `has_float` is
@@ -159,19 +155,19 @@ void amount_encode(struct buf *out, struct amount a, bool has_float);
 /* Decodes the output of amount_encode(). Returns false if the input is malformed or not
  * finite. */
 MUST_USE bool amount_decode(struct cursor *in, bool has_float, struct amount *out);
-/* Appends the counter to `out`: a varint count of rows (per-writer sums), followed by
- * each row. The names below are fields of struct counter_row and struct increment_sum. Writer ids
- * are stored as their indexes in the table `w`, and amounts by amount_encode().
+/* Appends the counter to `out`: a varint count of rows (per-writer sums), followed by each row. The
+ * names below are fields of struct counter_row and struct increment_sum. Writer ids are stored as
+ * their indexes in the table `w`, and amounts by amount_encode().
  *
- *    varint writer index * 4 + (2 if there was a reset) + (1 if the amounts have floats),
- *    [extras], varint since, varint n - since, amount sum,
- *    [after a reset: varint gone_n - since, amount gone]
+ *     varint writer index * 4 + (2 if there was a reset) + (1 if the amounts have floats),
+ *     [extras], varint since, varint n - since, amount sum,
+ *     [after a reset: varint reset_seq - since, amount reset_sum]
  *
  * The extras need format version (feature level) 4, and are present only if `ttl_source` or
  * `float_result` is set:
  *
- *    u8 0, varint follows.n, [if follows.n > 0: varint index of follows.writer],
- *    blob result */
+ *     u8 0, varint ttl_source.n, [if ttl_source.n > 0: varint index of ttl_source.writer],
+ *     blob float_result */
 void counter_encode(struct buf *out, const struct counter *c, struct writer_table *w);
 /* Decodes a counter into the initialized counter `out`, replacing its contents. Returns
  * false and leaves `out` empty if the input is malformed. */

@@ -1,19 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Expiry times ("deadlines") in MODE multi, as a CRDT.
+/* Expiry times in MODE multi, as a CRDT.
  *
- * An expiry time belongs not to a key but to one "part" of the key. A part is either one
- * of the key's concurrently written values (a version, crdt/reg.h) or one writer's sum of
- * increments (a counter row, crdt/counter.h). Each part is identified by a dot, the id of
- * the write that created the part.
+ * An expiry time belongs not to a key but to one "part" of the key. A part is either one of the
+ * key's concurrently written values (a version, crdt/reg.h) or one writer's sum of increments (a
+ * counter row, crdt/counter.h). Each part is identified by a dot, the id of the write that created
+ * the part.
  *
- * The expiry times of a part form a multi-value register. A new expiry time replaces
- * those that the writing replica had seen, and the longest of the concurrent ones
- * applies. The shorter ones must be kept too, because a later write may have seen, and
- * may replace, only the longest.
+ * The expiry times of a part form a multi-value register. A new expiry time replaces those that the
+ * writing replica had seen, and the longest of the concurrent ones applies. The shorter ones must
+ * be kept too, because a later write may have seen, and may replace, only the longest.
  *
- *      expiry_set_put(&d, &deadline, replaced, n_replaced);
- *      if (now_ms > expiry_set_latest_ms(&d, part))         the part has expired
- *      expiry_set_remove_part(&d, part);                         after the part is removed */
+ *     expiry_set_put(&d, &expiry, replaced, n_replaced);
+ *     if (now_ms > expiry_set_latest_ms(&d, part))    the part has expired
+ *     expiry_set_remove_part(&d, part);               after the part is removed */
 #pragma once
 
 #include "crdt/dot.h"
@@ -44,8 +43,8 @@ struct expiry_set expiry_set_new(struct mem *mem);
 /* Frees the set's memory and leaves the set empty. */
 void expiry_set_free(struct expiry_set *d);
 
-/* Adds the expiry time `expiry`. Also removes the expiry times of the same value version or
- * counter row (one->part) that were set by the writes listed in `replaced`. */
+/* Adds `expiry`. Also removes the expiry times of the same value version or counter row that were
+ * set by the writes listed in `replaced`. */
 void expiry_set_put(struct expiry_set *d, const struct part_expiry *expiry,
                     const struct dot *replaced, uint32_t n_replaced);
 /* Removes all expiry times of the data with the id `part`, which is a written value or one

@@ -52,7 +52,6 @@ static inline bool dot_is_in_array(struct dot d, const struct dot *dots, uint32_
     return false;
 }
 
-/* A version vector. */
 struct version_vector {
     struct mem *mem;
     /* For each writer id, the last sequence number seen. Sorted by writer id, so that
@@ -98,9 +97,9 @@ MUST_USE bool version_vector_decode(struct cursor *in, struct version_vector *ou
 
 /* ---- the writer table ---- */
 
-/* Maps 64-bit writer ids to small indexes ("places"). Stored values use the index instead
- * of the id, which saves space. The table must be saved with any data that uses its
- * indexes. To load the table, call writer_table_intern() for each writer id in index order. */
+/* Maps 64-bit writer ids to small indexes. Stored values use the index instead of the id, which
+ * saves space. The table must be saved with any data that uses its indexes. To load the table, call
+ * writer_table_intern() for each writer id in index order. */
 struct writer_table {
     struct mem *mem;
     uint64_t *at; /* The writer ids, by index. An index is never reassigned. */

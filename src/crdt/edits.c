@@ -17,17 +17,15 @@ enum {
 
 struct editor {
     uint32_t server;
-    /* `last_edit_time` is the timestamp of this server's last change to the bitmap. The bitmap's
-     * history of changes has a limited size, and `last_dropped_time` is the timestamp of this
-     * server's last change that no longer fits. Changes that only set bits do not affect
-     * `last_dropped_time`. */
+    /* Timestamps of this server's last change to the bitmap, and of its last change that no longer
+     * fits in the limited history. Changes that only set bits do not affect `last_dropped_time`. */
     int64_t last_edit_time, last_dropped_time;
 };
 
 struct bitmap_edit {
     uint32_t server;
-    /* Identifies the concurrent version of the bitmap whose history contains this change,
-     * as an index into merge.histories and merge.values. */
+    /* Identifies the concurrent version of the bitmap whose history contains this change, as an
+     * index into `histories` and `values` of struct bitmap_merge. */
     uint32_t version;
     int64_t time;
     struct bit_range bits;

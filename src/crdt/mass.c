@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the mass writes described in mass.h. */
+/* Implements the bulk writes described in bulk_write.h. */
 #include "crdt/mass.h"
 
 struct bulk_write bulk_write_new(struct mem *mem)

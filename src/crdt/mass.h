@@ -1,16 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A mass write removes or hides all elements of a collection without naming them. The
- * write carries the version vector of its replica, and affects the parts of each cell
- * (cell.h) that this vector includes. Concurrent writes therefore survive. Mass writes
- * need feature level 4. tests/model/multi/mass.py is the model.
+/* A bulk write removes or hides all elements of a collection without naming them. The write carries
+ * the version vector of its replica, and affects the parts of each cell (cell.h) that this vector
+ * includes. Concurrent writes therefore survive. Bulk writes need feature level 4.
+ * tests/model/multi/mass.py is the model.
  *
- * A mass removal acts like a REMOVE with `removes_only_seen` on every cell. Hiding acts like a
- * DEADLINE write on every cell (shard/multi/site_expiry.c).
+ * A bulk removal acts like a WRITE_REMOVE with `removes_only_seen` on every cell. Hiding acts like
+ * a WRITE_EXPIRY on every cell (shard/multi/site_expiry.c).
  *
- * A version vector does not say how much of a counter row was seen. A replica that has
- * concurrent increments in a row therefore leaves that row alone. A replica that received
- * the mass write before those increments does know the amount, and repeats the reset as
- * an ordinary write (cell_list_partial_resets()). */
+ * A version vector does not say how much of a counter row was seen. A replica that has concurrent
+ * increments in a row therefore leaves that row alone. A replica that received the bulk write
+ * before those increments does know the amount, and repeats the reset as an ordinary write
+ * (cell_list_partial_resets()). */
 #pragma once
 
 #include "crdt/cell.h"
@@ -25,7 +25,7 @@ struct bulk_write {
     struct version_vector after, upto;
 };
 
-/* Returns a mass write that affects nothing. */
+/* Returns a bulk write that affects nothing. */
 struct bulk_write bulk_write_new(struct mem *mem);
 /* Returns a copy of `w`, allocated from `mem`. */
 struct bulk_write bulk_write_copy(struct mem *mem, const struct bulk_write *w);

@@ -46,7 +46,7 @@ struct value_version {
     /* A hybrid logical timestamp in microseconds, later than every timestamp that the
      * writer had seen. */
     int64_t time;
-    bool is_tombstone; /* True for a tombstone, which has no value. */
+    bool is_tombstone; /* A tombstone records a delete and has no value. */
     struct bytes value;
     /* The encoded rule for combining this value with concurrent ones (rule.h), or empty.
      * The version does not own these bytes. */

@@ -1,10 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Encodes and decodes the backup stream of one shard: its keys with their values and
- * expiry times. The same bytes are sent by the server, stored in the backup file and read
- * during a restore.
+/* Encodes and decodes the backup stream of one shard: its keys with their values and expiry times.
+ * The same bytes are sent by the server, stored in the backup file and read during a restore.
  *
- * The stream is a sequence of records. Integers are little-endian; varint and blob are
- * defined in base/bytes.h.
+ * The stream is a sequence of records. Integers are little-endian; varint and blob are defined in
+ * base/bytes.h.
  *
  *   record   u32 body length, body, u64 checksum of the body
  *   body     u8 kind, then depending on the kind:
@@ -13,22 +12,21 @@
  *            then the value if it has at most BACKUP_PIECE_BYTES
  *   PIECE    the next BACKUP_PIECE_BYTES of a longer value, or its remainder
  *   TRAILER  u64 number of keys, u64 total bytes of all values
- *   BESIDE   varint n >= 2. The next n KEY records hold concurrently written values
+ *   SIBLINGS varint n >= 2. The next n KEY records hold concurrently written values
  *            (siblings) of one key, the latest last. Only MODE multi has this record.
- *   PART     varint before, varint all. The next KEY holds part of a collection with
- *            `n_total` elements. If before > 0, it continues the previous key.
+ *   PART     varint n_before, varint n_total. The next KEY holds part of a collection with
+ *            `n_total` elements. If n_before > 0, it continues the previous key.
  *
- * Each checksum is seeded with the previous one (0 for the first record), so the last
- * checksum covers the whole stream.
+ * Each checksum is seeded with the previous one (0 for the first record), so the last checksum
+ * covers the whole stream.
  *
- * The value of a collection is its DUMP payload (data/rdb/dump.h). A collection is
- * written in PARTs if it is longer than one piece or has more than about
- * BACKUP_PART_ELEMENTS elements. A hash with field TTLs also uses PARTs, because its DUMP
- * changes as fields expire. Version 0.1.0 rejects BESIDE and PART as corrupt.
+ * The value of a collection is its DUMP payload (data/rdb/dump.h). A collection is written in PARTs
+ * if it is longer than one piece or has more than about BACKUP_PART_ELEMENTS elements. A hash with
+ * field TTLs also uses PARTs, because its DUMP changes as fields expire. Version 0.1.0 rejects
+ * SIBLINGS and PART as corrupt.
  *
- * The format is independent of the storage engine and of snapshots, so older backups stay
- * readable when those formats change. The stream includes keys that have expired but were
- * not yet deleted.
+ * The format is independent of the storage engine and of snapshots, so older backups stay readable
+ * when those formats change. The stream includes keys that have expired but were not yet deleted.
  *
  *     struct backup_reader r = {0};
  *     while (backup_read_record(&r, in, &record, &used) == BACKUP_OK)
@@ -76,7 +74,7 @@ struct backup_record {
     /* For KEY: the whole value, or empty if PIECE records follow. For PIECE: the next
      * part of the value. */
     struct bytes value;
-    /* For BESIDE: the number of concurrent values (siblings) of one key that follow. */
+    /* For SIBLINGS: the number of concurrent values of one key that follow. */
     uint64_t n_siblings;
     /* For PART: which elements of the collection the next KEY record holds. */
     struct backup_key_part part;
@@ -108,8 +106,8 @@ struct backup_writer {
 /* Appends the HEAD record, which starts the stream. */
 void backup_put_head(struct backup_writer *w, struct buf *out, struct group_id group,
                      struct term term, struct log_index index);
-/* Appends a BESIDE record, which announces that the next `n_siblings` KEY records are
- * concurrent values (siblings) of one key. */
+/* Appends a SIBLINGS record, which announces that the next `n_siblings` KEY records are concurrent
+ * values (siblings) of one key. */
 void backup_put_siblings(struct backup_writer *w, struct buf *out, uint64_t n_siblings);
 /* Appends a PART record. The KEY record with the part's elements must follow. */
 void backup_put_part(struct backup_writer *w, struct buf *out, struct backup_key_part part);

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The permissions of the user for whom a shard evaluates a command.
  *
- * The client's server checks each command and its key arguments before the command goes to
- * a shard. Some commands also use keys that are not among their arguments: scripts, SORT
- * with BY or GET, and commands that list keys. These commands ask the caller during their
- * evaluation. src/route/authorize.c implements the callbacks. */
+ * The client's server checks each command and its key arguments before the command goes to a shard.
+ * Some commands also use keys that are not among their arguments: scripts, SORT with BY or GET, and
+ * commands that list keys. These commands check the caller's permissions during their evaluation.
+ * src/route/authorize.c implements the callbacks. */
 #pragma once
 
 #include "data/command.h"

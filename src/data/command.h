@@ -148,9 +148,9 @@ static inline bool command_is_fcall(const struct command *c)
     return c->id == COMMAND_FCALL || c->id == COMMAND_FCALL_RO;
 }
 
-/* Returns whether the command can access keys that are not among its arguments, as
- * scripts and SORT can. Such a command asks the shard for permission to access each of
- * those keys, by calling check_undeclared_key() in struct view. */
+/* Returns whether the command can access keys that are not among its arguments, as scripts and SORT
+ * can. Such a command calls check_undeclared_key() in struct view before it accesses each of those
+ * keys. */
 static inline bool command_uses_undeclared_keys(const struct command *c)
 {
     return command_is_script(c) || c->id == COMMAND_SORT || c->id == COMMAND_SORT_RO;
@@ -248,7 +248,7 @@ struct command_call {
     /* If a script made this call, points to a counter of the elements that the command
      * removes in large numbers, which raises the script's limit. Otherwise NULL. */
     uint64_t *n_removed;
-    /* A command sets *stopped to make the caller roll back the whole request, including a
+    /* A command sets `*aborted` to make the caller roll back the whole request, including a
      * surrounding EXEC. This happens, for example, when sennit aborts a script. */
     bool *aborted;
 };

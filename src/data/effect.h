@@ -1,46 +1,44 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Defines effects and their encoding. An effect is a state change that a command
- * produces, such as "this key now has this value". Effects are logged, replicated and
- * applied; the commands themselves are not.
+/* Defines effects and their encoding. An effect is a state change that a command produces, such as
+ * "this key now has this value". Effects are logged, replicated and applied; the commands
+ * themselves are not.
  *
- * Each command is evaluated once, on the replica that accepts the write. Applying effects
- * uses no clock and no random numbers, so replicas that applied the same log are
- * byte-identical.
+ * Each command is evaluated once, on the replica that accepts the write. Applying effects uses no
+ * clock and no random numbers, so replicas that applied the same log are byte-identical.
  *
- * An effect addresses an item by key and field. The field is the tree key of a collection
- * element (collection/collection.h), or empty for the key itself. Shards with a single
- * log apply effects unchanged. MODE multi adds a dot (writer and sequence number) and a
- * timestamp to each write, and merges concurrent writes. For that reason an increment
- * carries its delta as well as its result, and a TTL change is a separate effect. The
- * dots and timestamps of a value are stored as opaque metadata, called `meta`.
+ * An effect addresses an item by key and field. The field is the tree key of a collection element
+ * (collection/collection.h), or empty for the key itself. Shards with a single log apply effects
+ * unchanged. MODE multi adds a dot (writer and sequence number) and a timestamp to each write, and
+ * merges concurrent writes. For that reason an increment carries its delta as well as its result,
+ * and a TTL change is a separate effect. The dots and timestamps of a value are stored as opaque
+ * metadata, called `meta`.
  *
- *     struct cursor in = entry_effects_cursor(payload, NULL);
+ *     struct cursor in = entry_effects(payload, NULL);
  *     while (effect_decode(&in, &effect) == EFFECT_OK) apply(&effect);
  *
- * Encoding (format 1): the payload of a log entry is a sequence of effects. The payload
- * may start with metadata for the whole entry: u8 0, which is not a valid kind, and a
- * non-empty blob. Each effect is:
+ * Encoding (format 1): the payload of a log entry is a sequence of effects. The payload may start
+ * with metadata for the whole entry: u8 0, which is not a valid kind, and a non-empty blob. Each
+ * effect is:
  *
  *   u8 kind, u8 flags, blob key, with flag META a non-empty blob meta, then by kind:
- *     PUT       u8 type, i64 deadline_ms, blob field, blob value
- *     ADD       u8 type, i64 deadline_ms, blob field, i64 delta, blob value
- *     REMOVE    blob field
- *     DEADLINE  i64 deadline_ms
- *     CUT       blob field (start of the range), blob value (exclusive end)
- *     RENAME    blob value (the new key)
- *     IMPORT    u8 type, i64 deadline_ms, blob value
- *     SWEEP     nothing; the key names the SYSTEM_DELETED_TREE item of the collection
- *     CLEAR     nothing
- *     WIPE      nothing; the key is empty
+ *     PUT           u8 type, i64 expires_at_ms, blob field, blob value
+ *     ADD           u8 type, i64 expires_at_ms, blob field, i64 delta, blob value
+ *     REMOVE        blob field
+ *     EXPIRY        i64 expires_at_ms
+ *     REMOVE_RANGE  blob field (start of the range), blob value (exclusive end)
+ *     RENAME        blob value (the new key)
+ *     IMPORT        u8 type, i64 expires_at_ms, blob value
+ *     FREE_PAGES    nothing; the key names the SYSTEM_DELETED_TREE item of the collection
+ *     DELETE        nothing
+ *     FLUSH         nothing; the key is empty
  *
- * A blob is a varint length followed by the bytes. Integers are little-endian. With the
- * flag SYSTEM, the key names a system item (item.h). Version 0.1.0 rejects ITEM_TOMBSTONE,
- * fields, entry metadata and the flags ABSENT, META, ENDED and ELEMENTS, so they appear
- * only in data that 0.1.0 never reads.
+ * A blob is a varint length followed by the bytes. Integers are little-endian. With the flag
+ * SYSTEM, the key names a system item (item.h). Version 0.1.0 rejects ITEM_TOMBSTONE, fields, entry
+ * metadata and the flags WAS_TOMBSTONE, META, TOMBSTONED and WAS_COLLECTION, so they appear only in
+ * data that 0.1.0 never reads.
  *
- * Keys and fields have at most KEY_MAX bytes, values VALUE_MAX, and metadata
- * ITEM_META_MAX. A decoded effect points into the payload. A large value can be kept
- * alive through `block`. */
+ * Keys and fields have at most KEY_MAX bytes, values VALUE_MAX, and metadata ITEM_META_MAX. A
+ * decoded effect points into the payload. A large value can be kept alive through `block`. */
 #pragma once
 
 #include "base/block.h"
@@ -85,20 +83,20 @@ enum effect_kind {
 enum effect_flag {
     /* On PUT, ADD and IMPORT: the key is new, so the shard's key count increases. */
     EFFECT_CREATED = 1,
-    EFFECT_EXPIRED = 2, /* On CLEAR: the key has expired. */
-    /* On PUT, CLEAR and SWEEP: the key names an internal record of the shard (a system
-     * item, item.h), not a user's key. */
+    EFFECT_EXPIRED = 2, /* On DELETE: the key has expired. */
+    /* On PUT, DELETE and FREE_PAGES: the key names an internal record of the shard (a system item,
+     * item.h), not a user's key. */
     EFFECT_SYSTEM = 4,
-    /* On CLEAR: the item is only a tombstone (ITEM_TOMBSTONE), so the shard's key count does
-     * not change. */
+    /* On DELETE: the item is only a tombstone (ITEM_TOMBSTONE), so the shard's key count does not
+     * change. */
     EFFECT_WAS_TOMBSTONE = 8,
     EFFECT_META = 16, /* Used only in the encoding: metadata follows the key. */
     /* On a PUT: a tombstone replaces a key, so the shard's key count decreases. */
     EFFECT_TOMBSTONED = 32,
-    EFFECT_WAS_COLLECTION = 64, /* On CLEAR: the key was a collection. */
+    EFFECT_WAS_COLLECTION = 64, /* On DELETE: the key was a collection. */
     /* On a PUT that creates a hash: store the insertion order (hash_order.h). */
     EFFECT_ORDERED = 128,
-    EFFECT_EVICTED = 128, /* On CLEAR: the leader has evicted the key. */
+    EFFECT_EVICTED = 128, /* On DELETE: the leader has evicted the key. */
 };
 
 enum item_type {
@@ -130,22 +128,21 @@ struct effect {
     enum item_type type;
     struct bytes key, field;
     int64_t expires_at_ms; /* Expiry time as Unix time in ms; 0 means no TTL. */
-    /* For ADD: the integer increment. For a CLEAR in MODE multi: the maximum number of
-     * elements to delete, or 0 for all. That maximum is not written to the log. */
+    /* For ADD: the integer increment. For a DELETE in MODE multi: the maximum number of elements to
+     * delete, or 0 for all. That maximum is not written to the log. */
     int64_t delta;
     /* For ADD: a floating-point increment; `delta` is then 0. effect_encode() does not
      * write this field to the log. */
     double float_delta;
-    /* For CUT and CLEAR: the effect deletes hash fields because their TTLs have expired.
+    /* For REMOVE_RANGE and DELETE: the effect deletes hash fields because their TTLs have expired.
      * effect_encode() does not write this field to the log. */
     bool is_field_expiry;
-    /* For CLEAR: the command removed the collection's last elements, as opposed to
-     * deleting the key explicitly. effect_encode() does not write this field to the
-     * log. */
+    /* For DELETE: the command removed the collection's last elements, as opposed to deleting the
+     * key explicitly. effect_encode() does not write this field to the log. */
     bool emptied;
-    /* For PUT and CLEAR: the effect comes from VSET or VDEL. Those MODE multi commands
-     * replace only the concurrent versions that their context argument names.
-     * effect_encode() does not write this field to the log. */
+    /* For PUT and DELETE: the effect comes from VSET or VDEL. Those MODE multi commands replace
+     * only the concurrent versions that their context argument names. effect_encode() does not
+     * write this field to the log. */
     bool has_context;
     /* If `has_context` is set: the context argument of VSET or VDEL, which identifies the
      * concurrent versions that the effect replaces. */

@@ -71,8 +71,8 @@ void eval_delete_key(const struct command_call *call, struct bytes key, enum ite
 void eval_set_expiry(const struct command_call *call, struct bytes key, int64_t expires_at_ms);
 /* Returns the flag for the EXPIRE option NX, XX, GT or LT, or 0 for any other word. */
 unsigned eval_parse_expire_condition(struct bytes word);
-/* Returns whether the conditions in `flags` allow changing an expiry time to `new_ms`.
- * `old_ms` is the present expiry time (0 for no TTL), not the current time. */
+/* Returns whether the conditions in `flags` allow changing an expiry time from `old_ms` (0 for no
+ * TTL) to `new_ms`. */
 bool eval_expire_condition_holds(unsigned flags, int64_t old_ms, int64_t new_ms);
 
 /* Replies with the error `error`, filling in the command and keyspace if the text names
@@ -108,8 +108,8 @@ bool eval_parse_int_arg(const struct command_call *call, uint32_t at, int64_t *o
 /* Parses "numkeys key [key ...]" starting at argument `at`, and sets *n to the number of
  * keys. Returns false after replying with an error. */
 bool eval_parse_numkeys(const struct command_call *call, uint32_t at, uint32_t *n);
-/* Parses a trailing "[LIMIT limit]" starting at argument `at`. Sets *most to UINT64_MAX
- * if the limit is absent or 0. Returns false after replying with an error. */
+/* Parses a trailing "[LIMIT limit]" starting at argument `at`. Sets `*max_count` to UINT64_MAX if
+ * the limit is absent or 0. Returns false after replying with an error. */
 bool eval_parse_limit(const struct command_call *call, uint32_t at, uint64_t *max_count);
 
 /* The arguments of LMPOP and ZMPOP. */
@@ -165,8 +165,8 @@ static inline struct buf eval_scratch_buf(const struct command_call *call)
     return buf_new(eval_scratch_allocator(call));
 }
 
-/* The eval_next_ functions implement command_next_key() for commands whose key positions
- * vary. This one is for EVAL, FCALL and their variants. */
+/* The following functions implement command_next_key() for commands whose key positions vary. This
+ * one is for EVAL, FCALL and their variants. */
 uint32_t next_key_of_script(uint32_t after, const struct bytes *args, uint32_t n_args);
 /* These three functions implement command_next_key() for SORT, GEORADIUS and
  * GEORADIUSBYMEMBER. They return the argument index of the source key, and then that of

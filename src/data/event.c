@@ -200,8 +200,8 @@ static void emit_with_new_and_del(struct event_collector *collector, enum event_
         append_event(collector, EVENT_GENERIC, "del", changed_key_name(collector, c));
 }
 
-/* Produces the keyspace events of a command that modifies a value in place. If the
- * command removed the last element, the key is gone, and a "del" event follows. */
+/* Produces the keyspace events of a command that modifies a value in place. If the command removed
+ * the last element, the key is deleted, and a "del" event follows. */
 static void events_for_edit(struct event_collector *collector, const struct event_spec *row,
                             const struct key_change *c)
 {

@@ -53,9 +53,9 @@ struct event_collector {
      * itself. */
     const struct command *origin;
 
-    /* The command being evaluated, if event.def lists keyspace events for that command.
-     * `changes` is an array of struct change, each a summary of the command's writes to
-     * one key. `keys` holds the names of those keys. */
+    /* The command being evaluated, if event.def lists keyspace events for that command. `changes`
+     * is an array of struct key_change, each a summary of the command's writes to one key. `keys`
+     * holds the names of those keys. */
     const struct command_call *call;
     struct buf changes, keys;
 };
@@ -68,9 +68,9 @@ struct keyspace_event {
 struct event_collector event_collector_new(struct mem *mem);
 /* Frees the buffers. The collector is then empty and can be used again. */
 void event_collector_free(struct event_collector *collector);
-/* Sets all->origin for the request's next command. The origin is the client's command
- * (such as a cross-shard RENAME) from which that command was generated, or NULL. Call
- * this before each command. */
+/* Sets collector->origin for the request's next command. The origin is the client's command (such
+ * as a cross-shard RENAME) from which that command was generated, or NULL. Call this before each
+ * command. */
 void event_begin_command(struct event_collector *collector);
 /* Evaluates a command and records its events. Called by command_run(). */
 void event_run_command(const struct command_call *call);

@@ -75,7 +75,7 @@ long double float80_to_long_double(struct float80 v)
 
 /* ---- parsing ---- */
 
-/* The number limbs * 2^twos * 10^tens. The least significant limb comes first. */
+/* The number limbs * 2^exp2 * 10^exp10. The least significant limb comes first. */
 struct bignum {
     uint32_t limbs[LIMBS_MAX], n;
     int32_t exp2, exp10;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Computes the places (positions in a shard's iteration order) of user keys, system items
- * and collection pages. */
+/* Computes the positions of user keys, system items and collection pages in a shard's iteration
+ * order. */
 #include "data/item.h"
 
 #include "base/check.h"

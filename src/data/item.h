@@ -1,18 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Defines struct view, the interface through which a command reads and changes a shard.
  *
- * A view shows the newest state, including changes that are not yet committed. src/shard
- * implements the view on top of src/store, and tests use a plain map. A command emits
- * effects (effect.h) into the view, and the next find() sees them immediately.
+ * A view shows the newest state, including changes that are not yet committed. src/shard implements
+ * the view on top of src/store, and tests use a plain map. A command emits effects (effect.h) into
+ * the view, and the next find() sees them immediately.
  *
  *     if (view->find(view->ctx, key, &item)) ...
  *     view->emit(view->ctx, &(struct effect){.kind = EFFECT_DELETE, .key = key});
  *
- * An item is one stored record: a user's key, a system item, or a page of a collection. A
- * place is an item's position in the shard's iteration order (struct key_position).
+ * An item is one stored record: a user's key, a system item, or a page of a collection. Each item
+ * has a position in the shard's iteration order (struct key_position).
  *
- * The results of find() and next_key() are valid until the next call on the view. A
- * collection and its pages are valid until the next effect on that collection. */
+ * The results of find() and next_key() are valid until the next call on the view. A collection and
+ * its pages are valid until the next effect on that collection. */
 #pragma once
 
 #include "base/ids.h"
@@ -35,13 +35,13 @@ struct item {
     struct block *block;
 };
 
-/* The position of a key in the shard's iteration order, called its place: the hash slot
- * (14 bits), then 48 bits of the key's hash. Scans, snapshots and SCAN cursors follow
- * this order. Several keys can have the same position. */
+/* The position of a key in the shard's iteration order: the hash slot (14 bits), then 48 bits of
+ * the key's hash. Scans, snapshots and SCAN cursors follow this order. Several keys can have the
+ * same position. */
 struct key_position {
     uint64_t v;
 };
-/* Returns the position (place) of a user's key in the shard's iteration order. */
+/* Returns the position of a user's key in the shard's iteration order. */
 struct key_position key_position_of(struct bytes key);
 
 /* Identifies a collection (collection.h) permanently within its shard. `entry` is the
@@ -52,9 +52,9 @@ struct tree_id {
     uint32_t nth;
 };
 
-/* A SCAN cursor is a position in the shard's iteration order (a place) without its low
- * SCAN_CURSOR_DROPPED_BITS bits, plus 12 bits that identify the keyspace. That makes 53 bits,
- * the most that JavaScript clients can hold exactly in a double. */
+/* A SCAN cursor is a position in the shard's iteration order without its low
+ * SCAN_CURSOR_DROPPED_BITS bits, plus 12 bits that identify the keyspace. That makes 53 bits, the
+ * most that JavaScript clients can hold exactly in a double. */
 enum { KEY_POSITION_BITS = 62, SCAN_CURSOR_DROPPED_BITS = 21 };
 
 /* System items are records that hold a shard's internal state. Like keys, they are
@@ -75,8 +75,7 @@ enum system_kind {
     SYSTEM_TXN = 3,
     SYSTEM_LOCK = 4,          /* A held lock (src/shard/txn/lock.c). */
     SYSTEM_FENCING_TOKEN = 5, /* The last fencing token that the shard issued. */
-    /* The Paxos acceptor state of one hash slot (bucket); see
-     * src/shard/paxos/acceptor.h. */
+    /* The Paxos acceptor state of one hash slot; see src/shard/paxos/acceptor.h. */
     SYSTEM_ACCEPTOR = 6,
     /* The deduplication record of an executed request in MODE paxos. Unlike for
      * SYSTEM_DEDUP, the record's key has the hash slot after the kind byte, and the
@@ -124,9 +123,8 @@ static inline uint64_t page_position_at(uint64_t first, uint64_t number)
 {
     return first | (number & ((UINT64_C(1) << PAGE_NUMBER_BITS) - 1));
 }
-/* Returns whether the positions (places) of two collection pages differ only in the page
- * number. The pages then belong to the same collection, except in a rare hash
- * collision. */
+/* Returns whether the positions of two collection pages differ only in the page number. The pages
+ * then belong to the same collection, except in a rare hash collision. */
 static inline bool page_positions_share_tree(uint64_t a, uint64_t b)
 {
     return a >> PAGE_NUMBER_BITS == b >> PAGE_NUMBER_BITS;
@@ -202,11 +200,11 @@ struct view {
     /* Records an effect (a state change to be logged). Later reads through this struct
      * view see the change immediately. */
     void (*emit)(void *ctx, const struct effect *effect);
-    /* Iterates over the keys in the order of their places (struct key_position). Several
-     * keys can share a place, so the iterator's state is a place and a count. Finds the
-     * first place at or after `from` that has keys, and skips `skip` keys from there. To
-     * visit all keys, increase `skip` until *place changes, then continue from the new
-     * place. Returns false at the end. */
+    /* Iterates over the keys in the order of their positions (struct key_position). Several keys
+     * can share a position, so the iterator's state is a position and a count. Finds the first
+     * position at or after `from` that has keys, and skips `skip` keys from there. To visit all
+     * keys, increase `skip` until `*position` changes, then continue from the new position. Returns
+     * false at the end. */
     bool (*next_key)(void *ctx, struct key_position from, uint32_t skip,
                      struct key_position *position, struct bytes *key, struct item *out);
     /* Returns the number of keys, including expired keys that are still stored. */

@@ -128,7 +128,7 @@ static const uint8_t *zset_element_score(struct bytes key, struct bytes value)
     return is_in_tree_part(key, PART_SCORES) ? key.at + 1 : value.at;
 }
 
-/* Returns the amount by which an added element of a sorted set changes the balance. */
+/* Returns the amount by which an added element of a sorted set changes `index_checksum`. */
 static uint64_t index_checksum_delta(const struct effect_validator *k, struct bytes key,
                                      struct bytes value)
 {
@@ -139,7 +139,7 @@ static uint64_t index_checksum_delta(const struct effect_validator *k, struct by
     return is_in_tree_part(key, PART_SCORES) ? hash : 0 - hash;
 }
 
-/* The balance proves that the indexes agree only if no element replaces another one. */
+/* `index_checksum` proves that the indexes agree only if no element replaces another one. */
 static bool check_zset_batch(struct effect_validator *k, const struct effect *batch)
 {
     struct cursor in = cursor_of(batch->value);

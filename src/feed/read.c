@@ -39,7 +39,7 @@ struct feed_read {
     struct server_id short_logs[2 * META_REPLICAS_MAX + 1];
     uint32_t n_short;
 
-    /* The unanswered query. `serial` is 0 if there is none. */
+    /* The query that awaits its outcome. `serial` is 0 if there is none. */
     uint64_t serial;
     struct group_id group;
     struct server_id target;

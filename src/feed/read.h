@@ -19,7 +19,7 @@ struct feed_read_args {
 /* ---- read.c ---- */
 /* Starts the read, which pauses the client. */
 void feed_read_start(struct server *s, struct client_ctx *c, const struct feed_read_args *call);
-/* Takes the outcome of the query `serial`. far->block is NULL, or holds a section of the
+/* Handles the outcome of the query `serial`. external->block is NULL, or holds a section of the
  * outcome's bytes. */
 void feed_read_on_outcome(struct server *s, uint64_t serial, const struct feed_outcome *outcome,
                           const struct external_section *external);

@@ -13,7 +13,7 @@ struct feed {
 
     /* The commands of this server's clients (read.h). */
     struct feed_read *reads;
-    struct hmap queries; /* Maps the serial of an unanswered query to its read. */
+    struct hmap queries; /* Maps the serial of a query that awaits its outcome to its read. */
 
     /* The queries that this server's replicas execute (job.h). */
     struct hmap jobs;          /* Maps feed_job.last_serial to the job. */

@@ -157,7 +157,8 @@ static bool format_cpu_time(bool is_system_time, char *out, size_t out_bytes)
     return true;
 }
 
-/* Writes a figure of the storage engine. Returns false if `name` is not one. */
+/* Writes the value of an INFO field about the storage engine. Returns false if the field is
+ * unknown. */
 static bool get_store_info_field(const struct host *h, const char *name, char *out,
                                  size_t out_bytes)
 {

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The private state of the event loop, shared by loop.c and by the files in net/. The
- * core is the server's state machine (server/server.h), which does no I/O. The invariants
- * are:
+/* The private state of the event loop, shared by loop.c and by the files in net/. The core is the
+ * server's state machine (server/server.h), which does no I/O. The invariants are:
  *
- *  L1  The core knows an accepted connection of loop->net exactly while its state is
- *      CONN_OPEN. It knows an outgoing connection also in the states before that.
- *  L2  loop->has_pending_work is set whenever the core has received an event since the end of its
- *      last iteration. The exception is a server_on_sent() call that causes no new work. */
+ *   L1  The core knows an accepted connection of loop->net exactly while its state is
+ *       CONN_OPEN. It knows an outgoing connection also in the states before that.
+ *   L2  loop->has_pending_work is set whenever the core has received an event since the
+ *       end of its last iteration. The exception is a server_on_sent() call that causes
+ *       no new work. */
 #pragma once
 
 #include <uv.h>
@@ -73,8 +73,7 @@ struct loop {
     /* A timerfd for delays below one millisecond, which is the resolution of libuv's
      * timers. */
     int fine_timer_fd;
-    /* Time at which `fine_timer_fd` fires, by clock_monotonic_ns(). 0 if the timer is not
-     * armed. */
+    /* Time at which `fine_timer_fd` fires, by clock_monotonic_ns(). 0 if the timer is not armed. */
     uint64_t fine_timer_at_ns;
     uv_signal_t sigterm, sigint, sighup;
 
@@ -82,9 +81,8 @@ struct loop {
     uint32_t clients_max, fds_reserved;
     uint64_t start_ns, accept_warned_at_ns[2];
 
-    /* The epoll descriptor on which the loop sleeps. The descriptor watches the
-     * connections, `done_fd`, `fine_timer_fd`, `io_fd` and libuv's own descriptor, which covers all
-     * other events. */
+    /* The loop sleeps on this descriptor, which watches the connections, `done_fd`,
+     * `fine_timer_fd`, `io_fd` and libuv's own descriptor. The last covers all other events. */
     int epoll_fd;
     int done_fd; /* An eventfd that the threads signal when they have results. */
     int io_fd;   /* An eventfd that the I/O threads signal when they have messages. */
@@ -104,7 +102,7 @@ struct loop {
     struct audit_file *audit;     /* NULL without an audit log. */
     struct members_file *members; /* NULL without --members-file. */
     const char *rollback_dir;
-    /* List of failed rollback jobs, which the `rollback_retry_timer` timer retries. */
+    /* List of failed rollback jobs, which `rollback_retry_timer` retries. */
     struct kv_job *rollback_retries;
 
     /* Id for the next accepted connection. Accepted connections have odd ids. */

@@ -1,17 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Manages HTTP connections and their limits. A connection serves one request at a time:
  *
- *      READING ──► QUEUED ──► SENDING ──► READING, or closed
+ *   READING ──► QUEUED ──► SENDING ──► READING, or closed
  *
  * The socket is read only in READING, so pipelined requests wait in the kernel.
  *
- * Connections are ordered by their last change of state. That one order decides which
- * queued request is served next, and which connection is closed to make space for a new
- * one. Refusing the new connection instead would let idle clients block health checks.
+ * Connections are ordered by their last change of state. That one order decides which queued
+ * request is served next, and which connection is closed to make space for a new one. Refusing the
+ * new connection instead would let idle clients block health checks.
  *
- * Each class of requests (routes.h) may use a tenth of the event loop's time. Serving a
- * request advances the class's `budget_used_until` by ten times the cost of the request. Further
- * requests stay queued while `budget_used_until` is more than BURST_NS in the future. */
+ * Each class of requests (routes.h) may use a tenth of the event loop's time. Serving a request
+ * advances the class's `budget_used_until` by ten times the cost of the request. Further requests
+ * stay queued while that time is more than BURST_NS in the future. */
 #include <stdio.h>
 
 #include "http/http.h"

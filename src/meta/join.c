@@ -77,8 +77,8 @@ static const char *address_conflict_error(const struct meta *m, const struct met
     return NULL;
 }
 
-/* Returns the reason to refuse the join request permanently, or NULL. `adds_server` says
- * whether the join would increase the number of servers. */
+/* Returns the reason to refuse the join request permanently, or NULL. `adds_server` is true if the
+ * join would increase the number of servers. */
 static const char *permanent_join_error(const struct meta *m, const struct meta_join_request *j,
                                         bool adds_server)
 {

@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Cluster metadata: the servers, keyspaces and shards of the cluster, and where the
- * replicas of each shard should be. This module does no I/O. The module builds the
- * metadata from stored items and plans metadata changes.
+/* Cluster metadata: the servers, keyspaces and shards of the cluster, and where the replicas of
+ * each shard should be. This module does no I/O. The module builds the metadata from stored items
+ * and plans metadata changes.
  *
- * The metadata is stored in the meta shard, which is Raft group 0. The meta shard works
- * like any other shard: the state is a set of items, log entries contain effects (logged
- * state changes), and snapshots and digests are the same. The keys are:
+ * The metadata is stored in the meta shard, which is Raft group 0. The meta shard works like any
+ * other shard: the state is a set of items, log entries contain effects (logged state changes), and
+ * snapshots and digests are the same. The keys are:
  *
  *    "c"         struct meta_cluster          "s/<id>"   struct meta_server
  *    "k/<name>"  struct meta_keyspace         "g/<id>"   struct meta_shard
@@ -13,20 +13,19 @@
  *    "u"         all ACL users (users.h)      "r"        struct meta_reshard
  *    "h/<id>"    struct meta_cutover
  *
- * Each value is a record: one version byte (1), then the fields in order. Every server
- * keeps an in-memory copy (struct meta) by calling meta_apply() for each committed effect
- * of group 0. The leader of the meta shard (the meta leader) evaluates one change at a
- * time against the committed metadata. Functions such as meta_eval_keyspace_command() and
- * meta_plan_placement() only write effects, and only effects change the metadata.
+ * Each value is a record: one version byte (1), then the fields in order. Every server keeps an
+ * in-memory copy (struct meta) by calling meta_apply() for each committed effect of group 0. The
+ * leader of the meta shard (the meta leader) evaluates one change at a time against the committed
+ * metadata. Functions such as meta_eval_keyspace_command() and meta_plan_placement() only write
+ * effects, and only effects change the metadata.
  *
  *      const struct meta_shard *shard = meta_shard_for_key(&meta, database, key);
- *
  *      struct meta_change change = {&effects};              on the meta leader
- *      meta_eval_keyspace_command(&meta, &judge, args, n_args, &change, &reply);
+ *      meta_eval_keyspace_command(&meta, &observer, args, n_args, &change, &reply);
  *      meta_apply(&meta, &effect);                          on every server, after commit
  *
- * A shard's record holds its target: the servers that should be voters and learners. The
- * shard's own leader moves the Raft membership toward the target, one safe step at a time
+ * A shard's record holds its target: the servers that should be voters and learners. The shard's
+ * own leader moves the Raft membership toward the target, one safe step at a time
  * (meta_next_raft_config()), and reports when the two match (meta_mark_shard_settled()). The shard
  * is then settled. Until then, servers of earlier targets stay in the record's `old` list. A server
  * is removed from the cluster only when no shard lists that server.
@@ -150,11 +149,11 @@ struct meta_text { /* A short, NUL-terminated string with its length. */
 
 /* The cluster-wide record.
  *
- * The feature level determines which kinds of log entries, records and message fields may
- * be written. Every member supports the cluster's level. The meta leader raises the level
- * once all members support a higher one (meta_raise_feature_level()). The level never falls,
- * because data written at that level remains. To add a new kind, increment META_FEATURE_LEVEL_MAX
- * and write that kind only when the cluster's level is at least the new value. */
+ * The feature level determines which kinds of log entries, records and message fields may be
+ * written. Every member supports the cluster's level. The meta leader raises the level once all
+ * members support a higher one (meta_raise_feature_level()). The level never falls, because data
+ * written at that level remains. To add a new kind, increment META_FEATURE_LEVEL_MAX and write that
+ * kind only when the cluster's level is at least the new value. */
 struct meta_cluster {
     struct cluster_id id;
     uint32_t feature_level;
@@ -263,9 +262,9 @@ struct meta_shard {
     /* True once the shard's leader has reported that the Raft membership matches `voters`
      * and `learners`. */
     bool settled;
-    struct server_id preferred_leader; /* The preferred leader, or 0 for no preference. */
-    /* True if an operator chose `preferred_leader`. Leader balancing then does not change
-     * `preferred_leader`. */
+    struct server_id preferred_leader; /* 0 means no preference. */
+    /* True if an operator chose the preferred leader, which leader balancing then does not
+     * change. */
     bool is_leader_pinned;
     /* Progress of the forced failover (FAILOVER ... FORCE) that started the shard's
      * current `epoch`. */
@@ -469,9 +468,9 @@ struct meta_change {
     struct buf *effects;
 };
 
-/* Writes the first log entry of a new cluster: the cluster record, server 1, the meta
- * shard, and keyspace `default` with its shard. See meta_cluster for `forming_size`. `evict` is
- * the EVICT option of that keyspace. */
+/* Writes the first log entry of a new cluster: the cluster record, server 1, the meta shard, and
+ * keyspace `default` with its shard. See struct meta_cluster for `forming_size`. `evict` is the
+ * EVICT option of that keyspace. */
 void meta_create_cluster(struct meta_change *out, struct cluster_id id, uint32_t feature_level,
                          uint32_t forming_size, const struct meta_server *founder,
                          enum evict_policy evict);
@@ -558,19 +557,17 @@ bool meta_update_server_addresses(const struct meta *m, struct server_id self, s
  * Returns true if an update was appended to `out`. */
 bool meta_update_server_region(const struct meta *m, struct server_id self, struct bytes region,
                                struct meta_change *out);
-/* The planner's position, kept between calls of meta_plan_placement(). A round is one pass of each
- * planning step over all shards. Zero this struct before the first call. */
+/* The planner's position, kept between calls of meta_plan_placement(). A round makes each of the
+ * planner's passes once over all shards. Zero this struct before the first call. */
 struct meta_planner {
-    /* A hash of all servers' health, and the value of meta.version_non_shard, from when the
-     * planner began its current round over all shards. If either changes, the round
-     * starts over. */
+    /* A hash of all servers' health, and the value of meta.version_non_shard, from when the planner
+     * began its current round over all shards. If either changes, the round starts over. */
     uint64_t health_hash, version_non_shard;
     /* The metadata version (meta.version) when the planner began its current round over
      * all shards. */
     uint64_t version;
-    /* `pass` is the planner's current pass: required membership changes, balancing moves
-     * or preferred leaders. `next_shard` is the index of the next shard to examine, and
-     * `shards_left` is the number of shards left in this pass. */
+    /* `pass` is required membership changes, balancing moves or preferred leaders. `next_shard` is
+     * the index of the next shard to examine in that pass. */
     uint32_t pass, next_shard, shards_left;
     uint32_t n_examined; /* Number of shards that the last meta_plan_placement() call examined. */
     /* True if the planner's last round over all shards found no replica or leader to

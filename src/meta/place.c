@@ -330,7 +330,7 @@ static void choose_roles(struct placement *p, const struct placement_options *op
     const uint32_t voters = count_wanted_voters(p, options);
     uint32_t learners = options->is_multi ? 0 : options->replicas - voters + options->learners;
 
-    /* The quotas limit the learners. A stand-in does not use up a learner's place. */
+    /* The quotas limit the learners. A stand-in does not count towards the number of learners. */
     if (p->has_quotas && !options->is_multi) learners = p->replicas_max;
     p->majority = voters / 2 + 1;
     for (uint32_t i = 0; i < p->n_servers; i++)

@@ -44,7 +44,7 @@ struct placement_region {
     /* The numbers of servers that are active, and that are not being removed. */
     uint32_t n_active, n_staying;
     /* The remaining fields describe the shard that is being placed. */
-    uint32_t quota; /* The most replicas that the region may have. */
+    uint32_t quota; /* The maximum number of replicas in the region. */
     bool may_vote;  /* True if the region's replicas may be voters. */
     uint32_t rank;  /* The region with the lowest rank should have the leader. */
     /* The planned numbers of replicas and of voters, and the previous number of voters. */
@@ -60,8 +60,7 @@ struct placement_server {
     const struct meta_server *server;
     struct placement_region *region;
     bool active, alive, lost;
-    /* True if the server's clock is wrong. Such a server is chosen as a shard's leader
-     * only if no other server can lead. */
+    /* Such a server is chosen as a shard's leader only if no other server can lead. */
     bool has_bad_clock;
     /* True if the server is the designated replacement of a draining member of the shard
      * that is being placed. */
@@ -69,16 +68,15 @@ struct placement_server {
     bool is_leader;      /* True if the server is known to lead the shard that is being placed. */
     uint32_t n_replicas; /* Number of replicas on the server, excluding the meta shard. */
     uint32_t n_leaderships; /* Number of shards that have this server as preferred leader. */
-    /* The server's zone, as an index into place.zones. A server without a configured zone
+    /* The server's zone, as an index into placement.zones. A server without a configured zone
      * counts as a zone of its own. */
     uint32_t zone;
-    /* The server's previous (`old_role`) and planned (`new_role`) role, an enum placement_role, in
-     * the shard that is being placed. */
+    /* The server's previous and planned role (enum placement_role) in the shard that is being
+     * placed. */
     uint8_t old_role, new_role;
 };
 
-/* The previous (`old_voters`) and planned (`new_voters`) number of voters that one zone has in the
- * shard that is being placed. */
+/* The previous and planned number of voters that one zone has in the shard that is being placed. */
 struct placement_zone {
     uint32_t old_voters, new_voters;
 };
@@ -101,7 +99,7 @@ struct placement {
     const struct placement_region *main_region, *favored;
     uint32_t majority; /* The size of that majority. */
     bool has_quotas;   /* True if the shard that is being placed has REGIONS. */
-    /* The most servers that a list in a shard's record may have at this feature level. */
+    /* The maximum number of servers in a list of a shard's record at this feature level. */
     uint32_t replicas_max;
     struct meta_region_bugs bugs;
     /* The previous and planned number of zones with voters of the shard that is being
@@ -111,7 +109,7 @@ struct placement {
      * unreachable) servers. That applies to MODE multi, and when a replacement would
      * reduce the zones with voters or could not be committed. */
     bool keep_lost;
-    bool is_new_shard; /* True if the shard that is being placed is new. */
+    bool is_new_shard;
     /* The fewest replicas that a live, active server had when the planning began. */
     uint32_t fewest_replicas;
 };
@@ -121,8 +119,8 @@ struct placement_options {
     const struct policy *regions; /* The policy if it has REGIONS, or else NULL. */
     bool single_voter;            /* True for FAILOVER manual: a single voter, without elections. */
     bool is_multi;
-    /* True for MODE paxos. Such a shard makes one membership change at a time. During the
-     * change, meta_shard.old lists all previous voters, including those that stay. */
+    /* A MODE paxos shard makes one membership change at a time. During the change, meta_shard.old
+     * lists all previous voters, including those that stay. */
     bool is_paxos;
 };
 /* Returns the placement options that a keyspace's policy implies. The result may point to `policy`. */
@@ -140,8 +138,8 @@ void placement_free(struct placement *p);
  * election, is the reachable voter that leads the fewest shards. */
 bool placement_choose_members(struct placement *p, const struct placement_options *options,
                               struct meta_shard *s);
-/* Returns true only if placement_choose_members() would not change `s`. This test and the next take
- * no time for each server, and recognize the shards of an ordinary healthy cluster. */
+/* Returns true only if placement_choose_members() would not change `s`. This quick test and the
+ * next do not loop over all servers, and recognize the shards of an ordinary healthy cluster. */
 bool placement_is_complete(const struct placement *p, const struct placement_options *options,
                            const struct meta_shard *s);
 /* Returns true only if placement_rebalance_shard() would not change `s`. */

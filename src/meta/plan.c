@@ -106,7 +106,7 @@ static bool delete_drained_server(const struct meta *m, const struct meta_observ
     return false;
 }
 
-/* ---- the next step ---- */
+/* ---- planning ---- */
 
 /* Applies one pass of the planner to the shard record `s`: required membership changes,
  * balancing moves, or the choice of a preferred leader. Returns true if `s` changed. */
@@ -153,10 +153,10 @@ enum { PASS_REQUIRED = 0, PASS_BALANCE, PASS_LEADERS, N_PASSES };
 static planner_pass_fn *const planner_passes[N_PASSES] = {
     plan_required_changes, plan_balancing_move, plan_preferred_leader};
 
-/* Returns how many shards one meta_plan_placement() call may change in planning step `pass`, given
- * that `moving` shards are already changing their membership. Required changes
- * (PASS_REQUIRED) never stop completely, because the moving shards may be stuck and would
- * otherwise block them forever. */
+/* Returns how many shards one meta_plan_placement() call may change in this pass, given that
+ * `moving` shards are already changing their membership. Required changes (PASS_REQUIRED) never
+ * stop completely, because the moving shards may be stuck and would otherwise block them
+ * forever. */
 static uint32_t max_changes_for_pass(const struct meta *m, uint32_t pass, uint32_t moving)
 {
     const uint32_t by_size = m->n_shards / SHARDS_PER_BALANCE_MOVE;
@@ -171,7 +171,7 @@ static uint32_t max_changes_for_pass(const struct meta *m, uint32_t pass, uint32
     return 0;
 }
 
-/* Returns whether the planning step certainly leaves the shard's record unchanged. */
+/* Returns whether the pass certainly leaves the shard's record unchanged. */
 static bool can_skip_shard(const struct meta *m, const struct placement *p, uint32_t pass,
                            const struct meta_shard *s)
 {
@@ -418,9 +418,9 @@ bool meta_next_quorum_rules(const struct policy *policy, const struct raft_membe
     return true;
 }
 
-/* Returns whether a member of a single-voter shard is due to leave while a new learner is
- * still receiving the shard's data. The leaving member must stay until then, because the
- * learners hold the only other copies of such a shard. */
+/* Returns whether a member of a single-voter shard is about to leave while a new learner is still
+ * receiving the shard's data. The leaving member must stay until then, because the learners hold
+ * the only other copies of such a shard. */
 static bool must_wait_for_new_learner(const struct meta_target *target,
                                       const struct raft_members *current,
                                       const struct meta_member_progress *progress)

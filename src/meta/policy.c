@@ -604,8 +604,8 @@ bool policy_is_consistent(const struct policy *p, struct buf *error_text)
            check_script_option(p, error_text);
 }
 
-/* Returns whether the options that were `provided` suit the REGIONS of the resulting policy
- * `p`. `survive` is the given value of SURVIVE. If not, writes the error to `error_text`. */
+/* Returns whether the options in the bit mask `provided` suit the REGIONS of the resulting policy
+ * `p`. `survive` is the command's value of SURVIVE. If not, writes the error to `error_text`. */
 static bool check_options_against_regions(const struct policy *p, uint32_t provided,
                                           struct bytes survive, struct buf *error_text)
 {

@@ -216,8 +216,8 @@ static uint32_t max_source_epoch(const struct meta *m)
     return epoch;
 }
 
-/* Adds the running resharding to the history. Of the cutovers whose shards are gone,
- * only the newest RESHARD_HISTORY_MAX stay. */
+/* Adds the running resharding to the history. Of the cutovers whose shards have been deleted, only
+ * the newest RESHARD_HISTORY_MAX stay. */
 static void add_cutover_to_history(const struct meta *m, struct meta_change *out)
 {
     const struct meta_reshard *r = &m->reshard;

@@ -9,7 +9,7 @@
 enum {
     /* A resharding that needs more attempts than this is cancelled. */
     RESHARD_ATTEMPTS_MAX = 32,
-    /* The number of cutovers that the history keeps although their shards are gone. */
+    /* The number of cutovers that the history keeps although their shards have been deleted. */
     RESHARD_HISTORY_MAX = 256,
     /* The meta leader replies to a command that starts a resharding with the keyspace id
      * plus meta_reshard.id, shifted left by this number of bits. */

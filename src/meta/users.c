@@ -84,7 +84,7 @@ struct users_change {
     struct mem *mem;
     struct bytes record;
     bool has_password_file;
-    struct buf new_record; /* The new record. */
+    struct buf new_record;
     uint32_t n_users;
     /* The reply, if the change succeeds. For ACL RESTORE, only the `n_retained` elements. */
     struct buf result;

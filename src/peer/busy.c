@@ -64,7 +64,7 @@ static void postpone_group_timers(struct server *s, struct server_id id, uint64_
     }
 }
 
-/* Excuses `p` for the time since its last frame. */
+/* Postpones the timeouts that wait for `p` by the time since its last frame. */
 static void postpone_peer_timers(struct server *s, struct peer *p, uint64_t total_ns)
 {
     const uint64_t ns = s->now.ns - p->last_contact.ns;
@@ -120,8 +120,8 @@ void busy_prepare_notices(struct server *s)
     }
 }
 
-/* Handles the broken links that involve the busy server. A peer that this server reaches
- * through the busy server is excused too. A peer that reaches the busy server through
+/* Handles the broken links that involve the busy server. The timeouts for a peer that this server
+ * reaches through the busy server are postponed too. A peer that reaches the busy server through
  * this server gets the notice. */
 static void apply_notice_to_tunnels(struct server *s, struct server_id busy, uint64_t total_ns)
 {

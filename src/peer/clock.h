@@ -68,8 +68,8 @@ struct clock_estimate {
      * the least delayed reading of the preceding 30 seconds. */
     int64_t wall_offset_ms[2];
     struct instant period_start;
-    /* The other server's wall clock minus its monotonic clock. A change means that its
-     * wall clock was set or that it restarted. */
+    /* A change of this value means that the other server's wall clock was set or that the server
+     * restarted. */
     int64_t wall_minus_monotonic_ms;
     /* How far the other server's cluster time (the time of day that the servers agree on)
      * is ahead of its own wall clock. */
@@ -105,8 +105,8 @@ struct clock {
     /* The cluster time saved before the last restart, or 0 if unknown. */
     int64_t saved_ms;
     struct instant adjusted_at;
-    /* Time at which this server stops waiting for other servers' clock readings to agree
-     * on the first cluster time, or to judge the local clock. */
+    /* Time at which this server stops waiting for other servers' clock readings to agree on the
+     * first cluster time, or to classify the local clock. */
     struct instant wait_until;
     struct instant started_at;
     int64_t first_delay_ms; /* The longest possible delay of the first readings (C7). */

@@ -1,15 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Sends one heartbeat per connection on behalf of all idle Raft groups.
  *
- * An idle group (src/replication/raft/idle.c) sends no messages, so its followers cannot
- * tell an idle leader from a dead one. Instead, the leader's server sends a BEAT with a
- * checksum of the set of (group, term) pairs that it leads idly on this connection. The
- * code calls this "vouching" for the groups.
+ * An idle group (src/replication/raft/idle.c) sends no messages, so its followers cannot tell an
+ * idle leader from a dead one. Instead, the leader's server sends a BEAT with a checksum of the set
+ * of (group, term) pairs that it leads idly on this connection.
  *
- * Both ends maintain the set from the same ordered messages: an append with RAFT_IDLE
- * adds a group, and WAKE removes a group. A BEAT counts only if its checksum matches the
- * receiver's set. A restart, a deposed leader or a lost message makes the checksums
- * differ, so a live server alone cannot keep a stale leader in place.
+ * Both ends maintain the set from the same ordered messages: an append with RAFT_IDLE adds a group,
+ * and WAKE removes a group. A BEAT counts only if its checksum matches the receiver's set. A
+ * restart, a deposed leader or a lost message makes the checksums differ, so a live server alone
+ * cannot keep a stale leader in place.
  *
  *    leader's server                 follower's server
  *    RAFT_IDLE append        ──►     adds (group, term) to the set
@@ -21,8 +20,8 @@
  *                            ◄──     DENY (group): the replica woke for another reason,
  *                                    so the leader must wake too; it then sends WAKE
  *
- * When a connection closes, both sides discard its sets. Before the leader's server starts
- * to send on another connection, it sends WAKE for each group on the old one.
+ * When a connection closes, both sides discard its sets. Before the leader's server starts to send
+ * on another connection, it sends WAKE for each group on the old one.
  *
  *    MESSAGE_IDLE body: u8 kind (1 BEAT, 2 WAKE, 3 DENY), u64 value (the checksum of a
  *                       BEAT, 1 in a DENY for one group, otherwise 0) */

@@ -1,26 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Connections to the other servers (peers), and the messages sent over them. This module
- * does not interpret message bodies. Each higher module registers a handler for its
- * message kinds.
+/* Connections to the other servers (peers), and the messages sent over them. This module does not
+ * interpret message bodies. Each higher module registers a handler for its message kinds.
  *
- *      peers_register_handler(s, MESSAGE_REPORT, report_message);       once, at startup
- *
+ *      peers_register_handler(s, MESSAGE_REPORT, report_message);   once, at startup
  *      size_t start;
  *      struct buf *body = peer_message_begin(s, to, group, MESSAGE_REPORT, &start);
  *      if (body != NULL) {                                    NULL if it cannot be sent
  *          report_encode(body, &report);
- *          peer_message_end(s, to, start);                           sent in this iteration
+ *          peer_message_end(s, to, start);                    sent in this iteration
  *      }
- *
- * A peer's "way" is the connection on which this server currently sends to that peer.
- *
- *  P1  The messages of one send queue (send_queue.h) arrive in order as long as the same
- *      connection stays up, and so do the urgent messages. Small messages may overtake a
- *      large one. An urgent message may overtake any other, and is never overtaken.
- *  P2  A message arrives at most once, and a loss is not reported. A sender that expects
- *      a reply needs a timeout.
- *  P3  Messages are accepted only from members of this cluster, as established by HELLO
- *      and, if configured, the cluster secret. */
+ *  P1  The messages of one send queue (send_queue.h) arrive in order as long as the same connection
+ *      stays up, and so do the urgent messages. Small messages may overtake a large one. An urgent
+ *      message may overtake any other, and is never overtaken.
+ *  P2  A message arrives at most once, and a loss is not reported. A sender that expects a reply
+ *      needs a timeout.
+ *  P3  Messages are accepted only from members of this cluster, as established by HELLO and, if
+ *      configured, the cluster secret. */
 #pragma once
 
 #include "context/context.h"
@@ -121,7 +116,7 @@ void peer_message_end_urgent(struct server *s, struct server_id to, size_t start
 /* Returns the backpressure on the replication messages of a group. */
 struct backpressure peers_backpressure(const struct server *s, struct group_id group);
 /* Finishes the message that peer_message_begin() started, and includes the large value `external`
- * by reference instead of copying it. far->at is the offset, in the buffer that
+ * by reference instead of copying it. external->at is the offset, in the buffer that
  * peer_message_begin() returned, at which the value belongs. */
 void peer_message_end_with_external(struct server *s, struct server_id to, size_t start,
                                     const struct external_section *external);

@@ -23,8 +23,7 @@
 
 enum peer_conn_state { PEER_DIALING = 1, PEER_HANDSHAKING, PEER_UP };
 
-/* The set of idle groups, with their terms, that a connection's idle heartbeats cover.
- * `checksum` is a checksum of the set. */
+/* The set of idle groups, with their terms, that a connection's idle heartbeats cover. */
 struct idle_group_set {
     /* Maps the id of an idle Raft group to the term in which it became idle. */
     struct hmap terms;
@@ -66,9 +65,8 @@ struct peer_conn {
     bool refusal_is_proved;
     bool has_hello, has_join_request;
     bool has_no_cluster; /* The other server is not yet a member of any cluster. */
-    /* The other server has completed the handshake, including any proof of the cluster
-     * secret, and treats this server as a member of its own, different cluster (see
-     * `is_foreign_claim`). */
+    /* `is_foreign_claim` is set, and the other server has completed the handshake, including any
+     * proof of the cluster secret. */
     bool is_verified_foreign_claim;
     /* The other server belongs to another cluster and treats this server as a member of
      * that cluster. That happens after this server has lost its disk
@@ -87,16 +85,13 @@ struct peer_conn {
     bool is_deferred;
     bool is_paused;              /* The host does not read from the socket. */
     struct instant ping_sent_at; /* When the oldest ping without a reply was sent, or 0. */
-    /* One shared heartbeat per connection replaces the Raft heartbeats of idle groups
-     * (idle_heartbeat.c). `idle_groups_out` has the groups that the heartbeats sent on this
-     * connection cover, and `idle_groups_in` those that the received heartbeats cover. */
+    /* The idle groups that the idle heartbeats sent and received on this connection cover
+     * (idle_heartbeat.c). */
     struct idle_group_set idle_groups_out, idle_groups_in;
-    /* When to send the next shared heartbeat for the idle Raft groups that this server
-     * leads. */
+    /* When to send the next idle heartbeat. */
     struct instant next_heartbeat_at;
     struct instant heartbeats_started_at; /* When `idle_groups_out` last stopped being empty. */
-    /* When the last shared heartbeat for idle Raft groups arrived whose checksum matched
-     * this server's set of those groups (`idle_groups_in`). */
+    /* When the last idle heartbeat arrived whose checksum matched `idle_groups_in`. */
     struct instant heartbeat_matched_at;
     bool must_reply_to_heartbeat;
     bool has_busy_notice; /* The host has the connection's busy notice (busy.h). */
@@ -126,7 +121,8 @@ struct peers {
      * attempt, can be due. 0 if there is none. */
     struct instant idle_heartbeat_at, dial_at;
     struct instant last_dial_scan_at; /* When the peers were last examined for due attempts. */
-    uint32_t n_unidentified_estimate; /* At least the number of unidentified connections. */
+    /* This is never less than the number of unidentified connections. */
+    uint32_t n_unidentified_estimate;
     /* How often the iterations have examined a connection. The simulator limits this. */
     uint64_t n_conn_visits;
     struct peer_conn *join_conn;
@@ -346,7 +342,7 @@ bool probe_on_frame(struct server *s, struct peer_conn *c, const struct frame *f
 /* Replies to another server's PROBE frame. Returns false if the connection was closed and
  * freed. */
 bool probe_on_request(struct server *s, struct peer_conn *c, const struct frame *f);
-/* Notes a HELLO in which a member of a cluster addresses this server by name. */
+/* Records a HELLO in which a member of a cluster addresses this server by name. */
 void probes_on_member_hello(struct server *s, const struct peer_conn *c, const struct frame *f,
                             const struct hello *h);
 

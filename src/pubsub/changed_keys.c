@@ -1,15 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file sends the keys that change on this server to each server that has clients
- * with CLIENT TRACKING, and receives the changed keys of the other servers. The stream of
- * these messages from one server to another is called a feed.
+/* Sends the keys that change on this server to each server that has clients with CLIENT TRACKING,
+ * and receives the changed keys of the other servers.
  *
- *    CHANGED  u64 sequence number; u8 flag, 1 if any key may have changed; and for each
- *             key, varint CLIENT ID of the client that wrote the key if that client is
- *             connected to the receiving server (else 0), blob key.
+ * CHANGED message: u64 sequence number; u8 flag, 1 if any key may have changed; and for each key,
+ * varint CLIENT ID of the client that wrote the key if that client is connected to the receiving
+ * server (else 0), blob key.
  *
- * A message that cannot be sent still uses a sequence number, so the receiver sees the
- * gap. changed_keys_sweep() periodically sends a message even without changes, so the receiver
- * also notices when a feed stops. */
+ * A message that cannot be sent still uses a sequence number, so the receiver sees the gap.
+ * changed_keys_sweep() periodically sends a message even without changes, so the receiver also
+ * notices when the messages stop. */
 #include "pubsub/pubsub.h"
 
 enum { MESSAGE_BYTES = 64 << 10, STREAM_TIMEOUT_MS = 1000 };

@@ -1,28 +1,29 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This file exchanges subscriptions and published messages with the other servers. Each
- * server numbers the changes of its subscriptions. Each message starts with a u8 type.
+/* Exchanges subscriptions and published messages with the other servers. Each server numbers the
+ * changes of its subscriptions. Each message starts with a u8 kind (enum pubsub_message_kind).
  * Integers are little-endian.
  *
- *    LISTEN   Reports the sender's subscription changes after number `from`, up to number
- *             `upto`: u64 from, u64 upto, u32 events (the sender's
- *             notify-keyspace-events), u8 tracks (WANTS_KEYS if the sender has clients
- *             with CLIENT TRACKING), and for each changed channel u8 kind, varint
- *             subscribers, blob name. If `from` is 0, the receiver first discards all
- *             earlier subscriptions of the sender.
- *    HEARD    Acknowledges LISTEN: u64 upto. The value 0 requests all subscriptions
- *             again, because a message was lost.
- *    SAY      Carries a published message or a part of one: u64 number, which starts at
- *             1 in each run of either process; u8 kind, combined with the flags
- *             PART_FIRST and PART_LAST for the first and last part; the channel name as a
- *             blob in the first part; the message bytes. A part can overtake earlier ones
- *             when the sender changes its connection. The receiver keeps such a part for
- *             a short time, and then treats the missing parts as lost.
- *    CHANGED  Lists changed keys for CLIENT TRACKING. See changed_keys.c.
- *    SYNC and SYNCED are described in sync.c.
+ * SUBSCRIPTIONS reports the sender's subscription changes after number `from`, up to number `upto`:
+ * u64 from, u64 upto, u32 events (the sender's notify-keyspace-events), u8 tracks (WANTS_KEYS if
+ * the sender has clients with CLIENT TRACKING), and for each changed channel u8 kind, varint
+ * subscribers, blob name. If `from` is 0, the receiver first discards all earlier subscriptions of
+ * the sender.
  *
- * From feature level 4 on, `wants_changed_keys` has the bit WANTS_SCRIPT_LINES if the sender has a
- * MONITOR client. Such a server receives SAY messages of kind PART_KIND_MONITOR, with an empty
- * name and complete MONITOR lines. */
+ * ACK acknowledges SUBSCRIPTIONS: u64 upto. The value 0 requests all subscriptions again, because a
+ * message was lost.
+ *
+ * PUBLISH carries a published message or a part of one: u64 number, which starts at 1 in each run
+ * of either process; u8 kind, combined with the flags PART_FIRST and PART_LAST for the first and
+ * last part; the channel name as a blob in the first part; the message bytes. A part can overtake
+ * earlier ones when the sender changes its connection. The receiver keeps such a part for a short
+ * time, and then treats the missing parts as lost.
+ *
+ * CHANGED lists changed keys for CLIENT TRACKING (changed_keys.c). SYNC and SYNCED are described in
+ * sync.c.
+ *
+ * From feature level 4 on, `tracks` has the bit WANTS_SCRIPT_LINES if the sender has a MONITOR
+ * client. Such a server receives PUBLISH messages of kind PART_KIND_MONITOR, with an empty name and
+ * complete MONITOR lines. */
 #include "pubsub/pubsub.h"
 
 enum { PART_FIRST = 1 << 6, PART_LAST = 1 << 7, PART_KIND_MASK = PART_FIRST - 1 };
@@ -335,7 +336,8 @@ static bool on_subscriptions_message(struct server *s, struct pubsub_peer *o, st
 
     if (!get_u64(in, &from) || !get_u64(in, &upto) || upto < from) return false;
     if (!get_u32(in, &events) || !get_u8(in, &tracks)) return false;
-    /* A LISTEN that was repeated or overtaken must not discard newer subscriptions. */
+    /* A SUBSCRIPTIONS message that was repeated or overtaken must not discard newer
+     * subscriptions. */
     if (from == 0 && upto > o->received_change && s->config.mutant != MUTANT_channel_again)
         discard_peer_subscriptions(s, o);
     if (from == o->received_change) {
@@ -348,9 +350,8 @@ static bool on_subscriptions_message(struct server *s, struct pubsub_peer *o, st
                                                  (tracks & WANTS_SCRIPT_LINES) != 0};
         notify_apply_interests(s);
     } else if (upto > o->received_change) {
-        /* Some subscription changes (LISTEN) of the other server were lost during a
-         * reconnection. Acknowledging number 0 makes that server send all its
-         * subscriptions again. */
+        /* Some subscription changes of the other server were lost during a reconnection.
+         * Acknowledging number 0 makes that server send all its subscriptions again. */
         o->received_change = 0;
     }
     send_subscriptions_ack(s, o);

@@ -4,7 +4,7 @@
 
 #include "script/cache.h"
 
-/* ---- listeners ---- */
+/* ---- subscriptions ---- */
 
 struct subscription *subscription_find(const struct server *s, const struct client_ctx *c,
                                        enum subscription_kind kind, struct bytes name)

@@ -1,25 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This module implements pub/sub across the cluster. A message reaches the subscribers on
- * all servers and is never stored.
+/* Implements pub/sub across the cluster. A message reaches the subscribers on all servers and is
+ * never stored.
  *
- * A listener is one subscription of one client. Each server keeps its own subscriptions,
- * and a copy of the subscriber counts of every other server. A server numbers the changes
- * of its subscriptions and sends them to the other servers.
+ * Each server keeps its own subscriptions, and a copy of the subscriber counts of every other
+ * server. A server numbers the changes of its subscriptions and sends them to the other servers.
  *
- *   SUBSCRIBE at A   A sends LISTEN to the other servers, and confirms the
- *                    subscription when all of them have replied HEARD.
- *   PUBLISH at B     B delivers to its own subscribers, and sends SAY to each
- *                    server that has subscribers.
+ * For SUBSCRIBE, the client's server sends a SUBSCRIPTIONS message to the other servers, and
+ * confirms the subscription when all of them have replied ACK. For PUBLISH, the client's server
+ * delivers to its own subscribers, and sends a PUBLISH message to each server that has subscribers.
  *
- * Invariants:
- *  CH1  After a subscription is confirmed, the client receives each message that any
- *       server accepts, unless a connection between servers breaks or is overloaded.
- *       The client receives each message at most once.
+ *  CH1  After a subscription is confirmed, the client receives each message that any server
+ *       accepts, unless a connection between servers breaks or is overloaded. The client receives
+ *       each message at most once.
  *  CH2  The messages published on one connection arrive in the order of publication.
- *  CH3  Every server receives the changes of a server's subscriptions in order. A channel
- *       without subscribers is kept until that change has been sent to all servers.
- *  CH4  A listener receives messages, and counts in its client's number of
- *       subscriptions, only after the confirmation. */
+ *  CH3  Every server receives the changes of a server's subscriptions in order. A channel without
+ *       subscribers is kept until that change has been sent to all servers.
+ *  CH4  A subscription receives messages, and counts in its client's number of subscriptions, only
+ *       after the confirmation. */
 #pragma once
 
 #include "pubsub/match_queue.h"
@@ -35,9 +32,9 @@ struct subscription {
     struct subscription *next, **prev; /* The list of the client's subscriptions. */
 };
 
-/* The notifications that a server requests from all shard leaders. A change of this
- * struct gets a sequence number and is sent to the other servers in a LISTEN message,
- * like a change of the server's subscriptions. */
+/* The notifications that a server requests from all shard leaders. A change of this struct gets a
+ * sequence number and is sent to the other servers in a SUBSCRIPTIONS message, like a change of the
+ * server's subscriptions. */
 struct pubsub_interests {
     uint32_t events; /* The server's notify-keyspace-events setting. */
     /* The server has clients with CLIENT TRACKING and needs the changed keys. */
@@ -52,11 +49,9 @@ struct pubsub_peer {
     /* The peer connection on which this server last sent its subscription changes to the
      * other server. */
     struct conn_id conn;
-    /* This server numbers the changes of its subscriptions. `sent_change` is the last change
-     * that was sent to the other server, and `acked_change` is the last change that the other
-     * server acknowledged. */
+    /* The numbers of this server's last subscription change that was sent to the other server, and
+     * of the last one that the other server acknowledged. */
     uint64_t sent_change, acked_change;
-    /* When a subscription change was last sent to the other server. */
     struct instant change_sent_at;
     /* The run of the other server's process (incarnation) whose subscriptions are stored
      * in `subscriptions`. They are discarded when that server restarts. */
@@ -64,8 +59,8 @@ struct pubsub_peer {
     /* Sequence number of the last subscription change received from the other server. */
     uint64_t received_change;
     struct channel_table subscriptions;
-    /* `sent_part` is the sequence number of the last published message (SAY) that was sent to
-     * the other server. `received_part` is that of the last one received from it. */
+    /* The sequence numbers of the last PUBLISH message sent to the other server, and of the last
+     * one received from it. */
     uint64_t sent_part, received_part;
     struct buf partial_message; /* The parts received so far of a message that was split. */
     /* The other server did not acknowledge a subscription change in time. SUBSCRIBE does
@@ -86,8 +81,8 @@ struct pubsub_peer {
         uint64_t changes;
         uint32_t next_server;
     } sync;
-    /* The SAY messages that have overtaken an earlier one, as blobs, and when the first of
-     * them arrived. */
+    /* The PUBLISH messages that have overtaken an earlier one, as blobs, and when the first of them
+     * arrived. */
     struct buf out_of_order;
     struct instant out_of_order_since;
 };
@@ -96,8 +91,7 @@ struct pubsub_peer {
 struct pubsub {
     struct channel_table local_channels;
     uint64_t last_change;
-    /* The value of the subscription change counter `changes` when channels without
-     * subscribers were last freed. */
+    /* The value of `last_change` when channels without subscribers were last freed. */
     uint64_t cleaned_change;
     /* List of the channels that this server's clients subscribe to, ordered by when their
      * subscriber count last changed. */

@@ -15,9 +15,9 @@ struct pubsub_channel {
     struct pubsub_channel *next; /* The next channel with the same hash. */
     struct pubsub_channel *next_pattern, **prev_pattern;
     enum subscription_kind kind;
-    uint32_t n_subscribers; /* The number of subscribers. */
-    /* This server's subscribers of the channel: maps a connection id to its struct
-     * listener. Empty in the copies of other servers' subscriptions. */
+    uint32_t n_subscribers;
+    /* This server's subscribers of the channel: maps a connection id to its struct subscription.
+     * Empty in the copies of other servers' subscriptions. */
     struct hmap local_subscriptions;
     /* Sequence number of the subscription change that gave the channel its first
      * subscriber. A server numbers all changes to its subscriptions. */
@@ -54,7 +54,7 @@ static inline struct bytes channel_name(const struct pubsub_channel *c)
     return (struct bytes){c->name, c->len};
 }
 
-/* Returns an empty set of subscriptions. */
+/* Returns an empty table. */
 struct channel_table channel_table_new(struct mem *mem);
 /* Returns the channel or pattern with this name, or NULL. */
 struct pubsub_channel *channel_table_find(const struct channel_table *r,

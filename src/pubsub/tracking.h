@@ -1,28 +1,25 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* This module implements client-side caching (CLIENT TRACKING). The module records which
- * clients of this server may have cached which keys, and sends them invalidations.
+/* This module implements client-side caching (CLIENT TRACKING). The module records which clients of
+ * this server may have cached which keys, and sends them invalidations.
  *
- * The tracking table is on the client's server. Each shard leader sends all changed keys
- * to every server that has tracking clients. This numbered stream of messages is called a
- * feed.
+ * The tracking table is on the client's server. Each shard leader sends all changed keys to every
+ * server that has tracking clients. These messages form a numbered stream.
  *
  *   GET at A            A adds the key to its table, and the shard's leader replies.
- *   SET at the leader   The leader sends the key in its feed to A. A finds the key in
+ *   SET at the leader   The leader sends the key in its stream to A. A finds the key in
  *                       its table and sends "invalidate" to the client.
+ *  Invariants:
+ *   TR1  A key is in the table before its read is evaluated, and a leader evaluates the read. Every
+ *        change that the reply lacks is therefore reported later (shard/notifications.h). A
+ *        follower could return the old value after the invalidation.
+ *   TR2  If an invalidation overtakes the reply to a read, the invalidation is sent again after
+ *        that reply.
+ *   TR3  All keys are invalidated when a change may have been missed: a stream starts, has a gap or
+ *        stops, a leader steps down, or the cluster metadata changes.
+ *   TR4  A key that is removed from the table is invalidated.
  *
- * Invariants:
- *  TR1  A key is in the table before its read is evaluated, and a leader evaluates the
- *       read. Every change that the reply lacks is therefore reported later
- *       (shard/notifications.h). A follower could return the old value after the
- *       invalidation.
- *  TR2  If an invalidation overtakes the reply to a read, the invalidation is sent again
- *       after that reply.
- *  TR3  All keys are invalidated when a change may have been missed: a feed starts, has
- *       a gap or stops, a leader steps down, or the cluster metadata changes.
- *  TR4  A key that is removed from the table is invalidated.
- *
- * The table is limited by tracking-table-max-keys and TRACKING_BYTES_MAX, and evicts the
- * oldest keys first. TRACKING_PREFIX_BYTES_MAX limits the prefixes of one client. */
+ * The table is limited by tracking-table-max-keys and TRACKING_BYTES_MAX, and evicts the oldest
+ * keys first. TRACKING_PREFIX_BYTES_MAX limits the prefixes of one client. */
 #pragma once
 
 #include "route/route.h"
@@ -130,14 +127,13 @@ struct pubsub_peer;
  * tracking clients, and sends them to the other servers that have tracking clients. Do
  * not call this while a reply is being written. */
 void changed_keys_flush(struct server *s);
-/* Starts the stream of changed keys (the feed) to server `o`, which has just got its
- * first tracking client. */
+/* Starts the stream of changed keys to server `o`, which has just got its first tracking client. */
 void changed_keys_start_stream(struct server *s, struct pubsub_peer *o);
-/* Starts the timeouts for the streams of changed keys (feeds) from the other servers.
- * Called when this server gets its first tracking client. */
+/* Starts the timeouts for the streams of changed keys from the other servers. Called when this
+ * server gets its first tracking client. */
 void changed_keys_start_timeouts(struct server *s);
-/* Sends a heartbeat on each outgoing stream of changed keys (feed). Invalidates all keys
- * if an incoming stream has stopped, because changes may have been missed. */
+/* Sends a heartbeat on each outgoing stream of changed keys. Invalidates all keys if an incoming
+ * stream has stopped, because changes may have been missed. */
 void changed_keys_sweep(struct server *s);
 /* Processes a list of changed keys (CHANGED message) from server `o`. Returns false if
  * the message is malformed. */

@@ -1,21 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* An incremental parser for client commands. The parser accepts RESP arrays of bulk
- * strings, and inline commands with Redis' quoting rules.
+/* An incremental parser for client commands. The parser accepts RESP arrays of bulk strings, and
+ * inline commands with Redis' quoting rules.
  *
- *      switch (resp_parse(&parser, &limits, unread, &parsed)) {
- *      case RESP_COMMAND:   execute parsed.args, then drop parsed.used bytes
- *      case RESP_EMPTY:   drop parsed.used bytes
- *      case RESP_INCOMPLETE:      receive until `unread` has parsed.min_input_len bytes
- *      case RESP_PROTOCOL_ERROR:    reply with parsed.error and close the connection
- *      }
+ *     switch (resp_parse(&parser, &limits, unread, &parsed)) {
+ *     case RESP_COMMAND:        execute parsed.args, then drop parsed.used bytes
+ *     case RESP_EMPTY:          drop parsed.used bytes
+ *     case RESP_INCOMPLETE:     receive until `unread` has parsed.min_input_len bytes
+ *     case RESP_PROTOCOL_ERROR: reply with parsed.error and close the connection
+ *     }
  *
- * The caller keeps all unconsumed input in one contiguous buffer and passes the whole
- * buffer to each call. The parser remembers its position, so no byte is parsed twice.
- * After RESP_INCOMPLETE, `min_input_len` is the minimum input length with which the next call can
- * succeed, so the caller can allocate space for a large value in one step.
+ * The caller keeps all unconsumed input in one contiguous buffer and passes the whole buffer to
+ * each call. The parser remembers its position, so no byte is parsed twice. After RESP_INCOMPLETE,
+ * `min_input_len` lets the caller allocate space for a large value in one step.
  *
- * Malformed input ends the connection, as in Redis. The parser follows the Redis
- * serialization protocol specification and uses the error texts of Redis 7.2. */
+ * Malformed input ends the connection, as in Redis. The parser follows the Redis serialization
+ * protocol specification and uses the error texts of Redis 7.2. */
 #pragma once
 
 #include "base/buf.h"
@@ -41,9 +40,9 @@ enum resp_result {
 };
 
 struct resp_parser {
-    size_t parsed_bytes; /* Number of input bytes already parsed. */
-    /* Number of input bytes, beyond those already parsed (`parsed_bytes`), that have been
-     * searched for the end of the current line without finding it. */
+    size_t parsed_bytes; /* Input bytes of the current command that were already parsed. */
+    /* Input bytes after `parsed_bytes` that were searched for the end of the current line without
+     * finding it. */
     size_t scanned_bytes;
     int64_t args_left; /* Arguments still to be read, or -1 between commands. */
     /* Length of the current argument, or -1 if a length line comes next. */

@@ -41,7 +41,7 @@ static void put_short_header(struct buf *out, char type, uint32_t v)
     at[1] = '\n';
 }
 
-/* Appends a header line: the RESP type byte `type`, the number `v`, and CR LF. */
+/* Appends a header line: the RESP type byte, the number `v`, and CR LF. */
 static void put_header(struct buf *out, char type, int64_t v)
 {
     char text[HEADER_MAX];

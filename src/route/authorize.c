@@ -189,7 +189,7 @@ bool client_may_see_command(const struct client_ctx *c, enum command_id via,
     if (client_may_see_all_keys(c, via)) return true;
     const struct command *container, *command = command_find(args, n_args, &container);
 
-    /* TXRESULT has a whole command among its arguments. */
+    /* TXRESULT has a complete command among its arguments. */
     if (command == NULL || !command_arity_ok(command, n_args) ||
         command_uses_undeclared_keys(command) || command->id == COMMAND_TXRESULT)
         return false;

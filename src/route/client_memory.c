@@ -26,8 +26,8 @@ void client_memory_configure(struct server *s, uint32_t n_clients)
 
 /* ---- admission ---- */
 
-/* Returns what the usage would be with `extra_bytes` bytes of output for a client that would
- * then have `client_bytes` bytes of output. */
+/* Returns what the usage would be with `extra_bytes` more output for a client that would then have
+ * `client_bytes` of output. */
 static uint64_t usage_with_extra_output(const struct client_memory *m, uint64_t extra_bytes,
                                         uint64_t client_bytes)
 {

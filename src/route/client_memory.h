@@ -30,9 +30,9 @@
 enum { CLIENT_SHARE_MIN = 4 << 10, CLIENT_SHARE_MAX = 256 << 10 };
 
 struct client_memory {
-    uint64_t total_bytes;                 /* The total. */
+    uint64_t total_bytes;
     uint64_t reserved_bytes, input_bytes; /* Two of the total's three parts. */
-    /* The limit in bytes, and each client's share. */
+    /* The limit, and each client's share. */
     uint64_t limit_bytes, share_bytes;
     /* The client with the most output, or NULL. After that client's output has shrunk,
      * the field may be out of date until the next periodic check. */
@@ -62,9 +62,9 @@ uint64_t client_memory_usage(const struct client_memory *m);
  * started. */
 bool client_memory_reply_fits(struct server *s, const struct client_ctx *c,
                               const struct pending_reply *a, struct instant since, uint64_t bytes);
-/* Asks for a retry of the waiting requests once `bytes` have been released. */
+/* Schedules a retry of the waiting requests for when `bytes` have been released. */
 void client_memory_retry_when_freed(struct client_memory *m, uint64_t bytes);
-/* Returns how much memory the part `external` of a new reply would add to the total. */
+/* Returns how much memory the external value of a new reply would add to the total. */
 uint64_t client_memory_external_bytes(const struct client_memory *m,
                                       const struct external_section *external);
 /* Makes `c` the largest client if it has more output than the current one. */

@@ -1,33 +1,30 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements commands that visit every shard: SCAN, KEYS, LOCK LIST, DBSIZE, RANDOMKEY
- * and FLUSHALL. FLUSHDB and KEYSPACE FLUSH are a FLUSHALL of one keyspace's shards. Each
- * command is a task (task.h) that sends one request at a time. A "part" is one such
- * request or its reply.
+/* Implements commands that visit every shard: SCAN, KEYS, LOCK LIST, DBSIZE, RANDOMKEY and
+ * FLUSHALL. FLUSHDB and KEYSPACE FLUSH are a FLUSHALL of one keyspace's shards. Each command is a
+ * task (task.h) that sends one request at a time.
  *
- * A SCAN cursor needs no state on the server. The upper 12 bits are the keyspace's
- * ordinal. The other 41 bits are the upper bits of a "place", which is a position in the
- * keyspace's key order (struct key_position). Cursor 0 begins and ends a scan. The ordinal
- * is the keyspace's id, so that a scan survives a KEYSPACE DROP. Once ids no longer fit
- * into 12 bits, the ordinal is the index in the keyspace list, and a DROP may make a
- * running scan miss keys.
+ * A SCAN cursor needs no state on the server. The upper 12 bits are the keyspace's ordinal. The
+ * other 41 bits are the upper bits of the scan position, which is a position in the keyspace's key
+ * order. Cursor 0 begins and ends a scan. The ordinal is the keyspace's id, so that a scan survives
+ * a KEYSPACE DROP. Once ids no longer fit into 12 bits, the ordinal is the index in the keyspace
+ * list, and a DROP may make a running scan miss keys.
  *
- * When the server presents itself as a Redis Cluster node (--present cluster), these
- * commands report only the keys in that node's hash slots, because clients query each
- * node and combine the results. Keys are ordered by hash slot, so the scan visits a
- * shard once for each range of such slots. RANDOMKEY still picks from all keys, because
- * clients send RANDOMKEY to a single node, which may have no keys. FLUSHALL empties all
- * slots.
+ * When the server presents itself as a Redis Cluster node (--present cluster), these commands
+ * report only the keys in that node's hash slots, because clients query each node and combine the
+ * results. Keys are ordered by hash slot, so the scan visits a shard once for each range of such
+ * slots. RANDOMKEY still picks from all keys, because clients send RANDOMKEY to a single node,
+ * which may have no keys. FLUSHALL empties all slots.
  *
  * KEYS and SCAN MATCH skip the shards and hash slots that cannot contain a match.
  *
- * The shards leave out the keys that the client's user may not access. DBSIZE reveals no
- * names, and counts all keys.
+ * The shards leave out the keys that the client's user may not access. DBSIZE reveals no names, and
+ * counts all keys.
  *
- * MIRROR WRITTEN and MIRROR RESET work like a DBSIZE of one keyspace. MIRROR STATUS returns
- * the shards' replies as an array.
+ * MIRROR WRITTEN and MIRROR RESET work like a DBSIZE of one keyspace. MIRROR STATUS returns the
+ * shards' replies as an array.
  *
- * If a shard has been replaced since the command chose its shards, a flush continues with
- * the shards that it has not emptied yet. The other commands start again.
+ * If a shard has been replaced since the command chose its shards, a flush continues with the
+ * shards that it has not emptied yet. The other commands start again.
  *
  * A flush continues if its client disconnects. The other commands stop. */
 #include <stdio.h>
@@ -86,8 +83,7 @@ struct fanout {
     struct fanout_shard *shards;
     /* meta.version and cutover_adoption_round() at the time when `shards` was filled. */
     uint64_t meta_version, adoption_round;
-    /* `shard_index` is the index in `shards` of the shard being visited. `first_shard_index` is the
-     * index of the shard at which RANDOMKEY starts to look for a key. */
+    /* The shard being visited, and the shard at which RANDOMKEY starts to look for a key. */
     uint32_t n_shards, shard_index, first_shard_index;
     struct slot_set slots; /* Only keys in these hash slots are reported. */
     uint64_t scan_position, scan_count;
@@ -169,10 +165,9 @@ static void append_shard_ranges(const struct fanout *f, const struct meta_shard 
     }
 }
 
-/* Fills f->shards with the shards that the command must visit: those with hash slots in
- * f->slots. Skips keyspaces whose number, as stored in a SCAN cursor (keyspace_ordinal()), is
- * below `ordinal_min`. If `only` is not NULL, only that keyspace is used. Commands that report
- * keys use only the client's database. */
+/* Fills f->shards with the shards that the command must visit: those with hash slots in f->slots.
+ * Skips keyspaces whose keyspace_ordinal() is below `ordinal_min`. If `only` is not NULL, only that
+ * keyspace is used. Commands that report keys use only the client's database. */
 static void list_shards_to_visit(struct server *s, struct fanout *f, uint32_t ordinal_min,
                                  const struct meta_keyspace *only)
 {
@@ -354,9 +349,9 @@ static bool parse_shard_scan_reply(struct bytes shard_reply, struct shard_scan_r
     return true;
 }
 
-/* Removes from a shard's SCAN result (`result`) the keys that come after the last hash slot
- * being visited, and ends the scan of this shard once that slot is passed. Returns false if
- * the result is malformed. */
+/* Removes from a shard's SCAN result the keys that come after the last hash slot being visited, and
+ * ends the scan of this shard once that slot is passed. Returns false if the result is
+ * malformed. */
 static bool trim_scan_to_slot_range(const struct fanout *f, struct shard_scan_result *result)
 {
     struct cursor in = cursor_of(result->keys);
@@ -604,9 +599,8 @@ static bool parse_scan_cursor(struct bytes text, uint64_t *out)
     return true;
 }
 
-/* Skips the shards that a SCAN has already covered according to its cursor. `ordinal` is
- * the cursor's keyspace number, and `position` is its position in that keyspace's key
- * order. */
+/* Skips the shards that a SCAN has already covered according to its cursor. `ordinal` is the
+ * cursor's keyspace number, and `position` is its position in that keyspace's key order. */
 static void skip_scanned_shards(struct server *s, struct fanout *f, uint32_t ordinal,
                                 uint64_t position)
 {

@@ -11,7 +11,8 @@
 
 /* Returns whether `r` must keep waiting for its fetch. */
 bool fetch_wait_is_pending(const struct server *s, const struct request *r);
-/* Returns the value of shard_request.fetch_tag for an evaluation of `r`. */
+/* Returns the value of shard_request.fetch_tag for an evaluation of `r`: where the shard stores the
+ * tag of a fetch that it starts, or NULL if the shard must use blocking reads. */
 uint64_t *fetch_wait_tag_ptr(const struct server *s, struct request *r);
 /* Records that the shard has refused `r` with SHARD_FETCHING. */
 void fetch_wait_begin(struct server *s, struct group_state *gs, struct request *r);

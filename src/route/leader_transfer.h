@@ -10,9 +10,8 @@
  * malformed. */
 bool leader_transfer_parse_target(struct forward f, struct server_id *to);
 enum leader_transfer_state { LEADER_TRANSFER_PENDING = 1, LEADER_TRANSFER_ENDED };
-/* Checks the progress of a transfer to `to` that this server began as the leader of term
- * `start_term`. Returns LEADER_TRANSFER_ENDED and writes `reply` once the transfer has succeeded or
- * failed. */
+/* Checks the progress of a transfer to `to` that this server began as the leader of `start_term`.
+ * Returns LEADER_TRANSFER_ENDED and writes `reply` once the transfer has succeeded or failed. */
 enum leader_transfer_state leader_transfer_check_progress(struct server *s,
                                                           const struct group_state *gs,
                                                           struct server_id to,

@@ -31,7 +31,8 @@ bool nearby_is_closer(const struct server *s, struct server_id a, struct server_
 /* Returns the index of the voter to try first while no replica of `shard` has replied. */
 uint32_t nearby_first_voter_to_try(const struct server *s, const struct meta_shard *shard);
 /* Changes `path` from the usual target to a closer replica if there is one, and sets
- * r->nearby_state accordingly. `queue` may be NULL. Returns false if `r` must wait (N3). */
+ * r->nearby_state accordingly. `queue` may be NULL. Returns false if `r` must wait for the client's
+ * requests in flight (N3 at the top of this file). */
 MUST_USE bool nearby_redirect(const struct server *s, const struct group_state *gs,
                               struct request *r, const struct request_queue *queue,
                               struct request_path *path);

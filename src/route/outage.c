@@ -128,10 +128,10 @@ static bool is_leaderless_past_timeout(const struct server *s, const struct grou
            s->now.ns >= gs->route->leaderless_since.ns + server_request_timeout_ns(s);
 }
 
-/* Time without a leader counts only while a majority of the voters is reachable and could
- * elect one. A server without a replica of the shard learns about the leader only from
- * replies. So the timer (`leaderless_since`) also restarts while no replica has replied, and
- * after a period in which this server did not check. */
+/* Time without a leader counts only while a majority of the voters is reachable and could elect
+ * one. A server without a replica of the shard learns about the leader only from replies. So
+ * `leaderless_since` also restarts while no replica has replied, and after a period in which this
+ * server did not check. */
 void outage_check_leader(struct server *s, struct group_state *gs)
 {
     const uint64_t gap_ns = server_request_timeout_ns(s);
@@ -163,9 +163,9 @@ void outage_on_leader_found(struct server *s, struct group_state *gs)
                          gs->group.v);
 }
 
-/* The timer for the time without a leader (`leaderless_since`) may have started slightly after
- * the request that just timed out. Advance the timer to the full timeout, so that the
- * next request fails quickly instead of waiting for the difference. */
+/* `leaderless_since` may be slightly after the start of the request that just timed out. Move it
+ * back to a full timeout ago, so that the next request fails quickly instead of waiting for the
+ * difference. */
 void outage_on_leader_timeout(const struct server *s, struct group_state *gs)
 {
     const uint64_t timeout_ns = server_request_timeout_ns(s);

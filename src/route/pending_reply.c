@@ -160,8 +160,8 @@ static void update_reply_accounting(struct pending_reply *a)
     a->counted_bytes = pending_reply_len(a);
 }
 
-/* Called when `a` gets its content. Removes `a` from the client's counters of unanswered
- * commands and their bytes, which control backpressure. */
+/* Called when `a` gets its content. Removes `a` from the client's counters of commands without a
+ * reply and of their bytes, which control backpressure. */
 static void on_reply_filled(struct server *s, struct pending_reply *a)
 {
     struct client_ctx *c = a->client_ctx;
@@ -381,8 +381,7 @@ static enum shard_condition_state check_reply_condition(
     return gs->shard == NULL ? CONDITION_LOST : shard_check_reply_condition(gs->shard, condition);
 }
 
-/* Fails a pending reply whose condition will not be met. A write gets the error `write_error`,
- * and a read gets the error `read_error`. */
+/* Fails a pending reply whose condition will not be met. */
 static void fail_unmet_condition(struct server *s, struct pending_reply *a,
                                  enum error_code write_error, enum error_code read_error)
 {

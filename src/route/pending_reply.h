@@ -54,20 +54,18 @@ struct pending_reply {
     /* A large value that belongs in the middle of `bytes`, but is sent from its own
      * buffer to avoid a copy. */
     struct external_section external;
-    /* Number of bytes of the reply, including the large value `external`, that are already
-     * sent. */
+    /* Number of bytes of the reply, including the `external` value, that are already sent. */
     uint64_t sent_bytes;
-    /* Offset in the reply up to which bytes have been passed to the I/O layer. The bytes
-     * from `sent_bytes` to this offset are being sent. */
+    /* Offset in the reply up to which bytes have been passed to the I/O layer. The bytes from
+     * `sent_bytes` to this offset are being sent. */
     uint64_t submitted_bytes;
-    /* Number of bytes that this reply has added to client_ctx.pending_reply_bytes, the total size
-     * of the client's unsent replies. */
+    /* This reply's part of client_ctx.pending_reply_bytes. */
     uint64_t counted_bytes;
     /* The memory and the block with which this reply is counted in the total of all
      * client buffers (client_memory.h). */
     uint64_t charged_bytes;
     const struct block *charged_block;
-    /* Size in bytes of the command that this reply belongs to. The size counts toward
+    /* Size of the command that this reply belongs to. The size counts toward
      * client_ctx.pending_command_bytes until the reply has content. */
     uint64_t command_bytes;
     /* Offset in `bytes` at which the most recent reply begins. */
@@ -94,7 +92,8 @@ struct pending_reply {
     struct instant awaiting_since; /* When the state became PENDING_REPLY_AWAITING. */
     /* A pending reply is owned either by a client (`client_ctx`) or by a request
      * (`owner_request`). Both fields are NULL if the owning client has disconnected. */
-    struct client_ctx *client_ctx; /* Client whose `first_reply` list contains this reply. */
+    /* The client whose list of pending replies contains this reply. */
+    struct client_ctx *client_ctx;
     /* The request that owns this reply and passes it on to the request's creator, such as
      * another server or a task. */
     struct request *owner_request;
@@ -134,7 +133,7 @@ struct client_position {
     struct shard_position last_write;
 };
 
-/* The kind of Redis server that a client expects, judging by its commands so far. See
+/* The kind of Redis server that a client expects, as inferred from its commands so far. See
  * admin/presentation.c. */
 enum client_expectation {
     EXPECTS_UNKNOWN = 0,
@@ -163,8 +162,8 @@ struct client_ctx {
     /* Parsing is paused because too many bytes of commands or replies are outstanding.
      * Parsing resumes at half the limit. */
     bool is_backpressured;
-    /* The client has been disconnected. The struct stays allocated while a send is in
-     * progress or one of the lists route.needs_flush and route.needs_parse contains the client. */
+    /* The struct of a disconnected client stays allocated while a send is in progress, or while
+     * route.clients_to_flush or route.clients_to_parse contains the client. */
     bool is_disconnected;
     bool reply_off, reply_skip;
     bool command_failed; /* A command has failed. MULTI uses this to abort the transaction. */
@@ -238,8 +237,7 @@ struct client_ctx {
     struct buf *discarded_reply;
 
     const struct command *last_command;
-    /* Start time of the last command that entered the slow log because it waited.
-     * `slowlog_duration_ns` is that command's duration. */
+    /* Start time and duration of the last command that entered the slow log because it waited. */
     struct instant slowlog_started_at;
     uint64_t slowlog_duration_ns;
 
@@ -333,7 +331,7 @@ static inline uint64_t pending_reply_len(const struct pending_reply *a)
     return a->bytes.len + a->external.len;
 }
 
-/* Appends the whole reply to `out`, including the part that is sent by reference. */
+/* Appends the entire reply to `out`, including the part that is sent by reference. */
 void pending_reply_copy(const struct pending_reply *a, struct buf *out);
 /* Frees the unused capacity of the reply's buffer, if there is much. */
 void pending_reply_trim(struct pending_reply *a);
@@ -365,21 +363,21 @@ void client_schedule_flush(struct server *s, struct client_ctx *c);
 void client_schedule_parse(struct server *s, struct client_ctx *c);
 
 /* ---- seen.c ---- */
-/* Records that the client has observed the log position `seen` in `group`. `wrote` says
- * whether the command may have written. */
+/* Records that the client has observed the log position `seen` in `group`. `wrote` is true if the
+ * command may have written. */
 void client_record_position(struct client_ctx *c, struct group_id group,
                             const struct shard_position *seen, bool wrote);
-/* Sets client_position.lost_in_source for `group`. */
+/* Records that `group` has reported the loss of data that the client saw in a source shard of a
+ * resharding (client_position.lost_in_source). */
 void client_record_lost_in_source(struct client_ctx *c, struct group_id group);
 /* Records that a write ended UNCERTAIN. WAIT replies 0 until a later write is
  * acknowledged. */
 void client_record_uncertain_write(struct client_ctx *c);
-/* Forgets the positions that the client has read. The positions of writes are kept for
- * WAIT. */
+/* Clears the positions that the client has read. The positions of writes are kept for WAIT. */
 void client_clear_read_positions(struct client_ctx *c);
-/* Called after the client received the error LOST, which reports that data it had seen is
- * gone. For a MODE multi shard without SESSION, clears the client's position in `group`.
- * The client thus gets the error once, and then continues with the data that exists. */
+/* Called after the client received the error LOST, which reports that data it had seen was
+ * discarded. For a MODE multi shard without SESSION, clears the client's position in `group`. The
+ * client thus gets the error once, and then continues with the data that exists. */
 void client_clear_lost_position(struct client_ctx *c, struct group_id group);
 /* Returns the newest log position that the client has read or written in `group`. The
  * index is 0 if there is none. */

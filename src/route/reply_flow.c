@@ -7,10 +7,10 @@
 #include "route/route.h"
 
 enum {
-    /* The most space that a server reserves for all forwarded requests, and for those of
-     * one client. The first limit keeps the replies well below the size at which a
-     * connection between servers drops messages. The second grows with the pipeline
-     * window, up to CLIENT_RESERVED_WAN_BYTES_MAX. */
+    /* The maximum space that a server reserves for all forwarded requests, and for those of one
+     * client. The first limit keeps the replies well below the size at which a connection between
+     * servers drops messages. The second grows with the pipeline window, up to
+     * CLIENT_RESERVED_WAN_BYTES_MAX. */
     RESERVED_BYTES_MAX = 32 << 20,
     CLIENT_RESERVED_LAN_BYTES_MAX = 8 << 20,
     CLIENT_RESERVED_WAN_BYTES_MAX = 24 << 20,

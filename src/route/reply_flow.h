@@ -23,8 +23,8 @@
 
 #include "route/request.h"
 
-/* The size of the leader's table of open runs. If two runs need the same cell, the older
- * run ends early, which costs its client one round trip. */
+/* The size of the leader's table of open runs. If two runs need the same entry, the older run ends
+ * early, which costs its client one round trip. */
 enum { REPLY_RUN_TABLE_SIZE = 4096 };
 
 /* ---- at the client's server ---- */
@@ -78,8 +78,8 @@ enum reply_flow_result {
     REPLY_WITHHELD, /* The request must wait. */
     REPLY_DEFERRED, /* The request was returned to its sender, and freed. */
 };
-/* Decides on the reply `a` of a request that has just been evaluated in `gs` with the
- * result `condition`. Unless the reply stays, the caller must not use `a` again. */
+/* Decides on the reply `a` of a request that has just been evaluated in `gs` with the result
+ * `condition`. Unless the result is REPLY_ACCEPTED, the caller must not use `a` again. */
 enum reply_flow_result reply_flow_check_reply(struct server *s, struct group_state *gs,
                                               struct request *r, struct pending_reply *a,
                                               const struct shard_reply_condition *condition);

@@ -421,8 +421,8 @@ void request_try_next_replica(struct server *s, struct group_state *gs, struct s
     enum { BACKOFF_BASE_MS = 1, BACKOFF_DOUBLINGS_MAX = 6 };
     const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
 
-    /* Do not advance to the next replica if `refused_by` is no longer the replica being tried.
-     * Its refusal of another request has then already advanced `n_replicas_tried`. */
+    /* Do not advance to the next replica if `refused_by` is no longer the replica being tried. Its
+     * refusal of another request has then already advanced `n_replicas_tried`. */
     if (next_replica_to_try(s, gs).v != refused_by.v) return;
     gs->route->n_replicas_tried++;
     if (shard == NULL || gs->route->n_replicas_tried % shard->n_voters != 0) return;
@@ -767,7 +767,7 @@ static void on_leader_discovery_reply(struct server *s, struct request *r,
                                       const struct forward_reply *reply, enum error_code error)
 {
     (void)reply;
-    /* After an error, the pause of a second applies. */
+    /* After an error, the next attempt waits for a second. */
     if (error == ERROR_NONE)
         server_group_state_ensure(s, r->group)->route->is_discovering_leader = false;
 }
@@ -850,7 +850,8 @@ static enum shard_position_state check_session_positions(struct server *s, const
     return source_positions_check(s, c, r->group);
 }
 
-/* Evaluates or forwards a request that is routed correctly. Returns as request_try_dispatch(). */
+/* Evaluates or forwards a request that is routed correctly. The result means the same as that of
+ * request_try_dispatch(). */
 static bool evaluate_or_forward(struct server *s, struct group_state *gs, struct request *r)
 {
     if (group_state_is_leader(gs)) {

@@ -86,7 +86,8 @@ struct request {
      * was created. SWAPDB can move the shard to another database. */
     uint8_t database;
     bool writes, reads_only;
-    /* MODE paxos: number of times that a majority did not confirm this read's result. */
+    /* MODE paxos: number of times that a majority did not confirm this read's result, or that this
+     * write was discarded. */
     uint32_t n_retries;
     /* MODE paxos: this read was evaluated before an earlier request of the same client
      * had finished, and must be evaluated again. */
@@ -195,9 +196,9 @@ struct request {
      * reply, but not beyond this time. 0 until the request first times out. */
     struct instant extended_deadline;
     struct heap_node timer;
-    struct request_queue *queue;             /* Request queue that contains the request, or NULL. */
-    struct request *queue_prev, *queue_next; /* Neighbors in `queue`. */
-    struct request *next, **prev_next;       /* Links in route_group.replica_waits. */
+    struct request_queue *queue; /* Request queue that contains the request, or NULL. */
+    struct request *queue_prev, *queue_next;
+    struct request *next, **prev_next; /* Links in route_group.replica_waits. */
 };
 
 /* Returns the CLIENT ID of `c`, or 0 if `c` is NULL or the id is too large to fit into a
@@ -234,9 +235,9 @@ void request_submit(struct server *s, struct request *r);
 /* Sets `term` to the term of the leader that a request for `group` would go to now.
  * Returns false if no leader or term is known. */
 MUST_USE bool request_get_leader_term(struct server *s, struct group_id group, struct term *term);
-/* Sends an empty request to the shard to discover the leader for later callers, because a
- * server without a replica learns the leader only from replies. Asks at most once per second,
- * unless the leader that was found is gone again. Does nothing if this server has a replica. */
+/* Sends an empty request to the shard to discover the leader for later callers, because a server
+ * without a replica learns the leader only from replies. Sends at most one per second, unless the
+ * leader that was found has become unreachable. Does nothing if this server has a replica. */
 void request_discover_leader(struct server *s, struct group_id group);
 /* request_on_forwarded() handles a request that another server has forwarded to this server.
  * request_on_reply() handles the reply to a request that this server has forwarded. Both

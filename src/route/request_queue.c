@@ -70,9 +70,9 @@ static void request_queue_free(struct server *s, struct request_queue *queue)
     mem_free(s->mem, queue, sizeof *queue);
 }
 
-/* Returns whether the queue's next request waits for keys that a transaction has locked.
- * The shard decides the order of such requests, so each has its own wait list (struct
- * line), whose id is the request's serial number. */
+/* Returns whether the queue's first waiting request waits for keys that a transaction has locked.
+ * The shard decides the order of such requests, so each has its own wait list, whose id is the
+ * request's serial number. */
 static bool waits_for_locked_keys(const struct request_queue *queue)
 {
     return queue->wait_list->resource_id == queue->first_waiting->serial;
@@ -363,7 +363,7 @@ void request_queues_retry(struct server *s, struct group_state *gs)
     }
 }
 
-/* ---- lines ---- */
+/* ---- wait lists ---- */
 
 /* Returns whether the server that sent `r` is unreachable, so that it would never learn
  * that the request succeeded. */
@@ -397,7 +397,7 @@ void request_leave_wait_list(struct server *s, struct request *r)
     set_first_waiting(s, r->queue, r);
 }
 
-/* Takes a request out of its line, and restores the timeout that the wait had replaced. */
+/* Takes a request out of its wait list, and restores the timeout that the wait had replaced. */
 static void retry_resource_wait(struct server *s, struct request *r)
 {
     if (r->origin == FROM_CLIENT) {
@@ -413,7 +413,8 @@ static void fail_resource_wait(struct server *s, struct request *r)
     request_finish(s, r, NULL, ERROR_NOLEADER);
 }
 
-/* Passes each request in the group's lines to `handle`, which must remove it from its line. */
+/* Passes each request in the group's wait lists to `handle`, which must remove the request from its
+ * wait list. */
 static void drain_wait_lists(struct server *s, struct group_state *gs,
                              void (*handle)(struct server *s, struct request *r))
 {

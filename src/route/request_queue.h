@@ -1,33 +1,31 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A request queue holds the unfinished requests of one client for one Raft group, in the
- * order in which the client sent them.
+/* A request queue holds the unfinished requests of one client for one Raft group, in the order in
+ * which the client sent them.
  *
- *    first                next         last
- *      r1 ──► r2 ──► r3 ──► r4 ──► r5 ──► r6      r1 to r3 are in flight
+ *     first             first_waiting    last
+ *     r1 ──► r2 ──► r3 ──► r4 ──► r5 ──► r6       r1 to r3 are in flight
  *                                                 r4 to r6 are waiting
  *
- * A server has queues for its own clients. A leader also has queues for other servers'
- * clients whose requests wait there, and identifies those clients by the upper bits of
- * the request id. So a waiting request delays no other client. A request without a client
- * has a queue of its own.
+ * A server has queues for its own clients. A leader also has queues for other servers' clients
+ * whose requests wait there, and identifies those clients by the upper bits of the request id. So a
+ * waiting request delays no other client. A request without a client has a queue of its own.
  *
- *  L1  All in-flight requests of a queue took the same path (struct request_path): one leader, one
- *      term and one connection. They execute in order, because a leader in another term
- *      refuses them.
- *  L2  The next request may be sent early only on that same path. Otherwise it waits
- *      until all in-flight requests have finished. No request is sent while a "bulky"
- *      request is in flight: one that is sent in pieces, which smaller messages could
- *      overtake, or one that may wait at the leader for a lock.
- *  L3  A request that must be retried, because its leader or read round was lost, waits
- *      ahead of all later requests. It fails instead if a later request has already
- *      finished, or is a write whose connection was lost.
+ *   L1  All in-flight requests of a queue took the same path (struct request_path): one
+ *       leader, one term and one connection. They execute in order, because a leader in
+ *       another term refuses them.
+ *   L2  The next request may be sent early only on that same path. Otherwise it waits
+ *       until all in-flight requests have finished. No request is sent while an
+ *       "exclusive" request is in flight: one that is sent in pieces, which smaller
+ *       messages could overtake, or one that may wait at the leader for a lock.
+ *   L3  A request that must be retried, because its leader or read round was lost, waits
+ *       ahead of all later requests. It fails instead if a later request has already
+ *       finished, or is a write whose connection was lost.
  *
- * Lines. A line lists the queues whose next request waits at the leader for the same
- * resource, such as a lock (see shard_last_lock_wait()). A queue in a line is not in the group's
- * list, so it costs nothing until the resource is released. Then the queues are tried in
- * order until one must wait for the same resource again. A request that waits for keys
- * locked by a transaction has a line of its own, and the shard decides which request goes
- * next. */
+ * A wait list holds the queues whose first waiting request waits at the leader for the same
+ * resource, such as a lock. A queue in a wait list is not in the group's list, so it costs nothing
+ * until the resource is released. Then the queues are tried in order until one must wait for the
+ * same resource again. A request that waits for keys locked by a transaction has a wait list of its
+ * own, and the shard decides which request goes next. */
 #pragma once
 
 #include "route/request.h"
@@ -41,8 +39,8 @@ struct request_path {
     struct conn_id conn;
 };
 
-/* A wait list: the request queues whose next request waits at the leader for the same
- * resource, such as a lock. */
+/* The request queues whose first waiting request waits at the leader for the same resource, such as
+ * a lock. */
 struct wait_list {
     /* The number of waiting requests, which the shard reads. This must be the first
      * member, because the shard treats the whole struct as a struct shard_lock_queue. */
@@ -67,11 +65,11 @@ struct request_queue {
     /* The server, term and connection to which the queue's in-flight requests were
      * sent. */
     struct request_path path;
-    /* Number of in-flight requests. `n_exclusive` counts those that later requests could
-     * overtake, because they are sent in pieces or may wait for a lock. No further
-     * request is sent while there is such a request (rule L2 at the top of this file). */
+    /* Number of in-flight requests. `n_exclusive` counts those that later requests could overtake,
+     * because they are sent in pieces or may wait for a lock. No further request is sent while
+     * there is such a request (rule L2 at the top of this file). */
     uint32_t n_in_flight, n_exclusive;
-    bool is_being_retried; /* The queue is being retried right now and must not be freed. */
+    bool is_being_retried; /* While this is set, the queue must not be freed. */
     /* Highest serial number among the queue's forwarded requests that were or may have
      * been executed. Earlier requests must not be retried, because they could see the
      * effects of that request (rule L3 at the top of this file). */
@@ -87,8 +85,8 @@ struct request_queue {
     struct instant advanced_at, prefetched_at;
     /* The same client's next request queue. A client has one queue per Raft group. */
     struct request_queue *client_next;
-    /* Links of the list that contains this queue. That is either the Raft group's list of
-     * queues with a waiting request, or the wait list `wait_list`. */
+    /* Links of the list that contains this queue. That is either the Raft group's list of queues
+     * with a waiting request, or `wait_list`. */
     struct request_queue *list_next, **list_prev_next;
     /* The wait list that contains this queue, or NULL. A queue is in a wait list while
      * its next request waits for a resource, such as a lock, that another client
@@ -137,8 +135,8 @@ void request_queue_remove(struct server *s, struct request *r);
  * are then no longer retried, because they could see the effects of `r` (rule L3 at the
  * top of this file). */
 void request_queue_mark_executed(struct request *r);
-/* Returns whether `r` is in the wait list (struct wait_list) of a resource such as a lock.
- * Waiting for keys that a transaction has locked does not count. */
+/* Returns whether `r` is in the wait list of a resource such as a lock. Waiting for keys that a
+ * transaction has locked does not count. */
 bool request_is_in_wait_list(const struct request *r);
 /* Returns whether a later request in the queue of `r` has already finished. Then `r` must
  * not be retried, because `r` could see the effects of that later request (rule L3 at the
@@ -150,8 +148,7 @@ bool request_was_overtaken(const struct request *r);
 void request_queues_on_disconnect(struct client_ctx *c);
 /* Retries the waiting requests of the group by passing them to request_try_dispatch(). */
 void request_queues_retry(struct server *s, struct group_state *gs);
-/* Retries the requests that wait for the resource with id `resource_id`, which was just
- * released. */
+/* Retries the requests that wait for the resource `resource_id`, which was just released. */
 void wait_list_on_resource_released(struct server *s, struct group_state *gs, uint64_t resource_id);
 /* Takes the queue of `r` out of the wait list of a resource, so that `r` is retried even
  * if the resource is still held. */

@@ -15,9 +15,9 @@ static void check_read_index_request(struct server *s, struct group_state *gs, s
 {
     const struct request *first_waiting = r->queue->first_waiting;
 
-    /* Requeue this follower read if this server no longer has a replica, because the
-     * leader will not answer its ReadIndex request. Also requeue the read if an earlier
-     * request of the client is waiting again, because that request must finish first. */
+    /* Requeue this follower read if this server no longer has a replica, because the leader will
+     * not reply to its ReadIndex request. Also requeue the read if an earlier request of the client
+     * is waiting again, because that request must finish first. */
     if (!request_has_local_replica(s, gs) ||
         (first_waiting != NULL && first_waiting->serial < r->serial)) {
         requeue_request(s, r);

@@ -28,7 +28,7 @@ struct decoded_request {
 bool request_decode(struct server *s, struct forward f, struct decoded_request *d);
 /* Frees the arrays that request_decode() allocated. */
 void decoded_request_free(struct server *s, struct decoded_request *d);
-/* Returns whether `d` visits every shard, and `group` has given keys to a keyspace that the
+/* Returns whether `d` visits every shard, and keys have moved from `group` to a keyspace that the
  * sender of `d` did not know. */
 bool request_predates_adoption(const struct meta *m, struct group_id group,
                                const struct decoded_request *d);
@@ -77,9 +77,8 @@ static inline enum error_code request_lock_support_error(const struct server *s,
 struct shard_request request_to_shard_request(struct server *s, const struct decoded_request *d,
                                               const struct request *r);
 
-/* The run_ functions evaluate one kind of request. Each writes the reply into `a`, sets
- * the reply `condition` and returns SHARD_ACCEPTED, or returns a refusal without writing a
- * reply.
+/* The evaluate_ functions evaluate one kind of request. Each writes the reply into `a`, sets the
+ * reply `condition` and returns SHARD_ACCEPTED, or returns a refusal without writing a reply.
  *
  * evaluate_commands() executes a single command or the commands of an EXEC. */
 enum shard_refusal evaluate_commands(struct server *s, struct group_state *gs, struct request *r,

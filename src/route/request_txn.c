@@ -139,8 +139,7 @@ enum shard_refusal evaluate_txn_prepare(struct server *s, struct group_state *gs
     return SHARD_ACCEPTED;
 }
 
-/* Writes the start of the reply to LOOK, the request with which a cross-shard transaction
- * reads keys without locking them. Writes how long all keys have been unchanged, and the
+/* Writes the start of the reply to FORWARD_TXN_READ: how long all keys have been unchanged, and the
  * log index of each key's last change. */
 static enum shard_refusal write_key_versions(struct group_state *gs, const struct shard_request *q,
                                              struct buf *out,

@@ -626,10 +626,10 @@ static bool extend_lock_wait_deadline(struct server *s, struct request *r)
     return true;
 }
 
-/* Postpones the timeout of a request that may be waiting for a busy server (peer/busy.h).
- * Returns false if the request times out now. A timeout that the client chose, or that an
- * outage has shortened, is not postponed. A former leader is awaited only while it shows
- * signs of life, as it does if it became busy just after it had transferred leadership. */
+/* Postpones the timeout of a request that may be waiting for a busy server (peer/busy.h). Returns
+ * false if the request times out now. A timeout that the client chose, or that an outage has
+ * shortened, is not postponed. A former leader is awaited only while it keeps sending messages, as
+ * it does if it became busy just after it had transferred leadership. */
 static bool postpone_timeout_if_server_busy(struct server *s, const struct group_state *gs,
                                             struct request *r)
 {

@@ -50,8 +50,8 @@ void request_finish_with_ack_count(struct server *s, struct request *r, uint32_t
  * another server. Frees the request. */
 void request_refuse_to_peer(struct server *s, struct group_state *gs, struct request *r,
                             enum forward_status status);
-/* Sends `reply`, which says that nothing was applied, to the server that forwarded `r`.
- * Frees `r`. */
+/* Sends `reply`, which reports that nothing was applied, to the server that forwarded `r`. Frees
+ * `r`. */
 void request_return_to_sender(struct server *s, struct request *r,
                               const struct forward_reply *reply);
 /* Frees the request without delivering a result. */

@@ -29,7 +29,8 @@ static inline bool request_has_outdated_route(const struct server *s, const stru
     return r->routed_meta_version < s->meta.version_keyspaces && r->origin != FROM_PEER;
 }
 
-/* Returns whether the client's next command must wait for the earlier replies (M1). */
+/* Returns whether the client's next command must wait for the earlier replies, so that it cannot
+ * overtake outdated requests (M1). */
 static inline bool reroute_blocks_parsing(const struct server *s, struct client_ctx *c)
 {
     if (LIKELY(c->routed_meta_version >= s->meta.version_keyspaces)) return false;
@@ -52,10 +53,11 @@ void request_restart_lock_wait(struct server *s, struct request *r);
 void reroute_on_request_returned(struct server *s, struct request *r);
 /* Schedules another attempt for all waiting requests of a client. */
 void reroute_retry_client(struct server *s, const struct client_ctx *c);
-/* Continues with the client's outdated requests after a transaction of M3 has ended. */
+/* Continues with the client's outdated requests after a request that became a cross-shard
+ * transaction has ended (M3). */
 void reroute_on_transaction_end(struct server *s, struct client_ctx *c);
-/* Ends the outdated requests in `queue`, because the client has disconnected during a
- * transaction of M3. They could otherwise overtake that transaction. */
+/* Ends the outdated requests in `queue`, because the client disconnected while an earlier request
+ * ran as a cross-shard transaction (M3). They could otherwise overtake that transaction. */
 void reroute_fail_outdated_requests(struct server *s, struct request_queue *queue);
 /* Wakes the lock waiters and blocked commands whose keys have moved. Call this after the
  * cluster metadata has changed. */

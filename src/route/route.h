@@ -48,8 +48,8 @@ struct route_group {
     /* MODE multi and MODE paxos: after a nearby replica has refused a request, the time
      * from which requests try that replica again (nearby.h). */
     struct instant nearby_retry_at;
-    /* `leaderless_since` is the time since which the group has had no leader, or 0 if it has
-     * one. `outage_checked_at` is the time of the last outage_check_leader(). */
+    /* The time since which the group has had no leader, or 0 if it has one, and the time of the
+     * last outage_check_leader(). */
     struct instant leaderless_since, outage_checked_at;
     /* The term in which this server led the group. Reset to 0 once the server has
      * processed its loss of leadership. */
@@ -106,8 +106,7 @@ struct route {
     struct client_ctx *clients_to_parse, **clients_to_parse_end;
     struct heap timers;        /* Timers of all requests. */
     struct hmap sent_requests; /* Forwarded requests, by request id. */
-    /* Maps a poll id to its struct replica_poll. A poll asks the replicas whether they
-     * have a write, for WAIT or WAITAOF. */
+    /* Maps a poll id to its struct replica_poll, for WAIT or WAITAOF. */
     struct hmap replica_polls;
     /* Request queues of other servers' clients, by request_queue.key. */
     struct hmap peer_request_queues;
@@ -116,8 +115,7 @@ struct route {
     /* The reference-counted receive buffer that holds the current command if the command
      * is large, else NULL. */
     struct block *borrowed_block;
-    /* Offset of the current command in the receive buffer `borrowed_block`. */
-    size_t borrowed_offset;
+    size_t borrowed_offset; /* Offset of the current command in `borrowed_block`. */
     /* Group of the last client command that was executed immediately, or 0. */
     struct group_id last_served_group;
     /* List of unused pending replies that are kept for reuse. */
@@ -146,8 +144,8 @@ struct route {
     /* Earliest time at which a request that found no leader ends its backoff and tries a
      * replica again (route_group.retry_at), or 0. */
     struct instant retry_at;
-    /* `outage_checked_at` is the last periodic check in outage_on_iteration(). `running_since` is
-     * the time since which the process has run without being suspended. */
+    /* The last periodic check in outage_on_iteration(), and the time since which the process has
+     * run without being suspended. */
     struct instant outage_checked_at, running_since;
     /* Whether any MODE multi replica on this server has ever stopped serving clients,
      * which sets route_group.site_final_position. While this is false, commands skip the check of
@@ -162,12 +160,12 @@ struct route {
 
     /* Pub/sub messages that the request being evaluated has produced. */
     struct buf pubsub_messages;
-    /* Two destinations for the pub/sub messages that a command produces. `outbox`
-     * collects the messages in the buffer `pubsub_messages`. `counting_outbox` discards them, and
-     * only counts the subscribers. */
+    /* Two destinations for the pub/sub messages that a command produces. `outbox` collects the
+     * messages in `pubsub_messages`. `counting_outbox` discards them, and only counts the
+     * subscribers. */
     struct pubsub_outbox outbox, counting_outbox;
-    /* Callback that delivers the pub/sub messages in `messages`, which commands have
-     * produced, to their subscribers. */
+    /* Callback that delivers the pub/sub messages that commands have produced to their
+     * subscribers. */
     void (*publish)(struct server *s, struct bytes messages);
 };
 
@@ -214,7 +212,7 @@ void route_group_init(struct route_group *r, struct mem *mem);
 void route_free(struct server *s);
 
 /* ---- stats/conflicts.c ---- */
-/* Starts the CONFLICTS command for client `client`. */
+/* Starts the CONFLICTS command for a client. */
 void conflicts_command_start(struct server *s, struct client_ctx *client, const struct bytes *args,
                              uint32_t n_args);
 
@@ -237,13 +235,12 @@ struct slot_set;
  * `slots`, or all keys if `slots` is NULL. The other commands ignore `slots`. */
 void fanout_start(struct server *s, struct client_ctx *c, const struct command *command,
                   const struct bytes *args, uint32_t n_args, const struct slot_set *slots);
-/* Decodes a client's SCAN cursor into `position`, the position in the key order at which the
- * scan continues. Returns false if the cursor is invalid or belongs to another keyspace
- * than that of shard `group`. */
+/* Decodes a client's SCAN cursor into `position`, the position in the key order at which the scan
+ * continues. Returns false if the cursor is invalid or belongs to another keyspace than that of
+ * shard `group`. */
 MUST_USE bool fanout_decode_cursor(const struct meta *m, struct group_id group, struct bytes cursor,
                                    uint64_t *position);
-/* Converts `shard_reply`, the reply of shard `group` to SCAN, into the reply for a client and
- * appends it to `out`. Use this only if no other shard has to be scanned. Returns false
- * if `shard_reply` is an error. */
+/* Converts the reply of shard `group` to SCAN into the reply for a client, and appends it to `out`.
+ * Use this only if no other shard has to be scanned. Returns false if `shard_reply` is an error. */
 MUST_USE bool fanout_convert_scan_reply(const struct meta *m, struct group_id group,
                                         struct bytes shard_reply, struct buf *out);

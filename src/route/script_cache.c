@@ -9,8 +9,8 @@
 enum {
     SCRIPT_FEATURE = 3, /* First feature level that has MESSAGE_SCRIPT. */
     SENT_SCRIPTS_MAX = 64 * 1024,
-    SCRIPT_MESSAGE_ADD = 1, /* Message type: cache the script text that follows. */
-    SCRIPT_MESSAGE_FLUSH,   /* Message type: remove all cached scripts. */
+    SCRIPT_MESSAGE_ADD = 1, /* Cache the script text that follows. */
+    SCRIPT_MESSAGE_FLUSH,   /* Remove all cached scripts. */
 };
 
 /* Adds a script to the local cache. A compile error is ignored here, because the leader

@@ -154,7 +154,7 @@ static void on_positions_confirmed(struct server *s, struct request *r,
         const struct shard_position seen = position_from_wire(&reply->position);
         client_record_position(c, r->group, &seen, false);
     } else {
-        return; /* The next periodic retry of the waiting request asks again. */
+        return; /* The next periodic retry of the waiting request repeats the confirmation. */
     }
     /* This retries the waiting requests of all groups, which includes those of tasks. */
     s->route->retry_at = s->now;

@@ -39,7 +39,7 @@ bool source_position_is_covered(const struct client_ctx *c, struct group_id grou
  * With `writes`, the positions of the client's last writes are included. */
 struct request *source_positions_new_request(struct server *s, const struct client_ctx *c,
                                              struct group_id destination, bool writes);
-/* Evaluates FORWARD_POSITIONS, like the other run_ functions (request_run.h). */
+/* Evaluates FORWARD_POSITIONS, like the other evaluate_ functions (request_eval.h). */
 enum shard_refusal evaluate_source_positions(struct server *s, struct group_state *gs,
                                              const struct request *r, struct forward f,
                                              struct shard_reply_condition *condition);

@@ -1,40 +1,41 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tasks. A task runs a client's command that needs several requests to shards or must
- * wait for something, such as WATCH, WAIT, SCAN, FAILOVER, BACKUP or KEYSPACE CREATE. The
- * task's step function is called repeatedly until it returns true. A "call" is a request
- * that a step submits; the next step runs when the call's result arrives.
+/* Tasks. A task runs a client's command that needs several requests to shards or must wait for
+ * something, such as WATCH, WAIT, SCAN, FAILOVER, BACKUP or KEYSPACE CREATE. The task's step
+ * function is called repeatedly until it returns true. A step may submit a request; the next step
+ * runs when the result arrives.
  *
- *      struct count {
- *          struct task task;     (must be the first member)
- *          uint32_t at;
- *      };
- *      static bool count_step(struct server *s, struct task *t)
- *      {
- *          struct count *c = (struct count *)(void *)t;
- *          if (t->last_result.outcome != ERROR_NONE) return task_fail(t, t->last_result.outcome);
- *          ... t->last_result.bytes is the reply to the previous call, if there was one
- *          if (c->at < many) {
- *              task_submit_request(s, t, a request for part c->at++);
- *              return false;
- *          }
- *          reply_int(&(struct reply){&t->reply->bytes, t->resp}, sum);
- *          return true;
- *      }
- *      static const struct task_kind count = {.size = sizeof(struct count),
- *                                             .step = count_step};
- *      task_start(s, task_new(s, client_ctx, &count));
+ *     struct count {
+ *         struct task task;                    (must be the first member)
+ *         uint32_t at;
+ *     };
+ *     static bool count_step(struct server *s, struct task *t)
+ *     {
+ *         struct count *c = (struct count *)(void *)t;
+ *         if (t->last_result.outcome != ERROR_NONE)
+ *             return task_fail(t, t->last_result.outcome);
+ *         ... t->last_result.bytes is the reply to the previous request, if any
+ *         if (c->at < many) {
+ *             task_submit_request(s, t, a request for part c->at++);
+ *             return false;
+ *         }
+ *         reply_int(&(struct reply){&t->reply->bytes, t->resp}, sum);
+ *         return true;
+ *     }
+ *     static const struct task_kind count = {.size = sizeof(struct count),
+ *                                            .step = count_step};
+ *     task_start(s, task_new(s, client_ctx, &count));
  *
- * A step that returns false without making a call is repeated in each event loop
- * iteration. This lets a task wait for a change in the server's state, such as the
- * cluster metadata.
+ * A step that returns false without submitting a request is repeated in each event loop iteration.
+ * This lets a task poll for a change in the server's state, such as the cluster metadata.
  *
- *  T1  A task ends exactly once: when a step returns true, at its deadline, or when its
- *      client has disconnected and no call is in flight. Then `end` is called, and no
- *      other callback after it.
- *  T2  Only tasks and blocking/blocked.c pause and resume a client (client_ctx.awaits_command).
- *  T3  A step never runs inside another step. Only a few steps that scan keys run in each
- *      event loop iteration, so that a scan of millions of keys does not block the
- *      loop. */
+ *   T1  A task ends exactly once: when a step returns true, at its deadline, or when its
+ *       client has disconnected and no request is in flight. Then `cleanup` is called,
+ *       and no other callback after it.
+ *   T2  Only tasks and blocking/blocked.c pause and resume a client
+ *       (client_ctx.awaits_command).
+ *   T3  A step never runs inside another step. Only a few steps that scan keys run in
+ *       each event loop iteration, so that a scan of millions of keys does not block the
+ *       loop. */
 #pragma once
 
 #include "route/request.h"
@@ -78,8 +79,7 @@ struct task_result {
 
 struct task {
     const struct task_kind *kind;
-    /* The command's reply. answer->client_ctx is NULL once the client has
-     * disconnected. */
+    /* The command's reply. reply->client_ctx is NULL once the client has disconnected. */
     struct pending_reply *reply;
     uint8_t resp;
     /* The task replaces a rerouted request, and so has not paused its client. */
@@ -90,7 +90,7 @@ struct task {
     enum error_code failure; /* The error set by task_fail(). */
     uint32_t n_requests;     /* Number of task_submit_request() calls so far. */
     struct task_result last_result;
-    struct buf result_buf; /* Storage for last.bytes. */
+    struct buf result_buf; /* Storage for last_result.bytes. */
     enum task_state { TASK_NEW = 0, TASK_SUSPENDED, TASK_RUNNABLE, TASK_POLLING } state;
     /* Links of the list in struct tasks that holds the tasks with this `state`. */
     struct task *next, **prev_next;
@@ -146,8 +146,7 @@ bool task_reply_with_last_result(struct task *t);
  * task's next step. */
 void task_on_request_result(struct server *s, const struct request *r,
                             const struct forward_reply *reply, enum error_code error);
-/* Steps the tasks that are waiting or due. Returns true if more steps are due
- * immediately. */
+/* Steps the tasks that are polling or runnable. Returns true if more steps can run immediately. */
 bool tasks_on_iteration(struct server *s);
 /* Initializes the task lists. */
 void tasks_init(struct tasks *t);

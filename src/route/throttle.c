@@ -9,7 +9,9 @@
 enum {
     /* Less than 1/DRAINING_PART of the limit is not worth waiting for (T2). */
     DRAINING_DIVISOR = 32,
-    BURST_DIVISOR = 16, /* T3 */
+    /* Uncommitted entries, and the growth in one event loop iteration, may each use 1/BURST_DIVISOR
+     * of the limit (T3). */
+    BURST_DIVISOR = 16,
     /* The memory that a shard's next checkpoint needs, in sixteenths of the limit, at
      * which the checkpoint starts, growing writes wait, and replication pauses (T4). */
     CHECKPOINT_START_SIXTEENTHS = 2,

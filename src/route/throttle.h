@@ -44,7 +44,7 @@ enum { THROTTLE_STUCK_MS = 30000 };
 /* The bits of MESSAGE_THROTTLE, which describe the sender. */
 enum throttle_signal {
     SIGNAL_LOW_MEMORY = 1 << 0, /* The sender is short of memory (T1, T4, T8, T9). */
-    SIGNAL_DRAINING = 1 << 1,   /* The sender is short, and its disk makes progress. */
+    SIGNAL_DRAINING = 1 << 1,   /* The sender is short of memory, and its disk makes progress. */
     SIGNAL_OVER_LIMIT = 1 << 2, /* The sender has no memory for more log entries. */
     SIGNAL_WAITERS = 1 << 3,    /* Writes are waiting at the sender. */
     /* The next two bits only inform the receiver's health checks. */
@@ -83,7 +83,7 @@ struct throttle {
     uint64_t log_bytes; /* The log that running checkpoints have yet to replace (T8). */
     /* Memory that the large input whose turn it is (client/input_turn.h) waits for. */
     uint64_t wanted_bytes;
-    uint64_t baseline_bytes; /* The least memory that the running server has needed. */
+    uint64_t baseline_bytes; /* The minimum memory that the running server has needed. */
     /* The group whose next checkpoint needs the most memory. */
     struct group_id largest_checkpoint_group;
     bool is_low_on_memory, is_over_limit;
@@ -101,7 +101,7 @@ struct throttle {
     uint8_t signal;       /* The last signal that was sent. */
     enum disk_state disk; /* The state of the disk that was sent with that signal. */
     bool any_follower_paused;
-    uint32_t n_signalling_peers; /* Number of peers that are short or over. */
+    uint32_t n_signalling_peers; /* Number of peers that are low on memory or over their limit. */
     struct buf peers;            /* An array of struct throttle_peer. */
 };
 

@@ -125,9 +125,8 @@ struct script *script_cache_add(struct script_cache *s, struct bytes text, struc
     struct sandbox *sandbox = compile_in_new_sandbox(s, text, why);
     if (sandbox == NULL) return NULL;
     struct script *other = hmap_find(&s->by_sha, sha_to_map_key(sha));
-    /* The map is keyed by only 64 bits derived from the SHA1, and a different script has
-     * the same 64 bits. That happens only if a client crafts a collision. Evict the
-     * cached script to make way for the new one. */
+    /* The map is keyed by only 64 bits derived from the SHA1, and a different script has the same
+     * 64 bits. That happens only if a client crafts a collision. Evict the cached script. */
     if (other != NULL) evict_script(s, other);
 
     script = mem_alloc_zeroed(s->mem, sizeof *script);

@@ -1,20 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A server's cache of the Lua scripts for EVAL and EVALSHA, indexed by the SHA1 of their
- * text. Each script runs in its own sandbox (sandbox.h).
+/* A server's cache of the Lua scripts for EVAL and EVALSHA, indexed by the SHA1 of their text. Each
+ * script runs in its own sandbox (sandbox.h).
  *
- *      struct script *script = script_cache_add(scripts, text, &why);    compile and cache
- *      script = script_cache_find(scripts, sha);                          look up later
- *      sandbox_run(script_get_sandbox(scripts, script), bound, f, &job, &why);
+ *      struct script *script = script_cache_add(scripts, text, &why);   compile and cache
+ *      script = script_cache_find(scripts, sha);                       look up later
+ *      sandbox_run(script_get_sandbox(scripts, script), limits, f, &job, &why);
  *
  * The callback f() finds the compiled script in the Lua registry under SCRIPT_NAME.
  *
- * A script has at most SCRIPT_TEXT_MAX bytes. When all scripts together exceed
- * SCRIPT_CACHE_BYTES_MAX, the least recently used scripts are evicted. At most
- * SCRIPT_SANDBOXES_MAX scripts have a sandbox, which typically takes 0.2 MB. The other
- * scripts are compiled again when needed.
+ * A script has at most SCRIPT_TEXT_MAX bytes. When all scripts together exceed SCRIPTS_BYTES_MAX,
+ * the least recently used scripts are evicted. At most SCRIPT_SANDBOXES_MAX scripts have a sandbox,
+ * which typically takes 0.2 MB. The other scripts are compiled again when needed.
  *
- * A pointer to a script is valid until the next call of script_cache_add() or
- * script_cache_clear(). Only the event loop thread may use the cache. */
+ * A pointer to a script is valid until the next call of script_cache_add() or script_cache_clear().
+ * Only the event loop thread may use the cache. */
 #pragma once
 
 #include "base/buf.h"
@@ -48,7 +47,7 @@ struct script {
 
 struct script_cache {
     struct mem *mem;
-    lua_CFunction add_globals; /* Adds further globals, such as `redis`, to each new sandbox. */
+    lua_CFunction add_globals; /* Called in each new sandbox to add globals, such as `redis`. */
     /* Receives the level and text of each redis.log() call. May be NULL. */
     void (*log)(void *ctx, int level, struct bytes text);
     /* Receives each command that a script executes, for MONITOR. NULL if no server has a
@@ -83,7 +82,7 @@ struct script_cache {
     bool functions_stale;
 };
 
-/* Returns an empty cache. `add_globals` is called in each new sandbox to add globals. */
+/* Returns an empty cache. `add_globals` is called in each new sandbox. */
 struct script_cache *script_cache_new(struct mem *mem, lua_CFunction add_globals);
 /* Frees the cache with all scripts and function libraries. */
 void script_cache_free(struct script_cache *s);

@@ -5,8 +5,8 @@
 
 #include "base/hash.h"
 
-/* Setting the bit LOWER converts a letter to lowercase. Among the bytes allowed in names,
- * only the two cases of a letter become equal that way. */
+/* Setting LOWERCASE_BIT converts a letter to lowercase. Among the bytes allowed in names, only the
+ * two cases of a letter become equal that way. */
 enum { RECORD_VERSION = 1, LOWERCASE_BIT = 0x20 };
 
 bool function_name_is_valid(struct bytes name)

@@ -262,9 +262,8 @@ static int wrap_unpack(lua_State *L)
     return wrap_range_function(L);
 }
 
-/* The tables `base_functions`, `math_functions`, `string_functions` and `table_functions` list
- * everything that a Lua function for `CONFLICT merge` can use. Each row has a name and a
- * replacement function, or NULL to keep Lua's original. */
+/* The next four arrays list everything that a Lua function for `CONFLICT merge` can use. Each row
+ * has a name and a replacement function, or NULL to keep Lua's original. */
 static const luaL_Reg base_functions[] = {
     {"assert", call_and_charge_values},
     {"error", NULL},

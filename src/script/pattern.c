@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A backtracking matcher for Lua patterns that counts its work as steps; see pattern.h. A
- * "look" is the examination of one byte. */
+/* A backtracking matcher for Lua patterns that counts its work as steps; see pattern.h. */
 #include "script/pattern.h"
 
 #include <lauxlib.h>
@@ -141,9 +140,9 @@ static bool next_byte_matches(struct match_state *m, const char *s, const char *
     return s < m->text_end && is_in_class(m, (uint8_t)*s, p, end);
 }
 
-/* Matches one character class with an optional repetition suffix, and advances `*s` and
- * `*p`. Takes the longest repetition first, or the shortest for `-`, and records a choice
- * for backtracking. Returns false on a mismatch. */
+/* Matches one character class with an optional repetition suffix, and advances `*s` and `*p`. Takes
+ * the longest repetition first, or the shortest for `-`, and records a backtracking point. Returns
+ * false on a mismatch. */
 static bool match_repeated(struct match_state *m, const char **s, const char **p)
 {
     const char *item = *p, *end = class_end(m, item);
@@ -175,8 +174,8 @@ static bool match_repeated(struct match_state *m, const char **s, const char **p
     return true;
 }
 
-/* Resumes matching at the most recent backtracking point (struct backtrack_point) that has an
- * untried alternative. Returns false if no alternative is left. */
+/* Resumes matching at the most recent backtracking point that has an untried alternative. Returns
+ * false if no alternative is left. */
 static bool backtrack(struct match_state *m, const char **s, const char **p)
 {
     while (m->n_backtrack_points > 0) {

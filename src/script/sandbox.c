@@ -31,8 +31,8 @@ enum {
 #define TIMEOUT_ERROR_FORMAT                                                                       \
     "the script ran for more than %d ms; split the work, or raise busy-reply-threshold"
 
-/* A piece is one chunk of the arena that holds the Lua state. Memory is allocated from
- * front to back, and single allocations are never freed. */
+/* One chunk of the arena that holds the Lua state. Memory is allocated from front to back, and
+ * single allocations are never freed. */
 struct arena_chunk {
     struct arena_chunk *prev;
     size_t size, used;

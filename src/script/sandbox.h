@@ -1,21 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A sandbox is a Lua 5.1 state for untrusted scripts. A script cannot access anything
- * outside the sandbox, is stopped at its limits, and starts from the same state in every
- * run. Work is measured in steps: a step is one Lua instruction, or library work of about
- * the same duration.
+/* A sandbox is a Lua 5.1 state for untrusted scripts. A script cannot access anything outside the
+ * sandbox, is stopped at its limits, and starts from the same state in every run. Work is measured
+ * in steps: a step is one Lua instruction, or library work of about the same duration.
  *
  *      struct sandbox *b = sandbox_new(mem);
  *      if (sandbox_compile(b, "sum", text, &why))
- *          if (sandbox_run(b, bound, call_sum, &job, &why)) ...    result in `job`
+ *          if (sandbox_run(b, limits, call_sum, &job, &why)) ...    result in `job`
  *
- * After each run, the memory of the Lua state is restored byte for byte. A run therefore
- * leaves nothing behind, even after an error, and Lua's garbage collector is turned off.
- * Every allocation counts against the memory limit, even after becoming garbage, so the
- * memory limit also restricts the work of copying.
+ * After each run, the memory of the Lua state is restored byte for byte. A run therefore leaves
+ * nothing behind, even after an error, and Lua's garbage collector is turned off. Every allocation
+ * counts against the memory limit, even after becoming garbage, so the memory limit also restricts
+ * the work of copying.
  *
- * A function with a `why` parameter reports failure by returning false and appending the
- * error text to `why`. The text usually includes the script's line number. The `arg` and
- * `text` parameters are borrowed only for the call. */
+ * A function with a `why` parameter reports failure by returning false and appending the error text
+ * to `why`. The text usually includes the script's line number. The `arg` and `text` parameters are
+ * borrowed only for the call. */
 #pragma once
 
 #include <lua.h>

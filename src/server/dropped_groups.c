@@ -26,7 +26,8 @@ static bool is_group_unused(const struct server *s, const struct group_state *gs
 
 struct group_state *dropped_group_remove_next(struct server *s, uint32_t *next, uint32_t *budget)
 {
-    /* A closing points to its group state, and a scrape has an index into s->all_groups. */
+    /* A shard close in progress points to its group state, and a metrics scrape has an index into
+     * s->all_groups. */
     if (s->n_groups == 0 || s->controller->shard_closes != NULL || s->admin->n_scrapes > 0)
         return NULL;
     for (; *budget > 0; --*budget, ++*next) {

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Finds the group states of shards that no longer exist, so that the server can free them.
  *
- * Whoever keeps a pointer to a struct group_state beyond one event loop iteration must be
- * visible to is_group_unused() in dropped_groups.c. Other code keeps the group's id. */
+ * is_group_unused() in dropped_groups.c must check every place that keeps a pointer to a struct
+ * group_state beyond one event loop iteration. Other code keeps the group's id. */
 #pragma once
 
 #include "context/context.h"

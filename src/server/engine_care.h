@@ -21,7 +21,8 @@ struct engine_maintenance {
     bool has_discarded_corrupt_files;
 };
 
-/* Does the periodic work. Call this about every 100 ms. */
+/* Renews readers, checkpoints deletions, and starts a restart if the engine needs one. Call this
+ * about every 100 ms. */
 void engine_maintenance_on_sweep(struct server *s, struct engine_maintenance *m);
 /* Moves the readers of the next few shards to the engine's latest commit. */
 void engine_maintenance_renew_readers(struct server *s, struct engine_maintenance *m);

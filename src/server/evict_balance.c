@@ -7,7 +7,7 @@
 
 enum {
     IDLE_SAMPLE_INTERVAL_MS =
-        1000, /* While no size changes, the other servers are asked at this interval. */
+        1000, /* While no size changes, the other servers are queried at this interval. */
     /* After this many equal samples above the margin, the largest shards evidently cannot
      * evict, for example because their keys have no TTL. The other shards then evict too. */
     STALLED_SAMPLES = 10,

@@ -19,7 +19,7 @@ enum {
 struct evicting_replica {
     struct group_state *gs;
     bool in_pool;
-    uint32_t n_local_replicas; /* The keyspace's local replicas, including this one. */
+    uint32_t n_local_replicas; /* Of the same keyspace, including this replica. */
     uint64_t data_bytes;
 };
 

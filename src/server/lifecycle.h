@@ -30,12 +30,12 @@ struct lifecycle {
     struct wall_time last_sweep_time;
     /* When expired keys were last removed outside the 100 ms periodic check. */
     struct instant last_extra_expiry_at;
-    /* During a graceful shutdown: when it began, when this server last led a shard, and
-     * when it last owed another server a reply (0 if never). */
+    /* During a graceful shutdown: when it began, when this server last led a shard, and when it
+     * last had a pending reply to another server (0 if never). */
     struct instant stop_began_at, last_leader_at, last_pending_reply_at;
     /* During a departure: since when no request has been in progress here, or 0. */
     struct instant idle_since;
-    /* Whether this server is about to be removed, as of metadata version `removal_meta_version`. */
+    /* Whether this server is about to be removed, as of `removal_meta_version`. */
     bool awaits_removal;
     uint64_t removal_meta_version;
     bool has_logged_commits; /* The shutdown has written the commit indexes to the log. */
@@ -48,7 +48,7 @@ struct lifecycle {
     /* The running storage job that saves this server's identity (cluster id, server id
      * and name), or NULL. */
     struct identity_job *identity_job;
-    /* Number of log files that are still being removed (lost_disk.c). */
+    /* See lost_disk.c. */
     uint32_t n_wal_files_to_remove;
     struct recover *recover; /* State of `sennit recover`, or NULL in a normal start. */
 };
@@ -66,8 +66,8 @@ void startup_begin(struct server *s);
 /* Processes the write-ahead log's output during startup, by restoring the recovered
  * records. */
 void startup_on_wal_output(struct server *s, const struct wal_out *out);
-/* Keeps looking for the cluster and asking to join until this server has an id, or
- * creates the cluster after SERVER INIT. */
+/* Keeps looking for the cluster and sending join requests until this server has an id, or creates
+ * the cluster after SERVER INIT. */
 void startup_on_iteration(struct server *s);
 /* Handles the reply to this server's join request. */
 void startup_on_join_reply(struct server *s, const struct join_reply *reply);

@@ -68,9 +68,8 @@ void lost_disk_on_claim(struct server *s, const char *claimant, struct bytes joi
                    "belong to that member",
                    claimant, s->identity.name);
     s->identity.state = IDENTITY_CLAIMED;
-    /* End the delay before serving keys. No key is served anyway, because try_start_serving_keys()
-     * returns false in state IDENTITY_CLAIMED (another cluster treats this server as its
-     * member). */
+    /* End the delay before serving keys. No key is served anyway while the identity is in state
+     * IDENTITY_CLAIMED. */
     s->serve_keys_at = s->now;
     identity_save(s);
 }

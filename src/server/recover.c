@@ -47,7 +47,7 @@ static void apply_effects(struct store *store, struct log_index index, struct by
     check(result == EFFECT_END);
 }
 
-/* ---- a cutover that the local metadata lacks ---- */
+/* ---- a cutover that is missing from the local metadata ---- */
 
 /* Returns the round of the cutover after which the local replica has deleted all its keys,
  * if the metadata still routes keys to that replica. Otherwise returns 0. */
@@ -259,7 +259,7 @@ static void checkpoint_dropped_shards(struct server *s)
     }
 }
 
-/* Skips the ids of the keyspaces whose creation the metadata lacks, but for which a local
+/* Skips the ids of the keyspaces whose creation is missing from the metadata, but for which a local
  * replica has closed a prefix. Such a keyspace then counts as dropped, so the prefix reopens. */
 static void skip_lost_keyspace_ids(struct server *s)
 {

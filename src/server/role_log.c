@@ -25,9 +25,9 @@ static enum logged_role current_logged_role(const struct server *s, const struct
                                                                     : LOGGED_NOTHING;
 }
 
-/* Returns whether the state `current` differs enough from `logged` to be logged. A replica
- * that only loses contact with its leader, and then finds the same leader in the same
- * term, has not changed its role. */
+/* Returns whether `current` differs enough from `logged` to be logged. A replica that only loses
+ * contact with its leader, and then finds the same leader in the same term, has not changed its
+ * role. */
 static bool has_role_changed(const struct role_log *logged, const struct role_log *current)
 {
     /* A replica that is not in its group's Raft membership has no role to log. */

@@ -1,9 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Connects the modules of a server, and runs the event loop iteration that turns events
- * into actions. A sweep is the periodic check for timeouts and expired keys, which runs
- * every SWEEP_MS. To "touch" a Raft group is to mark the group as having pending work. To
- * "step" the group is to produce its output (log entries, messages and replies), which
- * happens at the end of the iteration. */
+/* Connects the modules of a server, and runs the event loop iteration that turns events into
+ * actions. A sweep is the periodic check for timeouts and expired keys, which runs every SWEEP_MS.
+ * A Raft group with pending work is "dirty". To "step" the group is to produce its output (log
+ * entries, messages and replies), which happens at the end of the iteration. */
 #include "server/server.h"
 
 #include <stdio.h>

@@ -55,16 +55,16 @@ void server_free(struct server *s);
 
 /* Records the duration of an event loop iteration, including its actions. */
 void server_record_iteration_time(struct server *s, uint64_t ns);
-/* Reports that `n_sent` bytes of the connection's last SERVER_SEND were sent. If that was
- * not all of them, the caller must call server_on_writable() when more can be sent. Returns
- * true if server_end_iteration() should be called again soon, which is the case if the
- * action had `more` set. */
+/* Reports that `n_sent` bytes of the connection's last SERVER_SEND were sent. If that was not all
+ * of them, the caller must call server_on_writable() when more can be sent. Returns true if
+ * server_end_iteration() should be called again soon, which is the case if the action had
+ * `has_more` set. */
 bool server_on_sent(struct server *s, struct conn_id conn, size_t n_sent);
 /* Reports that the connection can accept more output. */
 void server_on_writable(struct server *s, struct conn_id conn);
 
-/* Reports that the write-ahead log operation `op` has finished. `error` is 0 or an errno
- * value. For a read, `n_read` is the number of bytes read. */
+/* Reports that the write-ahead log operation `op` has finished. `error` is 0 or an errno value. For
+ * a read, `n_read` is the number of bytes read. */
 void server_on_wal_done(struct server *s, uint64_t op, int error, uint64_t n_read);
 /* Reports that a storage job has finished. `error` is 0 or an errno value. */
 void server_on_job_done(struct server *s, struct kv_job *job, int error);
@@ -96,13 +96,13 @@ struct cluster_id server_get_cluster_id(const struct server *s);
 struct server_id server_get_id(const struct server *s);
 /* Returns the cluster's feature level as known to this server. */
 uint32_t server_feature_level(const struct server *s);
-/* Returns the next local replica, or NULL after the last one. Set `*at` to 0 before the
- * first call. */
+/* Returns the next local replica, or NULL after the last one. Set `*cursor` to 0 before the first
+ * call. */
 struct shard *server_next_replica(const struct server *s, uint32_t *cursor);
 /* Returns the counters of the work that the server's replicas have done. */
 const struct shard_work_budget *server_work_counters(const struct server *s);
-/* Returns whether this server knows of a keyspace that is still being created or
- * dropped. */
+/* Returns whether this server knows of a keyspace that is still being created, dropped or
+ * resharded. */
 bool server_has_keyspace_change(const struct server *s);
 /* Checks the server's internal invariants, and aborts if one is violated. */
 void server_check_invariants(const struct server *s);

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Reports how far the startup of a server has come, so that the host can pass this on to
- * a service manager. */
+/* Reports the stage of a server's startup, so that the host can pass it on to a service manager. */
 #pragma once
 
 struct server;

@@ -66,7 +66,7 @@ static bool transfer_leadership(struct server *s, struct group_state *gs)
     return true;
 }
 
-/* Returns whether a reachable replica of a MODE multi shard lacks a write from before the time
+/* Returns whether a reachable replica of a MODE multi shard is missing a write from before the time
  * `before`. That write would be unavailable until the restart. */
 static bool has_lagging_site(struct server *s, struct group_state *gs, struct instant before)
 {
@@ -91,7 +91,8 @@ static bool is_drained(const struct server *s)
     return true;
 }
 
-/* Begins or continues steps 2 and 3. Returns true if they are complete. */
+/* Begins or continues the departure and the wait for the other servers (steps 2 and 3 above).
+ * Returns true if both are complete. */
 static bool advance_departure(struct server *s)
 {
     struct instant *idle_since = &s->lifecycle->idle_since;

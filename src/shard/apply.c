@@ -31,7 +31,7 @@ enum {
     VALUE_BYTES_PER_UNIT = 256,
     SWEEP_UNITS = 256,          /* An EFFECT_FREE_PAGES removes many pages. */
     CUT_ELEMENTS_PER_UNIT = 16, /* Most CUT effects remove whole pages. */
-    /* A replica may use this part of the whole budget even if nothing is left. */
+    /* A replica may use the full budget divided by this number even if nothing is left. */
     MIN_BUDGET_DIVISOR = 64,
 };
 
@@ -91,13 +91,13 @@ static uint64_t stage_cut(struct shard *s, struct log_index index, const struct 
 }
 
 struct apply_budget {
-    uint64_t total_units; /* Units for all effects. */
-    uint64_t cut_units;   /* Units for the elements that CUT effects remove. */
+    uint64_t total_units;
+    uint64_t cut_units; /* Units for the elements that CUT effects remove. */
 };
 
-/* Applies the entry's effects from `*in` on, until they end or a part of the budget `budget`
- * is used up. Returns the work done. If `staged` is set, the store already has the effects, and
- * they are only reported to on_effect(). */
+/* Applies the entry's effects from `*in` on, until they end or a part of `budget` is used up.
+ * Returns the work done. If `staged` is set, the store already has the effects, and they are only
+ * reported to on_effect(). */
 static uint64_t apply_effects(struct shard *s, const struct raft_entry *entry, struct cursor *in,
                               bool staged, struct apply_budget budget)
 {
@@ -249,8 +249,8 @@ static uint64_t apply_partial_entry(struct shard *s, uint64_t work_max)
     return work;
 }
 
-/* Applies an entry that is not large, and returns the work done. If the entry's range
- * removals alone take `work_max` units of work, leaves the rest in s->partial_entry. */
+/* Applies an entry that is not large, and returns the work done. If the entry's range removals
+ * alone take `work_max` units of work, leaves the rest in s->partial_entry. */
 static uint64_t apply_small_entry(struct shard *s, const struct raft_entry *e, bool staged,
                                   uint64_t work_max)
 {
@@ -266,8 +266,8 @@ static uint64_t apply_small_entry(struct shard *s, const struct raft_entry *e, b
     return work;
 }
 
-/* Applies entries up to `commit` until `work_max` units of work are done, and returns the
- * work done. */
+/* Applies entries up to `commit` until `work_max` units of work are done, and returns the work
+ * done. */
 static uint64_t apply_entries(struct shard *s, struct log_index commit, uint64_t work_max)
 {
     /* Entries whose changes are already in the store's overlay (staged) are moved to the

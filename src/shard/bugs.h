@@ -77,9 +77,9 @@ struct site_bugs {
     bool drops_tombstones_early;
     /* Bug: a replica applies a whole backlog in one event loop iteration. */
     bool unbudgeted;
-    /* Bug: a mass write from another replica also removes the concurrent elements. */
+    /* Bug: a bulk write from another replica also removes the concurrent elements. */
     bool bulk_unscanned;
-    /* Bug: the amount by which a mass write has reset a counter is never replicated. */
+    /* Bug: the amount by which a bulk write has reset a counter is never replicated. */
     bool bulk_unreset;
     /* Bug: a request completes a partly applied entry instead of waiting for it. */
     bool finishes_partial_entry;

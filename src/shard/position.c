@@ -104,8 +104,8 @@ struct shard_position shard_position_at(const struct shard *s, struct log_index 
         index = raft_base_index(s->raft);
         term = raft_term_at(s->raft, index);
     }
-    /* A committed entry is normally safe from loss (`is_committed`). Under DURABILITY memory
-     * it is not, because a power failure may lose committed entries. */
+    /* A committed entry is normally safe from loss (`is_committed`). Under DURABILITY memory it is
+     * not, because a power failure may lose committed entries. */
     const bool is_committed = index.v <= s->applied.v && !s->may_lose_commits;
     return (struct shard_position){index, term, is_committed};
 }

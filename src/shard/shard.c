@@ -480,8 +480,7 @@ static void on_role_change(struct shard *s)
     if (!leads) return;
     uncommitted_drop_entries(s);
     s->leader_term = info.term;
-    /* `last_delete_index` is the last log entry that may have deleted a key. Deletes by earlier
-     * leaders were not tracked, so assume that the last entry was a delete. */
+    /* Deletes by earlier leaders were not tracked, so assume that the last entry was a delete. */
     s->last_delete_index = info.last;
 }
 
@@ -769,8 +768,8 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     out->progressed |= r.role_changed || confirmed || r.n_reads > 0 ||
                        s->applied.v != applied_before.v || s->is_ready != ready_before ||
                        s->acked.v != acked_before.v;
-    /* Tell the WAL that the checkpointed entries are no longer needed. The WAL still
-     * keeps some of them for lagging followers, up to its own size limit. */
+    /* Report to the WAL that the checkpointed entries are no longer needed. The WAL still keeps
+     * some of them for lagging followers, up to its own size limit. */
     const struct log_index floor = shard_log_truncation_limit(s);
     if (floor.v > s->released_index.v) out->released_index = s->released_index = floor;
     out->wake = earlier_wake(out->wake, earlier_wake(r.wake_at, transfer_wake_time(s)));

@@ -51,8 +51,8 @@ struct shard_position {
 
 /* How a client's position relates to the state of one replica. */
 enum shard_position_state {
-    POSITION_REACHED = 1, /* The replica has reached the position. */
-    /* The replica has not reached the client's position yet, but may do so later. */
+    POSITION_REACHED = 1,
+    /* The replica may still reach the position later. */
     POSITION_NOT_REACHED,
     /* The replica's log has a different entry at the position, or can no longer prove
      * that it has the same entry. */
@@ -120,7 +120,7 @@ enum shard_refusal {
     /* Too few followers are reachable for the keyspace's ACK level. The client gets
      * NOQUORUM. */
     SHARD_TOO_FEW_REPLICAS,
-    SHARD_DISK_FULL, /* The disk is full. The client gets FULL. */
+    SHARD_DISK_FULL, /* The client gets FULL. */
     /* A command may add data, and waiting would not free memory for it. The client gets
      * the error FULL. */
     SHARD_NO_MEMORY,
@@ -164,9 +164,9 @@ enum shard_refusal {
 /* A token bucket that limits the bandwidth for sending snapshots. All shards of a server
  * share one bucket. */
 struct shard_rate_limit {
-    uint64_t bytes_per_s;       /* Rate limit in bytes per second; 0 means unlimited. */
-    uint64_t bytes;             /* Bytes that may be sent now. */
-    struct instant refilled_at; /* Time at which `bytes` was last refilled. */
+    uint64_t bytes_per_s; /* Rate limit in bytes per second; 0 means unlimited. */
+    uint64_t bytes;       /* Bytes that may be sent now. */
+    struct instant refilled_at;
 };
 
 /* Counters for INFO and the metrics, summed over the local replicas of one keyspace. Every
@@ -205,10 +205,10 @@ struct shard_work_budget {
     uint64_t emitted, applied;
 };
 
-/* Returns how many bytes of log may accumulate before a checkpoint: twice the data in
- * memory, clamped to between `min_bytes` and 8 times `min_bytes`. Compactions rewrite the data
- * of each checkpoint, so a larger store waits for more changes. The
- * upper limit keeps log replay after a restart short. */
+/* Returns how many bytes of log may accumulate before a checkpoint: twice the data in memory,
+ * clamped to between `min_bytes` and 8 times `min_bytes`. Compactions rewrite the data of each
+ * checkpoint, so a larger store waits for more changes. The upper limit keeps log replay after a
+ * restart short. */
 static inline uint64_t checkpoint_log_limit_bytes(uint64_t min_bytes, uint64_t data_bytes)
 {
     enum { DATA_FACTOR = 2, FACTOR_MAX = 8 };
@@ -234,7 +234,7 @@ struct shard_config {
     struct raft_settings raft;
     struct kv kv;
     struct mem *mem;
-    struct store_read_cache *read_cache; /* Read cache shared by all shards; may be NULL. */
+    struct store_read_cache *read_cache; /* Shared by all shards; may be NULL. */
     struct store_shared *shared;         /* See store/fetch.h; may be NULL. */
     /* Maximum keys per storage engine transaction in a checkpoint; 0 means unlimited. */
     uint32_t checkpoint_part_keys;
@@ -429,16 +429,16 @@ struct shard_request {
      * derived the command from another client command, such as DEL from RENAME, the blob
      * is that client command's name. Otherwise the blob is empty. */
     struct bytes origins;
-    /* If the request has an id (`request_id`): a hash of the commands of the whole
-     * transaction, which detects the reuse of the id for other commands. */
+    /* If the request has a `request_id`: a hash of the commands of the whole transaction, which
+     * detects the reuse of the id for other commands. */
     uint64_t txn_fingerprint;
     /* The error that LOCK and FENCE get in this keyspace; ERROR_NONE if locks are
      * supported. */
     enum error_code lock_error;
-    /* Time at which the request first arrived, if that was before the current time `at`;
-     * otherwise 0. Limits on waiting count from this time. */
+    /* Time at which the request first arrived, if that was before `monotonic_now`; otherwise 0.
+     * Limits on waiting count from this time. */
     struct instant arrived_at;
-    /* The requests that already wait for each lock: maps shard_last_lock_wait.wakeup_id to a struct
+    /* The requests that already wait for each lock: maps shard_lock_wait.wakeup_id to a struct
      * shard_lock_queue. NULL if this request is first in its queue or no request waits. */
     const struct hmap *lock_queues;
 };
@@ -483,10 +483,10 @@ struct shard_lock_queue {
 /* Describes the last LOCK ACQUIRE that was refused with SHARD_AWAITS_LOCK: returns what that
  * request waits for, usually a lock, and when the wait ends. */
 struct shard_lock_wait shard_last_lock_wait(const struct shard *s);
-/* Gets the next event that waiting requests may be retried on, and stores it in `wakeup_id`.
- * That is either the hash of a released lock, or the shard_request.ticket of a request
- * whose keys are no longer locked. Returns false if there is none. Call this in each
- * event loop iteration until it returns false. */
+/* Gets the next event that waiting requests may be retried on, and stores it in `wakeup_id`. That
+ * is either the hash of a released lock, or the shard_request.ticket of a request whose keys are no
+ * longer locked. Returns false if there is none. Call this in each event loop iteration until it
+ * returns false. */
 MUST_USE bool shard_next_wakeup(struct shard *s, uint64_t *wakeup_id);
 /* Removes the request with this shard_request.ticket from the queues for keys that
  * transactions have locked, so that later requests can proceed. Unknown tickets are
@@ -511,8 +511,8 @@ typedef void shard_staged_fn(void *ctx, const struct effect *e);
  * committed. Blocking commands such as BLPOP use this to notice new data. Writes of
  * string values are not reported. Pass NULL to stop. */
 void shard_set_staged_callback(struct shard *s, shard_staged_fn *staged, void *ctx);
-/* Returns whether the shard has already executed a request with the CLIENT REQUEST id
- * `request_id`. Returns false for an empty id. */
+/* Returns whether the shard has already executed a request with this CLIENT REQUEST id. Returns
+ * false for an empty id. */
 bool shard_has_request_id(const struct shard *s, struct bytes request_id);
 
 /* Sets what reads on a follower see from now on. Normally that is the applied state. With
@@ -661,9 +661,9 @@ bool shard_has_all_writes_of(const struct shard *s, struct server_id leaver);
  * passed to shard_set_sites(). This replica counts as ready once it has caught up, even if
  * the list changes later. */
 bool shard_are_sites_ready(const struct shard *s, const struct server_id *ids, uint32_t n);
-/* Processes a message from another replica in MODE multi or MODE paxos. Returns false if
- * the message is malformed. `has_space` says whether the WAL and memory have space for
- * other servers' writes. */
+/* Processes a message from another replica in MODE multi or MODE paxos. Returns false if the
+ * message is malformed. `has_space` says whether the WAL and memory have space for other servers'
+ * writes. */
 MUST_USE bool shard_receive_leaderless(struct shard *s, struct server_id from, struct bytes body,
                                        struct block *block, bool has_space, struct instant now,
                                        struct wall_time wall);
@@ -776,8 +776,7 @@ bool shard_has_partial_entry(const struct shard *s);
 /* Moves the timeouts that wait for server `busy` by `ns`. See raft_postpone_timers(). */
 void shard_postpone_timers(struct shard *s, struct server_id busy, uint64_t ns, struct instant now);
 /* Reports that the WAL is synced up to `durable` and written up to `written`. `has_progressed`
- * means that the disk has made progress since the last call, possibly only for other
- * shards. */
+ * means that the disk has made progress since the last call, possibly only for other shards. */
 void shard_on_wal_durable(struct shard *s, struct lsn durable, struct lsn written,
                           bool has_progressed, struct instant now);
 /* Advances the shard's time and fires its Raft timers. */
@@ -824,7 +823,7 @@ struct store_export *shard_open_export(struct shard *s);
 struct shard_catch_up_report {
     struct server_id from; /* 0 if there is nothing to report. */
     bool failed;           /* Verification failed, and a full snapshot will follow. */
-    uint64_t received_bytes, reused_bytes, summary_bytes; /* Sizes in bytes. */
+    uint64_t received_bytes, reused_bytes, summary_bytes;
 };
 
 /* Which entries of a replica's log the shard has kept (term_history.h). The outcome of the
@@ -862,9 +861,8 @@ struct shard_out {
     /* A forced failover has appointed a leader that lacks entries which this replica has
      * committed. The replica has therefore diverged and must be recreated. */
     bool is_diverged;
-    /* If the replica has diverged (`is_diverged`), the range of discarded log entries that are
-     * no longer in memory. They are missing from `discarded` and must be read from
-     * disk. */
+    /* If `is_diverged` is set, the range of discarded log entries that are no longer in memory.
+     * They are missing from `discarded` and must be read from disk. */
     struct log_index diverged_from, diverged_upto;
     /* The shard is idle and sends no Raft heartbeats. The server's own heartbeats stand
      * in for them. */
@@ -901,8 +899,7 @@ struct group_id shard_group(const struct shard *s);
 /* Returns the Raft status. `transferring` is also set while the leader logs the remaining
  * time of each lock in preparation for a leadership transfer. */
 struct raft_info shard_raft_status(const struct shard *s);
-/* Replies with the error `error`, filling in `command` and the shard's keyspace as
- * error_format() does. */
+/* Replies with `error`, filling in `command` and the shard's keyspace as error_format() does. */
 void shard_reply_error(struct shard *s, struct reply *reply, enum error_code error,
                        const char *command);
 /* Returns how many bytes of bulk data the replica may send to server `to` now. See

@@ -225,9 +225,8 @@ MUST_USE enum shard_refusal evaluation_check_can_run(struct shard *s,
  * then undone in the store. */
 enum txn_vote evaluation_vote_on_txn(struct shard *s, const struct shard_request *q,
                                      struct reply *reply, struct buf *effects);
-/* Records the applied index with the current time, so that shard_key_unchanged_ns() can tell how
- * long a key has been unchanged. `applied` is the index from before this event loop
- * iteration. */
+/* Records the applied index with the current time, from which shard_key_unchanged_ns() computes how
+ * long a key has been unchanged. `applied` is the index from before this event loop iteration. */
 void evaluation_sample_applied(struct shard *s, struct log_index applied);
 /* Returns whether the key, or one of its hash fields, has expired and is still stored. */
 bool evaluation_is_key_expired(struct shard *s, struct bytes key, struct wall_time now);
@@ -287,9 +286,9 @@ void acceptor_record_lookup(struct shard *s, struct bytes key, bool found, const
  * `to`, or to the end if `to` is NULL. Before the reply is sent, a majority must confirm
  * that this replica has missed no write in that range. */
 void acceptor_record_scan(struct shard *s, struct key_position from, const struct key_position *to);
-/* Returns the position by which a client identifies a MODE paxos write: the hash slot and
- * its last accepted ballot. `reply_index` is shard_reply_condition.reply_index, which in this mode
- * holds the hash slot plus 1. */
+/* Returns the position by which a client identifies a MODE paxos write: the hash slot and its last
+ * accepted ballot. `reply_index` comes from the reply condition, and in this mode holds the hash
+ * slot plus 1. */
 struct shard_position acceptor_position(const struct shard *s, struct log_index reply_index);
 /* Reports a newly logged entry to the Paxos core, which replicates the entry if this
  * server wrote it. */
@@ -430,8 +429,8 @@ struct instant lock_wake_time(struct shard *s);
 /* Returns whether a ready leader has a timer (lease) for exactly the locks in the store
  * (invariant S6 in shard_state.h). */
 bool lock_leases_are_valid(const struct shard *s);
-/* Queues `wakeup_id` for shard_next_wakeup() to return. `wakeup_id` is the hash of a released lock,
- * or the ticket of a request that may be retried. */
+/* Queues `wakeup_id` for shard_next_wakeup() to return. The id is the hash of a released lock, or
+ * the ticket of a request that may be retried. */
 void shard_queue_wakeup(struct shard *s, uint64_t wakeup_id);
 /* Returns whether the request is a LOCK ACQUIRE that has to wait, usually because the
  * lock is held. The caller then refuses the request with SHARD_AWAITS_LOCK. */
@@ -444,8 +443,8 @@ void lock_on_rollback(struct shard *s, const struct shard_request *q);
 enum error_code lock_check_fences(struct shard *s, const struct shard_request *q);
 /* Executes a LOCK or FENCE command. This implements view.lock; `ctx` is the shard. */
 void lock_run_command(void *ctx, const struct command_call *call);
-/* Adds the remaining time of at most `locks_max` locks to the current log entry. Starts at the
- * scan position (`place`, `skip`) and advances it. Returns false after the last lock. */
+/* Adds the remaining time of at most `locks_max` locks to the current log entry. Starts at the scan
+ * position (`place`, `skip`) and advances it. Returns false after the last lock. */
 bool lock_emit_remaining_times(struct shard *s, struct key_position *place, uint32_t *skip,
                                uint32_t locks_max);
 

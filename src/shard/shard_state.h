@@ -1,25 +1,25 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The state of one shard replica. The invariants below use these terms:
  *
- *  mark           a number that the Raft core assigns to each batch of log writes
- *  lazy           a batch that counts as durable once written, without a sync
- *  held message   an outgoing Raft message that waits for a mark to become durable
- *  staged         applied to the store's overlay of uncommitted changes
- *  closed prefix  a key prefix that the shard refuses to serve (close.c)
- *  lease          the leader's timer for one lock (txn/lock.c)
+ *     mark            a number that the Raft core assigns to each batch of log writes
+ *     lazy            a batch that counts as durable once written, without a sync
+ *     queued message  an outgoing Raft message that waits for a mark to become durable
+ *     staged          applied to the store's overlay of uncommitted changes
+ *     closed prefix   a key prefix that the shard refuses to serve (closed_prefix.c)
+ *     lease           the leader's timer for one lock (txn/lock.c)
  *
  * These invariants hold between calls:
  *
- *  S1  `applied` never exceeds the Raft commit index and never decreases.
- *  S2  Effects are staged only while this replica leads in `leader_term`, or while it is a
- *      follower that shows entries up to `received.last_index` > `applied`.
- *  S3  The marks in `pending` are above `durable_mark`. Marks and LSNs are ascending. A
- *      lazy mark counts once its LSN is written, but never before an earlier mark.
- *  S4  Every held message waits for a mark above `durable_mark`. For each mark there is
- *      at most one message per peer, term and kind. Rejections count as a separate kind.
- *  S5  Every closed prefix, whether staged or committed, is in `maybe_closed`.
- *  S6  A ready leader has a lease for exactly the locks in its store, including staged
- *      changes. */
+ *     S1  `applied` never exceeds the Raft commit index and never decreases.
+ *     S2  Effects are staged only while this replica leads in `leader_term`, or while it is
+ *         a follower that shows entries up to `uncommitted.last_index` > `applied`.
+ *     S3  The marks in `pending` are above `durable_mark`. Marks and LSNs are ascending. A
+ *         lazy mark counts once its LSN is written, but never before an earlier mark.
+ *     S4  Every queued message waits for a mark above `durable_mark`. For each mark there is
+ *         at most one message per peer, term and kind. Rejections count as a separate kind.
+ *     S5  Every closed prefix, whether staged or committed, is in `maybe_closed`.
+ *     S6  A ready leader has a lease for exactly the locks in its store, including staged
+ *         changes. */
 #pragma once
 
 #include "base/heap.h"
@@ -49,17 +49,16 @@ struct outgoing_snapshot {
     struct server_id to; /* The follower; 0 if this sender is unused. */
     /* Reader of the checkpoint being sent; NULL while waiting for a checkpoint. */
     struct store_snapshot *snapshot;
-    /* Offsets in the snapshot stream up to which bytes were acknowledged and sent. The
-     * send buffer `send_buffer` holds the bytes from `acked` on. */
+    /* Offsets in the snapshot stream up to which bytes were acknowledged and sent. `send_buffer`
+     * holds the bytes from `acked` on. */
     uint64_t acked, sent;
     /* Offset that the receiver has reached, possibly in an earlier attempt. Bytes before
      * it are read but not sent. */
     uint64_t receiver_offset;
     struct buf send_buffer;
-    bool has_read_all; /* The send buffer `send_buffer` reaches the end of the snapshot stream. */
+    bool has_read_all;    /* `send_buffer` reaches the end of the snapshot stream. */
     bool is_rate_limited; /* The rate limit is delaying the next piece of the snapshot. */
-    /* Times of the last reply, of the last progress of `acked` (or the start), and of the
-     * next retransmission. */
+    /* Progress means that the transfer has started or that `acked` has advanced. */
     struct instant last_reply_at, last_progress_at, resend_at;
     /* From feature level 4, the state of the transfer (catch_up/snapshot_sender.c). The
      * send buffer and its offsets are then unused. */
@@ -108,14 +107,14 @@ struct applied_sample {
 struct applied_samples {
     struct applied_sample ring[APPLIED_SAMPLES_MAX]; /* A ring whose oldest sample is at `first`. */
     uint32_t first, n;
-    /* The applied index and the time at which it last changed. `when` is set to 0 once
-     * this sample has been copied into the ring `at`. */
+    /* The applied index and the time at which it last changed. `when` is set to 0 once this sample
+     * has been copied into `ring`. */
     struct applied_sample newest;
-    struct instant next_sample_at; /* Time at which the applied index is sampled next. */
+    struct instant next_sample_at;
     /* Entries up to this index were applied at least `dedup_keep_ns` ago. */
     struct log_index expired_upto;
-    /* The previous value of `expired_upto`. In MODE paxos, a server that does not own a hash slot
-     * removes the slot's request ids only up to this index. */
+    /* In MODE paxos, a server that does not own a hash slot removes the slot's request ids only up
+     * to this index. */
     struct log_index previous_expired_upto;
 };
 
@@ -144,15 +143,15 @@ struct shard_locks {
     /* Term in which the lock timers (`leases`) were created from the locks in the store;
      * 0 if they have not been created. */
     struct term term;
-    struct hmap leases;          /* Maps the hash of a lock's name to its struct lease. */
-    struct heap leases_by_end;   /* The locks' timers (struct lease), ordered by end time. */
-    bool has_last_token;         /* The store has a record of the last fencing token. */
-    struct instant leader_since; /* Time at which this replica became leader. */
+    struct hmap leases;        /* Maps the hash of a lock's name to its struct lease. */
+    struct heap leases_by_end; /* The locks' timers (struct lease), ordered by end time. */
+    bool has_last_token;       /* The store has a record of the last fencing token. */
+    struct instant leader_since;
     /* A new leader may have to wait before it issues the first fencing token. This is the
      * end of that wait if a request is waiting; otherwise 0. */
     struct instant token_wait_until;
-    /* Queue of the u64 values that shard_next_wakeup() returns: hashes of released locks, and
-     * ids of waiting requests that may be retried. */
+    /* Queue of the u64 values that shard_next_wakeup() returns: hashes of released locks, and ids
+     * of waiting requests that may be retried. */
     struct buf wakeups;
     struct shard_lock_wait last_wait;
     struct lock_handoff handoff;
@@ -207,7 +206,7 @@ enum shard_job_kind {
     SHARD_JOB_INSTALL,
     SHARD_JOB_DIGEST,
     SHARD_JOB_SWEEP,
-    SHARD_JOB_STATE_TRANSFER, /* MODE multi state transfer (multi/site_state.c). */
+    SHARD_JOB_STATE_TRANSFER, /* MODE multi only (multi/site_state.c). */
 };
 
 struct shard {
@@ -274,8 +273,8 @@ struct shard {
     /* If `entry_block` is the receive buffer of a request or message, the part of that
      * buffer that is the entry; otherwise empty. */
     struct bytes entry_in_place;
-    /* The current request's receive buffer, if the shard may build the log entry inside
-     * it (see shard_request.borrowed_block); otherwise NULL. */
+    /* The current request's receive buffer, if the shard may build the log entry inside it (see
+     * shard_request.borrowed_block); otherwise NULL. */
     struct block *borrowed_block;
     size_t borrowed_offset;
     const struct shard_request *request; /* The request being evaluated, or NULL. */
@@ -327,8 +326,8 @@ struct shard {
     /* ---- keyspace events (notifications.c) ---- */
     /* Keyspace events of the request being evaluated; NULL if events are disabled. */
     struct event_collector *events;
-    /* Keyspace events that are held back until their writes are committed. The unsent
-     * events start at offset `pending_events_offset`. */
+    /* Keyspace events that wait until their writes are committed. The unsent events start at
+     * `pending_events_offset`. */
     struct buf pending_events;
     size_t pending_events_offset;
 

@@ -171,8 +171,8 @@ static struct log_index last_matching_index(const struct raft *raft, const struc
     return (struct log_index){0};
 }
 
-/* Returns the first index after `matching` whose entry can never be committed, or 0. An entry
- * that is older than the history proves nothing, and one that is newer may still commit. */
+/* Returns the first index after `matching` whose entry can never be committed, or 0. An entry that
+ * is older than the history proves nothing, and one that is newer may still commit. */
 static struct log_index first_lost_index(const struct raft *raft, const struct term_ends *ends,
                                          struct log_index matching)
 {

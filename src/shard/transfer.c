@@ -142,8 +142,7 @@ void transfer_end_all(struct shard *s)
     snapshot_receiver_free(s);
 }
 
-/* Drops the bytes that the receiver already has from the front of the send buffer
- * (x->send_buffer). */
+/* Drops the bytes that the receiver already has from the front of the send buffer. */
 static void drop_acked_bytes(struct shard *s, struct outgoing_snapshot *x)
 {
     const uint64_t more = x->receiver_offset > x->acked ? x->receiver_offset - x->acked : 0;
@@ -184,9 +183,9 @@ bool transfer_on_reply(struct shard *s, const struct raft_msg *m)
     return true;
 }
 
-/* Returns the offset in the store's snapshot stream at which the send buffer (x->send_buffer)
- * ends. The transmitted stream has the encoded Raft membership in front of the store's
- * stream, so that length is subtracted. */
+/* Returns the offset in the store's snapshot stream at which the send buffer ends. The transmitted
+ * stream has the encoded Raft membership in front of the store's stream, so that length is
+ * subtracted. */
 static uint64_t stream_offset(const struct outgoing_snapshot *x)
 {
     const struct bytes extra = store_snapshot_base(x->snapshot).extra;
@@ -227,8 +226,8 @@ static void refill_rate_limit(struct shard *s)
 
     if (ns > NS_PER_SEC) ns = NS_PER_SEC;
     const uint64_t more = ns * (r->bytes_per_s / 1000) / NS_PER_MS;
-    /* Less than one byte has accrued. Keep the time of the last refill (`refilled_at`) unchanged,
-     * so that fractions of a byte accumulate. */
+    /* Less than one byte has accrued. Keep `refilled_at` unchanged, so that fractions of a byte
+     * accumulate. */
     if (more == 0 && r->refilled_at.ns != 0) return;
     r->bytes = r->bytes + more < burst ? r->bytes + more : burst;
     r->refilled_at = s->now;
@@ -245,9 +244,9 @@ bool transfer_consume_rate(struct shard *s, uint64_t bytes)
     return true;
 }
 
-/* Queues the unsent part of the send buffer (x->send_buffer). If `should_probe` is set and all
- * bytes are acknowledged, sends an empty last piece to ask whether the follower has
- * finished installing the snapshot. */
+/* Queues the unsent part of the send buffer. If `should_probe` is set and all bytes are
+ * acknowledged, sends an empty last piece to check whether the follower has finished installing the
+ * snapshot. */
 static void send_pieces(struct shard *s, struct outgoing_snapshot *x, bool should_probe)
 {
     const struct store_base base = store_snapshot_base(x->snapshot);

@@ -33,7 +33,7 @@ struct ci_results {
     uint32_t n_seeds_passed[PLANS_MAX], n_seeds_failed[PLANS_MAX];
     /* For each plan, a bit for each seed below 64 that has passed without a mutant. */
     uint64_t passed_seed_bits[PLANS_MAX];
-    /* For each plan, the outcome of replay_seed() if the batch has run that seed. */
+    /* For each plan, the fingerprint of replay_seed() if the batch has run that seed. */
     struct run_fingerprint replay_fingerprints[PLANS_MAX];
 };
 
@@ -209,8 +209,8 @@ static bool on_plan_run_done(void *ctx, uint32_t i, const struct run_options *op
     return true;
 }
 
-/* Prints the result of a test plan. A plan passes if all its seeds pass, and each event
- * that the plan must cover (mark, see report.h) occurred with at least one seed. */
+/* Prints the result of a plan. A plan passes if all its seeds pass, and at least one seed has
+ * reached each of its coverage counters (marks, see report.h). */
 static void print_plan_result(struct ci_results *t, uint32_t plan)
 {
     const struct plan *p = plan_at(plan);
@@ -371,8 +371,8 @@ struct mutant_search {
     struct ci_results *results;
     enum mutant mutant;
     uint32_t n_plans, n_runs_done;
-    /* Number of seeds to skip, so that the search starts at the seed that detected this
-     * deliberate bug (mutant) in the past. The skipped seeds are tried last. */
+    /* The search starts at the seed that caught this mutant in the past, and tries the skipped
+     * seeds last. */
     uint64_t n_seeds_skipped;
     bool is_caught;
     const struct plan *plan;
@@ -380,10 +380,9 @@ struct mutant_search {
     char failure_text[160];
 };
 
-/* Returns how many seeds to skip in the search for a run that detects the deliberate bug
- * `mutant`. The search then starts at the seed that detected the bug in the past, as
- * listed in tests/seeds/caught.txt. Skipped seeds are tried last, so an outdated list
- * only makes the search slower. */
+/* Returns how many seeds to skip, so that the search starts at the seed that caught `mutant` in the
+ * past, as listed in tests/seeds/caught.txt. Skipped seeds are tried last, so an outdated list only
+ * makes the search slower. */
 static uint64_t count_seeds_to_skip(const struct ci_options *options, const char *mutant)
 {
     FILE *file = fopen("tests/seeds/caught.txt", "r");
@@ -437,8 +436,8 @@ static bool on_mutant_run_done(void *ctx, uint32_t i, const struct run_options *
 
     (void)i;
     if (report->result != REPORT_FAILED || search->is_caught) return !search->is_caught;
-    /* The failure counts only if the deliberate bug (mutant) caused it, so the same run
-     * must pass without that bug. */
+    /* The failure counts only if the mutant caused it, so the same run must pass without the
+     * mutant. */
     if (!passes_without_mutant(search->results, *options)) return true;
     search->is_caught = true;
     search->plan = options->plan;
@@ -464,7 +463,7 @@ static bool mutant_search_init(struct mutant_search *search, struct ci_results *
     return is_selected;
 }
 
-/* `ctx` is an array with a search for each mutant. An unused search has no tally. */
+/* `ctx` is an array with a search for each mutant. In an unused search, `results` is NULL. */
 static bool next_first_mutant_run(void *ctx, uint32_t i, struct run_options *out)
 {
     struct mutant_search *search = (struct mutant_search *)ctx + i;

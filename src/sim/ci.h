@@ -20,8 +20,8 @@ struct ci_options {
     uint32_t n_jobs;
     uint32_t run_seconds_max;
     bool runs_replays, runs_mutants;
-    /* Requires every event that a plan must cover (mark, see report.h). A plan gets
-     * additional seeds while one of its marks is missing. */
+    /* Fails a plan if no seed reaches one of its coverage counters (marks, see report.h). A plan
+     * gets additional seeds while a mark is missing. */
     bool requires_marks;
     bool runs_long_plans;             /* Includes the plans for which ci_plan_is_long() is true. */
     struct distance_options distance; /* Applies to the seeds of the plans. */
@@ -41,7 +41,7 @@ static inline bool ci_plan_is_long(const struct plan *plan)
  * nothing failed, and 1 otherwise. */
 int ci_run(const struct ci_options *options);
 
-/* Returns the deliberate bug (mutant) with this name, or MUTANT_NONE. */
+/* Returns the mutant with this name, or MUTANT_NONE. */
 enum mutant mutant_by_name(const char *name);
-/* Prints the name and description of each deliberate bug (mutant). */
+/* Prints the name and description of each mutant. */
 void mutants_print_all(void);

@@ -213,9 +213,9 @@ enum report_result { REPORT_NONE = 0, REPORT_PASSED, REPORT_FAILED };
 
 struct run_report {
     enum report_result result;
-    uint64_t trace_hash; /* Hash of the run's events. Identical runs have the same trace. */
-    uint64_t n_events;   /* Number of events executed. */
-    uint64_t ended_ns;   /* Virtual time at the end of the run. */
+    uint64_t trace_hash; /* Hash of the run's events. Identical runs have the same hash. */
+    uint64_t n_events;
+    uint64_t ended_ns; /* Virtual time at the end of the run. */
     /* Longest time that a client waited for a reply during the faults. */
     uint64_t longest_wait_ns;
     uint64_t marks[MARK_END];

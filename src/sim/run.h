@@ -1,12 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Executes runs. A run is one plan with one seed, and has four phases:
  *
- *   setup         The servers start and join, and every shard gets its replicas.
- *   faults        Clients send requests while the fault schedule is injected.
- *   quiet period  All faults have ended, and every workload must make progress
- *                 again (`is_quiet_period` in the code).
- *   final checks  Every key is read once more. The checkers then verify the
- *                 histories, the replica states and the memberships. */
+ *   setup          The servers start and join, and every shard gets its replicas.
+ *   faults         Clients send requests while the fault schedule is injected.
+ *   quiet period   All faults have ended, and every workload must make progress.
+ *   final checks   Every key is read once more. The checkers then verify the
+ *                  histories, the replica states and the memberships. */
 #pragma once
 
 #include "sim/faults/plan.h"
@@ -31,9 +30,9 @@ _Noreturn void run_in_this_process(const struct run_options *options);
  * `out`. */
 void run_in_child(const struct run_options *options, struct run_report *out);
 
-/* A batch of `n` runs, of which `n_jobs` execute concurrently. next_run() fills in the options
- * of run `i`, or returns false to skip that run. on_done() is called when a run ends, and
- * returns false to stop the batch. */
+/* A batch of `n` runs, of which `n_jobs` execute concurrently. next_run() fills in the options of
+ * run `i`, or returns false to skip that run. on_done() is called when a run ends, and returns
+ * false to stop the batch. */
 struct run_batch {
     uint32_t n, n_jobs;
     void *ctx;

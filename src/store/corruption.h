@@ -1,29 +1,30 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What a store does with corrupt records.
  *
- * A key whose record or large value is corrupt, and a collection with a corrupt page, are
- * put into quarantine. The store then never returns or changes their data:
+ * A key whose record or large value is corrupt, and a collection with a corrupt page, are put into
+ * quarantine. The store then never returns or changes their data:
  *
  *  - A lookup returns false and a walk skips the key. Both increment store_read_failure_count(),
- *    which distinguishes the result from a missing key.
+ *    which
+ *    distinguishes the result from a missing key.
  *  - The first read of a corrupt page or piece cannot return at all. It increments
  *    store_read_failure_count() and leaves through store_try_read() (base/unwind.h).
  *  - An effect that builds on the old data is skipped.
  *
- * The quarantine of a key ends when a write that replaces or deletes the whole key is
- * committed. A wipe or an installed snapshot ends all quarantines. Each checkpoint saves
- * the quarantine list, because a record that has missed an effect must stay unreadable even
- * if the disk later returns the original bytes.
+ * The quarantine of a key ends when a write that replaces or deletes the whole key is committed. A
+ * wipe or an installed snapshot ends all quarantines. Each checkpoint saves the quarantine list,
+ * because a record that has missed an effect must stay unreadable even if the disk later returns
+ * the original bytes.
  *
  * A corrupt file of the storage engine destroys ranges of records (lost_ranges.h).
  *
  * A store that an earlier release has written may lack records for which no range is listed. A
  * snapshot, backup or resharding that finds fewer keys than were counted therefore fails, and the
- * store then "lacks records". Such a store still serves its keys, because the count may be what is
- * wrong (recount.h).
+ * store then has "missing records". Such a store still serves its keys, because the count may be
+ * what is wrong (recount.h).
  *
- * A store is halted if no part of its state can be trusted, for example because the state of
- * a transaction is corrupt. The shard must then stop using the store until a snapshot is
+ * A store is halted if no part of its state can be trusted, for example because the state of a
+ * transaction is corrupt. The shard must then stop using the store until a snapshot is
  * installed. */
 #pragma once
 
@@ -73,7 +74,7 @@ void store_count_skipped_effect(struct store *s, int8_t keys);
 /* Returns how many checkpoints have corrected the totals, for tests and the simulator. */
 uint32_t store_correction_count(const struct store *s);
 
-/* A discovery to be logged. */
+/* Newly detected corruption that is to be logged. */
 struct corruption_event {
     enum {
         CORRUPTION_KEY = 1,         /* The key `key` is corrupt. */
@@ -85,7 +86,7 @@ struct corruption_event {
     } kind;
     struct bytes key; /* At most the first STORE_INLINE_KEY_MAX bytes of the key. */
 };
-/* Returns each discovery once, and false if there is no new one. */
+/* Gets the next event that has not been returned yet. Returns false if there is none. */
 bool store_next_corruption_event(struct store *s, struct corruption_event *out);
 
 /* ---- verifying all records of the store immediately (scrub.c) ---- */

@@ -40,7 +40,7 @@ void data_size_continue_count(struct store *s, struct data_size *size, uint32_t 
 /* ---- the changes of one log entry ---- */
 
 struct size_change {
-    uint64_t upto;           /* Only the places below this one count. */
+    uint64_t upto;           /* Only the sort positions below this one count. */
     uint64_t added, removed; /* In bytes. */
     bool is_unknown;         /* The size of a replaced version could not be read. */
 };

@@ -1,10 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Measures the data size of a store, which shard/evict/limit.h defines. The store does not
- * keep the size. The caller counts the existing data once, and then adds the changes of
- * each log entry.
+/* Measures the data size of a store, which shard/evict/limit.h defines. The store does not keep the
+ * size. The caller counts the existing data once, and then adds the changes of each log entry.
  *
- * The count proceeds in the order of places while writes continue. A change counts only if
- * the count has passed its place, because otherwise the count will see the result. */
+ * The count proceeds in the order of sort positions while writes continue. A change counts only if
+ * the count has passed its sort position, because otherwise the count will see the result. */
 #pragma once
 
 #include "store/store.h"
@@ -14,7 +13,7 @@ enum { DATA_SIZE_PER_KEY = 64 };
 
 /* All zeros means that nothing has been counted. */
 struct data_size {
-    uint64_t bytes;        /* The size of the items whose places are below `counted_upto`. */
+    uint64_t bytes; /* The size of the items whose sort positions are below `counted_upto`. */
     uint64_t counted_upto; /* DATA_SIZE_COMPLETE when all items have been counted. */
 };
 

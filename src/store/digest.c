@@ -1,21 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Computes a shard's digest: a hash of its last checkpoint, used to check that replicas
- * are equal.
+/* Computes a shard's digest: a hash of its last checkpoint, used to check that replicas are equal.
  *
- * The digest is based on the sum of the hashes of all records, each with its key and sort
- * position (place). Replicas that applied the same log therefore agree, regardless of
- * write order, storage key prefix (generation) or checkpoint timing. A record's bytes,
- * including its log index, depend only on the applied entries, so they are hashed as
- * stored.
+ * The digest is based on the sum of the hashes of all records, each with its key and sort position.
+ * Replicas that applied the same log therefore agree, regardless of write order, generation or
+ * checkpoint timing. A record's bytes, including its log index, depend only on the applied entries,
+ * so they are hashed as stored.
  *
- * In MODE multi, each replica has its own log and removes tombstones on its own schedule.
- * The sum then covers only user keys, and only the part of their CRDT state that is equal
- * on all replicas (crdt/cell.h).
+ * In MODE multi, each replica has its own log and removes tombstones on its own schedule. The sum
+ * then covers only user keys, and only the part of their CRDT state that is equal on all replicas
+ * (crdt/cell.h).
  *
- * In MODE paxos, each acceptor also has its own log. A key is hashed with the ballot of
- * its last change. The pages of a collection differ between acceptors, so its elements are
- * hashed by walking the tree. Instead of a log index, a hash of the accepted ballots of all hash
- * slots (buckets) identifies the state that was hashed (digest.position). */
+ * In MODE paxos, each acceptor also has its own log. A key is hashed with the ballot of its last
+ * change. The pages of a collection differ between acceptors, so its elements are hashed by
+ * iterating over the tree. Instead of a log index, a hash of the accepted ballots of all hash slots
+ * identifies the state that was hashed (digest.position). */
 #include "base/check.h"
 #include "base/hash.h"
 #include "base/temporary.h"
@@ -23,8 +21,7 @@
 #include "store/multi/cells.h"
 #include "store/quarantine.h"
 
-/* The stored item (a user key, an internal record or a B+tree page) that the background
- * job is currently adding to the digest, which is the hash of the shard's data. */
+/* The stored item that the job is currently adding to the digest. */
 struct hashed_item {
     struct store_job *job;
     struct data_key at;
@@ -134,9 +131,9 @@ static uint64_t hash_cell(struct hashed_item *l)
     return h == 0 ? 0 : hash64_seed((struct bytes){l->key.at + 5, l->key.len - 5}, h);
 }
 
-/* If the current item is the Paxos state of a hash slot, adds a hash of its accepted
- * ballots to job->ballots_hash. That sum shows whether two replicas have hashed the same
- * state. The promised ballot is left out because it differs between servers. */
+/* If the current item is the Paxos state of a hash slot, adds a hash of its accepted ballots to
+ * job->ballots_hash. That sum shows whether two replicas have hashed the same state. The promised
+ * ballot is left out because it differs between servers. */
 static void add_ballots_to_digest(struct hashed_item *l)
 {
     struct cursor in = cursor_of(l->r.value);

@@ -1,15 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Finds the keys whose TTL has expired. Expiry times are recorded in three places: in the
+/* Finds the keys whose TTL has expired. Expiry times are recorded in three structures: in the
  * current memtable, in the frozen memtable that a checkpoint is writing (both as struct
- * hint), and in the storage engine's expiry index ('T' keys). The earliest of these
- * entries is the next candidate.
+ * expiry_hint), and in the storage engine's expiry index ('T' keys). The earliest of these entries
+ * is the next candidate.
  *
- * A candidate counts only if it matches the key's newest committed version. Otherwise the
- * candidate is skipped permanently. If the key has an uncommitted change, usually the
- * deletion of the expired key, the candidate is set aside ("parked"). Committing the
- * change makes the candidate obsolete, and discarding the change restores it. A thousand
- * keys that expire together therefore cost a thousand steps, because no call rescans the
- * keys whose deletion is in progress. */
+ * A candidate counts only if it matches the key's newest committed version. Otherwise the candidate
+ * is skipped permanently. If the key has an uncommitted change, usually the deletion of the expired
+ * key, the candidate is "parked". Committing the change makes the candidate obsolete, and
+ * discarding the change restores it. A thousand keys that expire together therefore cost a thousand
+ * steps, because no call rescans the keys whose deletion is in progress. */
 #include "base/check.h"
 #include "store/quarantine.h"
 

@@ -42,8 +42,9 @@ uint64_t store_fetch_key(struct store *s, struct bytes key);
 /* Like store_fetch_key(), for the next record that applying `e` needs. `merges` means that
  * even an effect which replaces the key reads the old version, as in MODE multi. */
 uint64_t store_fetch_effect(struct store *s, const struct effect *e, bool merges);
-/* Returns whether recent lookups have read from the storage engine. Each call makes those
- * lookups less recent. store_fetch_effect() is too slow to call for data in memory. */
+/* Returns whether recent lookups have read from the storage engine. Each call counts down from the
+ * last such read, so the result eventually becomes false. store_fetch_effect() is too slow to call
+ * for data in memory. */
 bool store_recently_read_engine(struct store *s);
 
 /* Sets whether a read of a collection's page may start a fetch instead of waiting. Such a read

@@ -3,16 +3,16 @@
  *
  * When a corrupt storage engine is copied (disk/engine_copy.h), the copy lacks the unreadable
  * records, and nothing shows which keys they had. Each generation therefore lists the ranges of
- * places in which records may be missing. In such a *lost range*, a lookup that finds nothing
- * fails as if the key were corrupt (corruption.h), and so does a walk. A wipe or an installed
- * snapshot ends the loss, because both start a new generation.
+ * sort positions in which records may be missing. In such a *lost range*, a lookup that finds
+ * nothing fails as if the key were corrupt (corruption.h), and so does a walk. A wipe or an
+ * installed snapshot ends the loss, because both start a new generation.
  *
  * The list is stored under the storage engine key 'U' u32be generation. Each entry is:
  *
- *      u64 first place   u64 last place
+ *      u64 first position   u64 last position
  *
- * An entry whose first place is after its last place stands for lost pieces of large values, or
- * for lost entries of the expiry index. No lookup can mistake those for missing keys. */
+ * An entry whose first position is after its last position stands for lost pieces of large values,
+ * or for lost entries of the expiry index. No lookup can mistake those for missing keys. */
 #pragma once
 
 #include "store/disk/record.h"
@@ -22,7 +22,7 @@ struct lost_range {
 };
 
 #define LOST_RANGE_EMPTY ((struct lost_range){1, 0})
-/* A generation with more ranges than this gets one range that covers all places. */
+/* A generation with more ranges than this gets one range that covers all sort positions. */
 enum { LOST_RANGES_MAX = 256, LOST_RANGE_BYTES = 16 };
 
 /* Adds `range` to the list of the generation `gen`. Runs inside a job, and returns 0 or an
@@ -41,11 +41,12 @@ struct accept_loss_job {
     struct group_id group;
     bool had_loss; /* The result: whether the shard had lost ranges. */
 };
-/* Returns such a job. */
+/* Returns a job that accepts the loss of the missing records of `group`. */
 struct accept_loss_job accept_loss_job_new(struct kv kv, struct mem *mem, struct group_id group);
 
 /* ---- for use within src/store ---- */
 /* Reads the list of the store's generation. Halts the store if system items may be lost. */
 void lost_ranges_load(struct store *s);
-/* Counts a failed read and returns true if a place from `first` to `last` is in a lost range. */
+/* Counts a failed read and returns true if a sort position from `first` to `last` is in a lost
+ * range. */
 bool lost_ranges_fail_if_overlap(struct store *s, uint64_t first, uint64_t last);

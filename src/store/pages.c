@@ -9,14 +9,14 @@
 #include "store/orphan_pages.h"
 #include "store/quarantine.h"
 
-/* The context of the B+tree callbacks (struct tree_pages) while one effect (a logged
- * state change) is applied to a collection. */
+/* The context of the B+tree callbacks (struct tree_pages) while one effect is applied to a
+ * collection. */
 struct page_writer {
     struct store *s;
     struct log_index index;
     struct tree_id id;
-    /* The effect (logged state change) being applied. If its value is in a
-     * reference-counted buffer (block), the value can be shared instead of copied. */
+    /* The effect being applied. If its value is in a block, the value can be shared instead of
+     * copied. */
     const struct effect *e;
     /* The log entry being applied is already committed and cannot be undone, so the
      * collection's committed B+tree pages may be modified in place. */
@@ -45,8 +45,7 @@ uint64_t store_page_position(struct store *s, struct tree_id id, uint64_t number
     return page_position_at(h->first_page_position, number);
 }
 
-/* Looks up a collection's B+tree page in the small cache of recently used pages (struct
- * hand). Returns the page's in-memory version (node), or NULL. Each command needs several
+/* Looks up a page in the collection cache, and returns its node or NULL. Each command needs several
  * pages, so this lookup avoids even building the page's key. */
 static inline struct node *find_cached_page(struct store *s, struct tree_id id, uint64_t number)
 {
@@ -77,10 +76,9 @@ struct bytes store_peek_page(struct store *s, struct tree_id id, uint64_t number
     return n != NULL && node_type(n) == ITEM_PAGE ? node_page(n) : (struct bytes){NULL, 0};
 }
 
-/* Returns a B+tree page that the collection refers to and that must therefore exist. The
- * storage engine is searched even if s->kept.whole says that all keys are in memory. That
- * flag does not cover pages: some pages, such as those of lists, are evicted from memory
- * without clearing the flag. */
+/* Returns a B+tree page that the collection refers to and that must therefore exist. The storage
+ * engine is searched even if node_memory.has_all_keys is set. That flag does not cover pages: some
+ * pages, such as those of lists, are evicted from memory without clearing the flag. */
 static NOT_INLINED struct bytes find_required_page(struct store *s, struct tree_id id,
                                                    uint64_t number)
 {
@@ -198,7 +196,7 @@ static void on_put_page(void *ctx, uint64_t number, struct bytes content, bool i
         stage_page(writer, number, is_external ? ITEM_EXTERNAL_VALUE : ITEM_PAGE, content, 0);
 }
 
-/* Applies an edit to the root page, if that page is the end of shelf->record. */
+/* Applies an edit to the root page, if that page is the end of writer->record. */
 static bool edit_root_page(const struct page_writer *writer, struct bytes root,
                            const struct page_edit *edit)
 {
@@ -454,10 +452,9 @@ bool store_find_deleted_tree(struct store *s, struct bytes *key)
     return false;
 }
 
-/* Each call removes at most PAGES_MAX pages of the deleted collection. `deleted_key` is the key
- * of the internal record (system item) that lists the collection as deleted. That record
- * stores the position at which to continue, so that removed pages are not scanned again.
- * The record is deleted after the last page. */
+/* Each call removes at most PAGES_MAX pages. The system item `deleted_key` stores the position at
+ * which to continue, so that removed pages are not scanned again. That item is deleted after the
+ * last page. */
 void store_stage_page_sweep(struct store *s, struct log_index index, struct bytes deleted_key)
 {
     enum { PAGES_MAX = 200 };

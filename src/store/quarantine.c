@@ -3,10 +3,10 @@
  *
  * The list is stored under the storage engine key 'Q' u32be generation. Each entry is:
  *
- *      u64 place   blob suffix
+ *      u64 position   blob suffix
  *
- * The entry of a collection names its page 0, whichever page is corrupt. The entry for
- * orphan pages names page 0 of the tree whose id has all bits set. */
+ * The entry of a collection names its page 0, whichever page is corrupt. The entry for orphan pages
+ * names page 0 of the tree whose id has all bits set. */
 #include "store/quarantine.h"
 
 #include "base/check.h"
@@ -363,8 +363,8 @@ static bool is_obsolete(struct store *s, const struct data_key *at)
     return store_find_system_item(s, (struct bytes){deleted_key, sizeof deleted_key}, &item);
 }
 
-/* Returns false if a checkpoint has replaced the record since the report's author read
- * it. */
+/* Returns false if a checkpoint has replaced the record since the reporting reader read that
+ * record. */
 static bool is_still_corrupt(const struct store *s, struct bytes stored_key)
 {
     const struct kv kv = s->config.kv;

@@ -15,15 +15,15 @@ void quarantine_add_failed_read(struct store *s, const struct data_key *at);
 _Noreturn void quarantine_and_unwind(struct store *s, uint64_t position, struct bytes key);
 /* Puts an item into quarantine, as quarantine_add_failed_read() does, but counts no failed read. */
 void quarantine_add(struct store *s, const struct data_key *at);
-/* Notes that a reader of the checkpoint has not found all records. */
+/* Records that a reader of the checkpoint has not found all records. */
 void quarantine_flag_missing_records(struct store *s);
 /* Counts a failed read, and puts nothing into quarantine. */
 void quarantine_count_failure(struct store *s);
 /* Keeps a copy of the generation's list of lost ranges (lost_ranges.h). */
 void quarantine_set_lost_ranges(struct store *s, struct bytes list);
-/* Returns that list. Requires that s->quarantine is not NULL. */
+/* Returns the generation's list of lost ranges. Requires that s->quarantine is not NULL. */
 struct bytes quarantine_lost_ranges(const struct store *s);
-/* Notes that no records are missing. */
+/* Records that no records are missing. */
 void quarantine_clear_missing_records(struct store *s);
 /* Returns true if the item's record in the storage engine is in quarantine. */
 bool quarantine_has_record(const struct store *s, const struct data_key *at);
@@ -39,7 +39,7 @@ void quarantine_on_commit(struct store *s, const struct node *n);
 
 /* Reads the quarantine list of the store's checkpoint. */
 void quarantine_load(struct store *s);
-/* Gives the quarantine list to the checkpoint job that is being created. */
+/* Passes the quarantine list to the checkpoint job that is being created. */
 void quarantine_begin_save(struct store *s);
 /* Writes the job's quarantine list. Runs inside the checkpoint job. */
 int quarantine_write_list(const struct store_job *job, const struct engine_batch *b);

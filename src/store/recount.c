@@ -63,8 +63,8 @@ void recount_set_root_counts(struct store_job *job)
     job->root.system_items = clamp_count(c.system_items);
 }
 
-/* Adds to the totals in memory what the completed checkpoint has found them to lack. A
- * later wipe has made the totals of the keys exact again. */
+/* Corrects the totals in memory by the error that the completed checkpoint has found. After a later
+ * wipe, the totals of the keys are already exact. */
 static void correct_totals(struct store *s)
 {
     const struct store_job *job = s->job;

@@ -18,7 +18,7 @@
 
 #include "store/store_state.h"
 
-/* Notes the totals of the memtable that is being frozen. */
+/* Saves the totals of the memtable that is being frozen. */
 void recount_on_freeze(struct store *s);
 /* Prepares s->job, which writes the next part of a checkpoint. */
 void recount_begin_job(struct store *s);

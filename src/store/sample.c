@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Merges the memtables and the storage engine by place alone (sample.h). */
+/* Merges the memtables and the storage engine by sort position alone (sample.h). */
 #include "store/sample.h"
 
 #include "store/store_state.h"
@@ -8,8 +8,8 @@
 
 enum { LAYERS = 3, ENGINE_LAYER = LAYERS - 1 };
 
-/* The current key of each layer, newest layer first, and the positions in the memtables. A
- * layer that has no further key has the place NO_POSITION. */
+/* The current key of each layer, newest layer first, and the iterators of the memtables. A layer
+ * that has no further key is at NO_POSITION. */
 struct sample_layers {
     struct key_ref current[LAYERS];
     struct runs_iter iters[ENGINE_LAYER];
@@ -62,7 +62,7 @@ static void open_layers(struct sample_layers *l, struct store *s, uint64_t from)
     set_engine_key(s, l, exists, key);
 }
 
-/* Advances each layer whose current key has this place, and returns the steps taken. */
+/* Advances each layer whose current key has this sort position, and returns the steps taken. */
 static int64_t advance_layers(struct sample_layers *l, struct store *s, uint64_t position)
 {
     struct bytes key;
@@ -76,7 +76,7 @@ static int64_t advance_layers(struct sample_layers *l, struct store *s, uint64_t
     return 1 + (int64_t)(len / SCAN_BYTES_PER_STEP);
 }
 
-/* Returns the storage engine's current key. Only its record has the whole of a long key. */
+/* Returns the storage engine's current key. A long key is complete only in its record. */
 static struct bytes current_engine_key(const struct sample_layers *l)
 {
     const bool is_long = l->suffix.len > STORE_INLINE_KEY_MAX;

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Lists the places of adjacent committed keys without reading the keys. Each key in memory
- * that store_scan() reads costs a cache miss, although most eviction policies rank a key by
- * its place alone.
+/* Lists the sort positions of adjacent committed keys without reading the keys. Each key in memory
+ * that store_scan() reads costs a cache miss, although most eviction policies rank a key by its
+ * position alone.
  *
- * The result is approximate: of several keys with the same place, at most one is listed. */
+ * The result is approximate: of several keys with the same position, at most one is listed. */
 #pragma once
 
 #include "store/scan.h"

@@ -24,6 +24,6 @@ struct store_scan {
     void *ctx;
 };
 
-/* Calls scan->visit() for each item, and stops only between two
- * places. Returns false if the scan has passed the last item. */
+/* Calls scan->visit() for each item, and stops only between two sort positions. Returns false if
+ * the scan has passed the last item. */
 bool store_scan(struct store *s, struct store_scan *scan);

@@ -14,8 +14,8 @@
 #include "store/memory/page_undo.h"
 #include "store/quarantine.h"
 
-/* Limits for the pools of free chunks (struct chunk_pool). Some freed memory is kept for
- * reuse, because fresh memory costs one page fault per page. */
+/* Limits for the pools of free chunks. Some freed memory is kept for reuse, because new memory
+ * costs one page fault per page. */
 enum {
     POOL_CHUNKS_PER_CALL = 2,
     POOL_SIZE_DIVISOR = 8,
@@ -109,9 +109,8 @@ static void collection_cache_put(struct store *s, struct node *n, bool staged)
 
 /* ---- closing, sizes and maintenance ---- */
 
-/* Records that the store holds `bytes` of free chunks that it does not need. These bytes
- * count as reclaimable (mem->reclaimable), so they never cause a request to be refused for lack
- * of memory. */
+/* Records that the store holds `bytes` of free chunks that it does not need. These bytes count as
+ * reclaimable, so they never cause a request to be refused for lack of memory. */
 static void set_unused_bytes(struct store *s, uint64_t bytes)
 {
     s->config.mem->reclaimable += bytes - s->unused_bytes;
@@ -430,8 +429,7 @@ static struct block *load_full_value(struct store *s, struct bytes key, struct i
     return item->block;
 }
 
-/* Returns how the effect (logged state change) `e` changes the number of keys: 1, 0 or
- * -1. */
+/* Returns how the effect `e` changes the number of keys: 1, 0 or -1. */
 static int8_t key_count_delta(const struct effect *e)
 {
     if (e->kind == EFFECT_DELETE) return (e->flags & EFFECT_WAS_TOMBSTONE) != 0 ? 0 : -1;
@@ -439,8 +437,7 @@ static int8_t key_count_delta(const struct effect *e)
     return (e->flags & EFFECT_CREATED) != 0;
 }
 
-/* Creates the node (in-memory version of a key) that results from the logged state change
- * `e`. Returns NULL if `e` changes nothing. */
+/* Creates the node that results from the effect `e`. Returns NULL if `e` changes nothing. */
 static struct node *make_node_for_effect(struct store *s, struct log_index index,
                                          const struct effect *e, uint64_t position)
 {
@@ -608,9 +605,8 @@ static void enqueue_staged_node(struct store *s, struct node *n)
     collection_cache_put(s, n, true);
     struct node *replaced = overlay_put(&s->overlay, n);
     if (replaced == NULL) return;
-    /* `n` replaces `replaced`, an older uncommitted version of the same key. A commit may
-     * skip the older version, so `n` inherits its `needs_last_part` flag, which makes a multi-part
-     * checkpoint write the key in its last part. */
+    /* `n` replaces an older uncommitted version of the same key. A commit may skip the older
+     * version, so `n` inherits its flag `needs_last_part`. */
     n->needs_last_part |= replaced->needs_last_part;
     n->replaces_staged = true;
     node_links(replaced)->replaced_at = node_changed_at(n);
@@ -728,7 +724,8 @@ static void stage_effect(struct store *s, struct log_index index, const struct e
 
     s->allows_page_fetch = false;
     store_trim_chunk_pools(s);
-    /* A corrupt page ends only this effect, unless the caller wants to be cut short too. */
+    /* A corrupt page aborts only this effect, unless the caller is already inside
+     * store_try_read(). */
     if (s->unwind.innermost == NULL && effect_reads_data(e))
         (void)store_try_read(s, run_stage_effect, &a);
     else

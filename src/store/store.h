@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The store holds the data of one shard replica. A lookup searches four layers, newest
- * first:
+/* The store holds the data of one shard replica. A lookup searches four layers, newest first:
  *
  *      overlay          staged (uncommitted) changes: a leader's writes, and writes
  *                       that a follower shows before they commit
@@ -8,11 +7,11 @@
  *      frozen memtable  the memtable that a checkpoint is writing
  *      storage engine   the state as of the last checkpoint (disk/kv.h)
  *
- * store_stage() puts an effect (a logged state change) into the overlay under a log
- * index. store_commit() moves staged changes to the memtable. store_discard_staged()
- * discards all staged changes when leadership is lost. store_discard_staged_from() discards only
- * the newest, so a command can be evaluated and then undone. A follower uses store_apply(), which
- * stages and commits. Checkpoints, snapshots and digests see only committed state.
+ * store_stage() puts an effect into the overlay under a log index. store_commit() moves staged
+ * changes to the memtable. store_discard_staged() discards all staged changes when leadership is
+ * lost. store_discard_staged_from() discards only the newest, so a command can be evaluated and
+ * then undone. A follower uses store_apply(), which stages and commits. Checkpoints, snapshots and
+ * digests see only committed state.
  *
  * Small staged changes of collection pages bypass the overlay (memory/page_undo.h).
  *
@@ -25,41 +24,40 @@
  *
  *  job          Work on the storage engine that the host runs on a background thread.
  *               A store has at most one job at a time.
- *  place        A key's sort position (struct key_position): its hash slot, then 48 bits
+ *  position     A key's sort position (struct key_position): its hash slot, then 48 bits
  *               of its hash. The order is the same on all replicas.
  *  system item  An internal record of the shard, such as a lock (data/item.h). System
  *               items sort after all user keys.
- *  mark         An item of type ITEM_TOMBSTONE: a MODE multi tombstone.
  *  wipe         The removal of all user keys, as by FLUSHALL. System items remain.
  *  generation   A number that prefixes all of a shard's data in the storage engine and
  *               is never reused. A wipe, a snapshot install or a drop only switches
  *               the generation. A later job deletes ("sweeps") the old data.
  *  piece        1 MB of a larger value. The engine stores each piece separately.
- *  deadline     The expiry time of a key. The store never expires a key itself;
- *               store_next_expired_key() tells the leader which keys have expired.
+ *  expiry       The time at which a key's TTL ends. The store never expires a key
+ *               itself; store_next_expired_key() finds the expired keys.
  *
  * KEYS IN THE STORAGE ENGINE
  *
- *    'R' u32be group                                   the shard's root record
- *    'G'                                               the next generation
- *    'G' u32be gen                                     a generation to be swept
- *    'D' u32be gen  u64be place  key...                one item's record
- *    'P' u32be gen  u64be place  key... u32be n        piece n of a large value
- *    'T' u32be gen  u64be deadline u64be place key...  the expiry index
+ *    'R' u32be group                                      the shard's root record
+ *    'G'                                                  the next generation
+ *    'G' u32be gen                                        a generation to be swept
+ *    'D' u32be gen  u64be position  key...                one item's record
+ *    'P' u32be gen  u64be position  key... u32be n        piece n of a large value
+ *    'T' u32be gen  u64be expiry u64be position key...    the expiry index
  *
- * The root record holds struct store_base, the generation, and the numbers of keys and
- * system items. A key longer than STORE_INLINE_KEY_MAX bytes is truncated and followed by its
- * 128-bit hash; the record then contains the whole key. A wipe copies the system items
- * into the new generation. disk/record.h has the layout of the values.
+ * The root record holds struct store_base, the generation, and the numbers of keys and system
+ * items. A key longer than STORE_INLINE_KEY_MAX bytes is truncated and followed by its 128-bit
+ * hash; the record then contains the whole key. A wipe copies the system items into the new
+ * generation. disk/record.h has the layout of the values.
  *
  * MEMORY
  *
- * The caller limits the overlay (through Raft's limit on uncommitted bytes) and the
- * memtable (by starting a checkpoint according to store_memtable_bytes()). The store
- * copies its arguments, except that it keeps a reference to a large value in a block.
- * Results of lookups and walks are valid until the next store_release_records(),
- * store_renew_reader() or change to the store. For a value that the engine stores in pieces, a
- * result has only the length; read the bytes with store_read_value().
+ * The caller limits the overlay (through Raft's limit on uncommitted bytes) and the memtable (by
+ * starting a checkpoint according to store_memtable_bytes()). The store copies its arguments,
+ * except that it keeps a reference to a large value in a block. Results of lookups and walks are
+ * valid until the next store_release_records(), store_renew_reader() or change to the store. For a
+ * value that the engine stores in pieces, a result has only the length; read the bytes with
+ * store_read_value().
  *
  * The invariants S1 to S13 are in store_state.h. */
 #pragma once
@@ -156,9 +154,9 @@ struct store_base store_checkpoint_base(const struct store *s);
 /* Looks up the newest version of a key, including uncommitted changes. Returns true and
  * sets *out if the key is stored. In MODE multi, the result may be a tombstone. */
 bool store_find(struct store *s, struct bytes key, struct item *out);
-/* Starts prefetching the data that the effect (logged state change) `e` will need into
- * the CPU cache, so that the cache misses of several keys overlap. Batches of about
- * STORE_PREFETCH_BATCH keys work best. Call store_finish_prefetch() after each batch. */
+/* Starts prefetching the data that the effect `e` will need into the CPU cache, so that the cache
+ * misses of several keys overlap. Batches of about STORE_PREFETCH_BATCH keys work best. Call
+ * store_finish_prefetch() after each batch. */
 void store_prefetch_effect(struct store *s, const struct effect *e);
 struct resp_peeked;
 /* Like store_prefetch_effect(), for a command. */
@@ -172,10 +170,10 @@ void store_finish_prefetch(struct store *s);
  * pieces, and lookups and walks return only its length. */
 void store_read_value(struct store *s, struct bytes key, uint64_t from, uint64_t len,
                       struct buf *out);
-/* Finds the first key whose sort position (place) is at or after `from`. Several keys can
- * share a position, so the first `skip` keys of the first position found are skipped.
- * Sets *place, *key and *out to the key's position, name and item. Includes uncommitted
- * changes and omits MODE multi tombstones. Returns false at the end. */
+/* Finds the first key whose sort position is at or after `from`. Several keys can share a position,
+ * so the first `skip` keys of the first position found are skipped. Sets *position, *key and *out
+ * to the key's position, name and item. Includes uncommitted changes and omits MODE multi
+ * tombstones. Returns false at the end. */
 bool store_next_key(struct store *s, struct key_position from, uint32_t skip,
                     struct key_position *position, struct bytes *key, struct item *out);
 /* Like store_next_key(), but includes MODE multi tombstones. */
@@ -240,8 +238,8 @@ struct block *store_start_value_load(struct store *s, struct bytes key, const st
  * remains. */
 bool store_continue_value_loads(struct store *s);
 
-/* Applies an effect (state change) of log entry `index` to the overlay, which holds the
- * uncommitted changes. `index` must not be lower than that of any staged change. */
+/* Applies an effect of log entry `index` to the overlay, which holds the uncommitted changes.
+ * `index` must not be lower than that of any staged change. */
 void store_stage(struct store *s, struct log_index index, const struct effect *e);
 /* Like store_stage(), but faster. Log entry `index` must already be committed in the log,
  * and the store must hold no uncommitted changes of other entries. This function may
@@ -269,8 +267,8 @@ bool store_has_staged(const struct store *s);
 uint64_t store_staged_count(const struct store *s);
 /* Returns the memory that the uncommitted (staged) changes use, in bytes. */
 uint64_t store_staged_bytes(const struct store *s);
-/* Applies an effect (state change) of the committed log entry `index` directly to the
- * committed state. The store must hold no uncommitted changes. */
+/* Applies an effect of the committed log entry `index` directly to the committed state. The store
+ * must hold no uncommitted changes. */
 void store_apply(struct store *s, struct log_index index, const struct effect *e);
 
 /* Sets *key to the expired key with the earliest expiry time <= `now`, and returns false
@@ -301,8 +299,7 @@ uint64_t store_evict_first_bytes(const struct store *s);
 /* Freezes the memtable for a checkpoint and starts an empty one. `base` must be the last
  * applied log position. Does nothing if a frozen memtable already exists. */
 void store_freeze_memtable(struct store *s, const struct store_base *base);
-/* Returns true if a frozen memtable exists: one that store_freeze_memtable() has set aside and
- * that a checkpoint has not yet written completely. */
+/* Returns true if a frozen memtable exists, which a checkpoint has not yet written completely. */
 bool store_has_frozen_memtable(const struct store *s);
 /* Calls store_freeze_memtable() and returns the background job that writes the frozen memtable to
  * the storage engine, or NULL if the store already has a job. The previous checkpoint
@@ -353,14 +350,13 @@ void store_snapshot_read(struct store_snapshot *snap, uint64_t offset, size_t by
 /* Like store_snapshot_open(), but the snapshot omits corrupt records instead of failing.
  * The receiver of a differential snapshot reads its old data in this way. */
 struct store_snapshot *store_snapshot_open_lenient(struct store *s);
-/* Sets *record to the next record of the snapshot stream and *place to its sort position.
- * The record is valid until the next call, and is empty if a corrupt record was omitted.
- * Only the last record includes its checksum, so equal items give equal records. Returns
- * false at the end, or if the snapshot has failed. Do not mix this function with
- * store_snapshot_read(). */
+/* Sets *record to the next record of the snapshot stream and *position to its sort position. The
+ * record is valid until the next call, and is empty if a corrupt record was omitted. Only the last
+ * record includes its checksum, so equal items give equal records. Returns false at the end, or if
+ * the snapshot has failed. Do not mix this function with store_snapshot_read(). */
 bool store_snapshot_next(struct store_snapshot *snap, uint64_t *position, struct bytes *record);
-/* Appends a record from store_snapshot_next() to `stream`, in the form that
- * store_install_receive() accepts. *chain is the checksum of the previous record, or 0. */
+/* Appends a record from store_snapshot_next() to `stream`, in the form that store_install_receive()
+ * accepts. *last_checksum is the checksum of the previous record, or 0. */
 void store_snapshot_append_record(struct buf *stream, struct bytes record, uint64_t *last_checksum);
 /* Closes the snapshot and ends its read transaction on the storage engine. */
 void store_snapshot_close(struct store_snapshot *snap);

@@ -1,45 +1,45 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The private state of a store, and the functions that the files in src/store share.
- * store.h defines the terms. A "node" is one version of a key or other item in memory
- * (memory/node.h). A node is "staged" until its log entry is committed, and "dead" once a
- * newer committed node has replaced it. The "queue" is the list of staged nodes, oldest
- * first. A "hint" is a memtable's record of a key's expiry time.
+/* The private state of a store, and the functions that the files in src/store share. store.h
+ * defines the terms. A "node" is one version of a key or other item in memory (memory/node.h). A
+ * node is "staged" until its log entry is committed, and "dead" once a newer committed node has
+ * replaced it. The "queue" is the list of staged nodes, oldest first. An "expiry hint" is a
+ * memtable's record of a key's expiry time.
  *
  * The following invariants hold between calls. The names are fields of struct store.
  *
- *  S1  A node is in the queue from its staging until it is committed or discarded. The
- *      overlay holds the latest staged node of each key, but no user key that was
- *      staged before a staged wipe (`n_staged_wipes` counts those wipes). The overlay is empty
- *      when the queue is empty.
- *  S2  `staged` and `n_committed` count nodes, and committed <= staged. Allocations in
- *      `staging` are numbered by `staged`, and are unused once committed.
- *  S3  There is at most one job. While job.kind is not 0, the event loop does not change
- *      `job`, `taken`, or the frozen memtable's nodes and their order.
- *  S4  `reader` shows the engine as of `root`, or as of a later commit that changed only
- *      keys of this shard that are in the frozen memtable. If root.gen is 0, the engine
- *      holds nothing of this shard.
- *  S5  `count` counts the committed keys and system items. `count_with_staged` also includes
- *      the staged changes. After wrong flags, both are wrong until a checkpoint (recount.h).
- *  S6  Every committed record with an expiry time has a hint in its memtable or, if the
- *      record is in the engine, an expiry index entry at or after `expiry_cursor`. The
- *      exception is a record that was skipped because its key has a staged change.
- *  S7  `index` points to each key's newest committed node, if that node is in memory,
- *      and to no other node. All other nodes in kept.nodes are dead.
- *  S8  While draft.whole is set, `entry_undo` describes what the newest staged log index
- *      changed: the previous end of the queue, the previous counts, and the staged nodes
- *      that it replaced. Those nodes are linked through their unused `next_part_start` field.
- *  S9  A committed node's log index determines its layer. The node is in the memtable if
- *      the index is after the last freeze, else in the frozen memtable if the index is
- *      after `root`, else only in the engine and the read cache.
- *  S10 While kept.whole is set, every visible key in the engine has a node in `index`.
- *      This does not apply to collection pages.
- *  S11 The nodes in kept.free_lists are dead. No memtable refers to those that are available
- *      for reuse.
- *  S12 While `ttl_scan` is NULL, `ttls` has the totals of the committed keys with a TTL.
- *  S13 A committed page has uncommitted edits exactly if `page_undo` lists them
- *      (memory/page_undo.h). Such a page has the log index of its last edit, and each such
- *      index has a node in the queue. As an exception to S9, the page is in no memtable
- *      from a freeze until its next edit is committed. */
+ *   S1  A node is in the queue from its staging until it is committed or discarded. The
+ *       overlay holds the latest staged node of each key, but no user key that was
+ *       staged before a staged wipe. The overlay is empty when the queue is empty.
+ *   S2  `n_staged` and `n_committed` count nodes, and n_committed <= n_staged. Allocations
+ *       in `staging` are numbered by `n_staged`, and are unused once committed.
+ *   S3  There is at most one job. While job.kind is not 0, the event loop does not change
+ *       `job`, `install_batch`, or the frozen memtable's nodes and their order.
+ *   S4  `reader` shows the engine as of `root`, or as of a later commit that changed only
+ *       keys of this shard that are in the frozen memtable. If root.gen is 0, the engine
+ *       holds nothing of this shard.
+ *   S5  `count` counts the committed keys and system items. `count_with_staged` also
+ *       includes the staged changes. If the flags of an effect were wrong, both counts are
+ *       wrong until a checkpoint (recount.h).
+ *   S6  Every committed record with an expiry time has an expiry hint in its memtable or,
+ *       if the record is in the engine, an expiry index entry at or after `expiry_cursor`.
+ *       The exception is a record that was skipped because its key has a staged change.
+ *   S7  `index` points to each key's newest committed node, if that node is in memory,
+ *       and to no other node. All other nodes in node_memory.nodes are dead.
+ *   S8  While entry_undo.is_valid is set, `entry_undo` describes what the newest staged
+ *       log index changed: the previous end of the queue, the previous counts, and the
+ *       staged nodes that it replaced. Those are linked through their unused `next` field.
+ *   S9  A committed node's log index determines its layer. The node is in the memtable if
+ *       the index is after the last freeze, else in the frozen memtable if the index is
+ *       after `root`, else only in the engine and the read cache.
+ *   S10 While node_memory.has_all_keys is set, every visible key in the engine has a node
+ *       in `index`. This does not apply to collection pages.
+ *   S11 The nodes in node_memory.free_lists are dead. No memtable refers to those that are
+ *       available for reuse.
+ *   S12 While `ttl_scan` is NULL, `ttls` has the totals of the committed keys with a TTL.
+ *   S13 A committed page has uncommitted edits exactly if `page_undo` lists them
+ *       (memory/page_undo.h). Such a page has the log index of its last edit, and each such
+ *       index has a node in the queue. As an exception to S9, the page is in no memtable
+ *       from a freeze until its next edit is committed. */
 #pragma once
 
 #include "base/buf.h"
@@ -89,7 +89,7 @@ struct recount {
     uint32_t corrections;
 };
 
-/* Returns 0 for a count that wrong flags have taken below zero. */
+/* Returns 0 for a count that has dropped below zero because the flags of effects were wrong. */
 static inline uint64_t clamp_count(uint64_t count)
 {
     return count > INT64_MAX ? 0 : count;
@@ -98,31 +98,27 @@ static inline uint64_t clamp_count(uint64_t count)
 /* The state of the store's background job. A job may access only this struct, the frozen
  * memtable, the received snapshot records and the storage engine. */
 struct store_job {
-    /* Must be the first field, because run_copy_job() casts its argument to struct store_job. */
+    /* Must be the first field, because run() casts its argument to struct store_job. */
     struct kv_job kv;
     enum store_job_kind kind;
     struct group_id group;
-    /* The shard's generation (the prefix of its keys in the storage engine) when the job
-     * was created. */
+    /* The shard's generation when the job was created. */
     uint32_t gen;
-    /* The generation (storage key prefix) of the snapshot being received, or 0.
-     * JOB_INSTALL writes the snapshot under this generation, and JOB_SWEEP must not
-     * delete that data. */
+    /* The generation of the snapshot being received, or 0. JOB_INSTALL writes the snapshot under
+     * this generation, and JOB_SWEEP must not delete that data. */
     uint32_t install_gen;
-    /* JOB_CHECKPOINT, JOB_INSTALL: the generation (storage key prefix) that the job
-     * writes under. */
+    /* JOB_CHECKPOINT, JOB_INSTALL: the generation that the job writes under. */
     uint32_t new_gen;
     const struct memtable *frozen;
-    /* JOB_CHECKPOINT: a large checkpoint is written in parts, in key order. These are the
-     * sort positions at which this part and the next part start. `next_part_start` is 0 after the
-     * last part. */
+    /* JOB_CHECKPOINT: a large checkpoint is written in parts, in key order. These are the sort
+     * positions at which this part and the next part start. `next_part_start` is 0 after the last
+     * part. */
     uint64_t part_start, next_part_start;
     /* JOB_CHECKPOINT: number of keys to write per transaction, or 0 to write all keys in
      * one. */
     uint32_t keys_max;
-    /* JOB_CHECKPOINT: a large checkpoint is written in several transactions. Each one but
-     * the last writes this root record (the shard's checkpoint metadata), which still
-     * names the previous complete checkpoint. */
+    /* JOB_CHECKPOINT: the root record that each part but the last writes. That record still names
+     * the previous complete checkpoint. */
     struct root_record partial_root;
     bool bug_part_is_complete;
     /* JOB_INSTALL: the validated records of a received snapshot that this job writes. */
@@ -151,29 +147,26 @@ struct store_job {
     struct item_counts count_error;
     bool corrects_counts;
     uint64_t digest;
-    /* JOB_DIGEST in MODE multi: the hash covers data with a TTL, so the hash depends on
-     * the time. */
+    /* JOB_DIGEST in MODE multi: the hash covers data with a TTL. */
     bool depends_on_time;
-    /* JOB_DIGEST: the replica whose data is hashed belongs to a MODE paxos shard. */
+    /* JOB_DIGEST: the shard is a MODE paxos shard. */
     bool is_paxos;
     /* JOB_DIGEST in MODE paxos: the allocator of the background thread. */
     struct mem digest_mem;
     /* JOB_DIGEST in MODE paxos: sum of the hashes of all accepted ballots. Replicas with
      * equal sums must hold the same data. */
     uint64_t ballots_hash;
-    /* JOB_REPLACE_STORE: the config of the store being replaced. `replaced_gen` is that store's
-     * generation (storage key prefix). */
+    /* JOB_REPLACE_STORE: the config and the generation of the store being replaced. */
     struct store_config replaced_config;
     uint32_t replaced_gen;
-    /* The shard's root record (its checkpoint metadata) that the job writes. JOB_DIGEST
-     * writes nothing and keeps the root record of the checkpoint being hashed here. */
+    /* The root record that the job writes. JOB_DIGEST writes nothing, and keeps the root record of
+     * the checkpoint being hashed here. */
     struct root_record root;
 };
 
-/* The state of a snapshot that is being received. When a background job is to write the
- * received records, they move from the buffer `received` to the store's field `taken`. The
- * snapshot can then be abandoned, and the next one started, while that job is still
- * writing. */
+/* The state of a snapshot that is being received. When a background job is to write the received
+ * records, they move from `received` to store.install_batch. The snapshot can then be abandoned,
+ * and the next one started, while that job is still writing. */
 struct snapshot_install {
     bool has_header, has_ended, is_invalid;
     uint64_t offset; /* Number of stream bytes accepted so far. */
@@ -182,12 +175,11 @@ struct snapshot_install {
     size_t validated_bytes;
     uint64_t last_checksum; /* The previous record's checksum, which seeds the next checksum. */
     struct item_counts counts;
-    bool has_items; /* At least one key or other item of the snapshot has been received. */
-    /* The generation (storage key prefix) under which the snapshot is written, or 0 until
-     * the first batch is written. */
+    bool has_items;
+    /* The generation under which the snapshot is written, or 0 until the first batch is written. */
     uint32_t gen;
-    /* Sort position of the last item received. `last` holds that item's key in its stored
-     * form. Both are used to check that the items arrive in order. */
+    /* The sort position and the key suffix of the last item received. Both are used to check that
+     * the items arrive in order. */
     uint64_t last_position;
     struct buf last_suffix;
     /* Value length of the last item. A large value follows in 1 MB pieces, whose sizes
@@ -204,8 +196,8 @@ struct install_batch {
     bool is_last;
 };
 
-/* The information needed to undo the uncommitted changes of the newest log entry, without
- * rebuilding the whole map of uncommitted changes (the overlay). */
+/* The information needed to undo the staged changes of the newest log entry without rebuilding the
+ * overlay. */
 struct entry_undo {
     /* The last uncommitted change of the earlier log entries, or NULL. An undo cuts the
      * list of changes after this one. */
@@ -215,8 +207,7 @@ struct entry_undo {
     struct node *replaced;
     struct item_counts count_with_staged;
     uint64_t n_staged;
-    /* The undo information in this struct is valid. An uncommitted FLUSHALL, or
-     * committing any change, invalidates it. */
+    /* An uncommitted FLUSHALL, or the commit of any change, makes the undo information invalid. */
     bool is_valid;
     /* Since this log entry made its first change, the search for expired keys has skipped
      * keys that have uncommitted changes. An undo must make the search consider those
@@ -224,10 +215,10 @@ struct entry_undo {
     bool has_parked_expiries;
 };
 
-/* struct collection_cache_data is a small direct-mapped cache of pointers to recently used
- * collection records and B+tree pages, indexed by their sort position (place). The cache exists
- * because a command looks up the same few records and pages many times. The cache is cleared
- * whenever one of them may move in memory or be freed. */
+/* The collection cache is a small direct-mapped cache of pointers to recently used collection
+ * records and B+tree pages, indexed by their sort position. The cache exists because a command
+ * looks up the same few records and pages many times. The cache is cleared whenever one of them may
+ * move in memory or be freed. */
 enum { COLLECTION_CACHE_BITS = 9 };
 struct collection_cache_data {
     struct node *nodes[1 << COLLECTION_CACHE_BITS];
@@ -237,19 +228,15 @@ struct collection_cache_data {
     struct buf encoded;         /* A buffer for encoding the record of a collection. */
 };
 struct collection_cache {
-    /* The cache of recently used collection records and B+tree pages, or NULL if no
-     * collection was used since the shard was last idle. */
+    /* NULL if no collection was used since the shard was last idle. */
     struct collection_cache_data *data;
-    /* A bitmap with one bit per slot of hand->node. A set bit means that the slot is
-     * valid. */
+    /* One bit for each element of data->nodes. */
     uint64_t valid_bits[(1 << COLLECTION_CACHE_BITS) / 64];
-    /* The collection passed to the last store_page_position() call, for which `first_page_position`
-     * is cached. */
+    /* The collection of the last store_page_position() call. */
     struct tree_id last_tree;
-    /* Sort position (place) of page 0 of the collection `last_tree`, or 0 if not computed
-     * yet. */
+    /* The sort position of page 0 of `last_tree`, or 0 if not computed yet. */
     uint64_t first_page_position;
-    /* Sort position (place) of the key of the collection that was looked up last. */
+    /* The sort position of the key of the collection that was looked up last. */
     uint64_t last_record_position;
 };
 
@@ -299,14 +286,13 @@ struct store {
      * which the next part starts, or 0 before the first part. */
     uint64_t next_part_start;
     struct arena staging;
-    /* The pool of free memory chunks for committed data. These chunks are large, and have
-     * their own pool so that the small chunks of `small_chunk_pool` do not displace them. */
+    /* The free chunks for committed data. These chunks are large, and have their own pool so that
+     * the chunks of `small_chunk_pool` do not displace them. */
     struct chunk_pool chunk_pool;
-    /* The pool of free memory chunks for uncommitted changes and for the memtable's
-     * expiry times. */
+    /* The free chunks for uncommitted changes and for the memtable's expiry hints. */
     struct chunk_pool small_chunk_pool;
-    /* Bytes in the free chunk pool `chunk_pool` that exceed what the store keeps for reuse,
-     * and in `old_index`. They are also counted in config.node_memory->unused_bytes. */
+    /* Bytes in `chunk_pool` that exceed what the store keeps for reuse, and in `old_index`. They
+     * are also counted in config.read_cache->unused_bytes. */
     uint64_t unused_bytes;
 
     struct hash_index index;
@@ -320,20 +306,17 @@ struct store {
         uint64_t position;
         const void *entry, *node;
     } last_found;
-    /* Sort positions (places) of the keys that are being prefetched into the CPU
-     * cache. */
+    /* The sort positions of the keys that are being prefetched into the CPU cache. */
     uint64_t prefetch_queue[STORE_PREFETCH_BATCH];
     uint32_t n_prefetch_queued;
     struct node_memory {
-        /* The memory of all committed key versions (nodes), including those in the read
-         * cache. */
+        /* The memory of all committed nodes, including those in the read cache. */
         struct arena nodes;
         /* Memory chunks and large values that were removed from the arena `nodes` but
          * cannot be freed yet, because a running checkpoint may still read them. */
         struct arena pending_free;
-        /* Free lists of replaced key versions (dead nodes), whose space new versions can
-         * reuse. The lists never include space that memory compaction has already passed
-         * and is about to free. */
+        /* The dead nodes whose space new nodes can reuse. The lists never include space that memory
+         * compaction has already passed and is about to free. */
         struct node_free_lists free_lists;
         /* Total bytes of the committed key versions in `nodes`, including their large
          * values. */
@@ -351,17 +334,16 @@ struct store {
          * write them, so that their space could not be reused. The two counts are for the
          * current and the previous checkpoint. */
         uint64_t pinned_bytes, previous_pinned_bytes;
-        /* The shard is idle: nothing was committed since the last store_trim_idle() call. */
+        /* Nothing was committed since the last store_trim_idle() call. */
         bool is_idle;
         /* Bytes of the oldest chunk of the arena `nodes` that memory compaction has
          * already processed. */
         size_t compacted_bytes;
-        /* Size of the read cache: the part of `used_bytes` that is in no memtable, because it
-         * is already on disk. Also included in the server-wide total,
-         * config.node_memory->cached_bytes. */
+        /* Size of the read cache: the part of `used_bytes` that is in no memtable, because it is
+         * already on disk. Also included in the server-wide total, config.read_cache->bytes. */
         uint64_t cached_bytes;
         /* The part of `used_bytes` that no checkpoint has written yet. Also included in the
-         * server-wide total, config.node_memory->dirty_bytes. */
+         * server-wide total, config.read_cache->dirty_bytes. */
         uint64_t dirty_bytes;
         /* Every user key is in memory, so a lookup that finds nothing in memory need not
          * search the storage engine (invariant S10). */
@@ -369,7 +351,7 @@ struct store {
     } node_memory;
 
     struct buf long_key;
-    struct value_load *value_loads; /* Large values that are being loaded (disk/fill.c). */
+    struct value_load *value_loads; /* See disk/value_load.c. */
     /* The pieces that disk/verification.c has verified in this event loop iteration. */
     uint32_t verified_pieces;
     bool verification_waits; /* A verification needs another step. */
@@ -393,9 +375,9 @@ struct store {
     bool has_installed;
     struct store_digest digest;
 
-    /* The corrupt keys and collections (corruption.c), or NULL if none was ever found. */
+    /* The corrupt keys and collections (quarantine.c), or NULL if none was ever found. */
     struct quarantine *quarantine;
-    uint64_t n_read_failures; /* See store_read_failure_count(). */
+    uint64_t n_read_failures;
     bool is_halted;
     struct store *owner; /* See store_set_owner(). */
     struct unwind unwind;
@@ -411,8 +393,7 @@ struct store {
 
 /* ---- functions shared within src/store ---- */
 
-/* Returns the slot of struct collection_cache_data for the sort position `position`. That struct
- * caches recently used collection records and B+tree pages. */
+/* Returns the index in the collection cache for a sort position. */
 static inline uint32_t collection_cache_index(uint64_t position)
 {
     return (uint32_t)(position * UINT64_C(0x9E3779B97F4A7C15) >> (64 - COLLECTION_CACHE_BITS));
@@ -437,7 +418,7 @@ static inline bool collection_cache_is_staged(const struct collection_cache *h, 
     return h->data->is_staged[collection_cache_index(position)];
 }
 
-/* Invalidates the cache of recently used collection records and B+tree pages. */
+/* Invalidates all entries of the collection cache. */
 static inline void collection_cache_clear(struct collection_cache *h)
 {
     memset(h->valid_bits, 0, sizeof h->valid_bits);
@@ -451,14 +432,12 @@ static inline void collection_cache_invalidate(struct collection_cache *h, uint6
     h->valid_bits[at / 64] &= ~(UINT64_C(1) << at % 64);
 }
 
-/* Returns the cache of recently used collection records and B+tree pages, and allocates
- * the cache if necessary. */
+/* Returns the data of the collection cache, and allocates that data if necessary. */
 struct collection_cache_data *collection_cache_get_or_create(struct store *s);
-/* Frees the cache of recently used collection records and B+tree pages. */
+/* Frees the data of the collection cache. */
 void collection_cache_free(struct store *s);
 
-/* Looks up `key` in the cache of recently used collection records and B+tree pages.
- * Returns NULL on a miss. */
+/* Returns the cached collection record or page with this key, or NULL. */
 static inline struct node *collection_cache_find(const struct collection_cache *h,
                                                  uint64_t position, struct bytes key)
 {
@@ -475,9 +454,8 @@ static inline struct node *collection_cache_find_last_key(const struct collectio
     return collection_cache_find(h, h->last_record_position, key);
 }
 
-/* Returns the key's newest version (node) in memory, committed or not, or NULL. Sets
- * *hidden to true if that result is final, so that the storage engine need not be
- * searched. */
+/* Returns the key's newest version (node) in memory, committed or not, or NULL. Sets *is_definitive
+ * to true if that result is final, so that the storage engine need not be searched. */
 struct node *store_find_newest_node(struct store *s, uint64_t position, struct bytes key,
                                     bool *is_definitive);
 /* Like store_find(), but the caller passes the sort position `position` of `key`. The key
@@ -498,19 +476,17 @@ void store_read_at_position(struct store *s, uint64_t position, struct bytes key
 struct node *store_stage_node(struct store *s, const struct node_content *content);
 
 /* ---- collections: pages.c ---- */
-/* Returns the sort position (place) of page `number` of the collection `id`. */
+/* Returns the sort position of page `number` of the collection `id`. */
 uint64_t store_page_position(struct store *s, struct tree_id id, uint64_t number);
 /* Returns the id for a new collection that log entry `index` creates. */
 struct tree_id store_new_tree_id(struct store *s, struct log_index index);
-/* Applies the effect (logged state change) `e` to one element of a collection. The
- * changed B+tree pages and the collection's record become uncommitted (staged) changes.
- * `is_final` means that log entry `index` is already committed, so pages may be modified
- * in place. */
+/* Applies the effect `e` to one element of a collection, and stages the changed pages and the
+ * collection's record. `is_final` means that log entry `index` is already committed, so pages may
+ * be modified in place. */
 void store_stage_element_effect(struct store *s, struct log_index index, const struct effect *e,
                                 bool is_final);
-/* Prepares the deletion of `key`. If the key is a collection with separate B+tree pages,
- * adds an uncommitted internal record (system item) that lists the collection as deleted,
- * so that the pages are removed later in batches. */
+/* Prepares the deletion of `key`. If the key is a collection with separate pages, stages a system
+ * item that lists the collection as deleted, so that the pages are removed later in batches. */
 void store_stage_collection_delete(struct store *s, struct log_index index, struct bytes key);
 /* Lists the tree `id` as deleted, as store_stage_collection_delete() does for the tree of a key. */
 void store_stage_tree_delete(struct store *s, struct log_index index, struct tree_id id);
@@ -518,9 +494,8 @@ void store_stage_tree_delete(struct store *s, struct log_index index, struct tre
  * B+tree pages stay unchanged, because they are stored under the collection's id and not
  * under its name. */
 void store_stage_collection_rename(struct store *s, struct log_index index, const struct effect *e);
-/* Removes a batch of B+tree pages of a deleted collection, as an uncommitted change of
- * log entry `index`. `deleted_key` is the key of the internal record (system item) that lists
- * the collection as deleted. */
+/* Stages the removal of a batch of pages of a deleted collection. `deleted_key` is the key of the
+ * system item that lists the collection as deleted. */
 void store_stage_page_sweep(struct store *s, struct log_index index, struct bytes deleted_key);
 
 /* Returns true if the result of the effect `e` depends on stored data. */
@@ -534,13 +509,13 @@ void store_notify_garbage(struct store *s);
 /* Reads a key's record from the storage engine. Returns false if there is none. */
 bool store_find_record_in_engine(struct store *s, uint64_t position, struct bytes key,
                                  struct item_record *out);
-/* Returns the key's newest committed version (node) in memory, or NULL. Sets *hidden to
- * true if that result is final, so that the storage engine need not be searched. */
+/* Returns the key's newest committed version (node) in memory, or NULL. Sets *is_definitive to true
+ * if that result is final, so that the storage engine need not be searched. */
 struct node *store_find_committed_node(struct store *s, uint64_t position, struct bytes key,
                                        bool *is_definitive);
-/* Returns the key's newest uncommitted version (node), or NULL. Sets *hidden to true if
- * the key's committed state is out of date, because such a version exists or an
- * uncommitted FLUSHALL has deleted the key. */
+/* Returns the key's newest uncommitted version (node), or NULL. Sets *is_definitive to true if the
+ * key's committed state is out of date, because such a version exists or an uncommitted FLUSHALL
+ * has deleted the key. */
 struct node *store_find_staged_node(const struct store *s, uint64_t position, struct bytes key,
                                     bool *is_definitive);
 
@@ -548,7 +523,7 @@ struct node *store_find_staged_node(const struct store *s, uint64_t position, st
  * too large. */
 void store_trim_chunk_pools(struct store *s);
 
-/* ---- the memory of committed key versions (nodes): read_cache.c ---- */
+/* ---- the memory of committed nodes: read_cache.c ---- */
 /* Copies the key version `n` into the store's long-lived memory for committed data, and
  * returns the copy. */
 struct node *read_cache_copy_node(struct store *s, const struct node *n);
@@ -627,7 +602,7 @@ struct kv_job *store_begin_job(struct store *s, enum store_job_kind kind,
                                int (*run)(struct kv_job *job, struct kv_txn *txn));
 /* Frees s->job, if there is one. */
 void store_free_job(struct store *s);
-/* Frees the frozen memtable (the one set aside for a checkpoint), if there is one. */
+/* Frees the frozen memtable, if there is one. */
 void store_free_frozen_memtable(struct store *s);
 /* Discards all state in memory. The store then contains exactly the checkpoint on disk
  * that the root record `root` describes. */
@@ -648,17 +623,16 @@ void digest_on_job_done(struct store *s, int error);
  *    record  u32 body length, body, u64 checksum of the body
  *    body    u8 kind, followed by:
  *      HEAD    u8 format 1, u64 index, u64 term
- *      ITEM    u64 place, u16 length, key suffix, the record as stored in the engine
- *      PIECE   u64 place, u16 length, key suffix, u32 n, piece n of the preceding item
+ *      ITEM    u64 position, u16 length, key suffix, the record as stored in the engine
+ *      PIECE   u64 position, u16 length, key suffix, u32 n, piece n of the preceding item
  *      END     u64 keys, u64 system items
  *
- * An item is a user key, an internal record (system item) or a B+tree page. `place` is
- * the item's sort position. The key suffix is the item's key, shortened if long
- * (engine_key_suffix()), and `last_value_len` is the size of that suffix. A value above 1 MB
- * follows its item in 1 MB pieces.
+ * An item is a user key, an internal record (system item) or a B+tree page. `position` is the
+ * item's sort position. The key suffix is the item's key, shortened if long (engine_key_suffix()),
+ * and `length` is the size of that suffix. A value above 1 MB follows its item in 1 MB pieces.
  *
- * Each checksum is seeded with the previous one (the first with 0), so the last checksum
- * covers the whole stream. Items are sorted by (place, suffix), and pieces by n. */
+ * Each checksum is seeded with the previous one (the first with 0), so the last checksum covers the
+ * whole stream. Items are sorted by (position, suffix), and pieces by n. */
 enum snapshot_record_kind {
     SNAPSHOT_RECORD_HEAD = 1,
     SNAPSHOT_RECORD_ITEM,
@@ -688,8 +662,7 @@ struct engine_batch {
     struct kv_txn *txn;
     const struct kv_ops *ops;
     uint32_t gen;
-    /* Nothing is stored under the generation (key prefix) `gen` yet, so there are no old
-     * records to replace. */
+    /* Nothing is stored under `gen` yet, so there are no old records to replace. */
     bool is_new_generation;
     /* These two are updated by batch_write_node(). */
     struct totals_delta *written;
@@ -698,8 +671,8 @@ struct engine_batch {
 /* Allocates a new generation: a number that prefixes all of a shard's keys in the storage
  * engine. */
 int batch_allocate_generation(const struct engine_batch *b, uint32_t *gen);
-/* Adds the generation (storage key prefix) `gen` of `group` to the list of generations to
- * delete. `state` says whether `gen` is unused or holds a partly received snapshot. */
+/* Adds the generation `gen` of `group` to the list of generations to delete. `state` says whether
+ * `gen` is unused or holds a partly received snapshot. */
 int batch_mark_for_sweep(const struct engine_batch *b, uint32_t gen, enum gen_state state,
                          struct group_id group);
 /* Writes a shard's root record, which describes the shard's last checkpoint. */
@@ -713,6 +686,5 @@ int batch_write_node(const struct engine_batch *b, const struct node *n);
 int batch_put_item(const struct engine_batch *b, const struct snapshot_record *item);
 /* Writes one 1 MB piece of a large value of a received snapshot. */
 int batch_put_piece(const struct engine_batch *b, const struct snapshot_record *piece);
-/* Copies the system items (internal records such as locks) from the generation (storage
- * key prefix) `gen_from` to b->gen. */
+/* Copies the system items from the generation `gen_from` to b->gen. */
 int batch_copy_system_items(const struct engine_batch *b, uint32_t gen_from);

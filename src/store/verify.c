@@ -121,9 +121,9 @@ static void subtract_ttls(const struct store *s, const struct memtable *t, struc
     }
 }
 
-/* Checks that the read cache matches the storage engine, and that every user key is in
- * memory if kept.has_all_keys is set (invariant S10). Subtracts from `ttls` the current version of
- * each key in the engine, unless that version is in a memtable. Returns false if a record is
+/* Checks that the read cache matches the storage engine, and that every user key is in memory if
+ * node_memory.has_all_keys is set (S10 in store_state.h). Subtracts from `ttls` the current version
+ * of each key in the engine, unless that version is in a memtable. Returns false if a record is
  * corrupt. */
 static bool verify_engine(const struct store *s, struct ttl_sum *ttls)
 {

@@ -23,12 +23,10 @@ struct layer_iter {
     /* The memtable that this struct iterates over, or NULL if it iterates over the
      * uncommitted changes (overlay). */
     const struct memtable *memtable;
-    /* The position in `memtable`, if this struct iterates over a memtable. */
+    /* The position in `memtable`. */
     struct runs_iter memtable_iter;
     /* If not NULL, this is used instead of `memtable_iter`. */
     struct memtable_prefetch_iter *prefetch_iter;
-    /* The position in the uncommitted changes (overlay), if this struct iterates over
-     * those. */
     struct omap_iter overlay_iter;
     uint8_t suffix_buf[KEY_SUFFIX_MAX];
 };

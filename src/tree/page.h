@@ -1,23 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* One page of the counted B+tree (tree.h): a sorted sequence of entries in their stored
- * form.
+/* One page of the counted B+tree (tree.h): a sorted sequence of entries in their stored form.
  *
- *    page   u8 level, blob prefix, entries, end offset of each entry, u16 entry count
- *    entry  varint (2 * suffix length + apart), suffix, value
+ *   page    u8 level, blob prefix, entries, end offset of each entry, u16 entry count
+ *   entry   varint (2 * suffix length + is_external), suffix, value
  *
- * Integers are little-endian. The end offsets count from the first entry. They are u16,
- * or u32 in a page of more than 65535 bytes. An entry's key is the page's prefix followed
- * by the entry's suffix. A "position" is the index of an entry, counted from 0.
+ * Integers are little-endian. The end offsets count from the first entry. They are u16, or u32 in a
+ * page of more than 65535 bytes. An entry's key is the page's prefix followed by the entry's
+ * suffix. A "position" is the index of an entry, counted from 0.
  *
- * In a leaf (level 0) the entries are the tree's elements. In an interior page each entry
- * describes a child page. Its value is the child's page number (varint) and the number of
- * elements in the child's subtree (u16 on level 1, u64 above). The entry's key is a lower
- * bound for the keys in the child, except that the first child holds all keys before the
- * second entry's key.
+ * In a leaf (level 0) the entries are the tree's elements. In an interior page each entry describes
+ * a child page. Its value is the child's page number (varint) and the number of elements in the
+ * child's subtree (u16 on level 1, u64 above). The entry's key is a lower bound for the keys in the
+ * child, except that the first child holds all keys before the second entry's key.
  *
- * Only page_edit_apply() can change a page in place; the other editing functions build a
- * new page. Results point into the page's bytes. Untrusted bytes must pass page_is_valid(); all
- * other functions assume a valid page. */
+ * Only page_edit_apply() can change a page in place; the other editing functions build a new page.
+ * Results point into the page's bytes. Untrusted bytes must pass page_is_valid(); all other
+ * functions assume a valid page. */
 #pragma once
 
 #include "base/buf.h"
@@ -35,7 +33,7 @@ struct page_entry {
     struct bytes suffix, value;
     /* The value is a reference to a large value that is stored outside the page. */
     bool is_external;
-    uint32_t position, next_position; /* Position of this entry, and of the next entry. */
+    uint32_t position, next_position;
 };
 
 /* Returns true if `in` is a well-formed page. */

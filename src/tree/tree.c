@@ -256,7 +256,7 @@ struct tree_change {
     struct tree *t;
     struct tree_iter path;
     struct buf page, next, scratch;
-    int64_t count_delta; /* How much this modification changes the tree's number of elements. */
+    int64_t count_delta; /* The change in the tree's number of elements. */
     uint32_t at;         /* Index of the changed entry within `page`. */
 };
 
@@ -767,9 +767,8 @@ void tree_put_all(struct tree *t, struct bytes elements)
     }
 }
 
-/* Removes at most `n_max` elements before the key `to` from this leaf, starting at c->at,
- * and returns their number. Sets *rest if the leaf has elements after the removed
- * range. */
+/* Removes at most `n_max` elements before the key `to` from this leaf, starting at c->at, and
+ * returns their number. Sets *has_more if the leaf has elements after the removed range. */
 static uint64_t remove_range_in_leaf(struct tree_change *c, const struct page *leaf,
                                      struct bytes to, uint64_t n_max, bool *has_more)
 {

@@ -1,30 +1,27 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A counted B+tree: an ordered map from byte strings to byte strings that also finds
- * elements by rank (their index in key order). All collection types are stored in such
- * trees.
+/* A counted B+tree: an ordered map from byte strings to byte strings that also finds elements by
+ * rank (their index in key order). All collection types are stored in such trees.
  *
- *      tree_open(&t, value, &pages, mem);         open the stored form
- *      tree_put(&t, key, value);
- *      tree_seek_rank(&walk, &t, 1000);
- *      tree_next(&walk, &element);
- *      tree_encode(&t, &out);                     produce the new stored form
- *      tree_close(&t);
+ *     tree_open(&t, value, &pages, mem);       open the stored form
+ *     tree_put(&t, key, value);
+ *     tree_seek_rank(&iter, &t, 1000);
+ *     tree_next(&iter, &element);
+ *     tree_encode(&t, &out);                   produce the new stored form
+ *     tree_close(&t);
  *
- * The stored form contains the root page, which is all of a small tree. The tree's owner
- * stores the other pages by number (struct tree_pages). Interior pages count the elements
- * below each child, so lookups by key and by rank take O(log n). A change writes one page
- * per level. Removing a range of thousands of elements costs the same, apart from the
- * pages that are dropped. A large value is stored "apart": outside the leaf, under its
- * own page number.
+ * The stored form contains the root page, which is all of a small tree. The tree's owner stores the
+ * other pages by number (struct tree_pages). Interior pages count the elements below each child, so
+ * lookups by key and by rank take O(log n). A change writes one page per level. Removing a range of
+ * thousands of elements costs the same, apart from the pages that are dropped. A large value is
+ * "external": it is stored outside the leaf, under its own page number.
  *
  * The pages depend only on the sequence of changes, so all replicas have identical pages.
  *
- *    stored form  varint element count, varint last page number, root page (page.h)
- *    large value  in the leaf: varint page number, varint length
+ *   stored form   varint element count, varint last page number, root page (page.h)
+ *   large value   in the leaf: varint page number, varint length
  *
- * Returned bytes point into the tree's pages and are valid until the next change. A page
- * returned by tree_pages.find must stay valid until that page is replaced or the call on
- * the tree ends. */
+ * Returned bytes point into the tree's pages and are valid until the next change. A page returned
+ * by tree_pages.find must stay valid until that page is replaced or the call on the tree ends. */
 #pragma once
 
 #include "tree/page_edit.h"
@@ -57,9 +54,8 @@ struct tree_search_cache {
     struct tree_cached_path {
         /* The first 8 bytes of the key whose search path is cached here. */
         uint64_t key_head;
-        /* Set only by tree_predict_search(): the number of the leaf page that holds the key.
-         * Several trees share this cache, so the number may be left over from another
-         * tree. */
+        /* Set only by tree_predict_search(). Several trees share this cache, so the number may be
+         * left over from another tree. */
         uint64_t leaf_number;
         uint16_t positions[8];
     } last, predicted[256];
@@ -78,7 +74,7 @@ struct tree_pages {
      * `page`. Number 0 is the root inside the stored form, which may only be edited in
      * place. If this callback is NULL or returns false, the tree copies the page instead. */
     bool (*edit)(void *ctx, uint64_t number, struct bytes page, const struct page_edit *edit);
-    struct tree_search_cache *search_cache; /* The cache of recent search positions, or NULL. */
+    struct tree_search_cache *search_cache; /* May be NULL. */
     /* Like find(), but `number` need not exist in this tree. Returns empty bytes if there
      * is no page with that number in memory. This callback may be NULL. */
     struct bytes (*peek)(void *ctx, uint64_t number);
@@ -87,10 +83,9 @@ struct tree_pages {
 struct tree {
     const struct tree_pages *pages;
     uint64_t count;            /* Number of elements. */
-    uint64_t last_page_number; /* Highest page number assigned so far, or 0. */
+    uint64_t last_page_number; /* The highest number assigned so far, or 0. */
     struct bytes root;
-    /* The buffer for the tree's own copy of the root page, which is made at the first
-     * change. */
+    /* The root page is copied here at the first change. */
     struct buf root_copy;
     /* Optional cost counter, which the tree's user may set after tree_open(). The counter
      * grows by TREE_WORK_PER_ELEMENT for each element that is looked up or iterated over. */
@@ -171,8 +166,7 @@ struct tree_iter {
         /* In an interior page: the position of the child that the path follows. */
         uint32_t child;
     } path[TREE_LEVELS_MAX];
-    /* `path` is the path from the root to the current leaf, and this is the leaf's index
-     * in it. */
+    /* The index of the current leaf in `path`, which starts at the root. */
     uint32_t depth;
     uint32_t at;    /* Position within the leaf. */
     struct buf key; /* Key of the element that was returned last. */

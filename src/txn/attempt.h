@@ -34,7 +34,6 @@ struct txn_coordinator {
     uint32_t n_leader_changes;
     /* When the first backup that has delayed this transaction must end its hold, or 0. */
     struct instant backup_hold_until;
-    /* Number of times that the delay between attempts has been doubled. */
     uint32_t n_backoff_doublings;
     enum error_code last_error; /* The reason why the last attempt failed. */
     struct instant next_attempt_at, deadline;
@@ -57,8 +56,8 @@ static inline uint64_t ms_until(const struct server *s, uint64_t ns)
 void attempt_begin(struct server *s, struct txn_coordinator *x);
 /* Sends the round's request to shard i. */
 void attempt_send_request(struct server *s, struct txn_coordinator *x, uint32_t i);
-/* Asks the next shard. Reserved shards need no order, so after the first they are all
- * asked concurrently. */
+/* Sends the request to the next shard. Reserved shards need no order, so after the first shard all
+ * others get their requests concurrently. */
 void attempt_send_next(struct server *s, struct txn_coordinator *x);
 /* Ends the current attempt: sends the decision `end`, and releases the reservations. */
 void attempt_end(struct server *s, struct txn_coordinator *x, enum txn_decision end);

@@ -203,8 +203,7 @@ static bool restore_source(struct scratch_store *w, const struct source *source,
     return true;
 }
 
-/* Runs the command in a new temporary store (workbench) and returns that store, which the
- * caller must free. */
+/* Runs the command in a new scratch store and returns that store, which the caller must free. */
 static struct scratch_store *run_on_copies(const struct txn_plan *p,
                                            const struct plan_client_command *call,
                                            const struct sources *s, struct reply *out)

@@ -25,7 +25,7 @@
 enum {
     /* Maximum number of transactions in one status request to another shard. */
     QUERY_TXNS_MAX = 4096,
-    /* A sweep takes no further transaction once it has this many questions. */
+    /* A sweep takes no further transaction once it has this many lookups (struct status_lookup). */
     SWEEP_LOOKUPS_MAX = 1 << 16,
     /* Delay before asking the other shards again for the state of the same
      * transaction. */

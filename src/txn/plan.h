@@ -191,9 +191,8 @@ void txn_plan_add_command(struct txn_plan *p, const struct bytes *args, uint32_t
 /* Like txn_plan_add_command(), but the whole transaction fails unless the command replies OK. */
 void txn_plan_add_required(struct txn_plan *p, const struct bytes *args, uint32_t n_args);
 /* Like txn_plan_add_command(), for a command whose reply determines later commands. Returns the
- * expected reply: the one from the last attempt, or else the guess `guess`. If the actual
- * reply differs, the plan is made again. An empty `guess` means that there is no guess,
- * so the reply must be fetched first. */
+ * expected reply: the one from the last attempt, or else `guess`. If the actual reply differs, the
+ * plan is made again. If `guess` is empty, the reply must be fetched first. */
 struct bytes txn_plan_add_read(struct txn_plan *p, const char *guess, const struct bytes *args,
                                uint32_t n_args);
 /* Declares that a later plan may use `key`, although this plan has no command for it. */

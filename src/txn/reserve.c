@@ -22,8 +22,8 @@ struct reserve_target { /* One shard in which keys are reserved. */
     struct buf argument;
     uint64_t reservation_number; /* The reservation that the shard may hold, or 0. */
     uint64_t read_commands_hash; /* Hash of the commands that the shard has last evaluated, or 0. */
-    bool is_in_flight;           /* A request is in flight. */
-    bool has_unhandled_reply;    /* `reply` has not been handled yet. It is empty after an error. */
+    bool is_in_flight;
+    bool has_unhandled_reply; /* `reply` has not been handled yet. It is empty after an error. */
     struct buf reply;
 };
 

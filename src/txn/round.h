@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A "round" holds the requests of one attempt of a transaction, and the shards' votes. A
- * "call" is the request to one shard. A round may outlive its transaction, because a late
- * vote still needs the decision. */
+ * "participant" is one shard of the round. A round may outlive its transaction, because a late vote
+ * still needs the decision. */
 #pragma once
 
 #include "txn/transact.h"
@@ -58,8 +58,8 @@ void round_on_reply(struct server *s, struct request *r, const struct forward_re
  * shards. round_on_reply() handles later replies and frees `c`; the caller must not use `c`
  * again. */
 void round_detach(struct server *s, struct txn_round *c, enum txn_decision end);
-/* Returns the entry of c->participants for the next shard to ask, or NULL if all were asked. The
- * shard c->first_group comes first, and the rest follow in group id order. */
+/* Returns the participant that gets the next request, or NULL if all requests were sent. The shard
+ * c->first_group comes first, and the rest follow in group id order. */
 const struct txn_participant *round_next_participant(const struct txn_round *c);
 /* Returns the combined result of the shards' votes in one attempt. For ROUND_NO, sets
  * `refuser` to the entry of the refusing shard. A refusal takes precedence over an unknown

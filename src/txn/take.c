@@ -108,8 +108,8 @@ bool pop_handles_command(const struct command *c)
     return planner_for_command(c) != NULL;
 }
 
-/* The command first runs on an empty temporary store (workbench). That run validates the
- * arguments, so that an invalid argument gets the command's own error text. */
+/* The command first runs on an empty scratch store. That run validates the arguments, so that an
+ * invalid argument gets the command's own error text. */
 void pop_plan(struct txn_plan *p, const struct plan_client_command *call,
               struct reply *client_reply)
 {

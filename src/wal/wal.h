@@ -1,19 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The write-ahead log (WAL). All Raft groups of a server share one log.
  *
- * This module performs no I/O. It returns file operations ("ops"), which the host (the
- * real server or the simulator) executes and reports with wal_op_done():
+ * This module performs no I/O. It returns file operations ("ops"), which the host (the real server
+ * or the simulator) executes and reports with wal_op_done():
  *
  *      const struct lsn end = wal_append(wal, &record);
  *      wal_end_iteration(wal, now, &out);            the host executes out.ops
- *      wal_op_done(wal, op, error, got, now, &out);  durable if out.durable.v >= end.v
+ *      wal_op_done(wal, op, error, n, now, &out);    durable if out.durable.v >= end.v
  *
  * The host executes the ops in order on a separate thread (for the exception, see
  * wal_op.is_background). At most one batch of records is in flight. Records that are appended
- * meanwhile form the next batch, so one write and one sync serve a whole event loop
- * iteration (group commit). A record body in a shared block is written directly from that
- * block and synced every WAL_SYNC_BYTES, so that the disk reports progress while it
- * writes hundreds of MB.
+ * meanwhile form the next batch, so one write and one sync serve a whole event loop iteration
+ * (group commit). A record body in a shared block is written directly from that block and synced
+ * every WAL_SYNC_BYTES, so that the disk reports progress while it writes hundreds of MB.
  *
  * The invariants W1 to W10 are in wal_state.h.
  *
@@ -24,17 +23,16 @@
  *  spare      A file that holds no needed segment and can take the next one.
  *  watermark  The LSN that was known to be durable when a record was written.
  *  torn tail  Incomplete records that a crash left at the end of the log.
- *  damage     Corruption: invalid bytes that a crash does not explain.
+ *  corruption Invalid bytes that a crash does not explain.
  *
  * SEGMENTS
  *
- * A file of `segment_bytes` is filled with zeros once, so that its disk blocks exist, and
- * is then recycled for later segments. The segment's `seq` seeds the checksum of every
- * record header, so a leftover record of an earlier segment never passes as a current
- * one. A record never spans two segments. A record that is larger than a segment gets a
- * file of its own size, which is later removed instead of recycled. LSNs continue without
- * a gap from one segment to the next, so a segment's `base` is also the end of the
- * previous segment. Bytes after that end are ignored.
+ * A file of `segment_bytes` is filled with zeros once, so that its disk blocks exist, and is then
+ * recycled for later segments. The segment's `seq` seeds the checksum of every record header, so a
+ * leftover record of an earlier segment never passes as a current one. A record never spans two
+ * segments. A record that is larger than a segment gets a file of its own size, which is later
+ * removed instead of recycled. LSNs continue without a gap from one segment to the next, so a
+ * segment's `base` is also the end of the previous segment. Bytes after that end are ignored.
  *
  * Segment header, at offset 0 (all integers are little-endian):
  *
@@ -52,9 +50,9 @@
  *     56   8  first    oldest seq that was still needed when the header was written
  *     64      records, up to the retirement note
  *
- * The retirement note occupies the last 64 bytes of the file. It is written and synced
- * before the file is recycled, and it survives the next segment in that file. Recovery
- * uses the note to distinguish a recycled segment from a missing one.
+ * The retirement note occupies the last 64 bytes of the file. It is written and synced before the
+ * file is recycled, and it survives the next segment in that file. Recovery uses the note to
+ * distinguish a recycled segment from a missing one.
  *
  *      0   8  magic    "SNTWEND\1"
  *      8   8  crc      XXH3 of the next 48 bytes, seeded as above
@@ -63,8 +61,8 @@
  *     32   8  server id
  *     40  24  zeros
  *
- * Records are 8-byte aligned. A record can be verified without any other record, and its
- * header can be verified without its body.
+ * Records are 8-byte aligned. A record can be verified without any other record, and its header can
+ * be verified without its body.
  *
  *      0   8  crc        XXH3 of the next 56 bytes, seeded with seq
  *      8   8  check      XXH3 of the body and its padding, seed 0
@@ -82,69 +80,68 @@
  *
  * WRITE ORDER
  *
- * A segment's header is durable before any of the segment's records is written. A whole
- * segment is durable before the next segment's header is written. Therefore only the last
- * segment can be torn, and a seq that any record uses is never assigned again.
+ * A segment's header is durable before any of the segment's records is written. A whole segment is
+ * durable before the next segment's header is written. Therefore only the last segment can be torn,
+ * and a seq that any record uses is never assigned again.
  *
  * RECOVERY
  *
- * Recovery reads the segments in order and returns every record except MARKs. An invalid
- * record is a torn tail if it is in the last segment and no later valid record has a
- * watermark beyond it. The log is then truncated there. Any other invalid record is
- * damage: recovery continues with the next valid record and reports the range in
- * wal_out.corrupt_ranges. The caller decides from the log indexes whether a group lost anything.
- * A group is intact if its records continue after the damage without a gap. When the log
- * is idle, wal_end_iteration() writes a MARK record with the current watermark, so that
- * damage in the last synced batch is detected too.
+ * Recovery reads the segments in order and returns every record except WATERMARKs. An invalid
+ * record is a torn tail if it is in the last segment and no later valid record has a watermark
+ * beyond it. The log is then truncated there. Any other invalid record is corruption: recovery
+ * continues with the next valid record and reports the range in wal_out.corrupt_ranges. The caller
+ * decides from the log indexes whether a group lost anything. A group is intact if its records
+ * continue after the corruption without a gap. When the log is idle, wal_end_iteration() writes a
+ * WATERMARK record with the current watermark, so that corruption in the last synced batch is
+ * detected too.
  *
- * After a torn tail the log continues in a new segment. Complete records may follow the
- * truncation point, and they would become valid again if the space before them were
- * filled.
+ * After a torn tail the log continues in a new segment. Complete records may follow the truncation
+ * point, and they would become valid again if the space before them were filled.
  *
- * Records above the highest watermark may have been read from the page cache only, so
- * recovery rewrites and syncs them before the log opens.
+ * Records above the highest watermark may have been read from the page cache only, so recovery
+ * rewrites and syncs them before the log opens.
  *
- * A file with an empty or corrupt header becomes a spare, unless the file contains a
- * record of a segment that is still needed. In that case the header is damage.
+ * A file with an empty or corrupt header becomes a spare, unless the file contains a record of a
+ * segment that is still needed. In that case the header is reported as corrupt.
  *
- * A range that cannot be read (EIO) is damage. Only an unreadable segment header makes
- * recovery fail.
+ * A range that cannot be read (EIO) is corruption. Only an unreadable segment header makes recovery
+ * fail.
  *
- * A file is synced at its full length before its header is written, so a file that is
- * shorter than its header says was truncated by something other than a crash. Its
- * complete records are returned. The missing end is damage, unless the position of the
- * next record is still readable and unused.
+ * A file is synced at its full length before its header is written, so a file that is shorter than
+ * its header says was truncated by something other than a crash. Its complete records are returned.
+ * The missing end is corruption, unless the position of the next record is still readable and
+ * unused.
  *
  * LAZY RECORDS
  *
  * A batch that contains only lazy records is written but not synced. Such records (see
- * wal_out.written) survive a process crash, but not a power failure. The next synced
- * batch makes them durable. Otherwise a background sync does, after sync_every_ns or
- * WAL_BACKGROUND_SYNC_BYTES, while further batches are written. A segment is still synced before
- * the next one starts, so lazy records do not change the recovery rules.
+ * wal_out.written) survive a process crash, but not a power failure. The next synced batch makes
+ * them durable. Otherwise a background sync does, after sync_every_ns or WAL_BACKGROUND_SYNC_BYTES,
+ * while further batches are written. A segment is still synced before the next one starts, so lazy
+ * records do not change the recovery rules.
  *
  * FREEING AND READING SEGMENTS
  *
- * A STATE record stores a group's term and vote atomically. Every segment starts with the
- * latest STATE and BASE record of every group (the "opening records"), so that older
- * segments can be dropped. wal_release_entries() declares which entries a group no longer needs,
- * and a segment is retired when no group needs the segment. wal_read() fetches entries
- * that are no longer in memory. It never blocks and holds at most `read_bytes_max`.
+ * A STATE record stores a group's term and vote atomically. Every segment starts with the latest
+ * STATE and BASE record of every group (the "opening records"), so that older segments can be
+ * dropped. wal_release_entries() declares which entries a group no longer needs, and a segment is
+ * retired when no group needs the segment. wal_read() fetches entries that are no longer in memory.
+ * It never blocks and holds at most `read_bytes_max`.
  *
  * ERRORS
  *
- * When disk space, quota, file descriptors or memory run out (file_error_is_transient()),
- * the log reports the errno in wal_out.shortage_errno and buffers appends until wal_allow_retry().
- * After a failed sync the kernel may have dropped everything written since the last sync, and a
- * second sync would prove nothing. The log therefore keeps all data in memory until it is durable,
- * and rewrites and syncs that data before it writes anything new. Any other write or sync error is
- * fatal: wal_out.failed is set, no further op is issued, and the host ends the process (ATC'20,
- * Rebello et al.).
+ * When disk space, quota, file descriptors or memory run out (file_error_is_transient()), the log
+ * reports the errno in wal_out.shortage_errno and buffers appends until wal_allow_retry(). After a
+ * failed sync the kernel may have dropped everything written since the last sync, and a second sync
+ * would prove nothing. The log therefore keeps all data in memory until it is durable, and rewrites
+ * and syncs that data before it writes anything new. Any other write or sync error is fatal:
+ * wal_out.failed is set, no further op is issued, and the host ends the process (ATC'20, Rebello et
+ * al.).
  *
  * MEMORY
  *
- * The log holds one batch in flight, one batch being gathered, WAL_UNSYNCED_BYTES_MAX of
- * unsynced data, one index entry per WAL_INDEX_EVERY records, and `read_bytes_max`. */
+ * The log holds one batch in flight, the next batch, WAL_UNSYNCED_BYTES_MAX of unsynced data, one
+ * index entry per WAL_INDEX_EVERY records, and `read_bytes_max`. */
 #pragma once
 
 #include "base/block.h"
@@ -289,9 +286,8 @@ struct wal_read_result {
     /* The entries in index order. There may be fewer than requested. */
     const struct wal_record *records;
     uint32_t n_records;
-    /* True if the entries are missing or corrupt; treat them as gone. No records and no
-     * failure means that the entries are not written yet, so the caller still has them in
-     * memory. */
+    /* True if the entries are missing or corrupt; treat them as lost. No records and no failure
+     * means that the entries are not written yet, so the caller still has them in memory. */
     bool failed;
 };
 
@@ -326,8 +322,7 @@ struct wal_out {
     /* The errno of a resource shortage such as a full disk, or 0. While it is set, the
      * caller must refuse client writes. */
     int shortage_errno;
-    /* While `shortage_errno` reports a resource shortage: true if enough space remains to accept
-     * deletes. */
+    /* While `shortage_errno` is set: true if enough space remains to accept deletes. */
     bool accepts_deletes;
     /* When to call wal_end_iteration() again, or 0 if no timer is needed. */
     struct instant wake_at;

@@ -1,17 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Keeps batches of WAL records in memory until they are durable. The data moves through
- * these fields of struct wal:
+/* Keeps batches of WAL records in memory until they are durable. The data moves through these
+ * fields of struct wal:
  *
- *      gather ──► flight ──► synced: durable, freed
- *                    └─ lazy ──► unsynced ──► syncing ──► durable, freed
+ *     next_batch ──► in_flight ──► synced: durable, freed
+ *                        └─ lazy ──► unsynced ──► syncing ──► durable, freed
  *
  * `next_batch` collects new records, and `in_flight` is being written. A batch that allows a
- * delayed sync (lazy) then waits in `unsynced`, and moves to `syncing` when a background
- * sync starts.
+ * delayed sync (lazy) then waits in `unsynced`, and moves to `syncing` when a background sync
+ * starts.
  *
- * When a write or sync fails for lack of space, the file's content is unknown. Some
- * systems mark the unwritten pages as clean, and others revert them. The log therefore
- * rewrites the data from the batches in memory. */
+ * When a write or sync fails for lack of space, the file's content is unknown. Some systems mark
+ * the unwritten pages as clean, and others revert them. The log therefore rewrites the data from
+ * the batches in memory. */
 #include "wal/wal_state.h"
 
 /* An emptied batch frees its buffer if the buffer has grown to more than this multiple of

@@ -86,8 +86,8 @@ static void begin_fetch(struct wal *wal)
     fetch->n_records = 0;
 }
 
-/* Returns how many items of the group's sparse index (`sparse_index`) have a log index <=
- * `index`. A scan for the entry `index` starts at the last of those items. */
+/* Returns how many items of the group's sparse index have a log index <= `index`. A scan for the
+ * entry `index` starts at the last of those items. */
 static size_t count_index_items_upto(const struct wal_group *group, uint64_t index)
 {
     size_t low = 0, high = group->n_indexed;

@@ -1,22 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Recovers the write-ahead log at startup. wal.h defines the terms and the rules. Each
- * record stores a "watermark", the LSN that was durable when the record was written. The
- * phases are:
+/* Recovers the write-ahead log at startup. wal.h defines the terms and the rules. Each record
+ * stores a "watermark", the LSN that was durable when the record was written. The phases are:
  *
- *  1. HEADS     Read each file's segment header and its last 64 bytes, which may record
- *               that old segments are no longer needed (the retirement note).
- *  2. PROBING   Search files without a valid header for records of a needed segment.
- *  3. SCANNING  Read the records of each segment in order and return them to the caller.
- *  4. AGAIN     Rewrite and sync the records above the highest watermark, because they
- *               may exist only in the page cache.
+ *   1. READING_HEADERS  Read each file's segment header and its last 64 bytes, which may
+ *                       record that old segments are retired (the retirement note).
+ *   2. PROBING          Search files without a valid header for records of a needed
+ *                       segment.
+ *   3. SCANNING         Read the records of each segment in order and return them.
+ *   4. REWRITING        Rewrite and sync the records above the highest watermark, because
+ *                       they may exist only in the page cache.
  *
- * An invalid record in the last segment starts a "survey", which searches the rest of the
- * segment for watermarks. They show whether the record is an incomplete write from a
- * crash (a torn tail) or corruption.
+ * An invalid record in the last segment starts a "lookahead", which searches the rest of the
+ * segment for watermarks. They show whether the record is an incomplete write from a crash (a torn
+ * tail) or corruption.
  *
- * After the first phase, one read is outstanding at a time. Reads alternate between two
- * buffers, so the records just returned to the caller stay valid. Each read starts at a
- * record boundary, and a record that a read cuts off is read again in full. */
+ * After the first phase, one read is outstanding at a time. Reads alternate between two buffers, so
+ * the records just returned to the caller stay valid. Each read starts at a record boundary, and a
+ * record that a read cuts off is read again in full. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -539,9 +539,8 @@ static uint32_t count_segment_files_from(const struct wal_recovery *rec, uint64_
     return n;
 }
 
-/* Builds the log's list of segments from the files found. Returns false and fails the
- * recovery unless every segment from the oldest needed one (wal->recovery.oldest_needed_seq) to
- * `highest` exists exactly once. */
+/* Builds the log's list of segments from the files found. Returns false and fails the recovery
+ * unless every segment from the oldest needed one to `highest` exists exactly once. */
 static bool build_segment_list(struct wal *wal, uint64_t highest)
 {
     struct wal_recovery *rec = &wal->recovery;
@@ -593,8 +592,8 @@ static void begin_scan(struct wal *wal)
         finish_recovery(wal);
         return;
     }
-    /* Segment rec->oldest_needed_seq, the oldest needed one, must exist. Extend the range to
-     * include it, so that build_segment_list() reports the segment if it is missing. */
+    /* The oldest needed segment must exist. Extend the range to include it, so that
+     * build_segment_list() reports the segment if it is missing. */
     if (highest < rec->oldest_needed_seq) highest = rec->oldest_needed_seq;
     if (!build_segment_list(wal, highest)) return;
 
@@ -611,7 +610,7 @@ static void begin_scan(struct wal *wal)
     begin_segment_scan(wal);
 }
 
-/* Prepares recovery to scan the records of the segment wal->segments[wal->recovery.at]. */
+/* Prepares recovery to scan the records of the current segment. */
 static void begin_segment_scan(struct wal *wal)
 {
     struct wal_recovery *rec = &wal->recovery;
@@ -804,9 +803,9 @@ static void look_ahead_at_position(struct wal_recovery *rec, enum wal_record_sta
     rec->pos += decoded->size;
 }
 
-/* Processes one position of a segment. A valid record is returned to the caller, and
- * corrupt bytes are skipped. An invalid record in the last segment starts a look-ahead
- * (survey) that decides between corruption and an incomplete write from a crash. */
+/* Processes one position of a segment. A valid record is returned to the caller, and corrupt bytes
+ * are skipped. An invalid record in the last segment starts a lookahead that decides between
+ * corruption and an incomplete write from a crash. */
 static void scan_position(struct wal *wal, struct bytes in, enum wal_record_status status,
                           const struct wal_decoded_record *decoded)
 {

@@ -1,25 +1,25 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The private state of the write-ahead log, and the functions that its files share. wal.h
- * defines the terms. A batch is a set of records that are written together. The batch
- * `next_batch` collects new records, while the batch `in_flight` is being written (in flight).
- * The following invariants of struct wal hold between calls:
+/* The private state of the write-ahead log, and the functions that its files share. wal.h defines
+ * the terms. A batch is a set of records that are written together. `next_batch` collects new
+ * records while the batch `in_flight` is being written. The following invariants of struct wal hold
+ * between calls:
  *
- *  W1  The segments in use are numbered without a gap, oldest first.
- *  W2  A segment starts where the previous one ends. The log ends where the last
- *      segment ends.
- *  W3  durable <= written <= submitted <= end. A record is appended, submitted to the
- *      host for writing, written and synced, in that order.
- *  W4  At most one batch is in flight, and it ends at `submitted`. After a failed write
- *      or sync (`must_rewrite`), that batch may have no outstanding file operations.
- *  W5  The batch `next_batch` covers [submitted, end) plus any segment headers, without gaps.
- *      Record bodies in shared buffers (blocks) are not copied into the batch's bytes.
- *  W6  Only the newest segments can lack a file. Every segment that the batch in
- *      flight writes to has a file.
- *  W7  A group's sparse index (struct wal_index_item) strictly increases in log index and LSN.
- *  W8  No file operation is issued after `failed` is set.
- *  W9  A file has exactly one role: segment in use, kept for reuse, or awaiting removal.
- *  W10 Submitted data stays in memory until it is durable: in `syncing`, `unsynced` or
- *      `in_flight`. */
+ *   W1  The segments in use are numbered without a gap, oldest first.
+ *   W2  A segment starts where the previous one ends. The log ends where the last
+ *       segment ends.
+ *   W3  durable <= written <= submitted <= end. A record is appended, submitted to the
+ *       host for writing, written and synced, in that order.
+ *   W4  At most one batch is in flight, and it ends at `submitted`. After a failed write
+ *       or sync (`must_rewrite`), that batch may have no outstanding file operations.
+ *   W5  `next_batch` covers [submitted, end) plus any segment headers, without gaps.
+ *       Record bodies in shared buffers (blocks) are not copied into the batch's bytes.
+ *   W6  Only the newest segments can be without a file. Every segment that the batch in
+ *       flight writes to has a file.
+ *   W7  A group's sparse index strictly increases in log index and LSN.
+ *   W8  No file operation is issued after `failed` is set.
+ *   W9  A file has exactly one role: segment in use, kept for reuse, or awaiting removal.
+ *   W10 Submitted data stays in memory until it is durable: in `syncing`, `unsynced` or
+ *       `in_flight`. */
 #pragma once
 
 #include "base/hmap.h"
@@ -51,16 +51,15 @@ struct wal_group {
     /* Segment and index of the group's latest log truncation. In earlier segments, the
      * entries from `truncation_index` on are obsolete. */
     uint64_t truncation_seq, truncation_index;
-    /* A counter value that is renewed whenever the group's Raft log is truncated, so that
-     * a wal_read() in progress knows to restart. */
+    /* Gets a new value whenever the group's Raft log is truncated, so that a wal_read() in progress
+     * knows to restart. */
     uint64_t truncation_id;
     /* The number of the newest segment that has an entry of this group, or 0. That
      * segment's array `needs` lists the groups that have entries in it, and `need_index` is
      * this group's index in the array. */
     uint64_t newest_seq;
     size_t need_index;
-    /* Number of entries appended since the last item was added to `sparse_index`, the sparse
-     * index from the group's log indexes to WAL positions. */
+    /* The number of entries appended since the last item was added to `sparse_index`. */
     uint32_t n_since_indexed;
     struct wal_index_item *sparse_index;
     size_t n_indexed, cap_indexed;
@@ -90,8 +89,8 @@ struct wal_segment {
     int64_t begun_ms; /* The Unix time of the first entry that has one, or 0. */
     uint32_t file;
     uint32_t last_checksum;
-    bool has_file;           /* True once a file is assigned to the segment. */
-    bool has_corrupt_header; /* Recovery found the segment's header corrupt. */
+    bool has_file;
+    bool has_corrupt_header; /* Set by recovery. */
     struct wal_segment_need *needs;
     size_t n_needs, cap_needs;
     /* needs[] lists the Raft groups that have entries in this segment. The first
@@ -195,8 +194,8 @@ struct wal_recovery {
      * an invalid header that is being searched for records. */
     uint32_t current;
 
-    /* Two alternating read buffers. buf[which] holds the file's bytes from offset
-     * `window` on, and the next record is parsed at offset `pos`. */
+    /* Two alternating read buffers. buf[buf_index] holds the file's bytes from `buf_offset` on, and
+     * the next record is parsed at the file offset `pos`. */
     uint8_t *buf[2];
     size_t cap[2];
     uint32_t buf_index;
@@ -276,7 +275,7 @@ enum wal_phase {
     WAL_SCANNING,
     WAL_REWRITING, /* Recovery is rewriting the records that may not be durable. */
     WAL_OPEN,
-    WAL_RECOVERY_FAILED, /* Recovery failed. */
+    WAL_RECOVERY_FAILED,
 };
 
 /* WAL_SPARES_MAX limits the unused segment files that are kept for reuse. The limit is
@@ -292,7 +291,7 @@ struct wal {
     struct mem *mem;
     enum wal_phase phase;
     bool failed;
-    int shortage_errno; /* The errno of the resource shortage that blocks the log, or 0. */
+    int shortage_errno; /* The resource shortage that blocks the log, or 0. */
     /* A file operation failed for lack of a resource such as disk space. It is not
      * retried until wal_allow_retry() is called. */
     bool awaits_retry;
@@ -317,7 +316,7 @@ struct wal {
     uint64_t segment_file_bytes;
     /* The last segment takes no more records, so the next append starts a new segment. */
     bool is_sealed;
-    struct instant segment_started_at; /* When the last segment was started. */
+    struct instant segment_started_at;
 
     struct wal_unused_file *spares, *to_remove;
     size_t n_spares, cap_spares, n_to_remove, cap_to_remove;
@@ -359,28 +358,24 @@ struct wal {
      * is the data that the running background sync covers, and `unsynced` is the data
      * written since. */
     struct wal_batch unsynced, syncing;
-    /* The batch `in_flight` is written as a sequence of ranges (struct wal_batch_part). This is
-     * the index of the first range for which no write has been issued yet. */
+    /* The index of the first part of `in_flight` for which no write has been issued yet. */
     size_t next_part;
-    /* Number of unfinished writes and syncs of `in_flight`, the batch of records that is
-     * being written. */
+    /* The number of unfinished writes and syncs of the batch `in_flight`. */
     uint32_t n_batch_ops;
-    /* The state of the running background sync. `written` and `previous_header_oldest` are the
-     * values of wal.written and wal.previous_header_oldest when the sync began. When the sync
-     * succeeds, that much is durable, so they are copied to wal.durable and
-     * wal.removable_below_seq. */
+    /* The state of the running background sync. Its fields `written` and `previous_header_oldest`
+     * are copied from struct wal when the sync begins. When the sync succeeds, that much is
+     * durable, so they are copied to wal.durable and wal.removable_below_seq. */
     struct wal_background_sync {
         bool active;
         uint64_t written, previous_header_oldest;
         struct instant started_at;
     } background_sync;
 
-    /* `now` is the time of the latest call into the WAL. `last_active` is the time of the
-     * latest call that had records to write. */
+    /* `now` is the time of the latest call into the WAL. `last_active` is the time of the latest
+     * call that had records to write. */
     struct instant now, last_active;
-    /* Records were appended since the last WAL_WATERMARK record, so another must be written
-     * when the log is idle. A WAL_WATERMARK record tells recovery how far the log was
-     * durable. */
+    /* Records were appended since the last WAL_WATERMARK record, so another must be written when
+     * the log is idle. A WAL_WATERMARK record lets recovery see how far the log was durable. */
     bool needs_watermark;
 
     /* The file operations that the current call returns to the host. */
@@ -399,7 +394,7 @@ struct wal {
     uint32_t n_read_results;
 };
 
-/* Returns whether the log or the storage engine lacks disk space. The log then keeps no
+/* Returns whether the log or the storage engine is short of disk space. The log then keeps no
  * segments for lagging followers. */
 static inline bool wal_is_short_of_space(const struct wal *wal)
 {
@@ -433,8 +428,8 @@ void wal_batch_free(struct wal *wal, struct wal_batch *batch);
 /* Copies a batch that was just written without a sync to wal->unsynced, so that the data
  * can be rewritten if a later sync fails. */
 void wal_retain_unsynced_batch(struct wal *wal, const struct wal_batch *batch);
-/* After a failed write or sync, combines all submitted data that is not durable into the
- * batch wal->in_flight, to be rewritten and synced. */
+/* After a failed write or sync, combines all submitted data that is not durable into the batch
+ * wal->in_flight, to be rewritten and synced. */
 void wal_build_rewrite_batch(struct wal *wal);
 
 /* ---- wal_group.c: per-group state ---- */
@@ -457,9 +452,9 @@ struct wal_segment *wal_segment_at_lsn(struct wal *wal, uint64_t lsn);
 /* Appends a copy of the struct `from` to the log's list of segments, and returns the
  * copy. */
 struct wal_segment *wal_segment_add(struct wal *wal, const struct wal_segment *from);
-/* Values for the `parts` argument of wal_shortage_errno(). When no file for the next segment can
- * be created, ordinary writes are refused in the last 1/4 of the current segment, and
- * deletes too in the last 1/16. */
+/* Values for the `reserve_divisor` of wal_shortage_errno(). When no file for the next segment can
+ * be created, ordinary writes are refused in the last 1/4 of the current segment, and deletes too
+ * in the last 1/16. */
 enum { WAL_RESERVE_FOR_WRITES = 4, WAL_RESERVE_FOR_DELETES = 16 };
 /* Returns an errno if the log cannot take more records, or 0 if it can. The log also
  * counts as full when no file for the next segment can be created and less than 1/`reserve_divisor`

@@ -50,7 +50,7 @@ enum frame_kind {
      * authentication. */
     FRAME_HELLO = 1,
     FRAME_PROOF, /* HMAC of the other side's nonce, keyed with the cluster secret. */
-    FRAME_JOIN,  /* A server that has no id yet asks to become a member. */
+    FRAME_JOIN,  /* A server that has no id yet requests membership. */
     /* Reply to FRAME_JOIN: the cluster id and the new member's server id, or the reason
      * for a refusal. */
     FRAME_JOINED,
@@ -85,16 +85,16 @@ struct frame {
 
 enum frame_result {
     FRAME_OK = 0,
-    FRAME_INCOMPLETE, /* The frame is incomplete; `*want` is the input size needed. */
+    FRAME_INCOMPLETE, /* `*needed` is the input size to wait for. */
     FRAME_BAD_LENGTH,
     FRAME_BAD_MAGIC,
     FRAME_BAD_VERSION,
     FRAME_BAD_KIND,
     FRAME_BAD_CHECKSUM,
 };
-/* Decodes the frame at the start of `in`. On FRAME_OK, sets `*out` and stores the frame's
- * size in `*used`. On FRAME_INCOMPLETE, stores the input size to wait for in `*want`. After
- * any other result, the caller must close the connection. */
+/* Decodes the frame at the start of `in`. On FRAME_OK, sets `*out` and stores the frame's size in
+ * `*used`. On FRAME_INCOMPLETE, stores the input size to wait for in `*needed`. After any other
+ * result, the caller must close the connection. */
 MUST_USE enum frame_result frame_decode(struct bytes in, size_t *used, size_t *needed,
                                         struct frame *out);
 /* Returns a description of `r` for log lines and REFUSED frames. */
@@ -182,8 +182,8 @@ struct message {
 size_t message_begin(struct buf *out, struct group_id group, enum message_kind kind);
 /* Fills in the length of the message that begins at offset `start`. */
 void message_end(struct buf *out, size_t start);
-/* Like message_end(), but the length also includes `extra_bytes` body bytes that are not in
- * `out`. The caller sends those bytes separately. */
+/* Like message_end(), but the length also includes `extra_bytes` of the body that are not in `out`.
+ * The caller sends those bytes separately. */
 void message_end_with_extra(struct buf *out, size_t start, size_t extra_bytes);
 /* Returns the group and kind of the message that begins at offset `start`. */
 struct message message_peek_header(const struct buf *out, size_t start);
@@ -200,8 +200,7 @@ enum refusal_reason {
     REFUSED_OTHER = 0,
     REFUSED_REMOVED,      /* The connecting server was removed from the cluster. */
     REFUSED_DUPLICATE_ID, /* Another process with the same server id is already connected. */
-    /* The refused server's software is too old for the cluster's feature level (protocol
-     * version). */
+    /* The refused server's software is too old for the cluster's feature level. */
     REFUSED_OLD_VERSION,
     /* The sender was restored as a new cluster with `sennit recover`, and the connecting
      * server is not a member of that cluster. */
@@ -286,16 +285,16 @@ enum forward_kind {
      * changed. */
     FORWARD_EXEC,
     FORWARD_WATCH, /* Return the log index of each watched key's last change. */
-    /* For the WAIT command: count the replicas that have received the log up to a given
-     * index. The index is sent in the `last_change` field of the first watched key. */
+    /* For the WAIT command: count the replicas that have received the log up to a given index. The
+     * index is sent in the `last_change` field of the first watched key. */
     FORWARD_WAIT,
     /* A request for the leader of the meta shard, which stores the cluster metadata: a
      * client's KEYSPACE, SERVER or FUNCTION command, or an internal command from
      * meta_command.h. */
     FORWARD_META,
     FORWARD_TRANSFER_LEADER, /* Transfer the leadership of the group. */
-    /* FORWARD_PREPARE, FORWARD_RESOLVE, FORWARD_TXN_STATUS and FORWARD_TXN_READ implement
-     * cross-shard transactions (route/request_txn.h). Since feature level 3. */
+    /* The next four kinds implement cross-shard transactions (route/request_txn.h). Since feature
+     * level 3. */
     FORWARD_PREPARE,
     FORWARD_RESOLVE,
     FORWARD_TXN_STATUS,
@@ -435,8 +434,7 @@ struct forward_reply {
     struct external_section external;
 };
 enum { FORWARD_REPLY_HEADER_BYTES = 8 + 1 + 8 + 4 + 17 };
-/* Appends the reply to a forwarded request to `out`. A large section that stays in a
- * shared buffer (r->external) is not appended; the caller sends it separately. */
+/* Appends the reply to a forwarded request to `out`. The caller sends r->external separately. */
 void forward_reply_encode(struct buf *out, const struct forward_reply *r);
 /* Decodes the reply to a forwarded request. Returns false if the reply is malformed. */
 MUST_USE bool forward_reply_decode(struct bytes in, struct forward_reply *out);

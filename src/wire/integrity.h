@@ -34,7 +34,7 @@ enum integrity_progress {
     DIGEST_PENDING = 0,
     DIGEST_KNOWN,
     DIGEST_MISSED,           /* The replica cannot hash its data at the requested log index. */
-    DIGEST_OUTCOME_RECEIVED, /* The replica has received the outcome. */
+    DIGEST_OUTCOME_RECEIVED, /* The replica has received the comparison's outcome. */
     DIGEST_PROGRESS_END,
 };
 
@@ -54,7 +54,7 @@ struct integrity_query {
     uint64_t snapshot_index;
 };
 
-/* The reply to ASK. The counters count from the start of the sender's process. */
+/* The reply to INTEGRITY_QUERY. The counters count from the start of the sender's process. */
 struct integrity_status {
     uint64_t state;       /* An enum integrity_state. */
     uint64_t incarnation; /* Identifies the sender's process. */

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The REPORT message, with which one server asks another for the state of that server's
- * replicas. KEYSPACE DIGEST and SHARD LIST use reports to show all replicas in the
- * cluster. A reply has one "row" per replica. A digest is a hash of a replica's data. A
- * site is a replica of a MODE multi shard, and an acceptor is a replica of a MODE paxos
- * shard. Both exist only from feature level 3.
+/* The REPORT message, with which one server requests from another the state of that server's
+ * replicas. KEYSPACE DIGEST and SHARD LIST use reports to show all replicas in the cluster. A reply
+ * has one "row" per replica. A digest is a hash of a replica's data. A site is a replica of a MODE
+ * multi shard, and an acceptor is a replica of a MODE paxos shard. Both exist only from feature
+ * level 3.
  *
  * All integers are little-endian. Version 1 of the body begins with
  *
@@ -11,9 +11,10 @@
  *
  * and continues according to the kind. The structs below explain the fields.
  *
- *    ASK_REPLICAS, ASK_DIGESTS
+ *    GET_REPLICAS, GET_DIGESTS
  *               u32 keyspace id, or REPORT_ALL for all keyspaces and the meta shard
- *    TAKEN      no further fields
+ *    DIGESTS_STARTED
+ *               no further fields
  *    REPLICAS   varint n_rows, then for each row:
  *                 u32 group  u8 role (enum report_role)  u32 leader (0 if unknown)
  *                 u64 term  u64 applied  u64 commit  u64 keys
@@ -25,29 +26,31 @@
  *               to the role, and the row ends with
  *                 varint data_bytes  varint limit_bytes  varint evicted
  *               A site's row ends with a blob `mode_stats`:
- *                 u64 to_forget  u64 to_forget_ms  u32 waits_for
+ *                 u64 n_tombstones  u64 oldest_tombstone_ms  u32 waits_for
  *                 u64 conflicts  u64 recent_conflicts
- *                 for each other site: u32 to  u64 writes  u64 behind_ms  u64 sent_bytes
+ *                 for each other site:
+ *                   u32 to  u64 missing_writes  u64 lag_ms  u64 sent_bytes
  *               An acceptor's row ends with a blob `mode_stats`:
- *                 u64 owned  u64 taken  u64 ballot_conflicts  u64 ballot_conflicts_recent
- *                 u64 writes  u64 trips  u64 reads  u64 again  u64 waits
+ *                 u64 slots_owned  u64 slots_acquired
+ *                 u64 ballot_conflicts  u64 ballot_conflicts_recent
+ *                 u64 writes  u64 round_trips  u64 reads  u64 read_retries  u64 n_waiting
  *                 for each other acceptor that is reachable: u32 server
  *    DIGESTS    varint n_rows, then for each row:
  *                 u32 group  u64 applied  u64 digest  u64 keys
  *
- * The remaining kinds exist from feature level 4. Their `records` are a blob of status
- * records (status_record.h).
+ * The remaining kinds exist from feature level 4. Their `records` are a blob of status records
+ * (status_record.h).
  *
- *    ASK_STATUS      like ASK_REPLICAS
+ *    GET_STATUS      like GET_REPLICAS
  *    STATUS          blob records, then the fields of REPLICAS
  *    EVENTS, HISTORY blob records
- *    ASK_HISTORY     no further fields
- *    ASK_SPACE, SPACE  blob records
- *    ASK_ACTIVITY    u32 keyspace id, blob records (from feature level 5)
+ *    GET_HISTORY     no further fields
+ *    GET_SPACE, SPACE  blob records
+ *    GET_ACTIVITY    u32 keyspace id, blob records (from feature level 5)
  *
- * Rows are in strictly ascending order of group. The requesting server picks the id at
- * random, and the reply echoes the id. The requester can thus recognize replies to
- * earlier requests, including requests from before a restart.
+ * Rows are in strictly ascending order of group. The requesting server picks the id at random, and
+ * the reply echoes the id. The requester can thus recognize replies to earlier requests, including
+ * requests from before a restart.
  *
  * Decoded structs point into the input. */
 #pragma once
@@ -93,7 +96,7 @@ enum report_role {
 struct report {
     enum report_kind kind;
     uint64_t id;
-    /* In a request (REPORT_ASK_*): the id of the keyspace whose replicas to report, or
+    /* In a request (REPORT_GET_*): the id of the keyspace whose replicas to report, or
      * REPORT_ALL. */
     uint32_t keyspace;
     struct bytes records; /* Only in the kinds that have status records. */

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Status records: the statistics, events and addresses that REPORT messages carry for
- * /api/status and /api/events, from feature level 4.
+/* Status records: the statistics, events and addresses that REPORT messages carry for /api/status
+ * and /api/events, from feature level 4.
  *
- * A record is a u8 kind, the numbers of that kind as varints, and then its texts as
- * blobs. The structs below list the numbers and the texts in the order of the encoding.
- * Every number is below 2^63, except for an event's origin and a count's place. Times are Unix milliseconds
- * below 2^50. Texts may contain any bytes, so the receiver must escape them. Decoded
- * texts point into the input. */
+ * A record is a u8 kind, the numbers of that kind as varints, and then its texts as blobs. The
+ * structs below list the numbers and the texts in the order of the encoding. Every number is below
+ * 2^63, except for status_event.origin and status_space.cursor. Times are Unix milliseconds below
+ * 2^50. Texts may contain any bytes, so the receiver must escape them. Decoded texts point into the
+ * input. */
 #pragma once
 
 #include "base/buf.h"

@@ -165,7 +165,7 @@ static void apply_effects(struct scratch_store *store, struct bytes effects, str
     apply.eval = eval_effects;
     reply->out->len = 0;
     scratch_store_run_command(store, &apply, args, 2, reply);
-    /* A server undoes the accepted part of refused effects, which a workbench cannot do. */
+    /* A server undoes the accepted part of refused effects, which a scratch store cannot do. */
     if (!bytes_equal(buf_bytes(reply->out), BYTES_OF(":1\r\n"))) return;
     for (size_t i = 0; i < sizeof followup_commands / sizeof *followup_commands; i++)
         run_and_check(store, args, split_words(followup_commands[i], " ", args), reply);

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Fuzzes the CRDT decoders. A version vector, counter, register or cell that decodes must
- * encode to the same bytes, and must not change when merged with itself. The first input
- * byte selects the type. A register's value is preceded by a blob of metadata. A cell is
- * followed by a write from another replica. A mass write is followed by a cell. */
+/* Fuzzes the CRDT decoders. A version vector, counter, register or cell that decodes must encode to
+ * the same bytes, and must not change when merged with itself. The first input byte selects the
+ * type. A register's value is preceded by a blob of metadata. A cell is followed by a write from
+ * another replica. A bulk write is followed by a cell. */
 #include <stdint.h>
 
 #include "crdt/mass.h"
@@ -79,8 +79,8 @@ static void check_cell_bytes(const struct cell *c, struct writer_table *w, struc
     buf_free(&scratch);
 }
 
-/* Applies the write `op` to the cell. An accepted write must leave a cell that can be
- * encoded and decoded, and must be idempotent. A refused write must change nothing. */
+/* Applies the write `op` to the cell. An accepted write must leave a cell that can be encoded and
+ * decoded, and must be idempotent. A refused write must change nothing. */
 static void check_write(struct cell *c, struct writer_table *w, const struct cell_write *op,
                         struct bytes meta, struct bytes value)
 {
@@ -125,8 +125,8 @@ static void check_cell(struct mem *mem, struct writer_table *w, struct bytes inp
     cell_free(&c);
 }
 
-/* Decodes a mass write, and applies it to the cell in the next two blobs. The result must be a
- * cell that can be encoded and decoded. */
+/* Decodes a bulk write, and applies it to the cell in the next two blobs. The result must be a cell
+ * that can be encoded and decoded. */
 static void check_bulk_write(struct mem *mem, struct writer_table *w, struct bytes input)
 {
     struct cursor in = cursor_of(input);

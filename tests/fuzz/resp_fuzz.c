@@ -21,9 +21,9 @@ static void trace_result(struct buf *trace, enum resp_result r, const struct res
     if (r == RESP_PROTOCOL_ERROR) buf_put_blob(trace, bytes_of_str(parsed->error));
 }
 
-/* Parses `in`, in random pieces unless `split_prng` is NULL, and records the results in
- * `trace`. Each call of the parser gets a new allocation of the exact size, so that the
- * sanitizer detects a read past the end. */
+/* Parses `in`, in random pieces unless `split_prng` is NULL, and records the results in `trace`.
+ * Each call of the parser gets a new allocation of the exact size, so that the sanitizer detects a
+ * read past the end. */
 static void parse_in_pieces(struct bytes in, struct prng *split_prng, struct buf *trace)
 {
     static const struct resp_limits limits = {

@@ -63,7 +63,8 @@ static void print_errors(void)
 #include "data/error_code.def"
 }
 
-/* Old names are left out, because the manual does not document them. */
+/* Prints the INFO fields and the metrics. Old names are left out, because the manual does not
+ * document them. */
 static void print_info_fields(void)
 {
     const char *section, *field, *kind, *text;

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The keyspaces, streams and spans that result from the records of a continuous backup. Each
- * segment begins by repeating the catalog, so the last segment is enough to rebuild it. */
+/* The catalog holds the keyspaces, streams and spans that result from the records of a continuous
+ * backup. A span is a range of restorable times. Each segment begins by repeating the catalog, so
+ * the last segment is enough to rebuild it. */
 #pragma once
 
 #include "cli/archive/record.h"

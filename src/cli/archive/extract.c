@@ -75,8 +75,9 @@ static bool open_generation_for_time(struct archive_extraction *x, struct mem *m
 
 /* ---- the first pass ---- */
 
-/* Returns whether the cut decides about a record. Entries without changes must not end a
- * shard, because a former source still logs such entries after its successors have begun. */
+/* Returns whether a record is a change that the cut includes or excludes. Entries without changes
+ * must not end a shard, because the source shard of a resharding still logs such entries after its
+ * successors have begun. */
 static bool is_change_entry(const struct archive_record *r)
 {
     return r->kind == ARCHIVE_ENTRY && (r->position.flags & ARCHIVE_SNAPSHOT) == 0 &&

@@ -22,8 +22,8 @@ struct archive_extraction {
     struct archive_generation generation;
     uint64_t n_records; /* Up to and including the horizon. */
     struct restore_cut cut;
-    /* For each keyspace with a feed: catalog_find_keyspace.added_at_records, and the shard that
-     * stands for the whole keyspace. */
+    /* For each keyspace with a feed: catalog_keyspace.added_at_record, and the shard that
+     * represents the entire keyspace. */
     struct buf added_at_records, shards;
     struct export_dir temp_dir;
     char temp_name[PATH_MAX];

@@ -22,7 +22,7 @@ enum { WAIT_MS = 50, SHARED_WAIT_MS = 5, RETRY_DELAY_MS = 5000, PRUNE_INTERVAL_M
 
 struct continuous_backup {
     const struct archive_options *options;
-    struct archive_options recorder_options; /* `options`, with a server that has replied last. */
+    struct archive_options recorder_options; /* `options`, with the server that replied last. */
     struct cli_target target;
     struct mem mem;
     struct cluster_link link;

@@ -240,7 +240,8 @@ bool generation_append_record(struct archive_generation *g, const struct archive
     return false;
 }
 
-/* The file is smaller than a disk sector, so a crash leaves its old or its new content. */
+/* Overwrites the file `end` and syncs it. The file is smaller than a disk sector, so a crash leaves
+ * its old or its new content. */
 static bool write_end_file(struct archive_generation *g)
 {
     uint8_t b[END_FILE_BYTES];

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* One list of fields per record serves for encoding and for decoding. */
+/* Encodes and decodes the records of a continuous backup. The same functions do both, so each
+ * record's fields are listed only once. */
 #include "cli/archive/record.h"
 
 enum { RECORD_FORMAT = 1 };

@@ -155,7 +155,8 @@ static void record_feed_entry(struct feed_recorder *r, uint32_t shard, const str
     if (e->next.len > 0) horizon_finish_stream(&r->horizon, shard);
 }
 
-/* The first reply of a stream also gives the hash slots that the stream's flushes delete. */
+/* Handles a reply to XINFO STREAM. The first reply of a stream also has the hash slots that the
+ * stream's flushes delete. */
 static void on_stream_info(struct feed_recorder *r, uint32_t shard, const struct resp_value *map)
 {
     const struct catalog_stream *s = catalog_find_stream(&r->generation.catalog, shard);

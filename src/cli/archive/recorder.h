@@ -23,7 +23,8 @@ struct feed_recorder {
     struct horizon horizon;
     enum recorder_state state;
     uint64_t round_due_ms, sync_due_ms, report_due_ms, policies_due_ms;
-    uint64_t keyspace_list_hash; /* Of the last KEYSPACE LIST whose keyspaces were all active. */
+    /* The hash of the last KEYSPACE LIST whose keyspaces were all active. */
+    uint64_t keyspace_list_hash;
 };
 
 /* Starts a new generation in the directory `path`, or continues the generation there. Call

@@ -7,7 +7,6 @@
 #include "cli/archive/recorder.h"
 #include "cli/feed/names.h"
 
-/* The interval at which changed policies are recorded. */
 enum { POLICY_REFRESH_INTERVAL_MS = 10000 };
 
 void recorder_drop_keyspace(struct feed_recorder *r, const struct catalog_keyspace *k)
@@ -26,7 +25,8 @@ void recorder_drop_keyspace(struct feed_recorder *r, const struct catalog_keyspa
         r, &(struct archive_record){.kind = ARCHIVE_DROP, .name = bytes_of_str(k->name)});
 }
 
-/* Sends a command. Stops the recorder if the failure is permanent. */
+/* Sends a command and returns its array reply, or NULL. Stops the recorder if the failure is
+ * permanent. */
 static const struct resp_value *query_cluster(struct feed_recorder *r, int n,
                                               const char *const *args)
 {
@@ -106,7 +106,8 @@ static bool update_keyspace(struct feed_recorder *r, const char *name, struct bu
     return bytes_equal(buf_bytes(&k->policy), record.policy) || recorder_append_record(r, &record);
 }
 
-/* `names` holds the keyspaces as consecutive C strings. */
+/* Adds or updates the selected keyspaces among `names`, which holds consecutive C strings. Returns
+ * false on failure. */
 static bool update_keyspaces(struct feed_recorder *r, const struct buf *names)
 {
     const struct arg_list *wanted = r->options->keyspaces;

@@ -194,7 +194,7 @@ static void on_effect_emitted(void *ctx, const struct effect *e)
                                                   entry->slot_last);
 }
 
-/* Any key is allowed, but a failed flush ends the entry. */
+/* Allows any key, but stops the entry after a failed flush. */
 static enum error_code check_effect_key(void *ctx, const struct effect *e)
 {
     const struct replay_entry_context *entry = ctx;

@@ -31,7 +31,7 @@ enum {
     /* The backup stops retrying and fails after this long without receiving any data. */
     RETRY_TIMEOUT_MS = 20000,
     RETRY_PAUSE_MS = 300,
-    ATTEMPTS_MAX = 5,   /* The limit for starting again with other shards. */
+    ATTEMPTS_MAX = 5,   /* The limit for restarts after the keyspaces or shards have changed. */
     PIPELINE_DEPTH = 2, /* Number of BACKUP NEXT requests in flight. */
 };
 
@@ -83,7 +83,7 @@ struct backup_run {
     const struct backup_options *opts;
     struct mem mem;
     struct cluster_link link;
-    struct cluster_link *download_link; /* Connection from which the current shard is downloaded. */
+    struct cluster_link *download_link;
     /* The mutually consistent snapshots of the shards that are being backed up together,
      * or NULL for a shard that is backed up alone. */
     struct snapshot_set *snapshots;
@@ -339,7 +339,7 @@ static enum step_result begin_shard_download(struct backup_run *r, struct manife
     return STEP_RETRY;
 }
 
-/* The state of one shard's download. */
+/* The progress of one shard's download. */
 struct shard_download {
     struct manifest_shard *shard;
     int fd;
@@ -407,8 +407,8 @@ static enum step_result receive_shard_data(struct backup_run *r, struct shard_do
         if (!send_backup_next(r)) return STEP_RETRY;
         if (r->snapshots != NULL) snapshot_set_keep_alive(r->snapshots, r->download_link);
     }
-    /* Up to AHEAD BACKUP NEXT requests were pipelined, so some asked for data past the
-     * end of the shard. Read and discard their error replies. */
+    /* Up to PIPELINE_DEPTH BACKUP NEXT requests were pipelined, so some requested data past the end
+     * of the shard. Read and discard their error replies. */
     for (int i = 1; i < PIPELINE_DEPTH; i++)
         if (!resp_client_receive(&r->download_link->client, &reply)) return STEP_RETRY;
     if (!download->reader.has_trailer)
@@ -430,8 +430,8 @@ static enum step_result try_download_shard(struct backup_run *r, struct manifest
         return STEP_RETRY;
     enum step_result step = begin_shard_download(r, shard);
     if (step != STEP_DONE) return step;
-    /* The snapshot lacks the keys that another keyspace has adopted. The shard's leader may
-     * know that keyspace before the server that has listed the shards. */
+    /* The snapshot of `default` omits the keys that a new keyspace has adopted. The shard's leader
+     * may know that keyspace before the server that has listed the shards. */
     if (strcmp(r->manifest.keyspaces[shard->keyspace].name, "default") == 0 &&
         (!detect_keyspace_changes(r, r->download_link) || r->is_outdated))
         return STEP_RETRY;

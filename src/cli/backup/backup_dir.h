@@ -66,7 +66,7 @@ struct shard_reader {
     struct backup_dir *dir;
     const struct manifest_shard *shard;
     int fd;
-    bool at_eof; /* read() has reached the end of the file. */
+    bool at_eof;
     struct buf in;
     size_t in_offset;
     struct buf key; /* The renamed key of the last record. */

@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Takes snapshots of several shards so that each cross-shard transaction is in all of the
- * snapshots or in none.
+/* Takes snapshots of several shards so that each cross-shard transaction is in all of the snapshots
+ * or in none.
  *
- *      struct snapshot_set h = {0};
- *      if (snapshot_set_create(&h, mem, link, shards, n) == SNAPSHOT_SET_CREATED) ...
- *      link_call(snapshot_set_shard_link(&h, i), BACKUP BEGIN of shards[i])    reads one snapshot
- *      snapshot_set_free(&h);
+ *   struct snapshot_set h = {0};
+ *   if (snapshot_set_create(&h, mem, link, shards, n) == SNAPSHOT_SET_CREATED) ...
+ *   BACKUP BEGIN of shards[i] on snapshot_set_shard_link(&h, i) reads one snapshot
+ *   snapshot_set_free(&h);
  *
- * This takes two rounds. BACKUP HOLD makes every server delay new cross-shard
- * transactions and wait for the open transactions to finish. BACKUP FIX then takes the
- * snapshots. Other commands keep running during both rounds. */
+ * This takes two rounds. BACKUP HOLD makes every server delay new cross-shard transactions and wait
+ * for the open transactions to finish. BACKUP FIX then takes the snapshots. Other commands keep
+ * running during both rounds. */
 #pragma once
 
 #include "cli/link.h"
@@ -17,11 +17,11 @@
 struct snapshot_set {
     struct mem *mem;
     struct cluster_link *links; /* One connection per server. */
-    /* of[i] is the index in `links` of the connection to the leader of the i-th shard
-     * that is being backed up. */
+    /* For each shard that is being backed up, the index in `links` of the connection to its
+     * leader. */
     uint32_t *link_of_shard;
     uint32_t n_links, n_shards;
-    uint64_t keep_alive_sent_ms; /* When the servers last received a keep-alive. */
+    uint64_t keep_alive_sent_ms;
     char error[LINK_ERROR_MAX];
 };
 
@@ -30,7 +30,7 @@ enum snapshot_set_result {
     /* A server is too old for BACKUP HOLD. Such a cluster cannot run cross-shard
      * transactions, so the shards can be backed up one at a time. */
     SNAPSHOT_SET_UNSUPPORTED,
-    /* The snapshots could not be taken. holds.error has the reason, and the caller may
+    /* The snapshots could not be taken. snapshot_set.error has the reason, and the caller may
      * retry. */
     SNAPSHOT_SET_FAILED,
 };
@@ -41,9 +41,9 @@ MUST_USE enum snapshot_set_result snapshot_set_create(struct snapshot_set *h, st
                                                       const struct cluster_link *cluster_link,
                                                       struct manifest_shard *const *shards,
                                                       uint32_t n);
-/* Sends a keep-alive to every server except the one on connection `download_link`, from which
- * the caller is downloading. This keeps the snapshots on those servers from expiring.
- * Call this function often; it limits the rate of keep-alives itself. */
+/* Sends a keep-alive to every server except the one on `download_link`, from which the caller is
+ * downloading. This keeps the snapshots on those servers from expiring. Call this function often;
+ * it limits the rate of keep-alives itself. */
 void snapshot_set_keep_alive(struct snapshot_set *h, const struct cluster_link *download_link);
 /* Returns the connection to the server that has the snapshot of shards[i], where `shards`
  * is the array passed to snapshot_set_create(). */

@@ -66,7 +66,8 @@ static bool load_large_record(struct backup_loader *b, struct load_key *key,
     return ok;
 }
 
-/* `part` is all zero if the record holds a whole key. */
+/* Loads a KEY record, unless the key has expired. `part` is all zero if the record holds the entire
+ * key. */
 static bool load_key_record(struct backup_loader *b, const struct backup_record *r,
                             struct backup_key_part part)
 {

@@ -168,8 +168,8 @@ struct manifest_line {
     uint32_t n;
 };
 
-/* Sets *out to the bytes before the next delimiter `delimiter`, and advances *in past the
- * delimiter. Returns false if there is no delimiter. */
+/* Sets *out to the bytes before the next delimiter, and advances *in past the delimiter. Returns
+ * false if there is no delimiter. */
 static bool next_token(struct bytes *in, char delimiter, struct bytes *out)
 {
     const uint8_t *end = in->len > 0 ? memchr(in->at, delimiter, in->len) : NULL;
@@ -209,8 +209,8 @@ static bool parse_nonnegative(struct bytes text, uint64_t *out)
     return true;
 }
 
-/* Parses "name <number>" starting at word i. Returns false on a mismatch, or if the
- * number exceeds `max`. */
+/* Parses "name <number>" starting at word i. Returns false on a mismatch, or if the number exceeds
+ * `max`. */
 static bool parse_number_field(const struct manifest_line *l, uint32_t i, const char *name,
                                uint64_t max, uint64_t *out)
 {

@@ -73,8 +73,8 @@ bool metadata_dump_functions(struct cluster_link *l, struct buf *dump)
     return true;
 }
 
-/* Each attempt first compares the cluster's libraries with the dump, because an earlier
- * attempt with an unknown result may have succeeded. */
+/* Restores the function libraries. Each attempt first compares the cluster's libraries with the
+ * dump, because an earlier attempt with an unknown result may have succeeded. */
 bool metadata_restore_functions(struct cluster_link *l, const struct buf *dump, bool replace)
 {
     const struct bytes words[] = {BYTES_OF("FUNCTION"), BYTES_OF("RESTORE"), buf_bytes(dump),

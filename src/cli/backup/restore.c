@@ -114,9 +114,8 @@ static bool is_keyspace_selected(const struct restore_run *r, uint32_t keyspace)
            arg_list_contains(&opts->keyspaces, r->manifest.keyspaces[keyspace].name);
 }
 
-/* Returns the index of the backed-up keyspace `k` in `layout`, which lists the target
- * cluster's keyspaces. Returns now->n_keyspaces if the cluster has no keyspace of that
- * name. */
+/* Returns the index of the backed-up keyspace `k` in `layout`, which lists the target cluster's
+ * keyspaces. Returns layout->n_keyspaces if the cluster has no keyspace of that name. */
 static uint32_t find_keyspace_in_layout(const struct manifest *layout,
                                         const struct manifest_keyspace_entry *k)
 {
@@ -715,7 +714,7 @@ static bool restore_keyspaces_and_keys(struct restore_run *r)
     return ok;
 }
 
-/* Says which time is restored, and which parts of the backup are from another time. */
+/* Prints the time that is restored, and the parts of the backup that are from another time. */
 static void print_restore_times(const struct restore_run *r)
 {
     const struct manifest *m = &r->manifest;

@@ -52,9 +52,8 @@ static bool contains_value(const struct resp_value *existing, struct bytes value
     return false;
 }
 
-/* Returns how many of the backup's values for a key (siblings), counted from the first,
- * are already among the key's current values `existing`. Returns -1 if the key has a value
- * that the backup lacks. */
+/* Returns how many of the backup's siblings, counted from the first, are already among the key's
+ * current values `existing`. Returns -1 if the key has a value that is not in the backup. */
 static int64_t count_restored_siblings(const struct key_siblings *b,
                                        const struct resp_value *existing)
 {
@@ -103,8 +102,8 @@ static enum attempt_result write_siblings(struct key_loader *l, const struct key
         reply_array(&out, replaces ? 3 : 4);
         reply_bulk(&out, replaces ? BYTES_OF("SET") : BYTES_OF("VSET"));
         reply_bulk(&out, b->key);
-        /* VSET replaces the values that its context argument names. The context is empty,
-         * so the value is added beside the existing ones. */
+        /* VSET replaces the values that its context argument names. The context is empty, so the
+         * value becomes a sibling of the existing ones. */
         if (!replaces) reply_bulk(&out, BYTES_OF(""));
         reply_bulk(&out, sibling_value(b, i));
     }

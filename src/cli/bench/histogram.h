@@ -1,13 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A fixed-size latency histogram with a relative error below 1 %. Values are in
- * nanoseconds.
+/* A fixed-size latency histogram with a relative error below 1 %. Values are in nanoseconds.
  *
- * Each power of two is divided into 64 equal buckets, called parts. A part is represented
- * by its midpoint, so the error is at most 1/128. Values below 128 ns are exact. Values
- * of HISTOGRAM_LIMIT_NS (18 minutes) or more go into the last part.
+ * Each power of two is divided into 64 equal buckets. A bucket is represented by its midpoint, so
+ * the error is at most 1/128. Values below 128 ns are exact. Values of HISTOGRAM_LIMIT_NS (18
+ * minutes) or more go into the last bucket.
  *
- * Only one thread may add values. Other threads may read concurrently, and may see
- * slightly stale counts. */
+ * Only one thread may add values. Other threads may read concurrently, and may see slightly stale
+ * counts. */
 #pragma once
 
 #include <stdatomic.h>
@@ -40,6 +39,5 @@ uint64_t histogram_count(const struct histogram *h);
 uint64_t histogram_count_below(const struct histogram *h, uint64_t ns);
 /* Returns the mean, or 0 if the histogram is empty. */
 double histogram_mean(const struct histogram *h);
-/* Returns the latency at quantile `quantile` (0.99 for p99), or 0 if the histogram is
- * empty. */
+/* Returns the latency at `quantile` (0.99 for p99), or 0 if the histogram is empty. */
 uint64_t histogram_quantile(const struct histogram *h, double quantile);

@@ -49,15 +49,13 @@ const char *distribution_format(const struct key_distribution *d, char text[DIST
 
 /* ---- Zipf sampling by rejection-inversion ----
  *
- * Rank k in 1..n must be drawn with a probability proportional to k^-theta. Let A(x) be
- * the integral of t^-theta from 1 to x, which has a closed-form inverse. The sampler
- * draws a uniform value between A(1/2) and A(n + 1/2), inverts it, and rounds to the
- * nearest rank.
+ * Rank k in 1..n must be drawn with a probability proportional to k^-theta. Let A(x) be the
+ * integral of t^-theta from 1 to x, which has a closed-form inverse. The sampler draws a uniform
+ * value between A(1/2) and A(n + 1/2), inverts it, and rounds to the nearest rank.
  *
- * The area around rank k is slightly larger than k^-theta, so a value in the excess is
- * rejected and drawn again. The area of rank 1 is trimmed to its exact weight, which
- * makes rejections rare. A point at most `accept_distance` below its rank is accepted without the
- * exact test. */
+ * The area around rank k is slightly larger than k^-theta, so a value in the excess is rejected and
+ * drawn again. The area of rank 1 is trimmed to its exact weight, which makes rejections rare. A
+ * point at most `accept_distance` below its rank is accepted without the exact test. */
 
 static double zipf_integral(double x, double theta)
 {

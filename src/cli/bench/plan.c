@@ -122,8 +122,8 @@ static int parse_value_size_option(const char *text, struct bench_traffic *t)
 
 /* ---- lists ---- */
 
-/* Calls `add_item` for each item of each comma-separated list. Stops at the first nonzero
- * result and returns that result. */
+/* Calls `add_item` for each item of each comma-separated list. Stops at the first nonzero result
+ * and returns that result. */
 static int for_each_list_item(struct bench_options *p, const struct arg_list *lists,
                               int (*add_item)(struct bench_options *p, struct bytes word))
 {
@@ -159,7 +159,7 @@ static int add_keyspace_option(struct bench_options *p, struct bytes word)
     return 0;
 }
 
-/* ---- the whole plan ---- */
+/* ---- all options ---- */
 
 static int parse_traffic_options(struct bench_traffic *t, const struct raw_options *raw)
 {

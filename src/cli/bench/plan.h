@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The plan of a benchmark: the parsed and validated options of `sennit bench`. */
+/* The parsed and validated options of `sennit bench`. */
 #pragma once
 
 #include "cli/bench/requests.h"

@@ -13,7 +13,7 @@ static bool read_reply_line(struct reply_scanner *r, struct cursor *in, struct b
     const struct bytes found = {in->at, end != NULL ? (size_t)(end - in->at) : left};
 
     in->at += found.len + (end != NULL);
-    if (end != NULL && r->line_len == 0) { /* Common case: the whole line is in this input. */
+    if (end != NULL && r->line_len == 0) { /* Common case: the complete line is in this input. */
         *line = found;
     } else {
         const size_t space = REPLY_LINE_MAX - r->line_len;

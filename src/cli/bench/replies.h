@@ -7,15 +7,14 @@
 
 #include "base/bytes.h"
 
-/* The result of scanning one reply from the server. A reply with several values, such as
- * an array, gets the worst result among them: ERROR is worse than NIL, and NIL is worse
- * than GOOD. */
+/* The result of scanning one reply from the server. A reply with several values, such as an array,
+ * gets the worst result among them: ERROR is worse than NIL, and NIL is worse than OK. */
 enum reply_scan_result {
     REPLY_SCAN_INCOMPLETE = 0, /* The input ended before the reply was complete. */
     REPLY_SCAN_OK,
     REPLY_SCAN_NIL,
-    /* The reply is or contains an error. The message is in replies.error until the next
-     * call of reply_scanner_next(). */
+    /* The reply is or contains an error. The message is in reply_scanner.error until the next call
+     * of reply_scanner_next(). */
     REPLY_SCAN_ERROR,
     REPLY_SCAN_INVALID, /* Invalid RESP2; the stream cannot be read further. */
 };
@@ -31,12 +30,11 @@ struct reply_scanner {
     /* Number of RESP values that must still be read to complete the current reply. */
     uint64_t values_left;
     enum reply_scan_result worst;
-    uint64_t bulk_bytes_left; /* Bytes left in the current bulk string, including CRLF. */
+    uint64_t bulk_bytes_left; /* Includes the CRLF. */
     uint32_t line_len;        /* Bytes of an incomplete line that are saved in `line`. */
     uint8_t line[REPLY_LINE_MAX];
     uint8_t error_storage[REPLY_LINE_MAX];
-    /* The first error message in the current reply. The bytes are stored in the array
-     * `error_storage`. */
+    /* The first error message in the current reply. Points into `error_storage`. */
     struct bytes error;
 };
 

@@ -19,7 +19,7 @@
 
 enum { N_MIX_OPERATIONS = 4, TRAFFIC_PREFIX_MAX = 80, MIX_TEXT_MAX = 80, MIX_WEIGHT_MAX = 1000000 };
 
-/* The weights of the operations. Operation i has probability parts[i] / sum. */
+/* Operation i has probability weights[i] / sum. */
 struct operation_mix {
     uint32_t weights[N_MIX_OPERATIONS], sum;
 };
@@ -29,7 +29,7 @@ struct operation_mix {
 MUST_USE bool mix_parse(struct bytes text, struct operation_mix *out);
 /* Formats a mix as mix_parse() accepts it, and returns `text`. */
 const char *mix_format(const struct operation_mix *m, char text[MIX_TEXT_MAX]);
-extern const char mix_operation_names[]; /* The operation names, for error messages. */
+extern const char mix_operation_names[]; /* For error messages. */
 
 /* Returns the number of semicolon-separated commands, or 0 if any command is empty. */
 uint32_t count_request_commands(const char *commands);
@@ -52,8 +52,7 @@ size_t traffic_request_bytes_max(const struct bench_traffic *t);
 
 struct request_generator {
     const struct bench_traffic *traffic;
-    /* Number of replies that one benchmark request produces, which is the number of
-     * commands in the request. */
+    /* Equals the number of commands in the request. */
     uint32_t replies_per_request;
     struct prng prng;
     struct key_generator keys;

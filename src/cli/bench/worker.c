@@ -81,7 +81,7 @@ struct bench_worker {
     uint8_t *in, *out;
 
     pthread_t thread;
-    struct bench_phase *phase; /* The current task, or NULL between tasks. */
+    struct bench_phase *phase; /* The current phase, or NULL between phases. */
     struct request_generator requests;
     /* Numbers of requests that this worker has sent in the current phase, and must send
      * in total. */
@@ -320,9 +320,8 @@ static struct bench_conn *next_open_loop_conn(const struct bench_worker *w)
     return c->is_open && c->unsent != NULL ? NULL : c;
 }
 
-/* Sends the requests that are due in an open loop, where requests are sent without
- * waiting for replies. Sends at most EVENTS requests per call, so that replies are not
- * read late. */
+/* Sends the requests that are due in an open loop, where requests are sent without waiting for
+ * replies. Sends at most EVENTS_MAX requests per call, so that replies are not read late. */
 static void send_due_requests(struct bench_worker *w, uint64_t now)
 {
     for (uint32_t n = 0; n < EVENTS_MAX && sendable_request_count(w, now) > 0; n++) {

@@ -29,8 +29,8 @@ bool feed_next_field_is_valid(struct bytes next);
 /* Reads one successor from the rest of a `next` field, and advances *rest. Returns false
  * at the end of the field. */
 MUST_USE bool feed_parse_next_successor(struct bytes *rest, struct feed_successor *out);
-/* Reads one name from the rest of feed_successor.sources, and advances *rest. Returns false
- * at the end of the array. */
+/* Reads one name from the rest of feed_successor.sources, and advances *rest. Returns false at the
+ * end of the array. */
 MUST_USE bool feed_parse_next_source(struct bytes *rest, struct bytes *name);
 
 /* Removes the first word from a text whose words are separated by spaces or tabs, and

@@ -119,7 +119,7 @@ struct feed_reader {
     /* The reader's own fields. */
     uint32_t next_stream;     /* The stream to serve first, so that no stream starves. */
     uint32_t n_auth_failures; /* Connections in a row that failed because of the credentials. */
-    uint64_t nodes_due_ms;    /* When to ask for the addresses of the servers again. */
+    uint64_t nodes_due_ms;    /* When to query the addresses of the servers again. */
     struct feed_entry *entries;
     uint32_t entries_cap;
     char *previous_id;
@@ -154,7 +154,7 @@ void feed_reader_remove_stream(struct feed_reader *r, struct feed_stream *s);
 /* Continues a stream after `id`, even if the stream has finished or failed. */
 void feed_stream_rewind(struct feed_stream *s, struct bytes id);
 
-/* Waits for the next event, for at most `timeout_ms` (-1 for no limit). Also polls the
- * caller's `n_caller_fds` descriptors, and sets their `revents` whatever the event is. */
+/* Waits for the next event, for at most `timeout_ms` (-1 for no limit). Also polls `caller_fds`,
+ * and sets their `revents` whatever the event is. */
 struct feed_event feed_reader_wait(struct feed_reader *r, struct pollfd *caller_fds,
                                    size_t n_caller_fds, int timeout_ms);

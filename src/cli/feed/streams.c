@@ -107,7 +107,7 @@ void feed_stream_rewind(struct feed_stream *s, struct bytes id)
     s->is_outdated = s->request != FEED_REQUEST_NONE;
 }
 
-/* Appends the name of a source to a list in the form of feed_stream.after, unless that
+/* Appends the name of a source to a list in the form of feed_stream.pending_sources, unless that
  * source is finished. */
 static void append_source_if_unfinished(const struct feed_reader *r, struct buf *list,
                                         struct bytes name)

@@ -8,7 +8,7 @@
 
 enum attempt_result { ATTEMPT_DONE = 1, ATTEMPT_RETRY, ATTEMPT_FAILED };
 
-/* The value of `at` for a key that is not written with RESTORE ... AT. */
+/* The `element_offset` of a key that is not written with RESTORE ... AT. */
 enum { LOAD_ENTIRE_VALUE = -1 };
 
 /* Empties l->commands and returns an encoder that appends to that buffer. */
@@ -42,14 +42,14 @@ bool load_report_error(struct key_loader *l, const char *text);
 
 /* Returns whether the key must be looked up before it is written. */
 bool load_needs_lookup(const struct key_loader *l, const struct load_key *key);
-/* Returns whether a reply to SET NX or RESTORE says that the key exists. */
+/* Returns whether a reply to SET NX or RESTORE means that the key exists. */
 bool load_reply_is_key_exists(const struct resp_value *reply);
-/* Returns whether a reply to PEXPIRETIME says that the key does not exist. */
+/* Returns whether a reply to PEXPIRETIME means that the key does not exist. */
 bool load_reply_is_key_missing(const struct resp_value *reply);
 /* Returns whether a reply to PEXPIRETIME is this expiry time. */
 bool load_reply_matches_expiry(const struct resp_value *reply, int64_t expiry_ms);
 
-/* Increments `counter`, which is a field of l->tally. */
+/* Increments `counter`, which is a field of l->counts. */
 void load_count_key(struct key_loader *l, uint64_t *counter, bool may_expire);
 /* Counts a key that exists with other contents. */
 void load_count_conflict(struct key_loader *l, struct bytes key);

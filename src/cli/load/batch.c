@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Loads small keys in pipelined batches.
  *
- * The writes of a batch are sent before the replies to the previous batch are read, so the
- * server always has work. If a key exists or a write must be repeated, the pipeline is
- * emptied, and the keys of each batch go through the steps of `enum step` together. */
+ * The writes of a batch are sent before the replies to the previous batch are read, so the server
+ * always has work. If a key exists or a write must be repeated, the pipeline is emptied, and the
+ * keys of each batch go through the steps of `enum load_step` together. */
 #include "cli/load/attempt.h"
 
 enum {

@@ -117,7 +117,7 @@ static enum attempt_result compare_string(struct large_value *v)
     return ATTEMPT_DONE;
 }
 
-/* Looks the key up first, because that costs little beside sending the value. */
+/* Looks the key up first, because that costs little compared with sending the value. */
 static enum attempt_result try_load_string(struct large_value *v)
 {
     struct key_loader *l = v->load;
@@ -193,7 +193,7 @@ static enum attempt_result try_load_part(struct large_value *v)
         recount_collection(l, v->key, &l->counts->identical);
     else
         recount_collection(l, v->key, &l->counts->written);
-    /* Fields expire, so the size of such a hash does not tell which parts it has. */
+    /* Fields expire, so the size of such a hash does not show which parts the hash has. */
     if (l->compare_only && v->key->has_field_ttls) l->collection_counter = NULL;
     return ATTEMPT_DONE;
 }

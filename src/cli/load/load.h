@@ -33,8 +33,7 @@ struct load_counts {
     uint64_t expired;   /* Keys skipped because they have expired. */
     /* Existing keys with a different value or TTL, which were left unchanged. */
     uint64_t conflicts;
-    /* Number of keys without a TTL among those that were written (`written`) or already
-     * existed (`identical`). */
+    /* Counts among the `written` and the `identical` keys. */
     uint64_t without_ttl;
 };
 
@@ -58,8 +57,8 @@ typedef bool load_chunk_fn(void *context, struct bytes piece);
 struct load_value {
     uint64_t length;
     struct bytes bytes; /* All bytes, if `read` is NULL. */
-    /* Passes all bytes to `on_chunk`, and may be called several times. Returns false only
-     * after printing an error. */
+    /* Passes all bytes to `on_chunk`, and may be called several times. Returns false only after
+     * printing an error. */
     bool (*read)(void *source, load_chunk_fn *on_chunk, void *context);
     void *source;
 };
@@ -88,8 +87,8 @@ struct key_loader {
     uint64_t stalled_since_ms;
     uint64_t n_conflicts;
     char conflict_keys[LOAD_CONFLICTS_SHOWN][LOAD_KEY_TEXT_MAX]; /* The first of those keys. */
-    /* While a collection is loaded in parts, points to the counter in `counts` under which
-     * the collection was counted. NULL if its remaining parts are to be skipped. */
+    /* While a collection is loaded in parts, points to the field of `counts` under which the
+     * collection was counted. NULL if its remaining parts are to be skipped. */
     uint64_t *collection_counter;
     uint64_t existing_elements; /* That collection's size in the cluster. */
     struct buf commands;

@@ -13,7 +13,7 @@
 #include "cli/migrate/apply_state.h"
 #include "host/os/memory.h"
 
-/* ---- life cycle ---- */
+/* ---- opening and closing ---- */
 
 static bool prepare_connection(struct cluster_link *l)
 {
@@ -161,7 +161,7 @@ static enum apply_result store_swap_intent(struct applier *a, const int64_t data
     return APPLY_OK;
 }
 
-/* Parses the part of the position that announces a swap. */
+/* Parses the part of the position that store_swap_intent() has added. */
 static bool parse_swap_intent(const struct applier *a, char from[4], char name[POSITION_TEXT_MAX])
 {
     return sscanf(a->position_text, "%*s %*s %*s %3s %255s", from, name) == 2;
@@ -192,8 +192,8 @@ static enum apply_result swap_databases(struct applier *a, const struct bytes *a
     return import_target_refresh(&a->target) ? APPLY_OK : apply_fail(a, "%s", a->target.link.error);
 }
 
-/* The command may have been executed before, so existing libraries are replaced, and a
- * missing library is no error. */
+/* Executes a FUNCTION subcommand. The command may have been executed before, so existing libraries
+ * are replaced, and a missing library is no error. */
 static enum apply_result run_function_command(struct applier *a, const struct command *c,
                                               const struct bytes *args, uint32_t n_args)
 {

@@ -50,8 +50,8 @@ enum apply_phase {
 
 struct import_position {
     enum apply_phase phase;
-    char replication_id[REPLICATION_ID_TEXT_MAX]; /* The replication id. */
-    uint64_t offset;                              /* The same in all shards. */
+    char replication_id[REPLICATION_ID_TEXT_MAX];
+    uint64_t offset;   /* The same in all shards. */
     uint32_t database; /* The source's database that the stream has selected. */
 };
 

@@ -17,7 +17,8 @@ enum { KEYSPACE_NAME_TEXT_MAX = MANIFEST_NAME_MAX + 1 };
 
 /* ---- the targets ---- */
 
-/* `database` is the number of a keyspace that is selected by its number, or else -1. */
+/* Returns whether the keyspace `name` is a target. `database` is the number of a keyspace that is
+ * selected by its number, or else -1. */
 static bool is_target_keyspace(const struct applier *a, const char *name, int64_t database)
 {
     const struct import_options *options = a->target.options;
@@ -31,7 +32,7 @@ static bool is_target_keyspace(const struct applier *a, const char *name, int64_
     return strcmp(a->position_keyspace, "default") == 0;
 }
 
-/* Does something with a target. Returns false after setting the error. */
+/* A callback that visit_targets() calls for each target. Returns false after setting the error. */
 typedef bool target_visitor(struct applier *a, const char *name, bool is_mirror, bool *result);
 
 static bool visit_if_target(struct applier *a, const char *name, target_visitor *visit,
@@ -48,8 +49,8 @@ static bool visit_if_target(struct applier *a, const char *name, target_visitor 
     return visit(a, name, value_map_get(info, "mirror") != NULL, result);
 }
 
-/* Calls `visit` for each target. The home comes first, and the list is read after that,
- * because a new database gets the options of `default`. */
+/* Calls `visit` for each target. The position keyspace comes first, and the list is read after
+ * that, because a new database gets the options of `default`. */
 static enum apply_result visit_targets(struct applier *a, target_visitor *visit, bool *result)
 {
     struct owned_reply list = {0};
@@ -77,8 +78,8 @@ static bool detect_mirror(struct applier *a, const char *name, bool is_mirror, b
     return true;
 }
 
-/* The command is sent even if the option has the value already, because the reply also
- * means that an earlier change is in effect. */
+/* Sets a keyspace's MIRROR option to *wanted. The command is sent even if the option has the value
+ * already, because the reply also means that an earlier change is in effect. */
 static bool set_mirror_option(struct applier *a, const char *name, bool is_mirror, bool *wanted)
 {
     (void)is_mirror;
@@ -272,7 +273,7 @@ enum apply_result apply_delete_source_keys(struct applier *a, const uint32_t *on
 
 /* ---- beginning a snapshot ---- */
 
-/* The name of a loading import's connection is this prefix and then a->loader_id. */
+/* Formats the start of a loading import's connection name. The rest is a->loader_id. */
 static void format_client_name_prefix(const struct applier *a, char prefix[KEYSPACE_NAME_TEXT_MAX])
 {
     snprintf(prefix, KEYSPACE_NAME_TEXT_MAX, "sennit-import-%016" PRIx64 "-",
@@ -304,8 +305,9 @@ static bool client_list_has_other_loader(const struct applier *a, struct bytes c
     return false;
 }
 
-/* The writes of a snapshot do not check the position, so two imports must not load one
- * concurrently. Each names its connection before it looks for the other's. */
+/* Fails if another import is loading a snapshot of this source. The writes of a snapshot do not
+ * check the position, so two imports must not load one concurrently. Each names its connection
+ * before it looks for the other's. */
 static enum apply_result become_only_loader(struct applier *a)
 {
     const struct cluster_link *l = &a->target.link;

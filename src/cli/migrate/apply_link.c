@@ -27,7 +27,8 @@ enum apply_result apply_fail(struct applier *a, const char *format, ...)
     return APPLY_FAILED;
 }
 
-/* An error reply may quote a key, so unprintable bytes are replaced. */
+/* Copies an error reply to a->error. The reply may quote a key, so unprintable bytes are
+ * replaced. */
 static void set_error_from_reply(struct applier *a, const struct resp_value *reply)
 {
     const size_t len = reply->text.len < ERROR_SHOWN_BYTES_MAX ? reply->text.len
@@ -122,7 +123,7 @@ static const struct resp_value *receive_replies(struct applier *a, enum batch_ou
         }
     }
     if (!l->is_open) *outcome = BATCH_UNKNOWN;
-    /* The server may be cut off from the others, so try the next one. */
+    /* The server may be partitioned from the others, so try the next one. */
     if (l->is_open && *outcome == BATCH_UNKNOWN && a->retry_deadline_ms != 0) {
         link_close(l);
         l->current = (l->current + 1) % l->n_servers;
@@ -205,7 +206,7 @@ enum apply_result apply_commit_position(struct applier *a, const char *next, uns
         if (outcome == BATCH_POSITION_MOVED) {
             if (!apply_fetch_position(a, stored, &is_mirror)) return APPLY_FAILED;
             if (strcmp(stored, a->position_text) == 0)
-                outcome = BATCH_UNKNOWN; /* A SWAPDB has moved the home. */
+                outcome = BATCH_UNKNOWN; /* A SWAPDB has moved the position keyspace. */
             else if (strcmp(stored, next) == 0)
                 outcome = BATCH_COMMITTED;
             else

@@ -1,17 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The state and the functions that the files behind apply.h share.
  *
- * The "home" is the keyspace that stores the position: `default`, or the keyspace that --db
- * names for database 0. The "targets" are the keyspaces that become mirrors. If the home is
- * `default`, those are all keyspaces of MODE raft and primary, because a key's prefix can
- * select any of them. Otherwise they are the keyspaces that --db names.
+ * The "position keyspace" stores the position. It is `default`, or the keyspace that --db names for
+ * database 0. The "targets" are the keyspaces that become mirrors. If the position keyspace is
+ * `default`, those are all keyspaces of MODE raft and primary, because a key's prefix can select
+ * any of them. Otherwise they are the keyspaces that --db names.
  *
  * The stored position is one of these texts:
  *
- *    loading NUMBER                    NUMBER identifies the process that loads
- *    ID OFFSET DATABASE
- *    ID OFFSET DATABASE N KEYSPACE     the next command is a SWAPDB that may have been
- *                                      executed; before it, KEYSPACE was database N */
+ *   loading NUMBER                  NUMBER identifies the process that loads
+ *   ID OFFSET DATABASE
+ *   ID OFFSET DATABASE N KEYSPACE   the next command is a SWAPDB that may have been
+ *                                   executed; before it, KEYSPACE was database N */
 #pragma once
 
 #include "cli/migrate/apply.h"
@@ -21,11 +21,11 @@ enum { POSITION_TEXT_MAX = 256, APPLY_LABEL_MAX = 48 };
 
 /* One command of the stream that is not committed yet. */
 struct queued_command {
-    size_t translated_bytes; /* The size of its translation. */
+    size_t translated_bytes;
     uint32_t n_commands;
-    uint32_t target_database; /* In sennit. */
+    uint32_t target_database; /* The database in sennit. */
     uint32_t source_database; /* The source's selected database after the command. */
-    uint64_t end_offset;      /* After the command. */
+    uint64_t end_offset;      /* The replication offset after the command. */
     bool in_multi;            /* The command is followed by more of the same MULTI. */
     bool is_cross_shard;      /* See struct translation. */
     /* The beginning of the command's name and first argument, for an error. */
@@ -47,7 +47,7 @@ struct applier {
      * empty. */
     char loader_id[17];
 
-    char position_text[POSITION_TEXT_MAX]; /* As last read or committed. */
+    char position_text[POSITION_TEXT_MAX]; /* The position as last read or committed. */
     struct import_position committed;      /* The same position, parsed. */
 
     /* The stream's state after the last added command. */
@@ -57,13 +57,13 @@ struct applier {
     size_t translation_start; /* The offset in `commands` of the newest translation. */
     struct buf queue;         /* An array of struct queued_command. */
     struct buf commands;      /* Their translations. */
-    uint32_t n_in_flight;     /* The number of queued commands in the batch that is in flight. */
+    uint32_t n_in_flight;     /* The number of queued commands in the current batch. */
     size_t in_flight_bytes;   /* The size of their translations. */
     uint32_t batch_max;       /* Halved after a failure, to find the failing command. */
 
     struct buf request;
     uint32_t n_replies;         /* The number of replies that `request` gets. */
-    uint64_t retry_deadline_ms; /* When retrying ends; 0 if the last attempt succeeded. */
+    uint64_t retry_deadline_ms; /* 0 if the last attempt succeeded. */
     char error[2 * LINK_ERROR_MAX];
     /* The connections on which apply_promote_keyspaces() waits for a reply. */
     struct resp_client promotion_clients[PROMOTIONS_MAX];
@@ -109,9 +109,10 @@ MUST_USE enum apply_result apply_commit_position(struct applier *a, const char *
 /* Formats a position in the phase APPLY_PHASE_FOLLOWING. */
 void apply_format_position(char text[POSITION_TEXT_MAX], const char *id, uint64_t offset,
                            uint32_t database);
-/* Sets a->position_text and a->committed. */
+/* Parses `text` and sets a->position_text and a->committed. Does not contact sennit. */
 void apply_cache_position(struct applier *a, const char *text);
-/* Reads the stored position into `text`. Sets *is_mirror to the home's MIRROR option. */
+/* Reads the stored position into `text`. Sets *is_mirror to the MIRROR option of the position
+ * keyspace. */
 MUST_USE bool apply_fetch_position(struct applier *a, char text[POSITION_TEXT_MAX],
                                    bool *is_mirror);
 

@@ -22,7 +22,7 @@ static const struct resp_value *fetch_keyspace_info(struct cluster_link *link, c
     return link->is_open ? link_call_checked(link, 3, args) : NULL;
 }
 
-/* Returns 0 if the number is absent or unknown. */
+/* Returns a numeric field of KEYSPACE INFO, or 0 if the field is absent or unknown. */
 static uint64_t info_field_number(const struct resp_value *info, const char *name)
 {
     const struct resp_value *v = info != NULL ? value_map_get(info, name) : NULL;

@@ -15,7 +15,7 @@ struct keyspace_capacity {
     /* From KEYSPACE INFO, before the import. */
     uint64_t limit_bytes, existing_bytes, evicted_keys;
     uint64_t file_bytes;    /* The size of the file's keys. */
-    uint64_t missing_bytes; /* The size of those that the cluster lacks. Set by the loader. */
+    uint64_t missing_bytes; /* The size of those that are not in the cluster. Set by the loader. */
 };
 
 struct import_capacity {
@@ -40,9 +40,10 @@ void capacity_add_key(struct import_capacity *c, const struct rdb_record *r,
 
 /* Checks that the file's keys would fit into empty keyspaces. */
 MUST_USE bool capacity_check_file_fits(const struct import_capacity *c);
-/* Returns whether the file's keys fit beside the existing keys only if some are the same. */
+/* Returns whether the file's keys and the existing keys together exceed a limit. They then fit only
+ * if some of them are the same keys. */
 bool capacity_may_be_exceeded(const struct import_capacity *c);
-/* Checks that the missing keys fit beside the existing keys. */
+/* Checks that the missing keys fit together with the existing keys. */
 MUST_USE bool capacity_check_missing_keys_fit(const struct import_capacity *c);
 /* Warns about the keyspaces that have evicted keys since capacity_new(). */
 void capacity_report_evictions(const struct import_capacity *c);

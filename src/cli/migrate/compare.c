@@ -33,7 +33,7 @@ enum {
 };
 
 struct suspect_key {
-    size_t key_offset, key_len;  /* In compare.suspect_keys. */
+    size_t key_offset, key_len;  /* In comparison.suspect_keys. */
     struct key_fingerprint last; /* As Redis returned it in the latest round. */
     uint32_t stable_rounds;
 };
@@ -139,8 +139,8 @@ static bool wait_for_import(struct comparison *c)
     return true;
 }
 
-/* Judges a suspect by sennit's fingerprint, and by the one that Redis returned afterwards.
- * Returns whether the key needs another round. */
+/* Compares sennit's fingerprint of a suspect with the one that Redis returned afterwards, and
+ * prints a stable difference. Returns whether the key needs another round. */
 static bool update_suspect(struct comparison *c, struct suspect_key *s,
                            const struct key_fingerprint *sennit,
                            const struct key_fingerprint *redis, struct bytes key)

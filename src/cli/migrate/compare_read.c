@@ -84,7 +84,8 @@ static void hash_reply(struct key_probe *p, const struct resp_value *v)
 static void request_string_page(struct key_probe *p);
 static void request_range_page(struct key_probe *p);
 
-/* Servers may encode the same HyperLogLog differently, and cache its count. */
+/* Hashes the registers if `text` is a HyperLogLog, and returns whether it is. Servers may encode
+ * the same HyperLogLog differently, and cache its count. */
 static bool try_hash_hyperloglog(struct key_probe *p, struct bytes text)
 {
     if (p->n_read > 0 || text.len > HLL_BYTES_MAX || !hll_has_valid_header(text)) return false;
@@ -108,7 +109,7 @@ static void request_string_page(struct key_probe *p)
     add_range_args(p, STRING_PAGE_BYTES);
 }
 
-/* Redis releases format a score differently, so its number is compared. */
+/* Hashes a score as a number, because Redis releases format scores differently. */
 static void hash_score(struct key_probe *p, struct bytes text)
 {
     char copy[WORD_TEXT_MAX];
@@ -201,8 +202,8 @@ static void request_scan_page(struct key_probe *p)
 static void request_pending_entries(struct key_probe *p);
 static void request_stream_entries(struct key_probe *p);
 
-/* A pending entry has an id, a consumer, an idle time and a delivery count. Redis does
- * not replicate every change of the last two. */
+/* Hashes a reply to XPENDING. A pending entry has an id, a consumer, an idle time and a delivery
+ * count. The last two are left out, because Redis does not replicate every change of them. */
 static void on_pending_entries(struct key_probe *p, const struct resp_value *reply)
 {
     const struct resp_value *entry = reply + 1;

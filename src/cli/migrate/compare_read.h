@@ -21,7 +21,7 @@ struct key_fingerprint {
     bool has_changed;         /* The key was deleted or replaced while it was read. */
 };
 
-/* What to read, and where. */
+/* The connection, the database and the options for reading fingerprints. */
 struct fingerprint_reader {
     struct resp_client *client;
     struct mem *mem;

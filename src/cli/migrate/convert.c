@@ -54,8 +54,8 @@ static void append_wrapped_word(struct buf *out, size_t *column, const char *wor
     *column += 1 + text.len;
 }
 
-/* Lists the directives that are `translated` or not, and belong to the row `only` or, if
- * that is NULL, to any row of a kind in the bit set `kinds`. */
+/* Appends a comment that lists the directives whose is_translated flag equals `translated`. Lists
+ * only the directive `only` or, if that is NULL, those of a kind in the bit set `kinds`. */
 static void append_directive_list(const struct config_conversion *c, struct buf *out,
                                   const char *title, const struct redis_directive *only,
                                   unsigned kinds, bool translated)

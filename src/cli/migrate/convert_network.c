@@ -13,7 +13,7 @@ static struct endpoint make_endpoint(const char *host, int64_t port)
 {
     struct endpoint e = {.port = (uint16_t)port};
 
-    host += host[0] == '-'; /* Redis skips such an address if the machine lacks it. */
+    host += host[0] == '-'; /* The '-' makes the address optional in Redis. */
     if (strcmp(host, "*") == 0) host = "0.0.0.0";
     if (strcmp(host, "::*") == 0) host = "::";
     snprintf(e.host, sizeof e.host, "%s", host);

@@ -20,7 +20,7 @@ struct redis_conf_line {
     unsigned line_number;
     bool is_translated;
     uint32_t n_args;
-    struct bytes args[]; /* The `n_args` arguments after the name. */
+    struct bytes args[]; /* The arguments after the name. */
 };
 
 struct config_conversion {
@@ -37,8 +37,9 @@ struct config_conversion {
 
     bool needs_no_password; /* Redis accepts clients without a password. */
     bool has_tls;
-    bool has_password_hashes;                  /* The commands contain password hashes. */
-    const struct redis_conf_line *nopass_user; /* The line of some other such user, or NULL. */
+    bool has_password_hashes; /* The ACL commands contain password hashes. */
+    /* The line of an enabled `nopass` user other than `default`, or NULL. */
+    const struct redis_conf_line *nopass_user;
 };
 
 /* Reads the config file at `path`. Errors are printed and counted in c->n_errors. */
@@ -62,8 +63,9 @@ bool conf_line_is_overridden(const struct redis_conf_line *line);
  * from the start if `after` is NULL. Returns NULL if there is no such line. */
 struct redis_conf_line *convert_next_line(const struct config_conversion *c,
                                           const struct redis_conf_line *after, const char *name);
-/* Returns the line of the directive `name` that counts, which is the last. Returns NULL
- * if there is no such line, or after an error if it has not exactly one argument. */
+/* Returns the last line of the directive `name`, which is the line that Redis uses. Returns NULL if
+ * there is no such line. Reports an error and returns NULL unless the line has exactly one
+ * argument. */
 struct redis_conf_line *convert_find_line(struct config_conversion *c, const char *name);
 /* Returns the value of a yes-or-no directive, or `fallback` if it is absent. */
 bool convert_get_bool(struct config_conversion *c, const char *name, bool fallback);
@@ -76,9 +78,9 @@ void convert_mark_translated(struct config_conversion *c, const char *name);
 void convert_path(struct config_conversion *c, const struct redis_conf_line *line, const char *path,
                   char out[CONFIG_PATH_MAX + 1]);
 
-/* Appends a setting, with a comment that names the lines of the directives in `directives`,
- * which are separated by spaces. Marks these directives as translated. If the server
- * would refuse the value, reports an error instead. */
+/* Appends a setting, with a comment that names the lines of `directives`, a list of names separated
+ * by spaces. Marks these directives as translated. If the server would refuse the value, reports an
+ * error instead. */
 void convert_add_setting(struct config_conversion *c, const char *directives, const char *name,
                          const char *value);
 /* Adds a warning about a difference in behavior. `line` may be NULL. */

@@ -141,7 +141,7 @@ static void append_quoted_argument(struct buf *out, struct bytes word)
     if (!is_plain) buf_put_u8(out, '"');
 }
 
-/* Appends the ACL SETUSER command of a user. The denials follow each set of rules. */
+/* Appends the ACL SETUSER command of a user. u->deny_rules follows each set of rules. */
 static void append_setuser_command(struct user_conversion *u, const struct acl_user *user,
                                    bool has_password_file)
 {

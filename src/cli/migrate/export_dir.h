@@ -20,9 +20,9 @@ struct export_dir {
 
 /* Creates the directory. Fails if `file` exists, unless `overwrite` is set. */
 MUST_USE bool export_dir_open(struct export_dir *d, const char *file, bool overwrite);
-/* Creates the RDB file and a spare file, and returns their descriptors. */
+/* Creates the RDB file and a scratch file, and returns their descriptors. */
 MUST_USE bool export_dir_create_files(struct export_dir *d, int *rdb_fd, int *scratch_fd);
-/* Syncs the RDB file, whose descriptor is `rdb_fd`, and gives it its final name. */
+/* Syncs the RDB file and gives it its final name. */
 MUST_USE bool export_dir_publish(struct export_dir *d, int rdb_fd, bool overwrite);
 /* Reports that writing failed with the errno `error`. */
 bool export_dir_report_error(const struct export_dir *d, int error);

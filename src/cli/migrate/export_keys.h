@@ -26,7 +26,7 @@ struct export_counts {
     uint64_t without_field_ttls, without_siblings, without_active_times;
 };
 
-/* What export_write_rdb() needs. `scratch` is an empty file for temporary data. */
+/* The state that export_write_rdb() works on. `scratch` is an empty file for temporary data. */
 struct export_job {
     const struct export_options *options;
     struct backup_dir *dir;

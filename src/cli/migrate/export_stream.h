@@ -10,7 +10,7 @@
 
 struct export_stream {
     struct export_file *out, *consumer_file;
-    /* The parts have the consumers' active times, and the output has them. */
+    /* Whether the input parts, and the output, have the consumers' active times. */
     bool reads_active_time, writes_active_time;
     /* The entries are complete, a group is open, and a consumer of that group is open. */
     bool entries_ended, in_group, in_consumer;
@@ -21,8 +21,8 @@ struct export_stream {
     uint64_t n_consumers;
 };
 
-/* Starts a value. The caller must first set the files and the two active flags, and zero
- * the other fields. */
+/* Starts a value. The caller must first set the files, `reads_active_time` and
+ * `writes_active_time`, and zero the other fields. */
 void export_stream_begin(struct export_stream *s);
 /* Adds a part, whose first byte has been read. */
 void export_stream_add_part(struct export_stream *s, struct export_input *in);

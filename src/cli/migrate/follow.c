@@ -29,12 +29,12 @@ struct live_import {
     const struct import_options *options;
     struct mem mem;
     struct psync_receiver *receiver;
-    /* Both are NULL without --follow. `observer` only reads the phase, which on `applier`
-     * would discard the commands of an incomplete transaction. */
+    /* Both are NULL without --follow. `observer` only reads the phase, which on `applier` would
+     * discard the commands of an incomplete transaction. */
     struct applier *applier, *observer;
     /* The import was started after a switch, and --overwrite allows it to start over. */
     bool replaces_promoted;
-    /* --overwrite asks for a new snapshot, whose loading has not begun yet. */
+    /* --overwrite requires a new snapshot, whose loading has not begun yet. */
     bool ignores_position;
     enum follow_outcome load_outcome; /* Why a callback has stopped the loader. */
     struct resp_parser parser;
@@ -315,7 +315,7 @@ static bool open_appliers(struct live_import *f, struct import_source *s,
     return true;
 }
 
-/* Checks both sides before the source is asked for a snapshot, which is expensive. */
+/* Checks both sides before requesting a snapshot, which is expensive for the source. */
 static bool check_source_and_target(struct live_import *f)
 {
     struct import_source source;

@@ -31,7 +31,8 @@ static bool import_file(struct import_target *target)
     return ok;
 }
 
-/* Connects first, so that a wrong address is reported before a pipe is consumed. */
+/* Imports a file and returns the exit code. Connects first, so that a wrong address is reported
+ * before a pipe is consumed. */
 static int import_file_main(const struct import_options *options)
 {
     static struct import_target target;

@@ -18,8 +18,8 @@ enum { HEAD_BYTES = 512, COPY_BYTES = 64 << 10 };
     "is compressed with " program "; use `" program " -dc FILE | sennit import -`"
 #define MESSAGE_BACKUP "is part of a sennit backup; use `sennit restore` on its directory"
 
-/* Returns what the input with these first bytes is and what to do, or NULL if the RDB
- * reader should judge the input. */
+/* Recognizes a format other than RDB by its first bytes, and returns a message that says what to
+ * do. Returns NULL if the RDB reader should check the input. */
 static const char *describe_non_rdb_format(struct bytes head)
 {
     static const struct {

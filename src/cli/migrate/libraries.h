@@ -18,9 +18,9 @@ MUST_USE bool import_libraries_add(struct import_libraries *f, struct bytes code
 
 /* The next two functions print an error and return false on failure. */
 
-/* Checks that the file's libraries fit beside those of the cluster. Without `overwrite`, an
- * existing library with the same name must have the same code. Call this once, after the
- * last import_libraries_add(). */
+/* Checks that the file's libraries can coexist with those of the cluster. Without `overwrite`, an
+ * existing library with the same name must have the same code. Call this once, after the last
+ * import_libraries_add(). */
 MUST_USE bool import_libraries_check(struct import_libraries *f, struct cluster_link *link,
                                      bool overwrite);
 /* Loads all libraries in one step. */

@@ -5,7 +5,7 @@
 #include "cli/migrate/validate.h"
 #include "data/rdb/key.h"
 
-/* How often the keys are loaded at most, if leaders keep changing. */
+/* The maximum number of times that the keys are loaded, if leaders keep changing. */
 enum { PASSES_MAX = 5 };
 
 struct import_run {
@@ -166,8 +166,8 @@ static bool validate_and_compare(struct import_run *r, struct import_result *out
     return true;
 }
 
-/* Loads the keys. MODE primary may lose acknowledged writes when its leader changes, so
- * that calls for another pass, which writes the missing keys. */
+/* Loads the keys. MODE primary may lose acknowledged writes when its leader changes. After a leader
+ * change, another pass therefore writes the missing keys. */
 static bool load_keys(struct import_run *r)
 {
     for (int pass = 0; pass < PASSES_MAX; pass++) {
@@ -200,7 +200,7 @@ static bool run_import_steps(struct import_run *r, struct import_result *out)
         return false;
     }
     capacity_report_evictions(&r->capacity);
-    /* A key whose write was repeated after an unknown result counts as `identical`. */
+    /* A key whose write was repeated after an unknown result counts as already present. */
     if (r->tally.identical < out->already_present) out->already_present = r->tally.identical;
     out->imported = r->tally.written + r->tally.identical - out->already_present;
     out->expired = r->tally.expired;

@@ -41,7 +41,7 @@ struct psync_receiver {
     struct psync_decoder decoder;
     int partial_fd; /* The snapshot that is being received, or -1. */
     unsigned failures;
-    char last_logged_error[SOURCE_ERROR_MAX]; /* The last error that was printed. */
+    char last_logged_error[SOURCE_ERROR_MAX];
     uint8_t in[RECEIVE_BYTES];
     size_t in_len;
 

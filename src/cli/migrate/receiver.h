@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The receiver is a thread that is connected to the source as a replica.
  *
- * Redis disconnects a replica that reads too slowly or sends no acknowledgements, and a
- * large snapshot would then never be loaded. So the receiver does not wait for sennit. It
- * writes the snapshot to a file and the commands to a spool (spool.h), from which the
- * import's main thread takes them. After a broken link, the receiver reconnects and asks
- * for the commands that it has not spooled yet. */
+ * Redis disconnects a replica that reads too slowly or sends no acknowledgements, and a large
+ * snapshot would then never be loaded. So the receiver does not wait for sennit. It writes the
+ * snapshot to a file and the commands to a spool (spool.h), from which the import's main thread
+ * reads them. After a broken link, the receiver reconnects and requests the commands that it has
+ * not spooled yet. */
 #pragma once
 
 #include "cli/migrate/options.h"
@@ -37,8 +37,8 @@ struct receiver_status {
     uint64_t offset;         /* The offset after the last spooled byte. */
 };
 
-/* Starts the thread. The receiver continues from `position`, or asks for a snapshot if
- * `position` is NULL. Returns NULL after printing an error. */
+/* Starts the thread. The receiver continues from `position`, or requests a snapshot if `position`
+ * is NULL. Returns NULL after printing an error. */
 struct psync_receiver *receiver_start(const struct import_options *options,
                                       const struct import_position *position);
 /* Stops the thread, and frees the receiver and its files. */

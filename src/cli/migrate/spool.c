@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the queue on disk of spool.h. */
+/* Implements the on-disk queue of spool.h. */
 #include "cli/migrate/spool.h"
 
 #include <errno.h>

@@ -18,11 +18,11 @@
 enum { PSYNC_ID_BYTES = 40, PSYNC_MARKER_BYTES = 40, PSYNC_LINE_MAX = 1024 };
 
 enum psync_event {
-    PSYNC_NEED_INPUT = 1, /* The decoder needs more input. */
-    PSYNC_FULL_RESYNC,    /* A snapshot follows. The decoder has its `id` and `offset`. */
-    PSYNC_CONTINUE,       /* Commands follow. `id` is empty if the master sent none. */
-    PSYNC_REFUSED,        /* `data` is the master's error text. */
-    PSYNC_SNAPSHOT_DATA,  /* `data` is the next part of the RDB file. */
+    PSYNC_NEED_INPUT = 1,
+    PSYNC_FULL_RESYNC,   /* A snapshot follows. The decoder has its `id` and `offset`. */
+    PSYNC_CONTINUE,      /* Commands follow. `id` is empty if the master sent none. */
+    PSYNC_REFUSED,       /* `data` is the master's error text. */
+    PSYNC_SNAPSHOT_DATA, /* `data` is the next part of the RDB file. */
     PSYNC_SNAPSHOT_END,
     PSYNC_COMMAND_DATA,   /* `data` is the next input for psync_parse_command(). */
     PSYNC_PROTOCOL_ERROR, /* `data` describes how the input violates the protocol. */
@@ -41,7 +41,7 @@ struct psync_decoder {
     enum psync_state state;
     char id[PSYNC_ID_BYTES + 1];
     uint64_t offset;
-    uint64_t snapshot_remaining_bytes; /* The missing bytes of a snapshot with a length. */
+    uint64_t snapshot_remaining_bytes; /* For a snapshot with a length. */
     uint8_t eof_marker[PSYNC_MARKER_BYTES];
 };
 
@@ -51,7 +51,7 @@ struct psync_decoder {
 MUST_USE enum psync_event psync_decode(struct psync_decoder *d, struct cursor *in,
                                        struct bytes *data);
 
-/* Works like resp_parse(), but accepts only non-empty arrays, because a master sends
- * nothing else. Never returns RESP_EMPTY. */
+/* Works like resp_parse(), but accepts only non-empty arrays, because a master sends nothing else.
+ * Never returns RESP_EMPTY. */
 MUST_USE enum resp_result psync_parse_command(struct resp_parser *p, struct bytes in,
                                               struct resp_parsed *out);

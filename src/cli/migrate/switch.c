@@ -67,7 +67,7 @@ static bool roll_back_switch(struct switch_session *s)
 {
     bool written;
 
-    /* The first check spares the clients of sennit a needless READONLY. */
+    /* The first check avoids needless READONLY errors for the clients of sennit. */
     if (!switch_check_client_writes(s, &written)) return false;
     if (written) return refuse_rollback(s);
     if (switch_demote_sennit(s) && switch_check_client_writes(s, &written)) {
@@ -79,7 +79,8 @@ static bool roll_back_switch(struct switch_session *s)
     return false;
 }
 
-/* Checks that sennit has loaded the data of each master, and that each is the right one. */
+/* Checks that sennit has loaded the data of each master, and that no master is a replica of a
+ * server other than sennit. */
 static bool check_masters(const struct switch_session *s)
 {
     for (const struct switch_master *m = s->masters; m < s->masters + s->n_masters; m++) {
@@ -151,7 +152,7 @@ static void report_lag(const struct switch_session *s)
                       (unsigned long long)(m->info.offset - m->position.offset), m->source.address);
 }
 
-/* Performs step 1. */
+/* Waits until the import is close behind the source (step 1). */
 static bool wait_for_low_lag(struct switch_session *s)
 {
     const uint64_t deadline_ms = clock_ms() + CATCH_UP_MAX_MS;
@@ -164,7 +165,7 @@ static bool wait_for_low_lag(struct switch_session *s)
     return result == WAIT_REACHED;
 }
 
-/* Performs step 2. */
+/* Pauses the source's writers, and waits until sennit has committed their writes (step 2). */
 static bool pause_writers(struct switch_session *s)
 {
     const enum wait_result result = switch_pause_writers(s) ? wait_for_offsets(s, PAUSED_MAX_MS)
@@ -174,7 +175,8 @@ static bool pause_writers(struct switch_session *s)
     return result == WAIT_REACHED;
 }
 
-/* Performs the check of step 3. */
+/* Checks that sennit reaches the final offset of the frozen source, and that the source is
+ * read-only (step 3). */
 static enum wait_result verify_frozen_source(struct switch_session *s)
 {
     const enum wait_result result = wait_for_offsets(s, FROZEN_MAX_MS);
@@ -200,7 +202,7 @@ static bool undo_switch_attempt(struct switch_session *s, bool was_frozen)
     return true;
 }
 
-/* Performs step 4. */
+/* Makes sennit writable, and ends the source's pause (step 4). */
 static bool promote_and_unpause(struct switch_session *s)
 {
     const bool is_promoted = switch_promote_sennit(s);

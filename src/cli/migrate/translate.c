@@ -166,8 +166,8 @@ static bool is_extended_bitop(struct bytes operation)
            bytes_equal_nocase(operation, "andor") || bytes_equal_nocase(operation, "one");
 }
 
-/* The temporary keys start with the destination key, so they are in the same keyspace. They
- * exist only inside the transaction. */
+/* Translates BITOP DIFF, DIFF1, ANDOR and ONE. The temporary keys start with the destination key,
+ * so they are in the same keyspace. They exist only inside the transaction. */
 static void translate_extended_bitop(struct translation *t, const struct bytes *args,
                                      uint32_t n_args)
 {
@@ -186,8 +186,8 @@ static void translate_extended_bitop(struct translation *t, const struct bytes *
 
 /* ---- hashes ---- */
 
-/* Since Redis 8.4, options may follow the fields. sennit needs the fields last. `args_per_field` is
- * the number of arguments per field. */
+/* Moves the FIELDS clause to the end, where sennit requires it. Since Redis 8.4, options may follow
+ * the fields. `args_per_field` counts the name and any value. */
 static const char *translate_hash_field_command(struct translation *t, const struct bytes *args,
                                                 uint32_t n_args, uint32_t args_per_field)
 {

@@ -44,8 +44,7 @@ void translate_add_args(struct translation *t, const struct bytes *args, uint32_
  * an error if the command has too few arguments. */
 const char *translate_finish_command(struct translation *t);
 
-/* These functions work like translate_command(). The first is for XADD and XTRIM, and the second
- * for XDELEX and XACKDEL (translate_stream.c). */
+/* These functions work like translate_command(), for commands on streams (translate_stream.c). */
 const char *translate_xadd_or_xtrim(struct translation *t, const struct bytes *args,
                                     uint32_t n_args);
 const char *translate_xdelex_or_xackdel(struct translation *t, const struct bytes *args,

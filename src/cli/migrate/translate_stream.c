@@ -70,8 +70,9 @@ struct trim_options {
     uint32_t end;       /* The index of the first argument after the options. */
 };
 
-/* A master replaces approximate trimming with the exact result, and its replicas ignore
- * LIMIT. NOMKSTREAM does not matter, because the entry was added. */
+/* Parses the options of XADD or XTRIM. A master replaces approximate trimming with the exact
+ * result, and its replicas ignore LIMIT. NOMKSTREAM does not matter, because the entry was
+ * added. */
 static struct trim_options parse_trim_options(const struct bytes *args, uint32_t n_args)
 {
     struct trim_options o = {.policy = BYTES_OF("keepref"), .end = 2};

@@ -16,10 +16,10 @@ enum {
     FEATURE_LEVEL_NEEDED = 4,
 };
 
-/* What the file has for one keyspace of the target. */
+/* Whether a keyspace of the target receives keys from the file, and from which database. */
 struct keyspace_use {
     bool is_used;
-    uint64_t source_database; /* The database from which the keys come. */
+    uint64_t source_database;
 };
 
 struct record_checker {

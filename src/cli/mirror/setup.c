@@ -16,7 +16,7 @@ enum { NUMBER_TEXT_MAX = 24 };
 /* The replies to KEYSPACE INFO and KEYSPACE FEED on one side. */
 struct keyspace_side {
     struct owned_reply info, streams;
-    struct stream_name_parts first_stream; /* The name of the first stream. */
+    struct stream_name_parts first_stream;
 };
 
 static enum mirror_result fetch_keyspace_side(struct mirror *m, struct cluster_link *l,

@@ -29,7 +29,7 @@ struct mirror_writer {
     struct resp_client client;
     uint32_t server_index; /* The index in m->target.servers of the connection. */
     uint32_t n_failures;   /* Failures since the last successful batch. */
-    /* When to connect or to ask again, or when the server counts as hung. */
+    /* When to connect or to fetch the cursor again, or when the server counts as hung. */
     uint64_t due_ms;
     /* The batches without a reply. `unsent` is the first that is not completely sent. */
     struct apply_batch *first, *last, *unsent;
@@ -48,8 +48,8 @@ void mirror_writer_add_entries(struct mirror_writer *w, const struct feed_entry 
                                uint32_t n);
 /* Queues a batch that only records the contact with the source, if no batch is queued. */
 void mirror_writer_add_heartbeat(struct mirror_writer *w);
-/* Connects, receives and sends as far as possible without waiting. `fd` has the events
- * since the last step, and receives the events to wait for. */
+/* Connects, receives and sends as far as possible without waiting. `fd` has the events since the
+ * last call, and receives the events to wait for. */
 enum mirror_result mirror_writer_do_io(struct mirror_writer *w, struct pollfd *fd);
 /* Returns whether the target has applied all entries that the writer has received. */
 bool mirror_writer_is_idle(const struct mirror_writer *w);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Queries a cluster for `sennit status`, and derives the health summary and the list of
- * problems (notes) from the replies. */
+/* Queries a cluster for `sennit status`, and derives the health summary and the list of problems
+ * from the replies. */
 #include "cli/status/cluster_snapshot.h"
 
 #include <stdarg.h>
@@ -142,10 +142,9 @@ static void read_node_id_and_flags(const struct cluster_snapshot *snap, struct s
     }
 }
 
-/* Sends a command directly to server `s`. Returns the reply, which is empty on any
- * failure. Sets s->access_error if the credentials caused the failure. The callers share the
- * deadline `until_ms` among all servers, so that the timeouts of unreachable servers do not add
- * up. */
+/* Sends a command directly to server `s`. Returns the reply, which is empty on any failure. Sets
+ * s->access_error if the credentials caused the failure. The callers share the deadline `until_ms`
+ * among all servers, so that the timeouts of unreachable servers do not add up. */
 static struct owned_reply query_server_directly(struct snapshot_server *s,
                                                 const struct cluster_link *link, uint64_t *until_ms,
                                                 int n, const char *const *args)

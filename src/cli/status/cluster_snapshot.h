@@ -61,10 +61,10 @@ struct cluster_snapshot {
     enum status_exit_code code;
     /* A one-sentence health summary, and advice on what to do. */
     char summary[STATUS_TEXT_MAX], help[STATUS_TEXT_MAX];
-    struct bytes command;              /* The shell command that helps, or empty. */
-    int64_t since_ms;                  /* When the problem in the summary began, or -1. */
-    enum text_style summary_style;     /* Colour of the summary. */
-    struct snapshot_problem *problems; /* Problems, the most severe first. */
+    struct bytes command; /* The shell command that helps, or empty. */
+    int64_t since_ms;     /* When the problem in the summary began, or -1. */
+    enum text_style summary_style;
+    struct snapshot_problem *problems; /* The most severe problem is first. */
     uint32_t n_problems;
     uint64_t taken_at_ms, took_ms;
 };

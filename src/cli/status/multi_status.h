@@ -29,9 +29,9 @@ struct site_backlogs {
     uint32_t n;
 };
 
-/* Adds to *s the MODE multi replication backlog between each pair of servers, from the
- * SHARD LIST reply `shards`. If `only_server` is not empty, only the rows of the server with
- * that name are used. */
+/* Adds to *s the MODE multi replication backlog between each pair of servers, from the SHARD LIST
+ * reply `shards`. If `only_server` is not empty, only the rows of the server with that name are
+ * used. */
 void site_backlogs_collect(struct site_backlogs *s, const struct resp_value *shards,
                            struct bytes only_server);
 /* Frees the list of server pairs that site_backlogs_collect() built. */

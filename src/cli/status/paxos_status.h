@@ -9,15 +9,12 @@
 #include "cli/grid.h"
 
 enum acceptor_stat {
-    /* Number of hash slots (buckets) for which this server is currently the Paxos
-     * proposer. */
+    /* Number of hash slots for which this server is currently the Paxos proposer. */
     ACCEPTOR_OWNED_SLOTS,
     ACCEPTOR_BALLOTS,
     ACCEPTOR_BALLOT_CONFLICTS, /* Ballot conflicts in the last minute. */
     ACCEPTOR_WRITES,
-    /* Number of network round trips that MODE paxos writes have needed. */
     ACCEPTOR_WRITE_ROUND_TRIPS,
-    /* Number of MODE paxos reads that had to be retried. */
     ACCEPTOR_READ_RETRIES,
     /* Number of requests that are waiting for replies from the shard's other replicas
      * (acceptors). */

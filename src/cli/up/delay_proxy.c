@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The proxy with which `sennit up --rtt` puts distance between its regions.
+/* The proxy with which `sennit up --rtt` simulates the network delay between its regions.
  *
- * The proxy listens on the peer port that each server advertises, and the server itself
- * listens on another port. The first frame of a connection, HELLO, names the server that
- * opened the connection. If that server is in another region than the target, the proxy
- * holds the bytes of each direction for half the round trip.
+ * The proxy listens on the peer port that each server advertises, and the server itself listens on
+ * another port. The first frame of a connection, HELLO, names the server that opened the
+ * connection. If that server is in another region than the target, the proxy delays the bytes of
+ * each direction by half the round trip.
  *
  * The proxy runs on its own thread until the process exits. */
 #include <arpa/inet.h>
@@ -44,7 +44,7 @@ struct proxy_socket {
 };
 
 struct proxy_connection {
-    struct proxy_socket sockets[2]; /* ends[0] leads to the server that opened the connection. */
+    struct proxy_socket sockets[2]; /* sockets[0] leads to the server that opened the connection. */
     uint32_t target;
     bool is_identified;
     uint64_t delay_ns;

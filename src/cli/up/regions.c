@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Handles `sennit up --regions`. The servers are assigned to the regions in turn, so each
- * server keeps its region when --nodes grows. The list is saved in DIR/.regions, because
- * a restart without the regions would leave the keyspaces without eligible servers. */
+/* Handles `sennit up --regions`. The servers are assigned to the regions round-robin, so each
+ * server keeps its region when --nodes grows. The list is saved in DIR/.regions, because a restart
+ * without the regions would leave the keyspaces without eligible servers. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>

@@ -56,8 +56,8 @@ static const char help[] =
     "  redis-cli -p 6379 SET greeting hello\n"
     "  sennit up --regions eu,us,ap --rtt 80ms --dir ./regions\n";
 
-/* Prepares the directory and the ports. Prints a notice if the directory has the data of
- * more than `n_requested` servers. */
+/* Prepares the directory and the ports. Prints a notice if the directory has the data of more than
+ * `n_requested` servers. */
 static bool prepare_dir_and_ports(struct local_cluster *up, uint32_t n_requested)
 {
     const ssize_t len = readlink("/proc/self/exe", up->program, sizeof up->program - 1);

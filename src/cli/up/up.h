@@ -58,8 +58,7 @@ struct local_cluster {
     const struct cli_credentials *credentials;
     /* With --tls, the absolute paths of DIR/certs and of the authority's certificate. */
     char certs_dir[PATH_MAX], ca_file[PATH_MAX + 16];
-    /* The signals that this process waits for, and the original signal mask, which is
-     * restored in the children. */
+    /* The signals that this process waits for. The children restore `original_mask`. */
     sigset_t signals, original_mask;
     struct up_server servers[UP_NODES_MAX];
 };
@@ -142,18 +141,18 @@ bool up_create_example_keyspace(const struct local_cluster *up, size_t example_i
 /* Returns the number of voters to expect with this many servers. Two servers have one
  * voter, because a majority of two voters would need both. */
 uint32_t up_expected_voters(uint32_t servers);
-/* Waits until every shard has its voters, and sets *whole if so. The return values are
- * those of up_wait_ready(), except that a timeout only prints a warning and returns 0.
+/* Waits until every shard has its voters, and sets *is_fully_replicated if so. The return values
+ * are those of up_wait_ready(), except that a timeout only prints a warning and returns 0.
  *
- * Two consecutive checks must pass. A new replica reports the follower role as soon as it
- * receives the membership change, but that change takes two more round trips to commit.
- * Until then the shard still depends on its previous voters. */
+ * Two consecutive checks must pass. A new replica reports the follower role as soon as it receives
+ * the membership change, but that change takes two more round trips to commit. Until then the shard
+ * still depends on its previous voters. */
 int up_wait_replicated(struct local_cluster *up, bool *is_fully_replicated);
 
 /* ---- summary.c ---- */
 
-/* Prints the servers, the keyspaces that exist (`keyspace_exists`), and commands to try.
- * `is_fully_replicated` means that every shard has its voters. */
+/* Prints the servers, the keyspaces that exist, and commands to try. `is_fully_replicated` means
+ * that every shard has its voters. */
 void up_print_summary(const struct local_cluster *up,
                       const bool keyspace_exists[N_EXAMPLE_KEYSPACES], bool is_fully_replicated);
 

@@ -23,9 +23,10 @@ struct reshard_senders {
 /* ---- sender.c ---- */
 /* Allocates s->controller->reshard_senders, and listens for MESSAGE_RESHARD. */
 void reshard_senders_init(struct server *s);
-/* Frees that state. */
+/* Frees the state that reshard_senders_init() allocated. */
 void reshard_senders_free(struct server *s);
-/* Sends the due replies, batches and reports. Call this after the groups were stepped. */
+/* Sends the replies, batches and reports that are ready. Call this after the groups were
+ * stepped. */
 void reshard_senders_on_iteration(struct server *s);
 /* Returns when reshard_senders_on_iteration() must run again, or 0. */
 struct instant reshard_senders_next_wakeup(const struct server *s);

@@ -14,7 +14,7 @@
 
 enum {
     REPLY_WAIT_MS = 1000,
-    ITEMS_PER_COUNT_REQUEST = 4096, /* The number of items that one request counts. */
+    ITEMS_PER_COUNT_REQUEST = 4096,
     /* A copy needs this percentage of its data size, because the write-ahead log
      * has the newest part of the copy too. */
     COPY_PERCENT = 125,
@@ -118,7 +118,8 @@ static void count_next_items(struct server *s, struct status_space *count)
                                                                            : DATA_SIZE_COMPLETE;
 }
 
-/* Turns a request into its reply. */
+/* Fills the request `space` with this server's measurements, so that it can be sent back as the
+ * reply. */
 static void measure_local_space(struct server *s, struct status_space *space)
 {
     space->is_known = read_host_number(s, "disk_free_bytes", &space->free_bytes) &&

@@ -41,7 +41,7 @@ static struct cut_shard *find_or_add_shard(struct restore_cut *c, uint32_t numbe
     return s;
 }
 
-/* Moves the shard's end forward to `index`. Returns false if the end is not after it. */
+/* Lowers the shard's end to `index`. Returns false if the end is already at or before `index`. */
 static bool lower_shard_end(struct cut_shard *s, uint64_t index)
 {
     if (s->end <= index) return false;

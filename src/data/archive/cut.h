@@ -2,9 +2,9 @@
 /* Chooses the feed entries that a restore to a time T includes. This module does no I/O.
  *
  * The obvious rule, "all entries before T", is wrong for cross-shard transactions. Such a
- * transaction is acknowledged when all its shards have prepared it, and each shard logs its
- * part later, at a time of its own. So each shard gets an "end", the first log index that is
- * too late, and transactions are judged by where they were prepared:
+ * transaction is acknowledged when all its shards have prepared it, and each shard logs its part
+ * later, at a time of its own. So each shard gets an "end", the first log index that is too late,
+ * and transactions are included or excluded by where they were prepared:
  *
  *  C1  A shard ends at its first entry that has a time of T or later, or that is after the
  *      limit of the horizon (horizon.h).
@@ -18,10 +18,10 @@
  *
  * C4 and C5 matter only if the clocks differ. They make the result consistent with any clocks.
  *
- * Report the entries and horizons in the order in which they were read, up to the first
- * horizon whose span has T. Then call restore_cut_finish(), and restore_cut_includes() for each
- * entry. Snapshots are always included, and are not reported. Memory is needed only for the
- * transactions near T. */
+ * Report the entries and horizons in the order in which they were read, up to the first horizon
+ * whose span has T. Then call restore_cut_finish(), and restore_cut_includes() for each entry.
+ * Snapshots are always included, and are not reported. Memory is needed only for the transactions
+ * near T. */
 #pragma once
 
 #include "base/buf.h"

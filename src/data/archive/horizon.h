@@ -26,7 +26,7 @@
 
 /* The reply to XINFO STREAM. */
 struct horizon_info {
-    int64_t watermark_ms; /* The watermark, or 0 if the shard cannot report one. */
+    int64_t watermark_ms; /* 0 if the shard cannot report a watermark. */
     uint64_t last_index;
     uint64_t prepared_index; /* Of the oldest unresolved transaction, or 0. */
     bool is_empty;           /* The stream has no entries: its first id is its last. */
@@ -55,7 +55,7 @@ struct horizon_stream {
 struct horizon {
     struct hmap streams;     /* Maps a shard to its struct horizon_stream. */
     int64_t from_ms, to_ms;  /* The current span. from_ms is 0 before its first round. */
-    enum horizon_step step;  /* ASKS_LIMIT, ASKS_PREPARED, or DONE between rounds. */
+    enum horizon_step step;  /* QUERY_LIMIT, QUERY_PREPARED, or DONE between rounds. */
     bool bug_skips_prepared; /* A deliberate bug for the simulator. */
 
     /* The remaining fields are private. */

@@ -24,9 +24,9 @@ struct blocking_call {
     const struct bytes *args;
     uint32_t n_args;
     enum item_type type;
-    /* Index of the first key to wait for, and the number of keys. */
+    /* Argument index of the first key to wait for, and the number of keys. */
     uint32_t first_key, n_keys;
-    uint64_t timeout_ms; /* Timeout in ms; 0 means no timeout. */
+    uint64_t timeout_ms; /* 0 means no timeout. */
     /* The command removes elements from one key and stores them nowhere, so only the
      * reply has them (unlike BLMOVE). */
     bool is_pop;
@@ -39,8 +39,8 @@ struct blocking_call {
  * other command, which produces the result or the error. */
 MUST_USE bool blocking_parse(struct blocking_call *b, struct wall_time now, struct mem *mem);
 
-/* Describes the data that a blocked command waits for on one key. Commands with equal
- * demands wait for the same data. */
+/* Describes the data that a blocked command waits for on one key. Commands with equal conditions
+ * wait for the same data. */
 struct wait_condition {
     enum item_type type;
     /* The call consumes the data, so other waiting calls do not get the same elements. */
@@ -88,7 +88,7 @@ uint32_t blocking_single_key_args(const struct blocking_call *b, uint32_t nth_ke
 
 /* Receives one of the commands that blocking_undo_pop() produces. */
 typedef void blocking_undo_fn(void *ctx, const struct bytes *args, uint32_t n_args);
-/* Passes to `emit` the commands that put the elements in a pop's reply back into their
- * key, in the original order. */
+/* Passes to `emit` the commands that put the elements in a pop's reply back into their key, in the
+ * original order. */
 void blocking_undo_pop(struct pop_source from, struct bytes reply, struct mem *mem,
                        blocking_undo_fn *emit, void *ctx);

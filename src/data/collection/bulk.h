@@ -77,9 +77,9 @@ int result_set_compare_keys(const void *a, const void *b);
  * name. The caller frees the array. */
 struct sort_item *result_set_sort(const struct result_set *g, bool by_score);
 
-/* Replaces `key` with a collection of the gathered elements, or deletes `key` if there
- * are none. Only the elements of a hash, set or sorted set may be in any order. Returns
- * an error, with nothing changed, if the collection exceeds a limit. */
+/* Replaces `key` with a collection of the elements in `g`, or deletes `key` if there are none. Only
+ * the elements of a hash, set or sorted set may be in any order. Returns an error, with nothing
+ * changed, if the collection exceeds a limit. */
 MUST_USE enum error_code bulk_store(const struct result_set *g, struct bytes key,
                                     enum item_type type);
 /* Calls bulk_store(), and replies with the number of elements or with the error. */
@@ -93,7 +93,7 @@ bool bulk_copy_collection(const struct command_call *call, struct bytes from, st
 
 /* A set of ranks. */
 struct rank_bitmap {
-    uint64_t first_rank; /* The rank of the first bit. */
+    uint64_t first_rank;
     struct buf bits;
     uint64_t n; /* Number of marked ranks. */
 };

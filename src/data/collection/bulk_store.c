@@ -20,7 +20,7 @@ enum {
      * such a write has already waited for a checkpoint. */
     UNCHECKED_BYTES = 8 << 20,
     UNCHECKED_LIMIT_DIVISOR = 8,
-    /* Memory per gathered element for sorting, or for the hash table of a union. */
+    /* Memory per element of a result, for sorting or for the hash table of a union. */
     INDEX_BYTES = 2 * SORT_ITEM_BYTES,
     BATCH_BYTES = 32 << 10,
     /* A smaller collection is stored with one effect per element, because it may fit into
@@ -54,9 +54,9 @@ enum error_code bulk_check_limits(const struct command_call *call, struct bytes 
 
 /* ---- Gathering ---- */
 
-/* Returns the reason why the buffer of gathered elements may not grow to `bytes`, or
- * ERROR_NONE. The command needs at least as much again to store or return the elements,
- * so a command that cannot finish fails here, long before memory is full. */
+/* Returns the reason why the buffer of a result may not grow to `bytes`, or ERROR_NONE. The command
+ * needs at least as much again to store or return the elements, so a command that cannot finish
+ * fails here, long before memory is full. */
 static enum error_code check_result_growth(const struct result_set *g, uint64_t bytes)
 {
     const bool writes = (g->call->command->flags & CF_WRITE) != 0;

@@ -1,11 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Defines how a collection is stored and how effects (logged state changes) modify it. A
- * collection is a hash, set, sorted set, list or stream. A long string in chunks uses the
- * same storage.
+/* Defines how a collection is stored and how effects (logged state changes) modify it. A collection
+ * is a hash, set, sorted set, list or stream. A long string in chunks uses the same storage.
  *
- * Each collection is one ordered tree (tree/tree.h). The key of an element in that tree
- * is called its tree key. The first byte of a tree key (enum part) divides the tree into
- * sections, called parts:
+ * Each collection is one ordered tree (tree/tree.h). The key of an element in that tree is called
+ * its tree key. The first byte of a tree key (enum tree_part) divides the tree into sections,
+ * called parts:
  *
  *    type         part     rest of the tree key              value
  *    hash         FIELDS   hash of the name, name            the field's value
@@ -14,28 +13,27 @@
  *                 FIELDS   hash of the member, member        score
  *    list         LIST     position                          element
  *    stream       GROUPS to ENTRIES; see stream_tree.h
- *    hash         TIMES and DUE hold field TTLs; see field_ttl.h
+ *    hash         TTLS and EXPIRY hold field TTLs; see field_ttl.h
  *    long string  CHUNKS   offset                            bytes (chunks.h)
  *
- * A sorted set gets its FIELDS part only when the tree outgrows its root page. Until
- * then, members are found by linear search. FIELDS is ordered by the hash of the name, so
- * that the hash can serve as the cursor of HSCAN.
+ * A sorted set gets its FIELDS part only when the tree outgrows its root page. Until then, members
+ * are found by linear search. FIELDS is ordered by the hash of the name, so that the hash can serve
+ * as the cursor of HSCAN.
  *
- * The value that is stored under the collection's Redis key is called its record. The
- * record can include a head, which holds a stream's counters or the insertion order of a
- * hash (hash_order.h). The layout of the record is:
+ * The value that is stored under the collection's Redis key is called its record. The record can
+ * include a head, which holds a stream's counters or the insertion order of a hash (hash_order.h).
+ * The layout of the record is:
  *
  *    varint entry, varint nth (struct tree_id), u8 form, extra data, the tree
  *    form 0  no extra data
  *    form 1  no extra data; a sorted set that has both SCORES and FIELDS
  *    form 2  blob head
- *    form 3  the summary of field TTLs (struct field_ttl_summary), as varints
+ *    form 3  struct field_ttl_summary, as varints
  *    form 4  blob head, then struct field_ttl_summary
  *
- * Elements change through PUT, REMOVE and CUT effects (effect.h) whose field is a tree
- * key. For a sorted set, PUT and REMOVE use the key in FIELDS. A batch effect (batch.h) changes
- * many elements. Only collection_apply() turns effects into changes, so all replicas store the same
- * bytes.
+ * Elements change through PUT, REMOVE and CUT effects (effect.h) whose field is a tree key. For a
+ * sorted set, PUT and REMOVE use the key in FIELDS. A batch effect (batch.h) changes many elements.
+ * Only collection_apply() turns effects into changes, so all replicas store the same bytes.
  *
  *    collection_open(&c, value, &pages, mem);     an empty value: a new collection
  *    collection_apply(&c, &effect);
@@ -78,7 +76,6 @@ static inline bool tree_part_is_stream(uint8_t part)
 
 struct field_ttl_summary { /* A summary of the hash fields that have a TTL. */
     uint64_t count;
-    /* The earliest expiry time. */
     int64_t first_expiry_ms;
     /* The latest expiry time of any field, if every field of the hash has a TTL.
      * Otherwise 0. */

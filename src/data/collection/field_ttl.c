@@ -172,8 +172,8 @@ bool field_ttl_effect_is_valid(const struct effect *e)
            load_u64be(e->value.at) <= FIELD_TTL_MS_MAX;
 }
 
-/* Sets a hash field's expiry time in both TTL indexes: by field name (TIMES) and by
- * expiry time (DUE). If `ms` is 0, removes the TTL. */
+/* Sets a hash field's expiry time in both TTL indexes: by field name (TTLS) and by expiry time
+ * (EXPIRY). If `ms` is 0, removes the TTL. */
 static void set_field_expiry(struct collection *c, struct bytes field, int64_t ms)
 {
     const int64_t old_ms = field_ttl_expiry_ms(c, field);
@@ -221,8 +221,8 @@ static void delete_expired_fields(struct collection *c, struct bytes to)
     buf_free(&key);
 }
 
-/* Returns the expiry time of the tree element at index `rank`, which must belong to the
- * index of fields by expiry time (DUE). */
+/* Returns the expiry time of the tree element at index `rank`, which must belong to the index of
+ * fields by expiry time (EXPIRY). */
 static int64_t expiry_at_rank(const struct collection *c, uint64_t rank)
 {
     struct tree_iter w;

@@ -1,27 +1,27 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Stores the TTLs of hash fields. The tree that holds a hash (collection.h) has the
- * fields in its section (part) FIELDS, and their TTLs in two more parts:
+/* Stores the TTLs of hash fields. The tree that holds a hash (collection.h) has the fields in its
+ * section (part) FIELDS, and their TTLs in two more parts:
  *
  *    part    rest of the tree key                    value
- *    TIMES   hash of the name, name                  expiry time
- *    DUE     expiry time, hash of the name, name     empty
+ *    TTLS    hash of the name, name                  expiry time
+ *    EXPIRY  expiry time, hash of the name, name     empty
  *
- * An expiry time is a Unix time in ms, stored as u64be. The value that is stored under
- * the hash's Redis key holds the number of fields with a TTL and the earliest and latest
- * expiry times (struct field_ttl_summary). Without reading the tree, the leader therefore knows
- * when to remove a field, and when no field is left.
+ * An expiry time is a Unix time in ms, stored as u64be. The value that is stored under the hash's
+ * Redis key holds the number of fields with a TTL and the earliest and latest expiry times (struct
+ * field_ttl_summary). Without reading the tree, the leader therefore knows when to remove a field,
+ * and when no field is left.
  *
  * Effects (logged state changes) modify the TTLs as follows:
  *
- *    PUT, REMOVE in TIMES    Set or remove the TTL of an existing field.
+ *    PUT, REMOVE in TTLS     Set or remove the TTL of an existing field.
  *    PUT, REMOVE in FIELDS   Set or remove a field, and also remove the field's TTL.
- *    CUT in DUE              Delete the first FIELD_TTL_CUT_MAX fields in the range.
+ *    CUT in EXPIRY           Delete the first FIELD_TTL_CUT_MAX fields in the range.
  *
- * The value of that CUT is the end of the range: PART_EXPIRY and a time. From feature level 4,
- * the names of the deleted fields follow as blobs. Only the change feed reads the names.
+ * The value of that CUT is the end of the range: PART_EXPIRY and a time. From feature level 4, the
+ * names of the deleted fields follow as blobs. Only the change feed reads the names.
  *
- * A million fields can expire at the same moment, and removing them takes time. Readers
- * therefore skip expired fields that are still stored. */
+ * A million fields can expire at the same moment, and removing them takes time. Readers therefore
+ * skip expired fields that are still stored. */
 #pragma once
 
 #include "data/collection/collection.h"
@@ -55,11 +55,11 @@ int64_t field_ttl_expiry_ms(const struct collection *c, struct bytes field);
 uint64_t field_ttl_count_expired(const struct collection *c, struct wall_time now);
 /* Emits an effect that deletes up to FIELD_TTL_CUT_MAX expired fields of `key`. */
 void field_ttl_emit_removal(const struct view *view, struct bytes key, struct wall_time now);
-/* Returns a cursor over the field names in such an effect. */
+/* Returns a cursor over the field names in an effect from field_ttl_emit_removal(). */
 struct cursor field_ttl_removed_names(const struct effect *cut);
 
-/* Returns whether an effect is a valid change to a hash's indexes of field TTLs, by field
- * name (TIMES) or by expiry time (DUE). Used by collection_effect_is_valid(). */
+/* Returns whether an effect is a valid change to a hash's indexes of field TTLs, by field name
+ * (TTLS) or by expiry time (EXPIRY). Used by collection_effect_is_valid(). */
 MUST_USE bool field_ttl_effect_is_valid(const struct effect *e);
 /* Applies an effect to a hash that has or gets field TTLs. Used by collection_apply(). */
 void field_ttl_apply(struct collection *c, const struct effect *e);

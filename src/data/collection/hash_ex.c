@@ -11,7 +11,7 @@
 enum hash_ex_keyword { EX, PX, EXAT, PXAT, KEEPTTL, PERSIST, FNX, FXX, FIELDS, UNKNOWN };
 
 struct hash_ex_options {
-    bool is_hsetex; /* The command is HSETEX. */
+    bool is_hsetex;
     /* The range of arguments that holds the fields, and for HSETEX also their values. */
     uint32_t first, end;
     enum field_ttl_option ttl;

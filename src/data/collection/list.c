@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the list commands.
  *
- * The elements of a list are ordered by their tree keys, called places here. A push uses
- * an 8-byte number that is one less than the first element's or one more than the last
- * element's. LINSERT uses a place between two neighbours, which always exists because a
- * place can be longer than 8 bytes. */
+ * The elements of a list are ordered by their tree keys, called sort keys here. A push uses an
+ * 8-byte number that is one less than the first element's or one more than the last element's.
+ * LINSERT uses a sort key between two neighbours, which always exists because a sort key can be
+ * longer than 8 bytes. */
 #include "data/collection/list.h"
 
 #include "base/check.h"
@@ -13,11 +13,10 @@
 
 enum {
     NUMBER_BYTES = 8,
-    /* A place is the sort key of a list element, and repeated inserts at one spot make
-     * places longer. If a place exceeds SORT_KEY_MAX bytes, the surrounding elements get
-     * new, shorter places. Each time that range of elements is doubled, the new places
-     * must be another SORT_KEY_STEP bytes shorter, so that large ranges are rarely
-     * renumbered. */
+    /* Repeated inserts at one position make sort keys longer. If a sort key exceeds SORT_KEY_MAX
+     * bytes, the surrounding elements get new, shorter sort keys. Each time that range of elements
+     * is doubled, the new sort keys must be another SORT_KEY_STEP bytes shorter, so that large
+     * ranges are rarely renumbered. */
     SORT_KEY_MAX = 256,
     SORT_KEY_STEP = 8,
     /* When an insert makes the sort keys of list elements too long, at least this many
@@ -25,7 +24,7 @@ enum {
     RENUMBER_SIDE_MIN = 16,
 };
 
-/* ---- Places: the sort keys of list elements ---- */
+/* ---- Sort keys ---- */
 
 static uint64_t sort_key_number(struct bytes key)
 {
@@ -33,8 +32,8 @@ static uint64_t sort_key_number(struct bytes key)
     return load_u64be(key.at + 1);
 }
 
-/* Appends the sort key (place) for a new element before the first element (if `left`) or
- * after the last element. */
+/* Appends the sort key for a new element before the first element (if `left`) or after the last
+ * element. */
 static void append_end_sort_key(const struct elements *e, bool left, struct buf *out)
 {
     struct tree_iter w;
@@ -48,11 +47,10 @@ static void append_end_sort_key(const struct elements *e, bool left, struct buf 
     tree_key_append_list_position(out, number);
 }
 
-/* Writes a list element's sort key (place) that lies between the sort keys `low` and
- * `high`. The result is their common prefix plus a byte midway between their next bytes.
- * Where no byte fits between them, the byte of `low` is copied and the search continues
- * at the next byte. Every sort key that starts with the result is also between `low` and
- * `high`. */
+/* Writes a sort key that lies between the sort keys `low` and `high`. The result is their common
+ * prefix plus a byte midway between their next bytes. Where no byte fits between them, the byte of
+ * `low` is copied and the search continues at the next byte. Every sort key that starts with the
+ * result is also between `low` and `high`. */
 static void make_sort_key_between(struct bytes low, struct bytes high, struct buf *out)
 {
     size_t at = 0;
@@ -381,7 +379,7 @@ static bool element_equals(const struct elements *e, const struct tree_element *
 }
 
 /* Reads the next list element, or the previous one if `backwards` is set, and increments
- * *looked. Returns false at the end of the list. */
+ * *n_scanned. Returns false at the end of the list. */
 static bool read_next_counted(struct tree_iter *w, bool backwards, uint64_t *n_scanned,
                               struct tree_element *out)
 {
@@ -439,8 +437,8 @@ void eval_lrem(const struct command_call *call)
     buf_free(&m.bits);
 }
 
-/* Writes a sort key (place) that lies after the element at index `from` - 1 and before
- * the element at index `to`. */
+/* Writes a sort key that lies after the element at index `from` - 1 and before the element at index
+ * `to`. */
 static void make_sort_key_for_gap(const struct elements *e, uint64_t from, uint64_t to,
                                   struct buf *out)
 {
@@ -493,10 +491,9 @@ static void renumber_elements(struct elements *e, uint64_t from, uint64_t to, st
     buf_free(&values);
 }
 
-/* Shortens the sort keys (places) around index `rank` after repeated inserts have made
- * them too long. Renumbers the smallest range of elements that allows short enough sort
- * keys. That range has about as many elements as were inserted there, regardless of the
- * list's length. */
+/* Shortens the sort keys around index `rank` after repeated inserts have made them too long.
+ * Renumbers the smallest range of elements that allows short enough sort keys. That range has about
+ * as many elements as were inserted there, regardless of the list's length. */
 static void shorten_sort_keys(struct elements *e, uint64_t rank, struct buf *sort_key)
 {
     const uint64_t count = elements_count(e);

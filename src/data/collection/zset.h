@@ -19,9 +19,9 @@ void zset_put(struct elements *e, struct bytes member, double score);
 /* Writes a member and its score to the reply. A member of a plain set has the score 1. */
 void zset_reply_member_and_score(struct elements *e, struct reply *reply,
                                  const struct tree_element *element);
-/* Pops up to `n` members with the highest (`highest`) or lowest scores, and replies with
- * them. With `pairs`, each member and its score form an array. Returns false after
- * replying with an error; nothing is popped then. */
+/* Pops up to `n` members with the highest (if `highest`) or lowest scores, and replies with them.
+ * With `pairs`, each member and its score form an array. Returns false after replying with an
+ * error; nothing is popped then. */
 bool zset_pop_and_reply(struct elements *e, bool highest, uint64_t n, bool pairs);
 
 /* Appends a range of ranks to `spans`, an ascending array of struct rank_span. An empty range

@@ -59,7 +59,7 @@ static double decode_result_score(const struct zset_combiner *j, const uint8_t *
     return score == 0 && !j->stores && at[SCORE_BYTES] != 0 ? -score : score;
 }
 
-/* Sorts the gathered members by score and name, and replies with them. */
+/* Sorts the members of the result by score and name, and replies with them. */
 static void reply_sorted_result(const struct zset_combiner *j, const struct result_set *g)
 {
     enum { PREFETCH_DISTANCE = 16, SCORE_TEXT_BYTES = 24 };

@@ -279,10 +279,9 @@ void eval_dbsize(const struct command_call *call)
     reply_int(call->reply, (int64_t)call->view->count_keys(call->view->ctx));
 }
 
-/* Deletes one batch of keys for a flush in MODE multi, starting at position `position` of
- * the shard's iteration order. Logging a single "delete everything" effect (WIPE) would
- * not work, because other replicas may have different keys. Replies OK when done, or else
- * with the position at which to continue. */
+/* Deletes one batch of keys for a flush in MODE multi, starting at `position` in the shard's
+ * iteration order. Logging a single EFFECT_FLUSH would not work, because other replicas may have
+ * different keys. Replies OK when done, or else with the position at which to continue. */
 static void flush_key_batch(const struct command_call *call, struct key_position position)
 {
     /* A batch has at most KEYS_MAX deletes, and each delete removes at most ELEMENTS_MAX

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements SCAN, KEYS and RANDOMKEY for one shard. Keys are visited in order of their
- * places (struct key_position).
+/* Implements SCAN, KEYS and RANDOMKEY for one shard. Keys are visited in order of their positions
+ * (struct key_position).
  *
- * These commands skip expired keys and leave them for background expiry. Deleting them
- * here would turn every scan into a log write. They also skip the keys that the client's
- * user may not access, and the old copies of keys that another keyspace has adopted. */
+ * These commands skip expired keys and leave them for background expiry. Deleting them here would
+ * turn every scan into a log write. They also skip the keys that the client's user may not access,
+ * and the old copies of keys that another keyspace has adopted. */
 #include "base/check.h"
 #include "base/glob.h"
 #include "base/text.h"
@@ -28,7 +28,7 @@ static_assert(SCAN_COUNT_DEFAULT > 0, "each call must make progress");
 
 struct key_iterator {
     const struct command_call *call;
-    /* `position` is the position in the shard's iteration order of the key returned last. */
+    /* `position` belongs to the key returned last. */
     struct key_position from, position;
     uint32_t skip;
 };
@@ -177,9 +177,8 @@ static bool parse_scan_options(const struct command_call *call, struct scan_opti
     return true;
 }
 
-/* Implements "SCAN place [MATCH pattern] [COUNT count] [TYPE type]" for one shard. The
- * server has already converted the client's cursor to `position`, a position in the shard's
- * iteration order. */
+/* Implements "SCAN position [MATCH pattern] [COUNT count] [TYPE type]" for one shard. The server
+ * has already converted the client's cursor to a position in the shard's iteration order. */
 void eval_scan(const struct command_call *call)
 {
     struct scan_options s = {.count = SCAN_COUNT_DEFAULT};

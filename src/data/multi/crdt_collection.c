@@ -12,7 +12,7 @@
 enum { RESET_PART = 253 };
 enum { HIDDEN_PART = 254, HIDDEN_FIELD_AT = 1 + 1 + 8 };
 enum { CLEANUP_PART = 255, CLEANUP_NAME_AT = 1 + 8, FIELD_MAX = KEY_MAX - CLEANUP_NAME_AT - 1 };
-/* In a stored cell, these bytes precede the number of the last mass write. */
+/* In a stored cell, these bytes precede the number of the last bulk write. */
 #define BULK_NUMBER_MARK BYTES_OF("\x80\0")
 
 /* ---- Encoding and decoding the item ---- */
@@ -322,7 +322,7 @@ bool crdt_collection_first_hidden(const struct crdt_collection *b, enum item_typ
     struct tree_iter w;
     struct tree_element e;
 
-    /* A pending mass write has removed all elements that the index still lists. */
+    /* A pending bulk write has removed all elements that the index still lists. */
     if (b->bulk.n_pending > 0 && b->bulk.hidden[type - ITEM_HASH].n == 0) return false;
     encode_hidden_index_key(scratch, (struct cell_name){.type = type}, from_ms);
     tree_seek(&w, &b->cells.c.tree, buf_bytes(scratch));

@@ -1,31 +1,30 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Stores a CRDT collection, which is the state of a key in MODE multi once hash, set,
- * sorted set or list elements have been written to it.
+/* Stores a CRDT collection, which is the state of a key in MODE multi once hash, set, sorted set or
+ * list elements have been written to it.
  *
- * A cell (crdt/cell.h) is the CRDT state of one string or element: its concurrently
- * written versions and its counter increments. Replicas merge a collection cell by cell,
- * so collections converge because cells do. Replicas can concurrently give one key
- * different types, so the name of a cell consists of a type and a field:
+ * A cell (crdt/cell.h) is the CRDT state of one string or element: its concurrently written
+ * versions and its counter increments. Replicas merge a collection cell by cell, so collections
+ * converge because cells do. Replicas can concurrently give one key different types, so the name of
+ * a cell consists of a type and a field:
  *
- *    type        field               the cell holds
- *    string      empty               the key's string value
- *    collection  element's tree key  the element's value or score (collection.h)
- *    collection  empty               the collection's TTL; this cell is called the head
- *    ITEM_TOMBSTONE   empty               no value. A tombstone for the last DEL of a
- *                                    collection, used only with CONFLICT lww.
+ *    type            field               the cell holds
+ *    string          empty               the key's string value
+ *    collection      element's tree key  the element's value or score (collection.h)
+ *    collection      empty               the collection's TTL; this cell is called the head
+ *    ITEM_TOMBSTONE  empty               no value. A tombstone for the last DEL of a
+ *                                        collection, used only with CONFLICT lww.
  *
- * Each collection type has its own head. The value of a head is the i64 expiry time (0
- * for no TTL), followed by the i64 creation time unless this version created the
- * collection. Among concurrent versions, the longest TTL wins.
+ * Each collection type has its own head. The value of a head is the i64 expiry time (0 for no TTL),
+ * followed by the i64 creation time unless this version created the collection. Among concurrent
+ * versions, the longest TTL wins.
  *
- * When a client writes to an expired collection, the old elements are not removed,
- * because another replica may have extended the TTL concurrently. Instead, the versions
- * and increments in their cells get the collection's expiry time. Such an element is
- * called hidden, and can still be restored (shard/multi/site_expiry.c).
+ * When a client writes to an expired collection, the old elements are not removed, because another
+ * replica may have extended the TTL concurrently. Instead, the versions and increments in their
+ * cells get the collection's expiry time. Such an element is called hidden, and can still be
+ * restored (shard/multi/site_expiry.c).
  *
- * All cells of a key are stored in one tree. Commands do not read that tree. For them,
- * the key also holds an ordinary collection (collection.h) of each type. The invariants
- * are:
+ * All cells of a key are stored in one tree. Commands do not read that tree. For them, the key also
+ * holds an ordinary collection (collection.h) of each type. The invariants are:
  *
  *    B1  The ordinary collection has exactly the elements whose cells have a value
  *        without an expiry time, each with the value that results from its cell. Whether
@@ -37,19 +36,19 @@
  *        elements.
  *    B4  A hidden element has one entry in an index of hidden elements for each expiry
  *        time in its cell (feature level 4).
- *    B5  An element whose counter reset must still be replicated (crdt/mass.h) has an
+ *    B5  An element whose counter reset must still be replicated (crdt/bulk_write.h) has an
  *        entry in an index of resets (feature level 4).
  *
- * While a mass write is pending (crdt_mass.h), B1 refers to the cells as that write
- * changes them, and B3 and B4 refer to the stored cells.
+ * While a bulk write is pending (crdt_bulk.h), B1 refers to the cells as that write changes them,
+ * and B3 and B4 refer to the stored cells.
  *
- * The key's stored item has the metadata CRDT_COLLECTION_META. The item's value is u8
- * enum crdt_string_state, the tree of cells as a blob, and for each type a varint
- * creation time, a varint expiry time and the ordinary collection as a blob. The state
- * of mass writes may follow. The tree of cells also contains the indexes:
+ * The key's stored item has the metadata CRDT_COLLECTION_META. The item's value is u8 enum
+ * crdt_string_state, the tree of cells as a blob, and for each type a varint creation time, a
+ * varint expiry time and the ordinary collection as a blob. The state of bulk writes may follow.
+ * The tree of cells also contains the indexes:
  *
  *    cell  u8 type, field -> varint cleanup time, blob meta, value (cell_encode())
- *          A cell that is stored while mass writes are pending starts with the bytes 128
+ *          A cell that is stored while bulk writes are pending starts with the bytes 128
  *          and 0, which are not a valid varint, and the varint number of the last one.
  *    B3    u8 255, u64be cleanup time, u8 type, field -> u64 log index when indexed
  *    B4    u8 254, u8 type, u64be expiry time, field -> u64 time of hiding in ms
@@ -119,7 +118,7 @@ static inline bool cell_name_is_lww(struct cell_name name, bool lww)
 /* The encoded CRDT state (cell) of one string or element, as input for cell_decode(). */
 struct encoded_cell {
     struct bytes meta, value;
-    /* The number of pending mass writes that the cell does not include. Apply them with
+    /* The number of pending bulk writes that the cell does not include. Apply them with
      * crdt_bulk_apply_pending(). */
     uint32_t n_missing_writes;
     int64_t cleanup_ms; /* The time at which the cell needs cleanup, or 0 for never. */
@@ -161,7 +160,7 @@ struct crdt_collection_tree {
     bool has_missing_spans; /* Some elements were stored before feature level 4. */
 };
 
-/* Collects the elements that stay visible after a mass write (crdt_mass.h). */
+/* Collects the elements that stay visible after a bulk write (crdt_bulk.h). */
 struct survivor_scan {
     enum item_type type;
     struct bulk_write write;
@@ -170,20 +169,20 @@ struct survivor_scan {
     bool is_done;
 };
 
-/* The state of a key's mass writes. crdt_mass.h defines the terms. */
+/* The state of a key's bulk writes. crdt_bulk.h defines the terms. */
 struct crdt_bulk_state {
     /* The record may use feature level 4. A caller sets this before writing. */
     bool is_allowed;
     bool has_resets; /* The index B5 has entries. */
     /* For each type, a version vector that includes all hidden parts. */
     struct version_vector hidden[CRDT_COLLECTION_TYPES];
-    uint64_t last_write_number; /* The number of the last mass write. */
+    uint64_t last_write_number; /* The number of the last bulk write. */
     struct pending_bulk_write {
         enum item_type type;
         struct bulk_write write;
     } * pending;
     uint32_t n_pending, pending_cap;
-    /* The log index and time at which this replica applied the last mass write. */
+    /* The log index and time at which this replica applied the last bulk write. */
     struct log_index index;
     struct wall_time applied_at;
     /* The value of `last_write_number` when the pass began, and the next key in the tree of
@@ -277,17 +276,15 @@ bool crdt_collection_next_cleanup(const struct crdt_collection *b, struct buf *s
 /* One version of a collection's creation time and TTL, decoded from the cell that holds
  * them (the head). */
 struct crdt_collection_head {
-    int64_t created_us;    /* Creation time of the collection in microseconds. */
-    int64_t expires_at_ms; /* Expiry time; INT64_MAX means no TTL. */
+    int64_t created_us;    /* The collection's creation time. */
+    int64_t expires_at_ms; /* INT64_MAX means no TTL. */
 };
 /* Returns the creation time and expiry time in one version of a collection's TTL cell
  * (the head). */
 struct crdt_collection_head crdt_collection_decode_head(const struct value_version *v);
 
-/* Describes a hidden element: one that expired with its collection, but that a concurrent
- * TTL extension may still restore. `expires_at_ms` is the expiry time, and `hidden_at_ms` is the
- * time at which the element was hidden. An element has one such record per expiry
- * time. */
+/* Describes a hidden element: one that expired with its collection, but that a concurrent TTL
+ * extension may still restore. An element has one such record per expiry time. */
 struct crdt_hidden_element {
     struct cell_name name;
     int64_t expires_at_ms, hidden_at_ms;
@@ -322,9 +319,9 @@ void crdt_collection_queue_reset(struct crdt_collection *b, struct cell_name nam
  * false if the index is empty. */
 bool crdt_collection_pop_reset(struct crdt_collection *b, struct buf *scratch,
                                struct cell_name *name);
-/* Moves a key's existing string or tombstone, `item`, into the new CRDT collection `b`.
- * The key keeps that state beside its elements, because replicas can concurrently give
- * one key different types. The item's whole value must be in memory. */
+/* Moves a key's existing string or tombstone, `item`, into the new CRDT collection `b`. The key
+ * keeps that state in addition to its elements, because replicas can concurrently give one key
+ * different types. The item's whole value must be in memory. */
 void crdt_collection_import_string(struct crdt_collection *b, const struct item *item);
 
 /* Returns whether a write to a collection, received from another replica, is well-formed.

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Applies mass writes to CRDT collections in steps. crdt_mass.h defines the terms. */
+/* Applies bulk writes to CRDT collections in steps. crdt_bulk.h defines the terms. */
 #include "data/multi/crdt_mass.h"
 
 #include "base/check.h"
@@ -78,7 +78,7 @@ static void extend_hidden_range(struct version_vector *hidden, const struct expi
             version_vector_advance(hidden, d->at[i].part);
 }
 
-/* Empties the hidden range of a type whose last hidden element is gone. */
+/* Empties the hidden range of a type whose last hidden element was removed. */
 static void clear_unused_hidden_range(struct crdt_collection *b, enum item_type type)
 {
     struct version_vector *hidden = &b->bulk.hidden[type - ITEM_HASH];
@@ -247,7 +247,7 @@ void crdt_bulk_on_cell_stored(struct crdt_collection *b, struct cell_name name,
     cell_free(&copy);
 }
 
-/* ---- applying a mass write ---- */
+/* ---- applying a bulk write ---- */
 
 /* Makes the survivors the ordinary collection. The scan is left with the old one. */
 static void install_survivors(struct crdt_collection *b, struct survivor_scan *scan)

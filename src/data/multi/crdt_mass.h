@@ -1,27 +1,28 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Applies mass writes (crdt/mass.h) to a CRDT collection (crdt_collection.h) of any size.
+/* Applies bulk writes (crdt/bulk_write.h) to a CRDT collection (crdt_collection.h) of any size.
  *
- * Commands read only the ordinary collection, so a mass write takes effect by replacing
- * that collection with one that holds only the "survivors": the elements that stay
- * visible because of concurrent writes. The cells are updated later:
+ * Commands read only the ordinary collection, so a bulk write takes effect by replacing that
+ * collection with one that holds only the "survivors": the elements that stay visible because of
+ * concurrent writes. The cells are updated later:
  *
  *  1. The collection records which range of sequence numbers each writer has among the
- *     visible elements (struct writer_span). If the mass write covers all spans, there
- *     are no survivors. Otherwise a "scan" collects them in steps, before the mass write
+ *     visible elements (struct writer_span). If the bulk write covers all spans, there
+ *     are no survivors. Otherwise a "scan" collects them in steps, before the bulk write
  *     is applied. Writes that arrive during the scan update the survivors too.
- *  2. The mass write replaces the ordinary collection and becomes "pending". Whoever
+ *  2. The bulk write replaces the ordinary collection and becomes "pending". Whoever
  *     reads a cell applies the pending writes to the decoded copy. The key numbers its
- *     mass writes, and a stored cell records the number of the last one that it includes.
- *  3. A "pass" over all cells stores their new state, in steps. The mass writes that were
+ *     bulk writes, and a stored cell records the number of the last one that it includes.
+ *  3. A "pass" over all cells stores their new state, in steps. The bulk writes that were
  *     pending at the start of the pass are then dropped.
  *
  * The state of these steps follows the trees in the key's record (feature level 4):
  *
  *    for each type with elements: u8 (1: the spans are incomplete), varint count, and for
  *        each span u64 writer, varint first, varint last - first
- *    then, only if the key has had a mass write, a scan, hidden elements or resets:
- *        u8 (1: B5 has entries), for each type the vector `hidden`, varint `count`,
- *        varint number of pending writes, for each of them u8 type and bulk_write_encode()
+ *    then, only if the key has had a bulk write, a scan, hidden elements or resets:
+ *        u8 (1: B5 has entries), for each type the version vector `hidden`,
+ *        varint `last_write_number`, varint number of pending writes, and for each of
+ *        them u8 type and bulk_write_encode()
  *        if any is pending: varint log index, varint time, varint `pass_upto`, blob cursor
  *        u8 type of the scan or 0; for a scan u8 done, bulk_write_encode(), blob cursor, the
  *        survivors as a blob, and their spans */
@@ -39,8 +40,8 @@ struct cell_format {
  * show. A false result means that a scan must find out. */
 bool crdt_bulk_covers_all_elements(const struct crdt_collection *b, enum item_type type,
                                    const struct bulk_write *w);
-/* Returns whether a mass write that hides elements of this type is pending. If so, sets
- * the expiry time and the time of hiding in `out` to those of the `nth` such write. */
+/* Returns whether a bulk write that hides elements of this type is pending. If so, sets the expiry
+ * time and the time of hiding in `out` to those of the `nth` such write. */
 bool crdt_bulk_find_pending_hide(const struct crdt_collection *b, enum item_type type, uint32_t nth,
                                  struct crdt_hidden_element *out);
 /* Applies the pending writes that the stored cell `bytes` lacks to its decoded form `c`.
@@ -51,9 +52,9 @@ bool crdt_bulk_apply_pending(const struct crdt_collection *b, struct cell_name n
 /* Starts a scan for the survivors of `w`, and abandons any other scan of the key. */
 void crdt_bulk_begin_scan(struct crdt_collection *b, enum item_type type,
                           const struct bulk_write *w);
-/* Applies a mass write. If the write has survivors that no scan has collected, this
- * function collects them first, in time proportional to the visible elements. `is_local`
- * means that this replica is creating the write, so nothing survives. */
+/* Applies a bulk write. If the write has survivors that no scan has collected, this function
+ * collects them first, in time proportional to the visible elements. `is_local` means that this
+ * replica is creating the write, so nothing survives. */
 void crdt_bulk_apply(struct crdt_collection *b, enum item_type type, const struct bulk_write *w,
                      bool is_local, struct cell_format format);
 /* Advances the scan by about `n_cells` cells. Does nothing if there is no scan. */

@@ -55,7 +55,7 @@ enum rdb_kind {
     KIND_STREAM_COUNTERS = 19,
     KIND_SET_LISTPACK = 20,
     KIND_STREAM_ACTIVE_TIME = 21,
-    KIND_HASH_TTL_PRE_GA = 22, /* Of the release candidates of Redis 7.4. */
+    KIND_HASH_TTL_PRE_GA = 22, /* PRE_GA: written by the release candidates of Redis 7.4. */
     KIND_HASH_TTL_LISTPACK_PRE_GA = 23,
     KIND_HASH_TTL = 24,
     KIND_HASH_TTL_LISTPACK = 25,
@@ -141,7 +141,7 @@ struct decoded_payload {
     /* Set by the caller. Hash fields that expired before this time are dropped, which can
      * leave no fields. */
     struct wall_time now;
-    bool has_field_ttls; /* The payload is a hash with field TTLs. */
+    bool has_field_ttls;
     enum item_type type;
     uint64_t n_elements;
     /* The decoded value. For a string, the string itself. For a collection, each

@@ -66,7 +66,7 @@ struct rdb_record {
     /* The size of a collection, as RESTORE ... AT counts it. For a stream, that is its
      * entries, groups and consumers, and twice its pending entries. */
     uint64_t n_elements;
-    uint64_t decoded_bytes; /* The decoded size of the string, or of all elements, in bytes. */
+    uint64_t decoded_bytes;         /* The size of the string, or of all elements. */
     uint64_t longest_element_bytes; /* The size of the longest name or value in a collection. */
     /* For key.h: the RDB type, and the counters of a stream. */
     enum rdb_kind encoding;
@@ -98,7 +98,7 @@ struct rdb_file {
     struct buf key, text, name_hashes;
 };
 
-/* Starts reading the file with the contents `contents`. */
+/* Starts reading a file whose bytes are `contents`. */
 void rdb_file_open(struct rdb_file *f, struct bytes contents, struct mem *mem);
 /* Reads the next record. Returns false and sets f->error if the file is truncated or
  * corrupt, or contains data that sennit cannot store. If the problem is in the value of a

@@ -61,8 +61,8 @@ struct key_splitter {
     uint64_t elements_before; /* Number of elements in the earlier parts. */
     /* The size of the current part. `entries` is the number of its stream entries. */
     uint64_t elements, bytes, entries;
-    struct dump_list items;   /* The elements, or the nodes of a stream. */
-    uint64_t entries_in_node; /* Number of entries in the current stream node. */
+    struct dump_list items; /* The elements, or the nodes of a stream. */
+    uint64_t entries_in_node;
     /* The encoded start of the current group and consumer, or empty if there is none. A
      * part repeats them if they began in the previous part. */
     struct buf group, consumer;
@@ -133,8 +133,8 @@ static bool emit_part(struct key_splitter *s)
     return s->on_part(s->ctx, buf_bytes(out), before);
 }
 
-/* Passes on the current part if it is full. A part is passed on only when another element
- * is about to be added, so no part is empty. */
+/* Emits the current part if it is full. A part is emitted only when another element is about to be
+ * added, so no part is empty. */
 static bool emit_part_if_full(struct rdb_decoder *r)
 {
     struct key_splitter *s = r->ctx;

@@ -10,8 +10,8 @@ struct payload_builder {
     struct decoded_payload *result;
     struct buf key;
     bool any_expired;
-    uint64_t decompressed_bytes; /* Number of bytes produced by LZF decompression. */
-    uint64_t n_unordered;        /* Number of elements that could be duplicates. */
+    uint64_t decompressed_bytes;
+    uint64_t n_unordered; /* Number of elements that could be duplicates. */
 };
 
 static bool check_free_memory(struct rdb_decoder *r, uint64_t bytes)

@@ -47,7 +47,7 @@ static bool dump_elements_payload(struct elements *e, uint64_t max_bytes, struct
     return left == 0;
 }
 
-/* Appends the payload of the collection in args[1]. Sets *tail to the argument for
+/* Appends the payload of the collection in args[1]. Sets *footer_kind to the argument for
  * dump_put_footer(). Returns false after replying with an error. */
 static bool dump_collection_payload(const struct command_call *call, enum item_type type,
                                     struct buf *out, enum rdb_kind *footer_kind)

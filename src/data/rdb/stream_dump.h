@@ -50,9 +50,8 @@ struct stream_dump {
     /* `in_group`: the iterator `consumers` is open on a consumer group. `in_consumer`:
      * the iterator `owned` is open on a consumer's pending entries. */
     bool in_group, in_consumer;
-    /* A large stream is dumped in parts. `bytes` is the size of the part being written.
-     * The part ends when `bytes` reaches `bytes_max`, or when the count of dumped
-     * elements (`n_dumped`) reaches `dumped_max`. */
+    /* A large stream is dumped in parts. `bytes` is the size of the part being written. The part
+     * ends when `bytes` reaches `bytes_max`, or when `n_dumped` reaches `dumped_max`. */
     uint64_t bytes, bytes_max, dumped_max;
 };
 

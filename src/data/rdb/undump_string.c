@@ -61,7 +61,7 @@ static bool fail_truncated(struct rdb_decoder *r, uint64_t claimed, const char *
 
 /* ---- Lengths ---- */
 
-/* Reads a length. If *coded is set, *len is not a length but the code of a special string
+/* Reads a length. If *is_special is set, *len is not a length but the code of a special string
  * encoding. */
 static bool parse_length_or_code(struct cursor *in, uint64_t *len, bool *is_special)
 {

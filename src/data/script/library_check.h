@@ -13,7 +13,7 @@ struct library_check *library_check_new(struct mem *mem);
 void library_check_free(struct library_check *c);
 /* Adds a new library. */
 MUST_USE bool library_check_add(struct library_check *c, struct bytes code, struct buf *why);
-/* Checks that the new libraries fit beside the existing ones in `dump`, a reply to FUNCTION
+/* Checks that the new libraries can be added to the existing ones in `dump`, a reply to FUNCTION
  * DUMP. Unless `replaces` is set, libraries with the same name must have the same code. */
 MUST_USE bool library_check_against_existing(struct library_check *c, struct bytes dump,
                                              bool replaces, struct buf *why);

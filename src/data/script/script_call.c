@@ -274,7 +274,7 @@ static int redis_pcall(lua_State *L)
     struct script_run *r = script_current_run(L);
 
     call_command_from_lua(L, r);
-    lua_settop(L, 0); /* Make room for the reply; the arguments may fill the stack. */
+    lua_settop(L, 0); /* Free the stack for the reply; the arguments may fill it. */
     script_push_reply(L, buf_bytes(&r->last_reply));
     return 1;
 }

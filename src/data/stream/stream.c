@@ -241,7 +241,7 @@ void eval_xtrim(const struct command_call *call)
 struct xadd_options {
     struct trim_options trim;
     bool must_exist;
-    /* How much of the ID the client gave: "*", "ms-*" or a complete ID. */
+    /* The form of the ID argument: "*", "ms-*" or a complete ID. */
     enum { ID_AUTO = 0, ID_AUTO_SEQ, ID_EXPLICIT } id_form;
     struct stream_id id;
     uint32_t fields_at;
@@ -392,9 +392,9 @@ void eval_xrange(const struct command_call *call)
 /* ---- XSETID ---- */
 
 struct xsetid_options {
-    /* The new last ID and MAXDELETEDID. If `max_deleted_id` is 0-0, the old value is kept. */
+    /* If `max_deleted_id` is 0-0, the old value is kept. */
     struct stream_id last_id, max_deleted_id;
-    int64_t entries_added; /* ENTRIESADDED, or STREAM_UNKNOWN to keep the old value. */
+    int64_t entries_added; /* STREAM_UNKNOWN keeps the old value. */
 };
 
 static bool parse_xsetid_args(const struct command_call *call, struct xsetid_options *o)

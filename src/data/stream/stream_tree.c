@@ -79,8 +79,8 @@ static struct bytes encode_scope_prefix(struct buf *out, const struct stream_key
     return buf_bytes(out);
 }
 
-/* Turns a prefix into the smallest tree key that is greater than all tree keys with that
- * prefix. The loop ends because the first byte of a tree key (enum part) is never 255. */
+/* Turns a prefix into the smallest tree key that is greater than all tree keys with that prefix.
+ * The loop ends because the first byte of a tree key (enum tree_part) is never 255. */
 static struct bytes prefix_end(struct buf *prefix)
 {
     while (prefix->at[prefix->len - 1] == UINT8_MAX)

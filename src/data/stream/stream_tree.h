@@ -90,8 +90,8 @@ struct stream_head {
 
 struct stream_group {
     struct stream_id last_delivered_id;
-    /* The group's entries-read counter: how many entries were ever added to the stream up
-     * to the ID `last`. STREAM_UNKNOWN if that cannot be determined. */
+    /* How many entries were ever added to the stream up to `last_delivered_id`. STREAM_UNKNOWN if
+     * that cannot be determined. */
     int64_t entries_read;
 };
 

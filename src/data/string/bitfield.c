@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements BITFIELD and BITFIELD_RO, which access integers of 1 to 64 bits (fields)
- * inside a string. SETBIT and GETBIT use the same code with a width of 1. A step is one
- * GET, SET, INCRBY or OVERFLOW operation. */
+/* Implements BITFIELD and BITFIELD_RO, which access integers of 1 to 64 bits (fields) inside a
+ * string. SETBIT and GETBIT use the same code with a width of 1. */
 #include "base/text.h"
 #include "data/string/edit.h"
 
@@ -125,7 +124,7 @@ static bool apply_bitfield_op(const struct bitfield_op *s, uint8_t *at, struct r
     return new_value != old;
 }
 
-/* ---- Executing all steps of a command ---- */
+/* ---- Executing all operations of a command ---- */
 
 struct bitfield_command {
     const struct command_call *call;

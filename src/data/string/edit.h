@@ -35,8 +35,8 @@ struct string_edit {
      * far. */
     uint64_t stored_len;
     bool in_chunks;
-    /* For a string that is not stored in chunks: a buffer that holds the whole new value,
-     * starting at offset `value_at` of the buffer. */
+    /* For a string that is not stored in chunks: the complete new value, which starts at offset
+     * `value_at` of the buffer. */
     struct buf value_buf;
     size_t value_at;
 };

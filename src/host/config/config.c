@@ -343,8 +343,8 @@ static bool parse_number_setting(struct config *c, const struct located_setting 
     if (!parse_number_compatibly(
             setting, setting->kind == SETTING_IS_SWITCH ? normalize_boolean(v) : v, &number)) {
         setting_describe_valid_values(setting, valid_values);
-        /* The part after the semicolon names the unit that CONFIG SET assumes for a bare
-         * number. Some flags assume another unit, so ask for an explicit one instead. */
+        /* The part after the semicolon names the unit that CONFIG SET assumes for a bare number.
+         * Some flags assume another unit, so request an explicit one instead. */
         return config_error_set(
             why, "%s must be %.*s, not '%.*s'%s", p->location, (int)strcspn(valid_values, ";"),
             valid_values, (int)(v.len < 200 ? v.len : 200), (const char *)v.at,

@@ -155,8 +155,7 @@ void config_format_location(const struct config *c, enum setting_id id,
  * a unit. The text is empty if the flag was not given, and SETTING_HIDDEN for a
  * passphrase. */
 void config_format_value(const struct config *c, enum setting_id id, char *out, size_t out_bytes);
-/* Writes a flag's value as people would, such as "5s". The text is empty if the flag has
- * no value. */
+/* Writes a flag's value with a unit, such as "5s". The text is empty if the flag has no value. */
 void config_format_value_with_unit(const struct config *c, enum setting_id id, char *out,
                                    size_t out_bytes);
 

@@ -28,8 +28,8 @@ static bool set_load_error(struct config_error *why, const char *format, ...)
     return false;
 }
 
-/* Reads a whole file of at most `capacity` bytes. Returns false and sets errno on failure,
- * which is EFBIG for a longer file. */
+/* Reads an entire file of at most `capacity` bytes. Returns false and sets errno on failure, which
+ * is EFBIG for a longer file. */
 static bool read_entire_file(const char *path, uint8_t *into, size_t capacity, size_t *len)
 {
     FILE *f = fopen(path, "rbe");

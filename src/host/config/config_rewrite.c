@@ -92,8 +92,8 @@ static void *config_rewrite_thread_main(void *ctx)
 
 /* ---- the event loop ---- */
 
-/* Records that a setting was saved. If a flag or variable overrides the file, says so in
- * the log and in the reply. */
+/* Records that a setting was saved. If a flag or variable overrides the file, reports that in the
+ * log and in the reply. */
 static void mark_setting_saved(struct config_rewrite *r, enum setting_id id)
 {
     const struct rewrite_entry *saved = &r->run.entries[id];

@@ -21,8 +21,8 @@ struct reloader {
     /* Reads and checks the files, on another thread. Returns NULL after a failure. No
      * install() runs meanwhile. */
     void *(*load)(void *ctx, const struct config *c, struct config_error *why);
-    /* Puts a result of load() into force, and takes ownership of it. May call the server
-     * core. Returns whether anything has changed. */
+    /* Starts using a result of load(), and takes ownership of it. May call the server core. Returns
+     * whether anything has changed. */
     bool (*install)(void *ctx, void *loaded);
     /* Frees a result of load() that is not installed. */
     void (*discard)(void *loaded);

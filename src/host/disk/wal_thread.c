@@ -194,9 +194,9 @@ bool wal_thread_can_write_inline(struct wal_thread *t)
 {
     size_t bytes = 0;
 
-    /* On a copy-on-write file system such as btrfs (dir.is_copy_on_write), a write can block on the
-     * file's lock while another thread syncs the file. The event loop must not block, so
-     * leave all writes to the WAL thread there. */
+    /* On a copy-on-write file system such as btrfs, a write can block on the file's lock while
+     * another thread syncs the file. The event loop must not block, so leave all writes to the WAL
+     * thread there. */
     if (t->unsubmitted.len == 0 || t->dir.is_copy_on_write) return false;
     for (size_t i = 0; i < t->unsubmitted.len; i++) {
         if (t->unsubmitted.at[i].kind != WAL_OP_WRITE) return false;

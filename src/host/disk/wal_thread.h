@@ -33,9 +33,9 @@ struct wal_op_result {
     uint64_t duration_ns;
 };
 
-/* Starts a thread for the WAL directory `dir`. The thread calls `notify` when results are
- * ready. If `is_low_priority` is set, the thread runs at a lower priority than the loop. Returns
- * NULL and sets errno if the thread cannot be created. */
+/* Starts a thread for the WAL directory `dir`. The thread calls `notify` when results are ready. If
+ * `is_low_priority` is set, the thread runs at a lower priority than the loop. Returns NULL and
+ * sets errno if the thread cannot be created. */
 struct wal_thread *wal_thread_start(const char *dir, bool is_low_priority,
                                     void (*notify)(void *ctx), void *ctx);
 /* Adds a copy of an operation to the pending batch. The thread does not see the operation

@@ -15,7 +15,7 @@ struct fetch_results;
 struct fetch_results *fetch_results_new(void);
 /* Frees the set. */
 void fetch_results_free(struct fetch_results *f);
-/* Notes that `key` was fetched. `stored` is the key's record in the snapshot `serial`, or NULL if
+/* Records that `key` was fetched. `stored` is the key's record in the snapshot `serial`, or NULL if
  * there is none. */
 void fetch_results_add(struct fetch_results *f, uint64_t serial, struct bytes key,
                        const struct bytes *stored);
@@ -26,5 +26,5 @@ bool fetch_results_take(struct fetch_results *f, uint64_t serial, struct bytes k
 /* Returns whether a search of the cache for `key` is worthwhile: the key was probably fetched
  * recently, or other searches have succeeded. */
 bool fetch_results_should_search(struct fetch_results *f, struct bytes key);
-/* Notes the outcome of a search of the cache for `key`. */
+/* Records the outcome of a search of the cache for `key`. */
 void fetch_results_record_search(struct fetch_results *f, struct bytes key, bool is_hit);

@@ -20,7 +20,7 @@ struct identity_file {
     bool has_peers;     /* The cluster has other servers. */
     bool has_checksums; /* The store's records have checksums. */
     bool has_corrupt_file;
-    /* A copy of the storage engine's record 'I' (server/start.c). Empty if there is none. */
+    /* A copy of the storage engine's record 'I' (server/startup.c). Empty if there is none. */
     uint8_t record[IDENTITY_RECORD_MAX];
     size_t record_len;
 };

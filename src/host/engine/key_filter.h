@@ -32,5 +32,5 @@ struct key_filter *key_filter_ref(struct key_filter *f);
 void key_filter_unref(struct key_filter *f);
 /* Adds `key` if it is a data key. Any thread may call this function. */
 void key_filter_add(struct key_filter *f, struct bytes key);
-/* Returns true if the snapshot `serial` certainly lacks `key`. `f` may be NULL. */
+/* Returns true if `key` is certainly absent from the snapshot `serial`. `f` may be NULL. */
 bool key_filter_excludes(const struct key_filter *f, uint64_t serial, struct bytes key);

@@ -16,8 +16,8 @@
 #include "store/disk/checksum.h"
 
 enum {
-    /* The parts of the memory limit for the block cache, for each of two write buffers and for
-     * key_filter.h. */
+    /* The memory limit is divided by these to get the size of the block cache, of each of two write
+     * buffers and of key_filter.h. */
     CACHE_DIVISOR = 8,
     WRITE_BUFFER_DIVISOR = 64,
     KEY_FILTER_DIVISOR = 64,

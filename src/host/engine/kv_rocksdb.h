@@ -72,5 +72,5 @@ struct kv_rocksdb_stats {
     uint64_t records, memory_bytes;
     uint64_t free_bytes; /* The free disk space beyond the reserve for a compaction. */
 };
-/* Returns figures that are at most a few seconds old. */
+/* Returns statistics that are at most a few seconds old. */
 struct kv_rocksdb_stats kv_rocksdb_stats(struct kv_rocksdb *e);

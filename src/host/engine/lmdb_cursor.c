@@ -64,9 +64,9 @@ static void set_lost_record(struct lmdb_cursor *c, struct bytes key, size_t zero
 
 enum search_result { SEARCH_EXACT, SEARCH_MISSED, SEARCH_MISLED };
 
-/* Searches for `key`. Sets *any, and *at to the first record that LMDB considers >= `key`.
- * Unless the result is EXACT, the cursor is left on the record before that one, or on the
- * first record if *has_before is false. */
+/* Searches for `key`. Sets *found to the first record that LMDB considers >= `key`, and *has_record
+ * to whether there is one. Unless the result is SEARCH_EXACT, the cursor is left on the record
+ * before that one, or on the first record if *has_before is false. */
 static enum search_result search_for_key(struct lmdb_cursor *c, struct bytes key,
                                          struct raw_record *found, bool *has_record,
                                          bool *has_before)

@@ -100,7 +100,7 @@ void rocks_free_snapshots(struct kv_rocksdb *e)
 /* ---- lookups ---- */
 
 /* Handles the error text of a read, which may be NULL. Returns whether the read has failed. An
- * error such as a lack of memory says nothing about the data, so the process ends instead of
+ * error such as a lack of memory does not indicate corrupt data, so the process ends instead of
  * starting a repair. */
 static bool check_read_error(struct kv_rocksdb *e, char *text)
 {
@@ -229,7 +229,7 @@ void kv_rocksdb_fetch(void *engine, struct bytes key)
     snapshot_unref(e, s);
 }
 
-/* ---- iterations ---- */
+/* ---- iterators ---- */
 
 struct rocks_prefix rocks_prefix_end(struct bytes prefix)
 {
@@ -251,7 +251,7 @@ static void close_iterator(struct kv_reader *r)
     r->iterator = NULL;
 }
 
-/* An iteration without a prefix reads much data once, and therefore bypasses the cache. */
+/* A scan without a prefix reads much data once, and therefore bypasses the cache. */
 static struct rocks_iterator *iterator_for_prefix(struct kv_reader *r, struct bytes prefix)
 {
     const struct rocks_prefix end = prefix.len > 0 ? rocks_prefix_end(prefix)
@@ -291,7 +291,7 @@ static enum iterator_status check_iterator_status(struct kv_reader *r)
     return check_read_error(r->e, text) ? ITERATOR_FAILED : ITERATOR_AT_END;
 }
 
-/* Continues an iteration over one kind of control record among the mirrors. */
+/* Continues a scan of one kind of control record among the mirrors. */
 static enum iterator_status seek_mirror(struct kv_reader *r)
 {
     const struct engine_key from = r->iterator->from;

@@ -55,7 +55,7 @@ struct kv_rocksdb {
     uint64_t last_commit;
     struct key_filter *filter; /* The filter that commits add their keys to, or NULL. */
     uint64_t filter_bytes_max;
-    uint64_t n_filter_misses; /* The lookups of absent keys that no filter has saved. */
+    uint64_t n_filter_misses; /* The lookups of absent keys that no filter has avoided. */
 
     atomic_bool has_corrupt_file, must_reopen, is_low_on_space, has_peers,
         may_discard_corrupt_files;
@@ -67,7 +67,7 @@ struct kv_rocksdb {
     struct rocks_snapshot *oldest;
     struct kv_rocksdb_stats stats;
     /* About the size of the deleted records that no compaction has removed yet, and the first
-     * snapshot that lacks them all. */
+     * snapshot that contains none of them. */
     uint64_t garbage_bytes, garbage_serial;
     struct rocks_prefix removed[REMOVED_PREFIXES_MAX]; /* Large ranges among those records. */
     uint32_t n_removed;

@@ -58,7 +58,7 @@ struct kv_txn {
     size_t chunk_used;
     struct buf writes; /* Pointers to each struct txn_write, in the order of writing. */
     struct hmap by_hash;
-    struct buf removed_prefixes; /* The struct rocks_prefix to remove. */
+    struct buf removed_prefixes; /* A struct rocks_prefix for each prefix to remove. */
     struct buf encoded;          /* The last borrowed value that stored_value() has returned. */
     uint64_t bytes;
     rocksdb_pinnableslice_t *found; /* The result of the last txn_get(). */
@@ -431,8 +431,8 @@ static int commit_via_table_file(struct kv_txn *txn)
 
 /* ---- jobs ---- */
 
-/* Returns the size of the files' records that the transaction removes by prefix. Keeps only the
- * large prefixes in txn->removed_prefixes if `keep_only_large` is set. */
+/* Returns the size of the files' records that the transaction removes by prefix. If
+ * `keep_only_large` is set, drops the small prefixes from txn->removed_prefixes. */
 static uint64_t measure_removed_prefixes(struct kv_txn *txn, bool keep_only_large)
 {
     struct rocks_prefix *prefixes = (void *)txn->removed_prefixes.at;

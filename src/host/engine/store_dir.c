@@ -279,8 +279,8 @@ bool store_dir_downgrade(const struct store_dir_config *config, struct data_dir_
 
 /* ---- repairing ---- */
 
-/* Makes the verified store/new the store. An older store/corrupt stays, because it may have the
- * only copy of records that this store has lacked since. */
+/* Makes the verified store/new the store. An older store/corrupt is kept, because it may have the
+ * only copy of records that have been missing from this store since. */
 static int switch_to_new_database(struct store_dir *s)
 {
     char archive_path[KV_ROCKSDB_PATH_MAX + 32];

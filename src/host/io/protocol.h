@@ -62,13 +62,13 @@ enum io_event {
     /* `value` is 1 for TLS. The payload is the user that the client's certificate names. */
     IO_OPENED,
     IO_DATA,
-    /* The socket took `value` lent bytes. If that was not all, IO_WRITABLE follows. */
+    /* The socket accepted `value` borrowed bytes. If that was not all, IO_WRITABLE follows. */
     IO_SENT,
     IO_WRITABLE,
     IO_READ_PROGRESS, /* A client whose socket is full has read some of its output. */
     IO_TLS_FAILED,    /* The payload is a struct tls_error. */
     IO_INPUT_ENDED,
-    IO_CLOSED, /* The worker also no longer uses any lent bytes. */
+    IO_CLOSED, /* The worker also no longer uses any borrowed bytes. */
 };
 
 /* Deliberate bugs, which the unit test must catch. */

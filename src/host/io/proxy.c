@@ -202,7 +202,7 @@ bool io_proxy_report_sent(struct io_proxy *p)
     return has_more_work;
 }
 
-/* Returns the lent bytes to the core. If the core has closed the connection, it keeps the
+/* Returns the borrowed bytes to the core. If the core has closed the connection, it keeps the
  * buffer until this call. */
 static void return_borrowed_buffer(struct io_proxy *p, struct proxy_client *c, size_t n_sent)
 {
@@ -258,9 +258,9 @@ static void on_worker_data(struct io_proxy *p, struct proxy_client *c, struct by
         deliver_input_to_core(p, c, in);
 }
 
-/* Returns whether the core must now learn that the connection is closed. The end of the
- * input is reported like input, but a broken socket is reported even during a pause. The
- * report frees the core's buffers, so it waits until no bytes are lent. */
+/* Returns whether the core must now learn that the connection is closed. The end of the input is
+ * reported like input, but a broken socket is reported even during a pause. The report frees the
+ * core's buffers, so it waits until no bytes are borrowed. */
 static bool must_report_close(const struct io_proxy *p, const struct proxy_client *c)
 {
     const bool is_reading = !c->is_paused || p->mutant == IO_MUTANT_CLOSE_OVERTAKES_INPUT;
@@ -286,7 +286,7 @@ static void process_pending_client(struct io_proxy *p, struct proxy_client *c)
     if (c->is_closed && !c->has_socket) free_proxy_client(p, c);
 }
 
-/* Handles the clients that were due before this call. */
+/* Handles the clients that were pending before this call. */
 static void process_pending_clients(struct io_proxy *p)
 {
     const struct dlist_link *last = p->pending_clients.last;

@@ -39,7 +39,7 @@ struct io_worker {
     struct tls_credentials credentials; /* Has only the context for clients. */
     /* The unconfirmed input above IO_INPUT_MIN_BYTES of all connections, and its limit. */
     size_t shared_input, shared_input_max;
-    size_t n_results_processed; /* The number of processed results in net.send_results. */
+    size_t n_results_processed; /* Counts entries of net.send_results. */
     bool is_stopped;
     enum io_mutant mutant;
 };
@@ -136,7 +136,7 @@ static bool on_input_ended(struct host_conn *c)
 
 /* ---- output ---- */
 
-/* Processes the result of a send. Lent bytes that were not taken stay in c->unsent until
+/* Processes the result of a send. Borrowed bytes that were not sent stay in c->unsent until
  * finish_send_batch(), in case the same batch of requests closes the connection. */
 static void process_send_result(struct host_conn *c, size_t n_sent)
 {
@@ -169,7 +169,7 @@ static void flush_and_process_sends(struct io_worker *w)
     }
 }
 
-/* Ends a batch of sends. Afterwards nothing refers to lent bytes, so IO_SENT may be
+/* Ends a batch of sends. Afterwards nothing refers to borrowed bytes, so IO_SENT may be
  * published. */
 static void finish_send_batch(struct io_worker *w)
 {

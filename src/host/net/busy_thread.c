@@ -82,8 +82,8 @@ static void send_encrypted_notice(const struct notice_target *to)
     free(out.at);
 }
 
-/* Sends the notice if the socket has space. A writable socket takes so few bytes whole.
- * If it does not, the stream would be corrupt, so the connection is shut down. */
+/* Sends the notice if the socket has space. A writable socket accepts such a short message
+ * completely. If it does not, the stream would be corrupt, so the connection is shut down. */
 static void send_busy_notice(const struct notice_target *to)
 {
     struct pollfd socket = {.fd = to->fd, .events = POLLOUT};

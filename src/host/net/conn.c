@@ -382,9 +382,9 @@ void conn_record_send_result(struct host_conn *c, struct bytes bytes, size_t n_s
     net->send_results[net->n_send_results++] = (struct send_result){c->id, n_sent};
 }
 
-/* Handles the result of sending `bytes`, where `result` is the number of bytes sent or
- * -errno. Of the bytes that the socket did not accept, the first few are copied and
- * queued in libuv, which then reports when the socket is writable. */
+/* Handles the result of sending `bytes`, where `result` is the number of bytes sent or -errno. Of
+ * the bytes that the socket did not accept, the first few are copied and queued in libuv, which
+ * then reports when the socket is writable. */
 static void handle_send_result(struct host_conn *c, struct bytes bytes, ssize_t result)
 {
     size_t n_sent = result > 0 ? (size_t)result : 0;

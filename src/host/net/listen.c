@@ -110,8 +110,8 @@ static bool format_listen_error(const struct listeners *l, int error, char why[L
     return false;
 }
 
-/* Returns whether to try again after `error`, because the port was another server's
- * default HTTP port. */
+/* If `error` means that the port is in use, requests the port from a server that holds it as its
+ * default HTTP port. Returns whether to try again. */
 static bool try_reclaim_http_port(const struct listeners *l, int error)
 {
     return error == UV_EADDRINUSE && !l->is_optional && port_offer_request(l->endpoint.port);

@@ -13,7 +13,7 @@
 #include "base/check.h"
 #include "host/os/allocation.h"
 
-/* The most lookups in progress, including abandoned ones. A further lookup fails. */
+/* Limit on the lookups in progress, including abandoned ones. A further lookup fails. */
 enum { THREADS_MAX = 256 };
 
 struct name_lookup {

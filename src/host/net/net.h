@@ -60,8 +60,8 @@ struct host_conn {
      * while `out` is not NULL. */
     uv_write_t write;
     uint8_t *out;
-    /* The connection's last output is being written by a separate libuv write (struct
-     * tail), after which the connection closes. */
+    /* The connection's last output is being written by a separate libuv write (struct final_write),
+     * after which the connection closes. */
     bool has_final_write;
     /* True if the server core has unsent output for this connection, and the loop must
      * call server_on_writable() once the socket can take more. */
@@ -114,7 +114,8 @@ struct net_events {
     /* The other side has finished sending. Returns true if the owner will close the
      * connection later, and false if the net must close the connection now. */
     bool (*on_input_ended)(struct host_conn *c);
-    /* The connection accepts output again, after a send that was not taken completely. */
+    /* The connection accepts output again, after a send that the socket did not accept
+     * completely. */
     void (*on_writable)(struct host_conn *c);
     /* A client whose socket is full has read some of its output. */
     void (*on_read_progress)(struct host_conn *c);
@@ -123,7 +124,7 @@ struct net_events {
     void (*on_lost)(struct host_conn *c, const char *why);
     /* conn_close() is about to close the socket. This is the connection's last event. */
     void (*on_closing)(struct host_conn *c);
-    /* Returns whether unfinished handshakes must give up descriptors. May be NULL. */
+    /* Returns whether unfinished handshakes must be closed to free descriptors. May be NULL. */
     bool (*is_short_of_descriptors)(struct net *net);
 };
 
@@ -197,8 +198,8 @@ void conn_send(struct host_conn *c, struct bytes bytes);
 MUST_USE int conn_write_copy(struct host_conn *c, struct bytes bytes);
 /* Queues a copy of output that the socket did not accept during a send. */
 void conn_queue_unsent_output(struct host_conn *c, struct bytes bytes);
-/* Ends the send of `bytes`, of which the net has written or copied `n_sent`, and adds that
- * result to net->send_results. */
+/* Ends the send of `bytes`, of which the net has written or copied `n_sent`, and adds that result
+ * to net->send_results. */
 void conn_record_send_result(struct host_conn *c, struct bytes bytes, size_t n_sent);
 /* Starts or stops reading from a connection. */
 void conn_set_reading(struct host_conn *c, bool is_reading);

@@ -32,9 +32,9 @@ struct socket_batch *socket_batch_new(void);
 bool socket_batch_uses_io_uring(const struct socket_batch *b);
 /* Frees a batch object. */
 void socket_batch_free(struct socket_batch *b);
-/* Reads from `n` sockets. Each element of `transfers` gives a socket and a buffer, and gets
- * the result in its `result` field. */
+/* Reads from `n` sockets. Each element of `transfers` names a socket and a buffer, and gets the
+ * outcome in its `result` field. */
 void socket_batch_receive(struct socket_batch *b, struct socket_transfer *transfers, uint32_t n);
-/* Writes to `n` sockets. Each element of `transfers` gives a socket and the bytes to send,
- * and gets the result in its `result` field. */
+/* Writes to `n` sockets. Each element of `transfers` names a socket and the bytes to send, and gets
+ * the outcome in its `result` field. */
 void socket_batch_send(struct socket_batch *b, struct socket_transfer *transfers, uint32_t n);

@@ -1,26 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Takes new TCP connections through the TLS handshake. The core learns of a connection
- * only afterwards. The functions are declared in tls_state.h.
+/* Takes new TCP connections through the TLS handshake. The core learns of a connection only
+ * afterwards. The functions are declared in tls_state.h.
  *
- *    SILENT ──► QUEUED ◄──► WAITING        SILENT   no byte has arrived yet
- *      │          │                        QUEUED   input waits for CPU time
- *      ├──────────┼──► open                WAITING  the other side must reply
- *      └──────────┴──► REFUSED ──► closed  REFUSED  the other side may read the reason
+ *   IDLE ──► QUEUED ◄──► WAITING          IDLE     no byte has arrived yet
+ *    │          │                         QUEUED   input waits for CPU time
+ *    ├──────────┼──► open                 WAITING  the other side must reply
+ *    └──────────┴──► REFUSED ──► closed   REFUSED  the other side may read the reason
  *
  * The first byte distinguishes TLS from plain text (wire/tls_hello.h).
  *
- * Time. A handshake takes up to 10 ms of CPU time, so a thousand handshakes in a row
- * would cause elections. They therefore run in slices of SLICE_MS between event loop
- * iterations. In a slice the roles take turns, peers first, so a flood on one port does
- * not delay the other ports. While there is a backlog and open connections have input,
- * each slice is followed by a pause of the same length.
+ * Time. A handshake takes up to 10 ms of CPU time, so a thousand handshakes in a row would cause
+ * elections. They therefore run in slices of SLICE_MS between event loop iterations. In a slice the
+ * roles alternate, peers first, so a flood on one port does not delay the other ports. While there
+ * is a backlog and open connections have input, each slice is followed by a pause of the same
+ * length.
  *
- * Memory. A handshake is "started" once it has a session, which takes tens of kilobytes.
- * Started handshakes are served first. If too many are started, the others wait until
- * one ends or has stalled for STALLED_MS.
+ * Memory. A handshake is "started" once it has a session, which takes tens of kilobytes. Started
+ * handshakes are served first. If too many are started, the others wait until one ends or has
+ * stalled for STALLED_MS.
  *
- * Number. At the limit, a new connection replaces the oldest unfinished one. Refusing the
- * new connection would let idle connections lock everybody out.
+ * Number. At the limit, a new connection replaces the oldest unfinished one. Refusing the new
+ * connection would let idle connections lock everybody out.
  *
  * Each I/O thread does all of this for its own clients, with a share of the limits. */
 #include <errno.h>
@@ -64,7 +64,7 @@ struct tls_handshake {
     enum handshake_phase phase;
     uint32_t n_steps;
     uint64_t started_ns; /* 0 unless the handshake is in the list `started`. */
-    struct dlist *queue; /* Set in the phase QUEUED. */
+    struct dlist *queue; /* Set in the phase HANDSHAKE_QUEUED. */
     struct dlist_link in_all, in_started, in_queue;
 };
 
@@ -274,7 +274,8 @@ static void accept_as_plain_text(struct host_conn *c)
     c->net->events->on_ready(c);
 }
 
-/* Acts on the first byte of a SILENT connection. Returns false if there is none yet. */
+/* Acts on the first byte of a connection in the phase HANDSHAKE_IDLE. Returns false if there is
+ * none yet. */
 static bool handle_first_byte(struct tls_handshake *h)
 {
     struct host_conn *c = h->conn;
@@ -297,8 +298,8 @@ static bool handle_first_byte(struct tls_handshake *h)
     return true;
 }
 
-/* A TLS client starts its handshake immediately, but a plain-text client may keep an
- * unused connection in a pool. So in mode allow, a SILENT connection is not closed. */
+/* A TLS client starts its handshake immediately, but a plain-text client may keep an unused
+ * connection in a pool. So in mode allow, a connection that has sent nothing is not closed. */
 static bool may_be_idle_plain_text(const struct tls_handshake *h)
 {
     return h->phase == HANDSHAKE_IDLE && tls_mode_of_conn(h->conn) == TLS_ALLOW &&

@@ -13,7 +13,7 @@
 enum { TRACE_EVENTS_MAX = 128 };
 
 struct trace_event {
-    const char *name; /* Name of the event. Must be a string literal. */
+    const char *name; /* Must be a string literal. */
     /* Details of the event, such as a connection id and a length, or an operation id and
      * an errno. */
     uint64_t a, b;

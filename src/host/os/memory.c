@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The memory allocator of the server process. Three sizes of allocation get special
- * handling: a whole 2 MB huge page (MEM_HUGE_PAGE_BYTES bytes); a "part", which is a block of about
- * 64 KB (MEM_SLAB_BYTES bytes) cut from a huge page; and small blocks, which are reused through
- * free lists. All other sizes go directly to malloc(). */
+/* The memory allocator of the server process. Three sizes of allocation get special handling: a 2
+ * MB huge page (MEM_HUGE_PAGE_BYTES); a slab, which is a block of about 64 KB (MEM_SLAB_BYTES) cut
+ * from a huge page; and small blocks, which are reused through free lists. All other sizes go
+ * directly to malloc(). */
 #include "host/os/memory.h"
 
 #include <malloc.h>
@@ -104,8 +104,8 @@ static void *huge_page_alloc(void)
     return page != NULL ? page : huge_page_new();
 }
 
-/* Keeps a freed huge page for reuse, and returns true if the page was kept. A block that
- * realloc() grew to this size may be unaligned, and is then not kept. */
+/* Caches a freed huge page for reuse, and returns true if the page was cached. A block that
+ * realloc() grew to this size may be unaligned, and is then not cached. */
 static bool huge_page_try_cache(void *page)
 {
     if ((uintptr_t)page % MEM_HUGE_PAGE_BYTES != 0) return false;
@@ -116,24 +116,23 @@ static bool huge_page_try_cache(void *page)
     return is_cached;
 }
 
-/* ---- parts of huge pages ---- */
+/* ---- slabs ---- */
 
 enum {
     SLABS_PER_PAGE = 32,
     FIRST_SLAB_OFFSET = MEM_HUGE_PAGE_BYTES - SLABS_PER_PAGE * MEM_SLAB_BYTES
 };
 
-/* The header at the start of a huge page that is divided into PARTS blocks ("parts") of
- * MEM_SLAB_BYTES bytes. */
+/* The header at the start of a huge page that is divided into SLABS_PER_PAGE slabs. */
 struct slab_page {
     struct slab_page *next, *prev;
-    uint32_t free_mask; /* Bit i is set if block (part) i of this huge page is free. */
+    uint32_t free_mask; /* Bit i is set if slab i of this huge page is free. */
 };
 static_assert(sizeof(struct slab_page) <= FIRST_SLAB_OFFSET, "the header must end before PARTS_AT");
 
 static struct {
     pthread_mutex_t lock;
-    /* List of the huge pages that have at least one free block of MEM_SLAB_BYTES bytes. */
+    /* List of the huge pages that have at least one free slab. */
     struct slab_page *first;
 } slab_pages = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
@@ -176,9 +175,8 @@ static void *slab_alloc(void)
     return slab;
 }
 
-/* Returns a block of MEM_SLAB_BYTES bytes (a part) to the huge page that it was cut from. A
- * huge page whose parts are all free is released, unless no other page has a free
- * part. */
+/* Returns a slab to the huge page that it was cut from. A huge page whose slabs are all free is
+ * released, unless no other page has a free slab. */
 static void slab_free(uint8_t *slab)
 {
     const size_t offset = (uintptr_t)slab % MEM_HUGE_PAGE_BYTES;
@@ -270,9 +268,8 @@ static void *allocate_block(size_t size)
     return size == MEM_HUGE_PAGE_BYTES ? huge_page_alloc() : malloc(size);
 }
 
-/* Resizes a block by allocating a new block and copying. Used instead of realloc() if the
- * old or new block is cut from a huge page (MEM_SLAB_BYTES bytes), or if the new block is small
- * enough for the free lists. */
+/* Resizes a block by allocating a new block and copying. Used instead of realloc() if the old or
+ * new block is a slab, or if the new block is small enough for the free lists. */
 static void *resize_by_copying(void *old, size_t size_old, size_t size_new)
 {
     void *resized = allocate_block(size_new);

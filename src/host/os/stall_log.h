@@ -22,8 +22,7 @@ struct stall_log {
     /* End of the rate limit's quiet period, which is one minute after a slow iteration
      * was last logged. */
     uint64_t quiet_until_ns;
-    /* Duration of the slow iteration (stall) that was logged last. */
-    uint64_t last_logged_duration_ns;
+    uint64_t last_logged_duration_ns; /* Duration of the stall that was logged last. */
     /* The worst stall since the last log line. `worst.count` is 0 if there was none. */
     struct stall worst;
 };

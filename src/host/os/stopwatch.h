@@ -22,6 +22,6 @@ void stopwatch_begin(struct stopwatch *w, uint64_t now_ns);
 /* Ends the timing of the event loop iteration's current step, and starts timing a step
  * named `what`. `coarse_ns` is the current time from clock_coarse_ns(). */
 void stopwatch_begin_step(struct stopwatch *w, const char *what, uint64_t coarse_ns);
-/* Ends the iteration and returns its duration. `slowest_step` and `slowest_ns` then describe
- * its longest step. */
+/* Ends the iteration and returns its duration. `slowest_step` and `slowest_ns` then describe its
+ * longest step. */
 uint64_t stopwatch_end(struct stopwatch *w, uint64_t now_ns, uint64_t coarse_ns);

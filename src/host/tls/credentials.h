@@ -14,10 +14,10 @@
 #include "host/tls/certificate.h"
 
 enum tls_role {
-    TLS_ACCEPT_CLIENT, /* Asks for a certificate as tls-auth-clients says. */
-    /* Asks for a certificate only if one is required, because a browser would prompt.
-     * The handshake succeeds without one, so that health checks work. The caller must then
-     * call server_http_on_missing_certificate(). */
+    TLS_ACCEPT_CLIENT, /* Requests a certificate according to tls-auth-clients. */
+    /* Requests a certificate only if one is required, because a browser would prompt. The handshake
+     * succeeds without one, so that health checks work. The caller must then call
+     * server_http_on_missing_certificate(). */
     TLS_ACCEPT_HTTP,
     TLS_ACCEPT_PEER, /* Requires the certificate of a server. */
     TLS_DIAL_PEER,   /* The caller sets the expected host on each connection. */

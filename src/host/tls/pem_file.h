@@ -21,6 +21,6 @@ enum { PEM_FILE_MAX = 1 << 20 };
 STACK_OF(X509) * pem_certificates_read(const char *path, struct config_error *why);
 /* Frees a list and its certificates. The list may be NULL. */
 void pem_certificates_free(STACK_OF(X509) * certificates);
-/* Returns the file's first private key. `passphrase` is empty if the operator gave none,
- * and NULL if the caller has no way to accept one. */
+/* Returns the file's first private key. `passphrase` is empty if the operator provided none, and
+ * NULL if the caller cannot accept one. */
 EVP_PKEY *pem_key_read(const char *path, const char *passphrase, struct config_error *why);

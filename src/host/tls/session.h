@@ -56,9 +56,9 @@ void tls_session_free(struct tls_session *s);
 /* Continues the handshake. Returns TLS_OK when the handshake is complete; any remaining
  * input is then for tls_session_read(). Never returns TLS_CLOSED. */
 MUST_USE enum tls_result tls_session_handshake(struct tls_session *s, struct tls_io *io);
-/* Decrypts at most `capacity` bytes into `at`, and stores their number in `*len`, whatever
- * the result is. After TLS_OK more plain text may be available, so call again before
- * waiting for input. Produces output only with TLS_FAILED. */
+/* Decrypts at most `capacity` bytes into `at`, and stores their number in `*len`, whatever the
+ * result is. After TLS_OK more plain text may be available, so call again before waiting for input.
+ * Produces output only with TLS_FAILED. */
 MUST_USE enum tls_result tls_session_read(struct tls_session *s, struct tls_io *io, uint8_t *at,
                                           size_t capacity, size_t *len);
 /* Encrypts all of `plain`. The caller must send all of the output or close the
@@ -72,7 +72,7 @@ void tls_session_close(struct tls_session *s, struct tls_output *out);
  * false for TLS 1.2 without the extended master secret, where the value is not unique. */
 MUST_USE bool tls_session_channel_binding(const struct tls_session *s,
                                           uint8_t out[TLS_BINDING_BYTES]);
-/* Returns whether the other side was asked for a certificate and presented none. */
+/* Returns whether a certificate was requested from the other side, which presented none. */
 bool tls_session_is_missing_certificate(const struct tls_session *s);
 /* These functions copy the common name, or the URI among the subject alternative names,
  * of the other side's verified certificate, and return the name's length. They return 0

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Sends acknowledgements (SEEN messages) in MODE multi.
+/* Sends acknowledgements (ACK messages) in MODE multi.
  *
  * Every nearby peer receives each acknowledgement within ack_interval_ns. Doing the same across
- * regions would put more acknowledgements than writes on a link, because every pair of
- * sites would exchange them. A distant peer is therefore acknowledged promptly only for
- * the entries that it waits for: its own writes (for WAIT) and the entries that it has sent
- * (for its window). The rest follows in a summary, twice in each status_interval_ns. The summary
- * also has this site's own writes, of which a peer with a relay has no other report. */
+ * regions would put more acknowledgements than writes on a link, because every pair of sites would
+ * exchange them. A distant peer is therefore acknowledged promptly only for the entries that it
+ * waits for: its own writes (for WAIT) and the entries that it has sent (for its window). The rest
+ * follows in a summary, twice in each status_interval_ns. The summary also has this site's own
+ * writes, of which a peer with a relay has no other report. */
 #include "replication/multi/causal_state.h"
 
 /* Prompt acknowledgements to a distant peer are batched for this part of a round trip. */

@@ -41,8 +41,7 @@ struct causal *causal_new(const struct causal_config *config, struct bytes saved
     }
     c->last = c->durable = c->checkpoint_index = base;
     version_vector_merge(&c->durable_vector, &c->vector);
-    /* c->next_deps lists the causal dependencies of the next local write. The first write
-     * after startup depends on every write in the checkpoint. */
+    /* The first write after startup depends on every write in the checkpoint. */
     version_vector_merge(&c->next_deps, &c->vector);
     return c;
 }
@@ -51,8 +50,8 @@ void causal_finish_recovery(struct causal *c, struct instant now)
 {
     c->now = now;
     c->is_recovered = true;
-    /* The entries replayed at startup need no acknowledgement (SEEN message), because the
-     * first heartbeat (BEAT) to each peer carries our whole version vector. */
+    /* The entries replayed at startup need no ACK message, because the first STATUS message to each
+     * peer carries our full version vector. */
     c->unacked.n = 0;
 }
 
@@ -336,10 +335,9 @@ void causal_queue_message(struct causal *c, struct causal_peer *p, size_t offset
     };
 }
 
-/* Updates `lag`, which measures how long one replica has been missing a write of another.
- * `lag` tracks one write that the version vector `ahead` includes and the version vector
- * `behind` does not. Once `behind` includes that write, a missing write of the next writer
- * id is tracked. */
+/* Updates `lag`, which measures how long one replica has been missing a write of another. `lag`
+ * tracks one write that the version vector `ahead` includes and the version vector `behind` does
+ * not. Once `behind` includes that write, a missing write of the next writer id is tracked. */
 static void update_lag(struct causal_lag *lag, const struct version_vector *ahead,
                        const struct version_vector *behind, struct instant now)
 {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The replication core of MODE multi (multi-master): reliable causal broadcast between
- * the replicas of one shard, as a state machine without I/O.
+/* The replication core of MODE multi (multi-master): reliable causal broadcast between the replicas
+ * of one shard, as a state machine without I/O.
  *
  * Terms:
  *
@@ -10,40 +10,36 @@
  *    entry    The changes of one command or MULTI, which are applied atomically.
  *    stamp    The header of an entry: its dot, timestamp and causal dependencies.
  *
- * Each site has its own log, which holds its own entries and those of other sites in the
- * order of their arrival. This core stamps local entries and sends them to the other
- * sites once they are durable. The core delivers remote entries in causal order: after
- * the writer's previous entry, and after every entry that the writer had seen. The core
- * also determines which entries are causally stable, so that their tombstones can be
- * removed (settled.c). The contents of entries are opaque here. The caller
- * (src/shard/multi) logs them and applies them to the CRDTs of src/crdt.
+ * Each site has its own log, which holds its own entries and those of other sites in the order of
+ * their arrival. This core stamps local entries and sends them to the other sites once they are
+ * durable. The core delivers remote entries in causal order: after the writer's previous entry, and
+ * after every entry that the writer had seen. The core also determines which entries are causally
+ * stable, so that their tombstones can be removed (stability.c). The contents of entries are opaque
+ * here. The caller (src/shard/multi) logs them and applies them to the CRDTs of src/crdt.
  *
- *      causal_next_stamp()         ─┐                   ┌─► messages to other sites
- *      causal_on_logged()         │                   ├─► the deliver() callback
- *      causal_receive()        ├──► struct causal ─┼─► requests to read entries from disk
- *      causal_deliver_buffered()        │                   │
- *      causal_on_durable()        │                   ├─► the causally stable point
- *      causal_end_iteration() ─┘                   └─► a request for a state transfer
+ *   causal_next_stamp()       ─┐                   ┌─► messages to other sites
+ *   causal_on_logged()         │                   ├─► the deliver() callback
+ *   causal_receive()           ├─► struct causal ──┼─► requests to read from disk
+ *   causal_deliver_buffered()  │                   │
+ *   causal_on_durable()        │                   ├─► the causally stable point
+ *   causal_end_iteration()    ─┘                   └─► a request for a state transfer
  *
- * Sites exchange version vectors to detect missing entries. A site can request missing
- * entries from any site that has them, so two sites that cannot reach each other converge
- * through a third. If no log goes back far enough, the caller must perform a state
- * transfer, which merges another site's checkpoint into the local data. message.c
- * describes the messages. Once every site has every entry and knows that the others do,
- * there are no messages and no timers.
+ * Sites exchange version vectors to detect missing entries. A site can request missing entries from
+ * any site that has them, so two sites that cannot reach each other converge through a third. If no
+ * log goes back far enough, the caller must perform a state transfer, which merges another site's
+ * checkpoint into the local data. message.c describes the messages. Once every site has every entry
+ * and knows that the others do, there are no messages and no timers.
  *
- * If the sites are in several regions, each region receives a write once, and one site
- * of the region relays the write to the others (relay.c).
+ * If the sites are in several regions, each region receives a write once, and one site of the
+ * region relays the write to the others (relay.c).
  *
- * Timestamps come from a hybrid logical clock, in microseconds. A timestamp is the wall
- * clock time, raised if necessary above every timestamp in the local log and every clock
- * value that this site has announced. A wall clock that jumps backward therefore does not
- * break the ordering.
+ * Timestamps come from a hybrid logical clock, in microseconds. A timestamp is the wall clock time,
+ * raised if necessary above every timestamp in the local log and every clock value that this site
+ * has announced. A wall clock that jumps backward therefore does not break the ordering.
  *
- * Duplicate and outdated messages, and messages from removed sites, have no effect.
- * Arguments are borrowed for the duration of a call. causal_state.h lists the invariants
- * N1 to N9. The rule ids M1 to M15 refer to the model in tests/model/multi; see
- * tests/model/README.md. */
+ * Duplicate and outdated messages, and messages from removed sites, have no effect. Arguments are
+ * borrowed for the duration of a call. causal_state.h lists the invariants N1 to N9. The rule ids
+ * M1 to M15 refer to the model in tests/model/multi; see tests/model/README.md. */
 #pragma once
 
 #include "base/block.h"
@@ -55,9 +51,9 @@ enum { CAUSAL_SITES_MAX = 64 };
 
 /* ---- entries and stamps ---- */
 
-/* The header (stamp) of a log entry in MODE multi. Each change in the entry gets its own
- * sequence number from the replica that wrote the entry (the writer). The entry therefore
- * uses `n_changes` consecutive numbers, and the writer's next entry starts after them. */
+/* The header (stamp) of a log entry in MODE multi. Each change in the entry gets its own sequence
+ * number from the replica that wrote the entry (the writer). The entry therefore uses `n_changes`
+ * consecutive numbers, and the writer's next entry starts after them. */
 struct stamp {
     struct dot dot; /* The id (writer id, sequence number) of the entry's first change. */
     /* The number of changes in the entry, at least 1 and capped at UINT16_MAX. */
@@ -74,15 +70,14 @@ struct stamp {
  * metadata of a log entry (data/effect.h). The layout is u16 changes, u64 writer, varint
  * n, i64 time, followed by u64 writer, varint n for each dependency. */
 void stamp_encode(struct buf *out, const struct stamp *s);
-/* Overwrites the `changes` field in `meta`, an entry header from stamp_encode(). The
- * header is encoded before the command runs, but the number of changes is known only
- * afterwards. */
+/* Overwrites the number of changes in `meta`, an entry header from stamp_encode(). The header is
+ * encoded before the command runs, but the number is known only afterwards. */
 void stamp_set_n_changes(uint8_t *meta, uint16_t changes);
 /* Returns the id (writer id, sequence number) of the entry's last change. */
 struct dot stamp_last_dot(const struct stamp *s);
-/* Decodes the entry header in `meta` into `out`. The causal dependencies replace the
- * contents of the initialized vector `deps`, and out->deps points into that vector.
- * Returns false if the header is malformed. */
+/* Decodes the entry header in `meta` into `out`. The causal dependencies replace the contents of
+ * the initialized vector `deps`, and out->deps points into that vector. Returns false if the header
+ * is malformed. */
 MUST_USE bool stamp_decode(struct bytes meta, struct version_vector *deps, struct stamp *out);
 
 struct causal_entry {
@@ -108,16 +103,15 @@ struct causal_config {
     /* A random, nonzero id, whose low 32 bits change when the server restarts and when the
      * replica is removed and created again. */
     uint64_t incarnation;
-    /* The interval at which a request for a status message (BEAT) is repeated to a peer,
-     * as long as the peer's status is needed. 1 s in production. */
+    /* The interval at which a request for a STATUS message is repeated to a peer, as long as the
+     * peer's status is needed. 1 s in production. */
     uint64_t status_interval_ns;
-    /* If a peer has an entry that is missing here for this long and for two round trips, the
-     * entry is requested with an ASK message. 100 ms in production. */
+    /* If a peer has an entry that is missing here for this long and for two round trips, the entry
+     * is requested with a RESEND message. 100 ms in production. */
     uint64_t missing_timeout_ns;
-    /* Acknowledgements (SEEN messages) are batched over this interval. 5 ms in
-     * production. */
+    /* Acknowledgements are batched over this interval. 5 ms in production. */
     uint64_t ack_interval_ns;
-    /* The minimum interval between requests for missing entries (ASK messages). 1 s in
+    /* The minimum interval between requests for missing entries (RESEND messages). 1 s in
      * production. */
     uint64_t resend_interval_ns;
     /* An entry is rejected while its timestamp is more than this far ahead of the local
@@ -224,7 +218,7 @@ void causal_on_log_compacted(struct causal *c, struct log_index first);
 MUST_USE bool causal_receive(struct causal *c, struct server_id from, struct bytes body,
                              struct block *block, struct instant now, struct wall_time wall);
 /* Passes the buffered entries whose dependencies are satisfied to the deliver() callback. The
- * caller must call this function when it can accept an entry that deliver() has declined. */
+ * caller must call this function when it can accept an entry that it has declined. */
 void causal_deliver_buffered(struct causal *c);
 /* Discards the buffered entries that were received from the peer `from`, or from any peer
  * if `from` is 0. The core requests them again later. */
@@ -239,8 +233,8 @@ void causal_set_rtt(struct causal *c, uint64_t rtt_ns);
 /* Sets whether the replica on server `peer` is in another region. Call this after
  * causal_set_members(). */
 void causal_set_peer_distant(struct causal *c, struct server_id peer, bool is_distant);
-/* Reports that the replica on server `peer` is connected. Entries are sent to that
- * replica once the two have exchanged version vectors (BEAT messages). */
+/* Reports that the replica on server `peer` is connected. Entries are sent to that replica once the
+ * two have exchanged version vectors (STATUS messages). */
 void causal_on_peer_connected(struct causal *c, struct server_id peer, struct instant now);
 /* Reports that the connection to a replica broke. If this server merely dropped outgoing
  * messages, call this function and then causal_on_peer_connected(). */
@@ -248,9 +242,8 @@ void causal_on_peer_disconnected(struct causal *c, struct server_id peer, struct
 /* Reports that a state transfer from `source` has failed, for example because that replica
  * is corrupt. causal_out.transfer_source then prefers any other replica. */
 void causal_on_transfer_failed(struct causal *c, struct server_id source);
-/* Reports the result of a read requested by causal_out.load_wanted. If `ok` is true,
- * entry_at() can return the entries until the next such read. Otherwise the entries could
- * not be read. */
+/* Reports the result of a read requested by causal_out.load_wanted. If `ok` is true, entry_at() can
+ * return the entries until the next such read. Otherwise the entries could not be read. */
 void causal_on_entries_loaded(struct causal *c, bool ok);
 
 /* ---- the end of an event loop iteration ---- */
@@ -258,8 +251,8 @@ void causal_on_entries_loaded(struct causal *c, bool ok);
 struct causal_msg {
     struct server_id to;
     struct bytes body;
-    /* A large payload from the log, to send after `body` without copying. far.block is
-     * NULL if there is none. */
+    /* A large payload from the log, to send after `body` without copying. external.block is NULL if
+     * there is none. */
     struct external_section external;
 };
 
@@ -288,16 +281,16 @@ struct causal_out {
     struct server_id transfer_source;
     /* A replica whose clock is too far ahead for its entries to be accepted, or 0. */
     struct server_id clock_ahead_peer;
-    /* Number of received entries, since the last call, that found the buffer full
-     * (`dropped`) or that had been received before (`duplicates`). */
+    /* Number of received entries, since the last call, that found the buffer full (`dropped`) or
+     * that had been received before (`duplicates`). */
     uint64_t dropped, duplicates;
 };
-/* Fills `out` with the messages and results of this event loop iteration. `out` is valid
- * until the next call to the core.
+/* Fills `out` with the messages and results of this event loop iteration. `out` is valid until the
+ * next call to the core.
  *
- * `has_tombstones` must be true while tombstones or expired data are waiting for removal. Only
- * then does the core exchange the extra status messages (BEAT) that advance
- * causal_stable_point(), the point up to which removal is safe. */
+ * `has_tombstones` must be true while tombstones or expired data are waiting for removal. Only then
+ * does the core exchange the extra STATUS messages that advance causal_stable_point(), the point up
+ * to which removal is safe. */
 void causal_end_iteration(struct causal *c, struct instant now, struct wall_time wall,
                           bool has_tombstones, struct causal_out *out);
 

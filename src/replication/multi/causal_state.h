@@ -1,30 +1,27 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The internal state of the MODE multi replication core, and the functions that its files
- * share. Only src/replication/multi, its tests and the simulator's checkers may include
- * this file.
+/* The internal state of the MODE multi replication core, and the functions that its files share.
+ * Only src/replication/multi, its tests and the simulator's checkers may include this file.
  *
- * A site is one server's replica of the shard, and a peer is another site. A writer is an
- * id under which a site numbers its writes, and a dot is the id of one write. A span is a
- * range of the local log, with a summary of the writes in that range (spans.c). causal.h
- * defines the other terms.
+ * A site is one server's replica of the shard, and a peer is another site. A writer is an id under
+ * which a site numbers its writes, and a dot is the id of one write. A span is a range of the local
+ * log, with a summary of the writes in that range (spans.c). causal.h defines the other terms.
  *
  * These invariants hold between calls. The quoted names are fields of struct causal.
  *
- *  N1  `vector`, the version vector of all logged entries, equals `durable_vector` plus the
- *      entries that are not durable yet (`unsynced`).
- *  N2  Each writer in `vector` has an index in the table `writers`, assigned in order of
- *      arrival.
- *  N3  The spans are in log order. Together with `compacted_vector`, the version vector of all
- *      older entries, they add up to `durable_vector`.
- *  N4  The log index from which a peer is sent entries (its send cursor) is not before
- *      the first entry of the log.
- *  N5  Each received entry that awaits delivery (`buffered`) is counted in the `buffered_bytes`
- *      of the peer that sent it, and is covered by `buffered_last`.
- *  N6  `clock` never decreases. It is at least the time of `stable`, the point up to
- *      which tombstones can be removed, and of `candidate`, the next such point.
- *  N7  The log index of `candidate` is at least that of `stable`.
- *  N8  Only a connected peer has entries in flight.
- *  N9  `peers` contains no duplicates and does not contain this replica. */
+ *   N1  `vector`, the version vector of all logged entries, equals `durable_vector`
+ *       plus the entries in `unsynced`.
+ *   N2  Each writer in `vector` has an index in the table `writers`, assigned in order
+ *       of arrival.
+ *   N3  The spans are in log order. Together with `compacted_vector`, which covers all
+ *       older entries, they add up to `durable_vector`.
+ *   N4  A peer's `next_index` is not before the first entry of the log.
+ *   N5  Each entry in `buffered` is counted in the `buffered_bytes` of the peer that
+ *       sent it, and is covered by `buffered_last`.
+ *   N6  `clock` never decreases. It is at least the time of `stable`, the point up to
+ *       which tombstones can be removed, and of `candidate`, the next such point.
+ *   N7  The log index of `candidate` is at least that of `stable`.
+ *   N8  Only a connected peer has entries in flight.
+ *   N9  `peers` contains no duplicates and does not contain this replica. */
 #pragma once
 
 #include "base/hmap.h"
@@ -116,16 +113,15 @@ struct causal_peer {
     struct causal_lag outbound_lag; /* A change that is durable here and missing on the peer. */
     struct causal_lag inbound_lag;  /* A change that the peer has and that is missing here. */
     struct causal_age age;
-    /* True if the peer replied with a CUT message, which means that its log no longer has
-     * the entries that are missing here. */
+    /* True if the peer has reported that its log no longer has the entries that are missing
+     * here. */
     bool is_compacted;
-    /* True if the peer has reported that its clock and version vector have passed
-     * causal.candidate, the next point up to which tombstones are to be removed
-     * (settled.c). */
+    /* True if the peer has reported that its clock and version vector have passed causal.candidate
+     * (stability.c). */
     bool passed_candidate;
 
-    /* Whether `next_index`, the index of the next log entry to send to the peer, is valid, and
-     * if not, why not. */
+    /* Whether `next_index`, the next log entry to send to the peer, is valid, and if not, why
+     * not. */
     enum causal_cursor_state cursor_state;
     struct log_index next_index;
     /* The batches of entries that were sent but not yet acknowledged, oldest first. */
@@ -139,13 +135,12 @@ struct causal_peer {
     struct instant delivers_until;
     uint64_t buffered_bytes; /* The cost of the peer's entries that await delivery. */
     struct instant lost_at;  /* When to assume that the entries in flight were lost. */
-    /* Until this time the peer also gets entries written by other replicas, because the
-     * peer has requested missing entries (ASK). */
+    /* Until this time the peer also gets entries written by other replicas, because the peer has
+     * requested missing entries (RESEND). */
     struct instant resend_until;
-    /* True if the peer must be sent a status message (BEAT) in this event loop
-     * iteration. */
+    /* The peer must be sent a STATUS message in this event loop iteration. */
     bool must_send_status;
-    /* The earliest time to request another status message (BEAT) from the peer. */
+    /* The earliest time to request another STATUS message from the peer. */
     struct instant status_request_at;
     uint64_t bytes_sent;
     struct instant resend_requested_at; /* When the peer was last asked for missing entries. */
@@ -155,8 +150,8 @@ struct causal_peer {
     bool is_offered; /* This site offers the peer's writes to the nearby sites. */
     /* The nearby peer from which this site receives the peer's writes, or 0. */
     struct server_id relay;
-    /* From the peer's last BEAT: whether the peer receives our writes through a relay, the
-     * servers whose writes it offers, and the servers whose writes it wants from us. */
+    /* From the peer's last STATUS message: whether the peer receives our writes through a relay,
+     * the servers whose writes it offers, and the servers whose writes it wants from us. */
     bool has_relay;
     struct version_vector offers, wants;
 
@@ -182,8 +177,8 @@ struct causal_span {
     struct version_vector vector;
 };
 
-/* A buffered entry that arrived before its causal dependencies, or that the take()
- * callback declined. */
+/* A received entry that arrived before its causal dependencies, or that the deliver() callback
+ * declined. */
 struct causal_buffered_entry {
     struct dot dot;
     struct server_id from; /* The peer that sent the entry. */
@@ -193,9 +188,9 @@ struct causal_buffered_entry {
     struct block *block;
 };
 
-/* The "stability mark": a clock value and log position up to which this replica wants to
- * remove tombstones. Removal must wait until no older or concurrent write can arrive
- * (settled.c). A new replica that is still catching up uses only `is_set` and `vector`,
+/* The candidate for the next causally stable point: a clock value and log position up to which this
+ * replica wants to remove tombstones. Removal must wait until no older or concurrent write can
+ * arrive (stability.c). A new replica that is still catching up uses only `is_set` and `vector`,
  * which is then the version vector that the replica must reach. */
 struct causal_candidate {
     bool is_set;
@@ -221,8 +216,8 @@ struct causal {
     struct writer_table writers;
     struct causal_unsynced_entry *unsynced;
     uint32_t n_unsynced, unsynced_cap;
-    struct log_index first;            /* The first index that is still in the log. */
-    struct log_index checkpoint_index; /* The log index of the last checkpoint. */
+    struct log_index first; /* The first index that is still in the log. */
+    struct log_index checkpoint_index;
     /* The version vector of the entries that can no longer be sent to peers from the log,
      * because they are older than the first indexed log range in `spans`. */
     struct version_vector compacted_vector;
@@ -231,9 +226,8 @@ struct causal {
 
     /* The hybrid logical clock, in microseconds. */
     int64_t max_timestamp; /* The highest timestamp of any logged entry. */
-    /* The highest clock value that this replica has announced to a peer or has chosen as
-     * a limit for removing tombstones (`candidate`). Later local writes get higher
-     * timestamps. */
+    /* The highest clock value that this replica has announced to a peer or has chosen as a limit
+     * for removing tombstones (`candidate`). Later local writes get higher timestamps. */
     int64_t clock;
 
     /* The next fields assign ids and causal dependencies to this replica's own writes. */
@@ -254,7 +248,7 @@ struct causal {
     struct version_vector next_deps;
 
     /* The next fields describe the list of the shard's replicas. */
-    uint64_t members_version; /* The version of the member list, or 0 if none is known yet. */
+    uint64_t members_version; /* 0 if no member list is known yet. */
     bool is_ready;
     struct causal_peer *peers;
     uint32_t n_peers;
@@ -273,13 +267,12 @@ struct causal {
     uint64_t dropped, duplicates; /* See struct causal_out. */
     /* Scratch vectors for decoding and encoding messages. */
     struct version_vector scratch, scratch2;
-    /* The index in `peers` of the peer that was last asked for missing entries (ASK). */
+    /* The index in `peers` of the peer that was last sent a RESEND message. */
     uint32_t resend_peer;
-    /* True if the peer that was last asked for missing entries, peers[asked], has since
-     * sent an entry that a third replica wrote. */
+    /* True if peers[resend_peer] has sent an entry of a third replica since that RESEND message. */
     bool resend_is_useful;
     struct server_id failed_source; /* The source of the last failed state transfer. */
-    struct instant next_resend_at;  /* The earliest time to ask for missing entries again. */
+    struct instant next_resend_at;  /* The earliest time for the next RESEND message. */
     uint64_t resend_backoff_ns;
     bool progressed;
     struct server_id clock_ahead_peer;
@@ -287,15 +280,14 @@ struct causal {
     /* The next fields belong to relay.c. */
     bool uses_relays;  /* A peer is distant, and all peers support relaying. */
     bool can_relay;    /* This site has caught up with its region, and is not stalled. */
-    bool has_declined; /* The last call of the take() callback returned false. */
-    /* Since when entries have waited for the disk or for take(), without any progress. 0
-     * after progress. */
+    bool has_declined; /* The last call of the deliver() callback returned false. */
+    /* Since when entries have waited for the disk or for the deliver() callback, without any
+     * progress. 0 after progress. */
     struct instant unsynced_since, declined_since;
 
     struct causal_candidate candidate;
-    /* The earliest time to start the next attempt to advance `stable`, the point up to
-     * which tombstones can be removed. An attempt starts by setting `candidate`. A new replica
-     * waits until this time for its peers' first status messages. */
+    /* The earliest time to set `candidate` again, which starts the next attempt to advance
+     * `stable`. A new replica waits until this time for its peers' first STATUS messages. */
     struct instant next_candidate_at;
     struct stable_point stable;
 
@@ -303,21 +295,19 @@ struct causal {
     /* Remote changes that became durable here and have not yet been acknowledged to the
      * peers. */
     struct version_vector unacked;
-    /* The earliest time to send the peers the next acknowledgement of received entries
-     * (SEEN). */
+    /* The earliest time to send the peers the next ACK message. */
     struct instant ack_at;
     /* The changes that became durable since the last summary to the distant peers, and the
      * earliest time for the next summary (acknowledge.c). */
     struct version_vector summary;
     struct instant summary_at;
     struct log_index load_from; /* The first log index to read back from disk, or 0. */
-    /* True while the caller is reading log entries from disk, starting at index
-     * `load_from`. */
+    /* True while the caller is reading log entries from disk, starting at `load_from`. */
     bool is_loading;
     uint64_t wake_ns;
     struct buf msg_buf;
-    /* Outgoing messages. Each body pointer holds an offset into `msg_buf` until the messages
-     * are handed to the caller. */
+    /* Outgoing messages. Each body pointer holds an offset into `msg_buf` until the messages are
+     * returned to the caller. */
     struct causal_msg *msgs;
     uint32_t n_msgs, msgs_cap;
 };
@@ -359,8 +349,8 @@ struct causal_peer *causal_peer_find(const struct causal *c, struct server_id id
 /* Returns true if time `at_ns` has been reached. Otherwise requests a wakeup at that time
  * and returns false. */
 bool causal_check_timer(struct causal *c, uint64_t at_ns);
-/* Queues a message to peer `p`. Its body is the `len` bytes at offset `offset` of c->msg_buf,
- * followed by the payload `external` if that is not NULL. */
+/* Queues a message to peer `p`. Its body is the `len` bytes at `offset` in c->msg_buf, followed by
+ * the payload `external` if that is not NULL. */
 void causal_queue_message(struct causal *c, struct causal_peer *p, size_t offset, size_t len,
                           const struct external_section *external);
 
@@ -400,8 +390,8 @@ void causal_send_entries(struct causal *c);
 /* Stops counting entries as in flight to peer `p` if the peer's version vector now
  * includes them. Call this after updating that vector. */
 void causal_release_acked_batches(struct causal *c, struct causal_peer *p);
-/* Handles a request for missing entries (ASK). For the next three seconds, peer `p` is
- * sent all entries that it lacks, whichever replica wrote them. Always returns true. */
+/* Handles a RESEND message. For the next three seconds, peer `p` is sent all entries that it is
+ * missing, whichever replica wrote them. Always returns true. */
 bool causal_handle_resend(struct causal *c, struct causal_peer *p);
 
 /* ---- receive.c ---- */
@@ -416,25 +406,25 @@ MUST_USE bool causal_handle_entries(struct causal *c, struct causal_peer *p, str
 void causal_arrived_vector(const struct causal *c, struct version_vector *out);
 
 /* ---- relay.c ---- */
-/* Decides which writes this site offers, and from which peer it receives the writes of
- * each distant peer. Schedules a BEAT to the peers that a change concerns. */
+/* Decides which writes this site offers, and from which peer it receives the writes of each distant
+ * peer. Schedules a STATUS message to the peers that a change concerns. */
 void causal_relay_choose(struct causal *c);
 /* Returns the server from which this site expects the writes of the peer `writer`. */
 struct server_id causal_expected_source(const struct causal_peer *writer);
-/* Appends this site's offers and choices to a BEAT for the peer `to`, if there are any.
+/* Appends this site's offers and choices to a STATUS message for the peer `to`, if there are any.
  * Overwrites c->scratch and c->scratch2. */
 void causal_relay_encode(struct causal *c, const struct causal_peer *to);
-/* Reads and applies the rest of a BEAT from peer `p`. Returns false and changes nothing if
- * that rest is malformed. The BEAT's durable version vector must be in c->scratch. */
+/* Reads and applies the rest of a STATUS message from peer `p`. Returns false and changes nothing
+ * if that rest is malformed. The message's durable version vector must be in c->scratch. */
 MUST_USE bool causal_relay_decode(struct causal *c, struct causal_peer *p, struct cursor *in);
-/* Returns true if entries with the writer id `writer` should be sent to peer `p`. A peer
- * gets this server's entries unless it has a relay for them, and the entries for which it
- * has chosen this site as the relay. A peer that has recently requested missing entries
- * (ASK) gets all entries. */
+/* Returns true if entries with the writer id `writer` should be sent to peer `p`. A peer gets this
+ * server's entries unless it has a relay for them, and the entries for which it has chosen this
+ * site as the relay. A peer that has recently requested missing entries (RESEND) gets all
+ * entries. */
 bool causal_should_send_to(const struct causal *c, const struct causal_peer *p, uint64_t writer);
 
 /* ---- acknowledge.c ---- */
-/* Queues the acknowledgements (SEEN) that are due. */
+/* Queues the acknowledgements (ACK) that are due. */
 void causal_send_acks(struct causal *c);
 /* Returns how long after receiving the write `dot` peer `p` may report that in a summary, or
  * 0 if the peer acknowledges the write promptly. */
@@ -447,9 +437,9 @@ uint64_t causal_incarnation_sum(const struct causal *c);
 /* Advances the replica's clock to the wall clock and returns the new value, in
  * microseconds. The result never decreases. */
 int64_t causal_advance_clock(struct causal *c, struct wall_time wall);
-/* Queues the acknowledgements (SEEN), requests for missing entries (ASK), windows and
- * status messages (BEAT) that are due. If the missing entries are in no peer's log any more,
- * sets *cut to a peer whose checkpoint must be fetched instead. */
+/* Queues the ACK, RESEND, WINDOW and STATUS messages that are due. If the missing entries are in no
+ * peer's log any more, sets `*transfer_source` to a peer whose checkpoint must be fetched
+ * instead. */
 void causal_send_control_messages(struct causal *c, struct wall_time wall,
                                   struct server_id *transfer_source);
 
@@ -458,13 +448,12 @@ void causal_send_control_messages(struct causal *c, struct wall_time wall,
  * `has_tombstones` is true if any are waiting for removal. Returns true if c->stable has
  * advanced. */
 bool causal_advance_stable_point(struct causal *c, struct wall_time wall, bool has_tombstones);
-/* Checks whether a status message (BEAT) from peer `p` reports a clock and version vector
- * beyond c->candidate, the next point up to which tombstones are to be removed. Records the
- * result in p->passed_candidate. `clock` is the peer's clock. The message's version vectors must be
- * in c->scratch and c->scratch2. */
+/* Checks whether a STATUS message from peer `p` reports a clock and version vector beyond
+ * c->candidate, and records the result in p->passed_candidate. `clock` is the peer's clock. The
+ * message's version vectors must be in c->scratch and c->scratch2. */
 void causal_stability_on_status(struct causal *c, struct causal_peer *p, int64_t clock);
-/* Returns true if a status message (BEAT) from peer `p` is needed: either to remove more
- * tombstones, or because this replica is new and must learn how far to catch up. */
+/* Returns true if a STATUS message from peer `p` is needed: either to remove more tombstones, or
+ * because this replica is new and must learn how far to catch up. */
 bool causal_stability_needs_status(const struct causal *c, const struct causal_peer *p);
 /* Returns true if this replica is new and has caught up with an existing replica, but the
  * caller has not yet confirmed that by passing `is_ready` to causal_set_members(). */

@@ -1,34 +1,34 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The messages between the sites (replicas) of a MODE multi shard. This file dispatches
- * all messages and implements all but ENTRIES and the sending of SEEN. The first byte of a message
- * is its kind, and the rest is as follows:
+/* The messages between the sites (replicas) of a MODE multi shard. This file dispatches all
+ * messages and implements all but ENTRIES and the sending of ACK. The first byte of a message is
+ * its kind, and the rest is as follows:
  *
- *    ENTRIES  Log entries: one blob per entry.
- *    BEAT     The sender's full status (a heartbeat):
- *               u8      1 if the receiver must reply with a BEAT
- *               u64     the sender's incarnation id
- *               u64     the sum of all sites' incarnation ids, as known to the sender
- *               varint  the version of the member list; 0 if the sender is not ready
- *               i64     the sender's clock
- *               vector  the durable entries
- *               vector  the entries that are logged but not yet durable
- *             Only if the sender uses or offers a relay (relay.c), from feature level 4:
- *               u8      1 if the sender gets the receiver's writes through a relay
- *               vector  the servers whose writes the sender offers to relay
- *               vector  the servers whose writes the receiver must relay to the sender
- *    SEEN     An acknowledgement: the changed part of the durable version vector.
- *    ASK      A request for missing entries of any writer: the durable version vector.
- *    CUT      No fields. The sender's log no longer has entries that the receiver needs.
- *    WINDOW   varint: the bytes of unacknowledged entries that the receiver of this message
- *             may send. Sent before each BEAT and after a change, from feature level 4.
+ *   ENTRIES    Log entries: one blob per entry.
+ *   STATUS     The sender's full status:
+ *                u8      1 if the receiver must reply with a STATUS
+ *                u64     the sender's incarnation id
+ *                u64     the sum of all sites' incarnation ids, as known to the sender
+ *                varint  the version of the member list; 0 if the sender is not ready
+ *                i64     the sender's clock
+ *                vector  the durable entries
+ *                vector  the entries that are logged but not yet durable
+ *              Only if the sender uses or offers a relay (relay.c), from level 4:
+ *                u8      1 if the sender gets the receiver's writes through a relay
+ *                vector  the servers whose writes the sender offers to relay
+ *                vector  the servers whose writes the receiver must relay to the sender
+ *   ACK        The changed part of the durable version vector.
+ *   RESEND     A request for missing entries of any writer: the durable version vector.
+ *   COMPACTED  No fields. The sender's log no longer has entries that the receiver needs.
+ *   WINDOW     varint: the bytes of unacknowledged entries that the receiver of this
+ *              message may send. Sent before each STATUS and after a change, from
+ *              feature level 4.
  *
- * BEAT messages are not periodic. A site requests a BEAT from a peer after connecting,
- * when the peer has been missing an entry for status_interval_ns, or when causal stability needs
- * one. */
+ * STATUS messages are not periodic. A site requests one from a peer after connecting, when the peer
+ * has been missing an entry for status_interval_ns, or when causal stability needs one. */
 #include "replication/multi/causal_state.h"
 
-/* While requests for missing entries (ASK) bring no entries, the interval between them
- * doubles, up to this multiple of resend_ns. */
+/* While RESEND messages bring no entries, the interval between them doubles, up to this multiple of
+ * resend_interval_ns. */
 enum { RESEND_BACKOFF_MAX = 8 };
 /* The multiples of status_interval_ns in resend_request_delay_ns(). */
 enum { SOURCE_WAIT_INTERVALS = 10, RELAY_TRANSFER_WAIT_INTERVALS = 30 };
@@ -60,7 +60,7 @@ static bool on_window(struct causal_peer *p, struct cursor *in)
     return true;
 }
 
-/* ---- BEAT ---- */
+/* ---- STATUS ---- */
 
 /* Returns the sum of the random process ids of all replicas, as far as this replica knows
  * them. A server gets a new id at each start, so two replicas that compute the same sum
@@ -103,8 +103,7 @@ static void send_status(struct causal *c, struct causal_peer *p, struct wall_tim
     causal_queue_message(c, p, at, c->msg_buf.len - at, NULL);
 }
 
-/* Returns when to request a status message (BEAT) from peer `p`, or UINT64_MAX if none is
- * needed. */
+/* Returns when to request a STATUS message from peer `p`, or UINT64_MAX if none is needed. */
 static uint64_t status_request_time_ns(const struct causal *c, const struct causal_peer *p)
 {
     if (p->cursor_state == CAUSAL_CURSOR_AWAITS_STATUS || causal_stability_needs_status(c, p))
@@ -121,15 +120,14 @@ static void send_due_statuses(struct causal *c, struct wall_time wall)
         if (!p->is_connected) continue;
         const bool wants_reply = causal_check_timer(c, status_request_time_ns(c, p));
         if (wants_reply) p->status_request_at.ns = c->now.ns + causal_status_interval_ns(c);
-        /* A peer sends entries only after a BEAT, and so always knows the window. */
+        /* A peer sends entries only after a STATUS message, and so always knows the window. */
         if (wants_reply || p->must_send_status || p->window_sent != c->window) send_window(c, p);
         if (wants_reply || p->must_send_status) send_status(c, p, wall, wants_reply);
         p->must_send_status = false;
     }
 }
 
-/* A decoded status message (BEAT). Its two version vectors are stored in c->scratch and
- * c->scratch2. */
+/* A decoded STATUS message. Its two version vectors are stored in c->scratch and c->scratch2. */
 struct status_msg {
     uint8_t wants_reply;
     uint64_t incarnation, incarnation_sum, members_version, clock;
@@ -144,13 +142,13 @@ static bool decode_status(struct causal *c, struct cursor *in, struct status_msg
            version_vector_decode(in, &c->scratch2);
 }
 
-/* Handles a restart of peer `p`, whose new process has the id `incarnation`. The peer may have
- * lost entries that it had reported, for example by a restore from backup. Our copy of
- * its version vector and the pending attempt to remove tombstones (c->candidate) are therefore
- * reset, so that we do not wait forever for those entries. The peer's entries that await
- * delivery are discarded too, so that an entry which the peer has lost cannot be applied
- * here later (M13 in tests/model/README.md). Every peer then gets a status message
- * (BEAT), which shows that we know of the restart. */
+/* Handles a restart of peer `p`, whose new process has the id `incarnation`. The peer may have lost
+ * entries that it had reported, for example by a restore from backup. Our copy of its version
+ * vector and the pending attempt to remove tombstones (c->candidate) are therefore reset, so that
+ * we do not wait forever for those entries. The peer's entries that await delivery are discarded
+ * too, so that an entry which the peer has lost cannot be applied here later (M13 in
+ * tests/model/README.md). Every peer then gets a STATUS message, which shows that we know of the
+ * restart. */
 static void on_peer_restart(struct causal *c, struct causal_peer *p, uint64_t incarnation)
 {
     p->incarnation = incarnation;
@@ -163,9 +161,9 @@ static void on_peer_restart(struct causal *c, struct causal_peer *p, uint64_t in
         c->peers[i].must_send_status = true;
 }
 
-/* Processes the clock and member list version in a peer's status message (BEAT). A peer
- * whose clock is too far ahead is treated as having a different member list. Reports from
- * such a peer do not count towards removing tombstones. */
+/* Processes the clock and member list version in a peer's STATUS message. A peer whose clock is too
+ * far ahead is treated as having a different member list. Reports from such a peer do not count
+ * towards removing tombstones. */
 static void on_peer_clock(struct causal *c, struct causal_peer *p, const struct status_msg *b,
                           struct wall_time wall)
 {
@@ -205,7 +203,7 @@ static bool on_status(struct causal *c, struct causal_peer *p, struct cursor *in
     return on_peer_vector(c, p);
 }
 
-/* ---- ASK and CUT ---- */
+/* ---- RESEND and COMPACTED ---- */
 
 /* Returns whether every peer has reported that its log lacks the missing entries. */
 static bool are_all_peers_compacted(const struct causal *c)
@@ -236,9 +234,9 @@ static uint64_t resend_request_delay_ns(const struct causal *c, const struct cau
     return usual + causal_status_interval_ns(c) * (writer == p ? 1 : SOURCE_WAIT_INTERVALS);
 }
 
-/* Returns true if the missing entry is the distant peer's own, and that peer is still sending
- * other replicas' entries because of an earlier ASK. The missing entry is queued after those
- * entries, and another ASK would make the queue longer. */
+/* Returns true if the missing entry is the distant peer's own, and that peer is still sending other
+ * replicas' entries because of an earlier RESEND. The missing entry is queued after those entries,
+ * and another RESEND would make the queue longer. */
 static bool is_missing_entry_queued(struct causal *c, const struct causal_peer *p)
 {
     return p->is_distant && causal_writer_server(p->inbound_lag.dot.writer).v == p->id.v &&
@@ -279,11 +277,10 @@ static int transfer_source_rank(const struct causal *c, const struct causal_peer
     return p->is_distant ? 1 : 2;
 }
 
-/* Returns the peer to ask for missing entries (ASK), or NULL if no request is due. The
- * peer that is already sending such entries is preferred, and then a nearby peer. Otherwise
- * peers are tried round-robin. If a peer that is due has replied that its log no longer has
- * the entries (CUT), that peer is stored in *cut instead, so that its checkpoint can be
- * fetched. */
+/* Returns the peer to send a RESEND message to, or NULL if no request is due. The peer that is
+ * already sending missing entries is preferred, and then a nearby peer. Otherwise peers are tried
+ * round-robin. If a peer that is due has replied that its log no longer has the entries, that peer
+ * is stored in `*transfer_source` instead, so that its checkpoint can be fetched. */
 static struct causal_peer *choose_resend_peer(struct causal *c, struct server_id *transfer_source)
 {
     bool is_missing = false;
@@ -317,9 +314,9 @@ static void send_resend_request(struct causal *c, struct server_id *transfer_sou
     c->next_resend_at.ns = c->now.ns + c->resend_backoff_ns;
     if (c->resend_backoff_ns < RESEND_BACKOFF_MAX * causal_resend_interval_ns(c))
         c->resend_backoff_ns *= 2;
-    /* Forget which peers replied that their logs lack our missing entries (CUT). Either
-     * every peer has been tried, or new entries have arrived and different ones are
-     * missing now, so the peers' logs are worth trying again. */
+    /* Forget which peers replied that their logs lack our missing entries (COMPACTED). Either every
+     * peer has been tried, or new entries have arrived and different ones are missing now, so the
+     * peers' logs are worth trying again. */
     if (p == NULL || c->resend_is_useful)
         for (uint32_t i = 0; i < c->n_peers; i++)
             c->peers[i].is_compacted = false;

@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Receives entries from the other replicas (sites) of a MODE multi shard and delivers
- * them in causal order.
+/* Receives entries from the other replicas (sites) of a MODE multi shard and delivers them in
+ * causal order.
  *
- * An entry is buffered (in `buffered`) if it arrives before its dependencies, or if the
- * caller declines it for lack of time or memory. Each peer may have one window of
- * unacknowledged entries in flight (send.c), and a buffered entry is unacknowledged. A
- * slow replica therefore slows its senders down, and the buffer does not overflow.
+ * An entry is buffered if it arrives before its dependencies, or if the caller declines it for lack
+ * of time or memory. Each peer may have one window of unacknowledged entries in flight (send.c),
+ * and a buffered entry is unacknowledged. A slow replica therefore slows its senders down, and the
+ * buffer does not overflow.
  *
- * A peer below feature level 4 ignores the window, so its entries may find the buffer
- * full and are then dropped. This replica later notices that they are missing and
- * requests them with an ASK message. */
+ * A peer below feature level 4 ignores the window, so its entries may find the buffer full and are
+ * then dropped. This replica later notices that they are missing and requests them with a RESEND
+ * message. */
 #include "replication/multi/causal_state.h"
 
 /* Returns true if the entry with header `s` can be delivered: all earlier entries with
@@ -23,9 +23,9 @@ static bool is_deliverable(const struct causal *c, const struct stamp *s)
     return true;
 }
 
-/* Handles a delivered or repeated entry that came from server `from`. If that server is the
- * usual source of the entry, then that source works, and another peer's help only doubles
- * the traffic. */
+/* Handles a delivered or duplicate entry that came from server `from`. If that server is the usual
+ * source of the entry, then that source works, and a resend by another peer would only double the
+ * traffic. */
 static void record_source_activity(struct causal *c, struct server_id from, struct dot dot)
 {
     struct causal_peer *writer = causal_peer_find(c, causal_writer_server(dot.writer));
@@ -40,8 +40,8 @@ static bool try_deliver(struct causal *c, const struct causal_entry *e)
     c->has_declined = !c->config.deliver(c->config.ctx, e);
     if (c->has_declined) return false;
     c->declined_since.ns = 0;
-    /* The try_deliver() callback must have reported the entry with causal_on_logged(), which adds
-     * the entry to this replica's version vector. */
+    /* The deliver() callback must have reported the entry with causal_on_logged(), which adds the
+     * entry to this replica's version vector. */
     check(version_vector_includes(&c->vector, e->stamp.dot));
     return true;
 }
@@ -175,17 +175,16 @@ void causal_arrived_vector(const struct causal *c, struct version_vector *out)
 
 /* ---- handling an ENTRIES message ---- */
 
-/* Records that the peer that we asked for missing entries (ASK) is relaying other
- * replicas' entries to us. The peer relays for only a few seconds per request, so this
- * function schedules the next request before that period ends. `p` is the peer that was
- * asked, and `server` wrote the entry. */
+/* Records that peer `p`, which was sent a RESEND message, is relaying other replicas' entries to
+ * us. The peer relays for only a few seconds per request, so this function schedules the next
+ * request before that period ends. `server` wrote the entry. */
 static void on_resent_entry(struct causal *c, const struct causal_peer *p, struct server_id server)
 {
     const uint64_t renew_at_ns = c->now.ns + causal_resend_interval_ns(c);
     const struct causal_peer *writer = causal_peer_find(c, server);
 
     if (writer != NULL) {
-        /* A distant peer is faster than a relay, so its help would never end. */
+        /* A distant peer is faster than a relay, so it would never stop resending. */
         const bool overtakes = writer->relay.v != 0 && p->is_distant;
         if (overtakes || causal_expected_source(writer).v == p->id.v ||
             c->now.ns < writer->delivers_until.ns)

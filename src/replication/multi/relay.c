@@ -2,10 +2,9 @@
 /* Relaying in MODE multi: each write crosses the link between two regions once (M15 in
  * tests/model/README.md). tests/model/multi/relay.py models these rules.
  *
- * A peer in another region is distant, and any other peer is nearby. For each distant
- * peer, this site chooses one source of that peer's writes: the peer itself, or a nearby
- * peer, which is then called the relay. The receiver chooses, so two sites cannot disagree
- * about who sends a write.
+ * A peer in another region is distant, and any other peer is nearby. For each distant peer, this
+ * site chooses one source of that peer's writes: the peer itself, or a nearby peer, which is then
+ * called the relay. The receiver chooses, so two sites cannot disagree about who sends a write.
  *
  *    1. A site offers the writes of each distant peer to which it is connected. A site
  *       offers nothing until it has caught up with its region, or while it is stalled.
@@ -14,13 +13,13 @@
  *       lower ids, so the choices form no cycle. Without such a site, the writes come
  *       directly.
  *
- * Offers and choices travel at the end of each status message (BEAT), and a change causes
- * a BEAT. A BEAT without them means that the sender offers nothing and receives directly,
- * which is what a site below feature level 4 does.
+ * Offers and choices travel at the end of each STATUS message, and a change causes a STATUS
+ * message. A STATUS message without them means that the sender offers nothing and receives
+ * directly, which is what a site below feature level 4 does.
  *
- * Relaying affects only where entries come from. Acknowledgements and status messages
- * still go to every peer directly, so WAIT and causal stability do not depend on a relay.
- * If a relay fails unnoticed, a request for missing entries (ASK) recovers them. */
+ * Relaying affects only where entries come from. Acknowledgements and status messages still go to
+ * every peer directly, so WAIT and causal stability do not depend on a relay. If a relay fails
+ * unnoticed, a request for missing entries (RESEND) recovers them. */
 #include "replication/multi/causal_state.h"
 
 /* ---- sets of servers ---- */
@@ -139,7 +138,7 @@ struct server_id causal_expected_source(const struct causal_peer *writer)
     return writer->relay.v != 0 ? writer->relay : writer->id;
 }
 
-/* ---- the end of a BEAT ---- */
+/* ---- the end of a STATUS message ---- */
 
 void causal_relay_encode(struct causal *c, const struct causal_peer *to)
 {

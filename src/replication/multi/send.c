@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Sends log entries to the other replicas (sites) of a MODE multi shard.
  *
- * Each peer has a cursor in the local log, which is initially computed from the peer's
- * version vector. Usually all cursors are at the same entry, so one encoded message
- * serves all peers. The sender has no retransmission timer. A peer that misses an entry
- * notices the gap in the version vectors and requests the entry with an ASK message.
+ * Each peer has a cursor in the local log, which is initially computed from the peer's version
+ * vector. Usually all cursors are at the same entry, so one encoded message serves all peers. The
+ * sender has no retransmission timer. A peer that misses an entry notices the gap in the version
+ * vectors and requests the entry with a RESEND message.
  *
- * Flow control: a peer announces a window, and acknowledges entries once they are applied
- * and durable. An entry is sent only while the unacknowledged entries are smaller than the
- * window. The last entry may exceed the window, so an entry of any size can be sent. */
+ * Flow control: a peer announces a window, and acknowledges entries once they are applied and
+ * durable. An entry is sent only while the unacknowledged entries are smaller than the window. The
+ * last entry may exceed the window, so an entry of any size can be sent. */
 #include "replication/multi/causal_state.h"
 
 enum {
@@ -72,8 +72,8 @@ static void reset_loss_timer(const struct causal *c, struct causal_peer *p)
     p->lost_at.ns = c->now.ns + rtt_timeout_ns(in_flight_bytes(p) * LOST_NS_PER_BYTE, 2, c->rtt_ns);
 }
 
-/* Counts `msg` as in flight. The oldest batch never grows, because its acknowledgement
- * could otherwise be postponed indefinitely. */
+/* Counts `msg` as in flight. The oldest batch never grows, because its acknowledgement could
+ * otherwise be postponed indefinitely. */
 static void track_in_flight(const struct causal *c, struct causal_peer *p,
                             const struct entries_msg *msg)
 {
@@ -101,10 +101,10 @@ void causal_release_acked_batches(struct causal *c, struct causal_peer *p)
 
 /* ---- positioning a peer's cursor ---- */
 
-/* Handles a request for missing entries (ASK) from peer `p`. The position in the log from
- * which we send to the peer is recomputed, and for RESEND_PERIOD_NS the peer also gets other
- * replicas' entries. A repeated request only extends that period and keeps the position,
- * unless all entries in flight have been acknowledged or count as lost. */
+/* Handles a request for missing entries (RESEND) from peer `p`. The position in the log from which
+ * we send to the peer is recomputed, and for RESEND_PERIOD_NS the peer also gets other replicas'
+ * entries. A repeated request only extends that period and keeps the position, unless all entries
+ * in flight have been acknowledged or count as lost. */
 bool causal_handle_resend(struct causal *c, struct causal_peer *p)
 {
     if (c->now.ns >= p->resend_until.ns || in_flight_bytes(p) == 0 || c->now.ns >= p->lost_at.ns)
@@ -113,11 +113,10 @@ bool causal_handle_resend(struct causal *c, struct causal_peer *p)
     return true;
 }
 
-/* Computes, from the peer's version vector, the log index from which to send to peer `p`.
- * Returns false if sending must wait, or if the log no longer has entries that the peer
- * needs. In the second case the peer is informed with a CUT message. The function waits
- * for entries that may still be in flight, because resending them could duplicate large
- * transfers. */
+/* Computes, from the peer's version vector, the log index from which to send to peer `p`. Returns
+ * false if sending must wait, or if the log no longer has entries that the peer needs. In the
+ * second case the peer is informed with a COMPACTED message. The function waits for entries that
+ * may still be in flight, because resending them could duplicate large transfers. */
 static bool position_cursor(struct causal *c, struct causal_peer *p)
 {
     if (in_flight_bytes(p) > 0 && !causal_check_timer(c, p->lost_at.ns)) return false;
@@ -141,9 +140,9 @@ static bool position_cursor(struct causal *c, struct causal_peer *p)
 
 /* ---- building an ENTRIES message ---- */
 
-/* Adds the log entry `e` to `msg`, the message being built for peer `p`. Skips the
- * entry if the peer already has it, or receives it from another replica. Returns false if the
- * message is full. */
+/* Adds the log entry `e` to `msg`, the message being built for peer `p`. Skips the entry if the
+ * peer already has it, or receives it from another replica. Returns false if the message is
+ * full. */
 static bool add_entry_to_message(struct causal *c, const struct causal_peer *p,
                                  struct entries_msg *msg, const struct causal_entry *e)
 {
@@ -194,8 +193,8 @@ static bool skip_span_or_load(struct causal *c, const struct causal_peer *p,
     return false;
 }
 
-/* Fills the message `msg` with durable log entries from index parcel->next onward.
- * Returns true if more entries can be sent right away. */
+/* Fills `msg` with durable log entries from index msg->next onward. Returns true if more entries
+ * can be sent right away. */
 static bool fill_message(struct causal *c, const struct causal_peer *p, struct entries_msg *msg)
 {
     const struct log_index upto = c->config.bug_before_durable ? c->last : c->durable;

@@ -1,29 +1,28 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Causal stability in MODE multi: decides when a replica (site) may remove tombstones and
- * expired data (M11 in tests/model/README.md). tests/model/multi/settled.py models the
- * same protocol.
+/* Causal stability in MODE multi: decides when a replica (site) may remove tombstones and expired
+ * data (M11 in tests/model/README.md). tests/model/multi/settled.py models the same protocol.
  *
- * A tombstone is needed for as long as an older or concurrent write can still arrive. A
- * replica rules that out in three steps:
+ * A tombstone is needed for as long as an older or concurrent write can still arrive. A replica
+ * rules that out in three steps:
  *
- *   1. The replica sets a "mark", which records its clock X and its version vector V.
- *   2. The replica waits until every peer has sent a status message (BEAT) with a clock
- *      after X and a version vector that covers V. All later writes of that peer have
- *      timestamps after X and causally follow V. The replica then adds the peers'
- *      version vectors to the mark.
- *   3. The replica waits until it has all entries in the mark's vector on disk. These
- *      include every write that a peer made before its BEAT.
+ *   1. The replica sets a "candidate", which records its clock X and version vector V.
+ *   2. The replica waits until every peer has sent a STATUS message with a clock after X
+ *      and a version vector that covers V. All later writes of that peer have timestamps
+ *      after X and causally follow V. The replica then adds the peers' version vectors
+ *      to the candidate.
+ *   3. The replica waits until it has all entries in the candidate's vector on disk.
+ *      These include every write that a peer made before its STATUS message.
  *
- * After step 3, no entry can arrive that is older than X or concurrent with V, so the
- * mark becomes the stable point, c->stable. There is one mark at a time, and only while
- * a tombstone or expired data is waiting for removal. */
+ * After step 3, no entry can arrive that is older than X or concurrent with V, so the candidate
+ * becomes the stable point, c->stable. There is one candidate at a time, and only while a tombstone
+ * or expired data is waiting for removal. */
 #include "replication/multi/causal_state.h"
 
-/* On a new replica, sets the version vector that the replica must reach to count as
- * caught up (M14 in tests/model/README.md). The trigger is a status message (BEAT) of a peer
- * that has the same member list and is not itself catching up. That peer may have lost its
- * log, so the vector includes the writes of all connected peers. The first BEAT of each peer
- * clears the mark, and the vector is then computed again. */
+/* On a new replica, sets the version vector that the replica must reach to count as caught up (M14
+ * in tests/model/README.md). The trigger is a STATUS message of a peer that has the same member
+ * list and is not itself catching up. That peer may have lost its log, so the vector includes the
+ * writes of all connected peers. The first STATUS message of each peer clears c->candidate, and the
+ * vector is then computed again. */
 static void set_catch_up_target(struct causal *c)
 {
     struct causal_candidate *m = &c->candidate;
@@ -37,7 +36,7 @@ static void set_catch_up_target(struct causal *c)
     c->next_candidate_at.ns = c->now.ns + causal_status_interval_ns(c);
 }
 
-/* Returns true if a connected peer has sent no BEAT yet, and may still do so in time. */
+/* Returns true if a connected peer has sent no STATUS message yet, and may still do so in time. */
 static bool awaits_first_status(struct causal *c)
 {
     for (uint32_t i = 0; i < c->n_peers; i++)
@@ -53,10 +52,10 @@ bool causal_finished_catch_up(struct causal *c)
            !awaits_first_status(c);
 }
 
-/* Checks whether a peer's status message (BEAT) reports a clock and version vector beyond
- * c->candidate, the next point up to which tombstones are to be removed. Other messages cannot
- * be used for this check, because they carry no clock and omit the entries that the peer
- * has logged but not yet synced. */
+/* Checks whether a peer's STATUS message reports a clock and version vector beyond c->candidate,
+ * the next point up to which tombstones are to be removed. Other messages cannot be used for this
+ * check, because they carry no clock and omit the entries that the peer has logged but not yet
+ * synced. */
 void causal_stability_on_status(struct causal *c, struct causal_peer *p, int64_t clock)
 {
     const struct causal_candidate *m = &c->candidate;

@@ -1,15 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* An index of the local log of a MODE multi replica (site), used to find the entries that
- * a lagging peer needs without reading the whole log.
+/* An index of the local log of a MODE multi replica (site), used to find the entries that a lagging
+ * peer needs without reading the whole log.
  *
- * The durable log is divided into ranges called "spans". Each span records, for each
- * writer id, the highest sequence number in that span (`vector`). The version vector
- * `compacted_vector` covers everything before the first span. If a peer has all of
- * `compacted_vector`, sending starts at the first span that contains an entry that the peer is
- * missing. Otherwise the log does not go back far enough for that peer.
- *
- *               spans[0].from      spans[1].from          durable
- *      before ..    │ grew             │ grew   ...          │ */
+ * The durable log is divided into ranges called "spans". Each span records, for each writer id, the
+ * highest sequence number in that span. `compacted_vector` covers everything before the first span.
+ * If a peer has all of `compacted_vector`, sending starts at the first span that contains an entry
+ * that the peer is missing. Otherwise the log does not go back far enough for that peer. */
 #include "replication/multi/causal_state.h"
 
 /* The log is summarized in ranges (spans). Two adjacent spans are merged if the log after

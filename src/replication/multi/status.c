@@ -67,8 +67,7 @@ static uint64_t outbound_lag_ns(const struct causal *c, const struct causal_peer
     return ns > normal_ns ? ns - normal_ns : 0;
 }
 
-/* Returns the number of changes that the version vector `ahead` covers and `behind` does
- * not. */
+/* Returns the number of changes that the version vector `ahead` covers and `behind` does not. */
 static uint64_t count_missing_changes(const struct version_vector *ahead,
                                       const struct version_vector *behind)
 {

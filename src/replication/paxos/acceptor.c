@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The acceptor role of MODE paxos: handles the requests of proposers and readers for a
- * hash slot (bucket). The acceptor sends a promise, acknowledgement or read confirmation
- * only once the state that the reply reports is on disk (P5 in paxos_state.h). */
+/* The acceptor role of MODE paxos: handles the requests of proposers and readers for a hash slot.
+ * The acceptor sends a promise, acknowledgement or read confirmation only once the state that the
+ * reply reports is on disk (P5 in paxos_state.h). */
 #include "data/effect.h"
 #include "replication/paxos/paxos_state.h"
 

@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Ballots, which order the successive states of one hash slot (bucket) in MODE paxos.
+/* Ballots, which order the successive states of one hash slot in MODE paxos.
  *
- * A ballot is a pair (round, number). The round is the proposal number of classic Paxos.
- * A round contains the proposer's server id, so no two servers use the same round. A
- * proposer runs Phase 1 once for its round and then numbers its writes in that round from
- * 1. No ballot is used twice (P1 in paxos_state.h), so two servers with the same ballot
- * for a hash slot have the same data in that slot. */
+ * A ballot is a pair (round, number). The round is the proposal number of classic Paxos. A round
+ * contains the proposer's server id, so no two servers use the same round. A proposer runs Phase 1
+ * once for its round and then numbers its writes in that round from 1. No ballot is used twice (P1
+ * in paxos_state.h), so two servers with the same ballot for a hash slot have the same data in that
+ * slot. */
 #pragma once
 
 #include "base/buf.h"

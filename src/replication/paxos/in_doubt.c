@@ -1,26 +1,25 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Finds out whether the pending writes of a preempted owner took effect.
  *
- * When a server loses a hash slot (bucket), its unacknowledged writes are "in doubt". A
- * later owner continues from such a write if its Phase 1 happens to find the write, and
- * otherwise discards the write. Executing the request again could apply it twice.
+ * When a server loses a hash slot, its unacknowledged writes are "in doubt". A later owner
+ * continues from such a write if its Phase 1 happens to find the write, and otherwise discards the
+ * write. Executing the request again could apply it twice.
  *
- * The first ACCEPT of each round names the state on which the round builds, its "base".
- * The bases link every state to its ancestors:
+ * The first ACCEPT of each round names the state on which the round builds, its "base". The bases
+ * link every state to its ancestors:
  *
  *      round 9 ──► ballot 7.2 ──► ballot 4.3      The state of round 9 includes the writes
  *                                                 4.1 to 4.3, but not 4.4.
  *
- * The preempted server records the bases that it receives, acquires the slot again, and
- * makes an empty write. Once a majority has accepted that write, every future state
- * descends from it. An in-doubt write has therefore succeeded if it is among that write's
- * ancestors, and otherwise can never take effect. Late acknowledgements from a majority
- * decide the outcome sooner.
+ * The preempted server records the bases that it receives, acquires the slot again, and makes an
+ * empty write. Once a majority has accepted that write, every future state descends from it. An
+ * in-doubt write has therefore succeeded if it is among that write's ancestors, and otherwise can
+ * never take effect. Late acknowledgements from a majority decide the outcome sooner.
  *
- * Nothing is stored on disk, because the clients of a server that restarts get no reply.
- * The outcome stays unknown (PAXOS_LOST) if a base never arrives, or if no majority is
- * reachable. The server starts no other write to the slot meanwhile, so a slot has
- * in-doubt writes of at most one round. */
+ * Nothing is stored on disk, because the clients of a server that restarts get no reply. The
+ * outcome stays unknown (PAXOS_LOST) if a base never arrives, or if no majority is reachable. The
+ * server starts no other write to the slot meanwhile, so a slot has in-doubt writes of at most one
+ * round. */
 #include "replication/paxos/paxos_state.h"
 
 enum {

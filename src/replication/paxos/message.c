@@ -1,39 +1,40 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Encoding and dispatch of the Paxos messages. The messages of one event loop iteration
- * to one member are concatenated into a batch.
+/* Encoding and dispatch of the Paxos messages. The messages of one event loop iteration to one
+ * member are concatenated into a batch.
  *
- * A round is a Paxos proposal number. A ballot is a round plus the number of a write in
- * that round (ballot.h). A key's version is the ballot of the write that last changed the
- * key. A ticket id identifies a pending read. Each message starts with u8 kind, varint
- * member list version (epoch), varint hash slot (bucket), and continues as follows:
+ * A round is a Paxos proposal number. A ballot is a round plus the number of a write in that round
+ * (ballot.h). A key's version is the ballot of the write that last changed the key. A ticket id
+ * identifies a pending read. Each message starts with u8 kind, varint member list version (epoch),
+ * varint hash slot, and continues as follows:
  *
- *    PREPARE   Phase 1a: varint round
- *    PROMISE   Phase 1b: varint round, accepted ballot
- *    REFUSED   rejects a request: varint requested round, varint promised round
- *    FETCH     requests a slot's state: varint round, ballot, blob of the sender's keys
- *              and their versions
- *    FETCHED   replies to FETCH: varint round, ballot, ballot of the last deletion,
- *              blob state
- *    ACCEPT    Phase 2a: blob payload of the log entry
- *    ACCEPTED  Phase 2b: ballot
- *    BEHIND    reports that an ACCEPT or FILL could not be applied: its ballot, blob of
- *              the sender's keys and their versions
- *    FILL      replies to BEHIND with the whole state: ballot, ballot of the last
- *              deletion, blob state
- *    READ      asks to confirm a read: varint ticket id, varint round, blob of the keys
- *              that were read and their versions
- *    SEEN      replies to READ: varint ticket id, u8 (1 if the versions match)
- *    ASK       requests a turn as the slot's owner (turns.c): no fields
- *    LEFT      replies to ASK: varint id of the server whose turn it is
- *    QUEUED    replies to ASK that the sender will pass the slot on later: no fields
- *    RIVALS    replies to PREPARE before the PROMISE: varint round, accepted ballot, blob
- *              of the varint ids of the servers that may have pending writes
- *    SURVEY    asks for the ballots of a range of slots, starting at the slot in the
- *              header: varint ticket id, varint last slot
- *    BALLOTS   replies to SURVEY: varint ticket id, varint last slot, u8 (1 if the
- *              request's epoch is on disk), blob. For each slot that has a state, the
- *              blob has: varint slot, accepted ballot, last ballot accepted in an earlier
- *              round. */
+ *   PREPARE       Phase 1a: varint round
+ *   PROMISE       Phase 1b: varint round, accepted ballot
+ *   REFUSED       rejects a request: varint requested round, varint promised round
+ *   FETCH         requests a slot's state: varint round, ballot, blob of the sender's
+ *                 keys and their versions
+ *   FETCHED       replies to FETCH: varint round, ballot, ballot of the last deletion,
+ *                 blob state
+ *   ACCEPT        Phase 2a: blob payload of the log entry
+ *   ACCEPTED      Phase 2b: ballot
+ *   BEHIND        reports that an ACCEPT or FILL could not be applied: its ballot, blob
+ *                 of the sender's keys and their versions
+ *   FILL          replies to BEHIND with the full state: ballot, ballot of the last
+ *                 deletion, blob state
+ *   READ          requests confirmation of a read: varint ticket id, varint round, blob
+ *                 of the keys that were read and their versions
+ *   READ_REPLY    varint ticket id, u8 (1 if the versions match)
+ *   TURN_REQUEST  requests a turn as the slot's owner (round_robin.c): no fields
+ *   HOLDER        replies to TURN_REQUEST: varint id of the server whose turn it is
+ *   QUEUED        replies to TURN_REQUEST that the sender will pass the slot on later:
+ *                 no fields
+ *   RIVALS        replies to PREPARE before the PROMISE: varint round, accepted ballot,
+ *                 blob of the varint ids of the servers that may have pending writes
+ *   SURVEY        requests the ballots of a range of slots, starting at the slot in the
+ *                 header: varint ticket id, varint last slot
+ *   BALLOTS       replies to SURVEY: varint ticket id, varint last slot, u8 (1 if the
+ *                 request's epoch is on disk), blob. For each slot that has a state,
+ *                 the blob has: varint slot, accepted ballot, last ballot accepted in
+ *                 an earlier round. */
 #include "replication/paxos/paxos_state.h"
 
 enum {

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The parts of the Paxos core that proposer and acceptor share: creation and recovery,
- * the member list, tracking of log entries per hash slot (bucket), the handles of pending
- * reads and writes (tickets), and status. */
+/* The parts of the Paxos core that proposer and acceptor share: creation and recovery, the member
+ * list, tracking of log entries per hash slot, the handles of pending reads and writes (tickets),
+ * and status. */
 #include "base/rtt.h"
 #include "replication/paxos/paxos_state.h"
 
@@ -413,7 +413,7 @@ void paxos_begin_iteration(struct paxos *p, const struct paxos_network *network,
     p->window = window < PAXOS_WINDOW_MAX ? (uint32_t)window : PAXOS_WINDOW_MAX;
 }
 
-/* Moves out->wake_at forward to `at`. 0 stands for never. */
+/* Makes out->wake_at no later than `at`. 0 stands for never. */
 static void schedule_wakeup(struct paxos_out *out, struct instant at)
 {
     if (at.ns != 0 && (out->wake_at.ns == 0 || at.ns < out->wake_at.ns)) out->wake_at = at;

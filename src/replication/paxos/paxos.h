@@ -1,46 +1,39 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The core of MODE paxos: leaderless consensus, as a state machine without I/O.
  *
- * Each hash slot (called `slot` in the code) is an independent replicated register, in
- * the style of CASPaxos (Rystsov, 2018). The register's value is the set of all keys in
- * the hash slot. Every member stores every hash slot and acts as both proposer and
- * acceptor.
+ * Each hash slot is an independent replicated register, in the style of CASPaxos (Rystsov, 2018).
+ * The register's value is the set of all keys in the hash slot. Every member stores every hash slot
+ * and acts as both proposer and acceptor.
  *
- * To write to a hash slot, a server first acquires the slot. The server runs Paxos Phase
- * 1 (PREPARE and PROMISE) with a new round, and fetches the slot's latest accepted state
- * if its own is older. The server is then the slot's "owner". As in Multi-Paxos, each
- * further write needs only Phase 2 (ACCEPT and ACCEPTED), which is one round trip, until
- * another server acquires the slot. ACCEPT carries only the change. An acceptor that
- * missed an earlier change receives the slot's whole state instead.
+ * To write to a hash slot, a server first acquires the slot with paxos_try_acquire(). The server
+ * runs Paxos Phase 1 (PREPARE and PROMISE) with a new round, and fetches the slot's latest accepted
+ * state if its own is older. The server is then the slot's "owner". As in Multi-Paxos, each further
+ * write (paxos_propose_write()) needs only Phase 2 (ACCEPT and ACCEPTED), which is one round trip,
+ * until another server acquires the slot. ACCEPT carries only the change. An acceptor that missed
+ * an earlier change receives the slot's full state instead.
  *
- * Servers that want the same hash slot own it in round-robin order (turns.c). A server
- * that loses a slot while it has pending writes finds out whether they took effect
- * (in_doubt.c).
+ * Servers that want the same hash slot own it in round-robin order (round_robin.c). A server that
+ * loses a slot while it has pending writes finds out whether they took effect (in_doubt.c).
  *
- * A read needs no ownership. The server reads locally and then asks a majority to confirm
- * that they have the same versions of the keys. The "version" of a key is the ballot of
- * the write that last changed the key.
+ * A read needs no ownership. The server reads locally, and then a majority confirms that it has the
+ * same versions of the keys (paxos_confirm_read()). The "version" of a key is the ballot of the
+ * write that last changed the key.
  *
- *      paxos_try_acquire()                ─┐                  ┌─► messages to other members
- *      paxos_next_stamp(), paxos_propose_write()  │                  │
- *      paxos_confirm_read()                 ├──► struct paxos ─┼─► struct paxos_log callbacks
- *      paxos_receive()              │                  │
- *      paxos_on_durable()             ─┘                  └─► the outcome of each ticket
+ * A "ticket" is the id of a pending read or write, whose result paxos_ticket_outcome() returns. An
+ * "epoch" is the version number of the member list.
  *
- * A "ticket" is the id of a pending read or write. An "epoch" is the version number of
- * the member list.
+ * The caller (src/shard/paxos) passes in messages with paxos_receive(), and sends those that
+ * paxos_end_iteration() returns. The caller owns the local write-ahead log and the keys, and
+ * exposes them through struct paxos_log. Those callbacks reflect the latest log entry, which may
+ * not be durable yet, so the core holds each promise and acknowledgement until paxos_on_durable()
+ * reports that entry.
  *
- * The caller (src/shard/paxos) owns the local write-ahead log and the keys, and exposes
- * them through struct paxos_log. Those callbacks reflect the latest log entry, which may
- * not be durable yet, so the core holds each promise and acknowledgement until that entry
- * is on disk.
+ * There are no heartbeats. Without client requests, the only messages are resends to a member that
+ * has missed a write. Late and duplicate messages, and messages from non-members, have no effect.
+ * Arguments are borrowed for the duration of a call.
  *
- * There are no heartbeats. Without client requests, the only messages are resends to a
- * member that has missed a write. Late and duplicate messages, and messages from
- * non-members, have no effect. Arguments are borrowed for the duration of a call.
- *
- * paxos_state.h lists the invariants P1 to P5. tests/model/paxos has an executable model
- * of the protocol, with a failing scenario for each rule that is left out. */
+ * paxos_state.h lists the invariants P1 to P5. tests/model/paxos has an executable model of the
+ * protocol, with a failing scenario for each rule that is left out. */
 #pragma once
 
 #include "base/backpressure.h"
@@ -62,9 +55,9 @@ enum paxos_entry_kind {
     PAXOS_ENTRY_END,
 };
 
-/* The Paxos header of a log entry, stored as the entry's metadata (data/effect.h). The
- * encoding is: u8 kind, varint epoch, varint bucket, ballot; then `base` for PAXOS_WRITE,
- * or `deleted` for PAXOS_STATE. */
+/* The Paxos header of a log entry, stored as the entry's metadata (data/effect.h). The encoding is:
+ * u8 kind, varint epoch, varint slot, ballot; then `base` for PAXOS_WRITE, or `deleted` for
+ * PAXOS_STATE. */
 struct paxos_stamp {
     enum paxos_entry_kind kind;
     uint64_t epoch;
@@ -105,20 +98,19 @@ struct paxos_log {
      * log. `block` is the reference-counted buffer that contains the payload, or NULL. */
     enum paxos_log_result (*log_write)(void *ctx, const struct paxos_stamp *s, struct bytes payload,
                                        struct block *block);
-    /* Logs and applies a whole hash slot, as encoded by encode_state(). */
+    /* Logs and applies an entire hash slot, as encoded by encode_state(). */
     enum paxos_log_result (*log_state)(void *ctx, const struct paxos_stamp *s, struct bytes state);
     /* Appends to `out` the keys of a hash slot, each with its version (the ballot of the
      * write that last changed the key). */
     void (*encode_versions)(void *ctx, uint32_t slot, struct buf *out);
-    /* Appends the contents of a hash slot to `out`, for sending to another server.
-     * `known` lists the keys and versions that the other server has, as produced there by
-     * the encode_versions() callback. Their values are omitted. Returns false if `known` is
-     * malformed. */
+    /* Appends the contents of a hash slot to `out`, for sending to another server. `known` lists
+     * the keys and versions that the other server has, as produced there by encode_versions().
+     * Their values are omitted. Returns false if `known` is malformed. */
     bool (*encode_state)(void *ctx, uint32_t slot, struct bytes known, struct buf *out);
-    /* Returns true if the keys listed in `key_versions` have the listed versions on this server.
-     * A key's version is the ballot of the write that last changed the key. `key_versions` comes
-     * from another server, which has read those keys locally and needs a majority to
-     * confirm the result; see paxos_confirm_read(). */
+    /* Returns true if the keys listed in `key_versions` have the listed versions on this server. A
+     * key's version is the ballot of the write that last changed the key. The list comes from
+     * another server, which has read those keys locally and needs a majority to confirm the result;
+     * see paxos_confirm_read(). */
     bool (*versions_match)(void *ctx, uint32_t slot, struct bytes key_versions);
     /* Returns true if log_state(), encode_versions() and encode_state() have used up their budget
      * for this event loop iteration. The core then postpones the messages that need them. */
@@ -187,7 +179,7 @@ struct paxos_config {
     /* For tests: acquire a hash slot without first asking its owner to finish pending
      * writes. */
     bool always_preempts;
-    enum paxos_rule disabled_rule; /* The rule to disable; PAXOS_RULE_NONE in production. */
+    enum paxos_rule disabled_rule; /* PAXOS_RULE_NONE in production. */
 };
 
 struct paxos;
@@ -320,7 +312,7 @@ MUST_USE bool paxos_receive(struct paxos *p, struct server_id from, struct bytes
 struct paxos_batch {
     struct server_id to;
     struct bytes body;
-    /* A large payload to send after `body` without copying. far.block is NULL if there is
+    /* A large payload to send after `body` without copying. external.block is NULL if there is
      * none. */
     struct external_section external;
 };
@@ -395,8 +387,8 @@ struct paxos_info {
     /* Number of times in the last minute that this server lost a hash slot to a competing
      * proposer (counts.ballot_conflicts). */
     uint64_t ballot_conflicts_recent;
-    uint64_t slots_owned; /* Number of hash slots that this server owns. */
-    uint64_t n_waiting;   /* Number of requests that are waiting for a majority. */
+    uint64_t slots_owned;
+    uint64_t n_waiting; /* Number of requests that are waiting for a majority. */
 };
 /* Returns the core's statistics. */
 struct paxos_info paxos_info(const struct paxos *p, struct instant now);

@@ -2,21 +2,20 @@
 /* The internal state of the Paxos core, and the functions that its files share. Only
  * src/replication/paxos, its tests and the simulator's checkers may include this file.
  *
- * Each hash slot (bucket) runs its own instance of Paxos. A round is a proposal number,
- * and a ballot is a round plus the number of a write in that round. The owner of a hash
- * slot is the server that has completed Phase 1 for the slot. paxos.h defines the other
- * terms.
+ * Each hash slot runs its own instance of Paxos. A round is a proposal number, and a ballot is a
+ * round plus the number of a write in that round. The owner of a hash slot is the server that has
+ * completed Phase 1 for the slot. paxos.h defines the other terms.
  *
  * These invariants hold between calls:
  *
- *  P1  A round is used only once. A new round is higher than every round promised on this
- *      server, and its first write is sent only after this server's own promise is
- *      durable.
- *  P2  The owner of a hash slot has the state that it last sent to the acceptors.
- *  P3  paxos_slot_ensure.durable is the hash slot's state after its last durable log entry.
- *  P4  An owner's pending writes are listed in the order of their ballot numbers.
- *  P5  A promise, acknowledgement or read confirmation is sent only when the state that
- *      it reports is durable.
+ *   P1  A round is used only once. A new round is higher than every round promised on
+ *       this server, and its first write is sent only after this server's own promise
+ *       is durable.
+ *   P2  The owner of a hash slot has the state that it last sent to the acceptors.
+ *   P3  paxos_slot.durable is the hash slot's state after its last durable log entry.
+ *   P4  An owner's pending writes are listed in the order of their ballot numbers.
+ *   P5  A promise, acknowledgement or read confirmation is sent only when the state
+ *       that it reports is durable.
  *
  * A set of members is stored as a bit mask, indexed by position in paxos.members. */
 #pragma once
@@ -49,7 +48,7 @@ enum paxos_msg_kind {
     PAXOS_MSG_END,
 };
 
-/* The requested round of a REFUSED that precedes a negative SEEN. No server uses it. */
+/* The requested round of a REFUSED that precedes a negative READ_REPLY. No server uses it. */
 enum { ROUND_OF_READ = 1 };
 
 /* The acceptor state of one hash slot, apart from its keys. */
@@ -86,9 +85,10 @@ struct paxos_proposer {
     enum proposer_phase phase;
     /* When this server completed Paxos Phase 1 and so became the hash slot's owner. */
     struct instant owned_since;
-    struct instant prefetch_until; /* paxos.prefetch_until at the time `owned_since`. */
-    struct instant sent_at;        /* When the last ASK was sent, or Phase 1 began. */
-    uint64_t round;                /* 0 until this server has logged its own promise. */
+    /* The value of paxos.prefetch_until at the time `owned_since`. */
+    struct instant prefetch_until;
+    struct instant sent_at; /* When the last TURN_REQUEST was sent, or Phase 1 began. */
+    uint64_t round;         /* 0 until this server has logged its own promise. */
     /* Bit masks of the members that may have pending writes (turns.c), and of those that
      * are known to have stopped writing. */
     uint32_t rivals, stopped;
@@ -97,13 +97,12 @@ struct paxos_proposer {
     uint32_t promised;
     /* The highest accepted ballot that the members have reported in their promises. */
     struct ballot highest_ballot;
-    /* The index in paxos.members of the member that reported the highest accepted ballot,
-     * `highest_ballot`. */
+    /* The index in paxos.members of the member that reported `highest_ballot`. */
     uint32_t highest_member;
     /* Number of retries while acquiring the hash slot. Once this server owns the slot,
      * the number of resends of a write since the last acknowledgement. */
     uint32_t n_retries;
-    uint32_t n_fetch_timeouts; /* Number of FETCH requests that have timed out. */
+    uint32_t n_fetch_timeouts;
     /* In PROPOSER_AWAITING_TURN: how often the holder has changed, and how often this server has
      * been referred to another server since the last change. */
     uint32_t n_holder_changes, n_redirects;
@@ -170,7 +169,7 @@ struct paxos_ticket {
      * slot. */
     uint64_t number;
     struct paxos_ticket *next;
-    /* Used for a read of named keys (`is_read`) or of a range of hash slots (`is_survey`). */
+    /* The request reads named keys (`is_read`) or a range of hash slots (`is_survey`). */
     bool is_read, is_survey;
     /* Bit masks of the members that confirmed this server's local read (`agree`), and of
      * those that declined to confirm it (`differ`). */
@@ -193,14 +192,14 @@ struct paxos_message {
     uint32_t from; /* The sender's position in paxos.members. */
     uint64_t epoch;
     uint32_t slot;
-    /* A proposal number (round). Other message kinds reuse the field: READ, SEEN, SURVEY
-     * and BALLOTS for the request (ticket) id, and LEFT for a server id. */
+    /* A proposal number (round). Other message kinds reuse the field: READ, READ_REPLY, SURVEY and
+     * BALLOTS for the request (ticket) id, and HOLDER for a server id. */
     uint64_t round;
     /* In REFUSED, the promised proposal number (round). In READ, the round of the
      * reader's accepted state. In SURVEY and BALLOTS, the last hash slot of the range. */
     uint64_t promised;
     struct ballot ballot, deleted;
-    /* In SEEN, the versions match. In BALLOTS, the request's epoch is on disk. */
+    /* In READ_REPLY, the versions match. In BALLOTS, the request's epoch is on disk. */
     uint8_t agrees;
     struct bytes body;
     struct block *block; /* The reference-counted buffer that contains `body`, or NULL. */
@@ -218,16 +217,16 @@ struct paxos_pending_reply {
 struct paxos_member {
     struct server_id id;
     bool is_connected;
-    /* True if the member did not reply to an ASK or a PREPARE and has sent nothing since.
+    /* True if the member did not reply to a TURN_REQUEST or a PREPARE and has sent nothing since.
      * This server then acquires the member's hash slots without waiting. */
     bool is_unresponsive;
-    struct instant connected_at; /* When the connection to the member came up. */
-    struct instant received_at;  /* When the member's last message arrived. */
+    struct instant connected_at;
+    struct instant received_at; /* When the member's last message arrived. */
     /* The encoded messages that are queued for this member in the current event loop
      * iteration. */
     struct buf msg_buf;
-    /* Number of bytes at the start of `msg_buf` that already belong to an outgoing message
-     * in paxos.msgs. */
+    /* Number of bytes at the start of `msg_buf` that already belong to an outgoing batch in
+     * paxos.msgs. */
     size_t batched_bytes;
 };
 
@@ -262,9 +261,9 @@ struct paxos {
     struct paxos_member members[PAXOS_MEMBERS_MAX];
     /* `self` is this server's position in `members`, or n_members for a non-member. */
     uint32_t n_members, self;
-    /* Bit masks over `members`. A quorum needs a majority of sets[0], the current member
-     * list. During a membership change, a quorum also needs a majority of sets[1], the
-     * old list; otherwise sets[1] is 0. */
+    /* Bit masks over `members`. A quorum needs a majority of member_sets[0], the current member
+     * list. During a membership change, a quorum also needs a majority of member_sets[1], the old
+     * list; otherwise member_sets[1] is 0. */
     uint32_t member_sets[2];
 
     struct hmap slots;
@@ -300,7 +299,7 @@ struct paxos {
     struct paxos_batch *msgs;
     uint32_t n_msgs, msgs_cap;
     struct buf scratch;
-    /* True if `msgs` has been handed to the caller and must be cleared before reuse. */
+    /* True if `msgs` has been returned to the caller and must be cleared before reuse. */
     bool msgs_returned;
     bool progressed;
     /* The statistics that paxos_info() returns. That function computes
@@ -332,7 +331,7 @@ static inline bool paxos_may_confirm_read(const struct paxos *p, const struct pa
            !paxos_rule_is_on(p, RULE_REFUSED_WRITE);
 }
 
-/* Sets the timer of `proposer` to expire after `ns`. */
+/* Sets the proposer's timer to expire after `ns`. */
 static inline void paxos_set_timer(struct paxos *p, struct paxos_proposer *proposer, uint64_t ns)
 {
     heap_set(&p->timers, &proposer->timer, p->now.ns + ns);
@@ -385,8 +384,8 @@ void paxos_backlog_resume(struct paxos *p);
 void paxos_backlog_free(struct paxos *p);
 
 /* ---- acceptor.c ---- */
-/* Handles a PREPARE, FETCH, ACCEPT, FILL, READ or ASK request. Returns false if the
- * request is malformed. */
+/* Handles a PREPARE, FETCH, ACCEPT, FILL, READ or TURN_REQUEST message. Returns false if the
+ * message is malformed. */
 bool paxos_handle_request(struct paxos *p, const struct paxos_message *m);
 
 /* ---- proposer.c ---- */
@@ -405,8 +404,8 @@ bool paxos_count_conflict(struct paxos *p, const struct paxos_proposer *proposer
 /* Stops proposing for the hash slot, if another server's proposal number
  * `round` is higher than this server's. */
 void paxos_on_competing_round(struct paxos *p, struct paxos_slot *state, uint64_t round);
-/* Called when a log entry of the hash slot `state` has become durable. If this server is the
- * slot's proposer, counts its own promise or acceptance towards the majority. */
+/* Called when a log entry of the hash slot has become durable. If this server is the slot's
+ * proposer, counts its own promise or acceptance towards the majority. */
 void paxos_on_slot_durable(struct paxos *p, struct paxos_slot *state);
 /* Runs the expired proposer timers and fails the reads that have timed out. */
 void paxos_run_timers(struct paxos *p);
@@ -429,10 +428,10 @@ uint64_t paxos_write_noop(struct paxos *p, uint32_t slot);
 bool paxos_slot_is_idle(const struct paxos *p, const struct paxos_slot *state);
 /* Returns true if the hash slot's holder is another server, and is reachable. */
 bool paxos_holder_is_reachable(const struct paxos *p, const struct paxos_slot *state);
-/* Sends ASK to the holder, or to `everyone`, and waits for this server's turn. Starts
+/* Sends TURN_REQUEST to the holder, or to `everyone`, and waits for this server's turn. Starts
  * Phase 1 instead unless paxos_holder_is_reachable(). */
 void paxos_request_turn(struct paxos *p, struct paxos_slot *state, bool everyone);
-/* Handles the timer in PROPOSER_AWAITING_TURN: asks again, or preempts the holder. */
+/* Handles the timer in PROPOSER_AWAITING_TURN: repeats the request, or preempts the holder. */
 void paxos_on_turn_timeout(struct paxos *p, struct paxos_proposer *proposer);
 /* Makes the proposer of `round` the holder and returns true, unless this server already
  * knows that round or a higher one. */
@@ -445,10 +444,10 @@ void paxos_begin_turn(struct paxos *p, struct paxos_proposer *proposer);
 bool paxos_turn_is_over(const struct paxos *p, const struct paxos_proposer *proposer);
 /* Sets the timer for paxos_try_release_slot(), if other servers wait and no write is pending. */
 void paxos_schedule_release(struct paxos *p, struct paxos_proposer *proposer);
-/* Passes the hash slot to the next waiting member, if it is time for that. Returns true
- * if so; `proposer` has then been freed. */
+/* Passes the hash slot to the next waiting member, if it is time for that. Returns true if so;
+ * `proposer` has then been freed. */
 bool paxos_try_release_slot(struct paxos *p, struct paxos_proposer *proposer);
-/* These functions handle the messages ASK and LEFT. */
+/* These functions handle the messages TURN_REQUEST and HOLDER. */
 void paxos_on_turn_request(struct paxos *p, const struct paxos_message *m,
                            struct paxos_slot *state);
 void paxos_on_holder_message(struct paxos *p, const struct paxos_message *m,
@@ -457,8 +456,8 @@ void paxos_on_holder_message(struct paxos *p, const struct paxos_message *m,
 void paxos_stop_waiting_for_member(struct paxos *p, uint32_t member);
 /* Returns the members that may have pending writes, as far as this acceptor knows. */
 uint32_t paxos_known_rivals(const struct paxos *p, const struct paxos_slot *state);
-/* Replies RIVALS to the PREPARE `m`, unless the PROMISE will say the same. Call this
- * before logging the promise. */
+/* Replies RIVALS to the PREPARE `m`, unless the PROMISE will report the same. Call this before
+ * logging the promise. */
 void paxos_send_rivals(struct paxos *p, const struct paxos_message *m,
                        const struct paxos_slot *state);
 /* Records the rivals that a PROMISE or RIVALS names, and that its sender has stopped. */

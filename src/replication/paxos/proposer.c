@@ -1,22 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The proposer role of MODE paxos: acquiring a hash slot (bucket), writing, and
- * confirming reads. A write goes through these steps; an owner repeats only the last one.
+/* The proposer role of MODE paxos: acquiring a hash slot, writing, and confirming reads. A write
+ * goes through these steps; an owner repeats only the last one.
  *
- *   1. Wait for a turn, if other servers use the slot (turns.c).
+ *   1. Wait for a turn, if other servers use the slot (round_robin.c).
  *   2. Send PREPARE to all members and wait for a majority of promises (Phase 1).
  *   3. FETCH the state with the highest accepted ballot, unless this server has it.
  *   4. Send ACCEPT to all members and wait for a majority to accept (Phase 2).
  *
- * The local acceptor gets no messages. Its promise or acceptance counts when the
- * corresponding entry in the local log becomes durable. */
+ * The local acceptor gets no messages. Its promise or acceptance counts when the corresponding
+ * entry in the local log becomes durable. */
 #include "data/effect.h"
 #include "replication/paxos/paxos_state.h"
 
 enum {
     BACKOFF_DOUBLINGS_MAX = 6,
-    /* Losing a hash slot to another proposer counts as a ballot conflict, and lengthens
-     * the backoff, unless this server had owned the slot for longer than this multiple of
-     * the initial backoff time (backoff_ns). */
+    /* Losing a hash slot to another proposer counts as a ballot conflict, and lengthens the
+     * backoff, unless this server had owned the slot for longer than this multiple of
+     * backoff_ns. */
     STABLE_OWNER_BACKOFFS = 64,
     /* The resend timeout grows by this much per payload byte, to allow for the transfer
      * time of a large write. */
@@ -38,8 +38,7 @@ static void broadcast(struct paxos *p, const struct paxos_message *m)
         if (i != p->self) paxos_send(p, i, m);
 }
 
-/* Returns true if this server is a member and has the latest member list that it has
- * heard of. */
+/* Returns true if this server is a member and has the member list of the highest known epoch. */
 static bool may_propose(const struct paxos *p)
 {
     return p->self < p->n_members && p->epoch_known == p->epoch;
@@ -500,8 +499,8 @@ static void on_refused(struct paxos *p, const struct paxos_message *m, struct pa
         return;
     }
     paxos_observe_round(p, state, m->promised);
-    /* If the reply has a newer member list version, this call gives up the hash slot and
-     * frees b->proposer, so the next line checks b->proposer for NULL. */
+    /* If the reply has a newer member list version, this call gives up the hash slot and frees
+     * state->proposer, so the code below checks that pointer for NULL. */
     paxos_observe_epoch(p, m->epoch);
     const struct paxos_proposer *proposer = state->proposer;
     if (proposer != NULL && proposer->round == m->round && proposer->phase != PROPOSER_BACKOFF &&

@@ -1,28 +1,27 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Surveys confirm a read of a range of hash slots (buckets), such as KEYS or DBSIZE.
+/* Surveys confirm a read of a range of hash slots, such as KEYS or DBSIZE.
  *
- * paxos_confirm_read() compares named keys, and so cannot detect a key that this server has
- * missed. A survey instead asks each member for its ballot of every hash slot in the
- * range, and compares these with the ballots that the local read saw. The read is
- * confirmed if the state that the read saw in each hash slot is both
+ * paxos_confirm_read() compares named keys, and so cannot detect a key that this server has missed.
+ * A survey instead requests each member's ballot of every hash slot in the range, and compares
+ * these with the ballots that the local read saw. The read is confirmed if the state that the read
+ * saw in each hash slot is both
  *
  *    chosen   a majority has accepted its ballot, or a later ballot with the same
  *             proposal number (round);
  *    recent   a majority has no higher ballot, so no acknowledged write is missing.
  *
- * Otherwise this server catches up. The server waits briefly for writes in flight, and
- * then "repairs" each remaining hash slot by acquiring the slot and making an empty
- * write. The survey then reports PAXOS_LOST, and the caller evaluates the read again.
+ * Otherwise this server catches up. The server waits briefly for writes in flight, and then
+ * "repairs" each remaining hash slot by acquiring the slot and making an empty write. The survey
+ * then reports PAXOS_LOST, and the caller evaluates the read again.
  *
- * Under load some member is always ahead in some hash slot, so the second attempt would
- * fail like the first. The second attempt therefore skips the test for "recent". That is
- * safe, because after the catch-up this server has every write that was acknowledged
- * before the request arrived.
+ * Under load some member is always ahead in some hash slot, so the second attempt would fail like
+ * the first. The second attempt therefore skips the test for "recent". That is safe, because after
+ * the catch-up this server has every write that was acknowledged before the request arrived.
  *
- * A "census" uses the same messages to find the hash slots that a membership change can
- * skip, because no member of a majority has a write there. A member counts only if the
- * current epoch is on its disk. Otherwise the member could still accept a write from an
- * earlier epoch, and that write could succeed with the old members alone. */
+ * A "census" uses the same messages to find the hash slots that a membership change can skip,
+ * because no member of a majority has a write there. A member counts only if the current epoch is
+ * on its disk. Otherwise the member could still accept a write from an earlier epoch, and that
+ * write could succeed with the old members alone. */
 #include "replication/paxos/paxos_state.h"
 
 enum {

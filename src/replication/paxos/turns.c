@@ -1,26 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Makes the servers that want the same hash slot (bucket) own it in turn.
+/* Makes the servers that want the same hash slot own it in turn.
  *
- * Paxos lets any server preempt the owner of a slot. With preemption alone, the nearest
- * servers always win, and the losers' pending writes are discarded. So the right to run
- * Phase 1 is passed around like a token. The "holder" is the server that has this right:
- * the proposer of the highest known round, or the server to which it passed the slot.
+ * Paxos lets any server preempt the owner of a slot. With preemption alone, the nearest servers
+ * always win, and the losers' pending writes are discarded. So the right to run Phase 1 is passed
+ * around like a token. The "holder" is the server that has this right: the proposer of the highest
+ * known round, or the server to which it passed the slot.
  *
- *   1. A server that wants a busy slot sends ASK to all members. Every member records the
- *      request until the sender's PREPARE arrives. Any future holder therefore knows who
- *      is waiting, however far away that server is.
- *   2. The holder replies QUEUED. The other members reply LEFT and name the holder.
- *   3. The holder finishes its writes. It then sends LEFT to the waiting members and names
- *      the next of them in the member list.
+ *   1. A server that wants a busy slot sends TURN_REQUEST to all members. Every member
+ *      records the request until the sender's PREPARE arrives. Any future holder
+ *      therefore knows who is waiting, however far away that server is.
+ *   2. The holder replies QUEUED. The other members reply HOLDER and name the holder.
+ *   3. The holder finishes its writes. It then sends HOLDER to the waiting members and
+ *      names the next of them in the member list.
  *
- * A waiting server preempts a holder that is disconnected, does not reply, or does not
- * pass the slot on. An idle slot is acquired without asking.
+ * A waiting server preempts a holder that is disconnected, does not reply, or does not pass the
+ * slot on. An idle slot is acquired without a TURN_REQUEST.
  *
- * Two servers can still run Phase 1 concurrently, for example for an idle slot. The one
- * with the lower round may have started to write. Such a server is a "rival": it owns the
- * slot's latest state, or has sent a PREPARE since. The acceptors report the rivals, and
- * Phase 1 waits until each reachable rival has stopped and reported its last write. The
- * new owner then continues from that write, so no write is discarded.
+ * Two servers can still run Phase 1 concurrently, for example for an idle slot. The one with the
+ * lower round may have started to write. Such a server is a "rival": it owns the slot's latest
+ * state, or has sent a PREPARE since. The acceptors report the rivals, and Phase 1 waits until each
+ * reachable rival has stopped and reported its last write. The new owner then continues from that
+ * write, so no write is discarded.
  *
  * Safety depends on none of these rules. */
 #include "replication/paxos/paxos_state.h"
@@ -67,7 +67,8 @@ static void send_to_members(struct paxos *p, uint32_t members, const struct paxo
         if (i != p->self && (members & member_bit(i))) paxos_send(p, i, m);
 }
 
-/* Marks those of `members` as silent that have sent nothing since `proposer` sent its request. */
+/* Marks those of `members` as unresponsive that have sent nothing since `proposer` sent its
+ * request. */
 static void mark_unresponsive(struct paxos *p, const struct paxos_proposer *proposer,
                               uint32_t members)
 {
@@ -249,7 +250,7 @@ bool paxos_try_release_slot(struct paxos *p, struct paxos_proposer *proposer)
     return true;
 }
 
-/* ---- the messages ASK and LEFT ---- */
+/* ---- the messages TURN_REQUEST and HOLDER ---- */
 
 static bool is_proposing(const struct paxos_proposer *proposer)
 {

@@ -50,13 +50,12 @@ static void reject_append(struct raft *raft, const struct raft_msg *msg)
     raft->ack.hint_term = raft_log_term(&raft->log, hint);
 }
 
-/* Handles a conflict with the leader's log at or below the commit index, and returns whether
- * this replica has diverged (`is_diverged`).
+/* Handles a conflict with the leader's log at or below the commit index, and returns whether this
+ * replica has diverged.
  *
- * Raft normally rules out such a conflict, so one of the logs is corrupt. Truncating
- * could destroy committed data, so the message is only counted and ignored. The exception
- * is a leader from a newer epoch, which means that a forced failover has deliberately
- * given up these entries. */
+ * Raft normally rules out such a conflict, so one of the logs is corrupt. Truncating could destroy
+ * committed data, so the message is only counted and ignored. The exception is a leader from a
+ * newer epoch, which means that a forced failover has deliberately given up these entries. */
 static bool check_divergence(struct raft *raft, const struct raft_msg *msg)
 {
     const struct term ours = raft_log_term(&raft->log, raft->commit);
@@ -66,8 +65,8 @@ static bool check_divergence(struct raft *raft, const struct raft_msg *msg)
     return raft->is_diverged;
 }
 
-/* Handles a conflict at or below the commit index. The logs agree up to index `last_match`, so a
- * diverged replica reports the later entries as discarded. */
+/* Handles a conflict at or below the commit index. The logs agree up to `last_match`, so a diverged
+ * replica reports the later entries as discarded. */
 static void on_committed_conflict(struct raft *raft, const struct raft_msg *msg,
                                   struct log_index last_match)
 {
@@ -86,11 +85,10 @@ static void on_compacted_conflict(struct raft *raft, const struct raft_msg *msg)
     raft->divergence_point_unknown = check_divergence(raft, msg);
 }
 
-/* Rejects an AppendEntries request whose prevLogIndex conflicts with a committed entry,
- * which can happen after a forced failover. Unlike reject_append(), this function lets the hint
- * (the index that the leader should try next) go below the commit index. The leader then
- * probes backward to the last matching entry, which shows exactly which entries are
- * lost. */
+/* Rejects an AppendEntries request whose prevLogIndex conflicts with a committed entry, which can
+ * happen after a forced failover. Unlike reject_append(), this function lets the hint (the index
+ * that the leader should try next) go below the commit index. The leader then probes backward to
+ * the last matching entry, which shows exactly which entries are lost. */
 static void reject_append_below_commit(struct raft *raft, const struct raft_msg *msg)
 {
     const struct log_index below = {msg->index.v - 1};
@@ -155,10 +153,9 @@ static void accept_append(struct raft *raft, const struct raft_msg *msg, struct 
      * our commit index. */
     const uint64_t known = msg->commit.v < raft->verified.v ? msg->commit.v : raft->verified.v;
     if (known > raft->commit.v) raft->commit.v = known;
-    /* `applied_before_restart` is an upper bound on the index that this replica applied before its
-     * last restart. A leader that has committed an entry of its own term knows the true commit
-     * index, and only committed entries were applied. So the bound can be lowered to the leader's
-     * commit index. */
+    /* A leader that has committed an entry of its own term knows the true commit index, and only
+     * committed entries were applied. So `applied_before_restart`, which is an upper bound, can be
+     * lowered to the leader's commit index. */
     if (msg->commit.v < raft->applied_before_restart.v &&
         raft_log_term(&raft->log, msg->commit).v == msg->term.v)
         raft->applied_before_restart = msg->commit;
@@ -403,9 +400,9 @@ struct instant raft_delayed_ack_deadline(const struct raft *raft)
                                              : UINT64_MAX};
 }
 
-/* This function must run after output_disk_write(), which assigns a sequence number (mark) to
- * this iteration's disk write. The acknowledgement carries that number, so that it is
- * sent only once the write is durable. */
+/* This function must run after output_disk_write(), which assigns a sequence number to this
+ * iteration's disk write. The acknowledgement carries that number, so that it is sent only once the
+ * write is durable. */
 void raft_follower_send_reply(struct raft *raft)
 {
     const struct raft_pending_ack *ack = &raft->ack;

@@ -1,29 +1,27 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Idle groups: a Raft group without work exchanges no messages and runs no timers. This
- * lets a server host many groups cheaply.
+/* Idle groups: a Raft group without work exchanges no messages and runs no timers. This lets a
+ * server host many groups cheaply.
  *
- * When every member has the whole log, all entries are committed, and no request has
- * arrived for idle_after_ns, the leader sends a final append with RAFT_IDLE. The leader
- * then stops its heartbeats and CheckQuorum. A follower whose log matches that append
- * stops its election timer.
+ * When every member has the whole log, all entries are committed, and no request has arrived for
+ * idle_after_ns, the leader sends a final append with RAFT_IDLE. The leader then stops its
+ * heartbeats and CheckQuorum. A follower whose log matches that append stops its election timer.
  *
- * Failure detection then moves to the caller, which monitors servers instead of groups.
- * Each server sends "idle heartbeats" that confirm, for all its idle groups at once, that
- * it still leads them in the same terms. The caller reports a broken connection with
- * RAFT_PEER_LOST, an unreachable server with RAFT_PEER_UNREACHABLE, and a leader that is no longer
- * confirmed with RAFT_WAKE.
+ * Failure detection then moves to the caller, which monitors servers instead of groups. Each server
+ * sends "idle heartbeats" that confirm, for all its idle groups at once, that it still leads them
+ * in the same terms. The caller reports a broken connection with RAFT_PEER_LOST, an unreachable
+ * server with RAFT_PEER_UNREACHABLE, and a leader that is no longer confirmed with RAFT_WAKE.
  *
- * Waking is always safe: a replica that wakes needlessly only runs its timers until the
- * group is idle again. Any unexpected event therefore wakes the replica. A leader that
- * wakes immediately sends an append without RAFT_IDLE, which wakes the followers.
+ * Waking is always safe: a replica that wakes needlessly only runs its timers until the group is
+ * idle again. Any unexpected event therefore wakes the replica. A leader that wakes immediately
+ * sends an append without RAFT_IDLE, which wakes the followers.
  *
- * A disconnected member (`is_disconnected`) that has not replied for an election timeout does not
- * keep the group awake. The leader wakes when that member reconnects.
+ * A disconnected member that has not replied for an election timeout does not keep the group awake.
+ * The leader wakes when that member reconnects.
  *
- * The idea comes from quiescence in CockroachDB and hibernating regions in TiKV. The
- * difference is that an idle heartbeat confirms a set of (group, term) pairs, which
- * sender and receiver track independently. A leader that was deposed or restarted is
- * therefore not considered active merely because its server is up. */
+ * The idea comes from quiescence in CockroachDB and hibernating regions in TiKV. The difference is
+ * that an idle heartbeat confirms a set of (group, term) pairs, which sender and receiver track
+ * independently. A leader that was deposed or restarted is therefore not considered active merely
+ * because its server is up. */
 #include "replication/raft/raft_state.h"
 #include "replication/raft/timing.h"
 
@@ -41,8 +39,8 @@ static void restart_timers_after_idle(struct raft *raft)
     raft_idle_record_activity(raft);
     raft->lag_start_at = raft->now;
     if (raft->role != RAFT_LEADER) {
-        /* While the group was idle, the leader's server kept confirming the leadership
-         * with server-level heartbeats, so the leader counts as just heard from. */
+        /* While the group was idle, the leader's server kept confirming the leadership with
+         * server-level heartbeats, so the last contact with the leader is now. */
         raft->leader_contact_at = raft->now;
         raft_reset_election_timer(raft);
         return;

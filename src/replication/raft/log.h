@@ -98,9 +98,8 @@ struct log_index raft_log_append(struct raft_log *log, struct term term, enum ra
 /* Appends an entry of which only the term is recorded, like an old entry whose payload is
  * only on disk. The log must have no entries in memory. */
 void raft_log_append_term_only(struct raft_log *log, struct term term);
-/* Prepends the terms in `older` to `log`, so that `log` also knows the terms of those
- * older entries. The last index of `older` must be log->base, the index just before the
- * first entry of `log`. Frees the contents of `older`. */
+/* Prepends the terms in `older` to `log`. The last index of `older` must be log->base, the index
+ * just before the first entry of `log`. Frees the contents of `older`. */
 void raft_log_prepend_terms(struct raft_log *log, struct raft_log *older);
 /* Removes all entries after index `last`. */
 void raft_log_truncate(struct raft_log *log, struct log_index last);

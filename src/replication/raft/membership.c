@@ -96,9 +96,8 @@ static uint32_t election_quorum_size(const struct raft *raft, const struct voter
     return set->n - set->rules->commit_quorum + 1;
 }
 
-/* Returns the value that `field` selects (the match index, for example) for member `id`.
- * Returns 0 for a peer that needs repair after losing data, so that the peer counts in no
- * quorum. */
+/* Returns the value of `field` (the match index, for example) for member `id`. Returns 0 for a peer
+ * that needs repair after losing data, so that the peer counts in no quorum. */
 static uint64_t member_field_value(const struct raft *raft, enum raft_quorum_field field,
                                    struct server_id id)
 {
@@ -129,8 +128,7 @@ static void insert_sorted(uint64_t *sorted, uint32_t n, uint64_t v)
     sorted[n] = v;
 }
 
-/* Returns the highest value that a quorum of `set` has reached. `field` selects the value
- * to compare, such as the match index. */
+/* Returns the highest value of `field` that a quorum of `set` has reached. */
 static uint64_t voter_set_quorum_value(const struct raft *raft, enum raft_quorum_field field,
                                        const struct voter_set *set)
 {
@@ -178,10 +176,10 @@ static bool learner_counts_for_ack(const struct raft *raft, const struct raft_ru
     return peer == NULL || rules->ack != RAFT_ACK_ALL || !peer->is_catching_up;
 }
 
-/* Returns the highest value of `field` (the match index, for example) that both the leader
- * and set->rules->ack followers have reached. Returns the commit index if the rules allow
- * no client replies before commit. A leader that is not in `set` is being removed from
- * the group, so its own log does not count and the commit index is used in its place. */
+/* Returns the highest value of `field` (the match index, for example) that both the leader and
+ * set->rules->ack followers have reached. Returns the commit index if the rules allow no client
+ * replies before commit. A leader that is not in `set` is being removed from the group, so its own
+ * log does not count and the commit index is used in its place. */
 static uint64_t ack_rule_value(const struct raft *raft, enum raft_quorum_field field,
                                const struct raft_members *c, const struct voter_set *set)
 {
@@ -280,9 +278,9 @@ bool raft_has_enough_followers(const struct raft *raft)
 
 /* ---- votes ---- */
 
-/* Counts the votes of one voter set. The candidate wins with a quorum of voters that have
- * lost no data, or with the votes of all voters; see "Power loss" in trust.h. Sets
- * *unsure if the votes from voters that have lost no data do not form a quorum. */
+/* Counts the votes of one voter set. The candidate wins with a quorum of voters that have lost no
+ * data, or with the votes of all voters; see "Power loss" in trust.h. Sets `*needs_unanimity` if
+ * the votes from voters that have lost no data do not form a quorum. */
 static enum raft_vote_result tally_voter_set(const struct raft *raft, const struct voter_set *set,
                                              bool *needs_unanimity)
 {

@@ -34,9 +34,9 @@ static void push_pending_write(struct raft *raft, struct raft_write write)
     *pending_write_at(raft, raft->n_writes - 1) = write;
 }
 
-/* Searches the pending disk writes for the first one that covers `index`. If the log was
- * truncated after a write was issued, the write covers only the entries that remain,
- * because clamp_indexes() has lowered the write's `upto`. */
+/* Searches the pending disk writes for the first one that covers `index`. If the log was truncated
+ * after a write was issued, the write covers only the entries that remain, because clamp_indexes()
+ * has lowered the write's `upto`. */
 uint64_t raft_write_seq_for_index(const struct raft *raft, struct log_index index)
 {
     if (index.v <= raft->durable.v) return 0;
@@ -748,8 +748,7 @@ struct raft *raft_new(const struct raft_settings *settings, const struct raft_st
     raft->discarded_bytes = buf_new(raft->mem);
     raft_log_init(&raft->log, raft->mem, start->base, start->base_term);
     raft->commit = raft->applied = raft->durable = raft->verified = start->base;
-    /* `applied_before_restart` is an upper bound on the log index that this replica had applied
-     * before its restart. Assume the maximum until raft_finish_restore() computes the bound. */
+    /* Assume the maximum until raft_finish_restore() computes a better upper bound. */
     raft->applied_before_restart.v = UINT64_MAX;
     raft_membership_init(raft, &start->config);
     raft_restore_term(raft, start->base_term);
@@ -909,8 +908,8 @@ static void check_progress_invariants(const struct raft *raft)
 static void check_write_and_config_lists(const struct raft *raft)
 {
     for (uint32_t i = 0; i < raft->n_writes; i++) {
-        /* No pending disk write covers an index beyond the end of the log, and the
-         * writes' sequence numbers (marks) increase (I3 in raft_state.h). */
+        /* No pending disk write covers an index beyond the end of the log, and the writes' sequence
+         * numbers increase (I3 in raft_state.h). */
         check(pending_write_at(raft, i)->upto.v <= raft->log.last.v);
         check(i == 0 || pending_write_at(raft, i - 1)->seq < pending_write_at(raft, i)->seq);
     }

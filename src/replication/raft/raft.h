@@ -1,36 +1,34 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The Raft core: one replica of one Raft group, as a state machine without I/O.
  *
- * The core decides what the log contains and which entries are committed. Entries are
- * opaque to the core. The caller (src/shard) writes them to disk, sends messages and
- * applies committed entries. MODE primary (leader-follower) keyspaces use this same core
- * with different quorum rules; see struct raft_rules.
+ * The core decides what the log contains and which entries are committed. Entries are opaque to the
+ * core. The caller (src/shard) writes them to disk, sends messages and applies committed entries.
+ * MODE primary (leader-follower) keyspaces use this same core with different quorum rules; see
+ * struct raft_rules.
  *
- *      raft_step(event)     ─┐                 ┌─► entries and state to persist
- *      raft_propose()        ├─► struct raft ──┼─► messages to send
- *      raft_end_iteration() ─┘                 └─► commit index, confirmed reads, role
+ *   raft_step(event)     ─┐                 ┌─► entries and state to persist
+ *   raft_propose()        ├─► struct raft ──┼─► messages to send
+ *   raft_end_iteration() ─┘                 └─► commit index, confirmed reads, role
  *
- * Events and proposals only change the state. Once per event loop iteration,
- * raft_end_iteration() turns the accumulated changes into batched output: one disk write,
- * the messages for each peer, and at most one new read round.
+ * Events and proposals only change the state. Once per event loop iteration, raft_end_iteration()
+ * turns the accumulated changes into batched output: one disk write, the messages for each peer,
+ * and at most one new read round.
  *
- *      raft_step(raft, &message);            an event of kind RAFT_RECV
- *      raft_end_iteration(raft, now, &out);  then write, send and apply as `out` says
- *      raft_step(raft, &durable);            RAFT_DURABLE, once write out.write_seq is on disk
+ *   raft_step(raft, &message);            an event of kind RAFT_RECV
+ *   raft_end_iteration(raft, now, &out);  then write, send and apply what is in `out`
+ *   raft_step(raft, &durable);            RAFT_DURABLE, once out.write_seq is on disk
  *
- * Marks. Each disk write has a sequence number, called its mark. A message that may be
- * sent only after a write, such as a vote or an acknowledgement, carries that mark in
- * `after_write_seq`. The caller holds such messages, in order, until the write is durable. Marks
- * are never reused. If completions were reported by log index instead, the late
- * completion of an overwritten entry could be mistaken for that of its replacement (the
- * ABA problem).
+ * Disk writes. Each disk write has a sequence number, `write_seq`. A message that may be sent only
+ * after a write, such as a vote or an acknowledgement, carries that number in `after_write_seq`.
+ * The caller holds such messages, in order, until the write is durable. The numbers are never
+ * reused. If completions were reported by log index instead, the late completion of an overwritten
+ * entry could be mistaken for that of its replacement (the ABA problem).
  *
  * Read rounds. The leader numbers the heartbeat rounds of the ReadIndex protocol. Every
- * AppendEntries request ("append") carries the current round number, and the reply echoes
- * that number. See read.c.
+ * AppendEntries request ("append") carries the current round number, and the reply echoes that
+ * number. See read.c.
  *
- * Snapshots. The core decides who needs a snapshot and when; the caller transfers the
- * bytes.
+ * Snapshots. The core decides who needs a snapshot and when; the caller transfers the bytes.
  *
  *   1. If the leader's log no longer contains a follower's next entry, the leader lists
  *      the follower in raft_out.snapshots_wanted, once per transfer.
@@ -39,41 +37,40 @@
  *      that the follower can continue from the snapshot.
  *   3. The caller sends RAFT_SNAPSHOT messages, paced by the replies. Each message and
  *      each reply must first go through RAFT_RECV, which checks the term and the leader.
- *      The receiver accepts the bytes only if raft_should_accept_snapshot() then returns true.
- *   4. If raft_snapshot_discards_acked() returns true, the receiver saves its uncommitted entries,
- *      because they cannot be recovered after the switch. The receiver then switches its
- *      store to the snapshot and reports RAFT_SNAPSHOT_INSTALLED.
+ *      The receiver accepts the bytes only if raft_should_accept_snapshot() then returns
+ *      true.
+ *   4. If raft_snapshot_discards_acked() returns true, the receiver saves its
+ *      uncommitted entries, because they cannot be recovered after the switch. The
+ *      receiver then switches its store to the snapshot and reports
+ *      RAFT_SNAPSHOT_INSTALLED.
  *   5. The sender reports success or failure with RAFT_SNAPSHOT_SENT.
  *
- * Repair. Raft assumes that a server never loses acknowledged data. Here, a replica that
- * may have lost such data "needs repair" and is left out of quorums until the leader has
- * restored its log. See trust.h.
+ * Repair. Raft assumes that a server never loses acknowledged data. Here, a replica that may have
+ * lost such data "needs repair" and is left out of quorums until the leader has restored its log.
+ * See trust.h.
  *
- * Epochs. The high bits of a term are its epoch (base/ids.h). An epoch begins only with a
- * forced failover (FORCE), in which the meta shard, the Raft group that stores cluster
- * metadata, appoints a leader without the consent of a majority. RAFT_NEW_EPOCH fences the
- * old epoch: its terms are rejected, and only a replica with an entry of the new epoch
- * can be elected. The group therefore has no leader until RAFT_FORCED_FAILOVER appoints the first
- * leader and its configuration. That leader may lack committed entries. A replica that
- * had committed such entries has diverged (`is_diverged`) and must be rebuilt. The diverged
- * replica discards the entries after the point where the two logs last agree. If that
- * point has been compacted away, the caller must find it.
+ * Epochs. The high bits of a term are its epoch (base/ids.h). An epoch begins only with a forced
+ * failover (FORCE), in which the meta shard, the Raft group that stores cluster metadata, appoints
+ * a leader without the consent of a majority. RAFT_NEW_EPOCH fences the old epoch: its terms are
+ * rejected, and only a replica with an entry of the new epoch can be elected. The group therefore
+ * has no leader until RAFT_FORCED_FAILOVER appoints the first leader and its configuration. That
+ * leader may lack committed entries. A replica that had committed such entries has diverged and
+ * must be rebuilt. The diverged replica discards the entries after the point where the two logs
+ * last agree. If that point has been compacted away, the caller must find it.
  *
- * Staleness. A follower can measure its staleness without synchronized clocks. Each of
- * its replies carries a timestamp. The leader echoes that timestamp together with the
- * leader's last log index. Once the follower has applied that index, its state is at
- * least as recent as the timestamp. A partitioned leader keeps echoing for at most an
- * election timeout.
+ * Staleness. A follower can measure its staleness without synchronized clocks. Each of its replies
+ * carries a timestamp. The leader echoes that timestamp together with the leader's last log index.
+ * Once the follower has applied that index, its state is at least as recent as the timestamp. A
+ * partitioned leader keeps echoing for at most an election timeout.
  *
- * The core returns no errors; failures arrive as events or show up as timeouts. Messages
- * from peers are untrusted: an invalid message is ignored and counted in
- * raft_info.n_ignored. Events and payloads are borrowed for the duration of the call. Times
- * are nanoseconds since this server started, and log indexes start at 1. struct
- * raft_settings holds the limits, and raft_state.h lists the invariants I1 to I12.
+ * The core returns no errors; failures arrive as events or show up as timeouts. Messages from peers
+ * are untrusted: an invalid message is ignored and counted in raft_info.n_ignored. Events and
+ * payloads are borrowed for the duration of the call. Times are nanoseconds since this server
+ * started, and log indexes start at 1. struct raft_settings holds the limits, and raft_state.h
+ * lists the invariants I1 to I12.
  *
- * References: [RAFT] Ongaro and Ousterhout 2014; [THESIS] Ongaro 2014 (PreVote 9.6,
- * ReadIndex 6.4, leases 6.4.1, leadership transfer 3.10, joint consensus 4.3).
- * CheckQuorum follows etcd. */
+ * References: [RAFT] Ongaro and Ousterhout 2014; [THESIS] Ongaro 2014 (PreVote 9.6, ReadIndex 6.4,
+ * leases 6.4.1, leadership transfer 3.10, joint consensus 4.3). CheckQuorum follows etcd. */
 #pragma once
 
 #include "base/backpressure.h"
@@ -116,9 +113,9 @@ struct raft_rules {
     /* If true (DURABILITY memory), an entry counts as durable once written, without
      * waiting for fsync. */
     bool skips_fsync;
-    /* The size of the commit quorum, leader included, if less than a majority; 0 means a
-     * majority. An election among n voters then needs n - copies + 1 votes, so that every
-     * election quorum intersects every commit quorum, as in Flexible Paxos. */
+    /* The size of the commit quorum, leader included, if less than a majority; 0 means a majority.
+     * An election among n voters then needs n - commit_quorum + 1 votes, so that every election
+     * quorum intersects every commit quorum, as in Flexible Paxos. */
     uint8_t commit_quorum;
 };
 enum { RAFT_ACK_ALL = 255 };
@@ -179,7 +176,7 @@ enum raft_msg_kind {
     RAFT_TIMEOUT_NOW,
     RAFT_SNAPSHOT, /* One chunk of a snapshot. */
     RAFT_SNAPSHOT_REPLY,
-    RAFT_READ_INDEX, /* A follower asks for a read index for its pending reads. */
+    RAFT_READ_INDEX, /* A follower requests a read index for its pending reads. */
     RAFT_READ_INDEX_REPLY,
     RAFT_MSG_KIND_END,
 };
@@ -204,7 +201,7 @@ enum raft_msg_flag {
     RAFT_OFFERS_DIFFERENTIAL = 8,
     /* In RAFT_SNAPSHOT: the data is a message of an accepted differential snapshot. */
     RAFT_DIFFERENTIAL = 4,
-    RAFT_LAST_CHUNK = 16, /* In RAFT_SNAPSHOT: this is the last chunk. */
+    RAFT_LAST_CHUNK = 16, /* Only in RAFT_SNAPSHOT. */
     /* In an append: the leader serves lease reads, so the receiver must not vote for
      * another server for an election timeout. The reply echoes the flag. */
     RAFT_LEASE = 32,
@@ -252,8 +249,8 @@ struct raft_msg {
     const struct raft_entry *entries;
     /* In RAFT_SNAPSHOT, the chunk's bytes. The first chunk includes the configuration. */
     struct bytes data;
-    /* The sequence number (raft_out.write_seq) of a disk write that must be durable before the
-     * caller sends this message. 0 means send immediately. */
+    /* The disk write (raft_out.write_seq) that must be durable before the caller sends this
+     * message. 0 means send immediately. */
     uint64_t after_write_seq;
 };
 
@@ -344,7 +341,7 @@ struct raft_settings {
     uint64_t log_bytes_max; /* Limit on the bytes of log entries kept in memory. */
     uint64_t seed;
     struct mem *mem;
-    uint64_t boot_id; /* The machine's boot id, which changes on reboot; 0 if unknown. */
+    uint64_t boot_id; /* Changes when the machine reboots; 0 if unknown. */
     /* Mutants: each flag deliberately breaks one rule, so that tests can prove that they
      * detect the bug. All are false in production. */
     bool bug_commit_quorum_one_short, bug_vote_before_durable, bug_commit_old_term,
@@ -375,8 +372,8 @@ struct raft_start {
 enum raft_event_kind {
     RAFT_TICK = 1, /* Time has advanced to `now`; check the timers. */
     RAFT_RECV,     /* The message `msg` was received. */
-    /* All disk writes up to the sequence number `write_seq` (from raft_out.write_seq) are durable.
-     * Repeating the previous number reports that the disk is still making progress. */
+    /* All disk writes up to `write_seq` (from raft_out.write_seq) are durable. Repeating the
+     * previous number reports that the disk is still making progress. */
     RAFT_DURABLE,
     /* This server dropped outgoing messages to `peer`. A leader goes back to probing that
      * peer. */
@@ -455,8 +452,8 @@ struct raft_read_result {
 /* The output of raft_end_iteration(). Pointers are valid until the next call to the
  * core. */
 struct raft_out {
-    /* The disk write. The caller writes the state, then the entries, and reports
-     * RAFT_DURABLE with `write_seq`. */
+    /* The disk write. The caller writes the state, then the entries, and reports RAFT_DURABLE with
+     * `write_seq`. */
     bool write_state; /* True if `state` must be written, as one record. */
     struct raft_hard_state state;
     /* The range of entries to write, or 0 and 0 for none. Fetch them with
@@ -484,9 +481,9 @@ struct raft_out {
     const struct raft_entry *discarded;
     uint32_t n_discarded;
     bool discarded_are_lost; /* No leader can commit the discarded entries any more. */
-    /* On a leader, the number of the latest heartbeat round that a quorum has replied to.
-     * The caller may answer a read for which raft_request_read() returned at most this number,
-     * provided that the term has not changed since that call. */
+    /* On a leader, the number of the latest heartbeat round that a quorum has replied to. The
+     * caller may serve a read for which raft_request_read() returned at most this number, provided
+     * that the term has not changed since that call. */
     uint64_t confirmed_round;
     /* On a follower, the results of ReadIndex requests. */
     const struct raft_read_result *reads;
@@ -497,14 +494,14 @@ struct raft_out {
     uint32_t n_snapshots_wanted;
     struct server_id snapshots_wanted[RAFT_SNAPSHOTS_MAX];
     bool role_changed;
-    /* True if this replica has diverged: a forced failover appointed a leader that lacks
-     * entries which this replica has committed. See "Epochs" at the top of this file. */
+    /* A forced failover appointed a leader that is missing entries which this replica has
+     * committed. See "Epochs" at the top of this file. */
     bool is_diverged;
-    /* If a forced failover has overridden entries that this replica had committed
-     * (`is_diverged`), the range of those entries that are no longer in memory. They are
-     * missing from `discarded`, so the caller must read them from disk to save them. */
+    /* If this replica has diverged, the range of its overridden entries that are no longer in
+     * memory. They are missing from `discarded`, so the caller must read them from disk to save
+     * them. */
     struct log_index diverged_from, diverged_upto;
-    bool is_idle; /* True if the group is idle and needs no timer; see idle.c. */
+    bool is_idle; /* The group needs no timer; see idle.c. */
     /* On a leader, a peer that was found in this iteration to have lost acknowledged
      * entries, or 0. */
     struct server_id peer_with_data_loss;
@@ -530,10 +527,10 @@ void raft_restore_entry(struct raft *raft, const struct raft_entry *entry);
 void raft_restore_for_rejoin(struct raft *raft, const struct raft_hard_state *state);
 /* Restores a state record found on disk. A record with an older term is ignored. */
 void raft_restore_hard_state(struct raft *raft, const struct raft_hard_state *state);
-/* At startup, restores a write-ahead log record which says that a snapshot ending at
- * (index, term) was installed. If `clears_log` is true, that snapshot also discarded all
- * later entries. If the state machine's checkpoint is older than the snapshot, data was
- * lost and the replica needs repair. */
+/* At startup, restores a write-ahead log record of the installation of a snapshot that ends at
+ * (index, term). If `clears_log` is true, that snapshot also discarded all later entries. If the
+ * state machine's checkpoint is older than the snapshot, data was lost and the replica needs
+ * repair. */
 void raft_restore_snapshot_record(struct raft *raft, struct log_index index, struct term term,
                                   bool clears_log);
 /* Marks the replica as needing repair, because its log on disk may have lost entries. */
@@ -546,11 +543,10 @@ void raft_accept_data_loss(struct raft *raft);
  * the group's only voter, all restored entries are committed, even if later entries were
  * lost. */
 void raft_finish_restore(struct raft *raft);
-/* At startup, raises the commit index to `index` because the state machine's data on disk
- * already reflects the committed entry (index, term). Call this after raft_finish_restore().
- * Returns false if the log lacks that entry. The data and the log then disagree, so the
- * replica is marked as diverged (`is_diverged`) and must be rebuilt, except in a group with a
- * single voter. */
+/* At startup, raises the commit index to `index` because the state machine's data on disk already
+ * reflects the committed entry (index, term). Call this after raft_finish_restore(). Returns false
+ * if the log is missing that entry. The data and the log then disagree, so the replica is marked as
+ * diverged and must be rebuilt, except in a group with a single voter. */
 MUST_USE bool raft_restore_commit(struct raft *raft, struct log_index index, struct term term);
 
 /* Makes the next raft_end_iteration() persist the commit index. Call this before
@@ -558,9 +554,9 @@ MUST_USE bool raft_restore_commit(struct raft *raft, struct log_index index, str
  * heartbeat interval. */
 void raft_persist_commit(struct raft *raft);
 
-/* Sets raft_state.digest_result. The next raft_end_iteration() persists the new value. */
+/* Sets raft_hard_state.digest_result. The next raft_end_iteration() persists the new value. */
 void raft_set_digest_result(struct raft *raft, enum raft_digest_result result);
-/* Returns raft_state.digest_result. */
+/* Returns raft_hard_state.digest_result. */
 enum raft_digest_result raft_digest_result(const struct raft *raft);
 
 /* Processes one event. Any resulting output comes from the next raft_end_iteration(). */
@@ -655,8 +651,8 @@ struct raft_info {
     struct log_index acked;
     struct term last_term; /* The term of the entry at `last`. */
     bool rebooted, is_diverged;
-    /* The replica has diverged (`is_diverged`), but it is unknown from which index. The core has
-     * reported no entry as discarded. */
+    /* The replica has diverged, but it is unknown from which index. The core has reported no entry
+     * as discarded. */
     bool divergence_point_unknown;
     bool state_durable; /* True if the current term and vote are on disk. */
     /* Number of elections that this replica won although too many voters had lost
@@ -731,11 +727,10 @@ bool raft_replies_before_commit(const struct raft *raft);
 /* Returns true if client replies wait for no follower (ACK async), under the latest
  * committed configuration and all later ones. */
 bool raft_is_ack_async(const struct raft *raft);
-/* Asks a leader to commit without delay, up to and including its next entry. Under ACK
- * async, followers' acknowledgements and the leader's commit notifications are normally
- * delayed and batched, because no client waits for them. Call this function when a
- * request does wait for the commit. Has no effect under other values of the ACK
- * option. */
+/* Makes a leader commit without delay, up to and including its next entry. Under ACK async,
+ * followers' acknowledgements and the leader's commit notifications are normally delayed and
+ * batched, because no client waits for them. Call this function when a request does wait for the
+ * commit. Has no effect under other values of the ACK option. */
 void raft_expedite_commit(struct raft *raft);
 /* Reports that server `busy` was alive during the last `ns`, but could not send or read
  * messages. Moves the timers that wait for that server by `ns`. If `busy` is this server,

@@ -2,37 +2,36 @@
 /* The internal state of the Raft core, and the functions that its files share. Only
  * src/replication/raft, its tests and the simulator's checkers may include this file.
  *
- * A mark is the sequence number of a disk write. A read round is a numbered round of
- * ReadIndex heartbeats. An epoch is the high bits of a term, which only a forced failover
- * raises. An idle group has no work and sends no heartbeats (idle.c). raft.h has the
- * details.
+ * A read round is a numbered round of ReadIndex heartbeats. An epoch is the high bits of a term,
+ * which only a forced failover raises. An idle group has no work and sends no heartbeats (idle.c).
+ * raft.h has the details.
  *
- * These invariants hold between calls. `base` is the last compacted log index, `last` the
- * last index in the log, and `durable` the last index on disk.
+ * These invariants hold between calls. `base` is the last compacted log index, `last` the last
+ * index in the log, and `durable` the last index on disk.
  *
- *  I1   base <= applied <= commit <= last. Only committed entries are applied.
- *  I2   base <= durable <= last. `durable` refers to the entries now in the log, never
- *       to entries that were truncated.
- *  I3   The marks of pending disk writes increase, and no pending write covers an index
- *       above `last`.
- *  I4   All entries of a leader's log from its initial no-op entry (noop_index) onward
- *       have the leader's term.
- *  I5   The term of the last entry is at most the current term.
- *  I6   A follower has acknowledged no entry above `verified`, the index up to which its
- *       log is known to match the leader's, and verified <= last.
- *  I7   For every peer of a leader, match < next <= last + 1.
- *  I8   A candidate or leader has voted for itself. A candidate has lost no data that
- *       would bar it from elections, and a leader is not awaiting repair after any data
- *       loss (its state in trust.h is WHOLE).
- *  I9   The configurations in `configs` are ordered by index. The first is at or below
- *       `base` (after a restart, at the checkpoint's index), the others are above `base`,
- *       and none is above `last`.
- *  I10  A peer's inflight window holds the AppendEntries requests that were sent but not
- *       acknowledged, at most raft_inflight_max() of them.
- *  I11  An idle replica is the leader or knows the leader. Its whole log is durable and
- *       committed, and no disk write is pending.
- *  I12  An idle leader has committed an entry of its term and has no read waiting for a
- *       read round. Every member whose server is reachable has the leader's whole log. */
+ *   I1   base <= applied <= commit <= last. Only committed entries are applied.
+ *   I2   base <= durable <= last. `durable` refers to the entries now in the log, never
+ *        to entries that were truncated.
+ *   I3   The sequence numbers of pending disk writes increase, and no pending write
+ *        covers an index above `last`.
+ *   I4   All entries of a leader's log from its initial no-op entry (noop_index) onward
+ *        have the leader's term.
+ *   I5   The term of the last entry is at most the current term.
+ *   I6   A follower has acknowledged no entry above `verified`, the index up to which
+ *        its log is known to match the leader's, and verified <= last.
+ *   I7   For every peer of a leader, match < next <= last + 1.
+ *   I8   A candidate or leader has voted for itself. A candidate has lost no data that
+ *        would bar it from elections, and a leader is not awaiting repair after any
+ *        data loss (its state in trust.h is INTACT).
+ *   I9   The configurations in `configs` are ordered by index. The first is at or below
+ *        `base` (after a restart, at the checkpoint's index), the others are above
+ *        `base`, and none is above `last`.
+ *   I10  A peer's inflight window holds the AppendEntries requests that were sent but
+ *        not acknowledged, at most raft_inflight_max() of them.
+ *   I11  An idle replica is the leader or knows the leader. Its whole log is durable and
+ *        committed, and no disk write is pending.
+ *   I12  An idle leader has committed an entry of its term and has no read waiting for a
+ *        read round. Every member whose server is reachable has the leader's whole log. */
 #pragma once
 
 #include "base/prng.h"
@@ -121,8 +120,8 @@ struct raft_progress {
     bool voter, learner;
 
     /* Used while this replica is a candidate or pre-candidate. `vote_needs_repair` means that the
-     * peer may have lost log entries, so its vote counts only if all voters vote for this
-     * replica (trust.h). */
+     * peer may have lost log entries, so its vote counts only if all voters vote for this replica
+     * (trust.h). */
     bool vote_replied, vote_granted, vote_needs_repair;
 
     /* `state` and the following fields, except `is_disconnected`, are used only while this replica
@@ -142,17 +141,16 @@ struct raft_progress {
     struct raft_inflight *inflight;
     uint32_t inflight_head, inflight_count, inflight_cap;
     uint64_t inflight_bytes;
-    /* The index of the last entry sent that exceeds append_bytes_max. The entry is still
-     * in flight while large > match. */
+    /* The index of the last entry sent that exceeds append_bytes_max. The entry is still in flight
+     * while large_index > match. */
     struct log_index large_index;
-    /* When to assume that the oversized entry at index `large` was lost, and to resend
-     * the entry. */
+    /* When to assume that the entry at `large_index` was lost, and to resend the entry. */
     struct instant large_resend_at;
     struct instant last_contact; /* When the peer's last reply in this term arrived. */
     /* The send time of the peer's latest reply, on the peer's clock, or 0. AppendEntries
      * requests echo this value, so that the peer can measure how stale its data is. */
     uint64_t echo_ns;
-    struct instant append_sent_at; /* When the last append was sent to the peer. */
+    struct instant append_sent_at;
     uint64_t round_sent, round_acked;
     /* The send time of the latest AppendEntries request with the flag RAFT_LEASE that the
      * peer has replied to. The peer has promised not to vote for another server for an
@@ -164,17 +162,16 @@ struct raft_progress {
      * lease. */
     uint64_t lease_barrier_round;
 
-    /* `is_catching_up` is true while a new member is far behind. Even with the keyspace option
-     * ACK all, writes do not wait for such a member. When `is_catching_up` ends, `caught_up_index`
-     * records the leader's last index. Once the member has that entry, the member has
-     * every write that was acknowledged without waiting for the member. */
+    /* `is_catching_up` is true while a new member is far behind. Even with the keyspace option ACK
+     * all, writes do not wait for such a member. When that ends, `caught_up_index` records the
+     * leader's last index. Once the member has that entry, the member has every write that was
+     * acknowledged without waiting for the member. */
     bool is_catching_up;
     struct log_index caught_up_index;
 
     enum raft_repair_state repair;
-    struct instant match_advanced_at; /* When the peer's match index last increased. */
-    /* When the leader finished restoring this peer's log after a data loss, and `repair`
-     * changed to RAFT_REPAIR_FINISHING. */
+    struct instant match_advanced_at;
+    /* When `repair` changed to RAFT_REPAIR_FINISHING. */
     struct instant repaired_at;
     /* The leader's last log index when the leader learned that this peer had lost data.
      * The peer must catch up to this index before it counts in quorums again. */
@@ -186,8 +183,8 @@ struct raft_progress {
     /* True if the peer reports that it lost entries but not its term and vote. */
     bool has_hard_state;
 
-    /* True if the caller was asked to send this peer a snapshot and has not yet reported
-     * the end of the transfer. */
+    /* True if the caller is sending this peer a snapshot and has not yet reported the end of the
+     * transfer. */
     bool snapshotting;
     /* True if a snapshot is needed but not yet requested from the caller. */
     bool snapshot_wanted;
@@ -203,11 +200,10 @@ struct raft_progress {
     uint32_t n_reads;
     struct instant read_added_at;
 
-    /* True if there is no connection to the peer. Maintained in every role. */
-    bool is_disconnected;
+    bool is_disconnected; /* Maintained in every role. */
 };
 
-/* A disk write that was handed to the caller and is not yet durable. */
+/* A disk write that was passed to the caller and is not yet durable. */
 struct raft_write {
     uint64_t seq;
     /* The log is durable up to this index once the disk write completes. If the log is
@@ -263,16 +259,16 @@ struct raft {
     bool state_dirty;
     /* The sequence number of the disk write that persists `state`. */
     uint64_t state_write_seq;
-    /* True if raft_persist_commit() has requested that the next disk write persist the
-     * commit index, which is stored in `state`. */
+    /* True if raft_persist_commit() has requested that the next disk write persist the commit
+     * index, which is stored in `state`. */
     bool must_persist_commit;
-    struct instant commit_persisted_at; /* When the commit index was last persisted. */
+    struct instant commit_persisted_at;
 
     enum raft_role role;
     struct server_id leader;
     struct raft_log log;
     struct log_index commit, applied, durable;
-    /* The first entry not yet handed to the caller for writing, or 0. */
+    /* The first entry not yet passed to the caller for writing, or 0. */
     struct log_index first_unwritten;
     /* The log is known to match the current leader's log up to this index. */
     struct log_index verified;
@@ -301,7 +297,7 @@ struct raft {
     uint32_t n_snapshotting;
 
     /* Election state. */
-    struct instant election_deadline; /* When the election timer expires. */
+    struct instant election_deadline;
     struct instant leader_contact_at;
     /* True if the leader is presumed dead, for example because its connection broke. */
     bool leader_lost;
@@ -364,16 +360,16 @@ struct raft {
      * holds their payloads in place of loaded_bytes. Otherwise NULL. */
     struct block *loaded_block;
 
-    /* Timestamps that this follower sent and the leader echoed, each with the leader's
-     * last log index at the time, oldest first. Once that index is applied, the
-     * follower's state is at least as recent as the timestamp, which is then moved to
-     * `current_as_of_ns`. See "Staleness" in raft.h. */
+    /* Timestamps that this follower sent and the leader echoed, each with the leader's last log
+     * index at the time, oldest first. Once that index is applied, the follower's state is at least
+     * as recent as the timestamp, which is then moved to `current_as_of_ns`. See "Staleness" in
+     * raft.h. */
     struct raft_echo echoes[RAFT_ECHOES_MAX];
     uint32_t n_echoes;
     uint64_t current_as_of_ns;
     struct log_index leader_last;
-    /* When this replica was created, or last stopped leading or being idle. `current_as_of_ns`
-     * does not advance in those states, so raft_health() measures lag from this time. */
+    /* When this replica was created, or last stopped leading or being idle. `current_as_of_ns` does
+     * not advance in those states, so raft_health() measures lag from this time. */
     struct instant lag_start_at;
 
     /* Entries that were removed from the log although a client may have seen them
@@ -428,8 +424,7 @@ struct raft {
     enum raft_role reported_role;
     struct server_id reported_leader;
     struct term reported_term;
-    /* True if the group is idle: it has no work, sends no heartbeats and runs no timers
-     * (idle.c). */
+    /* The group has no work, sends no heartbeats and runs no timers (idle.c). */
     bool is_idle;
     bool woken;             /* True if the group stopped being idle in this iteration. */
     struct instant busy_at; /* When the leader last had work to do. */
@@ -437,9 +432,8 @@ struct raft {
     /* A peer that the leader found, in this iteration, to have lost acknowledged entries,
      * or 0. Reported in raft_out.peer_with_data_loss. */
     struct server_id peer_with_data_loss;
-    /* True if this replica has diverged: a forced failover appointed a leader that lacks
-     * entries which this replica has committed. The replica then ignores all
-     * AppendEntries requests. See "Epochs" in raft.h. */
+    /* A forced failover appointed a leader that is missing entries which this replica has
+     * committed. The replica then ignores all AppendEntries requests. See "Epochs" in raft.h. */
     bool is_diverged;
     /* The range of committed entries that a forced failover has overridden and that are
      * no longer in memory. Reported in struct raft_out. */
@@ -462,14 +456,14 @@ struct log_index raft_append_entry(struct raft *raft, enum raft_entry_kind kind,
                                    struct bytes payload, struct block *block);
 /* Removes all entries after `last`, which must not be below the commit index. */
 void raft_truncate_log(struct raft *raft, struct log_index last);
-/* Saves copies of the in-memory command entries after index `after`, which conflict with a
- * new leader's log. They are reported in raft_out.discarded, because a client may have
- * seen them acknowledged. */
+/* Saves copies of the in-memory command entries after index `after`, which conflict with a new
+ * leader's log. They are reported in raft_out.discarded, because a client may have seen them
+ * acknowledged. */
 void raft_save_discarded(struct raft *raft, struct log_index after);
 /* Discards the whole log, which then continues after a snapshot that ends at `base`. */
 void raft_reset_log(struct raft *raft, struct log_index base, struct term base_term);
-/* Returns the sequence number (mark) of the pending disk write that makes the log durable
- * up to `index`, or 0 if the log is already durable that far. */
+/* Returns the sequence number of the pending disk write that makes the log durable up to `index`,
+ * or 0 if the log is already durable that far. */
 uint64_t raft_write_seq_for_index(const struct raft *raft, struct log_index index);
 /* Returns true if this replica is the leader and has committed an entry of its term. */
 bool raft_has_committed_in_term(const struct raft *raft);
@@ -564,9 +558,8 @@ bool raft_is_joint(const struct raft *raft);
 bool raft_is_sole_voter(const struct raft *raft);
 /* Returns true if this replica may serve linearizable reads without contacting a peer. */
 bool raft_can_read_without_quorum(const struct raft *raft);
-/* Returns the highest value that a quorum has reached. `field` selects the value to
- * compare, such as the match index. In a joint configuration, both voter sets must have
- * reached the value. */
+/* Returns the highest value of `field`, such as the match index, that a quorum has reached. In a
+ * joint configuration, both voter sets must have reached the value. */
 uint64_t raft_quorum_value(const struct raft *raft, enum raft_quorum_field field);
 /* Returns whether the current election or PreVote is won, lost or still open. */
 enum raft_vote_result raft_tally_votes(const struct raft *raft);
@@ -609,8 +602,8 @@ void raft_force_config(struct raft *raft, const struct raft_config *config);
 bool raft_is_removed_voter(const struct raft *raft);
 
 /* ---- replicate.c: the leader ---- */
-/* Becomes leader and appends the no-op entry of the new term. `cause` says whether the
- * replica was elected or appointed by a forced failover. */
+/* Becomes leader and appends the no-op entry of the new term. `cause` is the election or the forced
+ * failover. */
 void raft_become_leader(struct raft *raft, enum raft_trust_event cause);
 /* Resets the leader's state for `peer`, to start probing at the end of the log. */
 void raft_progress_reset(struct raft *raft, struct raft_progress *peer);
@@ -683,8 +676,7 @@ void raft_on_snapshot_installed(struct raft *raft, const struct raft_event *even
 void raft_follower_send_reply(struct raft *raft);
 /* Returns when a delayed acknowledgement must be sent, or UINT64_MAX if there is none. */
 struct instant raft_delayed_ack_deadline(const struct raft *raft);
-/* Updates `current_as_of_ns`, the time as of which this follower's state is known to be current,
- * after more entries have been applied. See "Staleness" in raft.h. */
+/* Updates `current_as_of_ns` after more entries have been applied. See "Staleness" in raft.h. */
 void raft_update_staleness(struct raft *raft);
 
 /* ---- read.c ---- */
@@ -695,8 +687,8 @@ void raft_handle_read_index(struct raft *raft, const struct raft_msg *msg);
 void raft_handle_read_index_reply(struct raft *raft, const struct raft_msg *msg);
 /* Fails all of this follower's pending ReadIndex requests. */
 void raft_fail_pending_reads(struct raft *raft);
-/* Updates `confirmed_round`, the latest heartbeat round that a quorum has replied to, and
- * replies to the followers' ReadIndex requests that waited for that round. */
+/* Updates `confirmed_round`, the latest heartbeat round that a quorum has replied to, and replies
+ * to the followers' ReadIndex requests that waited for that round. */
 void raft_confirm_reads(struct raft *raft);
 /* Sends or resends this follower's ReadIndex request, or fails the request if there is no
  * leader or the request has timed out. */

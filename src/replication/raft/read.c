@@ -92,10 +92,10 @@ uint64_t raft_request_read(struct raft *raft, enum raft_read_mode mode, struct i
     return raft->role == RAFT_LEADER ? read_at_leader(raft, mode) : read_at_follower(raft);
 }
 
-/* Returns whether a new ReadIndex request replaces the newest pending request of `peer`. A
- * reply to the higher number also answers the lower one, but has to wait for a later round.
- * The oldest request is never postponed like that. If the voters are distant, several
- * requests are kept, spread over the round trip, so that none is postponed by much. */
+/* Returns whether a new ReadIndex request replaces the newest pending request of `peer`. A reply to
+ * the higher number also covers the lower one, but has to wait for a later round. The oldest
+ * request is never postponed like that. If the voters are distant, several requests are kept,
+ * spread over the round trip, so that none is postponed by much. */
 static bool should_replace_newest_read(const struct raft *raft, const struct raft_progress *peer)
 {
     if (peer->n_reads == 0) return false;

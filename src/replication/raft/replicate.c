@@ -645,9 +645,8 @@ void raft_maybe_commit(struct raft *raft)
         !raft->settings.bug_commit_old_term)
         return;
     raft->commit = upto;
-    /* A replica with a corrupt log does not know how far it had applied before its restart
-     * (`applied_before_restart`). It cannot have applied more than a leader has committed in its
-     * own term. */
+    /* A replica with a corrupt log does not know how far it had applied before its restart. It
+     * cannot have applied more than a leader has committed in its own term. */
     if (upto.v < raft->applied_before_restart.v) raft->applied_before_restart = upto;
     while (raft->accounted_index.v < upto.v) {
         raft->accounted_index.v++;

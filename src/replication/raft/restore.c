@@ -220,11 +220,10 @@ bool raft_restore_commit(struct raft *raft, struct log_index index, struct term 
     return false;
 }
 
-/* Restores the persisted commit index, so that the entries up to that index can be
- * applied and read without contacting a leader. Also sets `applied_before_restart`, an upper bound
- * on the index that was applied before the restart. Any command after the persisted commit index
- * may have been committed and applied too, so the bound is the last command in the log. If the log
- * has lost entries, the bound is unknown. */
+/* Restores the persisted commit index, so that the entries up to that index can be applied and read
+ * without contacting a leader. Also sets `applied_before_restart`, which is an upper bound. Any
+ * command after the persisted commit index may have been committed and applied too, so the bound is
+ * the last command in the log. If the log has lost entries, the bound is unknown. */
 static void restore_commit_index(struct raft *raft)
 {
     struct log_index at = raft->log.last;

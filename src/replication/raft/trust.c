@@ -20,7 +20,7 @@ enum {
  * that may not become a candidate cannot be elected. */
 /* clang-format off */
 static const uint8_t transitions[RAFT_TRUST_EVENT_END][RAFT_TRUST_END] = {
-    /* current state:            WHOLE     REBOOTED  RETURNED  DAMAGED */
+    /* current state: INTACT, REBOOTED, REJOINED, CORRUPT */
     [RAFT_TRUST_ON_CORRUPTION]    = {CORRUPT,  CORRUPT,  CORRUPT,  CORRUPT},
     [RAFT_TRUST_ON_REBOOT] = {REBOOTED, REBOOTED, REJOINED, CORRUPT},
     [RAFT_TRUST_ON_REJOIN]    = {REJOINED, REJOINED, REJOINED, CORRUPT},

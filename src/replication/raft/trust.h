@@ -1,50 +1,46 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Handling of Raft replicas that may have lost persistent state.
  *
- * Raft is safe only if a server never forgets an acknowledged entry or a vote. Disk
- * corruption, a restored disk image or a power loss without fsync breaks that assumption.
- * Each replica therefore has a persistent trust state, which limits what the replica may
- * do:
+ * Raft is safe only if a server never forgets an acknowledged entry or a vote. Disk corruption, a
+ * restored disk image or a power loss without fsync breaks that assumption. Each replica therefore
+ * has a persistent trust state, which limits what the replica may do:
  *
- *    state     the replica's log                               elects  counts  recalls
- *    WHOLE     has every entry that the replica acknowledged    yes     yes     yes
- *    REBOOTED  may have lost its unsynced end in a power loss   yes     no      no
- *    RETURNED  was deleted: the replica left and rejoined       no      no      yes
- *    DAMAGED   lost entries, and perhaps the term and vote      no      no      no
+ *   state     the replica's log                               votes  counts  saves
+ *   INTACT    has every entry that the replica acknowledged   yes    yes     yes
+ *   REBOOTED  may have lost its unsynced end in a power loss  yes    no      no
+ *   REJOINED  was deleted: the replica left and rejoined      no     no      yes
+ *   CORRUPT   lost entries, and perhaps the term and vote     no     no      no
  *
- *    elects   The replica may vote and become a candidate.
- *    counts   The replica counts in quorums for commits, reads, leases and CheckQuorum.
- *    recalls  The replica's term and vote are saved when it leaves the group, in case it
- *             rejoins. (A REBOOTED replica also has them, but nothing relies on that.)
+ * A replica that "votes" may vote and become a candidate. One that "counts" is included in quorums
+ * for commits, reads, leases and CheckQuorum. One that "saves" keeps its term and vote when it
+ * leaves the group, in case it rejoins. (A REBOOTED replica also has them, but nothing relies on
+ * that.)
  *
- * A replica that is not WHOLE "needs repair" and sets RAFT_NEEDS_REPAIR in its replies to
- * appends and vote requests. Either recovery at startup or the leader detects the loss.
- * The replica becomes WHOLE again when cleared by the leader, or when the replica itself
- * becomes leader. trust.c has the transition table.
+ * A replica that is not INTACT "needs repair" and sets RAFT_NEEDS_REPAIR in its replies to appends
+ * and vote requests. Either recovery at startup or the leader detects the loss. The replica becomes
+ * INTACT again when the leader ends the repair, or when the replica itself becomes leader. trust.c
+ * has the transition table.
  *
- * Repair. The leader clears a replica, with RAFT_REPAIRED in an append, when two
- * conditions hold. First, the replica has the leader's log up to the index that was last
- * when the leader learned of the loss. Second, every other voter has replied in the
- * leader's term since then. After that, no forgotten acknowledgement or vote can affect
- * the outcome of a commit or an election. A RETURNED replica has not forgotten its vote
- * and needs only the first condition. That matters because another voter may be the dead
- * server that the replica is replacing.
+ * Repair. The leader ends the repair, with RAFT_REPAIRED in an append, when two conditions hold.
+ * First, the replica has the leader's log up to the index that was last when the leader learned of
+ * the loss. Second, every other voter has replied in the leader's term since then. After that, no
+ * forgotten acknowledgement or vote can affect the outcome of a commit or an election. A REJOINED
+ * replica has not forgotten its vote and needs only the first condition. That matters because
+ * another voter may be the dead server that the replica is replacing.
  *
- * Undetected loss. A replica can lose entries without noticing, for example when an old
- * image of its disk is restored. The leader detects this if the replica rejects an append
- * in a way that contradicts its earlier acknowledgement, and the append was sent after
- * that acknowledgement arrived. The leader then "accuses" the replica by setting
- * RAFT_NEEDS_REPAIR in its appends, and the replica becomes DAMAGED. This method cannot
- * detect the loss of entries that were acknowledged only to earlier leaders.
+ * Undetected loss. A replica can lose entries without noticing, for example when an old image of
+ * its disk is restored. The leader detects this if the replica rejects an append in a way that
+ * contradicts its earlier acknowledgement, and the append was sent after that acknowledgement
+ * arrived. The leader then sets RAFT_NEEDS_REPAIR in its appends, and the replica becomes CORRUPT.
+ * This method cannot detect the loss of entries that were acknowledged only to earlier leaders.
  *
- * Power loss. With DURABILITY memory, a power loss can remove the end of the log, but
- * never the term or the vote, which are always synced. Such a replica starts as REBOOTED
- * if the machine's boot id is unknown or differs from the one in its saved state. An
- * ordinary election quorum must consist of voters that lost nothing. So that the group
- * can recover after too many voters lost power, a candidate also wins if every voter
- * grants its vote, REBOOTED or not. Such a winner has the most up-to-date surviving log,
- * which becomes authoritative. Acknowledged writes may still be missing, so
- * raft_info.power_losses counts these elections. */
+ * Power loss. With DURABILITY memory, a power loss can remove the end of the log, but never the
+ * term or the vote, which are always synced. Such a replica starts as REBOOTED if the machine's
+ * boot id is unknown or differs from the one in its saved state. An ordinary election quorum must
+ * consist of voters that lost nothing. So that the group can recover after too many voters lost
+ * power, a candidate also wins if every voter grants its vote, REBOOTED or not. Such a winner has
+ * the most up-to-date surviving log, which becomes authoritative. Acknowledged writes may still be
+ * missing, so raft_info.power_losses counts these elections. */
 #pragma once
 
 #include <stdbool.h>

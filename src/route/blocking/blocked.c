@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Runs blocking commands on the client's server. blocked.h describes the protocol and
- * defines "try", "call", "leg" and "ticket". */
+/* Runs blocking commands on the client's server. blocked.h describes the protocol and defines
+ * "try", "subrequest" and "ticket". */
 #include "route/blocking/blocked.h"
 
 #include "route/authorize.h"
@@ -19,8 +19,7 @@ enum {
 struct blocked_shard {
     struct dlist_link link;
     struct group_state *gs;
-    /* The blocking commands that wait at this shard, oldest first. Each entry is a struct
-     * leg: a command, or one key of a command that spans shards. */
+    /* The subrequests that wait at this shard, oldest first. */
     struct dlist subrequests;
     uint64_t n_subrequests;
     uint64_t lease_id;
@@ -40,8 +39,8 @@ struct blocked_shard {
  * for an element, or a request that may pop an element. */
 enum next_try { NEXT_TRY_NONE = 0, NEXT_TRY_PEEK, NEXT_TRY_POP };
 
-/* The part of a blocking command that waits at one leader. This is the whole command, or
- * one key of a pop whose keys are in several shards. */
+/* The part of a blocking command that waits at one leader. This is the entire command, or one key
+ * of a pop whose keys are in several shards. */
 struct blocked_subrequest {
     struct dlist_link link;
     struct blocked_command *parent;
@@ -66,27 +65,24 @@ struct blocked_command {
     struct dlist_link runnable_link;
     struct heap_node timeout_node;
     struct pending_reply *reply;
-    /* The parsed command. call.args is NULL once blocked_start_command() has copied the
-     * arguments into `subrequests`. */
+    /* The command. parsed.args is NULL once blocked_start_command() has copied the arguments into
+     * `subrequests`. */
     struct blocking_call parsed;
     uint8_t resp, database;
-    /* The client gave the command a request id for deduplication (CLIENT REQUEST). */
+    /* Set by CLIENT REQUEST, for deduplication. */
     bool has_request_id;
     /* The request to the leader that is in flight, or NULL. There is at most one (B1 in
      * blocked.h). */
     struct request *in_flight;
-    /* A command has one part (an entry of `subrequests`) for each place where it waits. This is
-     * the part for which the latest request was sent to a leader. */
+    /* The subrequest for which the latest request was sent to a leader. */
     struct blocked_subrequest *last_tried;
-    /* `checked_all_keys`: each part of the command (`subrequests`) has sent its first request to a
-     * leader, so every key has been checked for an element. `timed_out`: the command's timeout has
-     * expired. */
+    /* `checked_all_keys` is set once each subrequest has sent its first request to a leader. */
     bool checked_all_keys, timed_out;
     /* The server has resumed reading the client's later commands. That happens when the
      * blocking command ends or its pop has been evaluated on this server (B2 in
      * blocked.h). */
     bool client_resumed;
-    /* The command's reply has been written to the pending reply `reply`. */
+    /* The command's reply has been written to `reply`. */
     bool has_reply;
     enum unblock_reason unblock_reason;
     struct buf denial; /* The reply for UNBLOCK_DENIED. */
@@ -101,7 +97,7 @@ static void mark_runnable(struct server *s, struct blocked_command *b)
     dlist_append(&s->route->blocked.runnable, &b->runnable_link);
 }
 
-/* ---- legs ---- */
+/* ---- subrequests ---- */
 
 static void attach_subrequest_to_shard(struct server *s, struct blocked_subrequest *sub,
                                        struct group_id group)
@@ -134,8 +130,8 @@ static void detach_subrequest_from_shard(struct server *s, struct blocked_subreq
     sub->shard->n_subrequests--;
 }
 
-/* Moves a waiting command (`sub`) to another shard if the cluster metadata now puts the
- * command's keys there. Returns false if the keys are now in different shards. */
+/* Moves a subrequest to another shard if the cluster metadata now puts its keys there. Returns
+ * false if the keys are now in different shards. */
 static bool reroute_subrequest(struct server *s, struct blocked_subrequest *sub)
 {
     const struct forward f = {.n_commands = 1, .commands = cursor_of(buf_bytes(&sub->command))};
@@ -464,10 +460,9 @@ static bool advance_blocked_command(struct server *s, struct blocked_command *b)
     return true;
 }
 
-/* Returns the number of parts (struct blocked_subrequest) that the command waits with: 1 if all
- * keys are in one shard, otherwise one per key. Returns 0 if the command cannot block; the ordinary
- * command path then reports the error. Sets `*gs` to the shard, or to NULL if the keys are in
- * several shards. */
+/* Returns the number of subrequests that the command needs: 1 if all keys are in one shard,
+ * otherwise one per key. Returns 0 if the command cannot block; the ordinary command path then
+ * reports the error. Sets `*gs` to the shard, or to NULL if the keys are in several shards. */
 static uint32_t count_subrequests(struct server *s, const struct client_ctx *c,
                                   const struct blocking_call *call, struct group_state **gs)
 {
@@ -487,10 +482,9 @@ static uint32_t count_subrequests(struct server *s, const struct client_ctx *c,
     return call->n_keys;
 }
 
-/* Initializes b->subrequests[nth], the part of a blocking command that waits at one leader. A
- * client whose last blocking command got no element will probably find none now. For such
- * a client the first request is a read-only check. Unlike a pop, a check can be repeated,
- * so it does not end with UNCERTAIN if the leader fails at that moment. */
+/* Initializes b->subrequests[nth]. A client whose last blocking command got no element will
+ * probably find none now. For such a client the first request is a read-only check. Unlike a pop, a
+ * check can be repeated, so it does not end with UNCERTAIN if the leader fails at that moment. */
 static void init_subrequest(struct server *s, struct blocked_command *b, uint32_t nth)
 {
     const struct client_ctx *c = b->reply->client_ctx;
@@ -512,7 +506,7 @@ static void init_subrequest(struct server *s, struct blocked_command *b, uint32_
         meta_shard_for_key(&s->meta, c->database, call->args[call->first_key + nth])->group);
 }
 
-/* Returns a command with `n_subrequests` parts that times out at `end_ns`. */
+/* Returns a new blocked command that times out at `end_ns`. */
 static struct blocked_command *new_blocked_command(struct server *s, struct pending_reply *a,
                                                    const struct blocking_call *call,
                                                    uint32_t n_subrequests, uint64_t end_ns)
@@ -536,7 +530,7 @@ static struct blocked_command *new_blocked_command(struct server *s, struct pend
     return b;
 }
 
-/* Replaces a pop whose keys are no longer in one shard with a command that has one part for
+/* Replaces a pop whose keys are no longer in one shard with a command that has one subrequest for
  * each key. Returns true if `b` was replaced and freed. */
 static bool split_if_cross_shard(struct server *s, struct blocked_command *b)
 {

@@ -1,49 +1,47 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Runs blocking commands such as BLPOP on the server that the client is connected to.
- * waiters.h describes the leader's side.
+/* Runs blocking commands such as BLPOP on the server that the client is connected to. waiters.h
+ * describes the leader's side.
  *
- * A "try" is a request that executes the command if an element is available, and
- * otherwise puts the command into the leader's queue for the key. A "call" is the
- * leader's notification that the command should try again. A "leg" is the part of a
- * command that waits at one leader, and a "ticket" identifies a leg.
+ * A "try" is a request that executes the command if an element is available, and otherwise puts the
+ * command into the leader's queue for the key. The leader "notifies" this server when the command
+ * should try again. A "subrequest" is the part of a command that waits at one leader, and a
+ * "ticket" identifies a subrequest.
  *
- *      this server                     the shard's leader
- *      try ──────────────────────────► no element: queue the command
- *          ◄────────────────── sleep
- *          ◄─────────────────── call   a push has been evaluated
- *      try ──────────────────────────► execute the pop as an ordinary write
- *          ◄──────────────── element
+ *     this server                     the shard's leader
+ *     try ──────────────────────────► no element: queue the command
+ *         ◄─────────────────── queued
+ *         ◄─────────────────── notify a push has been evaluated
+ *     try ──────────────────────────► execute the pop as an ordinary write
+ *         ◄────────────────── element
  *
- * The leader pops only in response to a try. So this server alone decides that a command
- * has timed out or the client has disconnected. A leader failure leaves no doubt about
- * sleeping commands: they try again at the next leader. The cost is one round trip, which
- * overlaps with the commit of the push. If this server is the leader, the push and the
- * pop share one log write, and a pop that need not wait is evaluated like any other
- * command (request_try_immediate_pop()).
+ * The leader pops only in response to a try. So this server alone decides that a command has timed
+ * out or the client has disconnected. A leader failure leaves no doubt about queued commands: they
+ * try again at the next leader. The cost is one round trip, which overlaps with the commit of the
+ * push. If this server is the leader, the push and the pop share one log write, and a pop that need
+ * not wait is evaluated like any other command (request_try_immediate_pop()).
  *
- * Once per second, this server renews one lease at each shard with waiting commands. If
- * the reply names a different lease, the commands have lost their places in the queues,
- * and they queue again in their original order.
+ * Once per second, this server renews one lease at each shard with waiting commands. If the reply
+ * names a different lease, the commands have lost their places in the queues, and they queue again
+ * in their original order.
  *
- * In MODE paxos, every replica acts as a leader with its own queues. The commands that
- * wait at different replicas compete for an element like any other writes.
+ * In MODE paxos, every replica acts as a leader with its own queues. The commands that wait at
+ * different replicas compete for an element like any other writes.
  *
- *  B1  A command has at most one try in flight. The command ends only when the result of
- *      that try is known, or with UNCERTAIN.
- *  B2  The server reads no further commands of the client until the blocking command
- *      ends, or until its pop has been evaluated on this server in MODE raft or primary.
- *  B3  Elements that were popped for a client that has disconnected are pushed back.
- *  B4  A command waits through elections, but fails with NOQUORUM once this server is
- *      partitioned from one of its shards (outage_is_partitioned()), so that its client can
- *      wait on another server. */
+ *   B1  A command has at most one try in flight. The command ends only when the result
+ *       of that try is known, or with UNCERTAIN.
+ *   B2  The server reads no further commands of the client until the blocking command
+ *       ends, or until its pop has been evaluated on this server in MODE raft or primary.
+ *   B3  Elements that were popped for a client that has disconnected are pushed back.
+ *   B4  A command waits through elections, but fails with NOQUORUM once this server is
+ *       partitioned from one of its shards (outage_is_partitioned()), so that its client
+ *       can wait on another server. */
 #pragma once
 
 #include "route/blocking/waiters.h"
 
 /* The blocking commands of this server's clients. */
 struct blocked_commands {
-    /* Maps an id (`ticket`) to a struct blocked_subrequest, the part of a blocking command that
-     * waits at one leader. */
+    /* Maps a ticket to its struct blocked_subrequest. */
     struct hmap subrequests;
     /* One struct blocked_shard for each shard at which commands wait. */
     struct dlist shards;

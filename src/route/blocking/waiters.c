@@ -359,9 +359,8 @@ static void mark_notified(struct server *s, struct waiter *w)
 }
 
 /* Notifies the first blocked commands in `q` that `n_available` elements are available. If a
- * command's request already waits on this server, its serial number is appended to
- * `to_retry` for the caller to retry, because a retry here would modify `q` during the
- * loop. */
+ * command's request already waits on this server, its serial number is appended to `to_retry` for
+ * the caller to retry, because a retry here would modify `q` during the loop. */
 static void notify_first_waiters(struct server *s, const struct waiter_queue *q,
                                  uint64_t n_available, struct buf *to_retry)
 {
@@ -515,10 +514,9 @@ static void write_try_result(const struct server *s, const struct try_context *t
     buf_put_u64(t->reply.out, t->lease->id);
 }
 
-/* Adds a blocking command to the queues of its keys, unless it is there already. `has_element`
- * means that an element is available for the command. In that case the request either
- * waits here until earlier commands have popped, or the reply asks the client's server to
- * send the command again. */
+/* Adds a blocking command to the queues of its keys, unless it is there already. With
+ * `has_element`, the request either waits here until earlier commands have popped, or the reply
+ * makes the client's server send the command again. */
 static enum shard_refusal enqueue_waiter(struct server *s, struct try_context *t, bool has_element)
 {
     const uint64_t bytes_per_key = 2 * (sizeof(struct waiter_queue) + sizeof(struct awaited_key));

@@ -1,19 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Queues blocking commands such as BLPOP at the shard's leader, which is the only server
- * that knows their order of arrival. blocked.h describes the protocol.
+/* Queues blocking commands such as BLPOP at the shard's leader, which is the only server that knows
+ * their order of arrival. blocked.h describes the protocol.
  *
- * A "waiter" is a queued command, and a "ticket" is its id. A waiter is in one queue for
- * each of its keys. A "try" is a request from the client's server that executes the
- * command if an element is available, and otherwise queues the command. The leader
- * executes nothing for a waiter until the client's server sends another try. When a key
- * has n elements, the leader "calls" the first n waiters in that key's queue: it asks
- * their servers for another try. A try that arrives before the tries of earlier waiters
- * waits in its request queue (request_queue.h), like a request for a key that a
- * transaction has locked.
+ * A "waiter" is a queued command, and a "ticket" is its id. A waiter is in one queue for each of
+ * its keys. A "try" is a request from the client's server that executes the command if an element
+ * is available, and otherwise queues the command. The leader executes nothing for a waiter until
+ * the client's server sends another try. When a key has n elements, the leader notifies the servers
+ * of the first n waiters in that key's queue, which then send another try. A try that arrives
+ * before the tries of earlier waiters waits in its request queue (request_queue.h), like a request
+ * for a key that a transaction has locked.
  *
- * All waiters of one server belong to that server's lease and are removed when the lease
- * ends. The lease ends if the server does not respond to a call or does not renew the
- * lease. So a lost message or a failed server blocks a queue for only a second.
+ * All waiters of one server belong to that server's lease and are removed when the lease ends. The
+ * lease ends if the server does not respond to a notification or does not renew the lease. So a
+ * lost message or a failed server blocks a queue for only a second.
  *
  *   W1  A try pops from a key only if no other waiter is ahead of it in the key's queue.
  *   W2  A waiter sleeps only while its keys have no element for it, or are in the list
@@ -21,15 +20,15 @@
  *
  * Wire formats:
  *
- *     FORWARD_BLOCK   A try. Its parameters are stored in one entry of the request's list
- *                     of watched keys. The entry's key is a u8 of enum try_flag. With a
- *                     command, the entry's `change` is the waiter's ticket. Without a
- *                     command, the request renews the lease, and `change` is the number
- *                     of the sender's waiters.
- *     Its reply       Either the command's reply, or u8 enum try_result, u32 leader, u64
- *                     lease, optionally followed by a request with the command to use in
- *                     later tries.
- *     MESSAGE_WAITER  u8 enum waiter_message_type, u64 ticket. */
+ *   FORWARD_BLOCK   A try. Its parameters are stored in one entry of the request's list
+ *                   of watched keys. The entry's key is a u8 of enum try_flag. With a
+ *                   command, the entry's log index is the waiter's ticket. Without a
+ *                   command, the request renews the lease, and the log index is the
+ *                   number of the sender's waiters.
+ *   Its reply       Either the command's reply, or u8 enum try_result, u32 leader, u64
+ *                   lease, optionally followed by a request with the command to use in
+ *                   later tries.
+ *   MESSAGE_WAITER  u8 enum waiter_message_type, u64 ticket. */
 #pragma once
 
 #include "base/chain.h"

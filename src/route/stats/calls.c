@@ -509,8 +509,8 @@ void calls_write_commandstats(struct server *s, struct buf *out)
     }
 }
 
-/* Returns an upper limit in microseconds for the duration of the fastest fraction `fraction`
- * of the calls. */
+/* Returns an upper limit in microseconds for the duration of the fastest `fraction` of the
+ * calls. */
 static uint64_t percentile_us(const struct call_stats *c, double fraction)
 {
     const uint64_t wanted = (uint64_t)((double)c->calls * fraction);

@@ -87,9 +87,9 @@ struct command_stats {
     uint32_t iteration_counts[COMMAND_END];
     uint16_t iteration_commands[COMMAND_END];
     /* Number of entries in `iteration_commands`, which lists the commands that have a nonzero count
-     * in the array `iteration_counts`. */
+     * in `iteration_counts`. */
     uint32_t n_iteration_commands;
-    /* Arrival time of the first call that is counted in the array `iteration_counts`. */
+    /* Arrival time of the first call that is counted in `iteration_counts`. */
     struct instant iteration_start;
     struct call_target target; /* Of the command that is being executed. */
     /* The batch of a keyspace is at the index (keyspace id % CALL_BATCHES). Each batch that

@@ -1,10 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements CONFLICTS [keyspace] [COUNT count], which lists recent concurrent writes in
- * MODE multi, newest first.
+/* Implements CONFLICTS [keyspace] [COUNT count], which lists recent concurrent writes in MODE
+ * multi, newest first.
  *
- * One replica of each MODE multi shard is asked for the last conflicts that it has seen
- * (src/shard/multi/site_versions.c). The reply contains the newest conflicts of all
- * shards. */
+ * The command queries one replica of each MODE multi shard for the last conflicts that the replica
+ * has seen. The reply contains the newest conflicts of all shards. */
 #include <stdlib.h>
 
 #include "base/text.h"
@@ -16,9 +15,8 @@ enum { COUNT_DEFAULT = 10, COUNT_MAX = 1000 };
 
 struct conflict_record {
     int64_t time_ms;
-    /* `at` and `len` are the offset and length of this conflict's encoded record in the
-     * buffer conflicts.records. `error_len` is the length of the error text that follows the
-     * record. */
+    /* The offset and length of this conflict's encoded record in conflicts_task.records, and the
+     * length of the error text that follows the record. */
     size_t at, len, error_len;
 };
 

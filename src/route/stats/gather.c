@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Asks every server for a report on its replicas and collects the replies. report.h
- * defines the terms. */
+/* Requests a report on its replicas from every server, and collects the replies. report.h defines
+ * the terms. */
 #include <stdlib.h>
 
 #include "route/outage.h"
@@ -42,7 +42,7 @@ static void gather_free(struct server *s, struct gather *g)
     mem_free(s->mem, g, sizeof *g);
 }
 
-/* ---- asking ---- */
+/* ---- requesting reports ---- */
 
 static uint64_t report_timeout_ns(const struct server *s, const struct gather *g,
                                   const struct peer *p)
@@ -237,7 +237,7 @@ void gather_on_report(struct server *s, struct server_id from, const struct repo
     while (g != NULL && (!g->has_started || g->id != r->id))
         g = g->next;
     struct gather_part *part = g == NULL ? NULL : find_server_report(g, from);
-    /* Ignore a report that answers an earlier request. */
+    /* Ignore the reply to an earlier request. */
     if (part == NULL || (g->kind == REPORT_GET_DIGESTS) != is_about_digests) return;
     /* The report arrived too late. */
     if (part->state != PART_REQUESTED && part->state != PART_ACKNOWLEDGED) return;
@@ -350,7 +350,7 @@ void gather_start_for_client(struct server *s, struct client_ctx *c, enum report
     w->gather = g != NULL ? g : gather_new(s, kind, keyspace);
     w->gather->n_refs++;
     w->reply = reply;
-    /* Start at the end of this event loop iteration, so that other clients that ask for
-     * the same reports meanwhile can share the result. */
+    /* Start at the end of this event loop iteration, so that other clients that request the same
+     * reports meanwhile can share the result. */
     task_start_deferred(s, &w->task);
 }

@@ -6,11 +6,11 @@
 
 #define REFUSAL_OVER_LIMIT "the data size limit is reached, and no key can be evicted"
 
-/* For each reason why a shard refuses writes, `why` explains the reason and `help`
- * advises the operator. `why` is part of the protocol between servers: a server's report
- * on a replica carries only this text, and the receiver looks the text up to find `help`.
- * A new text therefore needs a new feature level (protocol version). `legacy_why` is the
- * older wording of `why`, which servers below feature level 4 send and recognize. */
+/* For each reason why a shard refuses writes, `why` explains the reason and `help` advises the
+ * operator. `why` is part of the protocol between servers: a server's report on a replica carries
+ * only this text, and the receiver looks the text up to find `help`. A new text therefore needs a
+ * new feature level (protocol version). `legacy_why` is the older wording, which servers below
+ * feature level 4 send and recognize. */
 static const struct {
     enum shard_refusal refusal;
     const char *why, *legacy_why, *help;
@@ -63,7 +63,7 @@ const char *refusal_report_text(enum shard_refusal refusal, uint32_t feature)
     return refusal_text(refusal);
 }
 
-/* Returns the index of the row that `text` belongs to, or REFUSALS. */
+/* Returns the index of the row that `text` belongs to, or N_REFUSALS. */
 static size_t find_refusal_by_text(struct bytes text)
 {
     size_t i = 0;

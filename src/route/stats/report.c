@@ -325,9 +325,8 @@ struct digest_job *digest_job_start(struct server *s, uint32_t keyspace)
     return d;
 }
 
-/* Checks whether the shard has finished hashing the replica's data (its digest), and
- * stores the result in `replica`. Returns true if the digest is known or the replica is
- * gone. */
+/* Checks whether the shard has finished hashing the replica's data (its digest), and stores the
+ * result in `replica`. Returns true if the digest is known or the replica was removed. */
 static bool poll_replica_digest(struct server *s, struct replica_digest *replica)
 {
     struct group_state *gs = find_reportable_group(s, replica->group);
@@ -338,8 +337,8 @@ static bool poll_replica_digest(struct server *s, struct replica_digest *replica
     replica->is_computed = d.index.v >= replica->min_index.v;
     replica->row = (struct report_row){
         .group = replica->group, .applied = {d.position}, .digest = d.hash, .keys = d.keys};
-    /* The shard's hash of its data was computed for an earlier request and lacks log
-     * entries that this request needs. Ask the shard for a new hash. */
+    /* The shard's hash of its data was computed for an earlier request and lacks log entries that
+     * this request needs. Request a new hash. */
     if (!replica->is_computed) request_shard_digest(s, gs);
     return replica->is_computed;
 }

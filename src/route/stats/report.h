@@ -1,30 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Collects each server's report on its own replicas. KEYSPACE DIGEST, SHARD LIST and
- * KEYSPACE HEALTH are built on these reports.
+/* Collects each server's report on its own replicas. KEYSPACE DIGEST, SHARD LIST and KEYSPACE
+ * HEALTH are built on these reports.
  *
- * A "gather" asks all servers one question and collects their replies. A "part" is one
- * server's reply, with one row per replica. A digest is a hash of a replica's data.
+ * A "gather" sends one request to all servers and collects their replies. A "part" is one server's
+ * reply, with one row per replica. A digest is a hash of a replica's data. A client's command takes
+ * these steps:
  *
- *    client ──► gather_start_for_client() ──► ASK ──► each other server: report_on_message()
- *                  │                        │  replicas: replies immediately
- *                  │ local replicas         │  digests:  TAKEN first, rows when computed
- *                  ▼                        ▼
- *               gather_is_complete() ◄── rows ── gather_on_report()
- *                  └─► each client's gather_reply_fn writes its reply
+ *   1. gather_start_for_client() sends the request to each other server.
+ *   2. There, report_on_message() replies immediately with the rows. For digests it
+ *      first acknowledges the request, and sends the rows when they are computed.
+ *   3. gather_on_report() stores each reply.
+ *   4. Once gather_is_complete(), this server adds its own rows, and each client's
+ *      gather_reply_fn writes its reply.
  *
- *      gather_start_for_client(s, client_ctx, REPORT_GET_DIGESTS, keyspace->id,
- *      reply_keyspace_digest);
+ * Only one gather per kind and keyspace runs at a time. A client whose command arrives meanwhile
+ * waits for the next gather, and shares it with all clients that arrive before it begins. So the
+ * result includes the client's own writes, and any number of clients cost at most two gathers.
  *
- * Only one gather per kind and keyspace runs at a time. A client that asks meanwhile
- * waits for the next gather, and shares it with all clients that ask before it begins. So
- * the result includes the client's own writes, and any number of clients cost at most two
- * gathers.
- *
- * A server that does not reply in time is treated as missing. The timeout is 1 second for
- * replica reports. For digests the timeout is the request timeout, extended to 60 seconds
- * when the server acknowledges with TAKEN. The timeout is 100 ms for a server that missed
- * the previous gather and has sent nothing since. Late replies are recognized by their id
- * and dropped. */
+ * A server that does not reply in time is treated as missing. The timeout is 1 second for replica
+ * reports. For digests the timeout is the request timeout, extended to 60 seconds when the server
+ * acknowledges the request. The timeout is 100 ms for a server that missed the previous gather and
+ * has sent nothing since. Late replies are recognized by their id and dropped. */
 #pragma once
 
 #include "route/route.h"
@@ -133,10 +129,9 @@ struct gather {
     uint32_t keyspace;
     bool has_started;
     bool is_internal; /* No client waits for the result, and none may queue behind it. */
-    uint32_t n_refs;  /* Reference count, which gather_release() decrements. */
+    uint32_t n_refs;  /* gather_release() decrements this. */
     uint64_t id;
-    /* If the servers were asked for hashes of their replicas' data (REPORT_GET_DIGESTS):
-     * this server's own computation of those hashes. */
+    /* This server's own computation of digests, if the gather collects digests. */
     struct digest_job *local_digests;
     /* The report of each server, expected or received. parts[0] is this server's own
      * report, and the others are sorted by server id. */
@@ -153,18 +148,18 @@ struct gather {
  * Returns g->n_parts if there is none. */
 uint32_t gather_next_part_with_group(const struct gather *g, struct group_id group, uint32_t from);
 
-/* Asks all servers for a report of kind `kind` on `keyspace`, and then calls `reply` to
- * write the reply to client `c`. Reports that were requested before this call are never
- * reused, so the reply reflects the client's earlier writes. */
+/* Requests a report of `kind` on `keyspace` from all servers, and then calls `reply` to write the
+ * reply to client `c`. Reports that were requested before this call are never reused, so the reply
+ * reflects the client's earlier writes. */
 void gather_start_for_client(struct server *s, struct client_ctx *c, enum report_kind kind,
                              uint32_t keyspace, gather_reply_fn *reply);
-/* Asks all servers for the status of their replicas, and then calls `reply` to write the
- * reply to client `c`. The command's optional last argument names the keyspace; the
- * default is all keyspaces. */
+/* Requests the status of their replicas from all servers, and then calls `reply` to write the reply
+ * to client `c`. The command's optional last argument names the keyspace; the default is all
+ * keyspaces. */
 void admin_query_replicas(struct server *s, struct client_ctx *c, const struct bytes *args,
                           uint32_t n_args, gather_reply_fn *reply);
-/* Asks all servers for a report of kind `kind` on `keyspace`, for the server's own use.
- * The caller polls the returned object with gather_is_complete(), reads the result and calls
+/* Requests a report of `kind` on `keyspace` from all servers, for the server's own use. The caller
+ * polls the returned object with gather_is_complete(), reads the result and calls
  * gather_release(). */
 struct gather *gather_start(struct server *s, enum report_kind kind, uint32_t keyspace);
 /* Works like gather_start(), but sends the status `records` with the request, and adds this
@@ -181,7 +176,7 @@ void gather_add_local_report(struct server *s, struct gather *g);
 void gather_release(struct server *s, struct gather *g);
 /* Stores the report `r` from server `from` in the struct gather that requested it. */
 void gather_on_report(struct server *s, struct server_id from, const struct report *r);
-/* Returns the report of server `id` in `g`, or NULL if that server was not asked. */
+/* Returns the report of server `id` in `g`, or NULL if the gather does not include that server. */
 const struct gather_part *gather_find_part(const struct gather *g, struct server_id id);
 /* Returns the entry for the replica of `group` in one server's report (`part`). Returns
  * NULL if there is no such entry or `part` is NULL. */

@@ -11,9 +11,7 @@
 #include "route/authorize.h"
 #include "route/route.h"
 
-/* A slow log entry stores at most SLOWLOG_ARGS_MAX arguments and SLOWLOG_ARG_BYTES_MAX bytes of
- * each. SLOWLOG GET returns SLOWLOG_GET_DEFAULT_COUNT entries by default. The values are those of
- * Redis. */
+/* These limits are those of Redis. */
 enum { SLOWLOG_ARGS_MAX = 32, SLOWLOG_ARG_BYTES_MAX = 128, SLOWLOG_GET_DEFAULT_COUNT = 10 };
 
 struct slowlog_entry {

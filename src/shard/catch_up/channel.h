@@ -24,7 +24,7 @@ enum {
 
 struct duplex {
     bool is_initiator;
-    bool must_send; /* A message is due, even without data. */
+    bool must_send; /* A message must be sent, even without data. */
 
     /* The outgoing stream from offset `acked` on. Set `out_ended` after its last byte. */
     struct byte_queue out;
@@ -41,9 +41,9 @@ struct duplex {
     uint64_t progress, peer_progress;
 };
 
-/* Returns a channel with empty streams. */
+/* Returns a duplex connection with empty streams. */
 struct duplex duplex_new(struct mem *mem, bool is_initiator);
-/* Frees the channel's buffers. */
+/* Frees the buffers of both streams. */
 void duplex_free(struct duplex *c);
 /* Processes a message. Returns false and changes nothing if the message is malformed. */
 MUST_USE bool duplex_receive(struct duplex *c, struct bytes message);
@@ -52,7 +52,7 @@ MUST_USE bool duplex_receive(struct duplex *c, struct bytes message);
 void duplex_consume(struct duplex *c, size_t len, uint64_t window);
 /* Returns the number of stream bytes that may be sent now. */
 uint64_t duplex_sendable_bytes(const struct duplex *c);
-/* Returns whether a message is due even if it cannot carry data. */
+/* Returns whether a message must be sent even if it cannot carry data. */
 bool duplex_must_send(const struct duplex *c);
 /* Appends a message with the next `len` bytes, at most duplex_sendable_bytes(). */
 void duplex_encode_message(struct duplex *c, size_t len, struct buf *out);

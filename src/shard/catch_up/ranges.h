@@ -114,7 +114,7 @@ struct range_decoder {
     uint64_t checksum, record_bytes_max;
     uint64_t ranges_done; /* Ranges of the current edit that were skipped or copied. */
     struct buf range;
-    /* The output. The last `unverified_bytes` bytes belong to the current edit. */
+    /* The output. The last `unverified_bytes` belong to the current edit. */
     struct byte_queue out;
     size_t unverified_bytes;
     uint64_t reused_bytes; /* Verified bytes that were copied from the old data. */

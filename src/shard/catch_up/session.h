@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* One end of a catch-up: the transfer of a whole shard to a replica that the log no longer
- * covers. A session runs the algorithm of ranges.h over a channel (channel.h), within the
- * server's limits on memory and bandwidth. A full snapshot is the special case in which
- * the receiver has no old data.
+/* One end of a catch-up: the transfer of a whole shard to a replica that the log no longer covers.
+ * A session runs the algorithm of ranges.h over two reliable byte streams (duplex.h), within the
+ * server's limits on memory and bandwidth. A full snapshot is the special case in which the
+ * receiver has no old data.
  *
- * The caller provides the records, wraps the messages, and calls catch_up_scan() within
- * its own budget. The callers are snapshot_sender.c and snapshot_receiver.c in MODE raft
- * and MODE primary, and multi/site_state.c in MODE multi. */
+ * The caller provides the records, wraps the messages, and calls catch_up_scan() within its own
+ * budget. The callers are snapshot_sender.c and snapshot_receiver.c in MODE raft and MODE primary,
+ * and multi/site_state.c in MODE multi. */
 #pragma once
 
 #include "shard/catch_up/ranges.h"
@@ -42,7 +42,7 @@ MUST_USE bool catch_up_receive(struct catch_up *c, struct bytes message);
 /* Appends the next message to `out`, or returns false if there is none. *space is the
  * number of bytes that the link can take, and is reduced by the message's size. */
 bool catch_up_next_message(struct catch_up *c, uint64_t *space, struct buf *out);
-/* Makes a message due, because the peer seems to have received none yet. */
+/* Forces a message to be sent, because the peer seems to have received none yet. */
 void catch_up_resend(struct catch_up *c);
 /* Returns whether a message from the peer has arrived. */
 bool catch_up_has_contact(const struct catch_up *c);

@@ -73,7 +73,7 @@ static inline struct bucket *bucket_of(const struct access_history *h, uint32_t 
     return bucket_at(h, i < h->n_buckets ? i : i & h->mask >> 1);
 }
 
-/* Returns the index of the entry with this stored hash, or WAYS. The entries are compared
+/* Returns the index of the entry with this stored hash, or BUCKET_ENTRIES. The entries are compared
  * as vectors, because the CPU could not predict the branches of a loop. */
 static inline uint32_t find_in_bucket(const struct bucket *b, uint32_t stored)
 {

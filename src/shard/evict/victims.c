@@ -20,7 +20,7 @@ enum {
     CURSOR_KEYS_MIN = SAMPLE_KEYS / VICTIMS_CURSORS - CURSOR_KEYS_STEP * (VICTIMS_CURSORS - 1) / 2,
     CURSOR_STEPS = 1024,
     INDEX_STEPS = 512,
-    /* A sample includes uncommitted changes if they may affect this part of all keys. */
+    /* A sample includes uncommitted changes if they may affect at least 1/8 of all keys. */
     STAGED_DIVISOR = 8,
     /* A checkpoint costs about as much as passing this many deleted keys in scans: a fixed
      * number, and a number per stored key. */
@@ -110,7 +110,7 @@ static bool sample_key(void *ctx, struct key_position place, struct bytes key,
     return x->keys.n < x->keys.n_max;
 }
 
-/* Adds keys until the sample has x->keys.n_max keys. Returns false at the end of the keys. */
+/* Adds keys until the sample is full. Returns false at the end of the keys. */
 static bool fill_sample(struct sample *x, struct store_scan *scan)
 {
     return x->reads_items ? store_scan(x->s->store, scan)

@@ -19,8 +19,8 @@ enum {
     /* Interval at which a starting replica checks whether the wall-clock time is known
      * yet. The replica cannot serve before that. */
     CLOCK_POLL_MS = 100,
-    WAL_READ_BYTES_MAX = 4 << 20, /* Maximum size of one read from the WAL. */
-    WAL_CACHE_IDLE_MS = 1000,     /* Entries from the WAL are freed if unused for this long. */
+    WAL_READ_BYTES_MAX = 4 << 20,
+    WAL_CACHE_IDLE_MS = 1000, /* Entries from the WAL are freed if unused for this long. */
     /* An entry of tombstone removals costs CLEANUP_ENTRY_UNITS of work (site_budget.h), plus one
      * unit for each CLEANUP_UNIT_BYTES of the entry. */
     CLEANUP_ENTRY_UNITS = 32,

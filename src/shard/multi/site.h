@@ -60,11 +60,11 @@ struct site_feed_load {
 /* The progress of applying other replicas' entries (site_remote.c). */
 struct site_remote {
     bool has_declined_entry; /* The replication core has buffered an entry that could be applied. */
-    /* The entry that is being applied, and its effects that are not merged yet. `unmerged.ring`
-     * is NULL between entries. */
+    /* The entry that is being applied, and its effects that are not merged yet. `unmerged.at` is
+     * NULL between entries. */
     struct bytes payload;
     struct cursor unmerged;
-    bool writes_to_memtable;       /* The entry's changes go directly to the memtable. */
+    bool writes_to_memtable;
     bool has_finished_split_entry; /* A split entry was completed in this event loop iteration. */
     /* The large entry that is being validated: its buffer or NULL, its first byte, and
      * its first effect that is not validated yet. */
@@ -72,11 +72,11 @@ struct site_remote {
     const uint8_t *validating_payload, *validated_until;
     bool was_redelivered; /* The core has delivered that entry again. */
     bool has_malformed;
-    struct buf bulk_writes;  /* The mass writes that the validation has found, as effects. */
+    struct buf bulk_writes;  /* The bulk writes that the validation has found, as effects. */
     uint64_t buffered_bytes; /* This replica's part of site_budget.buffered_bytes. */
 };
 
-/* A replica's place in the queue of struct site_budget. */
+/* A replica's links in the queue of struct site_budget. */
 struct site_queue_link {
     bool is_queued;
     struct shard *prev, *next;
@@ -134,11 +134,11 @@ struct site {
     struct site_wal_cache wal_cache;
     struct site_feed_load feed_load;
     /* `is_reading_wal` is set while old log entries are being read from the WAL. `core_awaits_wal`
-     * is set if the replication state machine (`causal`) is waiting for those entries. */
+     * is set if the replication core (`causal`) is waiting for those entries. */
     bool is_reading_wal, core_awaits_wal;
-    /* The transfer of this replica's whole state to another replica, or NULL. */
+    /* The transfer of this replica's full state to another replica, or NULL. */
     struct site_sender *sender;
-    /* The transfer of another replica's whole state to this replica, or NULL. */
+    /* The transfer of another replica's full state to this replica, or NULL. */
     struct site_receiver *receiver;
     /* Requests are paused while this replica switches to the store that a full state
      * transfer has built. */
@@ -202,7 +202,7 @@ struct site {
      * still remove. Those elements are older than the DEL, but the replica that executed
      * the DEL had not received them (site_tombstones.c). */
     struct site_del_search {
-        struct dot del_dot; /* Id of the DEL write. */
+        struct dot del_dot;
         struct buf key;
         /* The collection type and element name (`field`) at which the search
          * continues. */
@@ -210,8 +210,8 @@ struct site {
         struct buf field;
     } del_search;
 
-    /* The entry whose mass write may scan for survivors (site_mass.c), and how often other
-     * entries have been refused since its last step. */
+    /* The entry whose bulk write may scan for survivors (site_mass.c), and how often other entries
+     * have been refused since its last step. */
     struct dot scanning_entry;
     uint32_t n_scans_refused;
 
@@ -264,9 +264,9 @@ struct site_string_write {
     const int8_t *logged_key_delta;
 };
 /* Merges a write into the CRDT state that site_load_cell() loaded. `was_key` is the result of
- * site_load_cell(). Sets `out` to the resulting change for the store; out->kind is 0 if
- * nothing changes. Sets `key_delta` to the change of the key count. Returns false if the write
- * is malformed. */
+ * site_load_cell(). Sets `out` to the resulting change for the store; out->kind is 0 if nothing
+ * changes. Sets `key_delta` to the change of the key count. Returns false if the write is
+ * malformed. */
 MUST_USE bool site_merge_string_write(struct shard *s, const struct site_string_write *w,
                                       bool was_key, struct effect *out, int8_t *key_delta);
 /* Sets `out` to the change that stores the CRDT state in site->cell under `key`.
@@ -274,8 +274,7 @@ MUST_USE bool site_merge_string_write(struct shard *s, const struct site_string_
 void site_cell_to_effect(struct shard *s, struct bytes key, bool was_key, struct effect *out);
 
 /* Returns the time at which the key whose CRDT state is in site->cell has expired data or
- * tombstones to remove, or 0 for never. `has_one_version` means that the key has a single
- * version. */
+ * tombstones to remove, or 0 for never. */
 int64_t site_cleanup_at_ms(const struct site *site, bool has_one_version);
 
 /* ---- site_collection.c: keys with elements ---- */
@@ -310,9 +309,9 @@ struct cell_name site_effect_cell_name(const struct effect *e, struct cell_write
 /* Returns whether a collection effect from another replica is well formed. */
 MUST_USE bool site_collection_effect_is_valid(const struct effect *e, struct cell_write w,
                                               bool lww);
-/* Merges one effect of a replicated log entry into its collection, and puts the result
- * into the store's overlay of uncommitted changes. Records conflicts for the CONFLICTS
- * command if `records_conflicts` is true. */
+/* Merges one effect of a replicated log entry into its collection, and puts the result into the
+ * store's overlay of uncommitted changes. Records conflicts for the CONFLICTS command if
+ * `records_conflicts` is true. */
 void site_collection_merge_effect(struct shard *s, struct log_index index, const struct effect *e,
                                   struct cell_write w, bool records_conflicts);
 /* Records a conflict if concurrent writes have given the key several data types. */
@@ -341,12 +340,11 @@ void site_collection_write_hidden(struct shard *s, struct store_crdt_collection 
 
 /* ---- site_mass.c: removing or hiding all elements with one effect ---- */
 
-/* Returns whether `e` is a mass write (crdt/mass.h), or a local step of applying one. */
+/* Returns whether `e` is a bulk write (crdt/mass.h), or a local step of applying one. */
 bool site_is_bulk_effect(const struct effect *e);
-/* Decodes the mass write `e` into the initialized `out`. Returns false if `e` is
- * malformed. */
+/* Decodes the bulk write `e` into the initialized `out`. Returns false if `e` is malformed. */
 MUST_USE bool site_bulk_decode(const struct effect *e, struct bulk_write *out);
-/* Returns whether the mass write `e` from another replica is well formed. */
+/* Returns whether the bulk write `e` from another replica is well formed. */
 MUST_USE bool site_bulk_is_valid(struct shard *s, const struct effect *e,
                                  const struct stamp *stamp);
 /* Returns whether `count` elements of `b` are too many to remove one by one. */
@@ -355,23 +353,22 @@ struct site_bulk_options {
     int64_t until_ms;     /* Hide the elements with this expiry time; 0 removes them. */
     bool includes_hidden; /* Also remove the elements that are already hidden. */
 };
-/* Logs and applies a mass write for all visible elements of one type. Returns false, with
- * nothing changed, if a mass write cannot describe those elements. */
+/* Logs and applies a bulk write for all visible elements of one type. Returns false, with nothing
+ * changed, if a bulk write cannot describe those elements. */
 MUST_USE bool site_bulk_write(struct shard *s, struct store_crdt_collection *sb,
                               enum item_type type, struct site_bulk_options options);
-/* Returns whether another replica's entry can be applied quickly. `writes` has the entry's
- * mass writes. If not, makes one step towards that goal and charges it to the budget. */
+/* Returns whether another replica's entry can be applied quickly. `writes` has the entry's bulk
+ * writes. If not, makes one step towards that goal and charges it to the budget. */
 bool site_bulk_prepare(struct shard *s, struct dot entry, struct cursor writes);
-/* Does the same for the mass write `e` in the new store that a state transfer is
- * building. Returns the units of work spent, or 0 if `e` can be applied. */
+/* Does the same for the bulk write `e` in the new store that a state transfer is building. Returns
+ * the units of work spent, or 0 if `e` can be applied. */
 uint64_t site_bulk_prepare_for_transfer(struct shard *s, struct log_index index,
                                         const struct effect *e);
-/* Applies the mass write `e` of a replicated entry to the open collection. */
+/* Applies the bulk write `e` of a replicated entry to the open collection. */
 void site_bulk_apply(struct shard *s, struct store_crdt_collection *sb, const struct effect *e);
 /* Replays a logged step during startup. */
 void site_bulk_replay_step(struct shard *s, struct log_index index, const struct effect *e);
-/* Makes one step of the background work that mass writes leave. Returns false if there is
- * none. */
+/* Makes one step of the background work that bulk writes leave. Returns false if there is none. */
 bool site_bulk_run_background_step(struct shard *s, struct stable_point settled);
 
 /* ---- site_expiry.c: elements that are hidden because their collection expired ---- */
@@ -453,9 +450,9 @@ void site_remember_delete(struct shard *s, const struct site_named_cell *at,
 bool site_check_merge_conflict(struct shard *s, const struct site_named_cell *merged,
                                const struct site_merge_side *ours,
                                const struct site_merge_side *theirs);
-/* Records the current time in each recent delete that some replica has not received yet.
- * Writes up to that time can then be recognized as concurrent with the delete. Called
- * when a transfer of a replica's whole state begins. */
+/* Records the current time in each recent delete that some replica has not received yet. Writes up
+ * to that time can then be recognized as concurrent with the delete. Called when a full state
+ * transfer begins. */
 void site_mark_unreplicated_deletes(struct shard *s);
 /* Frees the table of recent deletes. */
 void site_recent_deletes_free(struct shard *s);
@@ -595,8 +592,8 @@ void site_feed_on_iteration(struct shard *s, struct shard_out *out);
 void site_feed_on_wal_read(struct shard *s);
 
 /* ---- site_state.c ---- */
-/* Returns whether a message belongs to a transfer of a replica's whole state, as opposed
- * to ordinary replication. */
+/* Returns whether a message belongs to a full state transfer, as opposed to ordinary
+ * replication. */
 bool site_is_transfer_message(struct bytes body);
 /* Handles a state transfer message. Returns false if the message is malformed. */
 bool site_transfer_receive(struct shard *s, struct server_id from, struct bytes body,
@@ -605,18 +602,16 @@ bool site_transfer_receive(struct shard *s, struct server_id from, struct bytes 
 bool site_transfer_can_work(const struct shard *s);
 /* Does one step of a transfer's work, and charges it to the budget. */
 void site_transfer_step(struct shard *s);
-/* Starts to fetch the whole state of `from`, unless a transfer is already running. */
+/* Starts to fetch the full state of `from`, unless a transfer is already running. */
 void site_transfer_start(struct shard *s, struct server_id from);
-/* Starts the storage jobs of a transfer of a replica's whole state, and handles the
- * timeouts of the incoming and outgoing transfers. */
+/* Starts the storage jobs of a full state transfer, and handles the timeouts of the incoming and
+ * outgoing transfers. */
 void site_transfer_on_iteration(struct shard *s, struct shard_out *out);
-/* Handles the end of a storage job that was started for fetching another replica's whole
- * state. */
+/* Handles the end of a storage job of the incoming state transfer. */
 void site_transfer_on_job_done(struct shard *s, int error);
 /* Returns when site_transfer_on_iteration() must run again, or 0 if it needs no timer. */
 struct instant site_transfer_wake_at(const struct shard *s);
-/* Ends the incoming and outgoing transfers of a replica's whole state, and frees their
- * memory. */
+/* Ends the incoming and outgoing state transfers, and frees their memory. */
 void site_transfer_free(struct shard *s);
 
 /* ---- site_versions.c: VGET, VSET, VDEL and CONFLICTS ---- */

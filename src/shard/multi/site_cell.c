@@ -178,8 +178,8 @@ static void keep_stored_value(struct effect *out)
     out->value = (struct bytes){NULL, 0};
 }
 
-/* Sets `out` to the effect that stores the CRDT state in site->cell. `key_delta` is the change
- * of the key count, which goes into the effect's flags. */
+/* Sets `out` to the effect that stores the CRDT state in site->cell. `key_delta` is the change of
+ * the key count, which goes into the effect's flags. */
 static void build_store_effect(struct shard *s, struct bytes key, int8_t key_delta,
                                struct effect *out)
 {

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Writes collections at a site (one server's replica of a MODE multi shard). Each element
- * is a cell with its own CRDT state (data/multi/crdt_collection.h). A command's effects
- * are converted into writes of single cells, and only those writes are replicated:
+/* Writes collections at a site (one server's replica of a MODE multi shard). Each element is a cell
+ * with its own CRDT state (data/multi/crdt_collection.h). A command's effects are converted into
+ * writes of single cells, and only those writes are replicated:
  *
  *    element            PUT, ADD or REMOVE with the element's field
  *    element's expiry   REMOVE with the field and SITE_META_EXPIRY (site_expiry.c)
@@ -9,14 +9,13 @@
  *    DEL tombstone      REMOVE without a field
  *    all elements       REMOVE without a field, with SITE_META_BULK (site_mass.c)
  *
- * An effect's meta is a u8 type, optionally with SITE_META_ONLY_SEEN, followed by the versions
- * that the write has seen (crdt/cell.h).
+ * An effect's meta is a u8 type, optionally with SITE_META_ONLY_SEEN, followed by the versions that
+ * the write has seen (crdt/cell.h).
  *
- * DEL of a small collection lists every element, which resets counters immediately and
- * lets sites report conflicts. A large collection gets one mass write instead. An expired
- * collection is removed in the same ways. Under last-writer-wins, DEL also leaves a
- * timestamped tombstone, which later removes the older elements that the DEL had not seen
- * (site_tombstones.c). */
+ * DEL of a small collection lists every element, which resets counters immediately and lets sites
+ * report conflicts. A large collection gets one bulk write instead. An expired collection is
+ * removed in the same ways. Under last-writer-wins, DEL also leaves a timestamped tombstone, which
+ * later removes the older elements that the DEL had not seen (site_tombstones.c). */
 #include "data/eval.h"
 #include "shard/multi/site.h"
 
@@ -122,8 +121,8 @@ void site_collection_merge_effect(struct shard *s, struct log_index index, const
     if (records_conflicts) site_check_write_conflict(s, &at, &w, &clash);
     site_remember_delete(s, &at, &w, false);
     crdt_collection_put_cell(&sb.crdt, name, c, causal_writers(s->site->causal));
-    /* The increment continues a row that was reset here. Its writer may know that reset
-     * only as a mass write, which does not give the amount (crdt/mass.h). */
+    /* The increment continues a row that was reset here. Its writer may know that reset only as a
+     * bulk write, which does not give the amount (crdt/mass.h). */
     if (w.kind == WRITE_ADD && name.field.len > 0 && cell_count_partial_resets(c) > resets &&
         sb.crdt.bulk.is_allowed)
         crdt_collection_queue_reset(&sb.crdt, name);
@@ -178,8 +177,8 @@ void site_collection_write_hidden(struct shard *s, struct store_crdt_collection 
 
 /* ---- converting the effects of commands ---- */
 
-/* Writes the collection's head, the record that holds its creation time and expiry time.
- * Unless the collection `is_new` now, the head keeps the original creation time. */
+/* Writes the collection's head, the record that holds its creation time and expiry time. Unless the
+ * collection `is_new`, the head keeps the original creation time. */
 static void write_head(struct shard *s, struct store_crdt_collection *sb, enum item_type type,
                        int64_t expires_at_ms, bool is_new)
 {
@@ -196,7 +195,7 @@ static void write_head(struct shard *s, struct store_crdt_collection *sb, enum i
 }
 
 struct removal_options {
-    uint64_t elements_max; /* Maximum number of elements to remove. */
+    uint64_t elements_max;
     /* True if a client requested the removal. False if the elements are removed because
      * they have expired or belong to another data type than the one being written. */
     bool is_by_client;

@@ -1,25 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Restores the elements of a collection that expired at one site while another site
- * extended its TTL. A site is one server's replica of a MODE multi shard. This needs
- * feature level 4.
+/* Restores the elements of a collection that expired at one site while another site extended its
+ * TTL. A site is one server's replica of a MODE multi shard. This needs feature level 4.
  *
- * A client that adds an element to an expired collection must start with an empty one.
- * Removing the old elements would be final, although an extension may still be on its
- * way. So the site "hides" them instead (site_collection.c): it gives each element the
- * collection's expiry time. Commands do not see an element that has an expiry time.
+ * A client that adds an element to an expired collection must start with an empty one. Removing the
+ * old elements would be final, although an extension may still be on its way. So the site "hides"
+ * them instead (site_collection.c): it gives each element the collection's expiry time. Commands do
+ * not see an element that has an expiry time.
  *
- * The collection's head stores its creation time and TTL. A version of the head "covers"
- * a hidden element if that version's collection was created before the element expired,
- * and that version's TTL had not ended when the element was hidden. The hiding site
- * removes all head versions that it has seen, so a covering version must be a concurrent
- * extension. Any site that has both restores the element, by a write that removes the
- * element's expiry time. Once the hiding is causally stable and nothing covers the
- * element, a write removes the element permanently.
+ * The collection's head stores its creation time and TTL. A version of the head "covers" a hidden
+ * element if that version's collection was created before the element expired, and that version's
+ * TTL had not ended when the element was hidden. The hiding site removes all head versions that it
+ * has seen, so a covering version must be a concurrent extension. Any site that has both restores
+ * the element, by a write that removes the element's expiry time. Once the hiding is causally
+ * stable and nothing covers the element, a write removes the element permanently.
  *
- * Both decisions are ordinary writes to the element's cell. So the sites converge even if
- * they decide differently, and several sites may safely restore the same element.
+ * Both decisions are ordinary writes to the element's cell. So the sites converge even if they
+ * decide differently, and several sites may safely restore the same element.
  *
- * A large collection is hidden by one mass write (site_mass.c), and restored in steps. */
+ * A large collection is hidden by one bulk write (site_mass.c), and restored in steps. */
 #include "shard/multi/site.h"
 
 enum {
@@ -70,8 +68,8 @@ static void restore_element(struct shard *s, struct store_crdt_collection *sb,
 {
     const struct cell *c = site_collection_load_cell(s->site, &sb->crdt, x->name);
     struct crdt_hidden_element part;
-    /* A pending mass write may have removed the part that the index lists. The removal
-     * below then affects nothing, and only updates the index. */
+    /* A pending bulk write may have removed the part that the index lists. The removal below then
+     * affects nothing, and only updates the index. */
     const bool exists = crdt_cell_next_hidden_expiry(c, x->expires_at_ms, &part) &&
                         part.expires_at_ms == x->expires_at_ms;
 
@@ -94,8 +92,8 @@ uint32_t site_restore_hidden(struct shard *s, struct store_crdt_collection *sb,
     return n;
 }
 
-/* Returns whether this version of the head covers an element that is still hidden, or
- * that a pending mass write hides. */
+/* Returns whether this version of the head covers an element that is still hidden, or that a
+ * pending bulk write hides. */
 static bool head_covers_any_hidden(struct shard *s, const struct crdt_collection *b,
                                    enum item_type type, const struct value_version *head)
 {
@@ -134,7 +132,7 @@ static void discard_hidden_of_type(struct shard *s, struct store_crdt_collection
     struct crdt_hidden_element x;
 
     if (LIKELY(b->bulk.hidden[type - ITEM_HASH].n == 0)) return;
-    /* The index lacks the elements that a pending mass write hides. */
+    /* The index lacks the elements that a pending bulk write hides. */
     if ((b->bulk.n_pending > 0 ||
          site_needs_bulk_write(s, b, crdt_collection_count_hidden(b, type))) &&
         site_bulk_write(s, sb, type, (struct site_bulk_options){.includes_hidden = true}))

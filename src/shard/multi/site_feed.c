@@ -182,7 +182,8 @@ void site_feed_on_wal_read(struct shard *s)
 
 /* ---- the scan of a snapshot ---- */
 
-/* Starts the scan's place again if the keys at that place have changed. */
+/* Restarts the scan at the first key of its current place if the keys at that place have
+ * changed. */
 static void revalidate_scan_position(struct store *store, struct site_feed_scan *scan)
 {
     struct key_position place;

@@ -62,7 +62,7 @@ enum site_feed_result {
 MUST_USE enum site_feed_result site_feed_read(struct shard *s,
                                               const struct site_feed_request *request,
                                               struct site_feed_entry *out);
-/* Returns whether an entry with this hold may be sent, because its data is on the site's
+/* Returns whether an entry with this sync point may be sent, because its data is on the site's
  * disk. The write-ahead log is synced up to `synced`. */
 bool site_feed_is_durable(const struct shard *s, struct site_feed_sync_point *sync_point,
                           struct lsn synced);

@@ -1,19 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Removes or hides a large collection with one effect at a site (one server's replica of
- * a MODE multi shard). crdt/mass.h defines such a mass write, and data/multi/crdt_mass.h
- * the scan and the pass that apply it in steps. This needs feature level 4.
+/* Removes or hides a large collection with one effect at a site (one server's replica of a MODE
+ * multi shard). crdt/mass.h defines such a bulk write, and data/multi/crdt_mass.h the scan and the
+ * pass that apply it in steps. This needs feature level 4.
  *
  * A collection is large if it exceeds the "threshold", which is the work of one step in
  * site_budget.h. The elements that the same entry has already removed count too.
  *
- * A site that has concurrent writes to the collection declines the entry until its scan
- * has collected the survivors. So the entry still takes effect atomically, but later
- * entries of the same writer wait too.
+ * A site that has concurrent writes to the collection declines the entry until its scan has
+ * collected the survivors. So the entry still takes effect atomically, but later entries of the
+ * same writer wait too.
  *
- * All effects of this file are REMOVE effects without a field. Their meta is u8 type with
- * the flag SITE_META_BULK, and then:
+ * All effects of this file are REMOVE effects without a field. Their meta is u8 type with the flag
+ * SITE_META_BULK, and then:
  *
- *    replicated entry   bulk_write_encode(), the mass write
+ *    replicated entry   bulk_write_encode(), the bulk write
  *    local entry        varint cells, then bulk_write_encode() for a step of that write's scan
  *    local entry        varint cells, then i64 stable time for a step of the pass; the
  *                       type is 0 */
@@ -23,7 +23,7 @@
 enum {
     /* One background step handles this fraction of the threshold. */
     STEP_DIVISOR = 4,
-    /* A collection below this fraction of the threshold never gets a mass write. */
+    /* A collection below this fraction of the threshold never gets a bulk write. */
     SMALL_COLLECTION_DIVISOR = 32,
     /* Each of these many pending writes adds the threshold once more for a key. This
      * slows down a client that fills and deletes a key faster than the pass proceeds. */
@@ -32,7 +32,7 @@ enum {
      * this often. The replication core may have discarded that entry. */
     SCAN_REFUSALS_MAX = 256,
     SWEEP_UNITS = 100, /* The cost of one EFFECT_FREE_PAGES in units of site_budget.h. */
-    /* Maximum size of a mass write's meta. A step of its scan adds a varint. */
+    /* Maximum size of a bulk write's meta. A step of its scan adds a varint. */
     META_BYTES_MAX = ITEM_META_MAX - VARINT_MAX,
 };
 
@@ -91,7 +91,7 @@ void site_bulk_apply(struct shard *s, struct store_crdt_collection *sb, const st
     bulk_write_free(&w);
 }
 
-/* ---- local mass writes ---- */
+/* ---- local bulk writes ---- */
 
 bool site_needs_bulk_write(struct shard *s, const struct crdt_collection *b, uint64_t count)
 {
@@ -206,8 +206,8 @@ static void log_bulk_step(struct shard *s, struct effect e)
 
 /* ---- entries that wait for a scan ---- */
 
-/* Returns whether the mass write `e` must wait for steps of a scan. Small collections are
- * scanned while the entry is applied, and *budget limits the sum of their elements. */
+/* Returns whether the bulk write `e` must wait for steps of a scan. Small collections are scanned
+ * while the entry is applied, and *budget limits the sum of their elements. */
 static bool needs_scan(struct shard *s, const struct effect *e, uint64_t *budget)
 {
     struct store_crdt_collection sb;
@@ -280,8 +280,8 @@ uint64_t site_bulk_prepare_for_transfer(struct shard *s, struct log_index index,
 
 /* ---- background work ---- */
 
-/* Replicates the resets of some counter rows that have grown since, because other sites
- * may know only a mass write (crdt/mass.h). */
+/* Replicates the resets of some counter rows that have grown since, because other sites may know
+ * only a bulk write (crdt/mass.h). */
 static void replicate_counter_resets(struct shard *s, struct bytes key)
 {
     struct shard_reply_condition condition;
@@ -333,7 +333,7 @@ static void advance_bulk_pass(struct shard *s, struct bytes key, struct stable_p
     crdt_collection_close(&sb.crdt);
 }
 
-/* Frees some pages of the ordinary collections that mass writes have replaced. */
+/* Frees some pages of the ordinary collections that bulk writes have replaced. */
 static bool free_replaced_pages(struct shard *s)
 {
     struct shard_reply_condition condition;

@@ -48,10 +48,10 @@ static void end_validation(struct site_remote *r)
     r->validating_block = NULL;
 }
 
-/* Checks that every effect of the entry is well formed. This is done first, because the
- * entry must be applied completely or not at all (W3 in site.h). An entry in a block is
- * checked in steps. For any other entry, also prefetches the keys into the CPU cache.
- * The check stays unfinished until the entry's mass writes are prepared. */
+/* Checks that every effect of the entry is well formed. This is done first, because the entry must
+ * be applied completely or not at all (W3 in site.h). An entry in a block is checked in steps. For
+ * any other entry, also prefetches the keys into the CPU cache. The check stays unfinished until
+ * the entry's bulk writes are prepared. */
 static enum validation_result validate_entry(struct shard *s, const struct causal_entry *entry)
 {
     struct site_remote *r = &s->site->remote;

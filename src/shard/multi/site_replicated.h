@@ -28,7 +28,7 @@ struct log_index shard_first_unreplicated(struct shard *s, bool *is_complete);
 /* ---- for use within src/shard ---- */
 /* Returns whether every peer is connected and has reported its version vector. */
 bool site_all_peers_have_reported(const struct shard *s);
-/* Restores the knowledge from the body of a WAL_BASE record. */
+/* Restores the version vector of the replicated writes from the body of a WAL_BASE record. */
 void site_replicated_restore(struct shard *s, struct bytes body);
-/* Appends a WAL_BASE record if the knowledge has changed and a record is due. */
+/* Appends a WAL_BASE record if that version vector has changed and a record is due. */
 void site_replicated_save(struct shard *s, struct wal *wal, struct shard_out *out);

@@ -245,7 +245,7 @@ static void merge_records(struct shard *s, struct site_receiver *t)
         if (!handle_record(s, t, record)) reject_part(s, t);
 }
 
-/* Sends the messages of the receiver's session, or ends the step TRANSFER_RECEIVE. */
+/* Sends the messages of the receiver's session, or ends the phase TRANSFER_RECEIVE. */
 static void drive_receiver_session(struct shard *s, struct site_receiver *t)
 {
     const enum catch_up_state state = catch_up_state(t->session);
@@ -377,8 +377,8 @@ static void open_local_checkpoint(struct shard *s, struct site_receiver *t)
         request_next_part(s, t);
 }
 
-/* Replays this replica's log entries after its checkpoint into the new store that the
- * state transfer builds. Entries that the sender's state already contains are skipped. */
+/* Replays this replica's log entries after its checkpoint into the merged store. Entries that the
+ * sender's state already contains are skipped. */
 static void replay_log_into_merged_store(struct shard *s, struct site_receiver *t)
 {
     struct store *const store = s->store;

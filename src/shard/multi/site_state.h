@@ -1,36 +1,36 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Full state transfer between sites. A site is one server's replica of a MODE multi
- * shard. If a site needs entries that no other site's log still has, it fetches another
- * site's whole state. The receiver keeps serving reads and writes meanwhile [M12].
+/* Full state transfer between sites. A site is one server's replica of a MODE multi shard. If a
+ * site needs entries that no other site's log still has, it fetches another site's full state. The
+ * receiver keeps serving reads and writes meanwhile [M12].
  *
- * The receiver merges a checkpoint of each site into a separate store. The local log
- * after the local checkpoint is then replayed into that store. Finally the new store
- * replaces the old one, between two entries. Until then clients see nothing of the
- * transfer, and a crash changes nothing. Merging into the live store would be wrong: a
- * new write could replace versions that its version vector does not cover.
+ * The receiver merges a checkpoint of each site into a separate store. The local log after the
+ * local checkpoint is then replayed into that store. Finally the new store replaces the old one,
+ * between two entries. Until then clients see nothing of the transfer, and a crash changes nothing.
+ * Merging into the live store would be wrong: a new write could replace versions that its version
+ * vector does not cover.
  *
- * From feature level 4, the checkpoint's records (site_records.h) cross in a catch-up
- * session (catch_up/session.h), which sends only the ranges that differ from the
- * receiver's checkpoint. The first record is the sender's saved replication state.
+ * From feature level 4, the checkpoint's records (site_records.h) cross in a catch-up session
+ * (catch_up/session.h), which sends only the ranges that differ from the receiver's checkpoint. The
+ * first record is the sender's saved replication state.
  *
- *      SUMMARIES  u8 kind, u64 transfer number, varint 0 or 1 + number of writers, the
+ *      SUMMARIES  u8 kind, u64 transfer id, varint 0 or 1 + number of writers, the
  *                 receiver's u64 writer ids (until the sender replies), session message
- *      EDITS      u8 kind, u64 transfer number, varint 0, session message
+ *      EDITS      u8 kind, u64 transfer id, varint 0, session message
  *
  * Below that level, the receiver requests one part of the checkpoint at a time:
  *
- *      WANT   u8 kind, u64 transfer number, varint records received so far, u8 (1: done)
- *      PART   u8 kind, u64 transfer number, varint records before this part, u8 (1: last
+ *      WANT   u8 kind, u64 transfer id, varint records received so far, u8 (1: done)
+ *      PART   u8 kind, u64 transfer id, varint records before this part, u8 (1: last
  *             part), in the first part a blob with the sender's saved replication
  *             state, then the records
  *
- * The sender keeps its checkpoint open until a WANT reports that the transfer is done, or
- * until the receiver's messages stop.
+ * The sender keeps its checkpoint open until a WANT reports that the transfer is done, or until the
+ * receiver's messages stop.
  *
  * Both ends build, merge and replay in steps, within the server's budget (site_budget.h).
  * site_transfer_step() does that work. site_transfer_on_iteration() starts the storage jobs.
  *
- * This header is private to the files site_state*.c. site.h has their public functions. */
+ * This header is private to the files site_transfer*.c. site.h has their public functions. */
 #pragma once
 
 #include "shard/catch_up/session.h"
@@ -47,23 +47,23 @@ enum {
     TRANSFER_SEND_UNITS = 2, /* The cost of reading a cell for another replica (site_budget.h). */
 };
 
-/* The steps in which a replica fetches another replica's whole state. The "merged store"
- * is a temporary store that receives the data of both replicas, and finally replaces the
- * "live store" that serves clients. */
+/* The phases in which a replica fetches another replica's full state. The "merged store" is a
+ * temporary store that receives the data of both replicas, and finally replaces the "live store"
+ * that serves clients. */
 enum site_transfer_phase {
-    /* Delete the temporary store that an earlier transfer attempt left behind. */
+    /* Delete the merged store that an earlier transfer attempt left behind. */
     TRANSFER_DROP_LEFTOVER = 0,
     /* Wait until this replica has written a checkpoint of its own data. */
     TRANSFER_AWAIT_CHECKPOINT,
     /* Receive and merge the sender's keys and elements. */
     TRANSFER_RECEIVE,
-    /* Add to the temporary store the keys and elements that only this replica has. */
+    /* Add to the merged store the keys and elements that only this replica has. */
     TRANSFER_COPY_LOCAL_CELLS,
     TRANSFER_COPY_SYSTEM_ITEMS, /* Add this replica's system items, such as request ids. */
-    TRANSFER_WRITE_MERGED, /* Write the temporary store with both replicas' merged data to disk. */
-    /* Replay this replica's log entries after its checkpoint into the temporary store. */
+    TRANSFER_WRITE_MERGED,      /* Write the merged store to disk. */
+    /* Replay this replica's log entries after its checkpoint into the merged store. */
     TRANSFER_REPLAY_LOG,
-    /* Replace the store that serves clients with the temporary store. */
+    /* Replace the live store with the merged store. */
     TRANSFER_SWITCH_STORE,
 };
 
@@ -74,9 +74,8 @@ struct site_receiver {
     bool has_received_all;
     struct instant requested_at, received_at;
     struct store *merged_store, *local_checkpoint;
-    /* Replication state (version vector and table of writers) of the merged data
-     * (`merged_core`), of this replica's checkpoint (`local_core`), and of the sender's checkpoint
-     * (`sender_core`). */
+    /* Replication state (version vector and table of writers) of the merged data, of this replica's
+     * checkpoint, and of the sender's checkpoint. */
     struct causal *merged_core, *local_core, *sender_core;
     struct writer_table writers; /* The table to which the received records refer. */
     /* From feature level 4, the session and its two scans of this replica's checkpoint.
@@ -85,7 +84,7 @@ struct site_receiver {
     struct site_record_reader local_scans[2];
     uint64_t n_shared_cells;     /* The number of received cells that this replica has too. */
     struct cell_iter local_walk; /* Position of the scan over this replica's own checkpoint. */
-    /* Last entry of this replica's log that the new, merged store (`merged_store`) contains. */
+    /* Last entry of this replica's log that the merged store contains. */
     struct log_index applied;
     struct term applied_term;
     struct cell local_cell, sender_cell;
@@ -106,8 +105,8 @@ struct site_receiver {
     bool caught_up; /* The last replay step reached the end of the durable log. */
     struct kv_job *job;
     bool needs_wal_read; /* The next entry to replay must be read from the WAL. */
-    /* The new, merged store has caught up with the log once, and a checkpoint of it was
-     * requested. Requests may now be paused for the final switch to that store. */
+    /* The merged store has caught up with the log once, and a checkpoint of it was requested.
+     * Requests may now be paused for the final switch to that store. */
     bool is_ready_to_switch;
     /* The transfer has failed, and is aborted as soon as none of its storage jobs
      * runs. */
@@ -163,13 +162,11 @@ void site_sender_end(struct shard *s, struct site_sender *g);
 
 /* ---- site_state_merge.c ---- */
 
-/* Merges the next record of `in` into the new store. Returns false if the record is
+/* Merges the next record of `in` into the merged store. Returns false if the record is
  * malformed. */
 bool site_merge_record(struct shard *s, struct site_receiver *t, struct cursor *in);
-/* Copies the keys and elements that only this replica has to the new store that the state
- * transfer builds. All other keys and elements were merged when they arrived from the
- * sender. */
+/* Copies the keys and elements that only this replica has to the merged store. All other keys and
+ * elements were merged when they arrived from the sender. */
 void site_merge_local_cells(struct shard *s, struct site_receiver *t);
-/* Copies the shard's internal records (system items), such as request ids, to the new
- * store that the state transfer builds. */
+/* Copies the shard's internal records (system items), such as request ids, to the merged store. */
 void site_merge_system_items(struct shard *s, struct site_receiver *t);

@@ -48,7 +48,7 @@ static void store_merged_collection_cell(struct shard *s, struct site_receiver *
     const bool is_first = !is_element || crdt_collection_count(&sb.crdt, type) == 0;
     sb.crdt.bulk.is_allowed |= site_supports_merge_rules(s);
     crdt_collection_put_cell(&sb.crdt, at->name, at->cell, causal_writers(t->merged_core));
-    /* Other replicas may know this reset only as a mass write (crdt/mass.h). */
+    /* Other replicas may know this reset only as a bulk write (crdt/mass.h). */
     if (is_element && sb.crdt.bulk.is_allowed && cell_count_partial_resets(at->cell) > 0)
         crdt_collection_queue_reset(&sb.crdt, at->name);
     if (is_element && at->cell->reg.expiries.n + at->cell->row_expiries.n > 0)
@@ -96,7 +96,7 @@ static bool merge_cell(struct shard *s, struct site_receiver *t, const struct st
     return true;
 }
 
-/* Applies the pending mass writes to a cell of this replica's checkpoint. */
+/* Applies the pending bulk writes to a cell of this replica's checkpoint. */
 static void apply_pending_bulk_writes(struct shard *s, struct site_receiver *t,
                                       struct stored_cell *our)
 {

@@ -1,21 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Cleans up the collections of a site (one server's replica of a MODE multi shard). A
- * cell, the CRDT state of one element, is cleaned up once causally stable, which means
- * that every site has received the cell's writes. Each log entry handles a few cells:
+/* Cleans up the collections of a site (one server's replica of a MODE multi shard). A cell, the
+ * CRDT state of one element, is cleaned up once causally stable, which means that every site has
+ * received the cell's writes. Each log entry handles a few cells:
  *
- *  - Tombstones of elements are removed locally. The entry has no stamp, and each REMOVE
- *    effect has the meta u8 type, i64 stable time.
- *  - An expired collection is removed by replicated writes, or by one mass write.
+ *  - Tombstones of elements are removed locally. The entry has no stamp, and each REMOVE effect has
+ *    the meta u8 type, i64 stable time.
+ *  - An expired collection is removed by replicated writes, or by one bulk write.
  *  - Hidden elements are restored or removed by replicated writes (site_expiry.c).
- *  - A last-writer-wins DEL leaves a tombstone for the whole key. Once that is stable,
- *    all older elements have arrived. Those that the DEL had not seen are removed by
- *    replicated writes, and then the tombstone is removed.
+ *  - A last-writer-wins DEL leaves a tombstone for the whole key. Once that is stable, all older
+ *    elements have arrived. Those that the DEL had not seen are removed by replicated writes, and
+ *    then the tombstone is removed.
  *
- * Removing those elements when the DEL arrives would need a search of the whole
- * collection within one event loop iteration. */
+ * Removing those elements when the DEL arrives would need a search of the whole collection within
+ * one event loop iteration. */
 #include "shard/multi/site.h"
 
-enum { CLEANUP_CELLS_PER_ENTRY = 16 }; /* Maximum elements cleaned up per log entry. */
+enum { CLEANUP_CELLS_PER_ENTRY = 16 };
 
 /* ---- tombstones ---- */
 
@@ -167,7 +167,7 @@ bool site_collection_clean_up(struct shard *s, struct bytes key, struct stable_p
     struct crdt_cleanup_entry due;
 
     store_crdt_collection_open(&sb, s->store, key, s->next_index, s->site->now);
-    /* The indexes are out of date until the key's mass writes have reached all cells. */
+    /* The indexes are out of date until the key's bulk writes have reached all cells. */
     if (crdt_bulk_next_work(&sb.crdt) != CRDT_WORK_NONE) {
         crdt_collection_close(&sb.crdt);
         return false;

@@ -190,7 +190,7 @@ struct merge_context {
      * uncommitted changes. This is allowed if the overlay is empty and no checkpoint is
      * waiting. */
     bool writes_to_memtable;
-    /* The store is the new one of a state transfer, where a mass write may need steps. */
+    /* The store is the new one of a state transfer, where a bulk write may need steps. */
     bool is_for_transfer;
 };
 

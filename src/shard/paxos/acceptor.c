@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The life cycle of a MODE paxos replica (acceptor), and the evaluation of client
- * requests. A bucket is a hash slot; acceptor.h defines the other terms. */
+/* The life cycle of a MODE paxos replica (acceptor), and the evaluation of client requests.
+ * acceptor.h defines the terms. */
 #include "shard/paxos/acceptor.h"
 
 #include "base/hash.h"
@@ -135,8 +135,8 @@ struct paxos_info shard_paxos_info(const struct shard *s, struct instant now)
 
 /* ---- requests ---- */
 
-/* The hash slot (bucket) of a request's keys. `is_cross_slot` means that the keys are in several
- * slots, which MODE paxos does not allow (B1 in acceptor.h). */
+/* The hash slot of a request's keys. MODE paxos does not allow keys in several slots (B1 in
+ * acceptor.h). */
 struct request_slot {
     uint32_t slot;
     bool has_keys, is_cross_slot;

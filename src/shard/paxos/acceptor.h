@@ -1,25 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* An acceptor is one server's replica of a MODE paxos shard. Any server can start a
- * write, and the write succeeds once a majority has it. Each hash slot (called a bucket
- * in the code) is agreed on separately. A server must own a bucket, by collecting
- * promises from a majority, before writing there.
+/* An acceptor is one server's replica of a MODE paxos shard. Any server can start a write, and the
+ * write succeeds once a majority has it. Each hash slot is agreed on separately. A server must own
+ * a slot, by collecting promises from a majority, before writing there.
  *
- * An acceptor is the only voter of a local Raft group, and so uses the same log, store
- * and reply code as any shard. Each entry for a bucket starts with a stamp that names the
- * bucket and the ballot (replication/paxos/paxos.h). The bucket's owner sends the logged
- * entry unchanged to the other acceptors:
+ * An acceptor is the only voter of a local Raft group, and so uses the same log, store and reply
+ * code as any shard. Each entry for a slot starts with a stamp that names the slot and the ballot
+ * (replication/paxos/paxos.h). The slot's owner sends the logged entry unchanged to the other
+ * acceptors:
  *
- *      client ──► acceptor_run_request() ──► entry ──┬──► log ──► store
- *                                            ▼
- *                                          paxos ──► other acceptors ──► their logs
+ *     client ──► acceptor_run_request() ──► entry ──┬──► log ──► store
+ *                                                   ▼
+ *                                                 paxos ──► other acceptors ──► their logs
  *
- * An item's meta is the ballot of its last change. A bucket's Paxos state is stored as a
- * system item. A ticket identifies a read or write that waits for a majority. A survey is
- * a read that confirms a whole range of buckets.
+ * An item's meta is the ballot of its last change. A slot's Paxos state is stored as a system item.
+ * A ticket identifies a read or write that waits for a majority. A survey is a read that confirms a
+ * whole range of slots.
  *
- *  B1  A request changes keys of only one bucket, and reads several only through a
- *      survey.
- *  B2  Another server's entry is applied completely or not at all. */
+ *     B1  A request changes keys of only one slot, and reads several only through a survey.
+ *     B2  Another server's entry is applied completely or not at all. */
 #pragma once
 
 #include "replication/paxos/paxos.h"
@@ -28,8 +26,7 @@
 /* A sweep acquires each hash slot that has data once (acceptor_sweep.c). It acquires
  * up to paxos_acquire_window() slots concurrently. */
 struct acceptor_sweep {
-    /* Numbers that identify the last pass over the hash slots (sweep) that was started,
-     * and the last one that completed. */
+    /* Sweeps are numbered in the order of their start. */
     uint64_t last_started, last_completed;
     bool active;
     uint64_t epoch;
@@ -71,7 +68,7 @@ struct acceptor {
     /* State of the log entry that is being built, valid if `has_stamp` is set. */
     struct paxos_stamp stamp;
     bool has_stamp, is_proposer, has_deletes;
-    /* The log entry that is being built has at least one change (effect). */
+    /* The log entry that is being built has at least one effect. */
     bool has_effects;
     /* The entry's ballot, encoded as it is stored with each changed key. */
     struct buf encoded_ballot;
@@ -88,8 +85,7 @@ struct acceptor {
 
     /* The hash slot of the current request; PAXOS_SLOTS if the request has no keys. */
     uint32_t slot;
-    /* A read is recording its key lookups in `lookups`, so that the other replicas can
-     * confirm the results. */
+    /* A read is recording its key lookups, so that the other replicas can confirm the results. */
     bool is_recording_lookups;
     /* A read-only script listed keys and must run again as a write (listing.c). */
     bool needs_owner;
@@ -106,7 +102,7 @@ struct acceptor {
 
     struct acceptor_sweep sweep;
     struct acceptor_catch_up catch_up;
-    bool is_changing_members; /* A membership change is in progress. */
+    bool is_changing_members;
     struct buf scratch;
     struct causal_msg *out_msgs;
     uint32_t out_msgs_cap;
@@ -125,8 +121,8 @@ bool acceptor_begin_id_removal(struct shard *s, struct bytes key, struct log_ind
 /* ---- acceptor_collection.c ---- */
 /* Appends the elements of the collection `item` as one blob, for another replica. */
 void acceptor_encode_collection(struct shard *s, const struct item *item, struct buf *out);
-/* Returns whether a received collection is well formed. `collection` has the key, type, meta
- * and expiry time, and its value is the blob of acceptor_encode_collection(). */
+/* Returns whether a received collection is well formed. The effect has the key, type, meta and
+ * expiry time, and its value is the blob of acceptor_encode_collection(). */
 bool acceptor_collection_is_valid(const struct effect *collection);
 /* Adds the effects that create a received collection to the current log entry. The key
  * must be absent. */

@@ -1,12 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Builds and applies the log entries of a MODE paxos replica: local writes, entries from
- * other servers, and log replay. This file also transfers a whole hash slot (bucket) to a
- * replica that has missed writes.
+/* Builds and applies the log entries of a MODE paxos replica: local writes, entries from other
+ * servers, and log replay. This file also transfers a whole hash slot to a replica that has missed
+ * writes.
  *
- * A corrupt key does not halt the acceptor, because a majority may need the acceptor for
- * other keys and for the membership change that repairs it. The acceptor still logs writes
- * to that key. It confirms no read of the key, and neither sends nor takes a copy of the
- * key's hash slot. */
+ * A corrupt key does not halt the acceptor, because a majority may need the acceptor for other keys
+ * and for the membership change that repairs it. The acceptor still logs writes to that key. It
+ * confirms no read of the key, and neither sends nor accepts a copy of the key's hash slot. */
 #include "base/hash.h"
 #include "shard/corruption.h"
 #include "shard/paxos/acceptor.h"
@@ -171,8 +170,8 @@ static enum paxos_log_result log_promise(void *ctx, const struct paxos_stamp *st
     return PAXOS_LOG_OK;
 }
 
-/* Returns whether a key belongs to the hash slot `slot`. Among internal keys
- * (`system`), only the slot's request ids qualify. */
+/* Returns whether a key belongs to the hash slot. Among internal keys (`system`), only the slot's
+ * request ids qualify. */
 static bool is_in_slot(struct bytes key, bool system, uint32_t slot)
 {
     if (!system) return key.len <= KEY_MAX && key_slot(key) == slot;
@@ -194,9 +193,9 @@ static bool is_valid_remote_effect(const struct effect *e, uint32_t slot)
     return is_in_slot(e->key, (e->flags & EFFECT_SYSTEM) != 0, slot);
 }
 
-/* Returns whether every effect of another server's entry is well formed and belongs to
- * the hash slot `slot`. This is checked first, because such an entry must be applied
- * completely or not at all (B2 in acceptor.h). */
+/* Returns whether every effect of another server's entry is well formed and belongs to the hash
+ * slot. This is checked first, because such an entry must be applied completely or not at all (B2
+ * in acceptor.h). */
 static bool is_valid_remote_entry(struct bytes payload, uint32_t slot)
 {
     struct cursor in = entry_effects_cursor(payload, NULL);
@@ -604,8 +603,8 @@ void acceptor_record_lookup(struct shard *s, struct bytes key, bool found, const
     if (a->is_recording_lookups) encode_lookup(s, a->slot, key, found, item, &a->lookups);
 }
 
-/* Returns whether the key lookups in `lookups`, which another replica recorded for a read,
- * give the same results on this replica. */
+/* Returns whether the key lookups that another replica recorded for a read give the same results on
+ * this replica. */
 static bool do_lookups_match(void *ctx, uint32_t slot, struct bytes lookups)
 {
     struct shard *s = ctx;

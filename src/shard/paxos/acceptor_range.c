@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* MODE paxos requests that cover a range of hash slots (buckets): reads that scan or
- * count keys, backups and FLUSHALL. A survey (replication/paxos/survey.c) confirms with a
- * majority that this replica has missed no write in the range. */
+/* MODE paxos requests that cover a range of hash slots: reads that scan or count keys, backups and
+ * FLUSHALL. A survey (replication/paxos/survey.c) confirms with a majority that this replica has
+ * missed no write in the range. */
 #include "base/hash.h"
 #include "base/text.h"
 #include "meta/meta.h"

@@ -1,12 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A sweep acquires each hash slot (bucket) of a MODE paxos shard that has data, and writes
- * an empty entry to the slot. Afterwards this server and a majority of the current members
- * have every write that was agreed before the sweep. Membership changes need this, and so
- * do backups below feature level 4.
+/* A sweep acquires each hash slot of a MODE paxos shard that has data, and writes an empty entry to
+ * the slot. Afterwards this server and a majority of the current members have every write that was
+ * agreed before the sweep. Membership changes need this, and so do backups below feature level 4.
  *
- *   1. Write to the first slot, so that the members log the current epoch.
- *   2. Take a census of the slots that have data (replication/paxos/survey.c).
- *   3. Acquire these slots and write to them.
+ *     1. Write to the first slot, so that the members log the current epoch.
+ *     2. Take a census of the slots that have data (replication/paxos/survey.c).
+ *     3. Acquire these slots and write to them.
  *
  * Below feature level 4 there is no census, and step 3 acquires every slot. */
 #include "shard/paxos/acceptor.h"

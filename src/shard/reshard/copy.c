@@ -24,8 +24,8 @@ void source_copy_end(struct source_copy *copy)
     buf_free(&copy->record);
 }
 
-/* Adds an effect to the stream of the current key, or saves an effect with a large value
- * for copy_large(). */
+/* Adds an effect to the stream of the current key, or saves an effect with a large value for
+ * copy_value_piece(). */
 static void add_copied_effect(struct source_copy *copy, const struct effect *e,
                               struct stream_position after)
 {

@@ -70,7 +70,8 @@ static bool has_all_end_batches(struct shard *s, const struct reshard_origin *or
     struct log_index change;
 
     if (origin->round == 0) return false;
-    /* A forced failover or a recovery after the cutover has lost what it has lost. */
+    /* A forced failover or a recovery after the cutover may have lost an END, which would never
+     * arrive again. */
     if (term_epoch(s->applied_term) > 0 || bugs->serves_early) return true;
     for (uint32_t i = 0; i < origin->sources.n; i++) {
         if (!destination_find_stream(s, origin->sources.at[i], &record, &change)) return false;

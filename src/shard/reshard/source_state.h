@@ -26,7 +26,7 @@ struct source_copy {
 };
 
 struct reshard_source {
-    uint32_t attempt; /* Identifies the attempt. */
+    uint32_t attempt;
     enum {
         STEP_AWAITS_UNSEAL = 0, /* This step and the next are explained in resume.h. */
         STEP_AWAITS_POSITIONS,

@@ -67,7 +67,7 @@ void reshard_stream_begin_large_value(struct reshard_stream *x, const struct eff
                                       struct stream_position after);
 /* Moves the stream to a new position without an effect. */
 void reshard_stream_advance(struct reshard_stream *x, struct stream_position after);
-/* Adds the next bytes of that value, and closes the batch after the last byte. */
+/* Adds the next bytes of a large value, and closes the batch after the last byte. */
 void reshard_stream_append_value(struct reshard_stream *x, struct bytes part);
 /* Closes the open batch if it has effects and no earlier batch awaits its commit. */
 void reshard_stream_flush(struct reshard_stream *x);

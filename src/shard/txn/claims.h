@@ -10,7 +10,7 @@ enum { COMMIT_INDEXES_MAX = 1024 };
 struct shard_txns {
     struct hmap open_txns;    /* Maps the hash of a transaction id to its struct open_txn. */
     struct hmap reservations; /* Maps the hash of an id to its struct reservation. */
-    /* The locked keys: maps claim_table_key() to CLAIM_WRITER or the reader count. */
+    /* Maps claim_table_key() to CLAIM_WRITER or the reader count. */
     struct hmap locked_keys;
     /* Hashes of the transaction ids that must not be prepared in this term, because this
      * shard has reported to another shard that it has no record of them. */
@@ -39,15 +39,15 @@ void claims_collect(const struct shard *s, const struct shard_request *q, struct
 void claims_lock_keys(struct shard_txns *c, struct bytes claims);
 /* Undoes claims_lock_keys(), but wakes no waiting request. */
 void claims_unlock_keys(struct shard_txns *c, struct bytes claims);
-/* Wakes the requests that can proceed because `claims` were given back. */
+/* Wakes the requests that can proceed because `claims` were released. */
 void claims_wake_waiters(struct shard *s, struct bytes claims);
 
 /* ---- reservation.c ---- */
 struct reservation;
 /* Returns the reservation that the request names, or NULL if the shard has none. */
 struct reservation *reservation_of_request(const struct shard *s, const struct shard_request *q);
-/* Gives back the claims of `r`, so that they do not block the holder's own request. The
- * caller must call reservation_resume() before another request runs. */
+/* Releases the claims of `r`, so that they do not block the holder's own request. The caller must
+ * call reservation_resume() before another request runs. */
 void reservation_suspend(struct shard *s, const struct reservation *r);
 /* Takes the claims of `r` again, and restarts its timeout. */
 void reservation_resume(struct shard *s, struct reservation *r);

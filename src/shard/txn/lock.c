@@ -45,8 +45,8 @@ enum {
     EXPIRE_RETRY_MS = 100,
 };
 #define TOKEN_MAX ((INT64_C(1) << 53) - 1)
-/* A new leader may have to wait before it issues the first fencing token. Requests that
- * wait for that use this value in shard_last_lock_wait.wakeup_id, instead of a lock's hash. */
+/* A new leader may have to wait before it issues the first fencing token. Requests that wait for
+ * that use this value in shard_lock_wait.wakeup_id, instead of a lock's hash. */
 #define TOKEN_WAKEUP_ID UINT64_MAX
 
 struct lease {

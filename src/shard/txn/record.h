@@ -41,6 +41,6 @@ struct txn_record_head txn_record_open(struct txn_record_reader *r, struct shard
 void txn_record_encode_header(struct buf *out, const struct txn *txn, enum txn_state state);
 /* Emits the effects that delete the items from number `from` up to, but not including, `upto`. */
 void txn_record_clear_parts(struct shard *s, const struct txn_id *id, uint32_t from, uint32_t upto);
-/* Stores the record `record`, which replaces a record of `old_parts` items. */
+/* Stores `record`, which replaces a record of `old_parts` items. */
 void txn_record_emit(struct shard *s, const struct txn_id *id, const struct buf *record,
                      uint32_t old_parts);

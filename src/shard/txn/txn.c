@@ -18,10 +18,10 @@
 
 enum { TIME_BYTES_MAX = 16 }; /* The time in a PREPARED record, with its header. */
 
-/* A request that waits for keys that transactions have locked. The request has a place in
- * each key's queue, in arrival order. shard_next_wakeup() returns its `ticket` once none of the
- * keys is locked. A request that is itself a transaction (`is_txn`) must also wait for
- * earlier requests that need the same keys. */
+/* A request that waits for keys that transactions have locked. The request has a node in each key's
+ * queue, in arrival order. shard_next_wakeup() returns its `ticket` once none of the keys is
+ * locked. A request that is itself a transaction must also wait for earlier requests that need the
+ * same keys. */
 struct key_waiter {
     uint64_t ticket;
     bool is_txn;
@@ -35,8 +35,8 @@ struct key_waiter {
     } nodes[];
 };
 
-/* Values in the table of locked keys (claims.locked_keys), stored instead of pointers:
- * CLAIM_WRITER for one writer, or CLAIM_READER times the number of readers. */
+/* Values in shard_txns.locked_keys, stored instead of pointers: CLAIM_WRITER for one writer, or
+ * CLAIM_READER times the number of readers. */
 enum { CLAIM_WRITER = 1, CLAIM_READER = 2 };
 /* A pseudo-key for commands such as SCAN and FLUSHALL that access all keys. A
  * transaction's lock on any key also counts as a lock on this pseudo-key. */

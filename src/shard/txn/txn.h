@@ -151,10 +151,10 @@ struct open_txn {
     struct log_index change;
     /* When this server learned that the transaction has its current `state`. */
     struct instant since;
-    /* Used to resolve a transaction whose coordinator sent no decision
-     * (src/txn/in_doubt.c). `has_reported` has one element for each shard in txn.groups, which is
-     * set once that shard has reported its state of the transaction. `queried_at` is when those
-     * shards were last asked. */
+    /* Used to resolve a transaction whose coordinator sent no decision (src/txn/in_doubt.c).
+     * `has_reported` has one element for each shard in txn.groups, which is set once that shard has
+     * reported its state of the transaction. `queried_at` is when those shards were last
+     * queried. */
     bool *has_reported;
     uint32_t n_reported; /* Number of elements of `has_reported` that are set. */
     struct instant queried_at;

@@ -38,16 +38,13 @@ struct log_end {
  * new epoch is allowed to discard the committed entries which that leader lacked. */
 struct access_history {
     uint32_t epoch;
-    /* An entry that a leader of this epoch (range of terms) created has been
-     * committed. */
+    /* An entry that a leader of this epoch created has been committed. */
     bool has_own_commit;
     bool had_ready_leader; /* The epoch has had a leader that was ready to serve requests. */
-    /* This epoch's leader may legitimately keep committing after FAILOVER FORCE has begun
-     * a newer epoch (range of terms), because a quorum of the leader's voters had not
-     * learned of the newer epoch. */
+    /* This epoch's leader may legitimately keep committing after FAILOVER FORCE has begun a newer
+     * epoch, because a quorum of the leader's voters had not learned of the newer epoch. */
     bool may_keep_leading;
-    /* Term and index of the last log entry that this epoch's first leader inherited from
-     * older epochs. An epoch is a range of terms. */
+    /* The last log entry that this epoch's first leader inherited from older epochs. */
     struct log_end inherited_end;
     struct committed_entry *entries; /* entries[i] is the entry at log index i + 1. */
     uint64_t n, cap;

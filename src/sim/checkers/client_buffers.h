@@ -12,5 +12,5 @@ struct client_buffers_usage {
     uint32_t n_waiting;      /* The clients that wait for space for a reply. */
 };
 
-/* Visits all clients of the server and returns the figures. */
+/* Measures the reply buffers of all clients of the server. */
 struct client_buffers_usage client_buffers_measure(const struct server *s);

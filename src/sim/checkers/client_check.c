@@ -154,10 +154,9 @@ static bool has_ack_async(const struct clients *cs)
     return cs->policy != NULL && strstr(cs->policy, "ACK async") != NULL;
 }
 
-/* Returns whether the loss of the acknowledged write of `value` is allowed. A server must
- * have saved the write in its rollback/ directory, which holds discarded log entries. In
- * addition, either the keyspace has ACK async, or FAILOVER FORCE or `sennit recover` has
- * begun a new epoch (range of terms) since the write. */
+/* Returns whether the loss of the acknowledged write of `value` is allowed. A server must have
+ * saved the write in rollback/. In addition, either the keyspace has ACK async, or FAILOVER FORCE
+ * or `sennit recover` has begun a new epoch since the write. */
 static bool is_loss_allowed(struct world *w, struct bytes value)
 {
     struct rollback_origin saved;

@@ -373,9 +373,8 @@ static uint32_t long_string_length(const struct model_key *key)
     return len;
 }
 
-/* Records in the model that a command wrote the byte range `range` to a long string. In
- * practice key->ranges does not fill up, because the clients often send DEL and SET, and
- * both commands empty that array. */
+/* Records that a command wrote `range` to a long string. In practice key->ranges does not fill up,
+ * because the clients often send DEL and SET, and both commands empty that array. */
 static void add_byte_range(struct model_key *key, struct model_byte_range range)
 {
     check(key->count < MODEL_ELEMENTS_MAX);
@@ -436,8 +435,8 @@ static void run_get_long_string(const struct model_call *r)
 
 /* ---- the command table ---- */
 
-/* The commands that the workload chooses from at random. Each lowercase letter in `text`
- * is a placeholder that expand_placeholder() expands. */
+/* The commands that the workload chooses from at random. Each lowercase letter in `text` is a
+ * placeholder that expand_placeholder() expands. */
 static const struct command_template {
     const char *text;
     void (*run)(const struct model_call *r);
@@ -578,7 +577,7 @@ static uint32_t template_by_name(const char *name)
     return command;
 }
 
-/* A range of indexes in `templates`, the table of command templates. `end` is exclusive. */
+/* A range of indexes in `templates`. `end` is exclusive. */
 struct template_range {
     uint32_t first, end;
 };

@@ -45,11 +45,11 @@ struct model_key {
      * that stands for the element's name. 0 means absent. For a list or stream, the
      * values by position. */
     uint32_t values[MODEL_ELEMENTS_MAX];
-    uint32_t field_expiries[MODEL_ELEMENTS_MAX]; /* Expiry times of hash fields. */
+    uint32_t field_expiries[MODEL_ELEMENTS_MAX];
     /* The elements of a hash or set in insertion order. Each element is stored as the
      * number that stands for its name. */
     uint8_t insertion_order[MODEL_ELEMENTS_MAX];
-    uint32_t next_stream_seq; /* For a stream, the sequence number of the next entry. */
+    uint32_t next_stream_seq;
     /* For a long string, the writes so far, oldest first. */
     struct model_byte_range ranges[MODEL_ELEMENTS_MAX];
 };
@@ -80,8 +80,7 @@ const char *model_key_name(enum model_kind kind, uint32_t key);
 /* Appends the name and arguments of the command `step` to `out` as RESP bulk strings.
  * Returns the number of strings. */
 uint32_t model_encode_step(enum model_kind kind, const struct model_step *step, struct buf *out);
-/* Applies the command `step` to the model, and writes the reply that a server must give.
- * Writes no reply for the key MODEL_SHORT_TTL_KEY, which has short TTLs that the model does
- * not track. */
+/* Applies the command `step` to the model, and writes the reply that a server must return. Writes
+ * no reply for MODEL_SHORT_TTL_KEY, which the model does not track. */
 void model_apply_step(struct collection_model *model, const struct model_step *step,
                       struct reply *reply);

@@ -62,10 +62,10 @@ static struct log_end last_entry_before_epoch(uint32_t epoch, const struct raft 
     return (struct log_end){raft_term_at(raft, at), at};
 }
 
-/* Returns the recorded committed log of the older epoch (range of terms) from which
- * `epoch` continues, or NULL if there is none. `inherited_end` is the last log entry that the
- * first leader of `epoch` inherited from older epochs. The result is the newest recorded
- * epoch that is not newer than the epoch of that entry. */
+/* Returns the recorded log of the older epoch from which `epoch` continues, or NULL if there is
+ * none. `inherited_end` is the last entry that the first leader of `epoch` inherited from older
+ * epochs. The result is the newest recorded epoch that is not newer than the epoch of that
+ * entry. */
 static const struct access_history *find_parent_epoch_log(const struct group_check *g,
                                                           uint32_t epoch,
                                                           struct log_end inherited_end)
@@ -78,10 +78,10 @@ static const struct access_history *find_parent_epoch_log(const struct group_che
     return found;
 }
 
-/* Initializes the checker's record of the committed log for the epoch (range of terms) of
- * a new leader. Copies the previous epoch's committed entries for as long as they match
- * the leader's log. The copy is made again for each new leader until the epoch commits an
- * entry of its own, because a leader may crash and return with a shorter log. */
+/* Initializes the recorded log for the epoch of a new leader. Copies the previous epoch's committed
+ * entries for as long as they match the leader's log. The copy is made again for each new leader
+ * until the epoch commits an entry of its own, because a leader may crash and return with a shorter
+ * log. */
 static void init_epoch_log(struct world *w, uint32_t machine, struct group_check *g,
                            const struct raft *raft, const struct raft_info *info)
 {
@@ -276,11 +276,11 @@ void committed_log_check_stale_epoch(struct world *w, uint32_t machine, struct g
 
 /* ---- K13: no leases from older epochs ---- */
 
-/* Returns whether the replica that `info` describes could still form a quorum from the
- * voters that have not learned of a newer epoch (range of terms). As leader, such a
- * replica can keep committing writes after FAILOVER FORCE has begun the newer epoch, and
- * those writes may be lost. The voters that had not reported when the leader of that epoch
- * was chosen count too, because they may have renewed the lease until a moment ago. */
+/* Returns whether the replica that `info` describes could still form a quorum from the voters that
+ * have not learned of a newer epoch. As leader, such a replica can keep committing writes after
+ * FAILOVER FORCE has begun the newer epoch, and those writes may be lost. The voters that had not
+ * reported when the leader of that epoch was chosen count too, because they may have renewed the
+ * lease until a moment ago. */
 static bool can_keep_leading(const struct world *w, struct group_id group, uint32_t n_reported,
                              const struct raft_info *info)
 {

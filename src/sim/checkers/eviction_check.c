@@ -28,7 +28,7 @@ struct eviction_options {
     enum evict_policy policy;
 };
 
-/* What the checker knows about one log index. */
+/* The checker's record of one log index. */
 struct index_record {
     /* The term of the last leader that created an entry at this index, and that leader's
      * options. The term is 0 if the options changed in the same iteration. */

@@ -41,7 +41,7 @@ static struct replica_sets classify_replicas(const struct world *w,
         struct shard *s = machine_find_replica(m, q->group);
         if (s == NULL) continue;
         sets.replicas |= 1u << i;
-        /* A damaged write-ahead log may fail to return the entries. */
+        /* A corrupt write-ahead log may fail to return the entries. */
         if (m->is_disk_corrupt || m->is_excluded || m->process->id > q->last_process_id ||
             !find_cursor_index(s, p, &cursor) ||
             shard_log_start(s, m->process->server->wal).v > cursor.v)
@@ -54,8 +54,8 @@ static struct replica_sets classify_replicas(const struct world *w,
     return sets;
 }
 
-/* Returns the machines that the asked server's metadata lists for the shard. A removed
- * replica may keep its log for a while, but no server reads from it. */
+/* Returns the machines that the queried server's metadata lists for the shard. A removed replica
+ * may keep its log for a while, but no server reads from it. */
 static uint32_t member_machines(const struct world *w, const struct feed_request_state *q)
 {
     const struct process *queried = q->machine->process;
@@ -117,16 +117,16 @@ static bool is_dropped(const struct world *w, struct group_id group)
     return k == NULL || k->state != KEYSPACE_ACTIVE;
 }
 
-/* Returns whether the asked server may have given up on a replica that it could not reach.
- * That takes `request-timeout`, on a clock that may be fast. */
+/* Returns whether the queried server may have stopped waiting for a replica that it could not
+ * reach. That takes `request-timeout`, on a clock that may be fast. */
 static bool may_have_timed_out(const struct world *w, const struct feed_request_state *q)
 {
     return w->time.now_ns - q->sent_ns >= q->machine->limits.request_timeout_ns / 2 &&
            !workload_is_fault_free_since(w, q->sent_ns);
 }
 
-/* A server replies GONE if the leader's log is too short and no other replica has the
- * entries, or if a replaced stream is asked for a snapshot or for $. */
+/* A server replies GONE if the leader's log is too short and no other replica has the entries, or
+ * if the reader of a replaced stream requests a snapshot or $. */
 static bool may_have_expired_cursor(const struct world *w, const struct feed_request_state *q)
 {
     const enum feed_position_kind kind = q->position->kind;

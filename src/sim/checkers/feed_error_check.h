@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Checks that each error reply to a reader of the change feed has a cause, which is the rule
- * FD6 of feed_check.h.
+/* Checks that each error reply to a reader of the change feed has a cause, which is the rule FD6 of
+ * feed_check.h.
  *
- * The checker does not see the moment at which a server chooses its reply. It therefore
- * inspects the replicas when the request is sent and when the reply arrives. The start of a
- * log only advances, so what holds for one process at both times has held in between. */
+ * The checker does not see the moment at which a server chooses its reply. It therefore inspects
+ * the replicas when the request is sent and when the reply arrives. The start of a log only
+ * advances, so a condition on it that is true for one process at both times was also true in
+ * between. */
 #pragma once
 
 #include "sim/checkers/feed_check.h"
@@ -15,10 +16,10 @@ struct feed_request_state {
     const struct feed_position *position;
     const struct machine *machine;
     uint64_t sent_ns;
-    uint64_t last_process_id; /* A process with a higher number has started since. */
+    uint64_t last_process_id; /* A process with a higher id has started since. */
     bool is_foreign;          /* `sennit recover` has made the stream's name invalid. */
     uint32_t replicas;
-    uint32_t sources;     /* The replicas that the asked server could get entries from. */
+    uint32_t sources;     /* The replicas from which the queried server could get entries. */
     bool has_older_epoch; /* A replica has not reached the epoch of the cursor. */
 };
 

@@ -130,9 +130,9 @@ static bool apply_append(struct linear_values *v, const struct linear_op *op,
     return true;
 }
 
-/* Applies the conditional write `op` to state `s`: sets the key to `value` if `is_condition_met` is
- * true. Returns false if the reply that the client recorded contradicts `is_condition_met`. An
- * operation without a known outcome contradicts nothing. */
+/* Applies the conditional write `op` to state `s`: sets the key to `value` if `is_condition_met`.
+ * Returns false if the recorded reply contradicts that condition. An operation with an unknown
+ * outcome contradicts nothing. */
 static bool apply_conditional_write(const struct linear_op *op, struct register_state *s,
                                     bool is_condition_met, uint32_t value)
 {
@@ -219,10 +219,9 @@ static bool visited_add(struct visited_set *visited, struct hash128 h)
 
 /* ---- the search ---- */
 
-static const uint32_t NO_INDEX = UINT32_MAX; /* An array index that refers to no element. */
+static const uint32_t NO_INDEX = UINT32_MAX;
 
-/* An event in the recorded history of client operations: the start (call) or the end
- * (reply) of an operation whose outcome is known. */
+/* The call or the reply of an operation whose outcome is known. */
 struct history_event {
     uint64_t at_ns;
     uint32_t op;
@@ -242,8 +241,7 @@ struct linear_search {
     /* The links of the doubly linked list of `events`, as array indexes. Each array has
      * n_events + 1 elements, the last of which is the list head. */
     uint32_t *next, *previous;
-    /* For each operation, the index of the operation's reply event in the array
-     * `events`. */
+    /* For each operation, the index of its reply in `events`. */
     uint32_t *reply_event;
     /* Operations with unknown outcomes, sorted by call time. */
     uint32_t *unknown_ops;
@@ -251,16 +249,14 @@ struct linear_search {
     /* For each operation, whether the search has added the operation to the sequential
      * order being built. */
     bool *is_placed;
-    /* For each operation, the index of the previous operation on the same connection
-     * whose outcome is known, or `NO_INDEX`. */
+    /* For each operation, the index of the previous operation on the same connection whose outcome
+     * is known, or NO_INDEX. */
     uint32_t *previous_on_conn;
 
     struct search_step {
-        /* Index of the operation's call in `events`, or `NO_INDEX` if the operation's
-         * outcome is unknown. */
+        /* Index of the operation's call in `events`, or NO_INDEX if its outcome is unknown. */
         uint32_t call_event;
-        /* If the operation's outcome is unknown, the operation's index in search.unknown,
-         * the array of such operations. */
+        /* If the operation's outcome is unknown, its index in `unknown_ops`. */
         uint32_t unknown_index;
         /* 1 if the search assumes that the key's TTL expired just before this operation,
          * otherwise 0. The search tries both cases. */
@@ -269,8 +265,8 @@ struct linear_search {
         struct hash128 placed_hash_before;
     } * steps;
     uint32_t n_steps, longest_order;
-    /* A random 128-bit id for each operation. `placed_hash` is the XOR of the ids of the
-     * operations in the order built so far, and so identifies that set of operations. */
+    /* A random 128-bit id for each operation. `placed_hash` is the XOR of the ids of the placed
+     * operations, and so identifies that set. */
     struct hash128 *op_ids;
     struct register_state state;
     struct hash128 placed_hash;
@@ -331,9 +327,8 @@ static bool was_sent_before(const struct linear_op *ops, uint32_t a, uint32_t b)
     return ops[a].send_seq != ops[b].send_seq ? ops[a].send_seq < ops[b].send_seq : a < b;
 }
 
-/* Fills in `previous_on_conn`, which links each operation to the previous operation of the
- * same connection. The operations of a connection are ordered by their `send_seq` field, and
- * by call time if those fields are equal. */
+/* Fills in `previous_on_conn`. The operations of a connection are ordered by `send_seq`, and by
+ * call time if those fields are equal. */
 static void link_ops_of_connections(struct linear_search *s)
 {
     for (uint32_t i = 0; i < s->n; i++) {
@@ -407,8 +402,8 @@ static void relink_event(struct linear_search *s, uint32_t m)
 /* The operation that the search will try next to append to the sequential order. */
 struct candidate {
     bool is_known;
-    /* Identifies the operation. If the operation's outcome is `is_known`, this is the index
-     * of its call in search.events. Otherwise this is an index in search.unknown. */
+    /* If the operation's outcome is known, the index of its call in `events`. Otherwise an index in
+     * `unknown_ops`. */
     uint32_t at;
     uint8_t assumes_expiry;
 };

@@ -27,8 +27,8 @@
 struct linear_values {
     struct mem *mem;
     struct buf bytes;
-    /* Offsets in `bytes`. The value with id i is the bytes from starts[i - 1] up to, but
-     * excluding, starts[i]. */
+    /* Offsets in `bytes`. The value with id i extends from starts[i - 1] up to, but excluding,
+     * starts[i]. */
     uint64_t *starts;
     uint32_t count, cap;
     struct hmap by_hash; /* Maps the hash of a value to the value's number. */
@@ -53,27 +53,23 @@ enum { LINEAR_ACCOUNTS = 4 };
 
 /* The kinds of operations. The comments refer to the fields of struct linear_op. */
 enum linear_op_kind {
-    /* Reads the key. The operation's field `result_value` identifies the value that was read. */
+    /* Reads the key, and returns the value `result_value`. */
     LINEAR_READ = 1,
-    /* Sets the key to the value that the operation's field `a` identifies. */
+    /* Sets the key to the value `a`. */
     LINEAR_WRITE,
-    LINEAR_WRITE_IF_ABSENT, /* Writes `a` if the key is absent. `result_flag` is set on success. */
-    LINEAR_COMPARE_AND_SET, /* Writes `b` if the value is `a`. `result_flag` is set on success. */
-    /* Writes `b` in a transaction under WATCH. If `result_flag` is set, EXEC succeeded and the
-     * old value must have been `a`. Otherwise EXEC aborted, which is valid for any old
-     * value. */
+    LINEAR_WRITE_IF_ABSENT, /* Writes `a` if the key is absent. Sets `result_flag` on success. */
+    LINEAR_COMPARE_AND_SET, /* Writes `b` if the value is `a`. Sets `result_flag` on success. */
+    /* Writes `b` in a transaction under WATCH. If `result_flag` is set, EXEC succeeded and the old
+     * value must have been `a`. Otherwise EXEC aborted, which is valid for any old value. */
     LINEAR_WRITE_WATCHED,
-    /* Sets the key to the value `a`. The operation's field `result_value` identifies the old
-     * value. */
+    /* Sets the key to the value `a`, and returns the old value in `result_value`. */
     LINEAR_SWAP,
-    /* Appends the value `a` to the key. The operation's field `result_int` holds the new
-     * length. */
+    /* Appends the value `a` to the key, and returns the new length in `result_int`. */
     LINEAR_APPEND,
-    /* Increments the key by `amount`. The operation's field `result_int` holds the new value. */
+    /* Increments the key by `amount`, and returns the new value in `result_int`. */
     LINEAR_ADD,
     LINEAR_REMOVE, /* Deletes the key. `result_flag` is set if the key existed. */
-    /* Tests whether the key exists, and changes nothing. The operation's field `result_flag` is
-     * set if the key existed. */
+    /* Changes nothing. `result_flag` is set if the key existed. */
     LINEAR_EXISTS,
     /* Moves `amount` from account `from` to account `to`, and returns all new balances in
      * `result_value`. */
@@ -101,9 +97,9 @@ struct linear_op {
     /* Identifies the connection, whose operations must take effect in the order sent. 0
      * disables that requirement. */
     uint64_t conn;
-    /* Position of the operation in the connection's send order. Pipelined operations need
-     * this field, because they can have the same `invoked_ns` time. If 0, `invoked_ns` determines
-     * the order. */
+    /* Position of the operation in the connection's send order. Pipelined operations need this
+     * field, because they can have the same `invoked_ns`. If 0, `invoked_ns` determines the
+     * order. */
     uint32_t send_seq;
 };
 

@@ -14,10 +14,9 @@ struct recorded_entry {
 struct recorded_change {
     struct oracle_change change;
     uint32_t entry;
-    /* The value or counter to which this change belongs, as an index in `oracle.changes`,
-     * the array of recorded changes. For a TTL change, this is the SET or the first
-     * increment whose TTL changes. For an increment, this is the first increment of the
-     * same row. A row is a run of increments by one writer that share a TTL. */
+    /* The value or counter row to which this change belongs, as an index in `oracle.changes`. For a
+     * TTL change, this is the SET or the first increment whose TTL changes. For an increment, this
+     * is the first increment of the same row. */
     uint32_t part;
 };
 
@@ -150,8 +149,8 @@ static bool is_target_of(const struct key_query *q, const struct oracle_change *
     return false;
 }
 
-/* Returns whether the replica with the version vector l->seen has received a SET or DEL
- * that overwrites the recorded change `d`. */
+/* Returns whether the replica with the version vector q->seen has received a SET or DEL that
+ * overwrites the change `d`. */
 static bool is_overwritten(const struct key_query *q, const struct recorded_change *d)
 {
     for (uint32_t i = 0; i < q->key->n; i++) {

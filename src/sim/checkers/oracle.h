@@ -1,27 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A reference model (oracle) of MODE multi. The model computes the value that a replica
- * must hold from the writes that the replica has seen. The code uses these terms:
+/* A reference model (oracle) of MODE multi. The model computes the value that a replica must hold
+ * from the writes that the replica has seen. The code uses these terms:
  *
- *   site    one server's replica of a MODE multi shard
- *   writer  one incarnation of a site
- *   entry   one log entry, which holds a command or an EXEC
- *   deed    one change that an entry makes to a key
- *   row     a run of increments of one counter by one writer
- *   part    a value that SET wrote, or a row; each part has its own TTL
+ *   site     one server's replica of a MODE multi shard
+ *   writer   one incarnation of a site
+ *   entry    one log entry, which holds a command or an EXEC
+ *   change   the effect of an entry on one key
+ *   row      a run of increments of one counter by one writer
+ *   part     a value that SET wrote, or a row; each part has its own TTL
  *
- * The model records each write once, with the writer, the time, the writes that the site
- * had seen, and the kind of change that the client requested. The model never merges
- * states or removes tombstones, and does not use the merge code of src/crdt. The model is
- * therefore slow, but does not share that code's bugs. The model follows the same rules
- * as tests/model/multi/oracle.py.
+ * The model records each write once, with the writer, the time, the writes that the site had seen,
+ * and the kind of change that the client requested. The model never merges states or removes
+ * tombstones, and does not use the merge code of src/crdt. The model is therefore slow, but does
+ * not share that code's bugs. The model follows the same rules as tests/model/multi/oracle.py.
  *
- *     entry = oracle_record_entry(o, &write);              record an entry
- *     oracle_record_change(o, &deed, now_ms);               record each of its deeds
- *     oracle_compute_item(o, key, &seen, now_ms, &item);   compute a key's value at a site
+ *   entry = oracle_record_entry(o, &write);
+ *   oracle_record_change(o, &change, now_ms);            for each change of the entry
+ *   oracle_compute_item(o, key, &seen, now_ms, &item);   a key's value at a site
  *
- * A key can have at most ORACLE_CHANGES_MAX deeds, so clients must switch to a new key
- * before reaching that limit. The model frees nothing, and values passed in must stay
- * valid until the process ends. */
+ * A key can have at most ORACLE_CHANGES_MAX changes, so clients must switch to a new key before
+ * reaching that limit. The model frees nothing, and values passed in must stay valid until the
+ * process ends. */
 #pragma once
 
 #include "base/mem.h"

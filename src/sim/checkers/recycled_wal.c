@@ -8,9 +8,8 @@
 #include "context/context.h"
 #include "wal/wal_state.h"
 
-/* LENGTH_OFFSET and KIND_OFFSET are the offsets of the length and kind fields in a WAL record
- * header. The three bytes after the kind hold the low bits of the segment's sequence
- * number, and SEGMENT_SEQ_MASK selects those bits. */
+/* The offsets of two fields in a WAL record header. The three bytes after the kind hold the low
+ * bits of the segment's sequence number, and SEGMENT_SEQ_MASK selects those bits. */
 enum { LENGTH_OFFSET = 32, KIND_OFFSET = 56, SEGMENT_SEQ_MASK = 0xffffff };
 
 static bool read_record_header(struct machine *m, const struct wal_segment *segment, uint64_t lsn,

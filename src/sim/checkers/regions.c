@@ -29,7 +29,7 @@ struct regions_state {
     uint32_t listed_machines;
     /* For each machine: the shard's record in its metadata after the last iteration. */
     struct meta_shard last_records[PLAN_MACHINES_MAX];
-    uint64_t end_requested_ns; /* When the workload was asked to end, or 0. */
+    uint64_t end_requested_ns; /* 0 until the workload must end. */
 };
 
 /* One server's view of the keyspace under test. */

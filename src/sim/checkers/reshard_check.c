@@ -217,7 +217,7 @@ static void follow_metadata(struct reshard_check *c, const struct meta *meta)
     marks[MARK_cancellations] += was_copying && now.phase == RESHARD_IDLE;
 }
 
-/* Ends the departures whose adopted keyspace no longer exists. */
+/* Ends the moves whose adopted keyspace no longer exists. */
 static void end_moves_of_dropped_keyspaces(struct reshard_check *c, const struct meta *meta)
 {
     struct key_move *d;

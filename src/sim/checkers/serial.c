@@ -45,9 +45,9 @@ static int compare_accesses(const void *a, const void *b)
 static void add_data_dependencies(struct dependency_graph *g, struct serial_access *accesses,
                                   uint32_t n)
 {
-    /* The loop below visits the accesses sorted by key and version. `current` is the index
-     * in `accesses` of the first access to the version being visited. `previous` is the same for
-     * the key's previous version. */
+    /* The loop visits the accesses sorted by key and version. `current` is the index of the first
+     * access to the version being visited. `previous` is the same for the key's previous
+     * version. */
     uint32_t current = 0, previous = 0;
 
     if (n > 0) qsort(accesses, n, sizeof *accesses, compare_accesses);

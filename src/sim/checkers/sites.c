@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Follows the log of each MODE multi replica (site), records new writes in the reference
- * model (oracle.h), and checks the order in which replicas receive writes. sites.h lists
- * the rules Y1 to Y15. */
+/* Follows the log of each MODE multi replica (site), records new writes in the reference model
+ * (oracle.h), and checks the order in which replicas receive writes. sites.h lists the rules. */
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -66,8 +65,8 @@ void sites_format_vector(const struct sites *s, const struct oracle_vector *seen
 /* ---- log entries ---- */
 
 struct decoded_entry {
-    /* `writer` is the index from oracle_writer_index() of the replica incarnation that created
-     * the entry. `n` is the sequence number of the entry's first change. */
+    /* `writer` is an index from oracle_writer_index(). `first_seq` is the sequence number of the
+     * entry's first change. */
     uint32_t writer, first_seq;
     uint16_t n_changes;
     int64_t time_us;
@@ -391,10 +390,9 @@ static bool staying_site_has_entry(const struct sites *s, uint32_t machine, uint
     return false;
 }
 
-/* Truncates the checker's record of the machine's log to `new_len` entries. Marks each
- * removed entry as lost, unless another replica has the entry. `is_loss_allowed` means that a fault
- * such as a lost disk explains the loss, so the checker tolerates the loss even of
- * acknowledged writes. */
+/* Truncates the checker's record of the machine's log to `new_len` entries. Marks each removed
+ * entry as lost, unless another replica has the entry. `is_loss_allowed` means that a fault such as
+ * a lost disk explains the loss, even of acknowledged writes. */
 static void truncate_site_log(struct sites *s, uint32_t machine, uint32_t new_len,
                               bool is_loss_allowed)
 {
@@ -572,7 +570,7 @@ static void handle_new_incarnation(struct sites *s, uint32_t machine, const stru
         log->seen_at_transfer = (struct oracle_vector){{0}};
         truncate_site_log(s, machine, 0, false);
     }
-    /* A replica that halted during the start has been replaced, and its data is gone. */
+    /* A replica that halted during the start has been replaced, and its data is deleted. */
     if (log->halted_process_id == process) log->seen_at_transfer = (struct oracle_vector){{0}};
     if (log->n == 0) log->required_at_join = seen_by_all_others(s, machine);
     log->required_after_corruption = (struct oracle_vector){{0}};
@@ -614,9 +612,8 @@ static void check_new_log_entries(struct sites *s, uint32_t machine, const struc
             append_to_site_log(s, log, 0);
             continue;
         }
-        /* The shard keeps the wall clock time of its last client request (`request_time`) and of
-         * its last periodic step (`tick_time`). Either may have run last, so the later time
-         * is the shard's current time. */
+        /* The shard keeps the wall clock times of its last client request and of its last periodic
+         * step. Either may have run last, so the later time is the shard's current time. */
         check_and_append_entry(s, machine, &e,
                                request_time.ms > tick_time.ms ? request_time.ms : tick_time.ms);
     }

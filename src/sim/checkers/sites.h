@@ -63,12 +63,12 @@ enum site_op_outcome {
 };
 
 /* Each client write (struct site_op) has a unique number n, starting at 1. The written value
- * contains n, so the checker can find the write in the logs. The key's name determines
- * whether the key holds text or an integer:
+ * contains n, so the checker can find the write in the logs. The key's name determines whether the
+ * key holds text or an integer:
  *
- *   text     SET and APPEND write "n.", such as "17.". The SETRANGE of SITE_OP_SETRANGE
- *            writes ".n." at offset SITE_SETRANGE_OFFSET.
- *   integer  SET writes n * SITE_SET_MULTIPLIER, and INCRBY adds n. */
+ *   text      SET and APPEND write "n.", such as "17.". SETRANGE writes ".n." at
+ *             SITE_SETRANGE_OFFSET.
+ *   integer   SET writes n * SITE_SET_MULTIPLIER, and INCRBY adds n. */
 #define SITE_SET_MULTIPLIER INT64_C(1000000)
 enum { SITE_ANY_MACHINE = PLAN_MACHINES_MAX, SITE_SETRANGE_OFFSET = 1200000 };
 struct site_op {

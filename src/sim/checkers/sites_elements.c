@@ -2,17 +2,17 @@
 /* Checks MODE multi collections (rules Y3, Y12 to Y14, Y16 and Y17 of sites.h). A site is one
  * server's replica. A head is the record that holds a collection's type and TTL.
  *
- * The checker stores each write together with the writes that the writing replica had
- * seen. A write is in effect at a replica until that replica sees a later put or removal
- * of the same element, made with knowledge of the write. Under last-writer-wins, any put
- * or removal with a later timestamp supersedes the write.
+ * The checker stores each write together with the writes that the writing replica had seen. A write
+ * is in effect at a replica until that replica sees a later put or removal of the same element,
+ * made with knowledge of the write. Under last-writer-wins, any put or removal with a later
+ * timestamp supersedes the write.
  *
- * Like the reference model in oracle.h, this model never merges states or removes
- * tombstones. A write can list earlier writes by their dots (writer, sequence number).
- * This model reads that list only for writes that target individual earlier writes: to
- * mark them as expired, to restore or remove them, or to keep a counter row (one writer's
- * run of increments). A mass write (crdt/mass.h) is recorded as a write to each element.
- * The model ignores its version vector, and reads only its lower limit. */
+ * Like the reference model in oracle.h, this model never merges states or removes tombstones. A
+ * write can list earlier writes by their dots (writer, sequence number). This model reads that list
+ * only for writes that target individual earlier writes: to mark them as expired, to restore or
+ * remove them, or to keep a counter row (one writer's run of increments). A bulk write
+ * (crdt/mass.h) is recorded as a write to each element. The model ignores its version vector, and
+ * reads only its lower limit. */
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -41,8 +41,8 @@ struct element_write {
     /* If the write changes only the collection's TTL, this is the creation time of the
      * collection, which the write carries. Otherwise -1. */
     int64_t created_us;
-    const struct bulk_write *bulk; /* NULL unless this is a mass write. */
-    /* For a mass write, the elements of the array that its replica had seen. */
+    const struct bulk_write *bulk; /* NULL unless this is a bulk write. */
+    /* For a bulk write, whether its replica had seen each earlier write of the element. */
     bool *has_seen;
 };
 
@@ -96,7 +96,7 @@ static bool write_targets(const struct site_element *elem, uint32_t write, uint3
            !version_vector_includes(&w->bulk->after, elem->writes[part].write->dot);
 }
 
-/* Returns the sequence number up to which the write `w` resets the row of x->writes[i]. */
+/* Returns the sequence number up to which the write `w` resets the row of elem->writes[i]. */
 static uint64_t last_reset_seq(const struct site_element *elem, const struct cell_write *w,
                                uint32_t i)
 {
@@ -104,9 +104,9 @@ static uint64_t last_reset_seq(const struct site_element *elem, const struct cel
     return write_last_reset_seq(w, elem->writes[elem->writes[i].part].write->dot);
 }
 
-/* Returns whether the removal `w` in the entry `entry` only repeats an earlier reset of
- * the row of x->writes[i]. Such a write omits increments that its replica had seen. The model
- * ignores the write, so it must not reset more than the earlier removal did. */
+/* Returns whether the removal `w` in the entry `entry` only repeats an earlier reset of the row of
+ * elem->writes[i]. Such a write omits increments that its replica had seen. The model ignores the
+ * write, so it must not reset more than the earlier removal did. */
 static bool repeats_reset(const struct oracle *o, const struct site_element *elem, uint32_t entry,
                           const struct cell_write *w, uint32_t i)
 {
@@ -217,10 +217,9 @@ static bool is_head(const struct site_element *elem)
     return elem->type != ITEM_STRING && elem->field.len == 0;
 }
 
-/* Returns whether the write x->writes[k] discards the earlier increment x->writes[i]. Each
- * writer's increments are grouped into runs (rows). The increment is discarded if write
- * `k` begins a new row of the same writer, and does not list the increment's row among
- * the rows to keep. */
+/* Returns whether write `k` of the element discards the earlier increment `i`. That happens if
+ * write `k` begins a new row of the same writer, and does not list the increment's row among the
+ * rows to keep. */
 static bool replaces_row(const struct site_element *elem, uint32_t k, uint32_t i)
 {
     return elem->writes[i].kind == EFFECT_ADD && elem->writes[k].part == k &&
@@ -266,10 +265,10 @@ static bool sets_expiry(const struct collection_query *q, const struct site_elem
            oracle_has_seen(q->s->oracle, &q->s->logs[q->machine].seen, elem->writes[k].entry);
 }
 
-/* Returns the write that marked x->writes[i], a write to the collection element `elem`, as
- * expired. Returns NULL if the replica has seen no such write, or if the expiry was
- * undone because of a TTL extension. Of concurrent expiry times, the latest time wins.
- * Under last-writer-wins, the most recently written one wins instead. */
+/* Returns the write that marked the element's write `i` as expired. Returns NULL if the replica has
+ * seen no such write, or if the expiry was undone because of a TTL extension. Of concurrent expiry
+ * times, the latest time wins. Under last-writer-wins, the most recently written one wins
+ * instead. */
 static const struct cell_write *find_expiring_write(const struct collection_query *q,
                                                     const struct site_element *elem, uint32_t i)
 {
@@ -298,9 +297,9 @@ static const struct cell_write *find_expiring_write(const struct collection_quer
     return longest;
 }
 
-/* Returns a mass removal whose reset the replica may not know yet, or NULL. That is the
- * case if the removal had seen only some increments of a row, and the replica has no
- * ordinary write that resets those increments. */
+/* Returns a bulk removal whose reset the replica may not know yet, or NULL. That is the case if the
+ * removal had seen only some increments of a row, and the replica has no ordinary write that resets
+ * those increments. */
 static const struct element_write *find_unsent_reset(const struct collection_query *q,
                                                      const struct site_element *elem)
 {
@@ -328,8 +327,7 @@ static const struct element_write *find_unsent_reset(const struct collection_que
     return NULL;
 }
 
-/* Stores the element's expected value in l->s->text. Returns false if the element is
- * absent. */
+/* Stores the element's expected value in q->s->expected. Returns false if the element is absent. */
 static bool compute_element_value(const struct collection_query *q, const struct site_element *elem)
 {
     const struct element_write *latest = NULL;

@@ -54,8 +54,8 @@ static bool expected_bit(const struct sites *s, const struct site_key *k,
     return last != NULL && bit_at(&last->value, bit);
 }
 
-/* Stores in s->expected the reply that a read of the key `k` must get at a replica with the
- * version vector `seen`. Returns false if that replica has seen no write to the key. */
+/* Stores in s->expected the reply that a read of the key `k` must get at a replica with the version
+ * vector `seen`. Returns false if that replica has seen no write to the key. */
 static bool compute_merged_value(struct sites *s, const struct site_key *k,
                                  const struct oracle_vector *seen)
 {

@@ -75,8 +75,8 @@ static bool is_all_zeros(struct bytes value, size_t from, size_t end)
     return from == end;
 }
 
-/* Returns whether the logged change `e` holds the value that client request `op`, with
- * this `number`, should produce from the key's previous value `old`. */
+/* Returns whether the logged change `e` holds the value that the client write `op`, with this
+ * `number`, should produce from the key's previous value `old`. */
 static bool effect_matches_op(const struct site_op *op, int64_t number, const struct effect *e,
                               struct bytes old)
 {
@@ -85,9 +85,9 @@ static bool effect_matches_op(const struct site_op *op, int64_t number, const st
     const size_t at = is_setrange ? SITE_SETRANGE_OFFSET : prefix_len;
     char piece[24];
 
-    /* Increments, deletions and TTL changes need no further check. The caller found the
-     * request `op` by comparing the change's amount, kind or expiry time, and such a
-     * change has no other content. */
+    /* Increments, deletions and TTL changes need no further check. The caller found `op` by
+     * comparing the change's amount, kind or expiry time, and such a change has no other
+     * content. */
     if (e->kind != EFFECT_PUT || op->kind == SITE_OP_ADD) return true;
     if (op->kind == SITE_OP_SET && e->expires_at_ms != op->expires_at_ms) return false;
     const bool is_counter = strncmp(op->key, "own:n", 5) == 0;

@@ -17,11 +17,11 @@ enum { TOUCHED_MAX = 16, KEY_TEXT_MAX = 24 };
 
 /* The checker's record of the log of one MODE multi replica (site). */
 struct site_log {
-    /* at[i] identifies the entry at log index i + 1: the entry's number in the reference
-     * model (oracle.h) plus 1, or 0 for a local entry that is not replicated. */
+    /* entries[i] identifies the entry at log index i + 1: the entry's number in the reference model
+     * (oracle.h) plus 1, or 0 for a local entry that is not replicated. */
     uint32_t *entries;
     uint32_t n, cap;
-    /* Number of the server process in which the checker last inspected this replica. */
+    /* The server process in which the checker last inspected this replica. */
     uint64_t process_id;
     uint64_t halted_process_id; /* The last process whose replica halted while it started. */
     uint64_t durable_index;     /* The highest log index that has ever been durable. */
@@ -31,14 +31,13 @@ struct site_log {
     uint64_t n_iterations, n_conflicts;
     /* Version vector of the writes in the log and in received full state transfers. */
     struct oracle_vector seen;
-    /* `seen_at_transfer` is the value of `seen` after the last full state transfer. `ever_seen` is
-     * like `seen`, but also includes writes that the replica once had and then lost. */
+    /* `seen_at_transfer` is the value of `seen` after the last full state transfer. `ever_seen`
+     * also includes writes that the replica once had and then lost. */
     struct oracle_vector seen_at_transfer, ever_seen;
     /* The causally stable point that the replica reports: no write concurrent with the
      * log up to this point can still arrive. */
     struct stable_point stable;
-    /* Version vector of the writes in the replica's log up to the causally stable point
-     * `stable`, before which no concurrent write can still arrive. */
+    /* The writes in the replica's log up to `stable`. */
     struct oracle_vector stable_vector;
     /* The last two samples of `seen`, taken once per second, newest first. */
     struct oracle_vector seen_samples[2];
@@ -52,7 +51,7 @@ struct site_log {
     struct log_index partial_checkpoint;
     bool is_being_removed, was_disk_restored;
     struct server_id server; /* The server that last had this log. */
-    bool has_lost_entries;   /* The replica has lost log entries at least once. */
+    bool has_lost_entries;
     /* The replica's causal replication state machine at the last check. A full state
      * transfer replaces that object, so a changed pointer reveals the transfer. */
     const struct causal *causal;
@@ -176,7 +175,7 @@ void sites_check_key(struct sites *s, uint32_t machine, struct shard *shard, uin
  * Returns false if the replica cannot serve the read now. */
 bool sites_read_locally(struct sites *s, struct shard *shard, enum command_id id, const char *key,
                         struct bytes arg, struct parsed_reply *out);
-/* Fails the run because the reply `got` differs from the expected reply in s->expected. */
+/* Fails the run because the reply `got` differs from s->expected. */
 void sites_fail_wrong_reply(struct sites *s, uint32_t machine, const char *key, const char *command,
                             const struct parsed_reply *got);
 
@@ -195,8 +194,8 @@ bool sites_is_removal_overruled(struct sites *s, uint32_t machine, uint32_t entr
 /* Checks that no element of the collection is older than a DEL of the key that the
  * replica has seen (rule Y12 in sites.h). */
 void sites_check_no_element_before_del(struct sites *s, uint32_t machine, uint32_t key);
-/* Checks that the replica knows the amount of every counter reset by a mass write (rule
- * Y16 in sites.h). Call this only at the end of a run. */
+/* Checks that the replica knows the amount of every counter reset by a bulk write (rule Y16 in
+ * sites.h). Call this only at the end of a run. */
 void sites_check_counter_resets(struct sites *s, uint32_t machine, uint32_t key);
 /* Checks that every page in the replica's store belongs to a key (rule Y17 in sites.h).
  * Call this only at the end of a run. */

@@ -8,9 +8,11 @@
 #include "sim/checkers/checks.h"
 
 enum {
-    /* How long the operator waits for a forming cluster that has lost a disk. */
+    /* If the founder loses its disk before the cluster has formed, the operator wipes all disks
+     * after this delay. */
     WIPE_ALL_DELAY_MS = 8000,
-    /* The servers of EMPTY_MAJORITY stay off until the survivor has stopped leading. */
+    /* The machines that EMPTY_MAJORITY wipes stay off this long, so that the remaining server stops
+     * leading. */
     MAJORITY_OFF_MS = 3000,
     ADDRESS_BYTES = 24,
 };
@@ -20,7 +22,7 @@ struct bootstrap_machine {
     struct cluster_id cluster;
     struct server_id id;
     bool was_empty;     /* The server has run without an identity on this disk. */
-    bool must_not_join; /* Rule I5 applies to the server. */
+    bool must_not_join; /* The cluster must refuse this empty server (rule I5). */
     /* The real disk, while EMPTY_MAJORITY has replaced it with an empty one. */
     struct disk saved_disk;
     struct kv_memory *saved_kv;
@@ -196,8 +198,8 @@ static void swap_back_saved_disk(struct world *w, struct machine *m)
     start_if_down(w, m);
 }
 
-/* Starts or stops a server with the name of `m` and an empty disk on the spare
- * machine. */
+/* Starts or stops a server on the spare machine. That server has an empty disk and the same name as
+ * `m`. */
 static void set_duplicate_server_running(struct world *w, const struct machine *m, bool should_run)
 {
     struct machine *spare = &w->machines[w->plan->machines - 1];

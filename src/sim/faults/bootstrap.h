@@ -31,9 +31,11 @@ void bootstrap_on_disk_wiped(struct world *w, uint32_t machine);
 /* Returns whether the cluster has started to serve clients. Always true in plans without
  * a --join list. */
 bool bootstrap_is_cluster_formed(const struct world *w);
-/* Begins a FAULT_EMPTY_DISK on `m`. Returns whether the fault must be ended later. */
+/* Begins a FAULT_EMPTY_DISK on machine `m`. Returns whether the caller must schedule the end of the
+ * fault. */
 bool empty_disk_fault_begin(struct world *w, const struct fault *f, struct machine *m);
 /* Ends a FAULT_EMPTY_DISK. */
 void empty_disk_fault_end(struct world *w, const struct fault *f, struct machine *m);
-/* Checks the rules I1 to I5 after an event loop iteration of the machine's server. */
+/* Checks the bootstrap rules at the top of this file. Call this after each event loop iteration of
+ * the machine's server. */
 void bootstrap_check_rules(struct world *w, uint32_t machine);

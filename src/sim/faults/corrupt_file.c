@@ -9,7 +9,7 @@
 
 enum { COPY_STEP_BYTES = 2000, RANGE_RECORDS_MAX = 20 };
 
-/* Returns the number of data records, and sets *key to the one with the number `wanted_index`. */
+/* Returns the number of data records, and sets *key to the key of the record at `wanted_index`. */
 static uint64_t count_and_find_record(struct kv kv, uint64_t wanted_index, struct engine_key *key)
 {
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);

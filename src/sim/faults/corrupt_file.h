@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* FAULT_CORRUPT_FILE makes a range of a machine's storage engine unreadable, as a corrupt block
- * of RocksDB would. FAULT_LOST_STORE destroys the whole store, but not the log. At the next
- * start, the simulator repairs the engine as src/host/engine/store_dir.c does.
+/* FAULT_CORRUPT_FILE makes a range of a machine's storage engine unreadable, as a corrupt block of
+ * RocksDB would. FAULT_LOST_STORE destroys the whole store, but not the log. At the next start, the
+ * simulator repairs the engine as src/host/engine/store_dir.c does.
  *
- * The plans have PLAN_CORRUPT_ONE, and rule RP5 of flipped_byte.h applies. */
+ * The plans have PLAN_CORRUPT_ONE, so a healthy replica always exists. The cluster must repair the
+ * data without an operator (rule RP5 in flipped_byte.h). */
 #pragma once
 
 #include "sim/world/world.h"
@@ -12,6 +13,6 @@
 void corrupt_file_inject(struct world *w, struct machine *m);
 /* Kills the machine's server, and replaces its store with one that has only the identity. */
 void corrupt_file_lose_store(struct world *w, struct machine *m);
-/* Copies the readable records into a new engine, if a read has met the corrupt range. The
+/* If a read has hit the corrupt range, copies the readable records into a new storage engine. The
  * machine's server must be stopped. */
 void corrupt_file_salvage(struct world *w, struct machine *m);

@@ -26,8 +26,8 @@ static void on_majority_lost(void *ctx, uint64_t cut_mask, uint64_t unused)
     struct world *w = ctx;
 
     (void)unused;
-    /* Writes that are acknowledged until `loss_window_end_ns` may be lost in the recovery. Add a
-     * second, because replies from the destroyed servers may still be in transit. */
+    /* The recovery may lose writes that are acknowledged until `loss_window_end_ns`. Add a second,
+     * because replies from the destroyed servers may still be in transit. */
     w->loss_window_end_ns = w->time.now_ns + NS_PER_SEC;
     for (uint32_t i = 0; i < DISASTER_MEMBERS; i++) {
         struct machine *m = &w->machines[i];
@@ -55,9 +55,9 @@ void disaster_begin(struct world *w, uint64_t fault_index)
     const int leader = world_find_leader(w, (struct group_id){META_GROUP});
     uint64_t wait_ns = should_partition ? delay_ns : 0;
 
-    /* Writes that are acknowledged from `loss_window_start_ns` on may be lost in the recovery.
-     * Include the last 6 s, because an earlier fault may already have partitioned the server that
-     * will survive. */
+    /* The recovery may lose writes that are acknowledged from `loss_window_start_ns` on. Include
+     * the last 6 s, because an earlier fault may already have partitioned the server that will
+     * survive. */
     w->loss_window_start_ns = w->time.now_ns > 6 * NS_PER_SEC ? w->time.now_ns - 6 * NS_PER_SEC : 0;
     w->survivor = choose_survivor(w);
     w->n_old_disks_returning = (uint32_t)w->schedule.faults[fault_index].param;
@@ -128,7 +128,8 @@ static bool has_final_entry(struct shard *s)
     return shard_reshard_final_index(s).v != 0;
 }
 
-/* Returns the round of the cutover after which `source` deletes its keys, or 0. */
+/* Returns the sealing round of the cutover after which the shard `source` deletes its keys, or 0 if
+ * there is no such cutover. */
 static uint64_t find_cleanup_round(const struct meta *meta, struct shard *source)
 {
     const struct bytes prefix = meta_reshard_adopted_prefix(meta);
@@ -142,8 +143,8 @@ static uint64_t find_cleanup_round(const struct meta *meta, struct shard *source
                : 0;
 }
 
-/* Iterates over the destinations that have received the keys which `source` deletes,
- * although the machine's metadata has no cutover. */
+/* Iterates over the destination shards of a cutover that is missing from the machine's metadata.
+ * These shards have received the keys that `source` deletes. */
 static struct shard *next_uncommitted_destination(const struct machine *m, struct shard *source,
                                                   uint32_t *at)
 {
@@ -158,8 +159,8 @@ static struct shard *next_uncommitted_destination(const struct machine *m, struc
     return NULL;
 }
 
-/* Records the destinations of the cutovers that the survivor's metadata lacks. Returns the
- * keyspace of such a cutover, or 0 if there is none. */
+/* Records the values in the destination shards of each cutover that is missing from the survivor's
+ * metadata. Returns the keyspace of such a cutover, or 0 if there is none. */
 static uint32_t record_missed_cutover(struct world *w, const struct machine *m)
 {
     const struct meta *meta = &m->process->server->meta;
@@ -178,9 +179,10 @@ static uint32_t record_missed_cutover(struct world *w, const struct machine *m)
     return keyspace;
 }
 
-/* Records the data that the recovery must keep. That excludes dropped shards, and the
- * destinations of a resharding that has not cut over. If the survivor lacks a replica,
- * `sennit recover` reports that the whole shard is lost, including its old writes. */
+/* Records the data that the recovery must keep. That excludes dropped shards, and the destinations
+ * of a resharding that has not cut over. If the survivor has no replica of a shard, `sennit
+ * recover` reports that the entire shard is lost, including its old writes. Returns false, and
+ * records nothing, while a replica is a leader or has unsynced log entries. */
 static bool try_record_surviving_data(struct world *w, const struct machine *m)
 {
     const struct meta *meta = &m->process->server->meta;
@@ -324,7 +326,8 @@ static void check_no_destination_dropped(struct machine *m)
     }
 }
 
-/* A prefix reopens only if the metadata has assigned the id of the prefix's keyspace. */
+/* Fails the run if a key prefix would stay closed forever after the recovery. A closed prefix
+ * reopens only if the metadata has assigned the id of the prefix's keyspace. */
 static void check_closed_prefixes(struct machine *m)
 {
     const struct server *server = m->process->server;

@@ -18,8 +18,7 @@ enum {
     DISASTER_MEMBERS = 3
 };
 
-/* Chooses the one machine that survives, and schedules the permanent loss of the other
- * machines. `fault_index` is the fault's index in the fault schedule. */
+/* Chooses the one machine that survives, and schedules the permanent loss of the other machines. */
 void disaster_begin(struct world *w, uint64_t fault_index);
 /* Starts `sennit recover` on the surviving machine. The start is postponed until the
  * simulator can record which values that machine holds. */

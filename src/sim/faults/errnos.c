@@ -60,8 +60,8 @@ enum write_site write_site_of_wal_op(const struct wal_op *op)
     return (enum write_site)(WRITE_SITE_WAL + 2 * (int)op->kind + op->is_background);
 }
 
-/* Two failures never end the server. A WAL file that cannot be removed is found again at the
- * next start, and a write to rollback/ is retried after any error. */
+/* Two failures are never fatal. A WAL file that cannot be removed is found again at the next start,
+ * and a write to rollback/ is retried after any error. */
 bool errno_fault_is_fatal(const struct machine *m, enum write_site site, int error)
 {
     if (site == WRITE_SITE_ROLLBACK || site / 2 == WAL_OP_REMOVE) return false;

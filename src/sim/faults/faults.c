@@ -69,9 +69,9 @@ static void set_inbound_partition(struct world *w, uint32_t machine, bool heal)
     }
 }
 
-/* Partitions a server from all other servers and sends SERVER REMOVE, or ends the
- * partition if `heal` is set. Clients keep writing to the partitioned server, and those
- * writes are lost when the server is removed. */
+/* Partitions a server from all other servers and sends SERVER REMOVE, or ends the partition if
+ * `heal` is set. Clients keep writing to the partitioned server, and those writes are lost when the
+ * server is removed. */
 static void isolate_and_remove_server(struct world *w, struct machine *m, bool heal)
 {
     const struct fault f = {.a = 1u << m->index, .b = plan_all_machines_mask(w->plan)};
@@ -117,8 +117,8 @@ static void flip_wal_bits(struct world *w, struct machine *m, const struct fault
 }
 
 /* Makes some disk sectors unreadable. With `kill`, the server process is also restarted
- * immediately, and so has to read those sectors. If a WAL segment header is unreadable,
- * the server fails to start, and on_supervisor_timer() starts the server again later. */
+ * immediately, and so has to read those sectors. If a WAL segment header is unreadable, the server
+ * fails to start, and on_supervisor_timer() starts the server again later. */
 static void add_bad_sectors(struct world *w, struct machine *m, const struct fault *f, bool kill)
 {
     for (int64_t i = 0; i < f->param; i++)
@@ -277,10 +277,10 @@ static void on_force_failover_timer(void *ctx, uint64_t fault_index, uint64_t un
     operator_queue_forced_failover(w, target);
 }
 
-/* Partitions the leader `m` from its followers, and halves the leader's clock rate.
- * Servers without a replica can still reach the leader. Because of the slow clock, the
- * leader notices the loss of leadership later than the followers do. With `heal`, ends
- * the partition and restores the clock rate. */
+/* Partitions the leader `m` from its followers, and halves the leader's clock rate. Servers without
+ * a replica can still reach the leader. Because of the slow clock, the leader notices the loss of
+ * leadership later than the followers do. With `heal`, ends the partition and restores the clock
+ * rate. */
 static void set_stale_leader_partition(struct world *w, struct fault *f, struct machine *m,
                                        bool heal)
 {
@@ -348,7 +348,7 @@ static void end_leader_outage(struct world *w, uint64_t fault_index)
         if ((f->a & (1u << i)) != 0) restart_machine(w, i);
 }
 
-/* ---- faults that wait for an event (enum moment) ---- */
+/* ---- faults that wait for an event (enum fault_trigger) ---- */
 
 static enum fault_trigger trigger_for_fault(const struct fault *f)
 {
@@ -375,12 +375,11 @@ static void on_leader_transfer_timer(void *ctx, uint64_t machine, uint64_t unuse
     operator_queue_failover(ctx, (uint32_t)machine);
 }
 
-/* Schedules two leadership transfers during the pause `f` of the machine `coordinator`, which
- * coordinates a cross-shard transaction. A shard that has reported a transaction as
- * unknown must never prepare that transaction, but the shard's leader remembers such
- * reports only for the current term (C2 in shard/txn/txn.h). The transfers test this
- * rule, because the coordinator resumes with leaders that no longer remember the
- * report. */
+/* Schedules two leadership transfers while the fault `f` pauses the coordinator of a cross-shard
+ * transaction. A shard that has reported a transaction as unknown must never prepare that
+ * transaction, but the shard's leader remembers such reports only for the current term (C2 in
+ * shard/txn/txn.h). The transfers test this rule, because the coordinator resumes with leaders that
+ * no longer remember the report. */
 static void schedule_two_leader_transfers(struct world *w, const struct fault *f,
                                           uint32_t coordinator)
 {
@@ -421,14 +420,12 @@ void faults_fire_trigger(struct world *w, enum fault_trigger trigger, uint32_t l
     switch (trigger) {
     case TRIGGER_LEADERSHIP_TRANSFER: set_inbound_partition(w, leader, false); break;
     case TRIGGER_JOINT_CONSENSUS: set_partition(w, f, true, false); break;
-    /* TRIGGER_NEW_EPOCH_SEEN and TRIGGER_NEW_EPOCH_LEADER only change the partition of a
-     * FAULT_FORCE_FAILOVER that has already begun. Return early, because the end of that fault is
-     * already scheduled. */
+    /* The next two triggers only change the partition of a FAULT_FORCE_FAILOVER that has already
+     * begun. Return early, because the end of that fault is already scheduled. */
     case TRIGGER_NEW_EPOCH_SEEN: isolate_old_leader(w, f, leader); return;
     case TRIGGER_NEW_EPOCH_LEADER: move_replica_to_old_leader_side(w, f, leader); return;
-    /* For TRIGGER_TXN_SENT (a client has sent a cross-shard transaction), the code below
-     * delays the fault by up to 30 ms. Each step of two-phase commit takes a few
-     * milliseconds, so the fault can hit any step. */
+    /* For TRIGGER_TXN_SENT, the code below delays the fault by up to 30 ms. Each step of two-phase
+     * commit takes a few milliseconds, so the fault can hit any step. */
     case TRIGGER_TXN_SENT:
     case TRIGGER_TXN_PREPARED:
     case TRIGGER_TXN_RETRY_PREPARED:

@@ -15,7 +15,7 @@ enum { POLL_INTERVAL_MS = 100 };
 
 struct record_counts {
     uint32_t n_valid, n_corrupt;
-    struct engine_key wanted_key; /* The key of the valid record with the requested number. */
+    struct engine_key wanted_key; /* The key of the valid record at `wanted_index`. */
 };
 
 bool flipped_byte_is_planned(const struct plan *plan)
@@ -102,7 +102,7 @@ void flipped_byte_inject(struct world *w, struct machine *m, uint32_t n)
     if (!m->has_flipped_byte) on_repair_poll_timer(m, 0, 0);
 }
 
-/* Returns whether the replica `s` has writes that each other replica lacks. */
+/* Returns whether every other replica is missing some write of the replica `s`. */
 static bool has_unreplicated_writes(struct world *w, const struct shard *s)
 {
     const struct version_vector *own = causal_durable_vector(s->site->causal);

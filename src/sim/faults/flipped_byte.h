@@ -15,15 +15,16 @@
 /* Returns whether the plan corrupts the storage engine. Its servers then scrub often, and its
  * clients may get the error CORRUPT. */
 bool flipped_byte_is_planned(const struct plan *plan);
-/* Returns whether the error `text` of BACKUP reports a record that the plan may have changed. */
+/* Returns whether `text`, an error reply of BACKUP, reports a corrupt record that the plan's faults
+ * may have caused. */
 bool flipped_byte_explains_backup_error(const struct world *w, struct bytes text);
 /* Marks the machine as corrupt until its replicas are repaired. */
 void flipped_byte_track_repair(struct machine *m);
 /* Changes one byte in each of `n` random records of the machine. */
 void flipped_byte_inject(struct world *w, struct machine *m, uint32_t n);
-/* Replaces the server that reports a stranded replica, and returns whether there is one.
- * Fails the run if another replica has all writes of that replica. Call this when the time for
- * automatic repairs is over. */
+/* If a server reports a stranded replica, replaces that server and returns true. A stranded replica
+ * is corrupt, but has writes that no other replica has. Fails the run if another replica does have
+ * all those writes. Call this when the time for automatic repairs is over. */
 bool flipped_byte_replace_stranded_server(struct world *w);
-/* Returns whether all changed records have been replaced (RP5). */
+/* Returns whether all corrupted records have been repaired (rule RP5 above). */
 bool flipped_byte_all_repaired(struct world *w);

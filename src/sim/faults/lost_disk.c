@@ -162,10 +162,9 @@ static void lose_disk(struct world *w, uint64_t fault_index, struct machine *m)
                       fault_index, m->index);
 }
 
-/* A timer callback that drives the lost-disk fault with this `fault_index`. Waits until the
- * cluster can tolerate the loss of a disk, and then wipes the disk. Afterwards, sends
- * SERVER REPLACE from time to time until the restarted server is ready, unless the
- * servers have --replace-lost. */
+/* Advances a FAULT_LOST_DISK. Waits until the cluster can tolerate the loss of a disk, and then
+ * wipes the disk. Afterwards, sends SERVER REPLACE from time to time until the restarted server is
+ * ready, unless the servers have --replace-lost. */
 static void on_lost_disk_poll_timer(void *ctx, uint64_t fault_index, uint64_t unused)
 {
     struct world *w = ctx;

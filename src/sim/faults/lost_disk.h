@@ -17,15 +17,14 @@
 
 #include "sim/world/world.h"
 
-/* Begins the fault with index `fault_index` in the schedule. The disk is lost as soon as the
- * cluster can tolerate that. */
+/* Begins a FAULT_LOST_DISK. The disk is lost as soon as the cluster can tolerate that. */
 void lost_disk_begin(struct world *w, uint64_t fault_index);
 /* Restarts the machine's running server with an empty disk and lets it rejoin, as an
  * operator would. */
 void lost_disk_wipe_and_rejoin(struct world *w, struct machine *m);
 /* Returns whether every server that lost its disk is ready again. */
 bool lost_disk_all_rejoined(struct world *w);
-/* Returns the number of machines that run a server from the start. With PLAN_SPARE_MACHINE, also
- * reserves the last machine as a spare, which later starts a server from another
- * machine's lost disk. */
+/* With PLAN_SPARE_MACHINE, reserves the last machine as a spare, which later starts a server from
+ * another machine's lost disk. Returns the number of remaining machines, which run a server from
+ * the start. */
 uint32_t lost_disk_reserve_spare(struct world *w);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The plans for keyspaces with MIRROR yes. See workloads/mirror.c and mirror_feed.c. The rows
- * of `faults` have the same columns as in plan.c. */
+/* The plans for keyspaces with MIRROR yes. See workloads/mirror.c and mirror_feed.c. plan.h
+ * describes the fields. */
 #include "sim/faults/plan.h"
 #include "sim/workloads/workload.h"
 

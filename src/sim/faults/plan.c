@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Lists the tables of plans, which the files *_plans.c define, and finds a plan. */
+/* Lists the tables of plans, which the files in plans/ and swarm.c define, and looks up plans by
+ * index or name. */
 #include "sim/faults/plan.h"
 
 #include "sim/workloads/workload.h"

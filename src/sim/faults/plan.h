@@ -22,19 +22,19 @@ enum {
     PLAN_POLICIES_MAX = 6,
     PLAN_EXTRA_WORKLOADS_MAX = 3,
 };
-/* A special machine index in struct fault. The fault then hits the machine that leads the
- * shard under test (world_group_under_test()) when the fault begins. */
+/* A special machine index in struct fault. The fault then hits the machine that leads the shard
+ * under test (world_group_under_test()) when the fault begins. */
 enum { TARGET_LEADER = 100 };
 
-/* The kinds of faults. `a`, `b`, `n` and `duration_ns` are fields of struct fault. Unless
+/* The kinds of faults. `a`, `b`, `param` and `duration_ns` are fields of struct fault. Unless
  * stated otherwise, a fault affects machine `a` and ends after `duration_ns`. */
 enum fault_kind {
-    /* Kills the server process. If the fault's parameter n is 1, the fault is skipped
-     * while the server from an earlier kill with n = 1 is still down or reconnecting. */
+    /* Kills the server process. If `param` is 1, the fault is skipped while the server from an
+     * earlier such kill is still down or reconnecting. */
     FAULT_KILL = 1,
     FAULT_POWER_LOSS, /* Cuts the machine's power. */
     FAULT_POWER_LOSS_ALL,
-    /* Holds back traffic from the machines in mask `a` to those in mask `b`. */
+    /* Holds back traffic from the machines in bit mask `a` to the machines in bit mask `b`. */
     FAULT_PARTITION_ONEWAY,
     /* Holds back traffic in both directions between the machines in bit masks `a` and
      * `b`. */
@@ -43,70 +43,66 @@ enum fault_kind {
     /* Partitions a leader from its followers only, and slows the leader's clock. */
     FAULT_STALE_LEADER,
     FAULT_DISCONNECT,    /* Breaks every connection of the machine. */
-    FAULT_SLOW_LINKS,    /* Makes the machine's links n times slower. */
+    FAULT_SLOW_LINKS,    /* Makes the machine's links `param` times slower. */
     FAULT_LOSSY_NETWORK, /* Drops, duplicates and reorders Raft frames between servers. */
-    FAULT_DISK_SLOW,     /* Makes the disk n times slower. */
+    FAULT_DISK_SLOW,     /* Makes the disk `param` times slower. */
     FAULT_DISK_STALL,
     FAULT_DISK_FULL,
     FAULT_ERRNO,            /* Makes one kind of disk write fail with an errno. See errnos.h. */
     FAULT_SYNC_ERROR,       /* Makes the machine's next WAL sync fail. */
-    FAULT_WAL_BITFLIP,      /* Flips n bits in the WAL and kills the process. */
-    FAULT_WAL_BITFLIP_LIVE, /* Flips n bits in the WAL while the process keeps running. */
-    FAULT_CLOCK_DRIFT,      /* Makes the monotonic clock drift by n parts per million. */
-    FAULT_CLOCK_JUMP,       /* Moves the wall clock by n milliseconds. */
-    /* Pauses the server process. If the plan gives the fault's parameter n as 1, the
-     * fault always hits the leader. */
+    FAULT_WAL_BITFLIP,      /* Flips `param` bits in the WAL and kills the process. */
+    FAULT_WAL_BITFLIP_LIVE, /* Flips `param` bits in the WAL while the process keeps running. */
+    FAULT_CLOCK_DRIFT,      /* Makes the monotonic clock drift by `param` parts per million. */
+    FAULT_CLOCK_JUMP,       /* Moves the wall clock by `param` milliseconds. */
+    /* Pauses the server process. If the plan sets `param` to 1, the fault always hits the
+     * leader. */
     FAULT_PAUSE,
     FAULT_STOP,     /* Stops the server cleanly. The supervisor restarts the process. */
     FAULT_FAILOVER, /* Transfers leadership to the machine. */
     /* Transfers leadership to the machine, and cuts all links from other servers to the
      * old leader as soon as the transfer begins. */
     FAULT_PARTITION_AT_FAILOVER,
-    /* Sets the replica count (option REPLICAS) of the keyspaces to the fault's parameter
-     * n. */
+    /* Sets the replica count (option REPLICAS) of the keyspaces to `param`. */
     FAULT_SET_REPLICAS,
-    /* Sends KEYSPACE ALTER, to give the keyspace under test the options in
-     * plan.policies[n]. */
+    /* Sends KEYSPACE ALTER, to give the keyspace under test the options in plan.policies[param]. */
     FAULT_ALTER_KEYSPACE,
     FAULT_FIRST_START, /* Starts the machine for the first time. */
-    /* Kills the next leader just after the election or, if n is 1, at the leader's first
+    /* Kills the next leader just after the election or, if `param` is 1, at the leader's first
      * commit. */
     FAULT_KILL_NEW_LEADER,
-    /* Kills the coordinator of the next cross-shard transaction at a random step or, if n
-     * is not 0, when a shard has prepared its part. */
+    /* Kills the coordinator of the next cross-shard transaction at a random step or, if `param` is
+     * not 0, when a shard has prepared its part. */
     FAULT_KILL_COORDINATOR,
-    /* Pauses the server that coordinates the next cross-shard transaction, at a random
-     * step of two-phase commit. If the fault's parameter n is not 0, the fault instead
-     * waits for the retry of an aborted transaction, which prepares one shard at a time.
-     * The pause then begins after the first shard has prepared, and leadership is
-     * transferred twice during the pause. */
+    /* Pauses the coordinator of the next cross-shard transaction at a random step of two-phase
+     * commit. If `param` is not 0, the fault instead waits for the retry of an aborted transaction,
+     * which prepares one shard at a time. The pause then begins after the first shard has prepared,
+     * and leadership is transferred twice during the pause. */
     FAULT_PAUSE_COORDINATOR,
     /* Kills the next server that installs a snapshot, just after the installation. */
     FAULT_KILL_AFTER_SNAPSHOT,
-    /* Kills the next server that has written part of a checkpoint. If n is 1, cuts the
-     * power instead. */
+    /* Kills the next server that has written part of a checkpoint. If `param` is 1, cuts the power
+     * instead. */
     FAULT_KILL_IN_CHECKPOINT,
     FAULT_WAL_TRUNCATE, /* Kills the process and truncates a WAL file. */
-    FAULT_BAD_SECTORS,  /* Makes n sectors of the WAL unreadable and restarts the process. */
-    /* Makes n sectors of the WAL unreadable while the server process keeps running. */
+    FAULT_BAD_SECTORS,  /* Makes `param` sectors of the WAL unreadable and restarts the process. */
+    /* Makes `param` sectors of the WAL unreadable while the server process keeps running. */
     FAULT_BAD_SECTORS_LIVE,
     FAULT_ENGINE_ERROR, /* Makes the next commit of the storage engine fail. */
     FAULT_WRONG_SECRET, /* Restarts the server with the wrong cluster secret. */
     /* Partitions the machines in bit mask `a` from those in `b`, as soon as the next Raft
      * membership change enters joint consensus. */
     FAULT_PARTITION_AT_JOINT,
-    /* Sends a SERVER subcommand, such as DRAIN or REMOVE, for the server on machine `a`.
-     * The fault's parameter n is an enum member_command. For SERVER REPLACE, `b` is
-     * the machine that replaces `a`. */
+    /* Sends a SERVER subcommand, such as DRAIN or REMOVE, for the server on machine `a`. `param` is
+     * an enum member_command. For SERVER REPLACE, `b` is the machine that replaces `a`. */
     FAULT_MEMBERSHIP,
-    /* Upgrades the server. If n is 1, the server is downgraded when the fault ends. */
+    /* Upgrades the server. If `param` is 1, the server is downgraded when the fault ends. */
     FAULT_UPGRADE,
     FAULT_LONG_OUTAGE, /* Turns the machine off for so long that the server may be replaced. */
-    /* Destroys all machines but one, and then runs `sennit recover` on the survivor. n of
-     * the destroyed machines later return with their old disks. See disaster.h. */
+    /* Destroys all machines but one, and then runs `sennit recover` on the survivor. `param` is the
+     * number of destroyed machines that later return with their old disks. See disaster.h. */
     FAULT_DISASTER,
-    /* Kills or partitions the leader, and sends FAILOVER FORCE during that outage. The
-     * fault's parameter n is an enum leader_outage, which selects the kind of outage. */
+    /* Kills or partitions the leader, and sends FAILOVER FORCE during that outage. `param` is an
+     * enum leader_outage. */
     FAULT_FORCE_FAILOVER,
     FAULT_LOST_DISK, /* Loses the machine's disk. See lost_disk.h. */
     /* Saves an image of the last machine's disk and restores the image later. See
@@ -114,25 +110,25 @@ enum fault_kind {
     FAULT_RESTORED_DISK,
     /* Partitions the server from all others and sends SERVER REMOVE. */
     FAULT_ISOLATE_AND_REMOVE,
-    /* Runs servers with empty disks. The fault's parameter n is an enum empty_disk_variant. */
+    /* Runs servers with empty disks. `param` is an enum empty_disk_variant. */
     FAULT_EMPTY_DISK,
-    FAULT_REGION,         /* Hits the machine's whole region. See region_outage.h. */
-    FAULT_CORRUPT_RECORD, /* Changes a byte in n stored records. See flipped_byte.h. */
+    FAULT_REGION,         /* Affects all machines in the machine's region. See region_outage.h. */
+    FAULT_CORRUPT_RECORD, /* Changes a byte in `param` stored records. See flipped_byte.h. */
     FAULT_CORRUPT_FILE,   /* Makes a range of records unreadable. See corrupt_file.h. */
     FAULT_LOST_STORE,     /* Destroys the storage engine, but not the log. */
-    /* Waits until a resharding reaches the step `b` (enum reshard_step), and then performs
-     * the action n (enum reshard_action). See reshard_faults.h. */
+    /* Waits until a resharding reaches the step `b` (enum reshard_step), and then performs the
+     * action `param` (enum reshard_action). See reshard_faults.h. */
     FAULT_RESHARD,
     FAULT_KIND_END,
 };
 
-/* The steps of a resharding, at which FAULT_RESHARD strikes. */
+/* The steps of a resharding that can trigger a FAULT_RESHARD. */
 enum reshard_step {
     STEP_BEGIN = 0,      /* The meta shard has committed a new attempt. */
     STEP_COPY,           /* A destination has received its first batch. */
     STEP_CAUGHT_UP,      /* The meta shard has committed a new sealing round. */
     STEP_SEALED,         /* A source has logged its seal. */
-    STEP_END_LOGGED,     /* A destination has logged an END. */
+    STEP_END_LOGGED,     /* A destination has logged a source's END marker. */
     STEP_CUTOVER_LOGGED, /* The meta leader has logged the cutover. */
     STEP_CUTOVER,        /* The cutover is committed. */
     STEP_CLEANUP,        /* The old copies are being deleted. */
@@ -184,7 +180,8 @@ enum empty_disk_variant {
     EMPTY_BEFORE_FORMING = 1,
     /* All other machines run with empty disks, and get their disks back afterwards. */
     EMPTY_MAJORITY,
-    /* The spare machine (PLAN_SPARE_MACHINE) runs a server with the machine's name. */
+    /* The spare machine (PLAN_SPARE_MACHINE) runs an empty server with the same name as the
+     * machine's server. */
     EMPTY_DUPLICATE_NAME,
 };
 
@@ -197,7 +194,7 @@ enum plan_start {
     START_INIT_DURING_FAULTS,
 };
 
-/* The SERVER commands that the operator sends. RENEW is SERVER REPLACE for a server that
+/* The SERVER commands that the operator sends. MEMBER_REJOIN is SERVER REPLACE for a server that
  * returns under the same name. */
 enum member_command {
     MEMBER_DRAIN = 1,
@@ -210,7 +207,7 @@ enum member_command {
 /* The outage that makes the operator send FAILOVER FORCE for the plan's keyspace. The
  * outage hits the leader and, for the _TWO kinds, one more replica. */
 enum leader_outage {
-    OUTAGE_NONE = 0, /* No outage. */
+    OUTAGE_NONE = 0,
     OUTAGE_KILL,
     /* The leader is partitioned from all other machines, but not from clients. */
     OUTAGE_ISOLATE,
@@ -231,19 +228,18 @@ enum leader_outage {
 
 struct fault {
     enum fault_kind kind;
-    uint64_t start_ns; /* Start time, relative to the start of the fault phase. */
+    uint64_t start_ns; /* Relative to the start of the fault phase. */
     uint64_t duration_ns;
     uint32_t a, b;
     int64_t param;
 };
 
-/* One kind of fault in a plan. The tables list these fields in order, without names: kind,
- * minimum and maximum count, minimum and maximum duration, and minimum and maximum n. */
+/* One kind of fault in a plan. The plan tables list these fields in order, without names. */
 struct plan_fault {
     enum fault_kind kind;
-    uint32_t count_min, count_max; /* Minimum and maximum number of these faults in one run. */
+    uint32_t count_min, count_max; /* The number of these faults in one run. */
     uint32_t duration_min_ms, duration_max_ms;
-    int64_t param_min, param_max; /* Range from which the fault's parameter n is drawn. */
+    int64_t param_min, param_max;
 };
 
 enum plan_trait {
@@ -321,14 +317,16 @@ enum { PLAN_RESHARD_KEYSPACES_MAX = 3 };
 
 /* The reshardings of a plan. See workloads/reshard_operator.h. */
 struct plan_reshard {
-    /* The keyspaces from which the operator draws. Empty if the plan does not reshard. */
+    /* The keyspaces among which the operator chooses at random. Empty if the plan does not
+     * reshard. */
     const char *keyspaces[PLAN_RESHARD_KEYSPACES_MAX];
     /* The options of KEYSPACE CREATE ... ADOPT, or NULL for MODE raft. */
     const char *adopt_options;
-    uint32_t step_mask; /* A bit for each step of FAULT_RESHARD, or 0 for all. */
+    uint32_t step_mask; /* The steps at which FAULT_RESHARD may trigger, or 0 for all steps. */
     /* The servers' transfer-rate, or 0 for a random one. A low rate prolongs the copy. */
     uint32_t transfer_bytes_per_s;
-    bool may_flush_default; /* No checked client uses the keyspace `default`. */
+    /* The operator may flush the keyspace `default`, because no checker depends on its data. */
+    bool may_flush_default;
 };
 
 struct plan {
@@ -345,11 +343,11 @@ struct plan {
     /* Range of the network delay. If both are equal, the delay never varies. */
     uint32_t net_min_us, net_max_us;
     uint32_t sync_min_us, sync_max_us;
-    /* One letter for each machine's region: a is "eu", b is "us", c is "ap" and d is "sa".
-     * If NULL, a run with distance draws the regions. */
+    /* One letter for each machine's region: a is "eu", b is "us", c is "ap" and d is "sa". If NULL,
+     * a multi-region run (world/distance.h) chooses the regions at random. */
     const char *regions;
-    /* The link between any two regions, and the pairs of regions with another link. If
-     * link.rtt_ms is 0, the seed decides whether the run has distance. */
+    /* `link` is the default link between two regions, and `links` overrides it for some pairs of
+     * regions. If link.rtt_ms is 0, the seed decides whether the run has several regions. */
     struct plan_link link, links[PLAN_LINKS_MAX];
     /* Adds clients that write collections at every MODE multi replica. See
      * multi_collections.h. */
@@ -358,7 +356,8 @@ struct plan {
      * SETBIT and ZADD GT, whose concurrent results are merged. These clients also set
      * TTLs more often. */
     bool crdt_merges;
-    /* Feature level of the servers before FAULT_UPGRADE. 0 means META_FEATURE_LEVEL_MAX. */
+    /* The feature level of the servers before FAULT_UPGRADE. 0 selects the default of
+     * world_initial_feature_level(). */
     uint32_t initial_level;
     struct plan_fault faults[PLAN_FAULTS_MAX];
     /* The coverage counters (marks, see report.h) that must be above 0 for at least one
@@ -376,7 +375,8 @@ struct plan {
     /* Size of WAL segments, whose files are then reused as early as possible. If 0, the
      * seed chooses the size. */
     uint32_t segment_bytes;
-    /* The plan measures speed, so the servers get no tiny limits that delay requests. */
+    /* The plan measures speed, so the servers do not get the tiny random limits that would delay
+     * requests. */
     bool measures_speed;
     /* The size of each shard's log in memory. If 0, the seed chooses the size. */
     uint32_t log_cache_bytes;
@@ -407,17 +407,18 @@ struct plan {
     bool contended_reads;         /* One client of the workload in contention.c only reads. */
     uint32_t client_memory_bytes; /* maxmemory-clients, or 0 for the default. */
     struct plan_reshard reshard;
-    bool feed_reader;        /* All seeds have a reader of the change feed. */
-    bool timestamps_entries; /* Log entries have times even in runs without such a reader. */
-    /* The least number of keys in a part of a checkpoint. A workload that keeps creating
-     * keys needs checkpoints that write them faster, and one part takes about 10 ms. */
+    bool feed_reader; /* All seeds have a reader of the change feed. */
+    /* Log entries have timestamps even in runs without a reader of the change feed. */
+    bool timestamps_entries;
+    /* The minimum number of keys in one part of a checkpoint. A part takes about 10 ms, so a
+     * workload that keeps creating keys must raise this for checkpoints to keep up. */
     uint32_t part_keys_min;
     /* The reason why no seed has a reader of the change feed, or NULL. */
     const char *no_feed_reader;
-    bool is_swarm; /* The seed draws the other fields. See swarm.h. */
+    bool is_swarm; /* The seed chooses the other fields. See swarm.h. */
     bool is_long;  /* Only --long and --plan run the plan. */
-    /* If `zones` is not 0, this is a scale plan (scale/scale.h). The machines take turns
-     * among the zones, and the cluster has `shards` shards in total. */
+    /* If `zones` is not 0, this is a scale plan (scale/scale.h). The machines are assigned to the
+     * zones round-robin, and the cluster has `shards` shards in total. */
     struct plan_scale {
         uint32_t zones, shards;
     } scale;
@@ -448,8 +449,8 @@ static inline bool plan_has_resharding(const struct plan *plan)
     return plan->reshard.keyspaces[0] != NULL;
 }
 
-/* Returns whether the plan has no faults and a known load. Only then do the rules apply that
- * forbid any error or delay. */
+/* Returns whether the plan has no faults and a known load. Checks that forbid any error or delay
+ * apply only to such plans. */
 static inline bool plan_is_fault_free(const struct plan *plan)
 {
     return plan->faults[0].kind == 0 && !plan->is_swarm;
@@ -461,8 +462,8 @@ static inline bool plan_is_scale(const struct plan *plan)
     return plan->scale.zones != 0;
 }
 
-/* The seeds that add a reader of the change feed to a plan, with and without the offset for
- * distance (world/distance.h). A reader changes a run, so the other seeds have none. */
+/* This range of seeds adds a reader of the change feed to a plan, as does the same range plus
+ * DISTANT_SEEDS_FIRST. A reader changes the course of a run, so the other seeds have none. */
 enum { FEED_SEEDS_FIRST = 500000, FEED_SEEDS_COUNT = 100000 };
 /* Returns whether the run has a reader of the change feed. */
 bool plan_has_feed_reader(const struct plan *plan, uint64_t seed);
@@ -505,8 +506,8 @@ struct prng prng_for_stream(uint64_t seed, uint64_t stream);
 /* Returns the only machine that faults hit under PLAN_CORRUPT_ONE, PLAN_POWER_LOSS_ONE and
  * PLAN_WRONG_CLOCK. */
 uint32_t plan_victim_machine(const struct plan *plan, uint64_t seed);
-/* Fills `schedule` with the faults that the seed draws from the plan. */
+/* Fills `schedule` with random faults, as the plan and the seed determine. */
 void fault_schedule_generate(struct fault_schedule *schedule, const struct plan *plan,
                              uint64_t seed);
-/* Appends a line that describes the fault with index `fault_index`. */
+/* Appends a line that describes the fault `f` to `out`. */
 void fault_describe(struct buf *out, uint32_t fault_index, const struct fault *f);

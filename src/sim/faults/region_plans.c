@@ -5,7 +5,7 @@
 
 #define LATENCIES .net_min_us = 100, .net_max_us = 1000, .sync_min_us = 100, .sync_max_us = 3000
 
-/* A cluster without faults on three continents, with the rules O1 to O3 of open_loop.c. */
+/* A cluster without faults on three continents. open_loop.c checks the latency of its clients. */
 #define HEALTHY                                                                                    \
     .machines = 4, .regions = "abca", .link = {.rtt_ms = 250, .mbit = 100},                        \
     .links = {{80, 100, "ab"}}, .shards = 1, .faults_ms = 3000, .workload = &workload_open_loop,   \

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The plans in which stored records are damaged and repaired. In the repair-* plans, the
- * workloads of repairs.c do the damage and send KEYSPACE CHECK. The flips-* plans run the
+/* The plans in which stored records are corrupted and repaired. In the repair-* plans, the
+ * workloads of repairs.c corrupt the records and send KEYSPACE CHECK. The flips-* plans run the
  * ordinary clients under FAULT_CORRUPT_RECORD (flipped_byte.h). plan.h describes the fields. */
 #include "sim/faults/plan.h"
 #include "sim/workloads/workload.h"

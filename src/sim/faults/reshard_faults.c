@@ -11,12 +11,13 @@
 
 struct reshard_faults {
     bool is_armed[SCHEDULE_FAULTS_MAX];
-    uint32_t reached_steps; /* A bit for each step of the current attempt and round. */
+    /* Bit mask of the steps that the current attempt and sealing round have reached. */
+    uint32_t reached_steps;
     /* One source and one destination of the current attempt, which the faults hit. */
     struct group_id source, destination;
 };
 
-/* For each step: the mark that counts its faults, and the longest delay of a fault. The
+/* For each step: the coverage counter (mark) of its faults, and the maximum delay of a fault. The
  * delay lets a fault hit any of the messages and disk writes that follow the step. */
 static const struct {
     enum mark mark;
@@ -57,8 +58,8 @@ static uint32_t pick_victim_machine(struct world *w)
     return (uint32_t)prng_below(&w->fault_prng, w->plan->machines);
 }
 
-/* Returns the bit mask of the machines that have a replica of the group and that lead it or,
- * unless `wants_leaders` is set, do not lead it. */
+/* Returns a bit mask of machines: the group's leaders if `wants_leaders` is set, and otherwise the
+ * group's other replicas. */
 static uint32_t replica_mask_by_role(struct world *w, struct group_id group, bool wants_leaders)
 {
     uint32_t mask = 0;
@@ -95,7 +96,8 @@ static struct fault partition_for_action(struct world *w, enum reshard_action ac
     return (struct fault){.kind = FAULT_PARTITION_ONEWAY, .a = followers, .b = leader};
 }
 
-/* Returns the ordinary fault for an action that is not a command. */
+/* Returns the ordinary fault that performs `action`. The action must not be ACTION_CANCEL or
+ * ACTION_FLUSH, which are operator commands. */
 static struct fault fault_for_action(struct world *w, enum reshard_action action)
 {
     static const enum fault_kind kinds[ACTION_COUNT] = {
@@ -154,7 +156,7 @@ void reshard_faults_on_step(struct world *w, enum reshard_step step)
 {
     struct reshard_faults *r = w->reshard_faults;
 
-    /* Each attempt and each round repeats all later steps. */
+    /* A new attempt or sealing round repeats all later steps, so clear their bits. */
     r->reached_steps = (r->reached_steps & ((1u << step) - 1)) | 1u << step;
     if (step == STEP_BEGIN) pick_source_and_destination(w, reshard_newest_meta(w));
     for (uint32_t i = 0; i < w->schedule.n; i++) {

@@ -8,10 +8,11 @@
 
 /* Returns the state of the waiting faults, or NULL if the plan does not reshard. */
 struct reshard_faults *reshard_faults_new(struct world *w);
-/* Makes the fault with this index in the schedule wait for its step. */
+/* Arms a FAULT_RESHARD, which then triggers when a resharding reaches the fault's step. */
 void reshard_fault_arm(struct world *w, uint64_t fault_index);
-/* Reports a step that the metadata shows, and triggers a fault that waits for the step. */
+/* Records that the resharding has reached `step`, and triggers one fault that waits for that
+ * step. */
 void reshard_faults_on_step(struct world *w, enum reshard_step step);
-/* Reports the steps that the machine's replicas show. `newest` is the newest record that
- * any server has applied. */
+/* Calls reshard_faults_on_step() if the machine's replicas show that the resharding has reached its
+ * next step. `newest` is the newest resharding record that any server has applied. */
 void reshard_faults_detect_step(const struct machine *m, const struct meta_reshard *newest);

@@ -14,8 +14,9 @@ static const struct plan plans[] = {{
     .about = "the seed chooses the cluster, the modes, the settings, the workloads and the "
              "faults",
     .is_swarm = true,
-    .feed_reader = true, /* The seed chooses, so the plan needs no seeds for the feed. */
-    /* A batch has only a few dozen seeds, so each of these marks is common. */
+    /* Each seed decides whether it has a feed reader, so --ci adds no feed seeds. */
+    .feed_reader = true,
+    /* A batch has only a few dozen seeds, so require only marks that many seeds reach. */
     .marks = {MARK_histories, MARK_transactions, MARK_cutovers, MARK_feed_changes, MARK_clashes,
               MARK_power_cuts, MARK_links_cut, MARK_failovers, MARK_config_changes, MARK_snapshots},
     .n_marks = 10,
@@ -149,8 +150,8 @@ static void choose_exactly_one(struct swarm *s, const struct swarm_table *t, uin
     apply_choice(s, choice);
 }
 
-/* Takes the choices that the seed wants in a random order, so that each side of a conflict
- * wins in some seeds. */
+/* Selects each choice of the table with its probability. The choices are tried in random order, so
+ * that each side of a conflict wins in some seeds. */
 static void choose_random_subset(struct swarm *s, const struct swarm_table *t, uint64_t seed)
 {
     enum { RANKS = 16 };

@@ -26,6 +26,6 @@ struct swarm {
 /* Returns the plan that a run of `plan` executes. If plan->is_swarm is set, that plan is drawn
  * from the seed and stored in `swarm`. Otherwise the function returns `plan`. */
 const struct plan *swarm_resolve_plan(const struct plan *plan, uint64_t seed, struct swarm *swarm);
-/* Appends a line with the choices of the seed to the string in `text`, a buffer of `size`
- * bytes. The line replaces the end of a string that is too long. */
+/* Appends a line that lists the seed's choices to the string in `text`, a buffer of `size` bytes.
+ * If the line does not fit, it overwrites the end of the string. */
 void swarm_describe_choices(uint64_t seed, char *text, size_t size);

@@ -25,7 +25,7 @@
 #include "meta/meta.h"
 #include "sim/workloads/workload.h"
 
-/* ---- changes that have no column ---- */
+/* ---- the `apply` functions of the choices ---- */
 
 static void use_one_server(struct plan *plan)
 {

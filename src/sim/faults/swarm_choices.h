@@ -1,18 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The tables from which a seed of the plan `swarm` draws. See swarm.h.
+/* The tables from which a seed of the plan `swarm` chooses. See swarm.h.
  *
- * A "list" below is a string of words that spaces separate. Each word is the name of a choice,
- * or a tag that stands for all choices with that tag. */
+ * A "list" below is a string of space-separated words. Each word is the name of a choice, or a tag
+ * that stands for all choices with that tag. */
 #pragma once
 
 #include "sim/faults/plan.h"
 
-/* One thing that a seed may choose. The fields after `requires_any` are added to the run's plan. */
+/* One setting, workload or fault that a seed may choose. The fields after `requires_any` are added
+ * to the run's plan. */
 struct swarm_choice {
     const char *name;
-    uint32_t percent; /* The chance that a seed wants the choice. */
+    uint32_t percent; /* The probability that a seed tries this choice. */
     const char *tags;
-    /* A list of which the seed must have chosen at least one in an earlier table, or NULL. */
+    /* A list of prerequisites, or NULL. The seed must already have chosen at least one of them. */
     const char *requires_any;
     uint32_t traits;
     size_t flag_offset;  /* The offset of a bool in struct plan that becomes true, or 0. */
@@ -25,8 +26,7 @@ struct swarm_choice {
 struct swarm_table {
     const struct swarm_choice *choices;
     uint32_t n;
-    /* The seed takes at most this many choices. If 1, the seed takes exactly one, and the
-     * chances must add up to 100. */
+    /* If 1, the seed takes exactly one choice, and the probabilities must add up to 100. */
     uint32_t choices_max;
 };
 

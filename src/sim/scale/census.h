@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Inspects all replicas of a large cluster. The checkers of checks.h do that after each
- * event loop iteration, which is too slow for thousands of shards.
+/* Inspects all replicas of a large cluster. The checkers of checks.h do that after each event loop
+ * iteration, which is too slow for thousands of shards.
  *
- * A shard is "writable" if a running server is its leader and has committed in its term.
- * The cluster is "whole" if all running servers are ready and connected to each other, and
- * every shard is writable and settled, with all its voters running and caught up.
+ * A shard is "writable" if a running server is its leader and has committed in its term. The
+ * cluster is "healthy" if all running servers are ready and connected to each other, and every
+ * shard is writable and settled, with all its voters running and caught up.
  *
  *   SC1  A shard has at most one leader in its newest term.
  *   SC2  The voters of a shard are in different zones, and hold the same data. */
@@ -14,11 +14,11 @@
 
 /* Returns the number of shards that are not writable. Checks SC1. */
 uint32_t census_count_unwritable_shards(struct world *w);
-/* Returns NULL if the cluster is whole, or else the reason why it is not. */
+/* Returns NULL if the cluster is healthy, or else the reason why it is not. */
 const char *census_find_problem(struct world *w);
 /* Returns whether every replica is idle, and the planner has nothing left to do. */
 bool census_is_cluster_idle(struct world *w);
 /* Returns the machine of the meta leader, or NULL. */
 struct machine *census_meta_leader(struct world *w);
-/* Checks SC2 and the servers' own invariants. The cluster must be whole. */
+/* Checks SC2 and the servers' own invariants. The cluster must be healthy. */
 void census_verify_replicas(struct world *w);

@@ -59,7 +59,7 @@ static void run_writers_until_done(struct world *w, enum writers_job job)
     writers_set_job(w, WRITERS_IDLE);
 }
 
-/* Returns the number of entries in the meta shard's log. The cluster must be whole. */
+/* Returns the number of entries in the meta shard's log. The cluster must be healthy. */
 static uint64_t count_meta_entries(struct world *w)
 {
     return reconcile_meta_applied_index(census_meta_leader(w)->process->server).v;

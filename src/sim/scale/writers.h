@@ -9,7 +9,7 @@
 
 enum writers_job { WRITERS_IDLE = 0, WRITERS_CREATE, WRITERS_WRITE, WRITERS_READ_BACK };
 
-/* Gives the clients a job. They keep at it until they get another one. */
+/* Sets the job of all clients. They continue it until the next call. */
 void writers_set_job(struct world *w, enum writers_job job);
 /* Returns whether all keyspaces were created, or all counters were read back. */
 bool writers_are_done(const struct world *w);

@@ -1,8 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The connection of a simulated client. The connection sends commands to one server and
- * passes the replies to callbacks. If the server does not reply in time, the connection
- * moves to the next server. A struct caller_permissions must never move or be freed, because its
- * streams point to it. */
+/* The connection of a simulated client. The connection sends commands to one server and passes the
+ * replies to callbacks. If the server does not reply in time, the connection moves to the next
+ * server. A struct sim_conn must never move or be freed, because its streams point to it. */
 #ifndef SENNIT_SIM_CALLER_H
 #define SENNIT_SIM_CALLER_H
 
@@ -18,32 +17,31 @@ struct caller_permissions {
     uint32_t target, n_conns;
     struct buf in;
     uint64_t sent_ns;
-    /* `on_parsed_reply` is called for each reply. `on_disconnect` is called when the connection
+    /* on_parsed_reply() is called for each reply. on_disconnect() is called when the connection
      * ends, even if no reply was outstanding. */
     void (*on_parsed_reply)(void *ctx, const struct parsed_reply *parsed);
     void (*on_disconnect)(void *ctx);
-    /* An alternative to the callback `on_parsed_reply`, which gets a parsed reply of limited
-     * size. If `on_raw_reply` is not NULL, each reply is instead passed to `on_raw_reply` as raw
-     * bytes, and may have any length. */
+    /* If set, this callback replaces on_parsed_reply(). A raw reply may have any length, whereas
+     * the size of a parsed reply is limited. */
     void (*on_raw_reply)(void *ctx, struct bytes reply);
     void *ctx;
 };
 
-/* Initializes `c` as a connection to the next server in turn. A run may have any number of
- * them. The client must then set the callbacks. */
+/* Initializes a connection. Successive calls choose the servers round-robin, and a run may have any
+ * number of connections. The client must then set the callbacks. */
 void sim_conn_init(struct caller_permissions *c, struct world *w);
 /* Handles a network event on the stream `s`. */
 void sim_conn_on_net_event(struct caller_permissions *c, struct net_stream *s,
                            enum input_kind kind);
-/* Reconnects if the connection is closed or has timed out. The workload must call this
- * function regularly, with `is_waiting` set if the client is waiting for a reply. Returns
- * whether the connection is open. */
+/* Reconnects if the connection is closed or has timed out. The workload must call this function
+ * regularly, with `is_waiting` set if the client is waiting for a reply. Returns whether the
+ * connection is open. */
 bool sim_conn_ensure_connected(struct caller_permissions *c, bool is_waiting);
 /* Sends `text`, which holds one or more complete commands. */
 void sim_conn_send(struct caller_permissions *c, const char *text);
-/* Ends a stall, and reads what has arrived meanwhile. */
+/* Clears `is_reading_paused`, and reads the replies that have arrived meanwhile. */
 void sim_conn_resume_reading(struct caller_permissions *c);
-/* Closes the connection and calls the `on_disconnect` callback. */
+/* Closes the connection and calls on_disconnect(). */
 void sim_conn_disconnect(struct caller_permissions *c);
 /* Makes the next connection go to the next server. */
 void sim_conn_select_next_server(struct caller_permissions *c);

@@ -18,7 +18,7 @@
 enum {
     KEYS = 2000,
     VALUE_BYTES = 200,
-    KEYS_PER_COMMAND = 100, /* Keys in one command. */
+    KEYS_PER_COMMAND = 100,
     N_CHANGES = 12,
     N_LOG_FILLS = 45,
     SETTLE_MS = 3000,
@@ -83,8 +83,8 @@ static void send_key_change(struct workload_client *client, uint32_t nth)
         send_random_mset(client, nth % 3 == 1 ? key : KEYS + key, 0, 1);
 }
 
-/* Returns whether every running replica has at least `keys` keys and a checkpoint of its
- * whole log. Requests the missing checkpoints. */
+/* Returns whether every running replica has at least `keys` keys and a checkpoint of its entire
+ * log. Requests the missing checkpoints. */
 static bool all_have_checkpoints(struct world *w, uint64_t keys)
 {
     bool all = true;

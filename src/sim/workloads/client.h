@@ -35,8 +35,8 @@ void basic_clients_begin_final_reads(struct world *w);
 bool basic_clients_finished(struct world *w);
 /* Returns whether none of the simulated clients is waiting for a reply. */
 bool basic_clients_are_idle(struct world *w);
-/* Adds the completed backup `backup` to the operation history of every tested key. The
- * backup counts as a read at some time between `from_ns` and `until_ns`. */
+/* Adds a completed backup to the history of every tested key. The backup counts as a read at some
+ * time between `from_ns` and `until_ns`. */
 void basic_clients_record_backup(struct world *w, const struct backup_contents *backup,
                                  uint64_t from_ns, uint64_t until_ns);
 /* Checks the recorded operations on every tested key, normally for linearizability. Fails
@@ -53,8 +53,8 @@ void operator_queue_forced_failover(struct world *w, uint32_t machine);
  * repeats the command until it succeeds. */
 void operator_queue_region_failover(struct world *w, uint32_t machine, const char *region,
                                     bool force);
-/* Queues the SERVER subcommand `command` (such as DRAIN or REMOVE) for the server on
- * `machine`. For MEMBER_REPLACE, `replacement` is the machine that replaces `machine`. */
+/* Queues a SERVER subcommand, such as DRAIN or REMOVE, for the server on `machine`. Only
+ * MEMBER_REPLACE uses `replacement`, which is also a machine. */
 void operator_queue_server_command(struct world *w, enum member_command command, uint32_t machine,
                                    uint32_t replacement);
 /* Queues commands that set the number of replicas of each keyspace. */

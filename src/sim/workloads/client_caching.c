@@ -38,7 +38,7 @@ struct caching_client {
     struct caching_clients *all;
     struct prng prng;
     struct caller_permissions conn;
-    uint32_t replies_left; /* Number of outstanding replies. */
+    uint32_t replies_left;
     enum { SENT_NOTHING = 0, SENT_SETUP, SENT_CACHED_READ, SENT_FINAL_READ } last_request;
     uint32_t key;
     struct cached_value cache[N_CACHED_KEYS];
@@ -49,9 +49,9 @@ struct caching_clients {
     struct world *world;
     struct caching_client list[CLIENTS + WRITERS];
     uint64_t began_ns;
-    /* `n_writes` is the number of keys that have been written to test keyspace events. At
-     * the end of the run, a client reads each such key whose event was received, to check
-     * that the write was not lost. `n_verified` is the index of the next key to read. */
+    /* `n_writes` is the number of keys that have been written to test keyspace events. At the end
+     * of the run, a client reads each such key whose event was received, to check that the write
+     * was not lost. `n_verified` is the index of the next key to read. */
     uint32_t n_writes, n_verified;
     bool has_event[N_EVENT_KEYS];
     bool is_finishing;

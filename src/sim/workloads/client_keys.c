@@ -196,8 +196,8 @@ static void queue_register_op(struct basic_client *c, struct test_object *o)
                        0;
     const bool absent_often = (c->all->world->plan->traits & PLAN_KEYSPACES) != 0 &&
                               prng_chance(&c->prng, 200);
-    /* `roll` selects the command below, and 90 selects DEL. Tests of KEYSPACE CREATE need
-     * extra deletes, because that command succeeds only while the key is absent. */
+    /* `roll` selects the command below, and 90 selects DEL. Tests of KEYSPACE CREATE need extra
+     * deletes, because that command succeeds only while the key is absent. */
     const uint64_t roll = absent_often ? 90 : prng_below(&c->prng, 100);
     const struct bytes long_time = BYTES_OF("1000000");
     struct buf value = buf_new(&c->all->world->mem);

@@ -37,12 +37,11 @@ struct test_object {
     enum op_state *states;
     uint32_t n_ops, ops_cap;
     bool is_initialized, has_final_read, final_read_sent;
-    /* No other tested key has this key's prefix, so the test may create and drop a
-     * keyspace for that prefix. */
+    /* No other tested key has this key's prefix, so the test may create and drop a keyspace for
+     * that prefix. */
     bool has_own_prefix;
-    uint32_t prefix_len; /* Length of the key's prefix, without the colon. */
-    /* Judging by the replies to KEYSPACE CREATE and DROP so far, a keyspace for this
-     * key's prefix probably exists. */
+    uint32_t prefix_len; /* Without the colon. */
+    /* This is only a guess, from the replies to KEYSPACE CREATE and DROP so far. */
     bool keyspace_exists;
 };
 
@@ -113,7 +112,7 @@ struct operator_command {
 struct clients {
     struct world *world;
     uint32_t n_clients;
-    /* The clients. list[n] is the operator, which sends administrative commands. */
+    /* list[n_clients] is the operator, which sends administrative commands. */
     struct basic_client list[WORLD_CLIENTS_MAX + 1];
     struct linear_values values;
     struct test_object **objects;
@@ -146,7 +145,7 @@ void request_put_argc(struct buf *out, uint32_t n);
 void request_put_arg(struct buf *out, struct bytes b);
 /* Appends a C string as one argument. */
 void request_put_str(struct buf *out, const char *text);
-/* Appends a whole command whose arguments are separated by spaces in `text`. */
+/* Appends a complete command whose arguments are separated by spaces in `text`. */
 void request_put_words(struct buf *out, const char *text);
 /* Sends as much buffered output as the connection accepts. */
 void basic_client_flush(struct basic_client *c);
@@ -197,8 +196,8 @@ uint32_t history_value_id_of_reply(struct clients *cs, const struct test_object 
 /* Logs a reply if --verbose is set. */
 void basic_client_log_reply(const struct basic_client *c, const struct pending_op *p,
                             const struct parsed_reply *reply);
-/* Records the reply `reply` as the result of the pending operation `p`, which consists of a
- * single command. */
+/* Records `reply` as the result of the pending operation `p`, which consists of a single
+ * command. */
 void basic_client_on_command_reply(struct basic_client *c, const struct pending_op *p,
                                    const struct parsed_reply *reply);
 /* Handles the reply to WAIT. If at least two replicas have the connection's last write,

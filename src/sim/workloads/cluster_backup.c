@@ -35,8 +35,7 @@ struct cluster_backup_client {
     uint32_t n_waiting;
     uint32_t n_groups;       /* The number of shards that the attempt needs. */
     uint64_t adoption_round; /* The last ADOPT when those shards were listed. */
-    /* While the backups are downloaded (phase TAKES): the current server, and the index
-     * of that server's next Raft group. */
+    /* During the download: the current server, and the index of that server's next Raft group. */
     uint32_t server, group;
     bool has_failed; /* The current attempt to back up all shards has failed. */
     bool is_finishing, is_finished;
@@ -114,8 +113,7 @@ static void check_keys_unique(const struct backup_contents *c)
     }
 }
 
-/* Starts the backup of the next shard, or records the whole backup if no shard is
- * left. */
+/* Starts the backup of the next shard, or records the complete backup if no shard is left. */
 static void download_next_shard(struct cluster_backup_client *client)
 {
     char text[40];
@@ -164,8 +162,8 @@ static void handle_error_reply(struct backup_conn *c, struct bytes text)
     c->all->has_failed = true;
 }
 
-/* Returns whether the server knows an ADOPT whose shards the attempt lacks. `sennit backup`
- * finds that out with KEYSPACE LIST after BACKUP BEGIN, and then starts again. */
+/* Returns whether the server knows an ADOPT whose shards are missing from this attempt. `sennit
+ * backup` finds that out with KEYSPACE LIST after BACKUP BEGIN, and then starts again. */
 static bool is_shard_list_outdated(const struct backup_conn *c)
 {
     const struct process *p = c->all->world->machines[c->conn.target].process;

@@ -32,9 +32,8 @@ enum script_ending {
     N_ENDINGS
 };
 
-/* For each way in which a test script can end: the script's last line of Lua, and the
- * start of the expected error reply. The Lua variable `told` holds the replies to the
- * script's commands. */
+/* For each ending of a test script: the script's last line of Lua, and the start of the expected
+ * error reply. The Lua variable `told` holds the replies to the script's commands. */
 static const struct {
     const char *line, *error;
 } endings[N_ENDINGS] = {
@@ -72,7 +71,7 @@ struct collection_txn {
      * this number to the string key TRAIL, which therefore lists the applied transactions
      * in order. */
     uint32_t number;
-    bool is_script; /* The whole transaction is one script instead of an EXEC. */
+    bool is_script; /* The transaction is one script instead of an EXEC. */
     /* Whether the transaction's script succeeds, raises an error or is aborted. If the
      * transaction is an EXEC, this applies to a script that wraps the last command. */
     enum script_ending ending;
@@ -93,7 +92,7 @@ struct collection_client {
     /* The number of an acknowledged transaction that this connection's next read must
      * include, or 0. The string key TRAIL shows which transactions a read includes. */
     uint32_t must_see_txn;
-    bool is_final_read; /* The current transaction is one of the reads at the end of the run. */
+    bool is_final_read;
     /* Number of keys that this client has read completely at the end of the run. */
     uint32_t n_final_keys_read;
 };
@@ -160,14 +159,13 @@ static void put_exec(struct collection_client *c)
     c->replies_left = 3 + d->n_steps + (d->number != 0);
 }
 
-/* Appends the client's whole transaction to the request as one Lua script. The script's
- * reply has the same leading elements as the reply to the equivalent EXEC.
+/* Appends the client's transaction to the request as one Lua script. The script's reply has the
+ * same leading elements as the reply to the equivalent EXEC.
  *
- * The script always declares the key TRAIL, which lists the applied transactions, in
- * KEYS. The script declares its other keys only some of the time, but always if the
- * script is meant to be aborted. The reason is the deliberate bug script_halves
- * (mutant.def), which affects only undeclared keys. The checker should detect that bug
- * only by finding a partly applied script. */
+ * The script always declares the key TRAIL, which lists the applied transactions, in KEYS. The
+ * script declares its other keys only some of the time, but always if the script is meant to be
+ * aborted. The reason is the mutant script_halves (mutant.def), which affects only undeclared keys.
+ * The checker should detect that mutant only by finding a partly applied script. */
 static void put_script(struct collection_client *c)
 {
     const struct collection_txn *d = &c->txn;

@@ -15,8 +15,8 @@ enum { SHARDS = 4, ELEMENTS = 8, REPLY_MS = 2000 };
 enum { REPLY_ROUND_TRIPS = WORKLOAD_CLIENTS * 8 };
 
 struct contention_state {
-    uint32_t n_lists_filled; /* The number of lists that have their elements. */
-    bool final_read_sent;    /* The final read of the lists has been sent. */
+    uint32_t n_lists_filled;
+    bool final_read_sent;
     uint64_t sent_ns[WORKLOAD_CLIENTS];
     uint32_t replies_left[WORKLOAD_CLIENTS];
 };

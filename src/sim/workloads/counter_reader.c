@@ -19,9 +19,8 @@ struct counter_reader {
     uint32_t connection;
     uint32_t counter; /* Index of the counter that the pending request uses. */
     bool is_increment;
-    /* `is_final_request` means that the client's current request was sent after all faults
-     * ended. `is_finished` means that such a request has succeeded, so this client is
-     * done. */
+    /* `is_final_request` means that the client's current request was sent after all faults ended.
+     * The client is finished once such a request has succeeded. */
     bool is_final_request, is_finished;
 };
 

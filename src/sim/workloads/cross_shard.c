@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Sends the transactions of the cross-shard workload, and records their replies and their
- * committed effects. cross_shard_state.h defines the terms. */
+/* Sends the transactions of the cross-shard workload, and records their replies and their committed
+ * effects. cross_shard_state.h has the types. */
 #include "sim/workloads/cross_shard_state.h"
 
 #include <inttypes.h>
@@ -137,11 +137,10 @@ static void put_multi_key_command(struct buf *out, const char *name, const struc
     buf_putf(out, "\r\n");
 }
 
-/* Adds to `out` a command that appends the transaction number `txn_number` to the key t->key.
- * The APPEND is wrapped in a script if t->uses_script is set. Inside an EXEC, that script
- * declares the key in KEYS. `is_standalone` means that the command is not part of an EXEC. The
- * script then declares a different key of the same shard, and builds the real key name
- * from ARGV. */
+/* Adds to `out` a command that appends `txn_number` to the key t->key. The APPEND is wrapped in a
+ * script if t->uses_script is set. Inside an EXEC, that script declares the key in KEYS. If the
+ * command `is_standalone`, the script instead declares a different key of the same shard, and
+ * builds the real key name from ARGV. */
 static void put_append(struct buf *out, const struct key_access *t, uint32_t txn_number,
                        bool is_standalone)
 {
@@ -161,9 +160,8 @@ static void put_append(struct buf *out, const struct key_access *t, uint32_t txn
                  key, txn_number);
 }
 
-/* Adds to `out` a RENAME or COPY from the transaction's first key to the second key. A
- * RENAME is followed by an APPEND of the number `txn_number`, which creates the first key
- * again. */
+/* Adds to `out` a RENAME or COPY from the transaction's first key to the second key. A RENAME is
+ * followed by an APPEND of `txn_number`, which creates the first key again. */
 static void put_rename_or_copy(struct buf *out, const struct recorded_txn *txn, uint32_t txn_number)
 {
     const bool copies = txn->move_form == FORM_COPY;

@@ -2,10 +2,7 @@
 /* The state of the cross-shard transaction workload, shared by cross_shard.c and
  * cross_shard_check.c.
  *
- * A struct recorded_txn is one transaction, and `form` is the kind of command that the
- * transaction uses. A struct key_access is one transaction's access to one key. Each
- * transaction writes its own number followed by a dot, which the code calls the
- * transaction's `word`. */
+ * Each transaction has a unique number, and writes that number followed by a dot. */
 #pragma once
 
 #include "sim/workloads/caller.h"
@@ -55,13 +52,12 @@ struct key_access {
     uint32_t key;
     bool reads, writes;
     bool deletes; /* The transaction deletes the key before the write. */
-    /* The transaction writes the key through a Lua script instead of a plain command. */
     bool uses_script;
     /* The index of the key whose old value forms the start of the written value. That is
      * the same key for APPEND, and the source key for RENAME and COPY. NO_KEY if the
      * written value contains no old value, as with SET. */
     uint32_t base_key;
-    uint64_t read_hash; /* Hash of the value that was read, or 0 if the key was absent. */
+    uint64_t read_hash; /* 0 if the key was absent. */
     uint64_t length;    /* The length that APPEND returned, or 0 if unknown. */
     /* Position of this write among all committed writes to the key, starting at 1. 0 if
      * no Raft log contains this write. */
@@ -90,9 +86,9 @@ struct recorded_txn {
     /* The transaction also writes to the keyspace "stray", which the test repeatedly
      * creates and drops. */
     bool writes_stray;
-    /* Number of this transaction's committed writes that the array `accesses` does not
-     * describe. There are two such writes: the deletion of a RENAME's source key, and a
-     * write to the keyspace "stray", which the test repeatedly creates and drops. */
+    /* Number of this transaction's committed writes that `accesses` does not describe. There are
+     * two such writes: the deletion of a RENAME's source key, and a write to the keyspace
+     * "stray". */
     uint32_t n_other_writes;
     uint32_t client, n_accesses;
     uint64_t invoked_ns, completed_ns;
@@ -101,12 +97,11 @@ struct recorded_txn {
 
 struct key_version {
     uint64_t index; /* The group id and the log index of the write. */
-    /* A tie-breaker for sorting the key's versions (written values) that have the same
-     * log index. */
+    /* Orders the key's versions that have the same log index. */
     uint32_t tie_breaker;
     uint32_t txn;
-    /* `hash` is the hash of the value. `prefix_hash` is the hash of the value without the text
-     * that this write appended. A hash of 0 means absent or empty. */
+    /* `hash` is the hash of the value. `prefix_hash` is the hash of the value without the text that
+     * this write appended. A hash of 0 means absent or empty. */
     uint64_t hash, prefix_hash;
     uint64_t length;
 };
@@ -120,10 +115,9 @@ struct key_history {
 /* A backup of all shards. */
 struct recorded_backup {
     uint64_t began_ns;
-    /* Number of elements in `hashes`, one for each key created before the backup
-     * ended. */
+    /* There is one hash for each key that was created before the backup ended. */
     uint32_t n_hashes;
-    uint64_t *hashes; /* Hash of each key's value, or 0 if the backup lacks the key. */
+    uint64_t *hashes; /* Hash of each key's value, or 0 if the key is not in the backup. */
 };
 
 struct txn_client {
@@ -131,7 +125,7 @@ struct txn_client {
     uint32_t index;
     struct prng prng;
     struct caller_permissions conn;
-    uint32_t replies_left; /* Number of outstanding replies. */
+    uint32_t replies_left;
     uint32_t txn;
     /* The client's last request was a WATCH, so the client's next request is an EXEC. */
     bool is_watching;
@@ -141,8 +135,7 @@ struct txn_client {
 struct coordinator_attempts {
     /* Number of the newest two-phase commit attempt that any shard has prepared. */
     uint64_t newest_prepared;
-    /* The two-phase commit attempt with the number `newest_prepared` was aborted, so the
-     * coordinator's next attempt is a retry. */
+    /* The attempt `newest_prepared` was aborted, so the coordinator's next attempt is a retry. */
     bool is_retry_next;
 };
 
@@ -163,9 +156,8 @@ struct cross_shard_workload {
     bool has_gaps;
 };
 
-/* Makes room for one more element in the array `old`, which has `n` elements of `size`
- * bytes and the capacity `*cap`. Returns the array, which may have moved, and updates
- * `*cap`. */
+/* Ensures space for one more element in the array `old`, which has `n` elements of `size` bytes and
+ * the capacity `*cap`. Returns the array, which may have moved, and updates `*cap`. */
 void *cross_shard_grow_array(struct mem *mem, void *old, uint32_t n, uint32_t *cap, size_t size);
 
 /* Returns whether this kind of command writes only to keys that do not exist yet. */

@@ -1,14 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A workload (workload.h) for numbered databases. Each client has two databases of its
- * own, called sides, which its first writes create. The client sets, moves, reads and
- * flushes one key, whose name is the same in all databases.
+/* A workload (workload.h) for numbered databases. Each client has two databases of its own, which
+ * its first writes create. The client sets, moves, reads and flushes one key, whose name is the
+ * same in all databases.
  *
- *   N1  Each reply follows from the client's own writes: all acknowledged ones,
- *       no rejected ones, and each write of unknown outcome at most once, at any
- *       later time.
+ *   N1  Each reply follows from the client's own writes: all acknowledged ones, no rejected ones,
+ *       and each write of unknown outcome at most once, at any later time.
  *
- * This detects a FLUSHDB that affects another database, and a MOVE that is only half
- * applied. The histories of the basic clients (client.h) do the same for database 0. */
+ * This detects a FLUSHDB that affects another database, and a MOVE that is only half applied. The
+ * histories of the basic clients (basic_clients.h) do the same for database 0. */
 #include "base/text.h"
 #include "resp/reply.h"
 #include "sim/workloads/workload.h"
@@ -31,8 +30,8 @@ struct db_op {
 /* One possible state of a client's databases. */
 struct possible_state {
     int64_t values[DBS_PER_CLIENT]; /* The key's value in each database, or 0 if absent. */
-    /* Which of the client's writes with an unknown outcome have taken effect in this
-     * state. Bit i stands for database_client.unknown_writes[i]. */
+    /* Bit i is set if the write database_client.unknown_writes[i] has taken effect in this
+     * state. */
     uint32_t applied_unknown;
 };
 
@@ -41,12 +40,12 @@ struct database_client {
     uint32_t n_unknown_writes;
     struct buf states; /* All states that fit the replies so far (struct possible_state). */
     uint32_t db;
-    /* The connection on which the client has sent SELECT for the database `db`, or 0. A
-     * client numbers its connections from 1, and must send SELECT again on each. */
+    /* The connection on which the client has sent SELECT for `db`, or 0. A client numbers its
+     * connections from 1, and must send SELECT again on each. */
     uint32_t selected_on_conn;
     /* How many of the client's two databases have been read since the faults ended. */
     uint32_t n_final_reads;
-    bool is_final_read; /* The pending command is one of the reads at the end of the run. */
+    bool is_final_read;
 };
 
 struct database_clients {

@@ -69,8 +69,9 @@ static bool status_reports_healthy(struct world *w, const struct server *s, stru
     return healthy;
 }
 
-/* Requests /api/status without waiting. The request starts a check, whose document one of
- * the next polls receives. Returns true if a document says that the cluster is healthy. */
+/* Requests /api/status without waiting. The request starts a health check, and one of the next
+ * polls receives the resulting document. Returns true if a document reports that the cluster is
+ * healthy. */
 static bool poll_status(struct world *w, struct server *s)
 {
     struct status_request *request = status_request_start(s);
@@ -85,7 +86,8 @@ static bool poll_status(struct world *w, struct server *s)
 }
 
 struct event_logs_state {
-    uint32_t healthy_mask; /* One bit for each machine that has met E3. */
+    /* One bit for each machine that has reported a healthy cluster after the faults (rule E3). */
+    uint32_t healthy_mask;
 };
 
 static void on_poll_timer(void *ctx, uint64_t polls, uint64_t unused)

@@ -43,7 +43,7 @@ enum request {
 };
 
 struct cache_client {
-    uint32_t connection; /* The connection on which tracking is on (caller.n_conns). */
+    uint32_t connection; /* The connection on which tracking is on (conn.n_conns). */
     enum request request;
     uint32_t replies_left, key;
     bool is_cached[CACHED_MAX];

@@ -67,8 +67,8 @@ enum key_state { KEY_ABSENT = 0, KEY_SET_UNKNOWN, KEY_PRESENT };
 struct modeled_key {
     enum key_state state;
     uint32_t tag;
-    /* `del_sent` means that the client has sent a DEL of this key. `del_unknown` means that
-     * this DEL has an unknown outcome. */
+    /* `del_sent` means that the client has sent a DEL of this key. `del_unknown` means that this
+     * DEL has an unknown outcome. */
     bool del_sent, del_unknown;
 };
 
@@ -282,8 +282,8 @@ static void send_next_request(struct workload_client *client)
     const struct client_model *t = model_of_client(client);
 
     if (t->is_finished) return;
-    /* Sometimes move to another server, so that KEYS, SCAN and DBSIZE also run on servers
-     * that may lack the client's latest writes. */
+    /* Sometimes move to another server, so that KEYS, SCAN and DBSIZE also run on servers that may
+     * not have the client's latest writes. */
     if (t->watch == WATCH_NONE && prng_chance(&client->prng, 50)) {
         sim_conn_select_next_server(&client->conn);
         sim_conn_disconnect(&client->conn);

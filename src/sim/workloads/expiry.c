@@ -8,10 +8,11 @@
 #include "sim/workloads/caller.h"
 
 enum {
-    TRACKED_KEYS_MAX = 12, /* Number of keys that are tracked at a time. */
+    TRACKED_KEYS_MAX = 12,
     /* The maximum difference between clocks that the simulated servers tolerate. */
     SKEW_MS = 500,
-    SLEW_DIVISOR = 100, /* The cluster's shared clock may run fast or slow by 1 part in SLEW. */
+    /* The cluster's shared clock may run fast or slow by 1 part in SLEW_DIVISOR. */
+    SLEW_DIVISOR = 100,
     REMOVAL_LIMIT_MS = 5000,
 };
 
@@ -20,8 +21,8 @@ struct tracked_key {
     int64_t ttl_ms;
     /* The server executed the SET, and so started the TTL, between these two times. */
     uint64_t start_ns_min, start_ns_max;
-    /* The key was set with an absolute expiry time (PXAT). The start of the TTL is then
-     * known exactly, so `start_ns_min` equals `start_ns_max`. */
+    /* The key was set with an absolute expiry time. The start of the TTL is then known exactly, so
+     * `start_ns_min` equals `start_ns_max`. */
     bool uses_pxat;
 };
 
@@ -31,7 +32,7 @@ struct expiry_client {
     struct caller_permissions conn;
     enum { EXPIRY_IDLE = 0, EXPIRY_WRITING, EXPIRY_READING } state;
     struct tracked_key keys[TRACKED_KEYS_MAX];
-    struct tracked_key *pending_key; /* The key of the pending request. */
+    struct tracked_key *pending_key;
     uint64_t n_written;
 };
 

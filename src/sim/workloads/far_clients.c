@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Clients of a cluster whose servers are far apart. far_clients.h states the rules. */
+/* Clients of a cluster whose servers are in distant regions. wan_clients.h states the rules. */
 #include "sim/workloads/far_clients.h"
 
 #include "base/text.h"

@@ -24,13 +24,14 @@ enum {
 };
 
 struct followed_stream {
-    struct followed_stream *next_in_list; /* The next element of the reader's list. */
+    struct followed_stream *next_in_list;
     char name[NAME_BYTES];
     struct group_id group;
     struct feed_position position;
     struct feed_position saved; /* An earlier position, if its kind is FEED_IN_LOG. */
-    struct buf successors;      /* The field `successors`. The stream has ended if this is set. */
-    bool is_caught_up;          /* Rule FD7 is satisfied. */
+    /* The field `next` of the last entry. The stream has ended if this is set. */
+    struct buf successors;
+    bool is_caught_up; /* The reader has reached the end of the shard's log (rule FD7). */
 };
 
 struct sim_feed_reader {
@@ -130,7 +131,8 @@ static void handle_stream_list(struct sim_feed_reader *r, struct bytes reply)
         (void)add_stream(r, name);
 }
 
-/* Reads the next name in the list `after`. Returns that stream if it has ended, else NULL. */
+/* Returns the stream with this quoted name from the JSON list "after" if that stream has ended, and
+ * otherwise NULL. */
 static const struct followed_stream *find_ended_source(const struct sim_feed_reader *r,
                                                        struct bytes quoted)
 {
@@ -140,7 +142,7 @@ static const struct followed_stream *find_ended_source(const struct sim_feed_rea
     return s != NULL && s->successors.len > 0 ? s : NULL;
 }
 
-/* Starts a stream that `successors` lists, if all of its sources have ended. The stream's map
+/* Starts a stream that the field `next` lists, if all of its sources have ended. The stream's map
  * starts with the sources' keys in its hash slots. */
 static void start_successor(struct sim_feed_reader *r, struct bytes successor, struct buf *text)
 {
@@ -174,8 +176,8 @@ static void end_stream(struct sim_feed_reader *r, struct followed_stream *s, str
 
 /* ---- replies ---- */
 
-/* Returns whether the stream's shard is still a shard of the reader's keyspace. The stream
- * of a replaced shard must be read up to its field `successors`, even if no change is left. */
+/* Returns whether the stream's shard is still a shard of the reader's keyspace. The stream of a
+ * replaced shard must be read up to the entry with the field `next`, even if no change is left. */
 static bool is_in_keyspace(const struct sim_feed_reader *r, const struct followed_stream *s)
 {
     const struct meta *meta = reshard_newest_meta(r->all->world);
@@ -195,7 +197,7 @@ static void handle_xread_reply(struct sim_feed_reader *r, struct followed_stream
     check(entries.entries_left == 0 || bytes_equal(entries.stream, bytes_of_str(s->name)));
     while (feed_reply_next_entry(&entries, &e)) {
         check(s->successors.len == 0);
-        /* A cursor at the last id of a source receives the entry with `next` again. */
+        /* A cursor at the last id of a source receives the entry with the field `next` again. */
         if (e.next.len == 0 || s->position.kind != FEED_IN_LOG ||
             !bytes_equal(e.id, bytes_of_str(s->position.id)))
             feed_check_entry(r->all->world, s->group, &s->position, &e);
@@ -269,7 +271,8 @@ static void maybe_move_cursor(struct sim_feed_reader *r, struct followed_stream 
     } else if (draw >= 992) {
         position_reset(&s->position, FEED_AT_ZERO, BYTES_OF("0"));
     } else if (draw >= 989 && (w->plan->traits & PLAN_DISASTER) == 0) {
-        /* The map will come from the checker, which lacks the state of a recovered shard. */
+        /* The map will come from the checker, which does not have the state of a recovered
+         * shard. */
         position_reset(&s->position, FEED_AT_NOW, BYTES_OF("$"));
     }
 }

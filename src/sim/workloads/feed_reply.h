@@ -18,7 +18,7 @@ struct feed_reply_entry {
 
 struct feed_reply {
     struct bytes stream;
-    int64_t entries_left; /* The number of unread entries. */
+    int64_t entries_left;
     struct cursor in;
 };
 

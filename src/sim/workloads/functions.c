@@ -23,12 +23,12 @@ struct function_clients {
     /* An array of struct library_version, one for each FUNCTION LOAD. Element 0 is library
      * version 1. */
     struct buf versions;
-    /* `newest` is the last library version sent with FUNCTION LOAD. `guaranteed` is the
-     * last version that was acknowledged while all servers were reachable, so that later
-     * FCALLs must not run an older version (rule F2 in the file header). 0 means none. */
+    /* `newest` is the last library version sent with FUNCTION LOAD. `guaranteed` is the last
+     * version that was acknowledged while all servers were reachable, so that later FCALLs must not
+     * run an older version (rule F2 in the file header). 0 means none. */
     int64_t newest, guaranteed;
-    /* For each client, the oldest library version that the pending FCALL may run. This is
-     * the value of `guaranteed` when the client sent the FCALL. */
+    /* For each client, the oldest library version that the pending FCALL may run. This is the value
+     * of `guaranteed` when the client sent the FCALL. */
     int64_t version_min[WORKLOAD_CLIENTS];
     /* A FUNCTION LOAD has been acknowledged after the faults ended, so no further library
      * version is loaded. */

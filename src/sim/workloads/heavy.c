@@ -15,7 +15,7 @@ enum {
     SHORTEST_MS = 500,
     LONGEST_MS = 7000,
     ENDLESS_MS = 15000,
-    SCRIPT_PAUSE_MS_MAX = 3000, /* Maximum pause between two scripts. */
+    SCRIPT_PAUSE_MS_MAX = 3000,
 };
 
 struct heavy_state {

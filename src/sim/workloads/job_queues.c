@@ -71,11 +71,11 @@ struct queue_client {
 struct queue_clients {
     struct world *world;
     struct queue_client list[N_WORKERS + 1];
-    struct buf jobs;          /* One byte (enum job) for each job. */
+    struct buf jobs;          /* One byte (enum queued_job_state) for each job. */
     size_t first_pending_job; /* Number of the first job in the producer's pending RPUSH or ZADD. */
     /* Number of jobs whose push was acknowledged and that no worker has popped yet. */
     uint32_t n_pushed;
-    uint32_t n_unknown_pops; /* Number of pops with an unknown outcome. */
+    uint32_t n_unknown_pops;
     /* When a worker last got a job, or the producer last pushed a job to empty queues.
      * This time is used to detect workers that stay blocked while jobs are available. */
     uint64_t progress_ns;
@@ -309,10 +309,9 @@ static void on_pop_reply(struct queue_client *p, const struct parsed_reply *repl
     all->is_drained = all->is_draining;
 }
 
-/* Fails the run if this blocked worker should have been served or timed out by now (rules
- * Q5 and Q6 in job_queues.h). Also disconnects the worker once `shutdown_at_ns` is reached.
- * Only the sending direction is closed, so the worker still receives a job that the
- * server has already sent. */
+/* Fails the run if this blocked worker should have been served or timed out by now (rules Q5 and Q6
+ * in job_queues.h). Also disconnects the worker at `shutdown_at_ns`. Only the sending direction is
+ * closed, so the worker still receives a job that the server has already sent. */
 static void check_blocked_worker(struct queue_client *p)
 {
     const struct queue_clients *all = p->all;

@@ -29,9 +29,9 @@ enum lister_action {
     SEND_WAIT
 };
 
-/* What the clients know about one key. `present_at` is when a reply showed that the key
- * exists, and `deleted_at` is when a reply confirmed the deletion. Both are values of the
- * logical clock `listers.logical_time`, or 0 if there was no such reply. */
+/* What the clients know about one key. `present_at` is when a reply showed that the key exists, and
+ * `deleted_at` is when a reply confirmed the deletion. Both are values of `listers.logical_time`,
+ * or 0 if there was no such reply. */
 struct listed_key {
     uint64_t present_at, deleted_at;
     bool may_be_deleted, set_failed;

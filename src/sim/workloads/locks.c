@@ -10,15 +10,15 @@
 
 enum {
     CLIENTS = 4,
-    DRIFT_DIVISOR = 1000, /* Clock rates differ by less than 1 part in DRIFT. */
+    DRIFT_DIVISOR = 1000, /* Clock rates differ by less than 1 part in DRIFT_DIVISOR. */
     ABANDONED_TTL_MS = 6000,
     /* How long after its TTL an abandoned lock may still be held (rule K5 in locks.h).
      * The delay allows for leadership transfers, including a transfer that ends in an
      * election. */
     ABANDONED_LATE_MS = 4000,
-    /* A lock's time stands still during a leadership transfer. Between regions, a
-     * transfer takes one round trip for each of these steps: logging the remaining time,
-     * starting the election, voting, and the new leader's first commit. */
+    /* A lock's TTL is paused during a leadership transfer. Between regions, a transfer takes one
+     * round trip for each of these steps: logging the remaining time, starting the election,
+     * voting, and the new leader's first commit. */
     TRANSFER_ROUND_TRIPS = 4,
 };
 
@@ -46,10 +46,9 @@ struct lock_client {
     /* The lock TTL that the client requested in LOCK ACQUIRE or LOCK RENEW. */
     uint64_t ttl_ms;
     bool uses_wait_option;
-    /* The next fencing token that this client receives must be higher than this value.
-     * This is the highest token that any client had received when the request was sent.
-     * If the request acquires two locks (state TRIES), the first lock's token replaces
-     * this value. */
+    /* The next fencing token that this client receives must be higher than this value. This is the
+     * highest token that any client had received when the request was sent. If the request acquires
+     * two locks (LOCKER_TESTING_TOKENS), the first lock's token replaces this value. */
     uint64_t token_floor;
     uint64_t token;        /* The client's fencing token, or 0 without a lock. */
     uint64_t lease_end_ns; /* The client relies on holding the lock until this time. */

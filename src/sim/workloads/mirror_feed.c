@@ -126,7 +126,8 @@ static void check_target_shard(struct workload_run *run, struct shard *s, uint32
     run->world->report.marks[MARK_mirror_states] += expected != 0 && version > 0;
 }
 
-/* Only leaders are inspected, because they show whole entries. K5 covers the followers. */
+/* Only leaders are inspected, because they never show a partly applied entry. The checker of
+ * replica digests (rule K5) covers the followers. */
 static void inspect_shard(struct workload_run *run, const struct machine *m, enum side side,
                           uint32_t shard)
 {

@@ -51,10 +51,12 @@ struct backlog_state {
     uint32_t n_adds;
     int64_t acknowledged[SETS]; /* The number of acknowledged members of each set. */
     uint32_t n_finished;
-    uint64_t allowed_duplicates[PLAN_MACHINES_MAX]; /* The duplicates that MB3 has allowed. */
+    uint64_t allowed_duplicates
+        [PLAN_MACHINES_MAX]; /* The duplicates that were received while may_receive_duplicates() was true. */
 };
 
-/* Returns whether rule MB3 allows duplicates now. */
+/* Returns whether a server may receive an entry twice now, because a disk has recently stalled in a
+ * cluster with several regions (rule MB3). */
 static bool may_receive_duplicates(const struct world *w)
 {
     const uint64_t after_ns = DUPLICATES_MS * NS_PER_MS +

@@ -67,8 +67,8 @@ static const char *const merge_templates[] = {"PFADD r.s n n",  "SETBIT r.o b 1"
                                               "SETBIT r.b f 1", "ZADD r.z GT n a", "PEXPIRE k t",
                                               "PEXPIRE k t",    "PEXPIRE k 9000"};
 
-/* Additional templates for such tests with a small work budget, where a hash with a few
- * fields is large. They make a mass write (crdt/mass.h) race with increments. */
+/* Additional templates for such tests with a small work budget, where a hash with a few fields is
+ * large. They make a bulk write (crdt/bulk_write.h) race with increments. */
 static const char *const bulk_write_templates[] = {"HINCRBY k a n", "HINCRBY k a n",
                                                    "HINCRBY k a n", "HSET k x n y n z n", "DEL k"};
 
@@ -150,8 +150,6 @@ static void on_tick(void *ctx, uint64_t machine, uint64_t unused)
                       on_tick, w, machine, 0);
 }
 
-/* All clients share one network node, so search for the client that uses the connection
- * `s`. If no client does, client 0 gets the event and closes the connection. */
 struct crdt_clients *crdt_clients_new(struct world *w)
 {
     if (!w->plan->crdt_clients) return NULL;

@@ -51,7 +51,8 @@ static struct reader_position position_new(struct mem *mem)
     return (struct reader_position){.id = buf_new(mem), .copy = multi_feed_copy_new(mem)};
 }
 
-/* The `flush_output` of the next entry clears the copy. */
+/* Moves the position to the id 0. The next entry then has a `flush`, which clears the reader's copy
+ * of the data. */
 static void position_restart(struct reader_position *p)
 {
     p->id.len = 0;

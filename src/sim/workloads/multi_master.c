@@ -14,8 +14,8 @@ enum {
      * WORKLOAD_NODE. */
     CLIENTS = WORKLOAD_CLIENTS_MAX,
     N_HOT_KEYS = 4,
-    /* Number of keys in use. Text keys and number keys alternate, and the first HOT keys
-     * get most requests. */
+    /* Number of keys in use. Text keys and number keys alternate, and the first N_HOT_KEYS keys get
+     * most requests. */
     N_ACTIVE_KEYS = 20,
     /* After this many requests for one key, the clients switch to a key with a new
      * name. */
@@ -105,7 +105,7 @@ static void use_key_name(struct multi_clients *m, uint32_t active_index, char ou
 
 /* ---- writes ---- */
 
-/* Appends the command for write `op`, whose number is `n`. */
+/* Appends the command for the write `op`, whose number is `n`. */
 static void put_write_command(struct buf *out, const struct site_op *op, uint32_t n,
                               const char *context)
 {

@@ -31,11 +31,12 @@ enum {
 };
 
 struct timed_writer {
-    /* The write whose way to the other sites is being timed; dot.n is 0 if there is none. */
+    /* The write whose replication to the other sites is being timed; dot.n is 0 if there is
+     * none. */
     struct dot dot;
     uint64_t written_ns;
     uint64_t not_working_ns; /* When the machine was last seen not working. */
-    /* For each other machine, when that machine last lacked a failed site's write that this
+    /* For each other machine, when that machine was last missing a failed site's write that this
      * machine had. */
     uint64_t blocked_ns[PLAN_MACHINES_MAX];
 };
@@ -101,8 +102,8 @@ static uint64_t later_time(uint64_t a, uint64_t b)
     return a > b ? a : b;
 }
 
-/* Returns whether machine `to` lacks a write that machine `from` has, and whose writer is not
- * working. Causal delivery then holds back the later writes of `from`. */
+/* Returns whether machine `to` is missing a write that machine `from` has, and whose writer is not
+ * working. Causal delivery then delays the later writes of `from`. */
 static bool misses_write_of_failed_site(const struct world *w, const struct causal *const *cores,
                                         uint32_t from, uint32_t to)
 {
@@ -146,7 +147,7 @@ static bool has_reached_all_sites(struct world *w, struct relay_run *r,
     return is_everywhere;
 }
 
-/* Times one write of each site at a time. Returns true if no write is on its way. */
+/* Times one write of each site at a time. Returns true if no timed write is in flight. */
 static bool check_replication_delays(struct world *w, struct relay_run *r)
 {
     const struct group_id group = world_group_under_test(w);

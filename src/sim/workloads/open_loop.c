@@ -20,7 +20,7 @@
 enum {
     KEYS = 1024,
     HOT_KEYS = 4,
-    OUTSTANDING_MAX = 4096, /* A client with this many open requests stops sending. */
+    OUTSTANDING_MAX = 4096, /* A client with this many outstanding requests stops sending. */
     /* In a run without faults, each request must complete within this many network round
      * trips. The slowest path is in MODE paxos, through a server without a replica. That
      * path takes one round trip from the client to that server, one from there to a

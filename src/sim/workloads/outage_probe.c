@@ -183,7 +183,7 @@ static void send_probe(struct outage_probes *p, struct outage_probe *o, enum pro
     else
         snprintf(text, sizeof text, "WAIT 2 300\r\n");
     const size_t sent = net_send(&p->world->net, o->stream, 0, bytes_of_str(text));
-    /* No other request is in transit, so the simulated TCP window has room for the whole
+    /* No other request is in flight, so the simulated TCP window has space for the entire
      * request. */
     check(sent == strlen(text));
     o->request = request;
@@ -300,8 +300,7 @@ static void check_wait_reply(struct outage_probes *p, struct outage_probe *o, in
     if (n != 0)
         world_fail(p->world, "s%" PRIu32 ": WAIT replied %" PRId64 " after UNCERTAIN (P4)",
                    o->machine + 1, n);
-    /* Choose at random whether the probing client's next request is another WAIT
-     * (`is_wait_next` set) or a SET. */
+    /* Choose at random whether the probe's next request is another WAIT or a SET. */
     o->is_wait_next = prng_chance(&p->prng, 500);
     p->world->report.marks[MARK_counted_none]++;
 }
@@ -353,8 +352,8 @@ static void read_replies(struct outage_probes *p, struct outage_probe *o)
 static void reset_connection(struct outage_probe *o)
 {
     o->stream = NULL;
-    /* WAIT refers only to writes on the same connection, so clear `is_wait_next`, which would
-     * make the client send WAIT on the next connection. */
+    /* WAIT refers only to writes on the same connection, so do not send WAIT on the next
+     * connection. */
     o->is_connected = o->is_wait_next = false;
     o->in.len = 0;
     o->request = PROBE_IDLE;

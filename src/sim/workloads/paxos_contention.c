@@ -19,8 +19,8 @@ enum {
     COUNTERS = 1500,
     HOT_COUNTERS = 4,
     PAIRS_MAX = 20000,
-    /* A turn takes at most this many round trips: to pass the slot on, for Phase 1, to
-     * fetch the slot and to write. */
+    /* One acquisition of a hash slot takes at most this many round trips: to pass the slot on, for
+     * Phase 1, to fetch the slot and to write. */
     ACQUISITION_ROUND_TRIPS = 4,
     /* Round trips for the client's link, for failed reads, and for keeping a slot that
      * was acquired in advance. */
@@ -54,7 +54,7 @@ struct write_pair {
 struct contender {
     struct contender_op ops[COUNTERS];
     uint32_t n_ops, n_replies;
-    uint32_t n_acquisitions; /* The number of turns that the batch may need. */
+    uint32_t n_acquisitions; /* How often the batch may need to acquire a hash slot. */
     uint64_t sent_ns;
     struct write_pair pairs[PAIRS_MAX]; /* Indexed from 1. */
     uint32_t n_pairs, pair_tag;         /* The latest pair, and the hash tag of its first key. */

@@ -20,9 +20,10 @@ struct missed_write_client {
     uint32_t n_read; /* The client has read this many keys of `written`. */
     uint64_t sent_ns;
     bool is_reading;
-    uint32_t n_concurrent;        /* The number of other reads of `key` during this read. */
-    uint64_t conns_changed_ns;    /* When the server's connections last changed. */
-    uint64_t process_fingerprint; /* fingerprint_processes() when the client last looked. */
+    uint32_t n_concurrent; /* The number of other reads of `key` during this read. */
+    uint64_t conns_changed_ns;
+    /* The last result of fingerprint_processes() that the client has seen. */
+    uint64_t process_fingerprint;
 };
 
 struct missed_writes_state {

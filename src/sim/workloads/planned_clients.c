@@ -270,7 +270,8 @@ static void on_disconnect(void *ctx)
     c->has_sent = false;
 }
 
-/* Checks PL3 for the subscriber of a machine, whose subscription ends now. */
+/* Checks that the subscriber of a machine has missed no event (rule PL3). The subscription ends
+ * now. */
 static void check_no_missed_events(struct planned_clients *all, uint32_t machine)
 {
     struct planned_client *c = &all->clients[machine][ROLE_SUBSCRIBER];

@@ -16,9 +16,11 @@ struct planned_clients;
 
 /* Starts the clients. The keyspaces raft, second, primary, multi and paxos must exist. */
 struct planned_clients *planned_clients_new(struct world *w);
-/* Excuses the clients of a machine whose server is about to stop or to be removed. */
+/* Allows errors and disconnections for the clients of a machine whose server is about to stop or to
+ * be removed. */
 void planned_clients_on_server_leave(struct planned_clients *all, uint32_t machine);
-/* Ends that excuse, because the machine's server has started again. */
+/* Requires error-free replies again for the clients of a machine whose server has restarted. */
 void planned_clients_on_server_return(struct planned_clients *all, uint32_t machine);
-/* Stops new requests. Returns true once all replies have arrived and PL3 has been checked. */
+/* Stops new requests. Returns true once all replies have arrived, and the subscribers have been
+ * checked for missing events (rule PL3). */
 bool planned_clients_finish(struct planned_clients *all);

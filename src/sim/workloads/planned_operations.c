@@ -12,7 +12,7 @@ enum operation { DO_FAILOVER = 1, DO_RESTART, DO_DRAIN, DO_REMOVE };
 enum step {
     AWAITS_NOTHING = 0,
     AWAITS_EXIT,  /* The server has received SIGTERM. */
-    AWAITS_DRAIN, /* The server is giving its replicas away. */
+    AWAITS_DRAIN, /* The server's replicas are moving to other servers. */
     AWAITS_REMOVAL,
     AWAITS_START, /* The server is down, and starts next. */
 };

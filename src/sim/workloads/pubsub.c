@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the pub/sub workload and the checks. See pubsub.h. The code calls a
- * publisher a "sayer". */
+/* Implements the pub/sub workload and the checks. See pubsub.h. */
 #include "sim/workloads/pubsub.h"
 
 #include <inttypes.h>
@@ -37,10 +36,9 @@ struct pubsub_client {
     struct pubsub_clients *all;
     struct prng prng;
     struct caller_permissions conn;
-    uint32_t replies_left; /* Number of outstanding replies. */
+    uint32_t replies_left;
     uint64_t next_ns;
-    /* Only subscribers use the fields from here to `final_seq`. `is_subscribed` means that the
-     * client is subscribed, and `uses_pattern` means that the client uses PSUBSCRIBE. */
+    /* Only subscribers use the fields from here to `final_seq`. */
     bool is_subscribed, uses_pattern;
     /* For each publisher connection, 1 + the number of the last message that this
      * subscriber received from that connection. Used to detect duplicates and

@@ -1,31 +1,30 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Workloads (workload.h) that damage stored records and check their repair. The clients
- * write each key once and read the keys back. One client also sends KEYSPACE CHECK.
+/* Workloads (workload.h) that corrupt stored records and check their repair. The clients write each
+ * key once and read the keys back. One client also sends KEYSPACE CHECK.
  *
- *    RP1  No read returns a wrong value. The exception is a value with a valid checksum,
- *         until a comparison has found its replica.
- *    RP2  Only a damaged replica is found to have diverged, and it stays so until its data
- *         is replaced.
- *    RP3  After the faults, KEYSPACE CHECK ends with all replicas healthy, and every
- *         acknowledged write can be read.
- *    RP4  If all replicas have the same corrupt record, no replica is removed, and the
- *         other keys can be read.
- *    RP6  A replica whose records are intact never needs repair. Unless its server has
- *         restarted since the damage, each of its checkpoints has the right key count.
+ *   RP1  No read returns a wrong value. The exception is a value with a valid checksum, until a
+ *        comparison has found its replica.
+ *   RP2  Only a corrupted replica is found to have diverged, and it stays so until its data is
+ *        replaced.
+ *   RP3  After the faults, KEYSPACE CHECK ends with all replicas healthy, and every acknowledged
+ *        write can be read.
+ *   RP4  If all replicas have the same corrupt record, no replica is removed, and the other keys
+ *        can be read.
+ *   RP6  A replica whose records are intact never needs repair. Unless its server has restarted
+ *        since the corruption, each of its checkpoints has the right key count.
  *
- * In workload_sole_copy, a corrupt MODE multi replica is partitioned when its withdrawal
- * is committed, before its server learns of that. The replica then serves its clients
- * again. The other replicas therefore begin the repair while only the corrupt replica has
- * acknowledged writes.
+ * In workload_sole_copy, a corrupt MODE multi replica is partitioned when its withdrawal is
+ * committed, before its server learns of that. The replica then serves its clients again. The other
+ * replicas therefore begin the repair while only the corrupt replica has acknowledged writes.
  *
- * In workload_halted_member, a second MODE paxos replica halts as soon as the corrupt
- * replica has left the shard. The two remaining members then have no working majority.
+ * In workload_halted_member, a second MODE paxos replica halts as soon as the corrupt replica has
+ * left the shard. The two remaining members then have no working majority.
  *
- * In workload_hidden_keys, two records disappear from the leader's storage engine. The
- * clients write one of the keys again, which the leader then logs as new.
+ * In workload_hidden_keys, two records disappear from the leader's storage engine. The clients
+ * write one of the keys again, which the leader then logs as new.
  *
- * In workload_survivor, a client lowers REPLICAS to 1. The remaining replica then gets a
- * corrupt record, which no client reads until the end. */
+ * In workload_survivor, a client lowers REPLICAS to 1. The remaining replica then gets a corrupt
+ * record, which no client reads until the end. */
 #include <stdio.h>
 
 #include "context/context.h"
@@ -64,16 +63,17 @@ struct repairs_state {
     bool has_halted;                      /* Only with CORRUPTION_AND_HALT. */
     bool has_altered;                     /* Only with CORRUPTION_SURVIVOR. */
     uint64_t check_at_ns;
-    bool is_divergence_saved; /* The victim has saved the verdict that it has diverged. */
+    bool is_divergence_saved; /* The victim has recorded durably that it has diverged. */
     bool was_unhealthy[PLAN_MACHINES_MAX];
     bool has_restarted[PLAN_MACHINES_MAX];
-    uint64_t counted_checkpoint[PLAN_MACHINES_MAX]; /* The last checkpoint that RP6 has counted. */
+    uint64_t counted_checkpoint
+        [PLAN_MACHINES_MAX]; /* The log index of the last checkpoint whose key count was checked (rule RP6). */
     bool is_checked;     /* A final KEYSPACE CHECK has found nothing to do. */
     uint32_t n_verified; /* The final reads have reached this key. */
     struct pending_request pending[WORKLOAD_CLIENTS];
 };
 
-/* ---- damage ---- */
+/* ---- corruption ---- */
 
 /* Returns the value of key number `key`, which is also the key's name. */
 static struct bytes format_key_text(uint32_t key, char out[TEXT_MAX])
@@ -126,7 +126,7 @@ static int run_remove_record_job(struct kv_job *job, struct kv_txn *txn)
     return job->ops->remove(txn, engine_key_bytes(&((struct stored_record *)(void *)job)->key));
 }
 
-/* Returns whether the victim's checkpoint still has the damage. */
+/* Returns whether the victim's checkpoint still has the corruption. */
 static bool is_still_corrupt(struct world *w, const struct repairs_state *r)
 {
     struct stored_record s;
@@ -181,7 +181,7 @@ static bool may_corrupt_key(struct world *w, const struct repairs_state *r, uint
     return true;
 }
 
-/* Damages a random key, unless the previous damage is still there. */
+/* Corrupts a random key, unless the previous corruption is still there. */
 static void corrupt_random_key(struct workload_client *c, struct repairs_state *r)
 {
     struct world *w = c->run->world;
@@ -204,7 +204,7 @@ static void corrupt_random_key(struct workload_client *c, struct repairs_state *
             corrupt_record(w, &w->machines[i], key, r->kind);
 }
 
-/* Hides the damaged key and the one after it from the leader. */
+/* Removes a random key and the next key from the leader's storage engine. */
 static void hide_keys_from_leader(struct workload_client *c, struct repairs_state *r)
 {
     struct world *w = c->run->world;
@@ -219,8 +219,8 @@ static void hide_keys_from_leader(struct workload_client *c, struct repairs_stat
     hide_record(w, &w->machines[leader], key + 1);
 }
 
-/* Damages the remaining replica as soon as the server of machine `m` knows which one that
- * is. */
+/* Corrupts the remaining replica as soon as the server of machine `m` knows which replica
+ * remains. */
 static void corrupt_surviving_replica(struct world *w, struct repairs_state *r,
                                       const struct machine *m)
 {
@@ -413,7 +413,7 @@ static void halt_one_of_two_members(struct workload_run *run, const struct machi
     store_halt(shard_store(shard));
 }
 
-/* Returns whether the machine's checkpoint has as many keys as its root record says. */
+/* Returns whether the machine's checkpoint has as many keys as its root record states. */
 static bool is_key_count_correct(struct world *w, const struct machine *m)
 {
     struct store_export *x = store_export_open(&w->mem, kv_memory_as_kv(m->kv),
@@ -470,7 +470,7 @@ static void inspect_server(struct workload_run *run, const struct machine *m)
     } else if (r->is_divergence_saved && is_still_corrupt(w, r)) {
         world_fail(w, "%s has forgotten that it has diverged (RP2)", m->name);
     }
-    /* Records can only be damaged once they are in a checkpoint. */
+    /* Records can only be corrupted once they are in a checkpoint. */
     if (r->n_corruptions < CORRUPTIONS_MAX && !run->is_finishing &&
         w->time.n_events % (r->kind >= CORRUPTION_HIDE ? 64 : 512) == 0)
         shard_request_checkpoint(shard);

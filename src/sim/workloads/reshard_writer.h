@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A client that gives a resharding every kind of data and of change to copy: strings,
- * collections with pages, TTLs, renames, locks and request ids. The client pipelines random
- * writes to the keyspaces of plan.reshard. It checks no results, because the rules RS2 and
- * RS5 (checkers/reshard_check.h) compare the shards at each cutover. */
+/* A client that produces every kind of data and of change for a resharding to copy: strings,
+ * collections with pages, TTLs, renames, locks and request ids. The client pipelines random writes
+ * to the keyspaces of plan.reshard. It checks no results, because the rules RS2 and RS5
+ * (checkers/reshard_check.h) compare the shards at each cutover. */
 #pragma once
 
 #include "sim/workloads/caller.h"

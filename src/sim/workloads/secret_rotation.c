@@ -27,7 +27,7 @@ struct rotation {
     enum step step;
     uint32_t first_machine, n_done; /* The order of the machines, and the step's progress. */
     uint32_t forgotten_machine;     /* The index of a machine, or PLAN_MACHINES_MAX. */
-    uint64_t n_elections_before, n_refusals_before; /* Their numbers before the first rotation. */
+    uint64_t n_elections_before, n_refusals_before; /* The counts before the first rotation. */
     bool has_ended;
 };
 

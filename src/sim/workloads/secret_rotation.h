@@ -15,5 +15,6 @@
 
 /* Sets the secrets with which the machine's new process starts. */
 void secret_rotation_configure(struct machine *m, struct server_config *config);
-/* Checks SR1 for the machine's server. */
+/* Checks that the machine's server has no connection with a process that has never had one of the
+ * accepted secrets (rule SR1). */
 void secret_rotation_check(struct machine *m);

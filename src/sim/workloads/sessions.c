@@ -72,8 +72,8 @@ struct session_client {
     uint32_t n_expected;
     bool has_sent_write;      /* The pipeline of the pending requests has a write. */
     bool has_refused_command; /* The last error may have aborted a MULTI. */
-    /* The fields from here to `first_attempt_ns` are for the deduplication test. They describe
-     * the APPEND that the client is retrying. */
+    /* The fields from here to `first_attempt_ns` are for the deduplication test. They describe the
+     * APPEND that the client is retrying. */
     bool is_retrying;
     uint32_t serial, append_key, word, n_attempts;
     uint64_t first_attempt_ns;
@@ -82,8 +82,8 @@ struct session_client {
     /* The last reply to SESSION TOKEN, or an empty string. The client resumes the session
      * with this token after moving to another server. */
     char token[TOKEN_BYTES_MAX];
-    /* `seen` is the highest value of each counter that the session has seen. `seen_at_token` is
-     * a copy of `seen` from when the session token was taken. */
+    /* `seen` is the highest value of each counter that the session has seen. `seen_at_token` is a
+     * copy from when the session token was taken. */
     int64_t seen[COUNTERS], seen_at_token[COUNTERS];
     /* The client got a LOST error, because writes that the session had seen were lost in
      * a failover. The client must begin a new session. A client that tests WATCH sets
@@ -750,9 +750,8 @@ bool session_clients_finished(struct world *w)
     return true;
 }
 
-/* Searches the final value of a key, t->final_value, for the appended `word`. Returns the
- * offset at which the word ends, or 0 if the word is absent. Stores the number of
- * occurrences in `n_occurrences`. */
+/* Searches the key's final value for the appended `word`. Returns the offset at which the word
+ * ends, or 0 if the word is absent. Also sets `n_occurrences`. */
 static int64_t find_word_end(const struct append_key *t, const char *word, uint32_t *n_occurrences)
 {
     const size_t len = strlen(word);

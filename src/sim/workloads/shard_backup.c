@@ -18,7 +18,6 @@ struct shard_backup_client {
     /* The client is pausing, and sends the next BACKUP NEXT when its timer fires. */
     bool is_pausing;
     enum { BACKUP_IDLE = 0, BACKUP_BEGINNING, BACKUP_DOWNLOADING } state;
-    /* When the client sent BACKUP BEGIN, and when the reply to that command arrived. */
     uint64_t begin_sent_ns, begin_replied_ns;
     struct backup_contents contents;
 };

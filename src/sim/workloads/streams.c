@@ -17,9 +17,8 @@ enum {
     WAKE_LIMIT_MS = 10000,
 };
 
-/* The requests that the coordinating client (FOREMAN) sends, in order. The client moves
- * to the next request after a success, but repeats each XREADGROUP until that read
- * returns no entries. */
+/* The requests that the coordinating client sends, in order. The client moves to the next request
+ * after a success, but repeats each XREADGROUP until that read returns no entries. */
 static const struct step {
     enum stream_op_kind kind;
     uint32_t group;
@@ -43,7 +42,7 @@ static const struct step {
 enum { STEP_QUIET = 2, STEP_FINAL_READS = 5 };
 
 struct consumer {
-    uint32_t op_index; /* Index of the client's last request in `history.ops`. */
+    uint32_t op_index; /* Index of the client's last operation in `stream_history.ops`. */
     uint32_t n_renames;
     /* Ids of the stream entries that the client has received and has yet to XACK. */
     uint64_t unacked_ids[ENTRIES_PER_READ];
@@ -250,9 +249,8 @@ static uint64_t read_entry_id(struct cursor *in)
     return (uint64_t)(parse_number((struct bytes){text.at, len}) << SEQUENCE_BITS | sequence);
 }
 
-/* Returns whether the server process at the other end of the client's connection is still
- * running. After a power cut, the connection can look open to the client although the
- * server is gone. */
+/* Returns whether the server process at the other end of the client's connection is still running.
+ * After a power cut, the connection can look open to the client although the process has ended. */
 static bool is_server_process_alive(const struct workload_client *client)
 {
     const struct net_end *end = &client->conn.stream->ends[1];

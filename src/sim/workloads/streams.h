@@ -1,24 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A workload (workload.h) whose clients add entries to one stream and read them in two
- * consumer groups.
+/* A workload (workload.h) whose clients add entries to one stream and read them in two consumer
+ * groups.
  *
- *   G1  The stream has each acknowledged entry once, under the returned id, and no
- *       rejected entry. An XADD sent after another's reply gets a greater id.
+ *   G1  The stream has each acknowledged entry once, under the returned id, and no rejected entry.
+ *       An XADD sent after another's reply gets a greater id.
  *   G2  A group delivers each entry as new at most once, and in order.
- *   G3  An entry is pending from its delivery until XACK removes it, and every
- *       entry is eventually delivered. Only a read of unknown outcome may deliver
- *       entries that no client receives, and at most COUNT of them.
+ *   G3  An entry is pending from its delivery until XACK removes it, and every entry is eventually
+ *       delivered. Only a read of unknown outcome may deliver entries that no client receives, and
+ *       at most COUNT of them.
  *   G4  After a successful XACK, the entry is never pending again.
  *   G5  An entry's owner and delivery count follow from the reads and claims.
- *   G6  In the quiet period, no reader stays blocked while its group has an
- *       undelivered entry.
+ *   G6  In the quiet period, no reader stays blocked while its group has an undelivered entry.
  *   G7  An entry that a read with NOACK delivered is never pending.
- *   G8  After a successful XDEL, the entry is never read or claimed. Once an XDEL
- *       is sent, G1 to G3 allow the entry to be missing.
+ *   G8  After a successful XDEL, the entry is never read or claimed. Once an XDEL is sent, G1 to G3
+ *       allow the entry to be missing.
  *
- * streams.c sends the requests (errands), records the history and checks G6.
- * streams_check.c checks the other rules against the final content of the stream. Only
- * those two files include this header. */
+ * streams.c sends the requests, records the history and checks G6. streams_check.c checks the other
+ * rules against the final content of the stream. Only those two files include this header. */
 #pragma once
 
 #include <inttypes.h>
@@ -54,8 +52,8 @@ struct stream_entry_ref {
     /* The stream id. The time and the sequence number are packed into one number that
      * sorts like the id. */
     uint64_t id;
-    /* Index in `history.ops` of the XADD that added the entry, or -1 if unknown. XADD
-     * stores this index as the entry's field name. */
+    /* Index in `stream_history.ops` of the XADD that added the entry, or -1 if unknown. XADD stores
+     * this index as the entry's field name. */
     int64_t added_by;
     int64_t owner;      /* The consumer that XPENDING reports. */
     int64_t deliveries; /* The delivery count that XPENDING reports. */
@@ -71,8 +69,8 @@ struct stream_op {
     uint32_t consumer;
     uint64_t invoked_ns;
     uint64_t completed_ns; /* Time of the reply, or NEVER_NS if the request did not succeed. */
-    /* The stream entries that appear in this request or in its reply. They are stored as
-     * `n_refs` elements of the array `history.entry_refs`, starting at index `first_ref`. */
+    /* The stream entries that appear in this request or in its reply, as a range of
+     * `stream_history.entry_refs`. */
     uint32_t first_ref, n_refs;
     bool noack;   /* The request is a read with NOACK. */
     bool removed; /* XACK returned 1. */
@@ -88,6 +86,6 @@ struct stream_history {
     struct buf ops, entry_refs;
 };
 
-/* Checks the recorded stream requests and replies against the rules above, and fails the
- * run on a violation. The last request in `h` must be an XRANGE of the whole stream. */
+/* Checks the recorded stream operations against the rules above, and fails the run on a violation.
+ * The last operation in `h` must be an XRANGE of the entire stream. */
 void streams_check(struct world *w, const struct stream_history *h);

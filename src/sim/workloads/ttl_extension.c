@@ -143,9 +143,8 @@ static void send_next_request(struct workload_client *client)
     }
 }
 
-/* Returns whether the reply to GET or PFCOUNT shows all items in the bit mask `required`,
- * and only items in the bit mask `allowed`. An item is a bit of a bitmap, or an element of a
- * HyperLogLog. */
+/* Returns whether the reply to GET or PFCOUNT shows all items in the bit mask `required`, and only
+ * items in the bit mask `allowed`. An item is a bit of a bitmap, or an element of a HyperLogLog. */
 static bool reply_has_items(struct bytes reply, uint32_t required, uint32_t allowed)
 {
     struct cursor in = cursor_of(reply);

@@ -29,7 +29,7 @@ struct user_version {
 
 struct app_client {
     enum { STEP_LOGIN = 0, STEP_WRITE, STEP_RESET, STEP_VERIFY } step;
-    uint32_t connection;  /* The value of caller.n_conns at the login. */
+    uint32_t connection;  /* The value of conn.n_conns at the login. */
     uint32_t version;     /* The version that the pending request needs. */
     uint32_t version_min; /* The guaranteed version when that request was sent. */
     uint32_t key;         /* The number in the key of the last write. */
@@ -46,12 +46,13 @@ struct server_history {
 struct user_clients {
     struct buf versions; /* An array of struct user_version, starting with version 1. */
     uint32_t newest, guaranteed, n_keys;
-    bool is_newest_after_faults; /* The newest version was sent after the faults had ended. */
-    bool is_last_version;        /* Such a version is guaranteed, so no other follows. */
+    bool is_newest_after_faults;
+    /* A version that was sent after the faults is guaranteed, so no other version follows. */
+    bool is_last_version;
     struct app_client apps[WORKLOAD_CLIENTS];
     uint32_t finished_mask; /* One bit for each client that has written under the last version. */
     struct server_history servers[PLAN_MACHINES_MAX];
-    uint64_t highest_revision; /* The highest committed revision. */
+    uint64_t highest_revision; /* Only committed revisions count. */
     struct hmap hashes;        /* Maps a revision to the hash of its record. */
 };
 

@@ -12,8 +12,8 @@
 enum { WORKLOAD_CLIENTS = WORKLOAD_CLIENTS_MAX };
 
 enum op_outcome {
-    /* Unknown outcome (UNCERTAIN or no reply). The request may take effect once, at any
-     * later time. */
+    /* The reply was UNCERTAIN or did not arrive. The request may take effect once, at any later
+     * time. */
     OUTCOME_UNKNOWN = 0,
     OUTCOME_FAILED,
     OUTCOME_OK,
@@ -36,8 +36,7 @@ struct workload_run {
     struct workload_run *next; /* The plan's next workload, or NULL. */
     void *state;               /* The workload's own state, of `state_bytes` bytes. */
     struct workload_client clients[WORKLOAD_CLIENTS];
-    /* All faults have ended, so the workload should make its final checks and set
-     * `is_done`. */
+    /* All faults have ended, so the workload should make its final checks and set `is_done`. */
     bool is_finishing;
     bool is_done; /* The workload sets this when finished. */
 };
@@ -56,11 +55,10 @@ struct workload {
     void (*on_push)(struct workload_client *client, struct bytes message);
     /* Called after each event loop iteration of a server. May be NULL. */
     void (*after_iteration)(struct workload_run *run, const struct machine *m);
-    uint32_t pause_ms_max; /* Maximum pause between a reply and the next request. */
-    /* Clients send without waiting for replies, and are the only users of the keyspace
-     * under test ("own"). The framework clears the client's `is_waiting` flag at each reply,
-     * so the callback `on_reply` must set that flag again while more replies are
-     * outstanding. */
+    uint32_t pause_ms_max; /* The longest pause between a reply and the next request. */
+    /* Clients send without waiting for replies, and are the only users of the keyspace under test
+     * ("own"). The framework clears the client's `is_waiting` flag at each reply, so on_reply()
+     * must set that flag again while more replies are outstanding. */
     bool is_open_loop;
     bool owns_keyspace; /* The basic clients do not use the keyspace "own". */
     /* The beginning of an error with the code ERR that does not fail the run, or NULL. */
@@ -68,9 +66,9 @@ struct workload {
     const char *timeout_message; /* The failure message if the workload does not finish. */
 };
 
-/* Sends a command in RESP inline form, and adds the line ending. To pipeline commands,
- * separate them with "\r\n". The workload's `on_reply` callback must then set m->is_waiting again
- * after each reply except the last. */
+/* Sends a command in RESP inline form, and adds the line ending. To pipeline commands, separate
+ * them with "\r\n". The workload's on_reply() must then set client->is_waiting again after each
+ * reply except the last. */
 void workload_send(struct workload_client *client, const char *format, ...) PRINTF_LIKE(2, 3);
 /* Returns whether the reply starts with `text`. */
 bool reply_starts_with(struct bytes reply, const char *text);
@@ -87,7 +85,7 @@ bool workload_is_fault_free_since(const struct world *w, uint64_t since_ns);
 void workload_begin(struct world *w);
 /* Lets the workloads inspect a server after an event loop iteration. */
 void workload_after_iteration(struct world *w, const struct machine *m);
-/* Returns whether the last workload that has `is_finishing` set has finished. */
+/* Returns whether the last workload that has `is_finishing` set is done. */
 bool workload_finished(struct world *w);
 
 /* Tests streams and consumer groups. See streams.h. */

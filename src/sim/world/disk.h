@@ -46,7 +46,7 @@ struct disk {
     uint32_t n_removed, removed_cap;
     struct disk_write *writes; /* Unsynced writes, oldest first. */
     uint32_t n_writes, writes_cap;
-    uint64_t n_writes_total; /* Total number of writes so far. */
+    uint64_t n_writes_total;
     uint64_t n_syncs;
     struct disk_extent { /* A ring buffer of recently synced byte ranges. */
         uint32_t file;

@@ -45,7 +45,7 @@ void machine_queue_rollback(struct machine *m, const struct server_action *a, co
 
 /* ---- process.c ---- */
 
-/* Ends a process that has asked to exit. Fails the run if neither a fault nor a stop
+/* Ends a process whose server has requested an exit. Fails the run if neither a fault nor a stop
  * request explains the exit. */
 void machine_handle_exit(struct machine *m, int code, const char *why);
 

@@ -318,7 +318,7 @@ static void send_raw(struct net *n, struct net_stream *s, int side, struct bytes
 
 /* ---- frames ---- */
 
-/* Returns whether the frame contains only Raft messages. */
+/* Returns whether FAULT_LOSSY_NETWORK may drop, duplicate or reorder the frame. */
 static bool has_only_raft_messages(struct bytes frame)
 {
     struct frame f;

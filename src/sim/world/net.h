@@ -31,9 +31,9 @@ struct net_pipe;
 
 /* One direction of the link between two regions. */
 struct net_link {
-    uint64_t rtt_ns;        /* 0 if the regions are as near as the machines of one region. */
-    uint32_t mbit;          /* The rate in Mbit/s, or 0 if unlimited. */
-    uint64_t carried_bytes; /* The number of bytes that the link has carried. */
+    uint64_t rtt_ns; /* 0 if the regions are as near as the machines of one region. */
+    uint32_t mbit;   /* The rate in Mbit/s, or 0 if unlimited. */
+    uint64_t carried_bytes;
     uint64_t busy_until_ns; /* When the link can take the next packet. */
     /* The pipes that have unsent bytes, in the order in which the link serves them. */
     struct net_pipe *first, *last;
@@ -49,14 +49,11 @@ struct net_pipe {
     uint64_t unsent_bytes;
     bool is_queued; /* The pipe is in the queue of its link, followed by `next`. */
     struct net_pipe *next;
-    /* `in_flight_bytes` is the number of bytes in transit. `last_arrival_ns` is when the most
-     * recently sent bytes will arrive. */
+    /* The most recently sent bytes arrive at `last_arrival_ns`. */
     uint64_t in_flight_bytes, last_arrival_ns;
     /* When the first chunk began to wait because the link is cut. */
     uint64_t blocked_since_ns;
-    /* `is_blocked` means that the bytes are waiting because the link is cut. `is_sender_closed`
-     * means that the sender has closed the connection. `is_receiver_closed` means that the receiver
-     * has closed the connection. */
+    /* `is_blocked` means that the bytes are waiting because the link is cut. */
     bool is_blocked, is_sender_closed, is_receiver_closed;
     bool sender_awaits_space;
     struct buf readable; /* Bytes that have arrived but have not been read. */
@@ -64,14 +61,13 @@ struct net_pipe {
     /* The bytes of an incomplete frame, kept until the sender writes the rest. */
     struct buf partial_frame;
     struct buf delayed_frame; /* A frame that is held back so that later frames overtake it. */
-    /* To simulate reordering, one frame is held back in `delayed_frame`. This many more frames are
-     * delivered before that frame. */
+    /* This many more frames are delivered before `delayed_frame`. */
     uint32_t n_frames_to_overtake;
 };
 
 struct net_end {
     uint32_t node;
-    uint64_t process_id; /* Number of the server process, or 0 for a client. */
+    uint64_t process_id; /* The id of the server process, or 0 for a client. */
     struct conn_id conn;
     /* The server or client at this end was notified that the connection opened, and has
      * not closed the connection. */
@@ -92,9 +88,9 @@ enum net_accept_result { NET_ACCEPTED = 1, NET_REFUSED, NET_NO_RESPONSE };
  * event. */
 struct net_callbacks {
     void *ctx;
-    /* Handles an incoming connection. To accept, the callback fills in `process_id` and
-     * `conn` of s->ends[1] and returns NET_ACCEPTED. Returning NET_NO_RESPONSE means that no
-     * machine responds, so the connection attempt times out. */
+    /* Handles an incoming connection. To accept, the callback fills in `process_id` and `conn` of
+     * s->ends[1] and returns NET_ACCEPTED. After NET_NO_RESPONSE, the connection attempt times
+     * out. */
     enum net_accept_result (*on_accept)(void *ctx, struct net_stream *s);
     void (*on_opened)(void *ctx, struct net_stream *s, int side);
     /* Reports a failed connection attempt to the end that dialed. */
@@ -118,12 +114,13 @@ struct net {
     bool splits_frames;
     /* Current chance, in thousandths, that a frame is dropped, duplicated or delayed. */
     uint32_t frame_faults_per_mille;
-    /* cut[from][to] is the number of faults that cut this direction. */
+    /* n_cuts[from][to] is the number of faults that cut this direction. */
     uint16_t n_cuts[NET_NODES_MAX][NET_NODES_MAX];
-    uint32_t delay_factor[NET_NODES_MAX]; /* Delay factor of each node's links. 1 is normal. */
+    /* Multiplies the delay of each node's links. 1 is normal. */
+    uint32_t delay_factor[NET_NODES_MAX];
     struct net_stream **streams;
     uint64_t n_streams, cap;
-    struct buf stream_ids_by_node[NET_NODES_MAX]; /* The ids (u32) of each node's streams. */
+    struct buf stream_ids_by_node[NET_NODES_MAX]; /* Arrays of u32. */
 };
 
 /* Initializes a network without streams or faults. */
@@ -131,8 +128,8 @@ void net_init(struct net *n, struct mem *mem, struct timeline *time, uint64_t se
 /* Frees all streams. */
 void net_free(struct net *n);
 
-/* Starts a connection from `node` to `target` and returns the stream. The `on_opened` or
- * `on_dial_failed` callback reports the result. */
+/* Starts a connection from `node` to `target` and returns the stream. The callback `on_opened` or
+ * `on_dial_failed` reports the result. */
 struct net_stream *net_dial(struct net *n, uint32_t node, uint64_t process_id, struct conn_id conn,
                             uint32_t target, bool is_peer);
 /* Sets the round trip and the rate (0: unlimited) between two regions, in both
@@ -153,8 +150,8 @@ void net_close(struct net *n, struct net_stream *s, int side);
 void net_shutdown_write(struct net *n, struct net_stream *s, int side);
 /* Resets the connection. Both ends are notified soon, and bytes in transit are lost. */
 void net_reset_stream(struct net *n, struct net_stream *s);
-/* Ends the connections of a process. After a kill, the kernel closes them. After a power
- * cut (`is_power_cut`), the other ends get no notice and time out. */
+/* Ends the connections of a process. After a kill, the kernel closes them. After a power cut, the
+ * other ends get no notice and time out. */
 void net_end_process_streams(struct net *n, uint32_t node, uint64_t process_id, bool is_power_cut);
 
 /* Cuts the link in one direction. Cuts nest, so each needs its own net_heal_link(). */

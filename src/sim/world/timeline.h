@@ -7,7 +7,6 @@
 #include "base/heap.h"
 #include "base/ids.h"
 
-/* The callback of an event. */
 typedef void timeline_callback(void *ctx, uint64_t a, uint64_t b);
 
 struct timeline {
@@ -21,7 +20,7 @@ struct timeline {
 
 /* Initializes an empty timeline at time 0. */
 void timeline_init(struct timeline *t, struct mem *mem);
-/* Schedules act(ctx, a, b) for `at_ns`, or for now if that time has passed. */
+/* Schedules callback(ctx, a, b) for `at_ns`, or for now if that time has passed. */
 void timeline_schedule(struct timeline *t, uint64_t at_ns, timeline_callback *callback, void *ctx,
                        uint64_t a, uint64_t b);
 /* Advances the time to the next event and runs it. Returns false if there is no event. */

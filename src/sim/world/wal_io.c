@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Performs the WAL operations of a server on its simulated disk, with random latencies
- * and injected errors. Operations run one at a time. Background operations (flag
- * `is_background`) have a second queue, which runs concurrently with the first. */
+/* Performs the WAL operations of a server on its simulated disk, with random latencies and injected
+ * errors. Operations run one at a time. Background operations have a second queue, which runs
+ * concurrently with the first. */
 #include "sim/world/machine.h"
 
 #include <errno.h>
@@ -159,9 +159,8 @@ static void start_background_op(struct machine *m)
                       on_background_op_done, w, machine_event_key(m), proc->id);
 }
 
-/* Completes a background WAL operation (flag `is_background`). Other writes continue during a
- * background sync, so the sync covers only the writes that were done before the sync
- * started. */
+/* Completes a background WAL operation. Other writes continue during a background sync, so the sync
+ * covers only the writes that were done before the sync started. */
 static void on_background_op_done(void *ctx, uint64_t index, uint64_t process_id)
 {
     struct world *w = ctx;

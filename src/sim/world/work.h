@@ -15,7 +15,7 @@
 bool work_charge_time(struct machine *m);
 /* Returns whether the machine's process is busy. */
 bool work_is_busy(const struct machine *m);
-/* Passes the time to the server, and how long the server was busy before. */
+/* Reports the current time to the server, and how long the server was busy before. */
 void work_update_server_time(struct machine *m);
 
 /* Performs a SERVER_BUSY_NOTICE action. */

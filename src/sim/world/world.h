@@ -64,9 +64,9 @@ struct world;
  * fault at a random time would almost always miss them. */
 enum fault_trigger {
     TRIGGER_LEADERSHIP_TRANSFER = 0, /* A leadership transfer begins. */
-    TRIGGER_LEADER_ELECTED,          /* A leader is elected. */
-    TRIGGER_FIRST_COMMIT,            /* A leader commits for the first time in its term. */
-    TRIGGER_SNAPSHOT_INSTALLED,      /* A replica has installed a snapshot. */
+    TRIGGER_LEADER_ELECTED,
+    TRIGGER_FIRST_COMMIT, /* A leader commits for the first time in its term. */
+    TRIGGER_SNAPSHOT_INSTALLED,
     /* A server has written part of a checkpoint to the storage engine, and more parts
      * will follow. */
     TRIGGER_PARTIAL_CHECKPOINT,
@@ -96,9 +96,9 @@ enum input_kind {
     INPUT_FETCH_DONE, /* `a` is the tag. */
 };
 
-/* Maximum number of queued background WAL operations (wal_op.beside). A server needs at
- * most three: one sync of the log, and one write and one sync of a retirement note. That
- * note marks a WAL segment whose file is about to be reused (wal.h). */
+/* A server queues at most three background WAL operations: one sync of the log, and one write and
+ * one sync of a retirement note. That note marks a WAL segment whose file is about to be reused
+ * (wal.h). */
 enum { BACKGROUND_OPS_MAX = 4 };
 
 struct process_input {
@@ -123,7 +123,7 @@ enum iteration_part { ITERATION_INPUTS = 0, ITERATION_END, ITERATION_ACTIONS };
 
 /* One incarnation of a server: a process from start to exit. */
 struct process {
-    /* Identifies the process. Unique across all machines, and never reused. */
+    /* Unique across all machines, and never reused. */
     uint64_t id;
     struct server *server;
     struct mem mem;
@@ -142,9 +142,9 @@ struct process {
     struct server_actions actions; /* The actions that ITERATION_ACTIONS performs. */
     /* The next fields belong to work.c. The process was last busy between these times. */
     uint64_t busy_since_ns, busy_until_ns;
-    uint64_t unreported_busy_ns;           /* The time that server_was_busy() has yet to report. */
-    uint64_t charged_work_units;           /* The units of work that have been charged. */
-    struct hmap busy_notices;              /* Maps connection ids to busy notices. */
+    uint64_t unreported_busy_ns; /* The time that server_was_busy() has yet to report. */
+    uint64_t charged_work_units;
+    struct hmap busy_notices;              /* The keys are connection ids. */
     struct shard_work_budget checked_work; /* The work that checkers/stalls.c has checked. */
     /* For each Raft group, the entry that the last iteration left partly applied and
      * without a frozen memtable, or 0. */
@@ -157,8 +157,7 @@ struct process {
     struct hmap paused_streams; /* The streams from which the server has paused reading. */
     struct wal_op *wal_ops;     /* Queued WAL operations. The first one is in progress. */
     uint32_t n_wal_ops, wal_ops_cap;
-    /* A second queue for background WAL operations (flag `beside`), which run
-     * concurrently with `wal_ops`. */
+    /* A second queue of WAL operations, which run concurrently with `wal_ops`. */
     struct wal_op background_ops[BACKGROUND_OPS_MAX];
     uint32_t n_background_ops;
     /* Number of disk writes that had been made when the running background WAL operation
@@ -185,7 +184,7 @@ struct machine {
     /* Saved image of the disk and the storage engine (restored_disk.h), or NULL. */
     struct disk_image *disk_image;
     struct process *process;   /* NULL while no process is running. */
-    bool is_removal_requested; /* The operator has asked to remove this server. */
+    bool is_removal_requested; /* The operator has requested the removal of this server. */
     bool is_removed;           /* The server is out of the cluster and is not restarted. */
     /* Number of active faults that keep the machine powered off. The machine is not
      * restarted until this is 0. */
@@ -199,9 +198,8 @@ struct machine {
     uint64_t lost_disk_fault;
     bool runs_recover; /* The next process runs `sennit recover`. */
     bool is_excluded;  /* `sennit recover` has rebuilt the cluster without this server. */
-    /* `has_power` means that the machine has power. `was_started` means that a server has been
-     * started on the machine. `should_restart` means that the simulated service manager restarts
-     * the server process after an exit. */
+    /* `was_started` means that a server has been started on the machine. With `should_restart`, the
+     * simulated service manager restarts the server process after an exit. */
     bool has_power, was_started, should_restart;
     struct server_limits limits;
     /* If not 0, each event loop iteration of the server handles only one input, such as
@@ -213,14 +211,13 @@ struct machine {
     uint64_t anchor_ns, anchor_local_ns;
     int64_t rate_ppm, wall_offset_ms;
 
-    /* Most fields from here on describe active faults. `n_pause_faults` and `n_disk_full_faults`
-     * count the active faults of each kind. */
+    /* Most fields from here on describe active faults. */
     uint32_t n_pause_faults, n_disk_full_faults;
     uint64_t disk_stalled_until_ns;
     uint32_t disk_latency_factor;
     int errnos[WRITE_SITE_COUNT]; /* The errno that each kind of write fails with, or 0. */
     bool fails_next_sync, fails_next_engine_write, is_disk_corrupt;
-    uint32_t n_wal_read_errors; /* The number of WAL reads that have failed so far. */
+    uint32_t n_wal_read_errors;
     /* The numbers of the machine's cluster secrets (secret_rotation.h). */
     uint32_t first_secret, second_secret;
     bool has_second_secret;
@@ -259,9 +256,9 @@ struct world {
     uint32_t founder; /* The machine that new servers contact to join. */
     /* Number of servers that lost their disk and have not rejoined (lost_disk.h). */
     uint32_t n_disks_lost;
-    /* The fields from here to `surviving_values` are for the test of `sennit recover`
-     * (disaster.c). `survivor` is the machine that is not lost. `n_old_disks_returning` is the
-     * number of lost machines that will return with their old disks. */
+    /* The fields from here to `surviving_values` are for the test of `sennit recover` (disaster.c).
+     * `survivor` is the machine that is not lost. `n_old_disks_returning` is the number of lost
+     * machines that will return with their old disks. */
     uint32_t survivor, n_old_disks_returning;
     /* In a test of `sennit recover`, writes that were acknowledged between these times
      * are allowed to be lost. */
@@ -270,9 +267,8 @@ struct world {
     /* The values in the surviving machine's stores and logs before `sennit recover`. */
     struct buf surviving_values;
     struct buf rollback_lines; /* Everything that servers have written to rollback/. */
-    /* Some faults begin only when an event such as an election happens. For each such
-     * event (enum moment), this is 1 + the index in the fault schedule of the waiting
-     * fault, or 0. */
+    /* For each enum fault_trigger, 1 + the index in the fault schedule of the fault that waits for
+     * that event, or 0. */
     uint64_t waiting_faults[TRIGGER_END];
     uint32_t n_attached_callers; /* The number of calls of sim_conn_init(). */
     struct clients *clients;
@@ -316,9 +312,9 @@ uint32_t world_initial_feature_level(const struct world *w);
 void world_start_server(struct world *w, uint32_t machine);
 /* Kills the machine's process, if any. With `cuts_power`, also cuts the machine's power. */
 void world_kill_server(struct world *w, uint32_t machine, bool cuts_power);
-/* Gives the machine an empty disk and storage engine. No process may be running. */
+/* Replaces the machine's disk and storage engine with empty ones. No process may be running. */
 void world_wipe_disk(struct world *w, uint32_t machine);
-/* Asks the machine's server to shut down cleanly, unless the process is paused. */
+/* Begins a clean shutdown of the machine's server, unless the process is paused. */
 void world_stop_server(struct world *w, uint32_t machine);
 /* Runs simulation events until the virtual time `until_ns`, or until the callback `until`
  * returns true. `until` is called after every event, and may be NULL. Returns true if the
@@ -349,11 +345,10 @@ struct instant machine_monotonic_time(const struct machine *m);
 int world_find_leader(struct world *w, struct group_id group);
 /* Returns the machine's replica of the group, or NULL. */
 struct shard *machine_find_replica(const struct machine *m, struct group_id group);
-/* Returns the Raft group under test, which faults and clients should target. If the test
- * plan creates its own keyspace, this is the group with the highest id. Otherwise this is
- * the group with the lowest id, excluding the meta shard, which stores the cluster
- * metadata. In a plan that reshards and in a swarm, this is the current first shard of "own" or, if that
- * keyspace does not exist, of `default`. */
+/* Returns the Raft group that faults and clients should target. If the plan creates its own
+ * keyspace, this is the group with the highest id. Otherwise this is the group with the lowest id,
+ * excluding the meta shard. In a plan that reshards and in a swarm, this is the current first shard
+ * of "own" or, if that keyspace does not exist, of `default`. */
 struct group_id world_group_under_test(struct world *w);
 
 /* Schedules all faults of the run, starting now. Also starts the simulated service
@@ -361,6 +356,6 @@ struct group_id world_group_under_test(struct world *w);
 void faults_schedule_all(struct world *w);
 /* Begins the fault with this index in the schedule immediately, and schedules its end. */
 void faults_begin_now(struct world *w, uint64_t fault_index);
-/* Reports that the event `trigger` is happening on machine `leader`. If a fault is waiting
- * for that event, begins the fault. */
+/* Reports that the event `trigger` is happening on machine `leader`. If a fault is waiting for that
+ * event, begins the fault. */
 void faults_fire_trigger(struct world *w, enum fault_trigger trigger, uint32_t leader);

@@ -184,8 +184,8 @@ int batch_copy_system_items(const struct engine_batch *b, uint32_t gen_from)
     return rc;
 }
 
-/* A received snapshot is written under a new key prefix (generation), so there is no
- * previous record to clean up. */
+/* A received snapshot is written under a new generation, so there is no previous record to clean
+ * up. */
 int batch_put_item(const struct engine_batch *b, const struct snapshot_record *item)
 {
     struct engine_key key;

@@ -68,9 +68,8 @@ static struct engine_batch make_job_batch(struct store_job *job, struct kv_txn *
 
 /* ---- checkpoint ---- */
 
-/* Chooses the generation (storage key prefix) that a checkpoint writes under. A shard
- * gets a new generation for its first checkpoint and after a wipe (FLUSHALL), and
- * otherwise keeps its generation. */
+/* Chooses the generation that a checkpoint writes under. A shard gets a new generation for its
+ * first checkpoint and after a wipe (FLUSHALL), and otherwise keeps its generation. */
 static int choose_checkpoint_generation(struct store_job *job, struct engine_batch *b)
 {
     job->new_gen = job->gen;
@@ -95,8 +94,7 @@ static bool should_end_part(const struct store_job *job, uint32_t written, uint6
            key_position_kind((struct key_position){position}) == POSITION_KEY;
 }
 
-/* Writes the key versions with the `needs_last_part` flag, such as collection records. A checkpoint
- * that uses several transactions defers these to its last transaction. */
+/* Writes the nodes that have the flag `needs_last_part`, such as collection records. */
 static int write_last_part_nodes(const struct store_job *job, const struct engine_batch *b)
 {
     struct memtable_prefetch_iter iter = memtable_prefetch_iter_from(job->frozen, 0);
@@ -183,9 +181,8 @@ bool store_has_frozen_memtable(const struct store *s)
     return s->frozen != NULL;
 }
 
-/* The first checkpoint of a shard, and the first after FLUSHALL, always use a single
- * transaction. They write under a new key prefix (generation), which only the root record of
- * the last part would name. */
+/* The first checkpoint of a shard, and the first after FLUSHALL, always use a single transaction.
+ * They write under a new generation, which only the root record of the last part would name. */
 bool store_checkpoint_needs_parts(const struct store *s)
 {
     return s->frozen != NULL && s->config.part_keys_max > 0 && s->root.gen != 0 &&
@@ -219,10 +216,9 @@ struct kv_job *store_checkpoint_job(struct store *s, const struct store_base *ba
 
 /* ---- sweeping ---- */
 
-/* Returns true if this store may delete the data of the generation (key prefix) `gen`.
- * `value` is the generation's entry in the list of generations to delete. A partly
- * received snapshot may be deleted only by its own group, and only after the transfer has
- * ended. */
+/* Returns true if this store may delete the data of the generation `gen`. `value` is the
+ * generation's entry in the list of generations to delete. A partly received snapshot may be
+ * deleted only by its own group, and only after the transfer has ended. */
 static bool can_sweep_generation(const struct store_job *job, uint32_t gen, struct bytes value)
 {
     enum gen_state state;

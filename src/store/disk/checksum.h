@@ -27,7 +27,7 @@ enum { CHECKSUM_HEADER_BYTES = 1 + 4 + 4 };
 
 /* Returns the size of a value of `len` bytes when it is stored with checksums. */
 size_t checksum_stored_bytes(struct bytes key, size_t len);
-/* Returns an empty value that checksum_encode() gives a wrong checksum. A copy of a corrupt
+/* Returns an empty value for which checksum_encode() writes a wrong checksum. A copy of a corrupt
  * record must be corrupt too. */
 struct bytes checksum_corrupt_value(void);
 /* Writes `value` with its checksums to `out`, which has checksum_stored_bytes() bytes. */

@@ -196,7 +196,7 @@ static int copy_control_records(struct kv_job *job, struct kv_txn *txn)
 
 /* ---- data ---- */
 
-/* Sets x->next to the prefix followed by `position`, which is a place or an expiry time. */
+/* Sets x->next to the prefix followed by `position`, which is a sort position or an expiry time. */
 static void set_next_position(struct copy_state *x, uint64_t position)
 {
     store_u64be(x->next.at + GEN_PREFIX_BYTES, position);

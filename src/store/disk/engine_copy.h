@@ -36,5 +36,5 @@ bool engine_copy_is_unfinished(struct kv kv);
 /* Makes the empty engine c->to the replacement of a store that is entirely lost. It gets the
  * server's identity record, and the record 'L' (engine_was_replaced()). Returns 0 or an errno. */
 int engine_init_replacement(struct engine_copy *c, struct bytes identity, bool has_checksums);
-/* Returns whether this server has once lost its entire store, but not its log. */
+/* Returns whether this server has ever lost its entire store, but not its log. */
 bool engine_was_replaced(const struct kv_ops *ops, struct kv_reader *reader);

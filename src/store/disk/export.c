@@ -53,7 +53,7 @@ struct store_export {
     /* MODE multi: a value that is computed for the backup instead of read from disk. It
      * is a counter's total, or the result of merging a key's concurrent values. */
     struct value_version computed;
-    struct buf computed_buf; /* The buffer that holds the bytes of count.value. */
+    struct buf computed_buf; /* The buffer that holds the bytes of computed.value. */
 };
 
 void store_export_set_cell_decoder(struct store_export *x, struct cell_decoder **cells)
@@ -345,7 +345,7 @@ static void put_chunked_string(struct store_export *x, struct buf *out, const st
     buf_free(&value);
 }
 
-/* Fails unless the export has found all keys. Damage to the engine's own structure can hide
+/* Fails unless the export has found all keys. Corruption of the engine's own structure can hide
  * records that are intact. */
 static void verify_key_count(struct store_export *x, uint64_t exported)
 {

@@ -59,6 +59,6 @@ MUST_USE enum export_effects_result store_export_read_effects(struct store_expor
                                                               size_t chunk_bytes, size_t *budget,
                                                               struct buf *chunk);
 
-/* Returns true if a read has failed because of a corrupt record. Sets *ekey to that record's
+/* Returns true if a read has failed because of a corrupt record. Sets *stored_key to that record's
  * key in the storage engine. */
 bool store_export_failed(const struct store_export *x, struct bytes *stored_key);

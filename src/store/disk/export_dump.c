@@ -117,8 +117,8 @@ bool dump_encoder_next_part(struct dump_encoder *d, uint64_t *length)
     return true;
 }
 
-/* Copies at most 1 MB more of the value d->pending to the output buffer d->output. A value can
- * have 512 MB, so it is not copied in one step. */
+/* Copies at most 1 MB more of d->pending to d->output. A value can have 512 MB, so it is not copied
+ * in one step. */
 static void copy_pending_bytes(struct dump_encoder *d)
 {
     const size_t len = d->pending.len < STORE_PIECE_BYTES ? d->pending.len : STORE_PIECE_BYTES;

@@ -33,13 +33,11 @@ struct dump_encoder {
     struct buf output; /* Encoded bytes that dump_encoder_read() has not yet returned. */
     uint64_t crc;
     bool is_part_complete;
-    /* The bytes that are being copied to the output buffer `output`: either the payload
-     * header in `header` or an element's value. large.len is the number of bytes still to
-     * copy. */
+    /* The bytes that are being copied to `output`: either `header` or an element's value.
+     * pending.len is the number of bytes still to copy. */
     struct bytes pending;
-    /* `pending_page` is the page number under which the value `pending` is stored; it is used
-     * if large.at is NULL because the value is not in memory. `pending_offset` is the offset of
-     * the next byte to copy. */
+    /* The page number under which the value `pending` is stored, and the offset of the next byte to
+     * copy. The page is read if pending.at is NULL because the value is not in memory. */
     uint64_t pending_page, pending_offset;
 };
 

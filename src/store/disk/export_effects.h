@@ -26,5 +26,5 @@ void key_effects_release_records(struct key_effects *k);
 /* Appends at most one effect, or the next 1 MB of a large value. Returns false if the key is
  * complete. */
 bool key_effects_next(struct key_effects *k, struct buf *out);
-/* Returns whether the last effect lacks a part of its value. */
+/* Returns whether a part of the last effect's value has not been appended yet. */
 bool key_effects_is_partial(const struct key_effects *k);

@@ -14,8 +14,8 @@ static void free_install_batch(struct store *s)
     buf_free(&s->install_batch.records);
 }
 
-/* Frees the state of the snapshot being received. Records that a running background job
- * is writing (s->install_batch) are kept until that job is done. */
+/* Frees the state of the snapshot being received. Records that a running background job is writing
+ * (s->install_batch) are kept until that job is done. */
 static void clear_install(struct store *s)
 {
     struct snapshot_install *in = s->install;
@@ -247,8 +247,8 @@ static int write_records(const struct engine_batch *b, struct bytes records)
     return rc;
 }
 
-/* Makes the received snapshot the shard's current data: points the root record at the
- * snapshot's generation (key prefix), and lists the old generation for deletion. */
+/* Makes the received snapshot the shard's current data: points the root record at the snapshot's
+ * generation, and lists the old generation for deletion. */
 static int switch_to_snapshot(struct store_job *job, const struct engine_batch *b)
 {
     struct engine_key key;
@@ -268,9 +268,8 @@ static int run_install_job(struct kv_job *kv, struct kv_txn *txn)
 
     job->new_gen = job->install_gen;
     if (job->new_gen == 0) {
-        /* Before writing the first records, list the snapshot's new generation (key
-         * prefix) as partly received. If a crash interrupts the install, that entry lets
-         * the store find and delete the data. */
+        /* Before writing the first records, list the snapshot's new generation as partly received.
+         * If a crash interrupts the install, that entry lets the store find and delete the data. */
         rc = batch_allocate_generation(&b, &job->new_gen);
         if (rc == 0) rc = batch_mark_for_sweep(&b, job->new_gen, GEN_PARTIAL_SNAPSHOT, job->group);
     }

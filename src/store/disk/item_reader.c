@@ -120,7 +120,7 @@ enum item_read item_reader_next(struct item_reader *r, struct stored_item *out)
         return result;
     }
     if (r->keys_read >= r->root.keys) return ITEM_READ_END;
-    /* Damage to the engine's own structure has hidden records. */
+    /* Corruption of the engine's own structure has hidden records. */
     quarantine_flag_missing_records(r->store);
     return ITEM_READ_CORRUPT;
 }

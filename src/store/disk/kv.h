@@ -126,7 +126,7 @@ struct kv_ops {
     struct kv_status (*status)(void *engine);
     /* Sets whether the cluster has other servers, which could rebuild a lost store. */
     void (*set_has_peers)(void *engine, bool has_peers);
-    /* Allows the engine to delete the corrupt files that an earlier repair has set aside. */
+    /* Allows the engine to delete the corrupt files that an earlier repair has retained. */
     void (*discard_corrupt_files)(void *engine);
 };
 

@@ -30,7 +30,7 @@ uint8_t *kv_memory_raw_record(struct kv_memory *m, struct bytes key, size_t *len
 void kv_memory_corrupt_range(struct kv_memory *m, struct bytes from, struct bytes to);
 /* Returns whether kv_memory_corrupt_range() has been called. */
 bool kv_memory_has_corrupt_range(const struct kv_memory *m);
-/* Makes is_cached() deny this share of the keys that were not fetched recently. */
+/* Makes is_cached() return false for this share of the keys that were not fetched recently. */
 void kv_memory_set_miss_rate(struct kv_memory *m, uint32_t per_mille, uint64_t seed);
 /* Completes a fetch of `key` (store/fetch.h). */
 void kv_memory_fetch(struct kv_memory *m, struct bytes key);

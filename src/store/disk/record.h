@@ -1,26 +1,25 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Encodes and decodes the keys and values in the storage engine. store/store.h has the
- * key layouts and defines the terms. An "ekey" is a storage engine key. A "suffix" is an
- * item's key as it appears at the end of an ekey. A "generation" is a number that
- * prefixes all ekeys of a shard's data.
+/* Encodes and decodes the keys and values in the storage engine. store/store.h has the key layouts
+ * and defines the terms. A "suffix" is an item's key as it appears at the end of an engine key. A
+ * "generation" is a number that prefixes all engine keys of a shard's data.
  *
- * The values are a shard's root record (its checkpoint metadata), an item's record, the
- * generation counter, and an entry of the list of generations to delete:
+ * The values are a shard's root record (its checkpoint metadata), an item's record, the generation
+ * counter, and an entry of the list of generations to delete:
  *
- *    root       u8 format 1, u64 index, u64 term, u32 generation, u64 keys,
+ *   root        u8 format 1, u64 index, u64 term, u32 generation, u64 keys,
  *               u64 system items, blob extra (opaque metadata of the shard).
  *               Format 2 appends the u64 index and u64 term of a partly written
  *               checkpoint.
- *    record     u8 type, u8 flags, i64 expiry time, u64 log index of the last write,
+ *   record      u8 type, u8 flags, i64 expiry time, u64 log index of the last write,
  *               with flag LONG_KEY: blob key,
  *               with flag META: blob meta (not empty; replication metadata),
  *               with flag PIECES: u64 length; otherwise the value's bytes
- *    'G'        u32 next generation
- *    'G' u32be  u8 enum gen_state, u32 group that owned the generation to be deleted
+ *   'G'         u32 next generation
+ *   'G' u32be   u8 enum gen_state, u32 group that owned the generation to be deleted
  *
- * A record without META has the format of version 0.1.0. Integers are little-endian in
- * values and big-endian in keys. On invalid input, the decoders return false and leave
- * their output unchanged. Decoded bytes point into the input. */
+ * A record without META has the format of version 0.1.0. Integers are little-endian in values and
+ * big-endian in keys. On invalid input, the decoders return false and leave their output unchanged.
+ * Decoded bytes point into the input. */
 #pragma once
 
 #include "base/buf.h"
@@ -67,11 +66,9 @@ struct bytes engine_key_suffix(struct bytes key, uint8_t scratch[KEY_SUFFIX_MAX]
 /* Builds the storage engine key of a shard's root record, which describes the shard's
  * last checkpoint. */
 void engine_key_for_root(struct engine_key *k, struct group_id group);
-/* Builds the storage engine key of the counter from which generations (per-shard key
- * prefixes) are allocated. */
+/* Builds the storage engine key of the counter from which generations are allocated. */
 void engine_key_for_gen_counter(struct engine_key *k);
-/* Builds the storage engine key that lists the generation (key prefix) `gen` for
- * deletion. */
+/* Builds the storage engine key that lists the generation `gen` for deletion. */
 void engine_key_for_obsolete_gen(struct engine_key *k, uint32_t gen);
 /* Builds the common prefix of a generation's storage engine keys of one kind: 'D'
  * (records), 'P' (pieces of large values) or 'T' (expiry index). */
@@ -174,15 +171,14 @@ void root_record_free(struct root_record *root, struct mem *mem);
 /* Returns the log index, term and opaque metadata (`extra`) of the checkpoint that `root`
  * describes. */
 struct store_base root_record_base(const struct root_record *root);
-/* Encodes a root record (a shard's checkpoint metadata) and returns its length. */
+/* Encodes a root record and returns its length. */
 size_t root_record_encode(const struct root_record *root, uint8_t out[ROOT_RECORD_BYTES_MAX]);
-/* Decodes a root record (a shard's checkpoint metadata), and returns false if it is
- * malformed. *out must be valid or all zeros on entry, because the old out->extra is
- * released. */
+/* Decodes a root record, and returns false if it is malformed. *out must be valid or all zeros on
+ * entry, because the old out->extra is released. */
 MUST_USE bool root_record_decode(struct bytes in, struct mem *mem, struct root_record *out);
 
 enum gen_state {
-    /* No shard uses this generation (key prefix), so any store may delete its data. */
+    /* No shard uses this generation, so any store may delete its data. */
     GEN_OBSOLETE = 1,
     /* The generation holds a partly received snapshot. Only the receiving group's store
      * may delete the data, because only that store knows whether the transfer is still
@@ -190,6 +186,6 @@ enum gen_state {
     GEN_PARTIAL_SNAPSHOT,
 };
 enum { GEN_ENTRY_BYTES = 5 };
-/* Decodes an entry of the list of generations (key prefixes) to delete. Returns false if
- * the entry is malformed. */
+/* Decodes an entry of the list of generations to delete. Returns false if the entry is
+ * malformed. */
 MUST_USE bool gen_entry_decode(struct bytes in, enum gen_state *state, struct group_id *group);

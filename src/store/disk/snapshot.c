@@ -184,7 +184,7 @@ static void put_next_item(struct store_snapshot *snap)
         put_item(snap, key, value);
         return;
     }
-    /* Damage to the engine's own structure can hide records that are intact. */
+    /* Corruption of the engine's own structure can hide records that are intact. */
     if (snap->counts.keys < snap->root.keys && !snap->omits_corrupt) {
         snap->failed = true;
         quarantine_flag_missing_records(snap->store);

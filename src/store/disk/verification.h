@@ -30,6 +30,6 @@ bool value_verification_covers(const struct value_verification *v, struct bytes 
 /* Verifies further pieces, within a limit that all verifications of the store share. Puts the
  * key into quarantine if a piece is corrupt. */
 void store_verify_value(struct store *s, struct value_verification *v);
-/* Renews that limit. Call this once per event loop iteration. Returns whether a verification
- * may be waiting for its next step. */
+/* Resets the limit of store_verify_value(). Call this once per event loop iteration. Returns
+ * whether a verification may be waiting for its next step. */
 bool store_resume_verifications(struct store *s);

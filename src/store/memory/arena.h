@@ -1,16 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* An arena allocator for objects that are freed in about the order of their allocation.
- * An arena is a queue of chunks: allocations go to the tail, and chunks are released from
- * the head. The caller gives each allocation a number and releases allocations by number.
- * Allocations are 8-byte aligned.
+/* An arena allocator for objects that are freed in about the order of their allocation. An arena is
+ * a queue of chunks: allocations go to the tail, and chunks are released from the head. The caller
+ * gives each allocation a number and releases allocations by number. Allocations are 8-byte
+ * aligned.
  *
- * Released chunks go to a "grave", a pool of free chunks that several arenas share.
- * Arenas take chunks from the pool first. The surplus is freed a few chunks at a time,
- * because returning hundreds of megabytes to the kernel at once would block the event
- * loop for tens of milliseconds.
+ * Released chunks go to a chunk pool that several arenas share. Arenas take chunks from the pool
+ * first. The surplus is freed a few chunks at a time, because returning hundreds of megabytes to
+ * the kernel at once would block the event loop for tens of milliseconds.
  *
- * An arena can also hold a reference to a block (a reference-counted buffer) on behalf of
- * an allocation, and releases the reference together with that allocation. */
+ * An arena can also hold a reference to a block (a reference-counted buffer) on behalf of an
+ * allocation, and releases the reference together with that allocation. */
 #pragma once
 
 #include <stdint.h>
@@ -39,11 +38,10 @@ struct arena_block_ref {
 struct arena {
     struct chunk_pool *pool;
     struct arena_chunk *head, *tail;
-    /* The references to shared buffers (blocks) that this arena holds, in the order of
-     * the allocations that they belong to. */
+    /* The arena's references to blocks, in the order of the allocations that they belong to. */
     struct arena_block_ref *first_ref, *last_ref;
-    /* Total size of the arena's chunks, used or not, and of the shared buffers (blocks)
-     * that the arena references. */
+    /* Total size of the arena's chunks, used or not, and of the blocks that the arena
+     * references. */
     uint64_t bytes;
     /* The arena is emptied frequently, so it may reuse free chunks that are larger than
      * it needs. */
@@ -75,10 +73,9 @@ void arena_seal_chunk(struct arena *a);
 struct bytes arena_oldest_chunk(const struct arena *a);
 /* Moves the oldest chunk to the arena `to`. */
 void arena_move_oldest_chunk(struct arena *a, struct arena *to);
-/* Moves `ref`, the arena's reference to a shared buffer (block), to the arena `to`. */
+/* Moves a reference to a block from the arena `a` to the arena `to`. */
 void arena_move_block_ref(struct arena *a, struct arena_block_ref *ref, struct arena *to);
-/* Moves all memory chunks, and all references to shared buffers (blocks), to the arena
- * `to`. */
+/* Moves all chunks and all references to blocks to the arena `to`. */
 void arena_move_all(struct arena *a, struct arena *to);
 /* Releases all allocations, but keeps one chunk for future ones. */
 void arena_reset(struct arena *a);
@@ -92,7 +89,7 @@ void arena_rollback(struct arena *a, const void *from, uint64_t last);
 /* Releases all allocations and chunks. */
 void arena_release_all(struct arena *a);
 
-/* Frees at most `chunks_max` chunks from `g`, the pool of free chunks. */
+/* Frees at most `chunks_max` chunks of the pool. */
 void chunk_pool_shrink(struct chunk_pool *g, uint32_t chunks_max);
 
 /* An arena with the struct mem interface, for maps that are discarded as a whole. Memory

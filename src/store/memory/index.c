@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The hash index from a key to its newest committed version (node) in memory. index.h
- * describes the structure and defines "set" and "tag". */
+/* The hash index from a key to its newest committed version (node) in memory. hash_index.h
+ * describes the structure. */
 #include "store/memory/index.h"
 
 #include <string.h>
@@ -11,7 +11,7 @@
 #include "base/check.h"
 
 enum {
-    BUCKET_ENTRIES = 8, /* Entries per hash bucket (set). A bucket fills one cache line. */
+    BUCKET_ENTRIES = 8, /* A bucket fills one cache line. */
     /* The index adds a bucket when the buckets hold this many entries on average. */
     LOAD_FACTOR_MAX = 6,
     TAG_SHIFT = 48,
@@ -31,9 +31,9 @@ static_assert(sizeof(uintptr_t) == sizeof(uint64_t), "a pointer and a tag share 
 
 static const size_t BUCKET_BYTES = sizeof(uint64_t) * BUCKET_ENTRIES;
 
-/* Turns a key's sort position (place) into a well-distributed hash. The position cannot
- * be used directly, because its high bits are the hash slot. Only its low 48 bits are a
- * hash, and for internal records (system items) even fewer. */
+/* Turns a key's sort position into a well-distributed hash. The position cannot be used directly,
+ * because its high bits are the hash slot. Only its low 48 bits are a hash, and for system items
+ * even fewer. */
 static uint64_t hash_position(uint64_t position)
 {
     position *= UINT64_C(0x9E3779B97F4A7C15);
@@ -70,10 +70,10 @@ static uint64_t *overflow_bucket(const uint64_t *bucket)
                : NULL;
 }
 
-/* ---- sets ---- */
+/* ---- buckets ---- */
 
-/* Returns the first hash bucket (set) of an array, aligned to a cache line. array_bytes()
- * includes the padding for this. */
+/* Returns the first bucket of an array, aligned to a cache line. array_bytes() includes the padding
+ * for this. */
 static uint64_t *first_bucket(void *array)
 {
     uint8_t *at = array;
@@ -110,8 +110,8 @@ static uint64_t *bucket_at(const struct hash_index *x, uint64_t number)
            (number - array_first_bucket_number(array)) * BUCKET_ENTRIES;
 }
 
-/* Returns the number of the bucket (set) for a hash. As usual in linear hashing, the
- * number is the hash's low bits, with one bit fewer if that bucket does not exist yet. */
+/* Returns the number of the bucket for a hash. As usual in linear hashing, the number is the hash's
+ * low bits, with one bit fewer if that bucket does not exist yet. */
 static uint64_t bucket_number_for_hash(const struct hash_index *x, uint64_t hash)
 {
     const uint32_t bits = 64 - (uint32_t)__builtin_clzll(x->n_buckets);
@@ -202,14 +202,14 @@ static bool moves_to_new_bucket(uint64_t entry, uint32_t bit)
     return (hash_position(hash_index_entry_node(&entry)->position) >> bit & 1) != 0;
 }
 
-/* Prefetches the nodes that moves_to_new_bucket() reads when the bucket `bucket` is split. */
+/* Prefetches the nodes that moves_to_new_bucket() reads when `bucket` is split. */
 static void prefetch_split(const uint64_t *bucket)
 {
     for (uint32_t i = 0; i < BUCKET_ENTRIES; i++)
         if (bucket[i] != 0) mem_prefetch(entry_pointer(bucket[i]));
 }
 
-/* Adds one hash bucket (set) by splitting an existing bucket, `old_bucket`. */
+/* Adds one bucket by splitting an existing bucket. */
 static void split_next_bucket(struct hash_index *x)
 {
     const uint64_t number = x->n_buckets;
@@ -244,8 +244,8 @@ static void split_next_bucket(struct hash_index *x)
 
 /* ---- entries ---- */
 
-/* Returns a bit mask of the entries in the bucket `bucket` whose stored hash bits equal
- * `tag`. The loop has no early exit, because the CPU could not predict that branch. */
+/* Returns a bit mask of the entries in `bucket` whose stored hash bits equal `tag`. The loop has no
+ * early exit, because the CPU could not predict that branch. */
 static uint32_t match_tag(const uint64_t *bucket, uint64_t tag)
 {
 #ifdef __SSE2__
@@ -332,9 +332,8 @@ void hash_index_prefetch_bucket(const struct hash_index *x, uint64_t position)
     if (x->n_buckets > 0) mem_prefetch(bucket_for_hash(x, hash_position(position)));
 }
 
-/* Prefetches the key version (node) whose entry in the bucket `bucket` has the hash bits
- * `tag`, and returns NULL. If no entry matches, prefetches and returns the overflow
- * bucket, if there is one. */
+/* Prefetches the node whose entry in `bucket` has the hash bits `tag`, and returns NULL. If no
+ * entry matches, prefetches and returns the overflow bucket, if there is one. */
 static const uint64_t *prefetch_matching_node(const uint64_t *bucket, uint64_t tag)
 {
     const uint32_t matches = match_tag(bucket, tag);

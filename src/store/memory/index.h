@@ -1,12 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A hash index from a key to its newest committed version in memory (a node; see node.h).
- * A lookup touches two cache lines, whereas a search in the storage engine touches ten or
- * more.
+/* A hash index from a key to its newest committed version in memory (a node; see node.h). A lookup
+ * touches two cache lines, whereas a search in the storage engine touches ten or more.
  *
- * A bucket ("set") is one cache line of eight entries. Each entry holds 16 bits of the
- * hash (the "tag") and a node pointer. The last entry of a full set points to an overflow
- * set. The index grows by one set at a time (linear hashing), so no write pays for a full
- * rehash. The index takes about 11 bytes per node and does not own the nodes. */
+ * A bucket is one cache line of eight entries. Each entry holds 16 bits of the hash (the "tag") and
+ * a node pointer. The last entry of a full bucket points to an overflow bucket. The index grows by
+ * one bucket at a time (linear hashing), so no write pays for a full rehash. The index takes about
+ * 11 bytes per node and does not own the nodes. */
 #pragma once
 
 #include "store/memory/node.h"
@@ -15,9 +14,9 @@ enum { HASH_INDEX_ARRAYS = 32 };
 
 struct hash_index {
     struct mem *mem;
-    /* Arrays of hash buckets (sets). piece[0] has one bucket, and each further array
-     * doubles the total. An array of at least MEM_HUGE_PAGE_BYTES bytes is divided into huge pages,
-     * and piece[i] then points to the list of those pages. */
+    /* Arrays of buckets. arrays[0] has one bucket, and each further array doubles the total. An
+     * array of at least MEM_HUGE_PAGE_BYTES is divided into huge pages, and arrays[i] then points
+     * to the list of those pages. */
     void *arrays[HASH_INDEX_ARRAYS];
     uint64_t n_buckets, n_entries;
 };

@@ -5,8 +5,7 @@
 #include "base/check.h"
 
 enum {
-    /* Length of memtable.arrays[0], the first of the arrays that point to the memtable's
-     * key versions. */
+    /* The length of memtable.arrays[0]. */
     FIRST_ARRAY_LEN = 16,
     /* Newly added keys are sorted in batches of this size. One batch takes about 0.1
      * ms. */
@@ -46,8 +45,8 @@ void memtable_free(struct memtable *t)
     mem_free(t->mem, t, sizeof *t);
 }
 
-/* The pointers to the key versions (nodes) are in arrays of doubling length: t->arrays[i]
- * holds the insertion numbers from FIRST * (2^i - 1) on. */
+/* The pointers to the nodes are in arrays of doubling length: t->arrays[i] holds the insertion
+ * numbers from FIRST_ARRAY_LEN * (2^i - 1) on. */
 static uint32_t array_of_number(uint32_t number)
 {
     return 31 - (uint32_t)__builtin_clz(number / FIRST_ARRAY_LEN + 1);

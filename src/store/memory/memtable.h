@@ -55,13 +55,11 @@ struct memtable {
     /* The memtable starts with a wipe (FLUSHALL), so all user keys in the frozen memtable
      * and the storage engine count as deleted. */
     bool wiped;
-    /* Some key versions have the `has_last_part_nodes` flag: a checkpoint that uses several
-     * transactions must write them in its last transaction. */
+    /* Some nodes have the flag `needs_last_part`. */
     bool has_last_part_nodes;
 };
 
-/* Creates an empty memtable. Its index of expiry times takes memory from `pool`, a pool
- * of free chunks. */
+/* Creates an empty memtable. Its expiry index takes memory from `pool`. */
 struct memtable *memtable_new(struct mem *mem, struct chunk_pool *pool);
 /* Frees the memtable, but not the key versions (nodes) that it points to. */
 void memtable_free(struct memtable *t);
@@ -81,7 +79,7 @@ void memtable_replace(struct memtable *t, const struct node *old, struct node *n
 /* Returns the memory used by the memtable's key versions and by its own structures. */
 uint64_t memtable_bytes(const struct memtable *t);
 
-/* ---- iteration, ordered by sort position (place) and then by key ---- */
+/* ---- iteration, ordered by sort position and then by key ---- */
 /* Sorts the recently added keys into the memtable's key order. Call this before starting
  * an iteration. */
 void memtable_sort(struct memtable *t);
@@ -93,8 +91,8 @@ struct runs_iter memtable_iter_from(const struct memtable *t, uint64_t position,
 /* Returns the iteration's next key version (node), or NULL at the end. */
 struct node *memtable_iter_next(const struct memtable *t, struct runs_iter *iter);
 
-/* struct memtable_prefetch_iter is an iterator for visiting many keys of a memtable. Their data
- * is scattered in memory, so this iterator prefetches MEMTABLE_PREFETCH_DISTANCE steps ahead. */
+/* struct memtable_prefetch_iter is an iterator for visiting many keys of a memtable. Their data is
+ * scattered in memory, so this iterator prefetches MEMTABLE_PREFETCH_DISTANCE steps ahead. */
 enum { MEMTABLE_PREFETCH_DISTANCE = 32 };
 struct memtable_prefetch_iter {
     const struct memtable *memtable;
@@ -116,14 +114,14 @@ struct memtable_prefetch_iter memtable_prefetch_key_iter_from(const struct memta
 const struct node *memtable_prefetch_iter_next(struct memtable_prefetch_iter *m);
 
 /* ---- expiry hints ---- */
-/* Adds the expiry time of the key version `n` to the memtable's expiry index, t->expiry_index. `n`
- * must be in the memtable and have an expiry time. */
+/* Adds the expiry time of the node `n` to the memtable's expiry index. `n` must be in the memtable
+ * and have an expiry time. */
 void memtable_add_expiry(struct memtable *t, const struct node *n);
-/* Returns the entry (hint) with the earliest expiry time in t->expiry_index, and sets *deadline_ms
- * to that time. Returns NULL if there is no entry. */
+/* Returns the hint with the earliest expiry time, and sets *expires_at_ms to that time. Returns
+ * NULL if the expiry index is empty. */
 struct expiry_hint *memtable_first_expiry(const struct memtable *t, int64_t *expires_at_ms);
-/* Removes the entry with the earliest expiry time from t->expiry_index. If `park` is true, the
- * entry is kept so that memtable_restore_parked_expiries() can restore it. */
+/* Removes the hint with the earliest expiry time from the expiry index. If `park` is true, the hint
+ * is kept so that memtable_restore_parked_expiries() can restore it. */
 void memtable_remove_first_expiry(struct memtable *t, bool park);
 /* Puts back the expiry entries that memtable_remove_first_expiry() removed with `park` set. */
 void memtable_restore_parked_expiries(struct memtable *t);

@@ -68,10 +68,10 @@ static size_t unrounded_node_size(size_t key_len, size_t meta_len, size_t value_
            (in_block ? sizeof(struct block_value) : value_len);
 }
 
-/* Rounds up the allocation size of a node (an in-memory key version). B+tree pages and
- * collection records grow and shrink by one element at a time, so coarse sizes let a new
- * version usually overwrite the old one. spare.c selects a free list by size / 8 modulo
- * 16, so STEP is 17 * 8 to spread these sizes over all lists. */
+/* Rounds up the allocation size of a node. B+tree pages and collection records grow and shrink by
+ * one element at a time, so coarse sizes let a new version usually overwrite the old one.
+ * free_lists.c selects a free list by size / 8 modulo 16, so STEP is 17 * 8 to spread these sizes
+ * over all lists. */
 static size_t round_to_size_class(size_t size, enum item_type type)
 {
     enum { STEP = 17 * 8, EXACT_MAX = 2 * STEP };

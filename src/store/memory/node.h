@@ -38,8 +38,7 @@ struct node {
     uint32_t key_len : NODE_KEY_BITS;
     uint32_t meta_len : NODE_META_BITS;
     uint32_t value_len;
-    /* Whether this is a record, a deletion marker or a FLUSHALL marker (enum
-     * node_kind). */
+    /* An enum node_kind. */
     uint8_t kind;
     int8_t key_delta; /* How this version changes the number of keys: 1, 0 or -1. */
     /* The value is in a reference-counted buffer (struct block). Instead of the value,
@@ -53,8 +52,7 @@ struct node {
     /* A newer version or a copy has replaced this committed key version, so its memory
      * can be reclaimed. */
     uint8_t is_dead;
-    /* This committed key version was used recently, so cache eviction prefers to keep
-     * it. */
+    /* Cache eviction prefers to keep a committed node that has this flag. */
     uint8_t is_recently_used;
     /* A checkpoint that uses several transactions must write this key version in its last
      * transaction. */
@@ -66,11 +64,10 @@ struct node {
 };
 
 struct block_value {
-    /* The arena's reference to the reference-counted buffer (block) that contains the
-     * value. */
+    /* The arena's reference to the block that contains the value. */
     struct arena_block_ref *ref;
-    /* Offset of the value in the shared buffer held->block. A pointer would become
-     * invalid when that buffer grows. */
+    /* The offset of the value in that block. A pointer would become invalid when the block
+     * grows. */
     size_t offset;
 };
 
@@ -121,8 +118,8 @@ void node_set_page(struct node *n, struct bytes value);
 /* Sets the index of the log entry that wrote the key version `n`. */
 void node_set_changed_at(struct node *n, struct log_index changed_at_index);
 struct node_links {
-    /* The next uncommitted version of another key with the same sort position (place), in
-     * the storage engine's key order. */
+    /* The next uncommitted version of another key with the same sort position, in the storage
+     * engine's key order. */
     struct node *next;
     /* The next uncommitted change of any key, in the order in which the changes were
      * made. */
@@ -244,6 +241,6 @@ static inline void item_counts_add_record(struct item_counts *c, uint64_t positi
 /* Updates the key counts for the insertion, deletion or FLUSHALL that `n` represents. */
 void item_counts_apply_node(struct item_counts *c, const struct node *n);
 
-/* Compares two keys that have the same sort position (place), in the storage engine's
- * order. Returns a negative number, 0 or a positive number, like memcmp(). */
+/* Compares two keys that have the same sort position, in the storage engine's order. Returns a
+ * negative number, 0 or a positive number, like memcmp(). */
 int compare_key_suffixes(struct bytes key_a, struct bytes key_b);

@@ -8,9 +8,9 @@ enum {
      * more than rebuilding it for the next walk. */
     UNUSED_ORDER_PUTS_MIN = 1024,
     RETAINED_CELLS = 4096,
-    /* A hash map with more than RETAINED_CELLS slots is shrunk when fewer than 1/SPARSE of
-     * its slots are used, because lookups in a sparse map miss the CPU cache. Shrinking
-     * waits until at most RETAINED_CELLS keys remain, so that it takes little time. */
+    /* A hash map with more than RETAINED_CELLS cells is shrunk when fewer than 1/SPARSE_DIVISOR of
+     * its cells are used, because lookups in a sparse map miss the CPU cache. Shrinking waits until
+     * at most RETAINED_CELLS keys remain, so that it takes little time. */
     SPARSE_DIVISOR = 16,
 };
 
@@ -72,8 +72,8 @@ struct node *overlay_put(struct overlay *o, struct node *n)
     if (UNLIKELY(o->order != NULL) &&
         ++o->n_puts_since_iter > o->chains.count + UNUSED_ORDER_PUTS_MIN)
         free_sorted_map(o);
-    /* This loop over the keys with the same sort position (place) is short. Keys rarely
-     * share a position, because a position includes 48 bits of the key's hash. */
+    /* This loop over the keys with the same sort position is short. Keys rarely share a position,
+     * because a position includes 48 bits of the key's hash. */
     while (at != NULL && (order = compare_key_suffixes(node_key(at), node_key(n))) < 0) {
         before = at;
         at = node_links(at)->next;

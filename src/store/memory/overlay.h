@@ -1,18 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The overlay maps each key to its latest uncommitted (staged) version, which is a struct
- * node. It is private to src/store.
+/* The overlay maps each key to its latest uncommitted (staged) version, which is a struct node. It
+ * is private to src/store.
  *
- * Nodes with the same sort position (place) form a linked list (chain), sorted by key. A
- * hash map finds the chains. An ordered map of the chains is built when an iteration
- * needs it, and is maintained only while iterations continue. */
+ * Nodes with the same sort position form a linked list (chain), sorted by key. A hash map finds the
+ * chains. An ordered map of the chains is built when an iteration needs it, and is maintained only
+ * while iterations continue. */
 #pragma once
 
 #include "base/hmap.h"
 #include "store/memory/node.h"
 
 struct overlay {
-    /* Maps a sort position (place) to the list of uncommitted key versions that have this
-     * position. */
+    /* Maps a sort position to the list of staged nodes that have this position. */
     struct hmap chains;
     /* The same mapping as `chains`, but sorted, or NULL if no recent iteration needed
      * it. */

@@ -74,8 +74,8 @@ static void update_cache_size(struct store *s)
                                              s->node_memory.dirty_bytes;
     }
     s->node_memory.dirty_bytes = s->node_memory.used_bytes - bytes;
-    /* The read cache can be evicted, so it counts as reclaimable (mem->reclaimable) and never
-     * causes a request to be refused for lack of memory. */
+    /* The read cache can be evicted, so it counts as reclaimable and never causes a request to be
+     * refused for lack of memory. */
     s->config.mem->reclaimable += bytes - s->node_memory.cached_bytes;
     s->node_memory.cached_bytes = bytes;
 }
@@ -127,9 +127,8 @@ void read_cache_add_record(struct store *s, uint64_t position, struct bytes key,
     update_cache_size(s);
 }
 
-/* Frees the discarded memory chunks and large values that wait in s->node_memory.pending_free. Does
- * nothing while a checkpoint is in progress, because the checkpoint may still read
- * them. */
+/* Frees the discarded chunks and large values in node_memory.pending_free. Does nothing while a
+ * checkpoint is in progress, because the checkpoint may still read them. */
 static void free_pending_chunks(struct store *s)
 {
     if (s->frozen == NULL) arena_release_all(&s->node_memory.pending_free);

@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A sorted collection of (key, number) items that is cheap to add to. Items arrive in
- * batches. Each batch is sorted into a "run", and runs of similar length are merged. A
- * search tree would instead cost a cache miss per level for every item.
+/* A sorted collection of (key, number) items that is cheap to add to. Items arrive in batches. Each
+ * batch is sorted into a "run", and runs of similar length are merged. A search tree would instead
+ * cost a cache miss per level for every item.
  *
  *      runs_add_batch(&r, items, n);
- *      struct runs_iter walk = runs_iter_from(&r, key, NULL);
- *      while (runs_iter_next(&r, &walk, &item)) ...
+ *      struct runs_iter iter = runs_iter_from(&r, key, NULL);
+ *      while (runs_iter_next(&r, &iter, &item)) ...
  *
- * Adding an item takes O(log n) amortized steps of sequential memory access. Starting a
- * walk takes O(log^2 n), and each step O(log n). Single items cannot be removed. */
+ * Adding an item takes O(log n) amortized steps of sequential memory access. Starting a walk takes
+ * O(log^2 n), and each step O(log n). Single items cannot be removed. */
 #pragma once
 
 #include <stdint.h>
@@ -52,5 +52,5 @@ struct runs_iter {
  * search is needed if the new start is a few items after `near`. */
 struct runs_iter runs_iter_from(const struct sorted_runs *r, uint64_t key,
                                 const struct runs_iter *near);
-/* Gets the walk's next item. Returns false at the end. */
+/* Gets the iterator's next item. Returns false at the end. */
 bool runs_iter_next(const struct sorted_runs *r, struct runs_iter *iter, struct runs_item *item);

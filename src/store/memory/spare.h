@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Free lists of dead nodes ("spares"). A dead node is an in-memory key version that a
- * newer version has replaced. Its memory is reused for a new node of the same size. Keys
- * that are overwritten repeatedly then need neither more memory nor compaction.
+/* Free lists of dead nodes. A dead node is an in-memory key version that a newer version has
+ * replaced. Its memory is reused for a new node of the same size. Keys that are overwritten
+ * repeatedly then need neither more memory nor compaction.
  *
- *      free_lists_add(&spares, dead);          a checkpoint may still read the node
- *      free_lists_allow_reuse(&spares);            no checkpoint reads any listed node
- *      node = free_lists_pop(&spares, size);
+ *     free_lists_add(&lists, dead);           a checkpoint may still read the node
+ *     free_lists_allow_reuse(&lists);         no checkpoint reads any listed node
+ *     node = free_lists_pop(&lists, size);
  *
  * There are FREE_LIST_COUNT lists, chosen by node size, with at most FREE_LIST_NODES_MAX nodes
  * each. Compaction (read_cache.c) reclaims the dead nodes that are not listed. The nodes still

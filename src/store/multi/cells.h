@@ -34,10 +34,10 @@ struct cell_decoder *cell_decoder_new(struct mem *mem, bool lww,
                                       const struct writer_table *writers);
 /* Frees the decoder. */
 void cell_decoder_free(struct cell_decoder *c);
-/* Decodes the CRDT state in the record `r` into c->cell. A key in the multi-element form
- * (a CRDT collection) can hold a string value beside its elements; only that string's
- * state is decoded. A value above 1 MB that has a single version is not loaded; the
- * result then has only its length. */
+/* Decodes the CRDT state in the record `r` into c->cell. A key in the multi-element form (a CRDT
+ * collection) can hold a string value in addition to its elements; only that string's state is
+ * decoded. A value above 1 MB that has a single version is not loaded; the result then has only its
+ * length. */
 void cell_decoder_load(struct cell_decoder *c, struct checkpoint_reader *from,
                        const struct data_key *at, const struct item_record *r);
 /* Returns a hash of the CRDT state of the multi-element key in `r`. The hash combines the

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests the BACKUP command in admin/backup.c over a real store. All other modules are
- * stubs. A "copy" in the test names is the backup of one shard. */
+/* Tests the BACKUP command in admin/backup.c over a real store. All other modules are stubs. */
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -36,7 +35,7 @@ struct fixture {
     bool is_leader;
     struct term term;
     struct log_index last_index, applied_index;
-    uint32_t n_checkpoint_requests; /* Number of checkpoints requested. */
+    uint32_t n_checkpoint_requests;
     struct request *leader_check;
     char error[TEXT_MAX];
     struct server_id leader;

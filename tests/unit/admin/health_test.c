@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests how admin/health.c derives the health of a keyspace from the reports of its
- * servers. Most cases are rows of the table `health_cases`. */
+/* Tests how admin/health.c derives the health of a keyspace from the reports of its servers. Most
+ * cases are rows of the table `health_cases`. */
 #include "admin/health.h"
 
 #include <stdlib.h>
@@ -23,16 +23,16 @@ struct fixture {
     struct report_row rows[SERVERS_MAX][GROUPS_MAX];
 };
 
-/* Builds the servers' reports from `roles`, which has one letter per server. The first
- * letter is for the server that the client queried. A letter gives the role of that
- * server's replica in every shard:
+/* Builds the servers' reports from `roles`, which has one letter per server. The first letter is
+ * for the server that the client queried. A letter gives the role of that server's replica in every
+ * shard:
  *
- *     L  leader         S  MODE multi replica     n  no replica
- *     F  follower       A  MODE paxos replica     .  server is unreachable
- *     C  candidate
+ *   L leader      S MODE multi replica    n no replica
+ *   F follower    A MODE paxos replica    . server is unreachable
+ *   C candidate
  *
- * D, X and Y are like F, S and A, but these replicas report the text `problem`. A leader
- * also reports `problem`. */
+ * D, X and Y are like F, S and A, but these replicas report the text `problem`. A leader also
+ * reports `problem`. */
 static void set_reports(struct fixture *r, const char *roles, const char *problem)
 {
     const uint32_t n = (uint32_t)strlen(roles);
@@ -117,7 +117,7 @@ static const struct health_case {
     enum health_level level;
     bool readable, writable;
     int32_t failures_left, failures_max;
-    /* Expected substrings of the explanation and of the advice. "" matches any text. */
+    /* Expected substrings of the reason and of the advice. "" matches any text. */
     const char *reason, *advice;
 } health_cases[] = {
 #define PRIMARY "KEYSPACE CREATE k MODE primary "

@@ -91,9 +91,9 @@ static const struct text_column wide_columns[] = {{"NAME", COLUMN_TEXT},
                                                   {"MORE", COLUMN_OPTIONAL},
                                                   {"TROUBLE", COLUMN_TEXT}};
 
-/* Prints a table of two servers, one of which has a problem, for a terminal of `width`
- * columns. If `show_all` is true, optional columns are kept. Returns `text`, which receives
- * the output. */
+/* Prints a table of two servers, one of which has a problem, for a terminal of `width` columns. If
+ * `show_all` is true, optional columns are printed too. Returns `text`, which receives the
+ * output. */
 static const char *print_at_width(uint32_t width, bool show_all, char text[TEXT_MAX])
 {
     static const char *const cells[] = {"s1", "10.0.0.1", "7",  "extra", "its disk is full",

@@ -9,7 +9,7 @@
 /* ---- stubs for other modules ---- */
 
 static struct meta_world world;
-static uint32_t unreachable; /* Unreachable servers, one bit per server id. */
+static uint32_t unreachable; /* One bit per server id. */
 
 bool reconcile_is_server_alive(const struct server *s, struct server_id id)
 {

@@ -607,8 +607,8 @@ static void retiring_site_saves_unreplicated_writes(void **state)
     }
 }
 
-/* A leaving MODE multi replica serves no requests, but stays until up-to-date cluster
- * metadata no longer lists it. If its writes are known to be replicated, it asks no other server. */
+/* A leaving MODE multi replica serves no requests, but stays until up-to-date cluster metadata no
+ * longer lists it. If its writes are known to be replicated, it queries no other server. */
 static void site_retires_only_when_current_metadata_omits_it(void **state)
 {
     struct group_state *gs = open_world();

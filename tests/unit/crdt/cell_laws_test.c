@@ -222,8 +222,8 @@ static void assert_same_visible_state(const struct cell *a, const struct cell *b
     assert_int_equal(x.expires_at_ms, y.expires_at_ms);
 }
 
-/* Builds the state of a site that applies the writes `stable`, removes the tombstones and
- * expired parts that are stable at `stable_ms`, and then applies the rest of `set`. */
+/* Builds the state of a site that applies the writes `stable`, removes the tombstones and expired
+ * parts that are stable at `stable_ms`, and then applies the rest of `set`. */
 static void apply_with_garbage_removal(struct site *s, write_mask stable, int64_t stable_ms,
                                        write_mask set)
 {

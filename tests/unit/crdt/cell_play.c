@@ -320,8 +320,8 @@ void model_round_trip_cell(struct cell_model *p, struct cell *c)
     p->meta[0].len = 0;
     const struct bytes value = cell_encode(&p->meta[0], &p->scratch[0], c, &p->writers);
     check(cell_decode(buf_bytes(&p->meta[0]), value, &p->writers, c));
-    /* The decoded values point into p->scratch, which will be reused. Point them at the
-     * static array `letters` instead. */
+    /* The decoded values point into p->scratch, which will be reused. Point them at the static
+     * array `letters` instead. */
     for (uint32_t i = 0; i < c->reg.n; i++)
         if (!c->reg.at[i].is_tombstone)
             c->reg.at[i].value.at = memchr(letters, *c->reg.at[i].value.at, WRITES_MAX);

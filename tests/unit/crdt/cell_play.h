@@ -24,7 +24,7 @@ struct cell_model {
     /* The next six arrays are the model. Each is indexed by write. */
     write_mask replaces[WRITES_MAX]; /* The versions that the write replaces. */
     write_mask resets[WRITES_MAX];   /* The increments that the write resets. */
-    /* The first increment of the write's counter row, or NONE if the write is no
+    /* The first increment of the write's counter row, or NO_WRITE if the write is not an
      * increment. */
     uint32_t row[WRITES_MAX];
     write_mask expires_versions[WRITES_MAX]; /* The versions whose expiry time the write sets. */

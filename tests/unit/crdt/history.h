@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Histories of writes, from which the tests of src/crdt compute their expected results. A
- * site is one replica. A history lists the writes of a few sites, and records for each
- * write which writes the same site had already applied ("heard").
+/* Histories of writes, from which the tests of src/crdt compute their expected results. A site is
+ * one replica. A history lists the writes of a few sites, and records for each write which writes
+ * the same site had already applied.
  *
- * A set of writes is a bit mask. A set is "closed" if, for each write in the set, the set
- * also contains all writes that the write's site had applied. Every closed set is a
- * possible state of a site.
+ * A set of writes is a bit mask. A set is "closed" if, for each write in the set, the set also
+ * contains all writes that the write's site had applied. Every closed set is a possible state of a
+ * site.
  *
- * The tests build a state by applying the writes of a set. They then check that merging
- * two states gives the state of the union of the sets. Set union is commutative,
- * associative and idempotent, so this check proves the same laws for the merge. */
+ * The tests build a state by applying the writes of a set. They then check that merging two states
+ * gives the state of the union of the sets. Set union is commutative, associative and idempotent,
+ * so this check proves the same laws for the merge. */
 #pragma once
 
 #include <stdbool.h>
@@ -55,7 +55,7 @@ static inline write_mask all_writes(const struct history *h)
  * timestamp is raised if necessary, so that it is later than all writes that the site has
  * applied. */
 uint32_t history_add_write(struct history *h, uint32_t site, uint32_t kind, int64_t time);
-/* Delivers the writes `delivered` to `site`. */
+/* Delivers a set of writes to `site`. */
 void history_deliver(struct history *h, uint32_t site, write_mask delivered);
 void history_deliver_all(struct history *h); /* Delivers all writes to all sites. */
 

@@ -8,7 +8,7 @@
 
 enum { TARGET_MS = 100, N_SHARDS = 4 };
 
-/* Returns a bit for each entry that a restore to T includes. Shard 3 succeeds shard 2. */
+/* Returns a bit for each entry that a restore to TARGET_MS includes. Shard 3 succeeds shard 2. */
 static unsigned included_entries_mask(const struct cut_entry *entries, unsigned n)
 {
     struct mem mem = mem_for_test();

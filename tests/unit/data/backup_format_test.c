@@ -221,7 +221,7 @@ static void invalid_record_with_valid_checksum_is_rejected(void **state)
     const struct bytes two = BYTES_OF("\x05\x02");
     assert_int_equal(read_after_head(two, none), BACKUP_INCOMPLETE);
     assert_int_equal(read_after_head(two, key), BACKUP_INCOMPLETE);
-    /* A BESIDE record must announce at least two siblings. */
+    /* A BACKUP_SIBLINGS record must announce at least two siblings. */
     assert_int_equal(read_after_head(BYTES_OF("\x05\x01"), none), BACKUP_CORRUPT);
     assert_int_equal(read_after_head(BYTES_OF("\x05\x02x"), none), BACKUP_CORRUPT);
     assert_int_equal(read_after_head(two, two), BACKUP_CORRUPT);

@@ -309,8 +309,8 @@ static void update_max(uint64_t *max, uint64_t v)
     if (v > *max) *max = v;
 }
 
-/* Runs `command` for PROBES elements, starting with number `first`, and returns the
- * maximum of each cost. */
+/* Runs `command` for N_PROBES elements, starting with number `first`, and returns the maximum of
+ * each cost. */
 static struct test_db_cost max_cost_of(struct test_db *db, const char *command, uint32_t first,
                                        uint32_t size)
 {

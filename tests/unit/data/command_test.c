@@ -114,8 +114,8 @@ static void command_table_rows_are_consistent(void **state)
     }
 }
 
-/* Asserts that the keys of the command line `call` are at the argument indexes in
- * `indexes`. Both strings are separated by spaces. */
+/* Asserts that the keys of the command line `call` are at the argument indexes in `indexes`. Both
+ * strings are separated by spaces. */
 static void expect_keys(const struct command *c, const char *call, const char *indexes)
 {
     struct bytes args[8];

@@ -102,7 +102,7 @@ static void effect_encoding_is_stable(void **state)
 static void delete_effect_decodes_with_and_without_tombstone_flag(void **state)
 {
     (void)state;
-    /* Two CLEAR effects. The first has no flags, as version 0.1.0 wrote it. */
+    /* Two DELETE effects. The first has no flags, as version 0.1.0 wrote it. */
     struct cursor in = cursor_of(BYTES_OF("\5\0\1k\5\10\1k"));
     struct effect e;
 
@@ -145,23 +145,23 @@ static void assert_malformed(const void *at, size_t len)
 static void invalid_effects_are_rejected(void **state)
 {
     (void)state;
-    assert_malformed("\0\0\0", 3);                         /* Kind 0. */
-    assert_malformed("\77\0\0", 3);                        /* Unknown kind. */
-    assert_malformed("\5\1\0", 3);                         /* CLEAR with EFFECT_CREATED. */
-    assert_malformed("\5\202\0", 3);                       /* Evicted and expired. */
-    assert_malformed("\5\40\0", 3);                        /* CLEAR with EFFECT_TOMBSTONED. */
-    assert_malformed("\5\12\0", 3);                        /* Both ABSENT and EXPIRED. */
-    assert_malformed("\4\10\1k\0\0\0\0\0\0\0\0", 12);      /* DEADLINE with EFFECT_WAS_TOMBSTONE. */
-    assert_malformed("\5\4\0", 3);                         /* System item with an empty key. */
-    assert_malformed("\5\6\1k", 4);                        /* Expired system item. */
-    assert_malformed("\4\4\1k\0\0\0\0\0\0\0\0", 12);       /* TTL on a system item. */
-    assert_malformed("\1\2\0\1\0\0\0\0\0\0\0\0\0\0", 14);  /* PUT with EFFECT_EXPIRED. */
-    assert_malformed("\1\0\0\0\0\0\0\0\0\0\0\0\0\0", 14);  /* Item type 0. */
-    assert_malformed("\1\0\0\77\0\0\0\0\0\0\0\0\0\0", 14); /* Unknown item type. */
+    assert_malformed("\0\0\0", 3);                          /* Kind 0. */
+    assert_malformed("\77\0\0", 3);                         /* Unknown kind. */
+    assert_malformed("\5\1\0", 3);                          /* DELETE with EFFECT_CREATED. */
+    assert_malformed("\5\202\0", 3);                        /* Evicted and expired. */
+    assert_malformed("\5\40\0", 3);                         /* DELETE with EFFECT_TOMBSTONED. */
+    assert_malformed("\5\12\0", 3);                         /* Both WAS_TOMBSTONE and EXPIRED. */
+    assert_malformed("\4\10\1k\0\0\0\0\0\0\0\0", 12);       /* EXPIRY with EFFECT_WAS_TOMBSTONE. */
+    assert_malformed("\5\4\0", 3);                          /* System item with an empty key. */
+    assert_malformed("\5\6\1k", 4);                         /* Expired system item. */
+    assert_malformed("\4\4\1k\0\0\0\0\0\0\0\0", 12);        /* TTL on a system item. */
+    assert_malformed("\1\2\0\1\0\0\0\0\0\0\0\0\0\0", 14);   /* PUT with EFFECT_EXPIRED. */
+    assert_malformed("\1\0\0\0\0\0\0\0\0\0\0\0\0\0", 14);   /* Item type 0. */
+    assert_malformed("\1\0\0\77\0\0\0\0\0\0\0\0\0\0", 14);  /* Unknown item type. */
     assert_malformed("\1\0\0\1\0\0\0\0\0\0\0\200\0\0", 14); /* Negative expiry time. */
     assert_malformed("\5\20\1k\0", 5);                      /* Empty metadata. */
     assert_malformed("\5\24\2\1k\1m", 7);                   /* Metadata on a system item. */
-    assert_malformed("\6\0\1k", 4);                         /* WIPE with a key. */
+    assert_malformed("\6\0\1k", 4);                         /* FLUSH with a key. */
     assert_malformed("\5\0\200\0", 4);                      /* Overlong encoding of a length. */
     assert_malformed("\5\0\377\377\377\377\377\377\377\377\377\1", 12);
 }

@@ -280,8 +280,8 @@ static void drop_pages(struct test_db *db, struct tree_id id)
 static void log_effect(struct test_db *db, const char *word, struct bytes key);
 static void log_detail(struct test_db *db, const char *word, struct bytes detail);
 
-/* Applies an effect on collection elements, and records it in n->effects as "put k f = v
- * new", "remove k f" or "cut k". */
+/* Applies an effect on collection elements, and records it in db->effects as "put k f = v new",
+ * "remove k f" or "cut k". */
 static void apply_element(struct test_db *db, const struct effect *e)
 {
     struct test_db_entry *entry = entry_find(db, e->key);
@@ -301,7 +301,7 @@ static void apply_element(struct test_db *db, const struct effect *e)
     page_ctx.id = c.id;
     collection_apply(&c, entry->type, e);
     collection_encode(&c, &value);
-    /* Removing the last element must be logged as a CLEAR. Only a stream may be empty. */
+    /* Removing the last element must be logged as EFFECT_DELETE. Only a stream may be empty. */
     check(c.tree.count > 0 || entry->type == ITEM_STREAM);
     collection_close(&c);
     while (db->n_retired_pages > 0)

@@ -64,8 +64,7 @@ struct test_db {
      * command's key arguments. */
     enum error_code undeclared_key_error;
     uint32_t scan_keys_max;
-    /* Passed as command_call.reply_start. A value of 0 - n simulates n bytes of earlier
-     * replies. */
+    /* Passed as command_call.reply_start. A value of 0 - n simulates n bytes of earlier replies. */
     uint64_t reply_start;
 
     /* The last command's reply, with each CR LF replaced by a space. */
@@ -79,14 +78,13 @@ struct test_db {
 void test_db_init(struct test_db *db);
 /* Frees the database's contents and checks that no memory has leaked. */
 void test_db_free(struct test_db *db);
-/* cmocka setup and teardown functions that make `*state` a struct test_db. Both return
- * 0. */
+/* cmocka setup and teardown functions that make `*state` a struct test_db. Both return 0. */
 int test_db_setup(void **state);
 int test_db_teardown(void **state);
 /* Stores an item of any type directly, without running a command. */
 void test_db_set(struct test_db *db, const char *key, enum item_type type, const char *value,
                  int64_t expires_at_ms);
-/* Runs a command in Redis inline syntax. The results are in n->reply and n->effects. */
+/* Runs a command in Redis inline syntax. The results are in db->reply and db->effects. */
 void test_db_run(struct test_db *db, const char *line);
 /* Like test_db_run(), but takes the command as an array of arguments. */
 void test_db_run_args(struct test_db *db, const struct bytes *args, uint32_t n_args);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Runs the HTTP module for the unit test and the fuzz target. The rig plays the host, and
+/* Runs the HTTP module for the unit test and the fuzz target. The fixture plays the host, and
  * replaces the functions of src/admin that produce metrics and status. */
 #pragma once
 
@@ -30,7 +30,7 @@ struct http_fixture {
 
 /* Returns a running server named db.example with the keyspaces "up" and "down". */
 struct http_fixture *http_fixture_new(const char *password);
-/* Frees the rig, and checks that nothing has leaked. */
+/* Frees the fixture, and checks that nothing has leaked. */
 void http_fixture_free(struct http_fixture *r);
 /* Opens a trusted connection. */
 void http_fixture_open_conn(struct http_fixture *r, uint64_t id);

@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests joining a cluster, and replacing a member that lost its disk (src/meta/join.c).
- * In test names, a "life" is one identity of a member: a server that lost its disk
- * rejoins with a new id. */
+/* Tests joining a cluster, and replacing a member that lost its disk (src/meta/join.c). A server
+ * that lost its disk rejoins with a new id. */
 #include "unit.h"
 
 #include <stdio.h>
@@ -15,10 +14,10 @@ struct join_args {
     uint64_t incarnation;
 };
 
-static char refusal_reason[400]; /* The reason why the last join request was refused. */
+static char refusal_reason[400];
 
-/* Asks to join. If `absent_ms` is not 0, the server has --replace-lost, and the member
- * with its name has been unreachable for that long. */
+/* Sends a join request. If `absent_ms` is not 0, the server has --replace-lost, and the member with
+ * its name has been unreachable for that long. */
 static bool request_rejoin(struct meta_world *w, struct join_args c, uint64_t absent_ms,
                            uint32_t *id)
 {

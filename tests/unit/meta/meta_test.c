@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests the in-memory copy of the cluster metadata (src/meta/meta.c), which test names
- * call the "view": applying effects, routing keys, and raising the feature level. */
+/* Tests the in-memory copy of the cluster metadata (src/meta/meta.c): applying effects, routing
+ * keys, and raising the feature level. */
 #include "unit.h"
 
 #include <stdio.h>

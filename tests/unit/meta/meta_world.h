@@ -39,8 +39,8 @@ void meta_world_commit(struct meta_world *w);
 /* Adds a server in `zone` and returns the new id. The server's name is "n" followed by
  * the id. */
 struct server_id meta_world_join(struct meta_world *w, const char *zone);
-/* Executes a KEYSPACE or SERVER command, applies the effects, and returns the RESP reply.
- * Also calls meta_world_complete_keyspaces(), unless w->manual_completion is set. */
+/* Executes a KEYSPACE or SERVER command, applies the effects, and returns the RESP reply. Also
+ * calls meta_world_complete_keyspaces(), unless w->manual_completion is set. */
 const char *meta_world_command(struct meta_world *w, const char *line);
 /* Calls meta_complete_create_or_drop() until nothing changes, and returns the number of changes. */
 uint32_t meta_world_complete_keyspaces(struct meta_world *w);

@@ -23,8 +23,8 @@ static int tear_down(void **state)
     return mem.used == 0 ? 0 : -1;
 }
 
-/* Returns the single effect written since the last call, after asserting that the effect
- * is a PUT of `key`. `creates_key` is whether the PUT must create the key. */
+/* Returns the single effect written since the last call, after asserting that the effect is a PUT
+ * of `key`. */
 static struct effect expect_single_put(const char *key, bool creates_key)
 {
     struct cursor c = cursor_of(buf_bytes(&effects));

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests how servers agree on the cluster time (peer/clock.h). The test controls each
- * server's clocks and the delay of the clock readings ("words") that the servers
- * exchange. C1 to C7 are the invariants in peer/clock.h. */
+/* Tests how servers agree on the cluster time (peer/clock.h). The test controls each server's
+ * clocks and the delay of the clock readings that the servers exchange. C1 to C7 are the invariants
+ * in peer/clock.h. */
 #include "unit.h"
 
 #include <string.h>
@@ -14,8 +14,7 @@ struct test_server {
     struct clock clock;
     struct clock_estimate estimates[SERVERS_MAX];
     bool is_up;
-    int64_t wall_error_ms; /* Error of this server's wall clock. */
-    /* How far this server's monotonic clock lags behind the true time. */
+    int64_t wall_error_ms;
     int64_t monotonic_lag_ms;
     int64_t send_delay_ms; /* Network delay of the readings that this server sends. */
 };

@@ -32,13 +32,13 @@ struct fixture {
         uint64_t length;
     } files[FILES_MAX];
     bool ready;
-    bool may_exit;              /* The test expects the server to exit. */
-    char exit_message[300];     /* The server's exit message. */
+    bool may_exit; /* The test expects the server to exit. */
+    char exit_message[300];
     struct buf sent[CONNS_MAX]; /* Bytes that the server has sent, by connection id. */
     bool closed[CONNS_MAX];
-    bool has_busy_notice[CONNS_MAX]; /* The server has prepared a busy notice. */
-    struct conn_id dialed;           /* The connection that the server dialed most recently. */
-    char last_warning[400];          /* The last warning or error that the server logged. */
+    bool has_busy_notice[CONNS_MAX];
+    struct conn_id dialed;  /* The connection that the server dialed most recently. */
+    char last_warning[400]; /* The last warning or error that the server logged. */
 };
 
 static void mac_for_test(struct bytes secret, struct bytes message, uint8_t out[32])
@@ -1189,8 +1189,7 @@ static void transfer_extends_request_timeout_up_to_limit(void **state)
     fixture_free(fx);
 }
 
-/* A clock message with unknown flags, an out-of-range time or a wrong length is refused
- * as malformed. The largest valid values are accepted. */
+/* A server prepares a busy notice only if the cluster's feature level supports busy notices. */
 static void busy_notices_need_their_feature_level(void **state)
 {
     (void)state;

@@ -13,8 +13,8 @@
 static const struct resp_limits default_limits = {
     .bulk_max = 512 << 20, .args_max = 1024 * 1024, .inline_max = 64 * 1024};
 
-/* The results of parsing a stream, as text. In "[a|bc] [d] - !error", each bracket is a
- * command, '-' is RESP_EMPTY, and '!' starts an error. */
+/* The results of parsing a stream, as text. In "[a|bc] [d] - !error", each bracket is a command,
+ * '-' is RESP_EMPTY, and '!' starts an error. */
 struct transcript {
     char text[4096];
     size_t len;

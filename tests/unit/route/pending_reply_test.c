@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests pending replies (route/pending_reply.h): replies that are held back until their
- * reply condition is met, for example until a write has committed. In the test names, an
- * "answer" is a pending reply and a "gate" is a reply condition. */
+/* Tests pending replies (route/pending_reply.h): replies that are held back until their reply
+ * condition is met, for example until a write has committed. */
 #include "server/half_server.h"
 #include <stdio.h>
 
@@ -163,7 +162,7 @@ static void session_position_advances_when_condition_is_met(void **state)
     stub_server_free(h);
 }
 
-/* Invariant A1 in route/pending_reply.h. */
+/* A client's replies are sent in the order of its requests (A1 in route/pending_reply.h). */
 static void replies_are_sent_in_request_order(void **state)
 {
     (void)state;

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests the queues that keep one client's requests to a shard in order (invariants L1 to
- * L3 in route/request_queue.h). Also tests "lines", which list the queues that wait for
- * the same resource, such as a lock. */
+/* Tests the queues that keep one client's requests to a shard in order (invariants L1 to L3 in
+ * route/request_queue.h). Also tests wait lists, which hold the queues that wait for the same
+ * resource, such as a lock. */
 #include "route/request_queue.h"
 
 #include "mem_test_alloc.h"
@@ -26,8 +26,8 @@ static struct {
     /* Indexes into `requests`, in the order in which request_try_dispatch() was called. */
     uint32_t tried[N_REQUESTS], n_tried;
     bool is_blocked[N_REQUESTS];
-    /* The resource that each request needs, or 0. The request waits unless that resource
-     * equals `free_resource`. */
+    /* The resource that each request needs, or 0. The request waits unless that resource equals
+     * `free_resource`. */
     uint64_t needed_resource[N_REQUESTS];
     uint64_t free_resource;
     /* The number of finished requests, and the id of an unreachable server. */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests tasks, which run a client's command as a sequence of requests to shards
- * (invariants T1 to T3 in route/task.h). A "call" is one such request. */
+/* Tests tasks, which run a client's command as a sequence of requests to shards (invariants T1 to
+ * T3 in route/task.h). */
 #include "route/task.h"
 
 #include "mem_test_alloc.h"
@@ -87,8 +87,8 @@ void request_submit(struct server *s, struct request *r)
 
 struct counting_task {
     struct task task;
-    uint32_t n_requests_wanted; /* Number of requests that the task must make. */
-    bool waits_for_deadline;    /* After its requests, the task waits until its deadline. */
+    uint32_t n_requests_wanted;
+    bool waits_for_deadline; /* After its requests, the task waits until its deadline. */
 };
 
 static bool counting_task_step(struct server *s, struct task *t)

@@ -255,7 +255,7 @@ bool clock_sync_is_waiting(struct server *s)
     return false;
 }
 
-/* Replies with the command's name. If half->hold_next_reply is set, opens a pending reply instead,
+/* Replies with the command's name. If `hold_next_reply` is set, opens a pending reply instead,
  * which the test completes. */
 void session_dispatch_command(struct server *s, struct client *c, const struct command *command,
                               const struct bytes *args, uint32_t n_args)

@@ -33,15 +33,15 @@ struct stub_server {
     /* Total size of the replies whose popped elements were pushed back. */
     size_t pushed_back_bytes;
     uint32_t n_commands;
-    /* The next command gets no reply. Its pending reply is stored in `held_reply` for the test
-     * to complete. */
+    /* The next command gets no reply. Its pending reply is stored in `held_reply` for the test to
+     * complete. */
     bool hold_next_reply;
     struct pending_reply *held_reply;
 };
 
 extern struct stub_server *stub_server; /* The server of the running test, for use by the stubs. */
 
-/* Returns a new partial server without clients, and sets `stub_server` to it. */
+/* Returns a new partial server without clients, and stores it in the global `stub_server`. */
 struct stub_server *stub_server_new(void);
 /* Frees the server and asserts that no memory has leaked. */
 void stub_server_free(struct stub_server *h);

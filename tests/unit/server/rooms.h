@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Provides empty per-module state ("rooms") for a server and for one Raft group, for
- * tests that build their own struct server. */
+/* Provides empty per-module state for a server and for one Raft group, for tests that build their
+ * own struct server. */
 #pragma once
 
 #include "peer/peer_state.h"

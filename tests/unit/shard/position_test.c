@@ -129,7 +129,7 @@ static void exec_fails_if_failover_discarded_watched_change(void **state)
     assert_int_equal(shards_watch(w, next, key, &other), SHARD_ACCEPTED);
     assert_int_equal(other.v, change.v);
 
-    /* Judged by the index alone, the key would seem unchanged. */
+    /* By the index alone, the key would seem unchanged. */
     const struct shard_watch watch = {key, change};
     w->position = p;
     assert_int_equal(shards_exec(w, next, lines, 1, &watch, 1), SHARD_ACCEPTED);

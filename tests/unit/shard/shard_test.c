@@ -449,9 +449,8 @@ static void write_keys_and_checkpoint(struct shard_world *w, uint32_t leader, ui
     shards_run(w, 50);
 }
 
-/* R84: drop_duplicate_or_corrupt_piece() drops every third snapshot piece, duplicates every fourth,
- * and corrupts one piece that the receiver is waiting for. `has_corrupted_piece` records that the
- * corruption has happened. */
+/* R84: the message filter below drops every third snapshot piece, duplicates every fourth, and
+ * corrupts one piece that the receiver is waiting for. */
 static bool has_corrupted_piece;
 
 static uint32_t drop_duplicate_or_corrupt_piece(struct shard_world *w, uint32_t from,

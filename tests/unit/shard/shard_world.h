@@ -55,7 +55,7 @@ struct shard_world {
     /* Filter for Raft messages. Returns how many times to deliver `m`, and may modify
      * `m`. If NULL, each message is delivered once. */
     uint32_t (*filter)(struct shard_world *w, uint32_t from, struct raft_msg *m);
-    uint64_t filter_count; /* A counter for use by the `filter` filter. */
+    uint64_t filter_count; /* A counter for use by `filter`. */
     uint64_t log_keep_bytes;
     struct prng prng;
     uint32_t checkpoint_part_keys; /* Keys per transaction of a checkpoint. 0 means unlimited. */
@@ -110,7 +110,7 @@ uint32_t shards_follower(const struct shard_world *w, uint32_t leader, uint32_t 
 void shards_isolate(struct shard_world *w, uint32_t id, bool cut);
 /* Crashes replica `id`, which loses all data that is not synced. */
 void shards_crash(struct shard_world *w, uint32_t id);
-/* Starts replica `id` from its disk. If `needs_repair` is true, the replica starts as needing
+/* Starts replica `id` from its disk. If `needs_repair` is true, the replica starts as awaiting
  * repair. */
 void shards_start(struct shard_world *w, uint32_t id, bool needs_repair);
 

@@ -26,7 +26,7 @@ struct test_key {
     uint64_t position;
 };
 
-static struct test_key keys[KEYS]; /* Sorted by place, which puts system items last. */
+static struct test_key keys[KEYS]; /* Sorted by position, which puts system items last. */
 
 static bool is_system(uint32_t k)
 {
@@ -95,7 +95,7 @@ static struct bytes key_bytes(uint32_t k)
 
 struct model_item {
     bool exists;
-    bool is_tombstone; /* The item is a tombstone, which does not count as a key. */
+    bool is_tombstone; /* A tombstone does not count as a key. */
     bool staged;       /* Changed by an entry that is not committed yet. */
     int64_t expires_at_ms;
     uint64_t changed_at_index;
@@ -834,7 +834,7 @@ static void flush_keeps_system_items_and_old_records_are_swept(void **state)
     apply(w, (struct model_op){.index = last_model_index(w) + 1, .kind = EFFECT_FLUSH});
     put(w, 5, 50, 0);
     put(w, KEYS - 1, 50, 0);
-    assert_int_equal(store_key_count(w->store), 1); /* A wipe does not remove system items. */
+    assert_int_equal(store_key_count(w->store), 1); /* A flush does not remove system items. */
     assert_int_equal(store_system_item_count(w->store), KEYS - USER_KEYS);
     assert_store_matches_model(w);
     checkpoint(w);

@@ -339,7 +339,7 @@ static struct pair random_pair(struct fixture *p, uint32_t kind, uint64_t range)
     return pair;
 }
 
-/* Caches the path to `key` in the finger. */
+/* Stores the path to `key` in the search cache. */
 static void prefetch_path(const struct fixture *p, const struct tree *t, struct bytes key)
 {
     struct page page = page_open(t->root);
@@ -406,8 +406,6 @@ static void random_changes_match_sorted_array(void **state)
     }
 }
 
-/* Appending at one end must fill the pages, and removing from the other end must free
- * them. */
 /* Passes the model's elements to tree_put_all(), in batches of random
  * length. */
 static void put_batches(struct fixture *p)

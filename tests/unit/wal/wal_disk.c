@@ -341,7 +341,7 @@ bool world_perform_op(struct world *world)
 {
     if (!world->powered || world->queue_at == world->queue_n) return false;
 
-    /* Perform foreground operations before background (`is_background`) operations. */
+    /* Perform foreground operations before background operations. */
     size_t next = world->queue_at;
     while (next < world->queue_n && world->queue[next].is_background)
         next++;

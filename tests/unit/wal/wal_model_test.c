@@ -147,7 +147,7 @@ static void check_recovered(struct model *m, uint64_t durable, bool clean)
         assert_int_equal(m->log_index[at], record->index.v);
         at++;
     }
-    size_t n_durable = 0; /* Number of entries that were durable. */
+    size_t n_durable = 0;
     while (n_durable < m->n_log && m->log_end[n_durable] <= durable)
         n_durable++;
     if (at == SIZE_MAX) at = n_durable;

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests SCAN, KEYS and RANDOMKEY within one shard. A key's "place" is its position in
- * scan order, and a SCAN cursor is such a position. */
+/* Tests SCAN, KEYS and RANDOMKEY within one shard. A SCAN cursor is a position in scan order. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -21,8 +20,8 @@ static void fill_keys(struct test_db *db)
     }
 }
 
-/* Parses a SCAN reply of the form "*2 $n cursor *m $2 k1 ...". Copies the cursor to
- * `cursor`, and increments seen[i] for each returned key k<i>. */
+/* Parses a SCAN reply of the form "*2 $n cursor *m $2 k1 ...". Copies the cursor to `cursor`, and
+ * increments seen[i] for each returned key k<i>. */
 static void parse_scan_reply(const char *reply, char *cursor, int seen[N_KEYS])
 {
     char text[TEST_DB_TEXT_MAX], *word;

@@ -145,8 +145,8 @@ static void write_text_file(const char *text, unsigned utf16)
 
 /* ---- flags ---- */
 
-/* Stores sample values for the setting `setting` in `out` and returns their number. `scratch`
- * provides storage for generated values. */
+/* Stores sample values for `setting` in `out` and returns their number. `scratch` provides storage
+ * for generated values. */
 static size_t sample_values(const struct setting *setting, const char *out[VALUES_MAX],
                             char scratch[VALUES_MAX][SETTING_TEXT_MAX])
 {

@@ -9,7 +9,7 @@
 
 #include "host/engine/kv_lmdb.h"
 
-/* The records have the even numbers below KEYS, and fill several pages. */
+/* The records have the even numbers below N_KEYS, and fill several pages. */
 enum { N_KEYS = 400, KEY_BYTES = 17, FILE_BYTES_MAX = 1 << 20 };
 
 static char dir[] = "/tmp/lmdb_cursor_test.XXXXXX";

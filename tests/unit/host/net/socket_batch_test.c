@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests sending and receiving on many sockets with one call (host/net/socket_batch.h). A
- * "line" is a connected pair of sockets. */
+/* Tests sending and receiving on many sockets with one call (host/net/socket_batch.h). */
 #include "host/net/socket_batch.h"
 
 #include <errno.h>

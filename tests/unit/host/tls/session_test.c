@@ -131,8 +131,8 @@ static bool run_handshake(struct session_pair *p, size_t piece)
     return p->client.result == TLS_OK && p->server.result == TLS_OK;
 }
 
-/* Reads all output of `from`, in pieces of `piece` bytes and into spaces of `space` bytes.
- * Returns the number of bytes of plain text. */
+/* Reads all output of `from`, in pieces of `piece` bytes and into buffers of `space` bytes. Returns
+ * the number of bytes of plain text. */
 static size_t receive_all(struct conn_end *e, struct conn_end *from, size_t piece, size_t space,
                           uint8_t *plain)
 {

@@ -55,15 +55,14 @@ struct node {
     /* The log is durable up to index `synced`. At time `sync_at` it becomes durable up to
      * `syncing`. */
     uint64_t synced, syncing, sync_at;
-    uint64_t first_in_memory; /* Entries before this index are only on disk. */
+    uint64_t first_in_memory;
     uint64_t load_at;
     struct log_index loaded;
     struct write_set seen, stable;
     int64_t stable_ms, clock_offset_ms, clock_max_ms;
     uint64_t wake_at;
     uint32_t member_list;
-    /* `is_removed` is true once the site knows that it was removed. */
-    bool is_caught_up, is_removed;
+    bool is_caught_up, is_removed; /* `is_removed` is set once the site learns of its removal. */
 };
 
 struct packet {
@@ -80,7 +79,7 @@ struct world {
     struct node nodes[NODES_MAX + 1];
     uint32_t n_nodes;
     bool member_lists[MEMBER_LISTS_MAX][NODES_MAX + 1];
-    uint32_t n_member_lists; /* Number of member lists so far; the last one is current. */
+    uint32_t n_member_lists; /* The last member list is the current one. */
     bool is_link_down[NODES_MAX + 1][NODES_MAX + 1], drops_messages[NODES_MAX + 1][NODES_MAX + 1];
     uint64_t last_arrival_at[NODES_MAX + 1][NODES_MAX + 1];
     struct packet packets[PACKETS_MAX];

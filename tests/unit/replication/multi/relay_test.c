@@ -99,7 +99,7 @@ static void undetected_relay_failure_is_bypassed(void **state)
     rig_free(r);
 }
 
-/* Site 2 has missed a write that both other sites have, and both are due to be asked. */
+/* Site 2 has missed a write that both other sites have, and may request it from either. */
 static void resend_request_goes_to_same_region_first(void **state)
 {
     struct rig *r = rig_with_two_regions(true);

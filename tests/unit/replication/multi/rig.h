@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A test fixture for the MODE multi replication core. The fixture has three sites
- * (replicas), numbered 1 to 3, with in-memory logs. Messages wait in a queue (`packets`)
- * until the test delivers them. */
+/* A test fixture for the MODE multi replication core. The fixture has three sites (replicas),
+ * numbered 1 to 3, with in-memory logs. Messages wait in a queue until the test delivers them. */
 #pragma once
 
 #include "replication/multi/causal_state.h"
@@ -43,7 +42,7 @@ struct rig {
     struct rig_site sites[RIG_SITES + 1];
     struct rig_packet packets[RIG_PACKETS_MAX];
     uint32_t n_packets;
-    /* If deaf[from][to] is true, messages in that direction are lost. */
+    /* Indexed by sender, then by receiver. */
     bool drops_messages[RIG_SITES + 1][RIG_SITES + 1];
 };
 
@@ -63,8 +62,7 @@ void rig_deliver_all(struct rig *r);  /* Delivers messages until no site sends a
 void rig_advance_time(struct rig *r, uint64_t ns);
 /* Returns whether a message of this kind from `from` to `to` is queued. */
 bool rig_is_queued(const struct rig *r, uint32_t from, uint32_t to, enum causal_msg_kind kind);
-/* Restarts a site, from a new checkpoint if `from_checkpoint` is true and otherwise from its whole
- * log. */
+/* Restarts a site, either from a new checkpoint or from its entire log. */
 void rig_restart(struct rig *r, uint32_t site, bool from_checkpoint);
 /* Returns whether the site has the write `dot`. */
 bool rig_has_write(const struct rig *r, uint32_t site, struct dot dot);

@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests causal stability (src/replication/multi/settled.c). An entry is stable
- * ("settled") once no older or concurrent entry can still arrive. rig.h describes the
- * fixture. */
+/* Tests causal stability (src/replication/multi/stability.c). An entry is stable once no older or
+ * concurrent entry can still arrive. rig.h describes the fixture. */
 #include "rig.h"
 #include "unit.h"
 

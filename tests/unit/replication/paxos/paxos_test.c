@@ -109,9 +109,8 @@ static enum paxos_log_result record_promised_round(void *ctx, const struct paxos
     return PAXOS_LOG_FULL;
 }
 
-/* Sends a PREPARE to server 1 of three, and returns the round that server 1 logs as
- * promised, or 0 for no promise. `is_valid` is whether the message must be accepted as
- * valid. */
+/* Sends a PREPARE to server 1 of three, and returns the round that server 1 logs as promised, or 0
+ * for no promise. Asserts that the message is accepted if and only if `is_valid` is true. */
 static uint64_t send_prepare(struct server_id from, uint64_t round, bool is_valid)
 {
     static const struct server_id ids[] = {{1}, {2}, {3}};

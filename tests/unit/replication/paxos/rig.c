@@ -61,7 +61,7 @@ struct rig {
     struct node nodes[RIG_MEMBERS];
     struct packet packets[RIG_PACKETS_MAX];
     uint32_t n_packets;
-    /* While deaf[from][to] is true, messages in that direction are lost. */
+    /* Indexed by sender, then by receiver. */
     bool drops_messages[RIG_MEMBERS][RIG_MEMBERS];
     struct call calls[RIG_CALLS_TOTAL_MAX];
     uint32_t n_calls, step;
@@ -69,10 +69,10 @@ struct rig {
     struct server_id old_members[RIG_MEMBERS], new_members[RIG_MEMBERS];
     uint32_t n_new_members, epoch;
     enum paxos_rule disabled_rule;
-    bool is_scripted; /* True when running a scripted schedule (rig_run_scripted()). */
+    bool is_scripted;
     bool has_turns;
-    bool forbids_unknown_outcome; /* No call may end with an unknown outcome. */
-    bool forbids_discard;         /* No write may be discarded. */
+    bool forbids_unknown_outcome;
+    bool forbids_discard;
     uint32_t n_discarded;
 };
 
@@ -193,8 +193,8 @@ static const struct paxos_log rig_log = {
 
 /* ---- members ---- */
 
-/* Gives member `n` the member list of `epoch`. Epoch 1 has the first three servers, epoch
- * 3 has r->new_members, and epoch 2 needs a majority of both lists. */
+/* Passes the member list of `epoch` to member `n`. Epoch 1 has the first three servers, epoch 3 has
+ * r->new_members, and epoch 2 needs a majority of both lists. */
 static void learn_epoch(struct rig *r, struct node *n, uint32_t epoch)
 {
     n->epoch = epoch;
@@ -270,8 +270,8 @@ static void restart_member(struct rig *r, struct node *n)
     start_member(r, n);
 }
 
-/* Delivers the queued message at position `at`, possibly out of order. If `duplicates` is
- * true, the message stays queued as a duplicate. */
+/* Delivers the queued message at position `at`, possibly out of order. If `duplicates` is true, the
+ * message also stays queued. */
 static void deliver_packet(struct rig *r, uint32_t at, bool duplicates)
 {
     const struct packet p = r->packets[at];
@@ -596,8 +596,8 @@ const char *rig_run_random(uint64_t seed, enum paxos_rule disabled_rule)
 
 /* ---- scripted schedules ---- */
 
-/* Delivers or drops the queued messages from `from` to `to`, in order. `op` is one of
- * the operators >, =, ] and / that rig.h describes. */
+/* Delivers or drops the queued messages from `from` to `to`, in order. `op` is one of the operators
+ * >, =, ] and / that rig.h describes. */
 static void deliver_or_drop(struct rig *r, uint32_t from, uint32_t to, char op)
 {
     uint32_t left = 0, last = 0;

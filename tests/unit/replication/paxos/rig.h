@@ -1,13 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A simulated MODE paxos shard. Each member has a log, a disk, and one hash slot (bucket)
- * with two keys. Clients append to the keys and read them. A seed determines which
- * messages are lost, delayed or duplicated, which members restart, and whether a fourth
- * member joins the three or replaces one.
+/* A simulated MODE paxos shard. Each member has a log, a disk, and one hash slot with two keys.
+ * Clients append to the keys and read them. A seed determines which messages are lost, delayed or
+ * duplicated, which members restart, and whether a fourth member joins the three or replaces one.
  *
- * A value is the list of the calls that appended to it, so the value shows its whole
- * history. Every value that a client sees must be a prefix of one list. That list must
- * contain each acknowledged call once, after all calls that ended before the call
- * began. */
+ * A value is the list of the calls that appended to it, so the value shows its entire history.
+ * Every value that a client sees must be a prefix of one list. That list must contain each
+ * acknowledged call once, after all calls that ended before the call began. */
 #pragma once
 
 #include "replication/paxos/paxos_state.h"
@@ -22,8 +20,8 @@ enum {
     RIG_PACKETS_MAX = 4000,
 };
 
-/* Runs the random schedule for `seed` with the rule `disabled_rule` disabled. Returns a
- * description of the violation, or NULL if there was none. */
+/* Runs the random schedule for `seed`. Returns a description of the violation, or NULL if there was
+ * none. */
 const char *rig_run_random(uint64_t seed, enum paxos_rule disabled_rule);
 
 /* Like rig_run_random(), but runs the scripted schedule `schedule` and then ends all faults. The

@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests epochs in the Raft core (see rig.h). In a forced failover, the meta shard starts
- * a new epoch ("fence") and then names its first leader ("decree"), without an election.
- * Ids such as P5 are scenarios in docs/internals/scenarios.md. A "mutant" is a deliberate
- * bug that a bug_ setting enables. */
+/* Tests epochs in the Raft core (see rig.h). In a forced failover, the meta shard starts a new
+ * epoch and then names its first leader, without an election. Ids such as P5 are scenarios in
+ * docs/internals/scenarios.md. A "mutant" is a deliberate bug that a bug_ setting enables.
+ *
+ * Entries that a new epoch truncates are reported in every mode, because the lost majority may have
+ * acknowledged them. */
 #include "rig.h"
 
 static const struct raft_rules async_rules = {.replies_before_commit = true};
@@ -99,7 +101,7 @@ static void P31_forced_failover_is_applied_once(void **state)
     rig_open_voter(&rig, 1, 3);
     force_failover(&rig, 1, &without_us);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
-    force_failover(&rig, 1, &config); /* A decree also acts as the fence. */
+    force_failover(&rig, 1, &config); /* A forced failover also starts its epoch. */
     rig_complete_writes(&rig);
     const struct log_index last = rig.raft->log.last;
     const struct term term = rig_info(&rig).term;
@@ -107,14 +109,13 @@ static void P31_forced_failover_is_applied_once(void **state)
     assert_int_equal(rig.raft->log.last.v, last.v);
     assert_int_equal(rig_info(&rig).term.v, term.v);
     start_epoch(&rig, 3);
-    force_failover(&rig, 2, &config); /* A decree for an old epoch is ignored. */
+    force_failover(&rig, 2, &config); /* This epoch is old, so the event is ignored. */
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
     rig_close(&rig);
 }
 
-/* P13: a decree stays in the cluster metadata for the whole epoch. If the named replica
- * was since replaced by a new one on the same server, the new replica must ignore the
- * decree. */
+/* P13: a forced failover stays in the cluster metadata for the entire epoch. If the named replica
+ * was since replaced by a new one on the same server, the new replica must ignore the failover. */
 static void P13_replacement_replica_ignores_old_forced_failover(void **state)
 {
     const struct raft_config config = {.n_voters = 1, .voters = {{1}}};
@@ -219,8 +220,7 @@ static void follower_verifies_only_entries_it_has_compared(void **state)
     rig_close(&rig);
 }
 
-/* The replica has committed entries that the new epoch's leader never had, so the replica
- * has diverged (`is_diverged`). */
+/* The replica has committed entries that the new epoch's leader never had. */
 static void commits_missing_from_new_epoch_mark_replica_diverged(void **state)
 {
     (void)state;
@@ -316,8 +316,6 @@ static void new_epoch_snapshot_does_not_overwrite_diverged_log(void **state)
     }
 }
 
-/* Truncated entries are reported in every mode, because the lost majority may have
- * acknowledged them. */
 /* Delivers a part of a snapshot that ends with entry 9 of term 1. */
 static void offer_snapshot(struct rig *rig, uint32_t from, struct term term)
 {

@@ -56,7 +56,7 @@ struct disk_write { /* A disk write that is not durable yet. */
 struct packet {
     uint64_t at;
     uint32_t from, to;
-    /* For a held message, the disk write (mark) that must complete first. */
+    /* For a held message, the disk write that must complete first. */
     uint64_t after_write_seq;
     struct buf bytes;
 };
@@ -69,7 +69,7 @@ struct read {
 struct node {
     struct raft *raft;
     struct disk disk;
-    /* `clock_rate` is the speed of the node's clock, in thousandths. */
+    /* `clock_rate` is in thousandths of the real rate. */
     uint64_t wake_at, clock_offset, clock_rate, restart_at, applied;
     struct disk_write writes[WRITES_MAX];
     uint32_t n_writes;

@@ -6,7 +6,7 @@
 
 #define DISTANT_RTT_NS (600 * NS_PER_MS)
 
-/* Makes server 1 the leader of three voters, of which servers 2 and 3 are far away. */
+/* Makes server 1 the leader of three voters, of which servers 2 and 3 are distant. */
 static void open_leader_with_distant_voters(struct rig *rig, struct rtt_table *rtts)
 {
     struct raft_settings s = rig_settings();

@@ -26,9 +26,8 @@ static struct stub_server *new_slowlog_server(void)
     return h;
 }
 
-/* Simulates a call of command `id`. If `pending` is NULL, the call gets its reply
- * immediately. Otherwise `*answer` receives a pending reply, which the test completes
- * later. */
+/* Simulates a call of command `id`. If `pending` is NULL, the call gets its reply immediately.
+ * Otherwise `*pending` receives a pending reply, which the test completes later. */
 static void simulate_call(struct stub_server *h, enum command_id id, struct bytes argument,
                           struct pending_reply **pending)
 {

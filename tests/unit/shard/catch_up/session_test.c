@@ -293,8 +293,8 @@ static void set_keys(struct shard_world *w, uint32_t leader, uint32_t n, uint32_
     shards_run(w, 200);
 }
 
-/* Returns a shard whose isolated replica *away has missed changes to `n` keys. That
- * replica has written no checkpoint of its data. */
+/* Returns a shard whose isolated replica `*lagging` has missed changes to `n` keys. That replica
+ * has written no checkpoint of its data. */
 static struct shard_world *create_shard_with_lagging_replica(uint32_t n, uint32_t *leader,
                                                              uint32_t *lagging)
 {

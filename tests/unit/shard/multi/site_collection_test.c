@@ -107,10 +107,9 @@ static void write_nth(struct shard_world *w, uint32_t id, uint32_t key, uint32_t
     run_formatted_command(w, id, "%s k%u %s", writes[n][0], key, writes[n][1]);
 }
 
-/* For each initial state of a key, runs every pair of concurrent writes at sites 1 and 2.
- * The two sites apply each pair in opposite orders. If `by_state_transfer` is true, the sites
- * catch up by state transfer instead of from the log. Appends the DUMP of every key at
- * site i to shown[i - 1]. */
+/* For each initial state of a key, runs every pair of concurrent writes at sites 1 and 2. The two
+ * sites apply each pair in opposite orders. If `by_state_transfer` is false, the sites catch up
+ * from the log. Appends the DUMP of every key at site i to dumps[i - 1]. */
 static void run_concurrent_write_pairs(enum policy_conflict conflict, bool by_state_transfer,
                                        struct buf *dumps)
 {
@@ -384,8 +383,8 @@ static void malformed_collection_writes_are_refused(void **state)
     buf_free(&name);
 }
 
-/* Offers site 1 an entry whose mass write on the hash "h" needs a scan. Returns whether the
- * entry can be applied. */
+/* Offers site 1 an entry whose bulk write on the hash "h" needs a scan. Returns whether the entry
+ * can be applied. */
 static bool offer_bulk_write(struct shard_world *w, struct dot dot)
 {
     struct mem mem = mem_for_test();

@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests MODE paxos shards with complete replicas (acceptors), including logs and storage
- * engines. A bucket is a hash slot. tests/unit/replication/paxos tests the protocol
- * itself. */
+/* Tests MODE paxos shards with complete replicas (acceptors), including logs and storage engines.
+ * tests/unit/replication/paxos tests the protocol itself. */
 #include <stdio.h>
 #include <string.h>
 

@@ -135,8 +135,8 @@ static void R63_new_leader_does_not_execute_repeated_request(void **state)
     shards_free(w);
 }
 
-/* If the first attempt never commits, its request id is discarded together with its
- * changes. A repeat that the old leader answered from that attempt must fail too. */
+/* If the first attempt never commits, its request id is discarded together with its changes. A
+ * repeated request whose reply came from that attempt must fail too. */
 static void uncommitted_request_of_deposed_leader_executes_again(void **state)
 {
     struct shard_world *w = shards_new(3, 3);

@@ -274,7 +274,7 @@ static void checker_is_undecided_beyond_its_budget(void **state)
     assert_int_equal(linearizability_check(&values, ops, 24, 0, 1000, NULL), LINEAR_UNDECIDED);
 }
 
-/* ---- comparison with a brute-force search over up to SMALL operations ---- */
+/* ---- comparison with a brute-force search ---- */
 
 enum { BRUTE_FORCE_OPS_MAX = 6 };
 

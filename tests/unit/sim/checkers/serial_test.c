@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests the simulator's checker for strict serializability (sim/checkers/serial.h) on
- * histories with known results. A "circle" is a cycle of dependencies between
- * transactions, which proves a violation. */
+/* Tests the simulator's checker for strict serializability (sim/checkers/serial.h) on histories
+ * with known results. A cycle of dependencies between transactions proves a violation. */
 #include "mem_test_alloc.h"
 #include "unit.h"
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests the arena allocator (src/store/memory/arena.h). An arena releases its chunks to a
- * "grave", from which they are reused or freed later. */
+/* Tests the arena allocator (src/store/memory/arena.h). An arena releases its chunks to a chunk
+ * pool, from which they are reused or freed later. */
 #include "unit.h"
 
 #include <string.h>
@@ -33,7 +33,7 @@ static void expect_allocations_intact(uint32_t first, uint32_t last)
             assert_int_equal(allocations[i].at[j], i % 251);
 }
 
-/* The grave is emptied often, so the address sanitizer detects if a chunk with a live
+/* The chunk pool is emptied often, so the address sanitizer detects if a chunk with a live
  * allocation was released. */
 static void live_allocations_stay_intact(void **state)
 {

@@ -14,8 +14,8 @@
  * buckets by their tags (TAG_FIRST_BIT in index.c). */
 enum { KEYS = 500000, STEPS = 2000000 };
 
-/* Returns a new version of `key`. In every thousand keys, two have the same place (hash),
- * to cause collisions. */
+/* Returns a new version of `key`. In every thousand keys, two have the same position (hash), to
+ * cause collisions. */
 static struct node *version_new(struct arena *arena, uint32_t key, uint32_t version)
 {
     char name[16];

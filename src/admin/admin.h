@@ -175,9 +175,9 @@ void admin_server_list_command(struct server *s, struct reply *r);
 
 /* ---- commands that query all servers, and reply once each has replied or timed out
  * ---- */
-/* Executes KEYSPACE DIGEST for the keyspace `name` (report.c). */
+/* Executes KEYSPACE DIGEST for the keyspace `name` (replica_list.c). */
 void admin_keyspace_digest_command(struct server *s, struct client_ctx *c, struct bytes name);
-/* Executes SHARD LIST (report.c). */
+/* Executes SHARD LIST (replica_list.c). */
 void admin_shard_list_command(struct server *s, struct client_ctx *c, const struct bytes *args,
                               uint32_t n_args);
 /* Executes KEYSPACE HEALTH (health.c). */

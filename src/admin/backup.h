@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Defines the backup state of one connection. backup.c streams the keys of a shard to the
- * client, and hold.c makes the backups of several shards consistent with each other.
+ * client, and backup_hold.c makes the backups of several shards consistent with each other.
  *
  * To back up one shard, a client sends:
  *
@@ -69,7 +69,7 @@ bool backup_check_leads_shard(struct server *s, struct client_ctx *c, struct gro
  * a majority still accepts the shard's leader. */
 struct request *backup_new_leader_check_request(struct server *s, struct group_id group);
 
-/* ---- hold.c ---- */
+/* ---- backup_hold.c ---- */
 /* Executes BACKUP HOLD. `args` are the shard numbers. */
 void backup_hold_command(struct server *s, struct client_ctx *c, const struct bytes *args,
                          uint32_t n_args);

@@ -14,7 +14,7 @@
 #include "base/json.h"
 #include "base/text.h"
 #include "controller/integrity.h"
-#include "peer/clocks.h"
+#include "peer/clock_sync.h"
 #include "peer/links.h"
 #include "peer/secrets.h"
 #include "pubsub/pubsub.h"
@@ -22,7 +22,7 @@
 #include "route/stats/report.h"
 #include "shard/evict/access.h"
 #include "shard/evict/history.h"
-#include "txn/transact.h"
+#include "txn/coordinator.h"
 #include "wal/wal_time.h"
 
 enum { TOMBSTONES_COUNTED_MAX = 100000 };

@@ -3,7 +3,7 @@
  * does not affect the counters in these formats, because their readers compute rates. */
 #pragma once
 
-#include "txn/transact.h"
+#include "txn/coordinator.h"
 
 struct prometheus;
 

@@ -11,12 +11,12 @@
 #include <stdio.h>
 
 #include "admin/admin.h"
-#include "admin/availability.h"
+#include "admin/health/availability.h"
+#include "admin/health/regions.h"
 #include "admin/info.h"
-#include "admin/mirror_status.h"
 #include "admin/prometheus.h"
-#include "admin/regions.h"
-#include "admin/reshard_status.h"
+#include "admin/status/mirror_status.h"
+#include "admin/status/reshard_status.h"
 #include "base/counters.h"
 #include "shard/evict/limit.h"
 #include "shard/mirror_apply.h"

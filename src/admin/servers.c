@@ -3,8 +3,8 @@
  * number of replicas that the cluster metadata assigns to it, and the progress of a drain
  * or removal. */
 #include "admin/admin.h"
-#include "admin/status.h"
-#include "peer/clocks.h"
+#include "admin/status/status.h"
+#include "peer/clock_sync.h"
 #include "peer/links.h"
 
 struct assigned_shards {

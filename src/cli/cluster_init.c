@@ -6,8 +6,8 @@
 #include <string.h>
 
 #include "base/text.h"
-#include "cli/json.h"
-#include "cli/link.h"
+#include "cli/cluster_link.h"
+#include "cli/json_print.h"
 
 enum {
     POLL_MS = 100,

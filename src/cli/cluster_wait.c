@@ -6,7 +6,7 @@
 #include <string.h>
 
 #include "base/text.h"
-#include "cli/json.h"
+#include "cli/json_print.h"
 #include "cli/safe_stop.h"
 #include "cli/units.h"
 

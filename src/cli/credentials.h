@@ -3,7 +3,7 @@
  * --password-file and the TLS options. Each option also has a SENNIT_* variable. */
 #pragma once
 
-#include "cli/client.h"
+#include "cli/resp_client.h"
 
 /* The unparsed options. An option that is absent is NULL or false. */
 struct credential_options {

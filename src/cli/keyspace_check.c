@@ -5,8 +5,8 @@
 #include <stdio.h>
 
 #include "cli/cli.h"
-#include "cli/grid.h"
-#include "cli/json.h"
+#include "cli/json_print.h"
+#include "cli/text_table.h"
 
 enum { COLUMNS = 5 };
 

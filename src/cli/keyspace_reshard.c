@@ -10,7 +10,7 @@
 #include <string.h>
 
 #include "base/text.h"
-#include "cli/json.h"
+#include "cli/json_print.h"
 #include "cli/progress.h"
 #include "cli/status/cluster_snapshot.h"
 #include "cli/status/reshard_status.h"

@@ -5,7 +5,7 @@
 #include <stdio.h>
 #include <unistd.h>
 
-#include "cli/link.h"
+#include "cli/cluster_link.h"
 #include "cli/units.h"
 
 enum { REDRAW_INTERVAL_MS = 200, SHOW_RATE_AFTER_MS = 500, BAR_CELLS = 12 };

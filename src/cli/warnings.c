@@ -5,7 +5,7 @@
 #include <string.h>
 
 #include "base/check.h"
-#include "cli/link.h"
+#include "cli/cluster_link.h"
 
 bool print_dry_run_warnings(struct resp_client *c, int n, const char *const *args)
 {

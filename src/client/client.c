@@ -25,10 +25,10 @@
 #include "client/multi.h"
 #include "client/unauthenticated.h"
 #include "feed/feed.h"
-#include "peer/clocks.h"
-#include "route/pipeline_window.h"
+#include "peer/clock_sync.h"
+#include "route/backpressure/pipeline_window.h"
 #include "route/publish.h"
-#include "route/reroute.h"
+#include "route/reshard/reroute.h"
 #include "route/stats/report.h"
 #include "script/cache.h"
 #include "wire/tls_hello.h"
@@ -649,7 +649,7 @@ static size_t parse_and_run_commands(struct server *s, struct client *c, struct 
         if (delay_command_if_needed(s, c, command, parsed.args, parsed.n_args) ||
             (UNLIKELY(s->client->wide_reads.is_limited) &&
              wide_read_must_wait(s, c, command, parsed.args, parsed.n_args))) {
-            /* The command keeps its grant (input_turn.h, I5). */
+            /* The command keeps its grant (input_grant.h, I5). */
             c->next_command_bytes = parsed.used;
             return at;
         }

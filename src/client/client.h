@@ -22,12 +22,12 @@
 #include "admin/admin.h"
 #include "client/buffers.h"
 #include "client/fanout_pacing.h"
-#include "client/input_turn.h"
+#include "client/input_grant.h"
 #include "client/wide_reads.h"
 #include "pubsub/pubsub.h"
 #include "resp/parse.h"
+#include "txn/coordinator.h"
 #include "txn/move.h"
-#include "txn/transact.h"
 
 enum login_method {
     LOGIN_NONE = 0,
@@ -176,7 +176,7 @@ struct clients {
     uint32_t n_unauthenticated; /* As of the last sweep (unauthenticated.h). */
     uint64_t next_client_id;
     /* When this server last considered disconnecting its subscribers because it cannot
-     * reach a majority (cut_off.c). 0 while it can. */
+     * reach a majority (subscriber_partition.c). 0 while it can. */
     struct instant partition_checked_at;
     /* Reading from some client was paused for lack of memory. clients_run_periodic_checks() checks
      * again periodically. */
@@ -255,7 +255,7 @@ bool session_set_client_name(struct server *s, struct client *c, struct bytes na
 bool command_awaits_earlier_replies(const struct client *c, const struct command *command);
 /* Returns whether the command reads or writes keys. */
 bool command_accesses_keys(const struct command *command);
-/* Executes a subcommand of CLIENT (session_client.c). */
+/* Executes a subcommand of CLIENT (client_command.c). */
 void session_client_command(struct server *s, struct client *c, const struct command *command,
                             const struct bytes *args, uint32_t n_args);
 /* Appends the client's line of CLIENT LIST, without a newline or a password hash. */
@@ -286,12 +286,12 @@ void cross_shard_resume_throttled(struct server *s);
 void shutdown_command(struct server *s, struct client *c, const struct bytes *args,
                       uint32_t n_args);
 
-/* ---- unknown.c ---- */
+/* ---- unknown_command.c ---- */
 /* Replies with an error to a command that is not in the command table. */
 void reply_to_unknown_command(struct server *s, struct client *c, const struct bytes *args,
                               uint32_t n_args);
 
-/* ---- session_tracking.c ---- */
+/* ---- tracking_command.c ---- */
 /* Executes CLIENT TRACKING, CACHING, GETREDIR or TRACKINGINFO. */
 void session_tracking_command(struct server *s, struct client_ctx *c, const struct command *command,
                               const struct bytes *args, uint32_t n_args);
@@ -336,7 +336,7 @@ bool database_lookup_if_needed(struct server *s, struct client *c, const struct 
 bool database_reply_if_missing(struct server *s, struct client *c, const struct command *command,
                                const struct bytes *args, uint32_t n_args);
 
-/* ---- cut_off.c ---- */
+/* ---- subscriber_partition.c ---- */
 /* Disconnects subscribers if this server cannot reach a majority of the cluster. */
 void subscribers_check_partition(struct server *s);
 
@@ -346,7 +346,7 @@ void wait_command(struct server *s, struct client_ctx *c, const struct bytes *ar
 /* Starts WAITAOF numlocal numreplicas timeout. */
 void waitaof_command(struct server *s, struct client_ctx *c, const struct bytes *args);
 
-/* ---- token.c ---- */
+/* ---- session_token.c ---- */
 /* These two functions execute SESSION TOKEN and SESSION RESUME. */
 void session_token_command(struct server *s, struct client *c);
 void session_resume_command(struct server *s, struct client *c, struct bytes text);
@@ -357,7 +357,7 @@ void clients_init(struct server *s);
 /* Computes the client statistics for INFO. */
 client_connection_stats_fn clients_compute_stats;
 
-/* ---- waiting.c ---- */
+/* ---- awaiting_cluster.c ---- */
 /* Replies with an error and returns true if the command needs a cluster. Call this only
  * while the server waits for its cluster (s->waits_for). */
 bool refuse_if_awaiting_cluster(struct server *s, struct client *c, const struct command *command);

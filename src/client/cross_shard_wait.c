@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Applies the write throttle (route/throttle.h) to writes that span several shards. Such
- * a write waits before it starts. If it waited at one of its shards, its locks in the
- * other shards would delay other clients' reads and deletes. */
+/* Applies the write throttle (route/backpressure/throttle.h) to writes that span several shards.
+ * Such a write waits before it starts. If it waited at one of its shards, its locks in the other
+ * shards would delay other clients' reads and deletes. */
 #include "client/multi.h"
 
 /* Returns whether `since`, the start of a hold or 0, is before the client began to wait. Later

@@ -13,7 +13,7 @@
 #include "client/client.h"
 #include "controller/meta_position.h"
 #include "data/collection/blocking.h"
-#include "store/workbench.h"
+#include "store/scratch_store.h"
 
 /* ---- SELECT, SWAPDB ---- */
 

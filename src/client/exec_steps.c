@@ -13,7 +13,7 @@
 #include "client/exec_order.h"
 #include "client/multi.h"
 #include "route/authorize.h"
-#include "route/cutover.h"
+#include "route/reshard/cutover.h"
 #include "script/cache.h"
 
 enum {

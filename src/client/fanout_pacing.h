@@ -12,7 +12,7 @@
  * Until then the subscriber's output is *awaiting* the host, and delays publishers too. */
 #pragma once
 
-#include "base/chain.h"
+#include "base/dlist.h"
 #include "base/ids.h"
 
 struct client;

@@ -6,7 +6,7 @@
 
 #include "data/keys/database.h"
 #include "route/authorize.h"
-#include "route/cutover.h"
+#include "route/reshard/cutover.h"
 #include "route/stats/cross_slot.h"
 
 enum { QUEUE_RETAINED_BYTES_MAX = 16 * 1024 };
@@ -48,7 +48,7 @@ const char *multi_check_size(const struct server *s, const struct client *c,
         bytes += args[i].len + ARG_OVERHEAD_BYTES;
     if (before + bytes > s->config.limits.client_input_bytes_max)
         return "ERR watched keys and queued commands exceed client-query-buffer-limit";
-    /* Queued commands wait for memory (input_turn.h). Watched keys cannot wait, because a
+    /* Queued commands wait for memory (input_grant.h). Watched keys cannot wait, because a
      * client may keep them for any time. */
     const bool grows = c->queue_grows || command_may_add_data(command, args, n_args);
     const bool fits = c->in_multi

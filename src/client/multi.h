@@ -3,7 +3,7 @@
  *
  * A queued command is routed immediately, so that a wrong key fails before EXEC. If all
  * keys are in one shard, EXEC is one request to that shard and one entry in its log.
- * Otherwise EXEC is a two-phase commit (txn/transact.h). A queue with commands that are
+ * Otherwise EXEC is a two-phase commit (txn/coordinator.h). A queue with commands that are
  * not on keys, such as INFO, is executed in several steps (exec_order.h). */
 #pragma once
 

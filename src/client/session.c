@@ -7,8 +7,8 @@
  * the client: no further command is parsed until the command has finished. */
 #include <stdio.h>
 
-#include "admin/check.h"
 #include "admin/eviction.h"
+#include "admin/health/keyspace_check.h"
 #include "admin/slot_map.h"
 #include "client/acl_command.h"
 #include "client/auth.h"
@@ -17,7 +17,7 @@
 #include "client/permission.h"
 #include "controller/reshard/control.h"
 #include "route/publish.h"
-#include "route/source_positions.h"
+#include "route/reshard/source_positions.h"
 
 static void reply_wrong_arity(struct server *s, struct client *c, const struct command *command)
 {

@@ -13,7 +13,7 @@
 #include "client/client.h"
 #include "meta/reshard.h"
 #include "route/replica_count.h"
-#include "route/source_positions.h"
+#include "route/reshard/source_positions.h"
 
 enum {
     LEADER_WAIT_MS_MAX = 2000,

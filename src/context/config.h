@@ -178,7 +178,7 @@ struct server_config {
      * servers is broken. The simulator sets this field to test such partial
      * partitions. */
     bool without_relay;
-    /* Disables the health checks and event messages of admin/status.h. The simulator sets
+    /* Disables the health checks and event messages of admin/status/status.h. The simulator sets
      * this field in most plans, so that their recorded seeds keep their meaning. */
     bool without_timeline;
     /* Log entries get no times (shard/entry_time.h). The simulator sets this field, for the

@@ -34,7 +34,7 @@
 #include "context/config.h"
 #include "context/keyspace_stats.h"
 #include "context/latency.h"
-#include "context/log_repeats.h"
+#include "context/notice.h"
 #include "meta/meta.h"
 #include "shard/multi/site_budget.h"
 #include "shard/shard.h"
@@ -147,7 +147,7 @@ struct server_stats {
     uint64_t iteration_buckets[ITERATION_BUCKETS];
     struct duration_histogram wal_sync, checkpoint, iteration;
     /* Clients that were disconnected by maxmemory-clients and by their own output limits,
-     * and forwarded requests that this leader has deferred (route/reply_flow.h). */
+     * and forwarded requests that this leader has deferred (route/backpressure/reply_flow.h). */
     uint64_t evicted_clients, output_limit_disconnections, replies_deferred;
     uint64_t acl_denied[ACL_LOG_REASON_END]; /* Denials by enum acl_log_reason. */
     /* Clients that were disconnected because they did not authenticate. */

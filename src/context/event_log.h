@@ -4,8 +4,8 @@
  * memory only.
  *
  * Some events are known only to the server on which they happen, such as a full disk.
- * Those events are "shared": admin/event_exchange.c sends them to the other servers.
- * Every server observes the remaining events for itself (admin/timeline.c).
+ * Those events are "shared": admin/status/event_exchange.c sends them to the other servers.
+ * Every server observes the remaining events for itself (admin/status/timeline.c).
  *
  * A flapping link must not push everything else out of the log. Two events are similar if
  * they have the same kind and server. When an hour has more than EVENT_LOG_SIMILAR_MAX

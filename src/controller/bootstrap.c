@@ -233,7 +233,7 @@ static void format_wait_status(const struct server *s, const struct bootstrap *b
 }
 
 /* Updates s->bootstrap_wait_reason, and logs a new text. A refused join request is logged by
- * server/start.c instead. */
+ * server/startup.c instead. */
 static void update_wait_status(struct server *s, struct bootstrap *b)
 {
     char status[STATUS_MAX];

@@ -101,7 +101,7 @@ struct controller {
     /* meta.version_non_shard when the peers were last compared with the metadata. */
     uint64_t peers_reconciled_version;
     /* On the meta leader: maps the group id of each shard that was reported as settled to
-     * 1 + the reported version. The reports are due at `settled_flush_at` (settled.h). */
+     * 1 + the reported version. The reports are due at `settled_flush_at` (settled_reports.h). */
     struct hmap settled_reports;
     struct instant settled_flush_at;
     /* The cluster's feature level when this server last disconnected the peers that do
@@ -147,7 +147,8 @@ struct controller {
      * keyspace is being created or dropped. */
     uint64_t close_checked_version;
     struct instant next_close_check_at;
-    /* Receives the replies to KEYSPACE CHECK (admin/check.c). NULL before the first. */
+    /* Receives the replies to KEYSPACE CHECK (admin/health/keyspace_check.c). NULL before the
+     * first. */
     void (*on_check_status)(struct server *s, struct server_id from,
                             const struct integrity_message *m);
 };
@@ -370,7 +371,7 @@ void failover_run_command(struct server *s, struct client_ctx *c, const struct b
 /* Returns the server whose name or numeric id is `text`, or NULL. */
 const struct meta_server *failover_find_server(const struct server *s, struct bytes text);
 
-/* ---- force.c ---- */
+/* ---- forced_failover.c ---- */
 /* Runs FAILOVER ... FORCE, which gives a keyspace new leaders without involving the old
  * ones. If `to` is 0, the replica with the longest log leads each shard. */
 void forced_failover_start(struct server *s, struct client_ctx *c,

@@ -4,7 +4,7 @@
 
 #include "controller/integrity.h"
 #include "meta/region_option.h"
-#include "peer/clocks.h"
+#include "peer/clock_sync.h"
 #include "replication/multi/causal.h"
 #include "replication/raft/quorum.h"
 #include "route/outage.h"

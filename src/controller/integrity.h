@@ -2,7 +2,7 @@
 /* Checks the replicas of a shard, and repairs those whose data is wrong.
  *
  * A replica needs repair if a record fails its checksum (shard/corruption.h), or if its
- * digest differs from that of the majority (comparison.c). Such a replica sends ASK to the
+ * digest differs from that of the majority (digest_comparison.c). Such a replica sends ASK to the
  * shard's other replicas several times per second. The request announces the sender's
  * state, and the STATUS reply returns the receiver's. A replica that has not recently
  * announced a problem is assumed to be healthy. repair.c decides what to do:
@@ -12,8 +12,8 @@
  *    MODE multi and paxos    The server withdraws from the shard and joins it again with an
  *                            empty replica (meta/withdrawal.h).
  *
- * KEYSPACE CHECK (admin/check.c) polls the replicas with the same ASK. All requests can be
- * repeated, so a lost message or a restart only causes a delay.
+ * KEYSPACE CHECK (admin/health/keyspace_check.c) polls the replicas with the same ASK. All requests
+ * can be repeated, so a lost message or a restart only causes a delay.
  *
  *  V1  A replica's data is replaced only by data whose checksums were verified after the
  *      problem was found.
@@ -51,7 +51,7 @@ struct integrity_tracker {
     struct instant next_query_at;
     struct integrity_peer_state peer_states[META_REPLICAS_MAX];
 
-    /* ---- comparison.c ---- */
+    /* ---- digest_comparison.c ---- */
     bool wants_comparison;
     struct digest_comparison *comparison; /* The comparison that this server runs, or NULL. */
     uint64_t comparison_id;               /* The comparison that the local digest belongs to. */
@@ -111,7 +111,7 @@ uint64_t integrity_reply_timeout_ns(const struct server *s);
  * disputed. */
 uint32_t integrity_count_unhealthy(const struct server *s);
 
-/* ---- comparison.c ---- */
+/* ---- digest_comparison.c ---- */
 /* Starts, continues or ends the comparison that this server runs as the leader. */
 void digest_comparison_advance(struct server *s, struct group_state *gs);
 /* Handles a COMPARE or DIGEST message. */

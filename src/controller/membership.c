@@ -9,7 +9,7 @@
 #include "controller/survivors.h"
 #include "meta/region_option.h"
 #include "meta/reshard.h"
-#include "peer/clocks.h"
+#include "peer/clock_sync.h"
 
 enum {
     CAUGHT_UP_ENTRIES = 1000,

@@ -3,10 +3,10 @@
  * changes that clients and other servers request. */
 #include "controller/controller.h"
 #include "controller/reshard/control.h"
-#include "controller/settled.h"
+#include "controller/settled_reports.h"
 #include "controller/users.h"
 #include "meta/default_eviction.h"
-#include "meta/former.h"
+#include "meta/former_shard.h"
 #include "meta/functions.h"
 #include "meta/postponement.h"
 #include "meta/region_option.h"

@@ -2,8 +2,8 @@
 /* Checks that a mirror is complete before its promotion. See promotion.h. */
 #include "controller/promotion.h"
 
-#include "route/cutover.h"
-#include "route/request_wait.h"
+#include "route/request/request_state.h"
+#include "route/reshard/cutover.h"
 #include "wire/report.h"
 
 bool promotion_check_begin(struct server *s, struct promotion_check *c, uint8_t resp,

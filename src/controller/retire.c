@@ -26,8 +26,8 @@
  * A replica whose writes may be lost stops, and waits a limited time for the members to
  * report which writes they have (holdings.h). The other writes are saved in rollback/.
  *
- * A removed replica leaves a tombstone (context/tombstone.h). */
-#include "context/tombstone.h"
+ * A removed replica leaves a tombstone (context/replica_tombstone.h). */
+#include "context/replica_tombstone.h"
 #include "controller/holdings.h"
 #include "meta/reshard.h"
 #include "peer/idle_heartbeat.h"

@@ -101,7 +101,7 @@ struct cell_write {
      * (crdt/rule.h), or empty. */
     struct bytes rule;
     /* If not 0, this WRITE_PUT with a `rule` repeats a TTL extension that was written at
-     * this time (shard/multi/site_extend.c). */
+     * this time (shard/multi/site_ttl_extension.c). */
     int64_t ttl_extended_at_ms;
     /* If not 0, a WRITE_ADD, or a WRITE_PUT with a `rule`, does not replace values or
      * per-writer counter sums that expired at or after this time. Another replica may
@@ -161,7 +161,7 @@ void cell_prepare_write(struct buf *seen, const struct cell *c, struct cell_writ
  * increments followed those that a delete had seen. */
 uint32_t cell_count_partial_resets(const struct cell *c);
 /* Like cell_prepare_write() for the WRITE_REMOVE `w`, but lists only the portions of such rows that
- * are already reset. The write repeats those resets (mass.h). */
+ * are already reset. The write repeats those resets (bulk_write.h). */
 void cell_list_partial_resets(struct buf *seen, const struct cell *c, const struct cell_write *w);
 
 /* Describes the conflict that cell_apply_write() found between a write and concurrent writes.

@@ -5,7 +5,7 @@
 #include <float.h>
 #include <math.h>
 
-#include "crdt/rows.h"
+#include "crdt/array_insert.h"
 
 __extension__ typedef unsigned __int128 counter_uint_t;
 

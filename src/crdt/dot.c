@@ -3,7 +3,7 @@
  * defines the terms. */
 #include "crdt/dot.h"
 
-#include "crdt/rows.h"
+#include "crdt/array_insert.h"
 
 struct version_vector version_vector_new(struct mem *mem)
 {

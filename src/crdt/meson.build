@@ -1,3 +1,3 @@
 core_sources += files(
-    'cell.c', 'counter.c', 'deadlines.c', 'dot.c', 'edits.c', 'mass.c', 'reg.c',
+    'cell.c', 'counter.c', 'expiry_set.c', 'dot.c', 'edits.c', 'bulk_write.c', 'reg.c',
 )

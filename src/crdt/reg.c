@@ -2,7 +2,7 @@
 /* Implements the multi-value and last-writer-wins registers described in reg.h. */
 #include "crdt/reg.h"
 
-#include "crdt/rows.h"
+#include "crdt/array_insert.h"
 
 /* The maximum encoded size, in bytes, of three fields in the header of a stored value:
  * the writer's index and the sequence number (varints), and the timestamp. */

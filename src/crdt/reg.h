@@ -14,7 +14,7 @@
  * siblings. The "latest" version is the one with the highest timestamp, and the lower
  * writer id wins a tie.
  *
- * Each version has its own expiry times (crdt/deadlines.h). Under `lww`, only the most
+ * Each version has its own expiry times (crdt/expiry_set.h). Under `lww`, only the most
  * recently written expiry time of a version is kept.
  *
  *      struct reg r = reg_new(mem, false);
@@ -38,7 +38,7 @@
  * allocation. Arguments must not point into the register that a call modifies. */
 #pragma once
 
-#include "crdt/deadlines.h"
+#include "crdt/expiry_set.h"
 #include "crdt/rule.h"
 
 struct value_version {

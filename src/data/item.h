@@ -69,7 +69,7 @@ enum system_kind {
      * executed again (src/shard/txn/dedup.c). */
     SYSTEM_DEDUP = 1,
     /* A key prefix that the shard refuses to serve, because the keys with that prefix are
-     * moving to another keyspace (src/shard/close.c). */
+     * moving to another keyspace (src/shard/closed_prefix.c). */
     SYSTEM_CLOSED_PREFIX = 2,
     /* The shard's state in a cross-shard transaction (src/shard/txn/txn.h). */
     SYSTEM_TXN = 3,
@@ -181,7 +181,7 @@ struct multi_master_view {
      * each changed range of bits. For other rules, `bits` is NULL. */
     void (*set_merge_rule)(void *ctx, enum merge_rule rule, const struct bit_range *bits);
     /* Returns whether all servers can remove a whole collection with one effect
-     * (crdt/mass.h). MULTI_MASTER_REMOVED_MAX then does not apply. */
+     * (crdt/bulk_write.h). MULTI_MASTER_REMOVED_MAX then does not apply. */
     bool (*has_bulk_writes)(void *ctx);
 };
 

@@ -19,9 +19,9 @@
 #include "host/loop.h"
 #include "host/net/net.h"
 #include "host/os/fatal.h"
-#include "host/os/notify.h"
 #include "host/os/stall_log.h"
 #include "host/os/stopwatch.h"
+#include "host/os/systemd_notify.h"
 
 /* Maximum number of listening sockets for one port. A host name needs one socket per
  * address; "localhost" has an IPv4 and an IPv6 address. */

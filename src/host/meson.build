@@ -62,7 +62,7 @@ host_sources = files(
     'os/mac.c',
     'os/memory.c',
     'os/memory_size.c',
-    'os/notify.c',
+    'os/systemd_notify.c',
     'os/priority.c',
     'os/stall_log.c',
     'os/stopwatch.c',

@@ -2,9 +2,9 @@
 /* Implements the paths that docs/reference/http.md describes. */
 #include "http/routes.h"
 
-#include "admin/availability.h"
+#include "admin/health/availability.h"
 #include "admin/metrics.h"
-#include "admin/status.h"
+#include "admin/status/status.h"
 #include "base/text.h"
 #include "http/assets.h"
 

@@ -7,7 +7,7 @@
 #include "meta/keyspace_command.h"
 #include "meta/keyspace_shards.h"
 #include "meta/meta.h"
-#include "meta/place_region.h"
+#include "meta/placement_region.h"
 #include "meta/record.h"
 #include "meta/region_option.h"
 #include "meta/reshard.h"

@@ -37,7 +37,7 @@ bool feed_name_is_foreign(const struct meta *m, const struct feed_name *name);
 /* Returns the shard of a live name, and NULL for any other name. */
 const struct meta_shard *feed_name_find_shard(const struct meta *m, const struct feed_name *name);
 /* Returns whether a resharding has replaced the named shard. The name is live for as long as
- * that shard keeps its log (former.h). */
+ * that shard keeps its log (former_shard.h). */
 bool feed_name_is_resharded(const struct meta *m, const struct feed_name *name);
 /* Returns whether `text` is a live name. */
 bool feed_name_is_live(const struct meta *m, struct bytes text);

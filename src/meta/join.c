@@ -25,7 +25,7 @@
 
 #include "base/buf.h"
 #include "meta/meta.h"
-#include "meta/place.h"
+#include "meta/placement.h"
 #include "meta/record.h"
 
 /* Longer than a restart takes, so that a second server with the same name does not

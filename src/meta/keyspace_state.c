@@ -22,7 +22,7 @@
  * so it becomes ACTIVE immediately. */
 #include "meta/keyspace_shards.h"
 #include "meta/meta.h"
-#include "meta/place_region.h"
+#include "meta/placement_region.h"
 #include "meta/record.h"
 
 void meta_activate_keyspace(const struct meta *m, const struct meta_observer *observer,

@@ -7,7 +7,7 @@
 #include <stdio.h>
 
 #include "base/hash.h"
-#include "meta/former.h"
+#include "meta/former_shard.h"
 #include "meta/record.h"
 #include "meta/reshard.h"
 #include "meta/reshard_codec.h"

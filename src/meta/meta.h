@@ -78,7 +78,7 @@ enum {
     /* MONITOR also shows the commands of scripts that run on other servers. */
     META_FEATURE_MONITOR = 4,
     META_FEATURE_THROTTLE = 4,   /* Servers report that they are short of memory. */
-    META_FEATURE_DISK_STATE = 5, /* Servers report their disk (route/disk_state.h). */
+    META_FEATURE_DISK_STATE = 5, /* Servers report their disk (route/backpressure/disk_state.h). */
     /* Feature level for two additions to MODE multi: rules that combine concurrent values
      * (crdt/rule.h), and keeping recently expired data, because another replica may have
      * extended the TTL. */
@@ -97,7 +97,7 @@ enum {
      * transactions (shard/txn/txn.h), and for TXSIZE, TXFILTER and TXRESULT. */
     META_FEATURE_TXN_RESERVATIONS = 4,
     /* Feature level for forwarded requests that limit the size of their reply, and for
-     * the status FORWARD_DEFERRED (route/reply_flow.h). */
+     * the status FORWARD_DEFERRED (route/backpressure/reply_flow.h). */
     META_FEATURE_REPLY_LIMIT = 4,
     META_FEATURE_WINDOW = 4, /* The WINDOW message: flow control in MODE multi. */
     /* Feature level for PROBE frames, forming clusters and --replace-lost. */
@@ -307,7 +307,7 @@ struct meta {
     /* Two keyspaces that are part of the resharding's record: the staging keyspace, and
      * the record that the cutover gives to reshard.keyspace. An unused one has id 0. */
     struct meta_keyspace staging, planned;
-    struct meta_keyspace former;   /* The hidden keyspace of former shards (former.h). */
+    struct meta_keyspace former;   /* The hidden keyspace of former shards (former_shard.h). */
     struct meta_cutover *cutovers; /* The history of reshardings, oldest first. */
     uint32_t n_cutovers;
     /* Incremented by every change. Routing caches compare this value. */

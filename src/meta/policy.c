@@ -3,7 +3,7 @@
 #include "meta/policy.h"
 
 #include "base/text.h"
-#include "meta/place.h"
+#include "meta/placement.h"
 #include "meta/region_option.h"
 #include "script/merge.h"
 

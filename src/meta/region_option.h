@@ -6,7 +6,7 @@
  * if its replicas may be voters: the home region always does, and the other rows do with
  * SURVIVE region and in the modes without a leader.
  *
- * This file knows nothing of the cluster's servers. place_region.h applies the rows. */
+ * This file knows nothing of the cluster's servers. placement_region.h applies the rows. */
 #pragma once
 
 #include "meta/policy.h"

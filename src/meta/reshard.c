@@ -6,7 +6,7 @@
 #include "meta/reshard.h"
 
 #include "base/hash.h"
-#include "meta/former.h"
+#include "meta/former_shard.h"
 
 /* Shard i begins at slot i * SLOTS / n. */
 uint32_t meta_shard_index_for_slot(uint32_t slot, uint32_t n)

@@ -2,9 +2,9 @@
 /* Computes the metadata updates for each step of a resharding. See reshard_change.h. */
 #include "meta/reshard_change.h"
 
-#include "meta/former.h"
+#include "meta/former_shard.h"
 #include "meta/keyspace_shards.h"
-#include "meta/place_region.h"
+#include "meta/placement_region.h"
 #include "meta/record.h"
 #include "meta/reshard.h"
 #include "meta/reshard_codec.h"

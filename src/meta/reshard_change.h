@@ -48,7 +48,7 @@ void meta_reshard_cut_over(const struct meta *m, const struct meta_observer *obs
                            struct meta_change *out);
 
 /* ---- after the cutover ---- */
-/* Ends the resharding. The sources of ALTER ... SHARDS become former shards (former.h). */
+/* Ends the resharding. The sources of ALTER ... SHARDS become former shards (former_shard.h). */
 void meta_reshard_finish(const struct meta *m, struct meta_change *out);
 
 /* Appends the updates of `sennit recover`. These cancel a resharding that has not reached

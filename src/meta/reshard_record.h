@@ -13,7 +13,7 @@
  * Until the cutover, the destinations belong to a hidden staging keyspace and serve no
  * clients. Cancelling a resharding drops that keyspace. After the cutover, the staging
  * keyspace of ALTER ... SHARDS holds the sources until the end of the cleanup. They then
- * become former shards (former.h). */
+ * become former shards (former_shard.h). */
 #pragma once
 
 #include "base/ids.h"

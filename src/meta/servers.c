@@ -4,7 +4,7 @@
  * replicas. This file also raises the feature level and rewrites the metadata for `sennit
  * recover`. */
 #include "meta/meta.h"
-#include "meta/place.h"
+#include "meta/placement.h"
 #include "meta/record.h"
 #include "meta/region_option.h"
 #include "meta/reshard.h"

@@ -3,7 +3,7 @@
 #include "meta/warnings.h"
 
 #include "meta/keyspace_command.h"
-#include "meta/place.h"
+#include "meta/placement.h"
 #include "meta/record.h"
 #include "meta/region_option.h"
 

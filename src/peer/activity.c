@@ -5,7 +5,7 @@
  * of them. A connection is "active" if it has received something or may have something
  * to send. An iteration flushes only the active connections. A periodic check examines
  * all connections for timeouts and due pings, and frees the buffers of the quiet ones. */
-#include "context/scan_pause.h"
+#include "context/peer_scan_interval.h"
 #include "peer/peer_state.h"
 
 enum {

@@ -6,7 +6,7 @@
  * has no dialed connection to a peer, for example just after that peer has joined or
  * restarted, it sends on the accepted connection, so that the peer's requests still get
  * replies. When a better connection comes up, messages already queued finish on the old
- * one. Requests that must not overtake those messages wait (route/request_queue.h).
+ * one. Requests that must not overtake those messages wait (route/request/request_queue.h).
  *
  * A connection that only sends would not notice that the other side is gone, for example
  * behind a firewall that drops packets. So servers ping each other (ping.c).

@@ -36,7 +36,7 @@ struct peer { /* Another server of the cluster. */
     struct meta_text address;      /* The address to connect to. */
     struct meta_text meta_address; /* The address last seen in the cluster metadata. */
     /* The peer has itself announced its address, which may differ from the one in the
-     * cluster metadata (moved.c). */
+     * cluster metadata (address_change.c). */
     bool has_announced_address;
     struct peer_conn *send_conn; /* The connection used for sending to this server, or NULL. */
     struct instant dial_at;      /* Time of the next connection attempt. */
@@ -231,5 +231,5 @@ void peers_free(struct server *s);
 void peer_on_sent(struct server *s, struct conn_id conn, size_t sent_bytes);
 /* Allows sending again on a connection whose last send was partial. */
 void peer_on_writable(struct server *s, struct conn_id conn);
-/* Once a second, announces changed server addresses to the connected peers (moved.c). */
+/* Once a second, announces changed server addresses to the connected peers (address_change.c). */
 void peers_announce_addresses(struct server *s);

@@ -11,7 +11,7 @@
 #pragma once
 
 #include "peer/busy.h"
-#include "peer/clocks.h"
+#include "peer/clock_sync.h"
 #include "peer/idle_heartbeat.h"
 #include "peer/links.h"
 #include "peer/peer.h"
@@ -132,11 +132,12 @@ struct peers {
     /* Identifies the process run of the joining server for which "join request is
      * waiting" was last logged, so that the line is logged only once per run. */
     struct incarnation logged_joiner;
-    uint32_t next_join_address; /* Selects the address of a --join list to try next (moved.c). */
-    /* Time of the next announcement of changed addresses (moved.c). */
+    uint32_t
+        next_join_address; /* Selects the address of a --join list to try next (address_change.c). */
+    /* Time of the next announcement of changed addresses (address_change.c). */
     struct instant announce_addresses_at;
     /* Number of consecutive periodic checks that found another member using one of this
-     * server's addresses. An error is logged if the conflict persists (moved.c). */
+     * server's addresses. An error is logged if the conflict persists (address_change.c). */
     uint32_t n_address_conflicts;
     /* A feature level to announce in HELLO that is lower than this server's real level,
      * because an older server refused the real one. 0 to announce the real level. */
@@ -172,7 +173,7 @@ struct peers {
     /* The state of this server's clock (such as CLOCK_SKEWED) that was last logged. */
     enum clock_state logged_clock_state;
     struct instant clock_saved_at;
-    struct instant next_clock_update_at; /* See update_time_unless_recent() in clocks.c. */
+    struct instant next_clock_update_at; /* See update_time_unless_recent() in clock_sync.c. */
     /* The running job that saves the cluster time, or NULL. */
     struct clock_job *clock_job;
 };
@@ -346,7 +347,7 @@ bool probe_on_request(struct server *s, struct peer_conn *c, const struct frame 
 void probes_on_member_hello(struct server *s, const struct peer_conn *c, const struct frame *f,
                             const struct hello *h);
 
-/* ---- moved.c ---- */
+/* ---- address_change.c ---- */
 /* Handles a MOVED message, which announces a server's new address. Returns false if the
  * message is malformed. */
 MUST_USE bool peer_on_moved_message(struct server *s, struct server_id from, struct bytes body);

@@ -5,7 +5,7 @@
  *    RELAY body: u8 kind, u32 from, u32 to, u64 tunnel, u64 offset, bytes (DATA only) */
 #include <stdio.h>
 
-#include "context/scan_pause.h"
+#include "context/peer_scan_interval.h"
 #include "peer/events.h"
 #include "peer/peer_state.h"
 

@@ -11,7 +11,7 @@
 #pragma once
 
 #include "base/glob.h"
-#include "pubsub/subscriptions.h"
+#include "pubsub/channel_table.h"
 
 struct client_ctx;
 struct server;

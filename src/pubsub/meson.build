@@ -8,7 +8,7 @@ core_sources += files(
     'notify.c',
     'peer_messages.c',
     'pubsub.c',
-    'subscriptions.c',
+    'channel_table.c',
     'sync.c',
     'tracking.c',
 )

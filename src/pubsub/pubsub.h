@@ -19,8 +19,8 @@
  *       after the confirmation. */
 #pragma once
 
+#include "pubsub/channel_table.h"
 #include "pubsub/match_queue.h"
-#include "pubsub/subscriptions.h"
 #include "pubsub/tracking.h"
 
 /* One subscription of one client. */

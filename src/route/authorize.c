@@ -8,8 +8,8 @@
 #include "base/hash.h"
 #include "context/audit.h"
 #include "context/users_check.h"
-#include "route/request_run.h"
-#include "route/request_wait.h"
+#include "route/request/request_eval.h"
+#include "route/request/request_state.h"
 
 enum { CACHED_USERS = 64 };
 

@@ -33,7 +33,7 @@
 #include "base/text.h"
 #include "meta/pattern.h"
 #include "route/authorize.h"
-#include "route/cutover.h"
+#include "route/reshard/cutover.h"
 #include "route/slot_set.h"
 #include "shard/keyspace_error.h"
 

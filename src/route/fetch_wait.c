@@ -2,8 +2,8 @@
 /* Makes requests wait for fetches, and starts the fetches of a pipeline. See fetch_wait.h. */
 #include "route/fetch_wait.h"
 
-#include "route/request_queue.h"
-#include "route/request_run.h"
+#include "route/request/request_eval.h"
+#include "route/request/request_queue.h"
 #include "shard/fetch.h"
 
 enum { PREFETCH_REQUESTS_MAX = 1024 };

@@ -6,7 +6,7 @@
  * FETCH_ROUNDS_MAX fetches, is evaluated with blocking reads instead of failing. */
 #pragma once
 
-#include "route/request.h"
+#include "route/request/request.h"
 #include "store/fetch.h"
 
 /* Returns whether `r` must keep waiting for its fetch. */

@@ -3,8 +3,8 @@
 #include "route/nearby.h"
 
 #include "route/outage.h"
-#include "route/request_internal.h"
-#include "route/request_run.h"
+#include "route/request/request_eval.h"
+#include "route/request/request_internal.h"
 #include "route/route.h"
 
 enum {

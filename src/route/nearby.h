@@ -19,7 +19,7 @@
  *      from a distant target, so its requests periodically wait for the earlier ones. */
 #pragma once
 
-#include "route/request_queue.h"
+#include "route/request/request_queue.h"
 
 /* The term in a request for a nearby replica. No leader has this term. */
 #define NEARBY_TERM UINT64_MAX

@@ -4,7 +4,7 @@
 #include "route/paxos_wait.h"
 
 #include "route/outage.h"
-#include "route/request_queue.h"
+#include "route/request/request_queue.h"
 
 enum { RETRIES_MAX = 8 };
 

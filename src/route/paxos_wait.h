@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Keeps contention for a hash slot in MODE paxos from turning into errors.
  *
- * Servers own a contended slot in turn (replication/paxos/turns.c), so a request can wait
+ * Servers own a contended slot in turn (replication/paxos/round_robin.c), so a request can wait
  * for one turn of every other replica, and each request of a pipeline can wait that long
  * again. While a majority is reachable, a request's timeout therefore starts only when the
  * previous request of its connection has been executed.
@@ -11,7 +11,7 @@
  * sent further commands, which must not take effect before the write. */
 #pragma once
 
-#include "route/request.h"
+#include "route/request/request.h"
 
 /* Returns the time to add to a timeout for the turns of the other replicas. */
 static inline uint64_t paxos_wait_extra_timeout_ns(const struct server *s)

@@ -362,7 +362,7 @@ void client_schedule_flush(struct server *s, struct client_ctx *c);
  * parsing is still paused then. */
 void client_schedule_parse(struct server *s, struct client_ctx *c);
 
-/* ---- seen.c ---- */
+/* ---- client_positions.c ---- */
 /* Records that the client has observed the log position `seen` in `group`. `wrote` is true if the
  * command may have written. */
 void client_record_position(struct client_ctx *c, struct group_id group,

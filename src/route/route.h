@@ -15,15 +15,15 @@
  *    stats/calls.h       command statistics and latency */
 #pragma once
 
+#include "route/backpressure/client_memory.h"
+#include "route/backpressure/disk_state.h"
+#include "route/backpressure/reply_flow.h"
+#include "route/backpressure/throttle.h"
 #include "route/blocking/blocked.h"
-#include "route/client_memory.h"
 #include "route/departure.h"
-#include "route/disk_state.h"
-#include "route/reply_flow.h"
-#include "route/request_queue.h"
+#include "route/request/request_queue.h"
 #include "route/stats/calls.h"
 #include "route/task.h"
-#include "route/throttle.h"
 
 struct gather;
 struct digest_job;

@@ -3,7 +3,7 @@
  * scripts that its own clients have sent. Before forwarding the first request that names
  * a script, a server sends the script to the leader on the same connection. */
 #include "base/hash.h"
-#include "route/request_txn.h"
+#include "route/request/request_txn.h"
 #include "script/cache.h"
 
 enum {

@@ -2,7 +2,7 @@
 /* Runs tasks, which are commands that need several requests or must wait. See task.h. */
 #include "route/task.h"
 
-#include "route/reroute.h"
+#include "route/reshard/reroute.h"
 
 enum { SCAN_STEPS_PER_ITERATION = 16 };
 

@@ -38,7 +38,7 @@
  *       loop. */
 #pragma once
 
-#include "route/request.h"
+#include "route/request/request.h"
 
 struct task;
 

@@ -2,8 +2,8 @@
 /* Makes a request wait while a large value is verified. See value_wait.h. */
 #include "route/value_wait.h"
 
-#include "route/reply_flow.h"
-#include "route/request_internal.h"
+#include "route/backpressure/reply_flow.h"
+#include "route/request/request_internal.h"
 
 bool value_wait_continue(struct server *s, struct group_state *gs, struct request *r)
 {

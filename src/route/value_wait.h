@@ -8,7 +8,7 @@
  * the request timeout. */
 #pragma once
 
-#include "route/request.h"
+#include "route/request/request.h"
 #include "store/disk/verification.h"
 
 /* Returns whether the request has a verification that has not ended. */

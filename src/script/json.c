@@ -10,8 +10,8 @@
 #include <string.h>
 
 #include "base/bytes.h"
-#include "script/output.h"
 #include "script/sandbox.h"
+#include "script/string_builder.h"
 
 enum { BYTES_PER_STEP = 8, STEPS_PER_VALUE = 16 };
 

@@ -7,7 +7,7 @@ core_sources += files(
     'merge.c',
     'meter.c',
     'msgpack.c',
-    'output.c',
+    'string_builder.c',
     'pattern.c',
     'sandbox.c',
     'shebang.c',

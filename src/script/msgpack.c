@@ -6,8 +6,8 @@
 #include <math.h>
 
 #include "base/bytes.h"
-#include "script/output.h"
 #include "script/sandbox.h"
+#include "script/string_builder.h"
 
 enum { NESTED_MAX = 16, BYTES_PER_STEP = 8, STEPS_PER_VALUE = 8 };
 

@@ -5,8 +5,8 @@
 #include <lauxlib.h>
 
 #include "base/bytes.h"
-#include "script/output.h"
 #include "script/sandbox.h"
+#include "script/string_builder.h"
 
 enum { INTEGER_BYTES_MAX = 32, BYTES_PER_STEP = 8, STEPS_PER_LETTER = 4 };
 

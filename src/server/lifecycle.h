@@ -7,7 +7,7 @@
 #pragma once
 
 #include "client/client.h"
-#include "server/engine_care.h"
+#include "server/engine_maintenance.h"
 #include "server/evict_balance.h"
 #include "server/evict_memory.h"
 
@@ -59,7 +59,7 @@ struct lifecycle {
  * finished log reads to their groups. */
 void server_process_wal_output(struct server *s, const struct wal_out *out);
 
-/* ---- start.c ---- */
+/* ---- startup.c ---- */
 /* Loads or creates this server's identity (cluster id, server id and name). Then starts
  * opening the write-ahead log or joining a cluster. */
 void startup_begin(struct server *s);
@@ -87,7 +87,7 @@ bool identity_is_save_job(const struct server *s, const struct kv_job *job);
  * finished. `error` is 0 or an errno value. */
 void startup_on_identity_saved(struct server *s, int error);
 
-/* ---- stop.c ---- */
+/* ---- shutdown.c ---- */
 /* A stopping server exits only after it has had no forwarded request for at least this
  * long. */
 enum { STOP_QUIET_MS = 50 };

@@ -1,6 +1,6 @@
 core_sources += files(
     'access_reports.c',
-    'engine_care.c',
+    'engine_maintenance.c',
     'evict_balance.c',
     'evict_memory.c',
     'lost_disk.c',
@@ -10,6 +10,6 @@ core_sources += files(
     'role_log.c',
     'server.c',
     'stage.c',
-    'start.c',
-    'stop.c',
+    'startup.c',
+    'shutdown.c',
 )

@@ -18,7 +18,7 @@
  * An interrupted recovery can be run again. */
 #include "base/file_error.h"
 #include "context/out_of_space.h"
-#include "meta/former.h"
+#include "meta/former_shard.h"
 #include "meta/region_option.h"
 #include "meta/reshard.h"
 #include "meta/reshard_change.h"

@@ -2,7 +2,7 @@
 /* Detects, formats and rate limits the log lines about Raft role changes. */
 #include "server/role_log.h"
 
-#include "admin/status.h"
+#include "admin/status/status.h"
 #include "server/lifecycle.h"
 
 enum {

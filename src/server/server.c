@@ -8,7 +8,7 @@
 #include <stdio.h>
 
 #include "admin/scrub.h"
-#include "admin/status.h"
+#include "admin/status/status.h"
 #include "base/file_error.h"
 #include "base/temporary.h"
 #include "client/auth.h"
@@ -21,7 +21,7 @@
 #include "controller/reshard/sender.h"
 #include "feed/feed.h"
 #include "peer/clock.h"
-#include "peer/clocks.h"
+#include "peer/clock_sync.h"
 #include "peer/idle_heartbeat.h"
 #include "route/outage.h"
 #include "script/cache.h"
@@ -30,7 +30,7 @@
 #include "server/lifecycle.h"
 #include "server/multi_budget.h"
 #include "server/role_log.h"
-#include "txn/transact.h"
+#include "txn/coordinator.h"
 
 enum {
     /* After a storage job has failed for lack of disk space, the store has priority over
@@ -974,7 +974,7 @@ void server_check_invariants(const struct server *s)
         if (gs->shard != NULL) idle_heartbeat_verify(s, gs);
         request_queues_verify(gs);
         for (const struct request *r = gs->route->replica_waits; r != NULL; r = r->next)
-            /* Every waiting request has a timeout (invariant R1 in route/request.h). */
+            /* Every waiting request has a timeout (invariant R1 in route/request/request.h). */
             check(r->timer.position != 0);
     }
     if (s->wal != NULL) wal_verify(s->wal);

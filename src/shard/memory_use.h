@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Reports and reduces the memory that a shard replica uses. The server's write throttle
- * (route/throttle.h) calls these functions. */
+ * (route/backpressure/throttle.h) calls these functions. */
 #pragma once
 
 #include "shard/shard.h"

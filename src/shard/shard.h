@@ -90,7 +90,7 @@ enum shard_condition_state {
     CONDITION_DISCARDED, /* MODE paxos: the write is known to have had no effect. */
 };
 
-/* The state of the server's memory (route/throttle.h). */
+/* The state of the server's memory (route/backpressure/throttle.h). */
 enum shard_pressure {
     PRESSURE_FULL = 1 << 0,              /* Refuse the commands that may add data. */
     PRESSURE_DELAYS_GROWTH = 1 << 1,     /* The commands that may add data wait. */
@@ -304,7 +304,7 @@ struct shard;
 struct store_export;
 
 /* A group id with this bit set names the temporary store in which a MODE multi replica
- * merges its data with another replica's full state (multi/site_state.c). No real group
+ * merges its data with another replica's full state (multi/site_transfer.c). No real group
  * has such an id. */
 #define SHARD_GROUP_TEMPORARY UINT32_C(0x80000000)
 
@@ -517,7 +517,7 @@ bool shard_has_request_id(const struct shard *s, struct bytes request_id);
 
 /* Sets what reads on a follower see from now on. Normally that is the applied state. With
  * READ_ANY under ACK async, reads also see the uncommitted entries that the leader has
- * sent (received.c). */
+ * sent (uncommitted_reads.c). */
 void shard_set_read_visibility(struct shard *s, enum policy_read read);
 /* Returns the last log index that reads on this follower see. */
 struct log_index shard_visible_index(const struct shard *s);
@@ -565,7 +565,7 @@ struct shard_position shard_position_at(const struct shard *s, struct log_index 
 enum shard_position_state shard_check_position(const struct shard *s,
                                                const struct shard_position *p);
 
-/* ---- closed prefixes (close.c) ----
+/* ---- closed prefixes (closed_prefix.c) ----
  *
  * Creating a keyspace takes a key prefix away from the `default` keyspace, and dropping
  * it gives the prefix back. Servers learn of the change at different times. So a shard
@@ -789,7 +789,7 @@ bool shard_owns_job(const struct shard *s, const struct kv_job *job);
 void shard_on_entries_loaded(struct shard *s, const struct wal_read_result *done,
                              struct instant now);
 /* Requests a membership change. If the change removes this leader, the leader first logs
- * the locks' remaining times (txn/lock_carry.c), and shard_raft_status() reports
+ * the locks' remaining times (txn/lock_handoff.c), and shard_raft_status() reports
  * `transferring` meanwhile. The caller must then request the change again. */
 void shard_change_config(struct shard *s, const struct raft_config *next, struct instant now);
 /* Transfers leadership to `to` after logging the locks' remaining times. If `to` is 0,

@@ -5,7 +5,7 @@
 #include "shard/shard_state.h"
 #include "shard/txn/txn.h"
 
-/* ---- close.c ---- */
+/* ---- closed_prefix.c ---- */
 /* Rebuilds the in-memory set of the key prefixes that the shard refuses, after the
  * store's contents were replaced. */
 void closed_prefix_rebuild(struct shard *s);
@@ -127,7 +127,7 @@ void checkpoint_on_job_done(struct shard *s, int error);
 /* Returns the index up to which the log may be truncated. */
 struct log_index shard_log_truncation_limit(const struct shard *s);
 
-/* ---- transfer.c ---- */
+/* ---- snapshot_transfer.c ---- */
 /* Starts to send a snapshot to a follower, after writing a checkpoint if none exists. */
 void transfer_start_sending(struct shard *s, struct server_id to);
 /* Starts the snapshot transfers to followers that were waiting for a checkpoint to be
@@ -448,7 +448,7 @@ void lock_run_command(void *ctx, const struct command_call *call);
 bool lock_emit_remaining_times(struct shard *s, struct key_position *place, uint32_t *skip,
                                uint32_t locks_max);
 
-/* ---- txn/lock_carry.c ---- */
+/* ---- txn/lock_handoff.c ---- */
 /* Returns true if a leadership transfer to `to` must wait until this leader has logged
  * how much time each lock (LOCK ACQUIRE) has left. The shard then starts the transfer by
  * itself. */
@@ -464,7 +464,7 @@ void lock_handoff_on_iteration(struct shard *s);
  * logging the remaining times of its locks. */
 struct instant lock_handoff_wake_time(const struct shard *s);
 
-/* ---- received.c ---- */
+/* ---- uncommitted_reads.c ---- */
 /* Drops the uncommitted entries that this follower has made visible to reads. */
 void uncommitted_drop_entries(struct shard *s);
 /* If there is a new leader, drops the previous leader's uncommitted entries that this
@@ -488,6 +488,6 @@ bool apply_is_large_entry(const struct shard *s, const struct raft_entry *entry)
  * (m->next) are durable. */
 void shard_queue_message(struct shard *s, const struct raft_msg *m);
 
-/* ---- counts.c ---- */
+/* ---- election_counts.c ---- */
 /* Counts the elections and leader changes since the last call. */
 void counts_on_role_change(struct shard *s, const struct raft_info *info);

@@ -77,7 +77,7 @@ struct incoming_snapshot {
     bool is_complete;
 };
 
-/* The uncommitted entries that a follower shows to READ any clients (received.c). */
+/* The uncommitted entries that a follower shows to READ any clients (uncommitted_reads.c). */
 struct shard_uncommitted {
     struct term term; /* Term of the leader that sent the uncommitted entries. */
     /* Last entry that reads can see. If not above shard.applied, reads see no uncommitted
@@ -119,7 +119,7 @@ struct applied_samples {
 };
 
 /* The progress of logging each lock's remaining time before a leadership transfer
- * (txn/lock_carry.c). */
+ * (txn/lock_handoff.c). */
 struct lock_handoff {
     bool active;
     /* A leader transfer starts once the remaining times of all locks are logged. */
@@ -206,7 +206,7 @@ enum shard_job_kind {
     SHARD_JOB_INSTALL,
     SHARD_JOB_DIGEST,
     SHARD_JOB_SWEEP,
-    SHARD_JOB_STATE_TRANSFER, /* MODE multi only (multi/site_state.c). */
+    SHARD_JOB_STATE_TRANSFER, /* MODE multi only (multi/site_transfer.c). */
 };
 
 struct shard {
@@ -299,7 +299,7 @@ struct shard {
     /* Replies that depend only on log entries up to this index may be sent to clients.
      * This is normally the last entry that is committed and applied. */
     struct log_index acked;
-    /* Hashes of the key prefixes that the shard refuses or once refused (close.c). */
+    /* Hashes of the key prefixes that the shard refuses or once refused (closed_prefix.c). */
     struct hmap maybe_closed;
     /* Two samples of the applied index for shard_key_unchanged_ns(). The second is at least
      * UNCHANGED_MS newer than the first. */

@@ -18,7 +18,7 @@
 #include "base/hash.h"
 #include "base/temporary.h"
 #include "data/collection/collection.h"
-#include "store/multi/cells.h"
+#include "store/multi/cell_decoder.h"
 #include "store/quarantine.h"
 
 /* The stored item that the job is currently adding to the digest. */

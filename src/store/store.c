@@ -8,7 +8,7 @@
 #include "base/check.h"
 #include "base/temporary.h"
 #include "data/multi/crdt_collection.h"
-#include "store/last_place.h"
+#include "store/last_lookup.h"
 #include "store/lost_ranges.h"
 #include "store/memory/page_probe.h"
 #include "store/memory/page_undo.h"

@@ -44,10 +44,10 @@
 
 #include "base/buf.h"
 #include "store/disk/checkpoint_reader.h"
-#include "store/memory/index.h"
+#include "store/memory/free_lists.h"
+#include "store/memory/hash_index.h"
 #include "store/memory/memtable.h"
 #include "store/memory/overlay.h"
-#include "store/memory/spare.h"
 #include "store/store.h"
 #include "tree/tree.h"
 

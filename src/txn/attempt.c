@@ -150,7 +150,7 @@ void attempt_send_request(struct server *s, struct txn_coordinator *x, uint32_t 
 }
 
 /* Records the current leader term of each shard. Every PREPARE must name a term that was
- * known before the attempt's first PREPARE was sent (X1 in transact.h). Returns false if
+ * known before the attempt's first PREPARE was sent (X1 in coordinator.h). Returns false if
  * a leader is unknown. */
 static bool record_leader_terms(struct server *s, struct txn_coordinator *x, struct txn_round *c)
 {

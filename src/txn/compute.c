@@ -4,9 +4,9 @@
 #include "txn/compute.h"
 
 #include "base/text.h"
+#include "data/rdb/decoder.h"
 #include "data/rdb/txdump.h"
-#include "data/rdb/undump.h"
-#include "store/workbench.h"
+#include "store/scratch_store.h"
 #include "txn/move.h"
 
 /* Returns whether the command's destination is also a source and keeps its TTL. */

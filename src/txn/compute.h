@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Plans commands that compute one result from values in several shards, such as SINTER,
  * ZUNIONSTORE, BITOP and PFCOUNT. The coordinator fetches the sources (data/rdb/txdump.h)
- * and runs the ordinary command on those copies (store/workbench.h). A result that must
+ * and runs the ordinary command on those copies (store/scratch_store.h). A result that must
  * be stored is written with RESTORE, and the plan then depends on the fetched values
  * (plan.h).
  *

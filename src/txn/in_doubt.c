@@ -17,10 +17,10 @@
  * The sweep also ends the reservations of failed coordinators. */
 #include <stdlib.h>
 
-#include "route/request_wait.h"
+#include "route/request/request_state.h"
 #include "route/route.h"
 #include "shard/txn/reservation.h"
-#include "txn/transact.h"
+#include "txn/coordinator.h"
 
 enum {
     /* Maximum number of transactions in one status request to another shard. */

@@ -7,6 +7,6 @@ core_sources += files(
     'reserve.c',
     'round.c',
     'streams.c',
-    'take.c',
-    'transact.c',
+    'pop.c',
+    'coordinator.c',
 )

@@ -5,7 +5,7 @@
 
 #include "base/text.h"
 #include "data/keys/database.h"
-#include "data/rdb/undump.h"
+#include "data/rdb/decoder.h"
 
 bool move_handles_command(const struct command *c)
 {

@@ -11,8 +11,8 @@
 #include "route/route.h"
 #include "txn/compute.h"
 #include "txn/move.h"
+#include "txn/pop.h"
 #include "txn/streams.h"
-#include "txn/take.h"
 
 struct expected_reply {            /* A reply that the plan expects from a shard. */
     uint32_t client_command_index; /* The index of the client command that depends on the reply. */

@@ -5,12 +5,12 @@
  *      struct txn_plan *p = txn_plan_new(s, client, exec);
  *      ... append the client's commands and watches to p->commands and p->watches
  *      enum error_code error = txn_plan_build(p, client);
- *      txn_coordinate(s, client, p);                             see transact.h
+ *      txn_coordinate(s, client, p);                             see coordinator.h
  *
  * Commands such as MGET, MSET and DEL are split key by key, and the shards' replies are
  * joined into one reply.
  *
- * Other commands write to one shard based on data in another (move.h, take.h, compute.h),
+ * Other commands write to one shard based on data in another (move.h, pop.h, compute.h),
  * which earlier commands of the EXEC may have changed. Such a plan "depends on" the
  * replies to some of its own commands. The expected replies are sent with each part, and
  * a shard refuses its part if a reply differs. The plan then learns the actual reply and
@@ -20,7 +20,7 @@
  * Each shard gets fewer than FORWARD_COMMANDS_MAX commands. */
 #pragma once
 
-#include "route/request_txn.h"
+#include "route/request/request_txn.h"
 
 enum { PLAN_ELEMENTS_MAX = 5000000 };
 
@@ -167,7 +167,7 @@ bool txn_plan_learn_replies(struct txn_plan *p, uint32_t part, struct bytes repl
 MUST_USE bool txn_plan_join_replies(const struct txn_plan *p, const struct bytes *replies,
                                     struct buf *out);
 
-/* ---- helpers for the planners in move.c, take.c, streams.c and compute.c ---- */
+/* ---- helpers for the planners in move.c, pop.c, streams.c and compute.c ---- */
 
 struct plan_client_command { /* One command of the client. */
     const struct command *command;

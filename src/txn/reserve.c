@@ -4,9 +4,9 @@
 
 #include <stdlib.h>
 
-#include "route/request_wait.h"
+#include "route/request/request_state.h"
 #include "route/route.h"
-#include "txn/transact.h"
+#include "txn/coordinator.h"
 
 enum {
     BATCH_GROWTH = 4,

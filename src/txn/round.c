@@ -2,7 +2,7 @@
 /* Collects the votes of a round, and sends the decision to the shards. */
 #include "txn/round.h"
 
-#include "route/request_wait.h"
+#include "route/request/request_state.h"
 
 static size_t round_size(const struct txn_round *c)
 {
@@ -55,7 +55,7 @@ static bool is_vote_uncertain(const struct txn_participant *c)
 
 /* Sends the decision to one shard, for an attempt that the transaction has abandoned. A
  * shard whose vote is unknown may have prepared. It gets TXN_IN_DOUBT, which makes it ask the
- * other shards for the outcome (X2 in transact.h). */
+ * other shards for the outcome (X2 in coordinator.h). */
 static void send_decision(struct server *s, const struct txn_round *c,
                           const struct txn_participant *participant)
 {

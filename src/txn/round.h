@@ -4,7 +4,7 @@
  * still needs the decision. */
 #pragma once
 
-#include "txn/transact.h"
+#include "txn/coordinator.h"
 
 struct txn_participant {
     struct txn_round *round;
@@ -63,7 +63,7 @@ void round_detach(struct server *s, struct txn_round *c, enum txn_decision end);
 const struct txn_participant *round_next_participant(const struct txn_round *c);
 /* Returns the combined result of the shards' votes in one attempt. For ROUND_NO, sets
  * `refuser` to the entry of the refusing shard. A refusal takes precedence over an unknown
- * vote, because it guarantees that the transaction cannot commit (X2 in transact.h). */
+ * vote, because it guarantees that the transaction cannot commit (X2 in coordinator.h). */
 enum round_result round_tally_votes(const struct txn_round *c,
                                     const struct txn_participant **refuser);
 /* Returns whether the shard has voted yes. */

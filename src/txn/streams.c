@@ -2,7 +2,7 @@
 /* Plans XREAD and XREADGROUP across shards as one read per stream. */
 #include "txn/streams.h"
 
-#include "store/workbench.h"
+#include "store/scratch_store.h"
 
 bool streams_handles_command(const struct command *c)
 {

@@ -118,8 +118,8 @@ enum message_kind {
     /* One heartbeat for all idle Raft groups that the sender leads
      * (src/peer/idle_heartbeat.c). */
     MESSAGE_IDLE,
-    MESSAGE_MOVED, /* A server's new address (src/peer/moved.c). */
-    /* The sender's clock readings (src/peer/clocks.c). Since feature level 2. */
+    MESSAGE_MOVED, /* A server's new address (src/peer/address_change.c). */
+    /* The sender's clock readings (src/peer/clock_sync.c). Since feature level 2. */
     MESSAGE_CLOCK,
     /* Replication in MODE multi (src/replication/multi/causal.h) and MODE paxos. Since
      * feature level 3. */
@@ -145,7 +145,7 @@ enum message_kind {
     /* Asks or reports whether a replica has received a given write
      * (src/route/replica_count.h). Since feature level 4. */
     MESSAGE_COPIES,
-    /* The sender is short of memory (src/route/throttle.h). Since feature level 4. */
+    /* The sender is short of memory (src/route/backpressure/throttle.h). Since feature level 4. */
     MESSAGE_THROTTLE,
     /* The groups whose data waits for a slow link (src/peer/backlog.c). Since feature
      * level 4. */
@@ -293,8 +293,8 @@ enum forward_kind {
      * meta_command.h. */
     FORWARD_META,
     FORWARD_TRANSFER_LEADER, /* Transfer the leadership of the group. */
-    /* The next four kinds implement cross-shard transactions (route/request_txn.h). Since feature
-     * level 3. */
+    /* The next four kinds implement cross-shard transactions (route/request/request_txn.h). Since
+     * feature level 3. */
     FORWARD_PREPARE,
     FORWARD_RESOLVE,
     FORWARD_TXN_STATUS,
@@ -303,7 +303,7 @@ enum forward_kind {
      * 3. */
     FORWARD_BLOCK,
     /* Confirm a client's positions in the sources of a resharding
-     * (route/source_positions.h). Since feature level 4. */
+     * (route/reshard/source_positions.h). Since feature level 4. */
     FORWARD_POSITIONS,
     FORWARD_KIND_END,
 };
@@ -334,7 +334,7 @@ struct forward_position {
     bool is_committed;
 };
 
-/* Flow control for the reply to a forwarded request (route/reply_flow.h). Zeroed below
+/* Flow control for the reply to a forwarded request (route/backpressure/reply_flow.h). Zeroed below
  * feature level 4, and for a request that belongs to no client. */
 struct forward_flow {
     /* The reply limit: 0 for none, 1 to 14 for 1 KiB to 8 MiB, or FORWARD_UNLIMITED. */
@@ -373,7 +373,7 @@ struct forward {
     bool no_touch;  /* The client has sent CLIENT NO-TOUCH ON. Since feature level 4. */
     bool is_import; /* The client has sent CLIENT IMPORT ON. Since feature level 4. */
     /* For commands that visit every shard, such as FLUSHALL: the round of the newest ADOPT
-     * cutover that the sender knows, or 0 (route/cutover.h). Since feature level 4. */
+     * cutover that the sender knows, or 0 (route/reshard/cutover.h). Since feature level 4. */
     uint64_t adoption_round;
     uint32_t n_watches, n_commands;
     struct cursor watches;  /* The encoded watched keys; read with forward_next_watch(). */

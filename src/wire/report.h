@@ -72,7 +72,7 @@ enum report_kind {
     REPORT_DIGESTS,
     REPORT_GET_STATUS,
     REPORT_STATUS, /* The sender's statistics and its replicas. */
-    /* admin/event_exchange.c explains the next three kinds. Their id is 0. */
+    /* admin/status/event_exchange.c explains the next three kinds. Their id is 0. */
     REPORT_EVENTS,
     REPORT_GET_HISTORY,
     REPORT_HISTORY,

@@ -14,7 +14,7 @@
 
 #include "data/mirror_effects.h"
 #include "mem_test_alloc.h"
-#include "store/workbench.h"
+#include "store/scratch_store.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

@@ -4,7 +4,7 @@
  * that the server can parse, or must be empty after an error. */
 #include <stdlib.h>
 
-#include "cli/migrate/convert_state.h"
+#include "cli/migrate/convert/convert_state.h"
 #include "host/config/config_parse.h"
 #include "memory_file.h"
 

@@ -5,7 +5,7 @@
  * another replica. A bulk write is followed by a cell. */
 #include <stdint.h>
 
-#include "crdt/mass.h"
+#include "crdt/bulk_write.h"
 #include "mem_test_alloc.h"
 
 enum { VECTOR, COUNTER, REG, REG_LWW, CELL, CELL_LWW, BULK, N_KINDS };

@@ -3,7 +3,7 @@
  * and seeds the choice of split points. The rest is the data from a client. Receiving and
  * sending in pieces must give the same responses as receiving everything in one read. */
 #include "base/prng.h"
-#include "http/rig.h"
+#include "http/fixture.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

@@ -4,7 +4,7 @@
  * from accepted summaries are decoded too. */
 #include "base/check.h"
 #include "mem_test_alloc.h"
-#include "shard/catch_up/channel.h"
+#include "shard/catch_up/duplex.h"
 #include "shard/catch_up/ranges.h"
 
 enum { N_RECORDS = 32, RANGE_BYTES = 16 };

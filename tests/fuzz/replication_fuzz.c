@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Fuzzes the decoder of a Redis master's replication stream. The events, the snapshot and
  * the commands must not depend on how the input is split into reads. */
-#include "cli/migrate/stream.h"
+#include "cli/migrate/psync_decoder.h"
 #include "mem_test_alloc.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

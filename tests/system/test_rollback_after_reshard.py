@@ -7,7 +7,7 @@ from load import rolled_back
 from test_primary import acked_alone, with_primary
 from test_status_api import wait_event
 
-FORMER_RESHARDINGS_MAX = 16  # See src/meta/former.h.
+FORMER_RESHARDINGS_MAX = 16  # See src/meta/former_shard.h.
 
 
 @pytest.mark.parametrize("failover", ["manual", pytest.param("auto", marks=pytest.mark.long)])

@@ -3,7 +3,7 @@
 #include "cli/archive/catalog.h"
 
 #include "base/hash.h"
-#include "cli/feed/names.h"
+#include "cli/feed/parse.h"
 
 struct archive_catalog catalog_new(struct mem *mem)
 {

@@ -10,7 +10,7 @@
 #include "cli/archive/generation.h"
 #include "cli/backup/backup_dir.h"
 #include "cli/cli.h"
-#include "cli/migrate/export_dir.h"
+#include "cli/migrate/export/export_dir.h"
 
 struct archive_extraction {
     int64_t time_ms;      /* The point in time. */

@@ -10,7 +10,7 @@
 #include <unistd.h>
 
 #include "base/hash.h"
-#include "cli/link.h"
+#include "cli/cluster_link.h"
 
 enum {
     SEGMENT_NAME_MAX = 32,

@@ -7,7 +7,7 @@
 
 #include "base/hash.h"
 #include "base/text.h"
-#include "cli/feed/names.h"
+#include "cli/feed/parse.h"
 
 enum {
     /* Each step of a round may have to wait for the end of a blocked XREAD. */

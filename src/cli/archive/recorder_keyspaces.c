@@ -5,7 +5,7 @@
 
 #include "base/hash.h"
 #include "cli/archive/recorder.h"
-#include "cli/feed/names.h"
+#include "cli/feed/parse.h"
 
 enum { POLICY_REFRESH_INTERVAL_MS = 10000 };
 

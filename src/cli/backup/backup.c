@@ -3,7 +3,7 @@
  * BACKUP NEXT), validates the stream and writes it to the backup directory.
  *
  * Shards that can share a transaction are backed up as one set. Their snapshots are all
- * taken before the first is read (see holds.h), so losing any of their leaders restarts
+ * taken before the first is read (see snapshot_set.h), so losing any of their leaders restarts
  * the whole set. MODE multi and MODE paxos shards are backed up one at a time, and a
  * failure restarts only that shard.
  *
@@ -20,8 +20,8 @@
 #include "cli/archive/archive.h"
 #include "cli/archive/directory.h"
 #include "cli/backup/backup_dir.h"
-#include "cli/backup/holds.h"
 #include "cli/backup/metadata.h"
+#include "cli/backup/snapshot_set.h"
 #include "cli/progress.h"
 #include "cli/units.h"
 #include "host/os/clock.h"

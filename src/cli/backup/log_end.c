@@ -33,7 +33,7 @@ static void make_key_in_shard(const struct resp_value *row, const char *prefix,
 }
 
 /* Reads the log index of `shard` from a session token that has a position for only that
- * shard. Returns false for any other token. client/token.c defines the format. */
+ * shard. Returns false for any other token. client/session_token.c defines the format. */
 static bool decode_session_token(struct bytes token, int64_t shard, int64_t *index)
 {
     struct cursor in = cursor_of(token);

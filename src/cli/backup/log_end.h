@@ -8,7 +8,7 @@
  * supports both commands. */
 #pragma once
 
-#include "cli/link.h"
+#include "cli/cluster_link.h"
 
 /* Sets *index to the last log index of the shard that `row` of SHARD LIST describes.
  * Returns false if the leader does not reply; link->error then has the reason. */

@@ -4,7 +4,7 @@
  * failure, functions return false and set the link's `error`. */
 #pragma once
 
-#include "cli/link.h"
+#include "cli/cluster_link.h"
 
 /* Appends the cluster's FUNCTION DUMP to `dump`. Appends nothing if there are no
  * libraries, or if the server is too old to support functions. */

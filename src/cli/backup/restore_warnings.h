@@ -3,7 +3,7 @@
  * them. Each function prints its warnings, and returns whether there were any. */
 #pragma once
 
-#include "cli/link.h"
+#include "cli/cluster_link.h"
 
 /* Warns if keyspace number `keyspace` of the backup is restored into an existing keyspace
  * whose `policy` allows other regions, or is too small for the keys. */

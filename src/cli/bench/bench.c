@@ -15,7 +15,7 @@
 #include <unistd.h>
 
 #include "cli/bench/report.h"
-#include "cli/link.h"
+#include "cli/cluster_link.h"
 #include "cli/units.h"
 #include "host/os/clock.h"
 #include "host/os/memory.h"

@@ -1,10 +1,10 @@
 cli_sources += files(
     'bench.c',
-    'faults.c',
+    'error_counts.c',
     'histogram.c',
     'keys.c',
-    'plan.c',
-    'replies.c',
+    'options.c',
+    'reply_scanner.c',
     'report.c',
     'requests.c',
     'worker.c',

@@ -5,8 +5,8 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-#include "cli/grid.h"
-#include "cli/json.h"
+#include "cli/json_print.h"
+#include "cli/text_table.h"
 #include "cli/units.h"
 
 static const double ns_per_s = 1e9, ns_per_ms = 1e6, ns_per_us = 1e3;

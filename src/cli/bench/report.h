@@ -2,7 +2,7 @@
 /* Prints benchmark results as a table or as JSON. */
 #pragma once
 
-#include "cli/bench/plan.h"
+#include "cli/bench/options.h"
 #include "cli/bench/worker.h"
 
 /* The results for one keyspace. */

@@ -27,11 +27,11 @@
 #include <sys/socket.h>
 
 #include "base/buf.h"
-#include "cli/bench/faults.h"
+#include "cli/bench/error_counts.h"
 #include "cli/bench/histogram.h"
-#include "cli/bench/replies.h"
+#include "cli/bench/reply_scanner.h"
 #include "cli/bench/requests.h"
-#include "cli/client.h"
+#include "cli/resp_client.h"
 
 enum { WORKER_ERROR_MAX = 400 };
 

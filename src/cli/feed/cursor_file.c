@@ -13,7 +13,7 @@
 
 #include "base/buf.h"
 #include "base/hash.h"
-#include "cli/feed/names.h"
+#include "cli/feed/parse.h"
 #include "host/os/memory.h"
 
 #define MAGIC "sennit-feed-cursor"

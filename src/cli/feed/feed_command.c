@@ -11,7 +11,7 @@
 
 #include "cli/feed/cursor_file.h"
 #include "cli/feed/lines.h"
-#include "cli/feed/names.h"
+#include "cli/feed/parse.h"
 #include "cli/feed/streams.h"
 #include "host/os/memory.h"
 

@@ -7,7 +7,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "cli/feed/names.h"
+#include "cli/feed/parse.h"
 #include "cli/feed/streams.h"
 
 enum {

@@ -26,7 +26,7 @@
 
 #include <poll.h>
 
-#include "cli/link.h"
+#include "cli/cluster_link.h"
 
 enum { FEED_BLOCK_MS = 5000, FEED_XREAD_COUNT = 10000 };
 

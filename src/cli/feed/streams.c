@@ -7,7 +7,7 @@
 #include <stdlib.h>
 
 #include "base/buf.h"
-#include "cli/feed/names.h"
+#include "cli/feed/parse.h"
 #include "host/os/memory.h"
 
 char *feed_copy_text(struct bytes text)

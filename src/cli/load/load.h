@@ -16,7 +16,7 @@
  * immediately after a permanent error. */
 #pragma once
 
-#include "cli/link.h"
+#include "cli/cluster_link.h"
 #include "cli/progress.h"
 #include "data/backup_format.h"
 

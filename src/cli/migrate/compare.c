@@ -14,8 +14,8 @@
 
 #include "base/hash.h"
 #include "cli/backup/load.h"
-#include "cli/json.h"
-#include "cli/migrate/compare_read.h"
+#include "cli/json_print.h"
+#include "cli/migrate/fingerprint.h"
 #include "cli/migrate/import.h"
 #include "cli/migrate/source.h"
 #include "cli/migrate/target.h"

@@ -12,7 +12,7 @@
 #include "cli/migrate/follow_report.h"
 #include "cli/migrate/import.h"
 #include "cli/migrate/loader.h"
-#include "cli/migrate/stream.h"
+#include "cli/migrate/psync_decoder.h"
 #include "data/rdb/file.h"
 #include "host/os/memory.h"
 

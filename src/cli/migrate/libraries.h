@@ -3,7 +3,7 @@
  * and loads them. */
 #pragma once
 
-#include "cli/link.h"
+#include "cli/cluster_link.h"
 
 struct import_libraries {
     struct library_check *check;

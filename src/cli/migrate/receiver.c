@@ -14,8 +14,8 @@
 #include "base/file_error.h"
 #include "cli/migrate/follow_report.h"
 #include "cli/migrate/handshake.h"
+#include "cli/migrate/psync_decoder.h"
 #include "cli/migrate/spool.h"
-#include "cli/migrate/stream.h"
 
 enum {
     /* The interval of acknowledgements. After a diskless snapshot, Redis sends no command

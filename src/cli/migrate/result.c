@@ -2,8 +2,8 @@
 /* Prints the result of import_load_rdb() as a table or as JSON. */
 #include <stdio.h>
 
-#include "cli/grid.h"
 #include "cli/migrate/loader.h"
+#include "cli/text_table.h"
 #include "data/eval.h"
 
 static const enum item_type types[] = {ITEM_STRING, ITEM_HASH, ITEM_LIST,

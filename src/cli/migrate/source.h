@@ -6,7 +6,7 @@
  * server is escaped. Only source_print_error() prints it. */
 #pragma once
 
-#include "cli/migrate/apply.h"
+#include "cli/migrate/apply/apply.h"
 
 enum { SOURCE_ERROR_MAX = 1024, SOURCE_MASTERS_MAX = 256 };
 

@@ -8,7 +8,7 @@
  * "cache:". */
 #pragma once
 
-#include "cli/link.h"
+#include "cli/cluster_link.h"
 #include "cli/migrate/options.h"
 
 enum { N_TARGET_DATABASES = 16 };

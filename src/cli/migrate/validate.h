@@ -9,7 +9,7 @@
 #include "cli/migrate/capacity.h"
 #include "cli/migrate/libraries.h"
 #include "cli/migrate/loader.h"
-#include "cli/migrate/scan.h"
+#include "cli/migrate/rdb_scan.h"
 
 struct rdb_validation {
     /* The caller sets these fields. */

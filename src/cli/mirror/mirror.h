@@ -17,7 +17,7 @@
 #include <stdatomic.h>
 
 #include "base/buf.h"
-#include "cli/feed/names.h"
+#include "cli/feed/parse.h"
 #include "cli/feed/reader.h"
 #include "data/error_code.h"
 #include "data/mirror_cursor.h"

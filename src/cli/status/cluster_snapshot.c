@@ -205,7 +205,7 @@ struct snapshot_server *cluster_snapshot_find_server(const struct cluster_snapsh
  * replica of the meta shard, so a server that did not report on that replica counts as
  * disconnected, even if its peer connection is open.
  *
- * The comparison depends on the text that missing_row_reason() in admin/report.c
+ * The comparison depends on the text that missing_row_reason() in admin/replica_list.c
  * returns. */
 static void count_leaders_and_connected(struct cluster_snapshot *snap)
 {

@@ -13,14 +13,14 @@
  * All texts point into replies that the snapshot owns. */
 #pragma once
 
-#include "admin/health_summary.h"
-#include "cli/grid.h"
-#include "cli/link.h"
+#include "admin/health/health_summary.h"
+#include "cli/cluster_link.h"
 #include "cli/status/multi_status.h"
+#include "cli/text_table.h"
 
 enum { STATUS_TEXT_MAX = HEALTH_SUMMARY_MAX };
 
-/* The exit codes of `sennit status`. They equal the health levels in admin/health.h. */
+/* The exit codes of `sennit status`. They equal the health levels in admin/health/health.h. */
 enum status_exit_code {
     /* Every keyspace is writable and tolerates a server failure. */
     STATUS_HEALTHY = 0,

@@ -2,7 +2,7 @@
 /* Prints the data size, limit and evictions of each keyspace with MAXMEMORY or EVICT. */
 #include "cli/status/eviction_status.h"
 
-#include "cli/grid.h"
+#include "cli/text_table.h"
 #include "cli/units.h"
 
 /* Adds a cell with a size, which is empty if the size is unknown. */

@@ -2,7 +2,7 @@
 /* Prints the lag and the last contact of each keyspace that mirrors another cluster. */
 #include "cli/status/mirror_status.h"
 
-#include "cli/grid.h"
+#include "cli/text_table.h"
 #include "cli/units.h"
 
 /* An idle mirror records its contact every 5 seconds. */

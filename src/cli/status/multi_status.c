@@ -7,7 +7,7 @@
 #include <string.h>
 #include <time.h>
 
-#include "cli/json.h"
+#include "cli/json_print.h"
 #include "cli/units.h"
 #include "host/os/memory.h"
 

@@ -9,8 +9,8 @@
  * All texts point into the reply, which must outlive the summaries. */
 #pragma once
 
-#include "cli/client.h"
-#include "cli/grid.h"
+#include "cli/resp_client.h"
+#include "cli/text_table.h"
 
 /* Replication lag of at least this many milliseconds is shown as a problem. */
 enum { SITE_LAG_WARN_MS = 10000 };

@@ -12,9 +12,8 @@
 
 #include "base/text.h"
 #include "cli/cli.h"
-#include "cli/grid.h"
 #include "cli/hints.h"
-#include "cli/json.h"
+#include "cli/json_print.h"
 #include "cli/status/cluster_snapshot.h"
 #include "cli/status/eviction_status.h"
 #include "cli/status/mirror_status.h"
@@ -23,6 +22,7 @@
 #include "cli/status/reshard_status.h"
 #include "cli/status/secret_status.h"
 #include "cli/status/watch.h"
+#include "cli/text_table.h"
 #include "cli/units.h"
 
 enum {

@@ -4,7 +4,7 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "cli/link.h"
+#include "cli/cluster_link.h"
 #include "cli/up/up.h"
 #include "host/os/clock.h"
 

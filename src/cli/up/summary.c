@@ -5,8 +5,8 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "cli/grid.h"
 #include "cli/hints.h"
+#include "cli/text_table.h"
 #include "cli/up/up.h"
 #include "host/os/memory.h"
 

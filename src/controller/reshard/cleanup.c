@@ -3,7 +3,7 @@
  *
  * After ALTER ... SHARDS, the source deletes its data and waits until its transaction
  * records are gone, because other shards cannot query a dropped shard. The source then is a
- * former shard (meta/former.h), and reports when its log has become useless.
+ * former shard (meta/former_shard.h), and reports when its log has become useless.
  *
  * After ADOPT, the source is a shard of `default`. The source closes the prefix as for any
  * KEYSPACE CREATE, deletes its copies of the keys, and then removes the seal. The seal hides
@@ -11,7 +11,7 @@
  *
  * Every step can be repeated, so a new leader starts from the beginning. */
 #include "controller/reshard/control.h"
-#include "meta/former.h"
+#include "meta/former_shard.h"
 #include "meta/record.h"
 #include "meta/reshard.h"
 #include "shard/reshard/reshard.h"

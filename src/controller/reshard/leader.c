@@ -12,7 +12,7 @@
  *      shard's log, so a round is either abandoned or cut over, never both.
  *  L2  Timers only abandon, restart or cancel. A wrong clock cannot cause a cutover. */
 #include "controller/reshard/control.h"
-#include "meta/former.h"
+#include "meta/former_shard.h"
 #include "meta/reshard.h"
 #include "meta/reshard_change.h"
 

@@ -99,7 +99,7 @@ static uint64_t estimate_tree_bytes(const struct tree *t, uint64_t samples)
 {
     /* Estimated overhead per element: the element's length fields, and its share of the
      * tree's inner (non-leaf) pages. */
-    enum { BESIDE_BYTES = 4 };
+    enum { ELEMENT_OVERHEAD_BYTES = 4 };
     uint64_t sum = 0;
 
     if (samples > t->count) samples = t->count;
@@ -108,7 +108,8 @@ static uint64_t estimate_tree_bytes(const struct tree *t, uint64_t samples)
         struct tree_element element;
 
         tree_seek_rank(&w, t, i * t->count / samples);
-        if (tree_next(&w, &element)) sum += element.key.len + element.value.len + BESIDE_BYTES;
+        if (tree_next(&w, &element))
+            sum += element.key.len + element.value.len + ELEMENT_OVERHEAD_BYTES;
         tree_iter_close(&w);
     }
     return samples > 0 ? sum * t->count / samples : 0;
@@ -120,7 +121,7 @@ void eval_memory_usage(const struct command_call *call)
 {
     /* Bytes stored with each key besides its name and value: the position in the
      * iteration order, type, expiry time and log index of the last change. */
-    enum { BESIDE_BYTES = 64 };
+    enum { KEY_OVERHEAD_BYTES = 64 };
     struct elements e;
     struct item item;
     uint64_t samples;
@@ -135,5 +136,5 @@ void eval_memory_usage(const struct command_call *call)
         eval_charge_script_work(call, samples * EVAL_ELEMENT_BYTES);
         elements_close(&e);
     }
-    reply_int(call->reply, (int64_t)(call->args[2].len + bytes + BESIDE_BYTES));
+    reply_int(call->reply, (int64_t)(call->args[2].len + bytes + KEY_OVERHEAD_BYTES));
 }

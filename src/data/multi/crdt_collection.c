@@ -6,7 +6,7 @@
 #include <math.h>
 
 #include "base/check.h"
-#include "data/multi/crdt_mass.h"
+#include "data/multi/crdt_bulk.h"
 #include "data/multi/merged.h"
 
 enum { RESET_PART = 253 };

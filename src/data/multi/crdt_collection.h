@@ -58,7 +58,7 @@
  * parameter copy their results into that buffer. */
 #pragma once
 
-#include "crdt/mass.h"
+#include "crdt/bulk_write.h"
 #include "data/collection/collection.h"
 
 /* Maximum size of an element in bytes. Every replica may write the element concurrently,

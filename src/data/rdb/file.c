@@ -7,7 +7,7 @@
 
 #include "base/hash.h"
 #include "data/collection/elements.h"
-#include "data/rdb/undump.h"
+#include "data/rdb/decoder.h"
 #include "script/functions.h"
 
 enum {

@@ -3,8 +3,8 @@
  * of a large collection have the same form as those in a backup (stream_dump.h). */
 #include "data/rdb/key.h"
 
+#include "data/rdb/decoder.h"
 #include "data/rdb/stream_dump.h"
-#include "data/rdb/undump.h"
 
 /* ---- Whole values ---- */
 

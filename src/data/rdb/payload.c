@@ -4,7 +4,7 @@
 #include "base/hash.h"
 #include "data/collection/bulk.h"
 #include "data/collection/field_ttl.h"
-#include "data/rdb/undump.h"
+#include "data/rdb/decoder.h"
 
 struct payload_builder {
     struct decoded_payload *result;

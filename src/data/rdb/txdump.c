@@ -3,7 +3,7 @@
 #include "data/rdb/txdump.h"
 
 #include "data/collection/zset.h"
-#include "data/rdb/undump.h"
+#include "data/rdb/decoder.h"
 
 /* ---- TXDUMP ---- */
 

@@ -22,7 +22,8 @@
 #define BCACHEFS_MAGIC 0xca451a4e
 
 enum { RESERVE_BYTES = 16 << 20, WRITE_BACK_BYTES = 1 << 20 };
-static_assert(WRITE_BACK_BYTES % WAL_ZEROS_BYTES == 0, "fill() must reach each multiple");
+static_assert(WRITE_BACK_BYTES % WAL_ZEROS_BYTES == 0,
+              "preallocate_file() must reach each multiple");
 enum { PATH_BYTES_MAX = WAL_DIR_MAX + 16, OPEN_TRIES = 500, OPEN_PAUSE_MS = 20 };
 
 void wal_dir_init(struct wal_dir *d, const char *path)

@@ -3,7 +3,7 @@
  * functions are declared in tls_state.h, host/loop_state.h and host/loop.h. */
 #include <stdio.h>
 
-#include "context/log_repeats.h"
+#include "context/notice.h"
 #include "host/loop_state.h"
 
 /* The port of an incoming connection is random, but that of a dialed one names a peer. */

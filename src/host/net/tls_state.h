@@ -5,7 +5,7 @@
 
 #include <uv.h>
 
-#include "base/chain.h"
+#include "base/dlist.h"
 #include "host/loop.h"
 #include "host/net/socket_batch.h"
 #include "host/tls/credentials.h"

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Describes how this server process was started. The other servers remember the
  * description, so that they can show the command that starts this server again
- * (admin/remedy.h).
+ * (admin/health/remedy.h).
  *
  * The first line of the description names the launcher, and each further line is one
  * argument for the launcher's command:

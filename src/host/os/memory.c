@@ -128,7 +128,8 @@ struct slab_page {
     struct slab_page *next, *prev;
     uint32_t free_mask; /* Bit i is set if slab i of this huge page is free. */
 };
-static_assert(sizeof(struct slab_page) <= FIRST_SLAB_OFFSET, "the header must end before PARTS_AT");
+static_assert(sizeof(struct slab_page) <= FIRST_SLAB_OFFSET,
+              "the header must end before FIRST_SLAB_OFFSET");
 
 static struct {
     pthread_mutex_t lock;

@@ -26,7 +26,7 @@
 
 #include "base/hmap.h"
 #include "base/rtt.h"
-#include "crdt/rows.h"
+#include "crdt/array_insert.h"
 #include "replication/multi/causal.h"
 
 /* The message types. message.c describes their purpose and encoding. */
@@ -443,7 +443,7 @@ int64_t causal_advance_clock(struct causal *c, struct wall_time wall);
 void causal_send_control_messages(struct causal *c, struct wall_time wall,
                                   struct server_id *transfer_source);
 
-/* ---- settled.c ---- */
+/* ---- stability.c ---- */
 /* Runs the protocol that decides when tombstones can be removed (causal stability).
  * `has_tombstones` is true if any are waiting for removal. Returns true if c->stable has
  * advanced. */

@@ -7,5 +7,5 @@ core_sources += files(
     'paxos.c',
     'proposer.c',
     'survey.c',
-    'turns.c',
+    'round_robin.c',
 )

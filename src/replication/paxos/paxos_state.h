@@ -22,7 +22,7 @@
 
 #include "base/heap.h"
 #include "base/hmap.h"
-#include "base/minute.h"
+#include "base/minute_counter.h"
 #include "base/prng.h"
 #include "replication/paxos/paxos.h"
 
@@ -62,7 +62,7 @@ struct paxos_acceptor_state {
 };
 
 enum proposer_phase {
-    PROPOSER_AWAITING_TURN = 1, /* Waiting for this server's turn (turns.c). */
+    PROPOSER_AWAITING_TURN = 1, /* Waiting for this server's turn (round_robin.c). */
     PROPOSER_PREPARING,         /* Paxos Phase 1: waiting for a majority of promises. */
     /* Waiting for the highest accepted state to arrive from an acceptor. */
     PROPOSER_FETCHING,
@@ -89,7 +89,7 @@ struct paxos_proposer {
     struct instant prefetch_until;
     struct instant sent_at; /* When the last TURN_REQUEST was sent, or Phase 1 began. */
     uint64_t round;         /* 0 until this server has logged its own promise. */
-    /* Bit masks of the members that may have pending writes (turns.c), and of those that
+    /* Bit masks of the members that may have pending writes (round_robin.c), and of those that
      * are known to have stopped writing. */
     uint32_t rivals, stopped;
     /* Bit mask of the members that have sent a promise for our proposal number,
@@ -131,7 +131,7 @@ struct paxos_slot {
     /* The number of consecutive times that this server lost the hash slot to another
      * server. The backoff time doubles with each loss. */
     uint32_t n_losses;
-    /* The server whose turn it is (turns.c). 0 stands for the proposer of the promised
+    /* The server whose turn it is (round_robin.c). 0 stands for the proposer of the promised
      * round. */
     struct server_id holder;
     uint32_t waiting; /* Bit mask of the members that wait for a turn. */
@@ -249,7 +249,7 @@ struct paxos {
     uint64_t resend_ns, backoff_ns;
     /* How long an owner may start writes although other servers wait for the slot. */
     uint64_t tenure_ns;
-    /* Until this time, the server keeps wanted hash slots for queued requests (turns.c). */
+    /* Until this time, the server keeps wanted hash slots for queued requests (round_robin.c). */
     struct instant prefetch_until;
     uint32_t window; /* See paxos_acquire_window(). */
     bool has_turns;  /* See struct paxos_network. */
@@ -423,7 +423,7 @@ void paxos_resend_to_member(struct paxos *p, uint32_t member);
  * the write's handle (ticket), or 0 if the log is full. */
 uint64_t paxos_write_noop(struct paxos *p, uint32_t slot);
 
-/* ---- turns.c ---- */
+/* ---- round_robin.c ---- */
 /* Returns true if no other server has used the hash slot recently or waits for it. */
 bool paxos_slot_is_idle(const struct paxos *p, const struct paxos_slot *state);
 /* Returns true if the hash slot's holder is another server, and is reachable. */

@@ -1,12 +1,12 @@
 # The Raft core, which MODE raft and MODE primary use.
 core_sources += files(
     'election.c',
-    'excuse.c',
+    'postpone.c',
     'follower.c',
     'idle.c',
     'log.c',
     'membership.c',
-    'memory.c',
+    'memory_limits.c',
     'message.c',
     'quorum.c',
     'raft.c',

@@ -269,7 +269,7 @@ MUST_USE bool raft_msg_decode(struct bytes in, struct raft_msg *out, struct raft
 
 enum raft_role { RAFT_FOLLOWER = 0, RAFT_PRECANDIDATE, RAFT_CANDIDATE, RAFT_LEADER };
 
-/* What the last comparison of the replicas' digests found (controller/comparison.c). The
+/* What the last comparison of the replicas' digests found (controller/digest_comparison.c). The
  * core only stores this value, so that it survives a restart. */
 enum raft_digest_result {
     RAFT_DIGEST_NONE = 0,
@@ -578,7 +578,7 @@ MUST_USE bool raft_shrink_idle(struct raft *raft);
 void raft_free_spare_buffers(struct raft *raft);
 
 /* The entries that a leader withholds from a follower: none, those above
- * append_bytes_max, or nearly all (memory.c). */
+ * append_bytes_max, or nearly all (memory_limits.c). */
 enum raft_pause { RAFT_PAUSE_NONE = 0, RAFT_PAUSE_LARGE, RAFT_PAUSE_ALL };
 typedef enum raft_pause raft_pause_fn(void *ctx, struct server_id follower);
 /* Sets each follower's pause to the result of `pause_of`. Returns true if this replica

@@ -696,7 +696,7 @@ void raft_send_read_index(struct raft *raft);
 /* Moves this iteration's ReadIndex results to `out`. */
 void raft_output_read_results(struct raft *raft, struct raft_out *out);
 
-/* ---- memory.c ---- */
+/* ---- memory_limits.c ---- */
 /* Returns whether the follower's pause allows an append of its next `n_entries` entries,
  * which have a size of `bytes`. */
 bool raft_pause_allows_append(const struct raft *raft, const struct raft_progress *peer,

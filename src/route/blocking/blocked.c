@@ -5,8 +5,8 @@
 
 #include "route/authorize.h"
 #include "route/outage.h"
-#include "route/request_run.h"
-#include "route/request_wait.h"
+#include "route/request/request_eval.h"
+#include "route/request/request_state.h"
 #include "route/stats/cross_slot.h"
 
 enum {

@@ -4,7 +4,7 @@
  * because no other client knows the fencing token. A lock with an OWNER is kept until the
  * TTL expires, because the client may reconnect and claim the lock. */
 #include "meta/reshard.h"
-#include "route/request_wait.h"
+#include "route/request/request_state.h"
 
 /* Number of arguments in the longest form of the command: "LOCK ACQUIRE name ttl-ms OWNER
  * id WAIT ms". */

@@ -5,7 +5,7 @@
 
 #include "base/hash.h"
 #include "data/collection/blocking.h"
-#include "route/request_run.h"
+#include "route/request/request_eval.h"
 
 enum {
     /* Maximum number of blocked commands in one queue that the leader notifies at a time.

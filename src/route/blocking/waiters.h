@@ -31,8 +31,8 @@
  *   MESSAGE_WAITER  u8 enum waiter_message_type, u64 ticket. */
 #pragma once
 
-#include "base/chain.h"
-#include "route/request.h"
+#include "base/dlist.h"
+#include "route/request/request.h"
 
 enum try_flag {
     /* The request only checks for an element and pops nothing, so resending is safe. */

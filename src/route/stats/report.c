@@ -3,13 +3,13 @@
  * See report.h. */
 #include "route/stats/report.h"
 
-#include "meta/former.h"
+#include "meta/former_shard.h"
 #include <stdlib.h>
 
 #include "context/users.h"
-#include "peer/clocks.h"
+#include "peer/clock_sync.h"
 #include "route/outage.h"
-#include "route/request_run.h"
+#include "route/request/request_eval.h"
 #include "route/route.h"
 #include "shard/evict/limit.h"
 #include "shard/mirror_apply.h"

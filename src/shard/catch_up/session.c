@@ -4,7 +4,7 @@
 
 #include "base/rtt.h"
 #include "meta/meta.h"
-#include "shard/catch_up/channel.h"
+#include "shard/catch_up/duplex.h"
 #include "shard/rtt.h"
 #include "shard/shard_internal.h"
 

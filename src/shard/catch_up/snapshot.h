@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Runs a catch-up session (session.h) inside Raft's snapshot messages, in MODE raft and
- * MODE primary. transfer.c decides when a snapshot is sent, and installs the result.
+ * MODE primary. snapshot_transfer.c decides when a snapshot is sent, and installs the result.
  *
  *   1. The leader repeats an offer (RAFT_OFFERS_DIFFERENTIAL) until the follower accepts it. The
  *      field `last` of all messages identifies this attempt.

@@ -4,7 +4,7 @@
 
 #include "shard/evict/history.h"
 #include "shard/shard_state.h"
-#include "store/last_place.h"
+#include "store/last_lookup.h"
 
 enum { HASH_BYTES = 4 };
 #define NO_HASH UINT64_MAX

@@ -31,13 +31,13 @@
  *  W3  Another site's entry is applied completely or not at all. */
 #pragma once
 
-#include "base/minute.h"
+#include "base/minute_counter.h"
 #include "crdt/cell.h"
 #include "replication/multi/causal.h"
 #include "script/merge.h"
 #include "shard/multi/site_budget.h"
 #include "shard/shard_internal.h"
-#include "store/multi/cells.h"
+#include "store/multi/cell_decoder.h"
 #include "store/multi/crdt_collections.h"
 
 /* Log entries that were read back from the WAL because they are no longer in memory. */
@@ -150,14 +150,14 @@ struct site {
     struct buf message_bodies;
     uint32_t n_messages, messages_cap;
     struct site_conflicts conflicts;
-    /* Table of recent deletes (site_losses.c), allocated on first use. */
+    /* Table of recent deletes (site_conflict_detect.c), allocated on first use. */
     struct site_delete *recent_deletes;
     /* Keys whose expired elements may have to be restored because another replica
      * extended the TTL (site_expiry.c). `to_restore_after_transfer` is processed after a state
      * transfer has replaced the store. */
     struct buf to_restore, to_restore_after_transfer;
     /* Queue of TTL extensions from other replicas that must still be applied to a
-     * HyperLogLog or bitmap that this replica changed concurrently (site_extend.c). */
+     * HyperLogLog or bitmap that this replica changed concurrently (site_ttl_extension.c). */
     struct buf ttl_extensions;
     /* Decodes stored CRDT values for the running job that hashes the checkpoint
      * (site_create_digest_job()); NULL if no such job runs. */
@@ -210,7 +210,7 @@ struct site {
         struct buf field;
     } del_search;
 
-    /* The entry whose bulk write may scan for survivors (site_mass.c), and how often other entries
+    /* The entry whose bulk write may scan for survivors (site_bulk.c), and how often other entries
      * have been refused since its last step. */
     struct dot scanning_entry;
     uint32_t n_scans_refused;
@@ -300,7 +300,7 @@ enum { SITE_META_ONLY_SEEN = 0x80 };
  * instead of removing the element. The time follows the type byte as i64. EFFECT_EXPIRY
  * cannot serve this purpose, because it cannot name an element. */
 enum { SITE_META_EXPIRY = 0x40 };
-/* Flag in the same byte that marks the effects of site_mass.c (feature level 4). */
+/* Flag in the same byte that marks the effects of site_bulk.c (feature level 4). */
 enum { SITE_META_BULK = 0x20 };
 /* Returns which part of a key the effect `e` writes: an element, the record with the
  * collection's TTL (head), or the string value. Fills in the fields of `w` that are
@@ -338,9 +338,9 @@ void site_collection_remove_expired(struct shard *s, struct store_crdt_collectio
 void site_collection_write_hidden(struct shard *s, struct store_crdt_collection *sb,
                                   const struct crdt_hidden_element *x, enum effect_kind kind);
 
-/* ---- site_mass.c: removing or hiding all elements with one effect ---- */
+/* ---- site_bulk.c: removing or hiding all elements with one effect ---- */
 
-/* Returns whether `e` is a bulk write (crdt/mass.h), or a local step of applying one. */
+/* Returns whether `e` is a bulk write (crdt/bulk_write.h), or a local step of applying one. */
 bool site_is_bulk_effect(const struct effect *e);
 /* Decodes the bulk write `e` into the initialized `out`. Returns false if `e` is malformed. */
 MUST_USE bool site_bulk_decode(const struct effect *e, struct bulk_write *out);
@@ -423,7 +423,7 @@ struct bytes site_exact_increment_result(struct shard *s, const struct cell *c,
                                          const struct cell_write *w, const struct effect *e,
                                          int64_t now_ms);
 
-/* ---- site_losses.c: which concurrent writes are recorded for CONFLICTS ---- */
+/* ---- site_conflict_detect.c: which concurrent writes are recorded for CONFLICTS ---- */
 
 struct site_named_cell {
     struct bytes key;
@@ -457,7 +457,7 @@ void site_mark_unreplicated_deletes(struct shard *s);
 /* Frees the table of recent deletes. */
 void site_recent_deletes_free(struct shard *s);
 
-/* ---- site_extend.c: TTL extensions concurrent with PFADD or SETBIT ---- */
+/* ---- site_ttl_extension.c: TTL extensions concurrent with PFADD or SETBIT ---- */
 
 /* Handles a TTL extension `w` from another replica, or a write that repeats an extension.
  * If that replica had not seen a HyperLogLog or bitmap version that this replica wrote,
@@ -591,7 +591,7 @@ void site_feed_on_iteration(struct shard *s, struct shard_out *out);
 /* Handles the end of that read, whose result is in site->wal_cache. */
 void site_feed_on_wal_read(struct shard *s);
 
-/* ---- site_state.c ---- */
+/* ---- site_transfer.c ---- */
 /* Returns whether a message belongs to a full state transfer, as opposed to ordinary
  * replication. */
 bool site_is_transfer_message(struct bytes body);

@@ -7,7 +7,7 @@
  *    element's expiry   REMOVE with the field and SITE_META_EXPIRY (site_expiry.c)
  *    collection head    PUT of ITEM_TOMBSTONE, or REMOVE, without a field
  *    DEL tombstone      REMOVE without a field
- *    all elements       REMOVE without a field, with SITE_META_BULK (site_mass.c)
+ *    all elements       REMOVE without a field, with SITE_META_BULK (site_bulk.c)
  *
  * An effect's meta is a u8 type, optionally with SITE_META_ONLY_SEEN, followed by the versions that
  * the write has seen (crdt/cell.h).
@@ -122,7 +122,7 @@ void site_collection_merge_effect(struct shard *s, struct log_index index, const
     site_remember_delete(s, &at, &w, false);
     crdt_collection_put_cell(&sb.crdt, name, c, causal_writers(s->site->causal));
     /* The increment continues a row that was reset here. Its writer may know that reset only as a
-     * bulk write, which does not give the amount (crdt/mass.h). */
+     * bulk write, which does not give the amount (crdt/bulk_write.h). */
     if (w.kind == WRITE_ADD && name.field.len > 0 && cell_count_partial_resets(c) > resets &&
         sb.crdt.bulk.is_allowed)
         crdt_collection_queue_reset(&sb.crdt, name);

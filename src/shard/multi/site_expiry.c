@@ -17,7 +17,7 @@
  * Both decisions are ordinary writes to the element's cell. So the sites converge even if they
  * decide differently, and several sites may safely restore the same element.
  *
- * A large collection is hidden by one bulk write (site_mass.c), and restored in steps. */
+ * A large collection is hidden by one bulk write (site_bulk.c), and restored in steps. */
 #include "shard/multi/site.h"
 
 enum {

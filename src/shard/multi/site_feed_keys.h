@@ -5,8 +5,8 @@
  * A write to an element is reported as a change of that element only. That is correct only if the
  * reader holds the collection that clients see now, but concurrent writes can give a key several
  * types. So the whole key is reported again if the effect belongs to another type than the visible
- * one, if the key has several types, or if the effect is a bulk write (crdt/mass.h). The write that
- * changes the visible type always meets one of these rules.
+ * one, if the key has several types, or if the effect is a bulk write (crdt/bulk_write.h). The
+ * write that changes the visible type always meets one of these rules.
  *
  * Collections are reported regardless of their expiry time, until the site removes their elements.
  * The reader therefore still has the elements if another site extends the TTL. */

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Reads a site's checkpoint as the records of a state transfer (site_state.h). There is
+/* Reads a site's checkpoint as the records of a state transfer (site_transfer.h). There is
  * one record for each cell:
  *
  *      u8 type, blob key, blob field (omitted for a string; see

@@ -3,7 +3,7 @@
 #include "shard/multi/site_recovery.h"
 
 #include "base/rtt.h"
-#include "crdt/rows.h"
+#include "crdt/array_insert.h"
 #include "shard/corruption.h"
 #include "shard/multi/site.h"
 #include "shard/multi/site_replicated.h"

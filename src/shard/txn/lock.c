@@ -12,7 +12,7 @@
  *
  * Leases exist only in the leader's memory and use its monotonic clock, so wall clocks
  * cannot end them. A new leader restarts each lease with the item's remaining time: the
- * TTL minus the part that a planned leader transfer has logged as used (lock_carry.c). A
+ * TTL minus the part that a planned leader transfer has logged as used (lock_handoff.c). A
  * renewal for longer than that remaining time must therefore be logged before the owner
  * gets the reply.
  *

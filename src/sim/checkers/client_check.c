@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Checks the operations that the simulated clients (client.h) recorded. The operations on
+/* Checks the operations that the simulated clients (basic_clients.h) recorded. The operations on
  * each key must be linearizable. In tests that allow acknowledged writes to be lost, a
  * server must instead have saved each lost write in its rollback/ directory. */
 #include <inttypes.h>
 #include <string.h>
 
-#include "sim/checkers/checks.h"
+#include "sim/checkers/raft/checks.h"
 #include "sim/faults/disaster.h"
-#include "sim/workloads/client_state.h"
+#include "sim/workloads/basic_clients_state.h"
 
 enum { SEARCH_STATES_MAX = 400000 };
 
@@ -61,7 +61,7 @@ static void check_backup_value(struct world *w, struct test_object *o,
 
 static void check_key_linearizable(struct world *w, struct test_object *o)
 {
-    struct clients *cs = w->clients;
+    struct basic_clients *cs = w->clients;
     struct linear_op *ops = mem_alloc(&w->mem, (o->n_ops + 1) * sizeof *ops);
     uint32_t n = 0, n_placed = 0;
 
@@ -149,7 +149,7 @@ static bool may_have_expired(const struct test_object *o, const struct linear_op
     return has_ttl && is_absent;
 }
 
-static bool has_ack_async(const struct clients *cs)
+static bool has_ack_async(const struct basic_clients *cs)
 {
     return cs->policy != NULL && strstr(cs->policy, "ACK async") != NULL;
 }
@@ -236,7 +236,7 @@ static bool was_used_before_recovery(const struct world *w, const struct test_ob
 
 void basic_clients_check_histories(struct world *w)
 {
-    const struct clients *cs = w->clients;
+    const struct basic_clients *cs = w->clients;
     const bool may_lose = cs->may_have_lost_writes || has_ack_async(cs);
 
     for (uint32_t i = 0; i < cs->n_objects; i++) {

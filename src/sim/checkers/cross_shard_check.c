@@ -2,7 +2,7 @@
 /* Checks at the end of a run that cross-shard transactions were atomic and strictly
  * serializable, and that no backup has only part of a transaction. These are rules A1 to
  * A3 of cross_shard.h and rule B4 of cluster_backup.h. */
-#include "sim/workloads/cross_shard_state.h"
+#include "sim/workloads/commands/cross_shard_state.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -10,7 +10,7 @@
 
 #include "base/hash.h"
 #include "sim/checkers/backup_contents.h"
-#include "sim/checkers/serial.h"
+#include "sim/checkers/serializability.h"
 
 enum { CYCLE_TXNS_SHOWN = 6 };
 

@@ -5,12 +5,12 @@
 #include <inttypes.h>
 
 #include "context/context.h"
-#include "meta/former.h"
+#include "meta/former_shard.h"
 #include "shard/evict/limit.h"
 #include "shard/keyspace_error.h"
 #include "shard/reshard/reshard.h"
 #include "shard/txn/txn.h"
-#include "sim/checkers/checks.h"
+#include "sim/checkers/raft/checks.h"
 #include "sim/checkers/reshard_check.h"
 #include "sim/workloads/workload.h"
 
@@ -214,7 +214,8 @@ static void check_admission(struct world *w, const struct shard_model *model, ui
         if (e.kind == EFFECT_PUT && (e.flags & (EFFECT_CREATED | EFFECT_SYSTEM)) == EFFECT_CREATED)
             created = e.key;
     }
-    /* The client of workloads/reshard_writer.h creates keys with RENAME, which may not wait. */
+    /* The client of workloads/admin/reshard_writer.h creates keys with RENAME, which may not
+     * wait. */
     if (created.len > 0 && !reply_starts_with(created, "own:f"))
         fail_eviction_rule(w, model, "EV5", "is created above 105 % of the limit", created);
 }

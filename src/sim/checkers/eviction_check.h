@@ -13,7 +13,7 @@
  *         after the previous entry. That entry may still have been open when the request
  *         was admitted. The commit of a transaction is exempt, because it was admitted earlier.
  *
- * The workload (workloads/eviction.c) checks what clients see. */
+ * The workload (workloads/commands/eviction.c) checks what clients see. */
 #pragma once
 
 #include "sim/world/world.h"

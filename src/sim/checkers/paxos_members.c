@@ -4,7 +4,7 @@
 
 #include "context/context.h"
 #include "shard/paxos/acceptor.h"
-#include "sim/checkers/checks_state.h"
+#include "sim/checkers/raft/checks_state.h"
 
 enum { CHECK_INTERVAL_MS = 20, SLOTS_MAX = 64 };
 

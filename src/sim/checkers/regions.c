@@ -18,7 +18,7 @@
  *    RG6  Each region has as many replicas as REGIONS and its servers allow, and the leader
  *         is in the home region, unless the clocks of all its voters are wrong. */
 #include "context/context.h"
-#include "peer/clocks.h"
+#include "peer/clock_sync.h"
 #include "sim/faults/region_outage.h"
 #include "sim/workloads/workload.h"
 

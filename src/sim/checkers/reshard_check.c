@@ -7,13 +7,13 @@
 #include <stdio.h>
 
 #include "context/context.h"
-#include "meta/former.h"
+#include "meta/former_shard.h"
 #include "meta/reshard.h"
 #include "shard/reshard/batch.h"
 #include "shard/reshard/reshard.h"
 #include "shard/txn/txn.h"
 #include "sim/checkers/reshard_content.h"
-#include "sim/checkers/trees.h"
+#include "sim/checkers/trees_audit.h"
 #include "sim/faults/reshard_faults.h"
 
 enum { SHARDS_MAX = 16 };

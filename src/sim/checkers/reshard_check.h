@@ -11,18 +11,18 @@
  *    RS3  A destination replica serves no read until it has applied every END of the final
  *         round.
  *    RS4  No transaction is prepared in a source of KEYSPACE ALTER at the cutover. The rules
- *         of workloads/cross_shard.h check atomicity, also for ADOPT.
+ *         of workloads/commands/cross_shard.h check atomicity, also for ADOPT.
  *    RS5  At the cutover, the destinations have the sources' request ids, locks and last
- *         fencing token. workloads/sessions.h and locks.h check what clients see.
+ *         fencing token. workloads/commands/sessions.h and locks.h check what clients see.
  *    RS6  Requests stay in order and reads never go back in time, which the linearizability
- *         check and rule O3 of workloads/sessions.h verify. Without faults, no client
+ *         check and rule O3 of workloads/commands/sessions.h verify. Without faults, no client
  *         receives an error.
  *    RS7  Deleted keys stay deleted: when `default` serves an adopted prefix again, it has
  *         none of the old keys.
  *    RS8  In the quiet period, a resharding finishes. No staging keyspace, no replica of an
  *         old shard and no copy of a moved key remains.
  *
- * workloads/reshard_scans.c has the rule RS9, for KEYS and SCAN.
+ * workloads/admin/reshard_scans.c has the rule RS9, for KEYS and SCAN.
  *
  * Unless stated otherwise, the functions do nothing in a plan without resharding. */
 #pragma once
@@ -41,7 +41,7 @@ void reshard_check_client_error(struct world *w, struct bytes text);
 /* Returns whether no resharding is running and nothing remains of earlier ones (RS8). If
  * not, appends the reason to `why`, which may be NULL. */
 bool reshard_check_is_clean(struct world *w, struct buf *why);
-/* Audits the pages of all collections at the end of a run (trees.h). */
+/* Audits the pages of all collections at the end of a run (trees_audit.h). */
 void reshard_check_pages(struct world *w);
 
 /* Returns whether the shard holds `key` only as a copy: as a destination before the cutover,

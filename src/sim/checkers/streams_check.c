@@ -6,7 +6,7 @@
  * search for a valid order of the requests. The checker derives from the replies the
  * earliest and latest time of both transitions, and then checks each reply against those
  * times. */
-#include "sim/workloads/streams.h"
+#include "sim/workloads/commands/streams.h"
 
 struct streams_checker {
     struct world *world;

@@ -5,7 +5,7 @@
 #include <stdio.h>
 
 #include "controller/bootstrap.h"
-#include "sim/checkers/checks.h"
+#include "sim/checkers/raft/checks.h"
 
 enum {
     /* If the founder loses its disk before the cluster has formed, the operator wipes all disks

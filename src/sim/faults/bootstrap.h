@@ -5,7 +5,7 @@
  * address. From a random time until the end of the run, init jobs send SERVER INIT to
  * random servers. No operator sends SERVER REPLACE.
  *
- * The checker verifies these rules, in addition to those of checks.h and linear.h:
+ * The checker verifies these rules, in addition to those of checks.h and linearizability.h:
  *
  *  I1  There are never two clusters. A new cluster may appear only if no disk holds the
  *      previous cluster, and the previous cluster never served clients.

@@ -2,7 +2,7 @@
 /* Destroys parts of the storage engine, and salvages the rest. See corrupt_file.h. */
 #include "sim/faults/corrupt_file.h"
 
-#include "sim/checkers/sites.h"
+#include "sim/checkers/multi/sites.h"
 #include "sim/faults/flipped_byte.h"
 #include "store/disk/engine_copy.h"
 #include "store/disk/record.h"

@@ -6,7 +6,7 @@
 #include "context/context.h"
 #include "meta/reshard.h"
 #include "shard/reshard/reshard.h"
-#include "sim/checkers/checks.h"
+#include "sim/checkers/raft/checks.h"
 
 /* ---- losing the majority ---- */
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Begins and ends the faults of a run's schedule. plan.h describes each kind of fault. */
-#include "sim/checkers/checks.h"
-#include "sim/checkers/sites.h"
+#include "sim/checkers/multi/sites.h"
+#include "sim/checkers/raft/checks.h"
 #include "sim/faults/bootstrap.h"
 #include "sim/faults/corrupt_file.h"
 #include "sim/faults/disaster.h"
@@ -10,7 +10,7 @@
 #include "sim/faults/region_outage.h"
 #include "sim/faults/reshard_faults.h"
 #include "sim/faults/restored_disk.h"
-#include "sim/workloads/client.h"
+#include "sim/workloads/basic_clients.h"
 #include "sim/world/world.h"
 
 static void on_fault_end_timer(void *ctx, uint64_t fault_index, uint64_t machine);

@@ -4,7 +4,7 @@
 #include "sim/faults/lost_disk.h"
 
 #include "sim/faults/bootstrap.h"
-#include "sim/workloads/client.h"
+#include "sim/workloads/basic_clients.h"
 
 enum { POLL_INTERVAL_MS = 200 };
 

@@ -315,7 +315,7 @@ struct plan_link {
 
 enum { PLAN_RESHARD_KEYSPACES_MAX = 3 };
 
-/* The reshardings of a plan. See workloads/reshard_operator.h. */
+/* The reshardings of a plan. See workloads/admin/reshard_operator.h. */
 struct plan_reshard {
     /* The keyspaces among which the operator chooses at random. Empty if the plan does not
      * reshard. */
@@ -382,7 +382,7 @@ struct plan {
     uint32_t log_cache_bytes;
     /* The length of the log at which a checkpoint starts. If 0, the seed chooses a tiny
      * length, at which the write throttle delays a few hundred KB of writes (T8 in
-     * route/throttle.h). A plan that limits the latency of more data must set this. */
+     * route/backpressure/throttle.h). A plan that limits the latency of more data must set this. */
     uint32_t log_bytes_checkpoint;
     uint32_t memory_bytes; /* The memory limit of each server, or 0 for none. */
     /* The budget of MODE multi replication (shard/multi/site_budget.h), or 0 for the
@@ -402,9 +402,9 @@ struct plan {
     /* The time that a server takes to produce or apply one effect (sim/world/work.h). If
      * 0, work takes no time. */
     uint32_t work_us;
-    /* Some commands of the workload in heavy.c take longer than busy-timeout. */
+    /* Some commands of the workload in heavy_commands.c take longer than busy-timeout. */
     bool endless_commands;
-    bool contended_reads;         /* One client of the workload in contention.c only reads. */
+    bool contended_reads; /* One client of the workload in cross_shard_contention.c only reads. */
     uint32_t client_memory_bytes; /* maxmemory-clients, or 0 for the default. */
     struct plan_reshard reshard;
     bool feed_reader; /* All seeds have a reader of the change feed. */
@@ -477,7 +477,7 @@ const struct plan *plan_find_by_name(const char *name);
 /* Returns the plan's workload with this index, or NULL if the plan has no more. */
 const struct workload *plan_workload_at(const struct plan *plan, uint32_t index);
 /* Returns whether the keyspace under test ("own") is reserved for the collection clients
- * or for a workload, so that the basic clients (client.h) must not use that
+ * or for a workload, so that the basic clients (basic_clients.h) must not use that
  * keyspace. */
 bool plan_reserves_keyspace(const struct plan *plan);
 

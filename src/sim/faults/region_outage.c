@@ -2,7 +2,7 @@
 /* Implements FAULT_REGION. See region_outage.h. */
 #include "sim/faults/region_outage.h"
 
-#include "sim/workloads/client.h"
+#include "sim/workloads/basic_clients.h"
 
 enum { FORCE_DELAY_MAX_MS = 2500 }; /* The longest time until the operator forces a failover. */
 

@@ -7,7 +7,7 @@
 #include "shard/reshard/reshard.h"
 #include "sim/checkers/reshard_check.h"
 #include "sim/checkers/reshard_content.h"
-#include "sim/workloads/reshard_operator.h"
+#include "sim/workloads/admin/reshard_operator.h"
 
 struct reshard_faults {
     bool is_armed[SCHEDULE_FAULTS_MAX];

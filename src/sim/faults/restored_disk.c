@@ -3,8 +3,8 @@
  * restored_disk.h. */
 #include "sim/faults/restored_disk.h"
 
-#include "sim/checkers/checks.h"
-#include "sim/checkers/sites.h"
+#include "sim/checkers/multi/sites.h"
+#include "sim/checkers/raft/checks.h"
 #include "store/disk/checksum.h"
 
 struct disk_image {

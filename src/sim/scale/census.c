@@ -3,7 +3,7 @@
 #include "sim/scale/census.h"
 
 #include "controller/controller.h"
-#include "sim/checkers/checks.h"
+#include "sim/checkers/raft/checks.h"
 
 enum {
     GROUPS_MAX = 1 << 15,

@@ -9,7 +9,7 @@
  *    DK2  A server whose disk has been failing for FAILOVER_MS leads no shard that has other
  *         voters.
  *    DK3  A client never reads less than it has written or read before. */
-#include "route/disk_state.h"
+#include "route/backpressure/disk_state.h"
 #include "sim/workloads/workload.h"
 #include "sim/world/distance.h"
 

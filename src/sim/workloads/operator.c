@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The simulated operator: a client that sends administrative commands from a queue, one
  * at a time. The cluster setup and the injected faults add commands to the queue. See
- * client.h. */
-#include "sim/workloads/client_state.h"
+ * basic_clients.h. */
+#include "sim/workloads/basic_clients_state.h"
 
 #include <inttypes.h>
 #include <stdio.h>
 
-static void enqueue_command(struct clients *cs, int target, bool no_retry, const char *text)
+static void enqueue_command(struct basic_clients *cs, int target, bool no_retry, const char *text)
 {
     struct operator_command *o = mem_alloc_zeroed(&cs->world->mem, sizeof *o);
 
@@ -27,7 +27,7 @@ static void enqueue_command(struct clients *cs, int target, bool no_retry, const
  * reshards, CREATE adopts the key, and must have no visible effect. */
 static void queue_create_or_drop(struct basic_client *c, struct test_object *o, bool drops)
 {
-    struct clients *cs = c->all;
+    struct basic_clients *cs = c->all;
     const char *options = plan_has_resharding(cs->world->plan) ? " MODE raft ADOPT" : " MODE raft";
     char text[OPERATOR_COMMAND_BYTES_MAX];
 
@@ -62,7 +62,7 @@ static void invoke_keyspace_op(struct basic_client *c, struct operator_command *
     o->op_index = history_invoke_op(c->all, o->object, &op);
 }
 
-static void complete_keyspace_op(struct clients *cs, const struct operator_command *o,
+static void complete_keyspace_op(struct basic_clients *cs, const struct operator_command *o,
                                  const struct parsed_part *p)
 {
     struct linear_op *op = &o->object->ops[o->op_index];
@@ -90,7 +90,7 @@ static void complete_keyspace_op(struct clients *cs, const struct operator_comma
     }
 }
 
-void operator_pop_command(struct clients *cs)
+void operator_pop_command(struct basic_clients *cs)
 {
     struct operator_command *o = cs->commands;
 
@@ -102,7 +102,7 @@ void operator_pop_command(struct clients *cs)
 /* Records from the reply `p` whether FAILOVER FORCE may have lost acknowledged writes. A
  * plain OK means that no write was lost. An error other than UNCERTAIN means that the
  * failover did not happen. After any other reply, writes may be lost. */
-static void on_forced_failover_reply(struct clients *cs, const struct parsed_part *p)
+static void on_forced_failover_reply(struct basic_clients *cs, const struct parsed_part *p)
 {
     const bool lost_nothing = p->type == '+' && bytes_equal(p->text, BYTES_OF("OK"));
     const bool uncertain = p->type == '-' && reply_text_has_prefix(p->text, "UNCERTAIN ");
@@ -115,7 +115,7 @@ static void on_forced_failover_reply(struct clients *cs, const struct parsed_par
 
 void operator_on_reply(struct basic_client *c, const struct parsed_part *p)
 {
-    struct clients *cs = c->all;
+    struct basic_clients *cs = c->all;
     struct operator_command *o = cs->commands;
     const bool ok = p->type != '-';
 
@@ -136,7 +136,7 @@ void operator_on_reply(struct basic_client *c, const struct parsed_part *p)
 
 void operator_tick(struct basic_client *c)
 {
-    struct clients *cs = c->all;
+    struct basic_clients *cs = c->all;
     const bool keyspaces = (cs->world->plan->traits & PLAN_KEYSPACES) != 0;
 
     if (cs->commands == NULL && keyspaces && cs->is_sending) maybe_queue_create_or_drop(c);
@@ -163,7 +163,7 @@ void operator_tick(struct basic_client *c)
 
 void operator_create_keyspaces(struct world *w)
 {
-    struct clients *cs = w->clients;
+    struct basic_clients *cs = w->clients;
     char text[OPERATOR_COMMAND_BYTES_MAX];
 
     if (cs->policy != NULL) {
@@ -190,7 +190,7 @@ void operator_create_keyspaces(struct world *w)
 
 static void queue_for_each_keyspace(struct world *w, const char *before, const char *after)
 {
-    struct clients *cs = w->clients;
+    struct basic_clients *cs = w->clients;
     char text[OPERATOR_COMMAND_BYTES_MAX];
 
     for (uint32_t i = 0; i < cs->n_keyspaces; i++) {
@@ -263,7 +263,7 @@ void operator_alter_test_keyspace(struct world *w, uint32_t policy)
 
 void operator_queue_probe_writes(struct world *w)
 {
-    struct clients *cs = w->clients;
+    struct basic_clients *cs = w->clients;
     char text[OPERATOR_COMMAND_BYTES_MAX];
 
     for (uint32_t m = 0; m < w->plan->machines; m++) {

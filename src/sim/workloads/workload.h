@@ -7,7 +7,7 @@
  * replies. */
 #pragma once
 
-#include "sim/workloads/caller.h"
+#include "sim/workloads/sim_conn.h"
 
 enum { WORKLOAD_CLIENTS = WORKLOAD_CLIENTS_MAX };
 
@@ -23,7 +23,7 @@ struct workload_client {
     struct workload_run *run;
     uint32_t index;
     struct prng prng;
-    struct caller_permissions conn;
+    struct sim_conn conn;
     bool is_waiting;
     /* The pending command may block forever, so the client does not time out. */
     bool may_block;
@@ -117,7 +117,7 @@ extern const struct workload workload_hidden_keys, workload_survivor;
 extern const struct workload workload_flipped_bytes;
 /* Tests eviction. See eviction.c. */
 extern const struct workload workload_eviction;
-/* Test a live migration into MODE raft, and into MODE primary. See mirror.c. */
+/* Test a live migration into MODE raft, and into MODE primary. See mirror_import.c. */
 extern const struct workload workload_mirror, workload_async_mirror;
 /* Tests MIRROR APPLY with the raw change feed. See mirror_feed.c. */
 extern const struct workload workload_mirror_feed;
@@ -129,32 +129,32 @@ extern const struct workload workload_reshard_scans;
 extern const struct workload workload_scale;
 /* Tests numbered databases. See databases.c. */
 extern const struct workload workload_databases;
-/* Tests commands that keep a server busy. See heavy.c. */
+/* Tests commands that keep a server busy. See heavy_commands.c. */
 extern const struct workload workload_heavy_commands;
 /* Tests clients that do not wait for replies. See open_loop.c. */
 extern const struct workload workload_open_loop;
-/* Tests MODE multi counters on servers without a replica. See counter_reader.c. */
+/* Tests MODE multi counters on servers without a replica. See multi_counters.c. */
 extern const struct workload workload_multi_counters;
 /* Tests the budget and flow control of MODE multi replication. See multi_backlog.c. */
 extern const struct workload workload_multi_backlog;
 /* Tests relaying between the regions of a MODE multi keyspace. See multi_relay.c. */
 extern const struct workload workload_multi_relay;
-/* Tests KEYS, SCAN, DBSIZE and FLUSHDB in MODE paxos. See key_lister.c. */
+/* Tests KEYS, SCAN, DBSIZE and FLUSHDB in MODE paxos. See paxos_key_lists.c. */
 extern const struct workload workload_key_lists;
 /* Test contention for hash slots in MODE paxos. See paxos_contention.c. */
 extern const struct workload workload_paxos_hot, workload_paxos_stalls, workload_paxos_races,
     workload_paxos_pipelines;
-/* Tests reads of missed writes in MODE paxos. See paxos_missed.c. */
+/* Tests reads of missed writes in MODE paxos. See paxos_missed_writes.c. */
 extern const struct workload workload_paxos_missed;
 /* Tests that the sweep of a MODE paxos shard discards no write. See paxos_sweeps.c. */
 extern const struct workload workload_paxos_sweeps;
-/* Tests WAITAOF with DURABILITY memory. See synced_writer.c. */
+/* Tests WAITAOF with DURABILITY memory. See multi_waitaof.c. */
 extern const struct workload workload_synced_writes;
 /* Tests that writers wait at the memory limit. See fast_writers.c. */
 extern const struct workload workload_fast_writers;
 /* Tests transactions that the server splits into steps. See exec_steps.c. */
 extern const struct workload workload_exec_steps;
-/* Tests cross-shard transactions that compete for the same keys. See contention.c. */
+/* Tests cross-shard transactions that compete for the same keys. See cross_shard_contention.c. */
 extern const struct workload workload_contention;
 /* Tests that PUBLISH does not overtake earlier writes. See publish_order.c. */
 extern const struct workload workload_publish_order;

@@ -6,8 +6,8 @@
 #include <errno.h>
 
 #include "base/file_error.h"
-#include "sim/checkers/rollback_check.h"
-#include "sim/checkers/sites.h"
+#include "sim/checkers/multi/sites.h"
+#include "sim/checkers/raft/rollback_check.h"
 
 /* A write of discarded log entries to rollback/. As in the real host, the write shares a
  * thread with the storage engine's jobs. */

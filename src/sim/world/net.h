@@ -25,7 +25,7 @@
 
 enum { NET_NODES_MAX = 528, NET_REGIONS_MAX = 4 };
 
-struct caller_permissions;
+struct sim_conn;
 struct net_chunk;
 struct net_pipe;
 
@@ -75,11 +75,11 @@ struct net_end {
 };
 
 struct net_stream {
-    uint64_t id;                       /* Identifies the simulated connection. Ids start at 1. */
-    bool is_peer;                      /* True if both ends are servers. */
-    struct net_end ends[2];            /* ends[0] is the end that dialed. */
-    struct net_pipe pipes[2];          /* pipes[i] carries the bytes that ends[i] sends. */
-    struct caller_permissions *caller; /* The client that dialed (workloads/caller.h), or NULL. */
+    uint64_t id;              /* Identifies the simulated connection. Ids start at 1. */
+    bool is_peer;             /* True if both ends are servers. */
+    struct net_end ends[2];   /* ends[0] is the end that dialed. */
+    struct net_pipe pipes[2]; /* pipes[i] carries the bytes that ends[i] sends. */
+    struct sim_conn *caller;  /* The client that dialed (workloads/sim_conn.h), or NULL. */
 };
 
 enum net_accept_result { NET_ACCEPTED = 1, NET_REFUSED, NET_NO_RESPONSE };

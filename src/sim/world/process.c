@@ -8,13 +8,13 @@
 
 #include "base/hash.h"
 #include "pubsub/pubsub.h"
-#include "sim/checkers/checks.h"
-#include "sim/checkers/multi_feed_check.h"
-#include "sim/checkers/sites.h"
+#include "sim/checkers/feed/multi_feed_check.h"
+#include "sim/checkers/multi/sites.h"
+#include "sim/checkers/raft/checks.h"
 #include "sim/faults/bootstrap.h"
 #include "sim/faults/disaster.h"
 #include "sim/faults/restored_disk.h"
-#include "sim/workloads/secret_rotation.h"
+#include "sim/workloads/admin/secret_rotation.h"
 #include "sim/workloads/workload.h"
 #include "sim/world/work.h"
 

@@ -36,7 +36,7 @@ enum {
 static_assert(ATTACHED_NODE + 1 == NET_NODES_MAX, "nodes");
 
 struct bootstrap_run;
-struct clients;
+struct basic_clients;
 struct session_clients;
 struct shard_backup_client;
 struct cluster_backup_client;
@@ -271,7 +271,7 @@ struct world {
      * that event, or 0. */
     uint64_t waiting_faults[TRIGGER_END];
     uint32_t n_attached_callers; /* The number of calls of sim_conn_init(). */
-    struct clients *clients;
+    struct basic_clients *clients;
     /* Each pointer from here to `workload_run` is NULL if the test plan does not use that
      * workload or checker. */
     struct session_clients *session_clients;

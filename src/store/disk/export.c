@@ -9,7 +9,7 @@
 #include "data/string/chunks.h"
 #include "store/disk/export_dump.h"
 #include "store/disk/export_effects.h"
-#include "store/multi/cells.h"
+#include "store/multi/cell_decoder.h"
 
 struct store_export {
     struct kv kv;

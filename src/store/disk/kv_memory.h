@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* An in-memory implementation of the storage engine interface (kv.h), for the simulator,
- * tests and workbench.h. It keeps committed data as a disk would. */
+ * tests and scratch_store.h. It keeps committed data as a disk would. */
 #pragma once
 
 #include "base/mem.h"

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Verifies the checksums of a large value in steps, before a reply with that value begins.
  *
- * A large value is sent while it is loaded (fill.c). A reply that has begun can neither become
- * an error nor move to a healthy replica. The request therefore waits until all pieces are
- * verified, and is then evaluated again. A verification keeps no piece in memory, and belongs
- * to one request, so each reply is verified shortly before it is sent. */
+ * A large value is sent while it is loaded (value_load.c). A reply that has begun can neither
+ * become an error nor move to a healthy replica. The request therefore waits until all pieces are
+ * verified, and is then evaluated again. A verification keeps no piece in memory, and belongs to
+ * one request, so each reply is verified shortly before it is sent. */
 #pragma once
 
 #include "store/store.h"

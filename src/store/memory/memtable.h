@@ -2,10 +2,11 @@
 /* A memtable lists the keys that changed since a checkpoint. For each key it points to
  * the newest version in memory (a node; see node.h), which is a record or a deletion
  * marker. The memtable also has an entry (struct expiry_hint) for each expiry time that was
- * written. A hint may be outdated; due.c checks it against the key.
+ * written. A hint may be outdated; expiry.c checks it against the key.
  *
  * Nodes are numbered in the order of insertion. Iterations and checkpoints need key
- * order, so the nodes are sorted in batches (runs.h). Lookups by key use index.h instead.
+ * order, so the nodes are sorted in batches (sorted_runs.h). Lookups by key use hash_index.h
+ * instead.
  *
  * While a checkpoint writes a memtable, the memtable is "frozen": a background thread
  * reads its nodes and their order, so these must not change. Only the event loop uses the
@@ -13,7 +14,7 @@
 #pragma once
 
 #include "store/memory/node.h"
-#include "store/memory/runs.h"
+#include "store/memory/sorted_runs.h"
 
 struct expiry_hint {
     struct expiry_hint *next; /* The next entry (another key) with the same expiry time. */

@@ -15,7 +15,7 @@
  * the entries were first applied. */
 #pragma once
 
-#include "data/multi/crdt_mass.h"
+#include "data/multi/crdt_bulk.h"
 #include "store/store.h"
 
 struct store_crdt_collection {
@@ -61,7 +61,7 @@ struct stored_cell {
  * the end. A large value is copied into the buffer `scratch`. */
 bool store_next_cell(struct store *s, struct cell_iter *w, struct buf *scratch,
                      struct stored_cell *out);
-/* Applies the key's pending bulk writes (data/multi/crdt_mass.h) to a cell that store_read_cell()
+/* Applies the key's pending bulk writes (data/multi/crdt_bulk.h) to a cell that store_read_cell()
  * or store_next_cell() has read into `scratch`. */
 void store_cell_apply_bulk_writes(struct store *s, struct stored_cell *cell,
                                   struct cell_format format, struct buf *scratch);

@@ -2,7 +2,7 @@
 """mass.py [--length N] - one write that removes or hides all elements of a collection.
 
 A mass write names no element.  It carries its writer's version vector, and each site applies it to
-the parts that this vector includes (src/crdt/mass.h).  Every key of this model is an element.
+the parts that this vector includes (src/crdt/bulk_write.h).  Every key of this model is an element.
 
 This runs all stories of N lines twice: with mass writes, and with one write for each element.  The
 sites must converge, and both runs must end with the same values and expiry times.  Each rule is

@@ -10,8 +10,8 @@
 #include "data/backup_format.h"
 #include "mem_test_alloc.h"
 #include "meta/reshard.h"
-#include "route/reroute.h"
-#include "server/rooms.h"
+#include "route/reshard/reroute.h"
+#include "server/module_states.h"
 #include "shard/reshard/reshard.h"
 #include "store/disk/kv_memory.h"
 #include "unit.h"
@@ -316,7 +316,7 @@ void reroute_on_transaction_end(struct server *s, struct client_ctx *c)
     (void)s, (void)c;
 }
 
-/* Stubs for admin/hold.c. These tests never send BACKUP HOLD or BACKUP FIX. */
+/* Stubs for admin/backup_hold.c. These tests never send BACKUP HOLD or BACKUP FIX. */
 void backup_hold_command(struct server *s, struct client_ctx *c, const struct bytes *args,
                          uint32_t n_args)
 {

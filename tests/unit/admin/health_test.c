@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests how admin/health.c derives the health of a keyspace from the reports of its servers. Most
- * cases are rows of the table `health_cases`. */
-#include "admin/health.h"
+/* Tests how admin/health/health.c derives the health of a keyspace from the reports of its servers.
+ * Most cases are rows of the table `health_cases`. */
+#include "admin/health/health.h"
 
 #include <stdlib.h>
 #include <string.h>
 
 #include "../meta/meta_world.h"
 #include "admin/admin.h"
-#include "admin/status_state.h"
-#include "server/rooms.h"
+#include "admin/status/status_state.h"
+#include "server/module_states.h"
 #include "unit.h"
 
 enum { SERVERS_MAX = 6, GROUPS_MAX = 3 };

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests client connections (client/client.c): reading commands, sending replies,
  * backpressure and the limit on the number of clients. The rest of the server is replaced
- * by the stubs in half_server.h. */
-#include "server/half_server.h"
+ * by the stubs in stub_server.h. */
+#include "server/stub_server.h"
 #include "unit.h"
 
 static void put_command(struct buf *out, const char *name)

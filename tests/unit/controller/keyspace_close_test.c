@@ -3,7 +3,7 @@
  * (controller/keyspace_close.c). Servers report when they have closed the keyspace's
  * shards. A site is one server's replica of a MODE multi shard. */
 #include "meta/meta_world.h"
-#include "server/rooms.h"
+#include "server/module_states.h"
 #include "unit.h"
 
 /* ---- stubs for other modules ---- */

@@ -5,9 +5,9 @@
 #include "controller/reshard/space.h"
 #include "controller/warnings.h"
 #include "mem_test_alloc.h"
-#include "route/reroute.h"
+#include "route/reshard/reroute.h"
 #include "route/stats/report.h"
-#include "server/rooms.h"
+#include "server/module_states.h"
 #include "unit.h"
 
 /* ---- stubs for other modules ---- */

@@ -13,7 +13,7 @@
 #include "controller/rollback.h"
 #include "mem_test_alloc.h"
 #include "meta/reshard.h"
-#include "server/rooms.h"
+#include "server/module_states.h"
 #include "shard/multi/site_holdings.h"
 #include "shard/multi/site_recovery.h"
 #include "shard/multi/site_replicated.h"

@@ -5,7 +5,7 @@
 #include "controller/controller.h"
 #include "controller/integrity.h"
 #include "route/outage.h"
-#include "server/rooms.h"
+#include "server/module_states.h"
 #include "shard/repair.h"
 #include "unit.h"
 

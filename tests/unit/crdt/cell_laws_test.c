@@ -4,7 +4,7 @@
 #include "unit.h"
 
 #include "base/hash.h"
-#include "crdt/cell_play.h"
+#include "crdt/cell_model.h"
 
 enum { STATES_MAX = 16, SCRATCH_SITES = 4 };
 

@@ -8,7 +8,7 @@
 #include <stdlib.h>
 
 #include "base/hash.h"
-#include "crdt/cell_play.h"
+#include "crdt/cell_model.h"
 #include "mem_test_alloc.h"
 
 enum { SENT_MAX = 32 };

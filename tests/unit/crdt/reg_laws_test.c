@@ -3,7 +3,7 @@
  * random longer ones. history.h defines the terms. */
 #include "unit.h"
 
-#include "crdt/reg_play.h"
+#include "crdt/reg_model.h"
 
 /* Checks invariant J1 for three states: merging them in any order and grouping gives the
  * state that has applied the writes of all three. */

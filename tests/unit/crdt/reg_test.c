@@ -5,7 +5,7 @@
  * docs/internals/scenarios.md. */
 #include "unit.h"
 
-#include "crdt/reg_play.h"
+#include "crdt/reg_model.h"
 #include "mem_test_alloc.h"
 
 /* ---- the scenarios ---- */

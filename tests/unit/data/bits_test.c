@@ -7,8 +7,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "data/naive_view.h"
 #include "data/string/hll.h"
+#include "data/test_db.h"
 
 static void expect_refusal(struct test_db *db, const char *line, enum error_code o)
 {

@@ -9,8 +9,8 @@
 #include <string.h>
 
 #include "data/collection/collection.h"
-#include "data/naive_view.h"
 #include "data/rdb/dump.h"
+#include "data/test_db.h"
 
 static void each_element_change_is_its_own_effect(void **state)
 {

@@ -9,7 +9,7 @@
 
 #include "base/text.h"
 #include "data/eval.h"
-#include "data/naive_view.h"
+#include "data/test_db.h"
 #include "mem_test_alloc.h"
 #include "unit.h"
 

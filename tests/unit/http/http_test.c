@@ -3,7 +3,7 @@
 #include <stdio.h>
 
 #include "http/assets.h"
-#include "http/rig.h"
+#include "http/fixture.h"
 #include "unit.h"
 
 #define GET(path) "GET " path " HTTP/1.1\r\nHost: localhost\r\n\r\n"

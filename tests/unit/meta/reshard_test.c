@@ -7,7 +7,7 @@
 #include "meta_world.h"
 
 #include "base/hash.h"
-#include "meta/former.h"
+#include "meta/former_shard.h"
 #include "meta/record.h"
 #include "meta/reshard.h"
 #include "meta/reshard_change.h"

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests pending replies (route/pending_reply.h): replies that are held back until their reply
  * condition is met, for example until a write has committed. */
-#include "server/half_server.h"
+#include "server/stub_server.h"
 #include <stdio.h>
 
 #include "unit.h"

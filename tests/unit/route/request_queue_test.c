@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests the queues that keep one client's requests to a shard in order (invariants L1 to L3 in
- * route/request_queue.h). Also tests wait lists, which hold the queues that wait for the same
- * resource, such as a lock. */
-#include "route/request_queue.h"
+ * route/request/request_queue.h). Also tests wait lists, which hold the queues that wait for the
+ * same resource, such as a lock. */
+#include "route/request/request_queue.h"
 
 #include "mem_test_alloc.h"
-#include "route/prefetch.h"
-#include "route/request_wait.h"
-#include "route/reroute.h"
-#include "route/source_positions.h"
-#include "server/rooms.h"
+#include "route/paxos_prefetch.h"
+#include "route/request/request_state.h"
+#include "route/reshard/reroute.h"
+#include "route/reshard/source_positions.h"
+#include "server/module_states.h"
 #include "unit.h"
 
 enum { N_REQUESTS = 8 };

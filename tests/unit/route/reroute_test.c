@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests the timeouts of requests that a cutover holds and then moves to another shard. */
-#include "route/reroute.h"
+#include "route/reshard/reroute.h"
 
 #include <stdlib.h>
 
 #include "mem_test_alloc.h"
-#include "route/cutover.h"
-#include "route/request_wait.h"
-#include "server/rooms.h"
+#include "route/request/request_state.h"
+#include "route/reshard/cutover.h"
+#include "server/module_states.h"
 #include "unit.h"
 
 enum { TIMEOUT_MS = 5000, SOURCE = 1, DESTINATION = 2 };

@@ -4,8 +4,8 @@
 #include "route/task.h"
 
 #include "mem_test_alloc.h"
-#include "route/reroute.h"
-#include "server/rooms.h"
+#include "route/reshard/reroute.h"
+#include "server/module_states.h"
 #include "unit.h"
 
 enum { N_CLIENTS = 40 };

@@ -9,7 +9,7 @@
 #include "mem_test_alloc.h"
 #include "route/authorize.h"
 #include "route/route.h"
-#include "store/workbench.h"
+#include "store/scratch_store.h"
 #include "txn/move.h"
 #include "unit.h"
 

@@ -6,7 +6,7 @@
 #include <stdio.h>
 
 #include "data/collection/field_ttl.h"
-#include "data/naive_view.h"
+#include "data/test_db.h"
 
 #define expect_reply(db, line, reply_)                                                             \
     (test_db_run(db, line), assert_string_equal((db)->reply, reply_))

@@ -7,7 +7,7 @@
 #include <string.h>
 
 #include "data/collection/hash_order.h"
-#include "data/naive_view.h"
+#include "data/test_db.h"
 
 static int setup(void **state)
 {

@@ -6,7 +6,7 @@
 
 #include "data/command.h"
 
-#include "data/naive_view.h"
+#include "data/test_db.h"
 #include "unit.h"
 
 static const enum item_type other_type = (enum item_type)(ITEM_STRING + 1);

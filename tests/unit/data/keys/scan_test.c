@@ -6,7 +6,7 @@
 
 #include "data/command.h"
 
-#include "data/naive_view.h"
+#include "data/test_db.h"
 #include "unit.h"
 
 enum { N_KEYS = 100, KEY_TEXT_MAX = 16 };

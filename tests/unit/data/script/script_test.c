@@ -7,7 +7,7 @@
 #include "data/command.h"
 #include "data/script/function.h"
 
-#include "data/naive_view.h"
+#include "data/test_db.h"
 #include "unit.h"
 
 /* Runs `script` with EVAL, with the keys a and b and the argument v. */

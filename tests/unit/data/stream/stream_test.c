@@ -7,8 +7,8 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "data/naive_view.h"
 #include "data/stream/stream_tree.h"
+#include "data/test_db.h"
 
 static void stream_entry_is_one_effect(void **state)
 {

@@ -5,7 +5,7 @@
 
 #include "data/command.h"
 
-#include "data/naive_view.h"
+#include "data/test_db.h"
 #include "unit.h"
 
 /* An item type for which string commands return WRONGTYPE. */

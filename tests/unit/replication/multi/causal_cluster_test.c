@@ -20,7 +20,7 @@
 #include "base/prng.h"
 #include "mem_test_alloc.h"
 #include "replication/multi/causal_state.h"
-#include "set.h"
+#include "write_set.h"
 
 enum {
     NODES_MAX = 6, /* Site ids start at 1 and are never reused. */

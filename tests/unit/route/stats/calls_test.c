@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests the per-command statistics and the slow log (route/stats/calls.h). A "call" is
  * one execution of a command. */
-#include "server/half_server.h"
+#include "server/stub_server.h"
 
 #include "unit.h"
 

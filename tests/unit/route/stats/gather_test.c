@@ -7,8 +7,8 @@
 #include <stdlib.h>
 
 #include "mem_test_alloc.h"
-#include "route/reroute.h"
-#include "server/rooms.h"
+#include "route/reshard/reroute.h"
+#include "server/module_states.h"
 #include "unit.h"
 
 enum { N_PEERS = 2, REPLIES_MAX = 8 };

@@ -3,7 +3,7 @@
  * differential snapshots between shards. */
 #include <stdio.h>
 
-#include "shard/catch_up/channel.h"
+#include "shard/catch_up/duplex.h"
 #include "shard/catch_up/session.h"
 #include "shard/rtt.h"
 #include "shard/shard_world.h"

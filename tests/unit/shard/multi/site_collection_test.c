@@ -5,7 +5,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-#include "crdt/mass.h"
+#include "crdt/bulk_write.h"
 #include "data/collection/collection.h"
 #include "mem_test_alloc.h"
 #include "shard/multi/site.h"

@@ -4,7 +4,7 @@
  * docs/internals/scenarios.md. */
 #include "unit.h"
 
-#include "sim/checkers/oracle.h"
+#include "sim/checkers/multi/oracle.h"
 
 enum { A, B, C, SITES, ARENA_BYTES = 4 << 20 };
 

@@ -1,0 +1,126 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Explains corrupt and diverged replicas in KEYSPACE HEALTH. */
+#include <stdio.h>
+
+#include "admin/health/keyspace_check.h"
+
+/* Removes INTEGRITY_STRANDED from the end of `problem`. Returns whether it was there. */
+static bool strip_stranded_suffix(struct bytes *problem)
+{
+    const struct bytes end = BYTES_OF(INTEGRITY_STRANDED);
+
+    if (problem->len < end.len ||
+        !bytes_equal((struct bytes){problem->at + problem->len - end.len, end.len}, end))
+        return false;
+    problem->len -= end.len;
+    return true;
+}
+
+enum integrity_state integrity_state_from_problem(struct bytes problem)
+{
+    (void)strip_stranded_suffix(&problem);
+    for (enum integrity_state state = INTEGRITY_DISPUTED;
+         problem.len > 0 && state <= INTEGRITY_DIVERGED; state++)
+        if (bytes_equal(problem, bytes_of_str(integrity_problem(state)))) return state;
+    return INTEGRITY_HEALTHY;
+}
+
+struct integrity_tally {
+    enum integrity_state worst;
+    struct server_id server, unreachable; /* One server of each kind, or 0. */
+    uint32_t healthy, corrupt;
+    uint32_t halted;  /* The corrupt replicas that serve no keys. */
+    bool is_stranded; /* The replica on `server` is stranded (shard/repair.h). */
+};
+
+/* Returns whether the replica on server `id` has data to repair with. A new learner has none. In
+ * MODE paxos only the voters have, and during a change only the old voters are sure to. */
+static bool has_data_for_repair(const struct meta_shard *shard, struct server_id id,
+                                const struct report_row *row)
+{
+    const bool is_changing = !shard->settled && shard->n_old > 0;
+    const struct server_id *ids = is_changing ? shard->old : shard->voters;
+    const uint8_t n = is_changing ? shard->n_old : shard->n_voters;
+
+    if (row->role != REPORT_ACCEPTOR) return row->role != REPORT_LEARNER || row->applied.v > 0;
+    for (uint8_t i = 0; i < n; i++)
+        if (ids[i].v == id.v) return true;
+    return false;
+}
+
+static struct integrity_tally tally_replica_integrity(const struct gather *g,
+                                                      const struct meta_shard *shard)
+{
+    struct integrity_tally t = {.worst = INTEGRITY_HEALTHY};
+
+    for (uint32_t i = 0; i < g->n_parts; i++) {
+        const struct gather_part *part = &g->parts[i];
+        const struct report_row *row = gather_find_row(part, shard->group);
+        if (part->state != PART_RECEIVED && meta_shard_has_member(shard, part->server))
+            t.unreachable = part->server;
+        if (row == NULL) continue;
+        const enum integrity_state state = integrity_state_from_problem(row->problem);
+        t.healthy += state == INTEGRITY_HEALTHY && has_data_for_repair(shard, part->server, row);
+        t.corrupt += integrity_needs_repair(state);
+        t.halted += state > INTEGRITY_CORRUPT;
+        struct bytes problem = row->problem;
+        const bool is_stranded = strip_stranded_suffix(&problem);
+        /* A stranded replica is named first, because its repair needs the operator. */
+        if (is_stranded == t.is_stranded ? state <= t.worst : t.is_stranded) continue;
+        t.is_stranded = is_stranded;
+        t.worst = state;
+        t.server = part->server;
+    }
+    return t;
+}
+
+void health_explain_integrity(const struct server *s, const struct gather *g,
+                              const struct meta_shard *shard, struct health *h)
+{
+    const struct integrity_tally t = tally_replica_integrity(g, shard);
+    const bool is_rebuilt = t.worst == INTEGRITY_HEALTHY;
+    const char *name = meta_server_name(&s->meta, is_rebuilt ? shard->withdrawn[0] : t.server);
+
+    snprintf(h->reason, sizeof h->reason, "shard %u on %s: %s%s%s", shard->group.v, name,
+             is_rebuilt ? "the replica was corrupt and is being rebuilt"
+                        : integrity_problem(t.worst),
+             t.is_stranded ? INTEGRITY_STRANDED : "",
+             t.healthy > 0 || t.worst == INTEGRITY_DISPUTED ? ""
+             : shard->is_postponed ? "; it is the only replica, and cannot be moved or "
+                                     "copied until it is repaired"
+                                   : "; no healthy replica is reachable");
+    h->remedy = (struct remedy){.kind = REMEDY_NONE};
+    if (t.unreachable.v != 0) {
+        h->remedy = (struct remedy){REMEDY_START, {{t.unreachable}, 1}};
+        snprintf(h->advice, sizeof h->advice,
+                 "restart %s, whose replica the repair may need; nothing is overwritten "
+                 "meanwhile",
+                 meta_server_name(&s->meta, t.unreachable));
+    } else if (t.worst == INTEGRITY_DISPUTED) {
+        snprintf(h->advice, sizeof h->advice,
+                 "nothing was changed; find out which replica is right, as described in "
+                 "docs/operations/integrity.md");
+    } else if (t.healthy > 0 && t.is_stranded) {
+        snprintf(h->advice, sizeof h->advice,
+                 "no automatic repair is possible; copy the recent writes that you need "
+                 "from %s, because the others will be lost; then restart it with an empty "
+                 "data directory and run: sennit cluster replace %s; see "
+                 "docs/operations/integrity.md",
+                 name, name);
+    } else if (t.healthy > 0) {
+        snprintf(h->advice, sizeof h->advice,
+                 "the repair is automatic; check the disk and the memory of %s", name);
+    } else if (t.halted == t.corrupt) {
+        snprintf(h->advice, sizeof h->advice, "restore a backup; see docs/operations/integrity.md");
+    } else if (t.corrupt > 1 && meta_shard_is_leaderless(&s->meta, shard) &&
+               !meta_shard_is_paxos(&s->meta, shard)) {
+        snprintf(h->advice, sizeof h->advice,
+                 "reduce the keyspace to one replica and write the corrupt keys again, or "
+                 "restore a backup; see docs/operations/integrity.md");
+    } else {
+        snprintf(h->advice, sizeof h->advice,
+                 "the log of %s names the corrupt keys; write or delete them, or restore "
+                 "a backup; see docs/operations/integrity.md",
+                 name);
+    }
+}

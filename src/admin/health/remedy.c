@@ -1,0 +1,222 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Builds the command that helps with a health problem. See remedy.h.
+ *
+ * Each put_*() function returns false if it cannot write a command that would run.
+ * remedy_append_shell_command() then removes the partial output. */
+#include "admin/health/remedy.h"
+
+#include <string.h>
+
+#include "admin/admin.h"
+#include "admin/status/status_state.h"
+#include "context/shell_command.h"
+#include "context/users.h"
+#include "meta/record.h"
+
+enum { PATH_TEXT_MAX = 4096, RAISED_MB_MIN = 64 };
+
+/* Appends the options with which the sennit CLI connects to this server. */
+static bool put_connection_options(struct server *s, struct buf *out)
+{
+    char path[PATH_TEXT_MAX];
+
+    buf_putf(out, " --server");
+    if (!shell_put_operand(out, s->config.advertise_client)) return false;
+    shell_put_tls_options(s, out);
+    if (s->config.password.len == 0) return true;
+    buf_putf(out, " --password-file");
+    return status_read_host_text(s, "password-file", path, sizeof path) &&
+           shell_put_operand(out, bytes_of_str(path));
+}
+
+/* Appends `command`, so that the command runs on the machine of server `id`. A server with
+ * a loopback address can only be on the operator's machine. */
+static bool put_command_on_machine(struct server *s, struct server_id id, struct bytes command,
+                                   struct buf *out)
+{
+    struct host_port at;
+
+    admin_client_address(s, id, &at);
+    if (strncmp(at.host, "127.", 4) == 0 || strcmp(at.host, "::1") == 0 ||
+        strcmp(at.host, "localhost") == 0) {
+        buf_put(out, command.at, command.len);
+        return true;
+    }
+    buf_putf(out, "ssh -t");
+    return shell_put_operand(out, bytes_of_str(at.host)) && shell_put_operand(out, command);
+}
+
+/* ---- how a server was started ---- */
+
+static const struct launcher {
+    const char *name;           /* The first line of status_profile.launch. */
+    const char *start_command;  /* The command, which the remaining lines follow as arguments. */
+    bool restarts_hung_process; /* The command also helps if the process still exists. */
+    const char *exec_prefix;    /* Runs a command in the container, or NULL without one. */
+    const char *exec_suffix;
+} launchers[] = {
+    {"command", "env", false, NULL, NULL},
+    {"systemd", "sudo systemctl restart", true, NULL, NULL},
+    {"systemd-user", "systemctl --user restart", true, NULL, NULL},
+    {"docker", "docker restart", true, "docker exec", ""},
+    /* Kubernetes restarts the pod by itself, so the useful step is to see why not. */
+    {"kubernetes", "kubectl describe pod", true, "kubectl exec", " --"},
+};
+
+static struct bytes pop_line(struct bytes *text)
+{
+    const uint8_t *end = text->len > 0 ? memchr(text->at, '\n', text->len) : NULL;
+    const struct bytes line = {text->at, end != NULL ? (size_t)(end - text->at) : text->len};
+
+    if (end != NULL)
+        *text = (struct bytes){end + 1, text->len - line.len - 1};
+    else
+        text->len = 0;
+    return line;
+}
+
+/* Returns the launcher that `*launch` names, or NULL. Leaves its arguments in `*launch`. */
+static const struct launcher *parse_launcher(struct bytes *launch)
+{
+    const struct bytes name = pop_line(launch);
+
+    for (size_t i = 0; i < sizeof launchers / sizeof *launchers; i++)
+        if (bytes_equal(name, bytes_of_str(launchers[i].name))) return &launchers[i];
+    return NULL;
+}
+
+static bool put_lines_as_words(struct buf *out, struct bytes lines)
+{
+    bool ok = lines.len > 0;
+
+    while (ok && lines.len > 0) {
+        buf_put_u8(out, ' ');
+        ok = shell_put_word(out, pop_line(&lines));
+    }
+    return ok;
+}
+
+/* ---- the commands ---- */
+
+static bool put_start_command(struct server *s, const struct gather *g, struct server_id id,
+                              struct buf *out)
+{
+    struct bytes arguments = status_server_profile(s, id).launch;
+    const struct launcher *launcher = parse_launcher(&arguments);
+    const struct gather_part *part = gather_find_part(g, id);
+
+    /* A busy server is executing a long command, and recovers by itself. */
+    if (launcher == NULL || part == NULL || part->state == PART_BUSY) return false;
+    if (part->state != PART_LOST && !launcher->restarts_hung_process) return false;
+    struct buf command = buf_new(s->mem);
+    buf_putf(&command, "%s", launcher->start_command);
+    bool ok = put_lines_as_words(&command, arguments);
+    if (launcher->exec_prefix != NULL)
+        buf_put(out, command.at, command.len);
+    else
+        ok = ok && put_command_on_machine(s, id, buf_bytes(&command), out);
+    buf_free(&command);
+    return ok;
+}
+
+static bool put_start_any_command(struct server *s, const struct gather *g,
+                                  const struct server_set *servers, struct buf *out)
+{
+    const size_t start = out->len;
+
+    for (uint32_t i = 0; i < servers->n; i++) {
+        if (put_start_command(s, g, servers->ids[i], out)) return true;
+        out->len = start;
+    }
+    return false;
+}
+
+static bool put_show_disk_command(struct server *s, struct server_id id, struct buf *out)
+{
+    const struct status_profile profile = status_server_profile(s, id);
+    struct bytes arguments = profile.launch;
+    const struct launcher *launcher = parse_launcher(&arguments);
+    struct buf command = buf_new(s->mem);
+
+    buf_putf(&command, "df -h");
+    bool ok = shell_put_operand(&command, profile.data_directory);
+    if (launcher != NULL && launcher->exec_prefix != NULL) {
+        buf_putf(out, "%s", launcher->exec_prefix);
+        ok = ok && put_lines_as_words(out, arguments);
+        buf_putf(out, "%s %.*s", launcher->exec_suffix, (int)command.len, (const char *)command.at);
+    } else {
+        ok = ok && put_command_on_machine(s, id, buf_bytes(&command), out);
+    }
+    buf_free(&command);
+    return ok;
+}
+
+/* Returns a higher memory limit for a server in MB: twice the limit, but at most three
+ * quarters of the machine's memory. Returns 0 if that would gain less than a tenth. */
+static uint64_t raised_limit_mb(const struct status_profile *p)
+{
+    const uint64_t limit = p->memory_limit >> 20, max_mb = (p->memory_available >> 20) / 4 * 3;
+    const uint64_t wanted = 2 * limit > RAISED_MB_MIN ? 2 * limit : RAISED_MB_MIN;
+    const uint64_t raised = wanted < max_mb ? wanted : max_mb;
+
+    return p->memory_limit != 0 && raised > limit + limit / 10 ? raised : 0;
+}
+
+/* Every replica stores the same data, so the followers need the memory too. */
+static bool put_raise_memory_command(struct server *s, const struct server_set *servers,
+                                     struct buf *out)
+{
+    const size_t start = out->len;
+
+    for (uint32_t i = 0; i < servers->n; i++) {
+        const struct status_profile profile = status_server_profile(s, servers->ids[i]);
+        const uint64_t mb = raised_limit_mb(&profile);
+        struct host_port at;
+        /* Raising the other limits is useless unless the first server's can be raised. */
+        if (mb == 0 && i == 0) return false;
+        if (mb == 0) continue;
+        admin_client_address(s, servers->ids[i], &at);
+        buf_putf(out, "%sredis-cli -h", out->len > start ? " && " : "");
+        if (!shell_put_operand(out, bytes_of_str(at.host))) return false;
+        buf_putf(out, " -p %lld", (long long)at.port);
+        shell_put_tls_options(s, out);
+        buf_putf(out, "%s CONFIG SET maxmemory %llumb", users_require_login(s) ? " --askpass" : "",
+                 (unsigned long long)mb);
+    }
+    return true;
+}
+
+static bool put_remedy_command(struct server *s, const struct gather *g,
+                               const struct meta_keyspace *k, const struct remedy *r,
+                               struct buf *out)
+{
+    const struct server_id first = r->servers.ids[0];
+
+    switch (r->kind) {
+    case REMEDY_NONE: return false;
+    case REMEDY_START: return put_start_any_command(s, g, &r->servers, out);
+    case REMEDY_RAISE_MEMORY: return put_raise_memory_command(s, &r->servers, out);
+    case REMEDY_SHOW_DISK: return put_show_disk_command(s, first, out);
+    case REMEDY_REMOVE:
+        buf_putf(out, "sennit cluster remove");
+        return shell_put_operand(out, bytes_of_str(meta_server_name(&s->meta, first))) &&
+               put_connection_options(s, out);
+    case REMEDY_ADD_REPLICAS:
+        buf_putf(out, "sennit keyspace alter");
+        if (!shell_put_operand(out, meta_text_bytes(&k->name))) return false;
+        buf_putf(out, " REPLICAS 3");
+        return put_connection_options(s, out);
+    case REMEDY_EXPLAIN_RECOVER: buf_putf(out, "sennit recover --help"); return true;
+    case REMEDY_INIT: buf_putf(out, "sennit cluster init"); return put_connection_options(s, out);
+    }
+    return false;
+}
+
+void remedy_append_shell_command(struct server *s, const struct gather *g,
+                                 const struct meta_keyspace *k, const struct remedy *remedy,
+                                 struct buf *out)
+{
+    const size_t start = out->len;
+
+    if (!put_remedy_command(s, g, k, remedy, out)) out->len = start;
+}

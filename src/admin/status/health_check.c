@@ -1,0 +1,312 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Runs health checks, and remembers since when each keyspace has been in its state.
+ * status_state.h says when a check runs.
+ *
+ * A check collects a report from every server, adds this server's statistics, assesses
+ * the keyspaces, and writes the document if a client waits for one. Each step gets its own
+ * event loop iteration, and the last two are spread over several. The cluster metadata may change between those iterations, so the check
+ * refers to keyspaces by id. */
+#include <stdlib.h>
+#include <string.h>
+
+#include "admin/admin.h"
+#include "admin/status/status_state.h"
+
+enum {
+    SHARDS_PER_ITERATION = 1024,
+    /* Writing a keyspace costs about as much as assessing this many shards. */
+    KEYSPACE_WRITE_COST = 32,
+    KEYSPACES_LISTED_MAX = 200,
+    /* A document has statistics for each keyspace and server. This limits their product. */
+    KEYSPACE_SERVER_PAIRS_MAX = 4096,
+    /* The minimum time between the checks that no client requested. The time grows with the
+     * cluster, to about 5 seconds at 10,000 shards or 100 servers. */
+    PAUSE_MS = 500,
+    PAUSE_US_PER_SHARD = 400,
+    PAUSE_MS_PER_SERVER = 40,
+    /* Every check costs every server a report, so only this many servers check without a
+     * request. They are the reachable servers with the lowest ids. */
+    WATCHERS_MAX = 16,
+    /* Any other server keeps its history while it checks on request this often. */
+    HISTORY_RETENTION_MS = 10000,
+    PROBLEM_PAUSES = 4, /* While a problem lasts, a check runs after this many pauses. */
+    /* A change of health is logged once it has lasted this long. Creating a keyspace or a
+     * quick election is not worth a health event. */
+    EVENT_AFTER_MS = 1000,
+};
+
+static struct health_row *health_rows_in(const struct buf *rows, uint32_t *n)
+{
+    *n = (uint32_t)(rows->len / sizeof(struct health_row));
+    return (struct health_row *)(void *)rows->at;
+}
+
+/* ---- how long a state has lasted ---- */
+
+static struct health_row *find_history_row(const struct health_history *h, uint32_t keyspace)
+{
+    uint32_t n, lo = 0;
+    struct health_row *rows = health_rows_in(&h->rows, &n);
+
+    for (uint32_t hi = n; lo < hi;) {
+        const uint32_t mid = lo + (hi - lo) / 2;
+        if (rows[mid].keyspace < keyspace)
+            lo = mid + 1;
+        else
+            hi = mid;
+    }
+    return lo < n && rows[lo].keyspace == keyspace ? &rows[lo] : NULL;
+}
+
+void health_history_set_since(struct server *s, struct health_row *row, struct wall_time at)
+{
+    struct status_state *status = s->admin->status;
+    struct health_row *old = find_history_row(&status->history, row->keyspace);
+
+    if (old != NULL && old->level == row->level && old->readable == row->readable &&
+        health_is_limited_by_config(old) == health_is_limited_by_config(row)) {
+        row->since = old->since;
+        return;
+    }
+    row->since.ms = status->history.is_watching ? at.ms : 0;
+    if (old != NULL) *old = *row;
+    status->check.has_changed = true;
+}
+
+/* Returns whether the other servers have had time to connect. */
+static bool is_past_startup(const struct server *s, const struct gather *g)
+{
+    bool all = true;
+
+    for (uint32_t i = 0; i < g->n_parts; i++)
+        all = all && g->parts[i].state == PART_RECEIVED;
+    return all || s->now.ns >= s->admin->status->awake_since.ns + STATUS_STARTUP_MS * NS_PER_MS;
+}
+
+static bool is_same_state(struct health_state a, struct health_state b)
+{
+    return a.level == b.level && a.cause_hash == b.cause_hash;
+}
+
+/* Logs a lasting change of the cluster's health. `worst` is the first row. */
+static void log_health_change(struct server *s, const struct health_row *worst, const char *summary)
+{
+    struct health_history *h = &s->admin->status->history;
+    struct health_check *c = &s->admin->status->check;
+    const struct health_state current = {
+        worst->level, worst->level == HEALTH_OK ? 0 : worst->cause_hash + worst->readable};
+    const bool is_normal = current.level == HEALTH_OK || health_is_limited_by_config(worst);
+
+    if (worst->failures_left < 0) return; /* A keyspace is being created or dropped. */
+    if (h->seen_since.ms == 0 || !is_same_state(current, h->seen)) {
+        h->seen = current;
+        h->seen_since = c->started_at_wall;
+    }
+    if (h->has_logged && is_same_state(current, h->logged)) return;
+    if (!h->is_watching || c->started_at_wall.ms < h->seen_since.ms + EVENT_AFTER_MS) {
+        c->has_changed = true;
+        return;
+    }
+    if (h->has_logged || !is_normal)
+        event_log_add_copy(s, &(struct cluster_event){.kind = current.level == HEALTH_OK
+                                                                  ? CLUSTER_EVENT_HEALTHY
+                                                              : current.level == HEALTH_AT_RISK
+                                                                  ? CLUSTER_EVENT_AT_RISK
+                                                                  : CLUSTER_EVENT_UNAVAILABLE,
+                                                      .time = h->seen_since,
+                                                      .text = bytes_of_str(summary)});
+    h->logged = current;
+    h->has_logged = true;
+}
+
+/* ---- the steps of a check ---- */
+
+static void start_health_check(struct server *s, enum report_kind kind)
+{
+    struct health_check *c = &s->admin->status->check;
+
+    health_check_stop(s);
+    c->step = CHECK_GATHER;
+    c->gather = gather_start(s, kind, REPORT_ALL);
+    c->started_at = s->now;
+    c->started_at_wall = s->wall;
+    c->has_changed = false;
+}
+
+void health_check_stop(struct server *s)
+{
+    struct health_check *c = &s->admin->status->check;
+
+    if (c->gather != NULL) gather_release(s, c->gather);
+    c->gather = NULL;
+    c->step = CHECK_IDLE;
+    c->next = c->lists.n_keyspaces = c->lists.n_shards = 0;
+    buf_free(&c->rows);
+    buf_free(&c->lists.keyspaces);
+    buf_free(&c->lists.shards);
+}
+
+static void assess_keyspace(struct server *s, struct health_check *c, const struct meta_keyspace *k)
+{
+    struct health h = health_of_keyspace(s, c->gather, k);
+
+    health_history_set_since(s, &h.row, c->started_at_wall);
+    buf_put(&c->rows, &h.row, sizeof h.row);
+    c->next = h.row.keyspace + 1;
+}
+
+static void assess_next_keyspaces(struct server *s, struct health_check *c)
+{
+    struct health_history *history = &s->admin->status->history;
+    uint32_t work = 0, n;
+
+    if (c->next == 0) assess_keyspace(s, c, NULL);
+    for (uint32_t i = 0; i < s->meta.n_keyspaces; i++) {
+        const struct meta_keyspace *k = s->meta.keyspaces[i];
+        if (k->id < c->next) continue;
+        if (work >= SHARDS_PER_ITERATION) return;
+        assess_keyspace(s, c, k);
+        work += k->policy.shards + 1u;
+    }
+    history->rows.len = 0;
+    buf_put(&history->rows, c->rows.at, c->rows.len);
+    history->is_watching = history->is_watching || is_past_startup(s, c->gather);
+    struct health_row *rows = health_rows_in(&c->rows, &n);
+    qsort(rows, n, sizeof *rows, health_row_compare);
+    c->next = 0;
+    c->step = CHECK_WRITE;
+}
+
+/* Adds the next keyspaces to the document's lists. Returns true when they are complete. */
+static bool write_next_keyspaces(struct server *s, struct health_check *c)
+{
+    const uint32_t fit = KEYSPACE_SERVER_PAIRS_MAX / c->gather->n_parts;
+    const uint32_t listed_max = fit < KEYSPACES_LISTED_MAX ? fit : KEYSPACES_LISTED_MAX;
+    uint32_t work = 0, n;
+    const struct health_row *rows = health_rows_in(&c->rows, &n);
+
+    while (c->next < n && c->lists.n_keyspaces < listed_max) {
+        struct health h;
+        if (work >= SHARDS_PER_ITERATION) return false;
+        if (!health_explain_row(s, c->gather, &rows[c->next++], &h)) continue;
+        status_write_keyspace_json(s, c->gather, &h, &c->lists);
+        work += KEYSPACE_WRITE_COST + (h.keyspace == NULL ? 1u : h.keyspace->policy.shards);
+    }
+    return true;
+}
+
+/* Summarizes the rows. Returns false if a keyspace that the summary needs was dropped
+ * during the check. */
+static bool summarize_cluster_health(struct server *s, const struct health_check *c,
+                                     struct cluster_health *out)
+{
+    struct health_history *history = &s->admin->status->history;
+    uint32_t n;
+    const struct health_row *rows = health_rows_in(&c->rows, &n);
+    struct buf sentence = buf_new(s->mem);
+    struct health worst;
+
+    if (!health_explain_row(s, c->gather, &rows[0], &worst) ||
+        !health_explain_row(s, c->gather, &rows[health_find_advice_row(rows, n)],
+                            &out->advice_keyspace))
+        return false;
+    health_append_sentence(&worst, s->wall, &sentence);
+    health_summarize_cluster(rows, n, buf_bytes(&sentence), out->summary);
+    buf_free(&sentence);
+    out->level = rows[0].level;
+    if (out->level != HEALTH_OK) history->healthy_since.ms = 0;
+    /* The cluster became healthy when its last unhealthy keyspace recovered. */
+    for (uint32_t i = 0; out->level == HEALTH_OK && history->seen.level != HEALTH_OK && i < n; i++)
+        if (rows[i].since.ms > history->healthy_since.ms) history->healthy_since = rows[i].since;
+    out->since = out->level == HEALTH_OK ? history->healthy_since : rows[0].since;
+    return true;
+}
+
+static void finish_health_check(struct server *s, struct health_check *c)
+{
+    struct status_state *status = s->admin->status;
+    struct cluster_health health;
+    uint32_t n;
+    const struct health_row *rows = health_rows_in(&c->rows, &n);
+
+    if (!summarize_cluster_health(s, c, &health)) {
+        start_health_check(s, c->gather->kind);
+        return;
+    }
+    c->has_problem = false;
+    for (uint32_t i = 0; i < n; i++)
+        c->has_problem |= rows[i].level != HEALTH_OK && !health_is_limited_by_config(&rows[i]);
+    log_health_change(s, &rows[0], health.summary);
+    if (c->gather->kind == REPORT_GET_STATUS) {
+        status->document.len = 0;
+        status_write_document(s, c, &health, &status->document);
+        status->document_at = s->now;
+        status->n_documents++;
+        status->is_requested = false;
+    }
+    health_check_stop(s);
+}
+
+static bool is_health_check_due(const struct server *s, const struct health_check *c)
+{
+    const uint64_t pause_ns = (PAUSE_MS + (uint64_t)s->meta.n_servers * PAUSE_MS_PER_SERVER) *
+                                  NS_PER_MS +
+                              (uint64_t)s->meta.n_shards * PAUSE_US_PER_SHARD * 1000;
+
+    if (!c->has_changed && !c->has_problem) return false;
+    return c->started_at.ns == 0 ||
+           s->now.ns >= c->started_at.ns + pause_ns * (c->has_changed ? 1 : PROBLEM_PAUSES);
+}
+
+static bool is_watcher(const struct server *s)
+{
+    uint32_t before = 0;
+
+    for (uint32_t i = 0; i < s->meta.n_servers && before < WATCHERS_MAX; i++) {
+        const struct server_id id = s->meta.servers[i]->id;
+        if (id.v == s->identity.server.v) break;
+        before += admin_is_server_up(s, id);
+    }
+    return before < WATCHERS_MAX;
+}
+
+/* Begins a check that no client requested. A server that is not a watcher instead forgets
+ * since when each state has lasted, because that server may miss a change. */
+static void start_background_check(struct server *s, const struct health_check *c)
+{
+    struct health_history *h = &s->admin->status->history;
+
+    if (is_watcher(s)) {
+        start_health_check(s, REPORT_GET_REPLICAS);
+    } else if (s->now.ns >= c->started_at.ns + HISTORY_RETENTION_MS * NS_PER_MS) {
+        h->rows.len = 0;
+        *h = (struct health_history){.rows = h->rows};
+    }
+}
+
+bool health_check_step(struct server *s)
+{
+    const struct status_state *status = s->admin->status;
+    struct health_check *c = &s->admin->status->check;
+    const bool has_stats = c->step != CHECK_IDLE && c->gather->kind == REPORT_GET_STATUS;
+
+    if (status->is_requested && !has_stats) start_health_check(s, REPORT_GET_STATUS);
+    if (c->step == CHECK_IDLE && is_health_check_due(s, c)) start_background_check(s, c);
+    switch (c->step) {
+    case CHECK_IDLE: return false;
+    case CHECK_GATHER:
+        if (!gather_is_complete(s, c->gather)) return false;
+        gather_add_local_report(s, c->gather);
+        c->step = CHECK_ADD_STATS;
+        break;
+    case CHECK_ADD_STATS:
+        if (has_stats) status_encode_server_stats(s, &c->gather->parts[0].records);
+        c->step = CHECK_ASSESS;
+        break;
+    case CHECK_ASSESS: assess_next_keyspaces(s, c); break;
+    case CHECK_WRITE:
+        if (!has_stats || write_next_keyspaces(s, c)) finish_health_check(s, c);
+        break;
+    }
+    return true;
+}

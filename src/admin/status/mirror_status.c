@@ -1,0 +1,77 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Summarizes the progress of a mirror's shards. See mirror_status.h. */
+#include "admin/status/mirror_status.h"
+
+#include "base/json.h"
+
+void mirror_summary_add(struct mirror_summary *sum, struct group_id group,
+                        struct mirror_progress progress)
+{
+    struct mirror_progress *worst = &sum->worst;
+    const bool is_first = worst->state == MIRROR_NONE;
+
+    if (progress.state == MIRROR_NONE) return;
+    sum->shards_in_snapshot += progress.state == MIRROR_SNAPSHOT;
+    if (is_first || progress.contact_ms > worst->contact_ms) {
+        worst->contact_ms = progress.contact_ms;
+        sum->stalest = group;
+    }
+    if (is_first || progress.lag_ms > worst->lag_ms) worst->lag_ms = progress.lag_ms;
+    worst->state = sum->shards_in_snapshot > 0 ? MIRROR_SNAPSHOT : MIRROR_FOLLOWING;
+    if (worst->state == MIRROR_SNAPSHOT) worst->lag_ms = -1;
+}
+
+/* Returns the row of the replica that has applied the most, or NULL. */
+static const struct report_row *highest_applied_row(const struct gather *g, struct group_id group)
+{
+    const struct report_row *newest = NULL;
+
+    for (uint32_t i = 0; (i = gather_next_part_with_group(g, group, i)) < g->n_parts; i++) {
+        const struct report_row *row = gather_find_row(&g->parts[i], group);
+        if (newest == NULL || row->applied.v > newest->applied.v) newest = row;
+    }
+    return newest;
+}
+
+struct mirror_summary mirror_summary_from_reports(const struct server *s, const struct gather *g,
+                                                  uint32_t keyspace)
+{
+    struct mirror_summary sum = {0};
+    const struct meta_shard *shard;
+
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, keyspace, i)) != NULL; i++) {
+        const struct report_row *row = highest_applied_row(g, shard->group);
+        if (row != NULL) mirror_summary_add(&sum, shard->group, row->mirror);
+    }
+    return sum;
+}
+
+void mirror_summary_reply(const struct mirror_summary *sum, struct reply *r)
+{
+    reply_map_field_str(r, "mirror_state", mirror_state_name(sum->worst.state));
+    reply_map_field_uint(r, "mirror_snapshot_shards", sum->shards_in_snapshot);
+    reply_map_field_int(r, "mirror_lag_ms", sum->worst.lag_ms);
+    reply_map_field_int(r, "mirror_contact_ms", sum->worst.contact_ms);
+    reply_map_field_uint(r, "mirror_stalest_shard", sum->stalest.v);
+}
+
+void mirror_status_write_json(const struct server *s, const struct gather *g,
+                              const struct meta_keyspace *k, struct buf *out)
+{
+    const struct mirror_summary sum = k != NULL && k->policy.mirror
+                                          ? mirror_summary_from_reports(s, g, k->id)
+                                          : (struct mirror_summary){0};
+    const struct mirror_progress *worst = &sum.worst;
+
+    if (worst->state == MIRROR_NONE) {
+        json_add_null(out, "mirror");
+        return;
+    }
+    json_open(out, "mirror", '{');
+    json_add_str(out, "state", mirror_state_name(worst->state));
+    json_add_uint(out, "snapshot_shards", sum.shards_in_snapshot);
+    json_add_int_or_null(out, "lag_ms", worst->lag_ms >= 0, worst->lag_ms);
+    json_add_int_or_null(out, "contact_ms", worst->contact_ms >= 0, worst->contact_ms);
+    json_add_uint(out, "stalest_shard", sum.stalest.v);
+    json_close(out, '}');
+}

@@ -1,0 +1,192 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the entry points of status.h: requests, messages and the periodic work. */
+#include "admin/status/status.h"
+
+#include "admin/admin.h"
+#include "admin/status/status_state.h"
+#include "context/peer_scan_interval.h"
+#include "controller/reshard/space.h"
+#include "controller/warnings.h"
+
+enum {
+    TICK_MS = 100,
+    /* A document is reused for REUSE_MS plus REUSE_US_PER_SHARD for each shard. That keeps
+     * the share of CPU time low in a cluster of any size. */
+    REUSE_MS = 200,
+    REUSE_US_PER_SHARD = 150,
+    /* If the periodic work has not run for this long, the process was suspended. */
+    SUSPENDED_MS = 5000,
+};
+
+struct status_request {
+    uint64_t n_documents; /* The request is ready once this many documents exist. */
+};
+
+bool status_is_cluster_member(const struct server *s)
+{
+    return s->meta.has_cluster && (s->phase == PHASE_RUNNING || s->phase == PHASE_STOPPING);
+}
+
+bool status_read_host_text(const struct server *s, const char *name, char *out, size_t out_bytes)
+{
+    return s->config.config_get != NULL &&
+           s->config.config_get(s->config.host_ctx, name, out, out_bytes);
+}
+
+struct status_member *status_get_member(struct server *s, struct server_id id)
+{
+    struct hmap *members = &s->admin->status->members;
+    struct status_member *m = hmap_find(members, id.v);
+
+    if (m != NULL) return m;
+    m = mem_alloc_zeroed(s->mem, sizeof *m);
+    m->profile = buf_new(s->mem);
+    hmap_put(members, id.v, m);
+    return m;
+}
+
+struct status_profile status_server_profile(const struct server *s, struct server_id id)
+{
+    const struct status_state *status = s->admin->status;
+    const struct status_member *m = status == NULL ? NULL : hmap_find(&status->members, id.v);
+    struct status_record record;
+
+    if (m == NULL) return (struct status_profile){0};
+    struct cursor in = cursor_of(buf_bytes(&m->profile));
+    return status_record_next(&in, &record) ? record.as.profile : (struct status_profile){0};
+}
+
+struct bytes status_http_address(const struct server *s, struct server_id id)
+{
+    if (id.v == s->identity.server.v) return s->config.advertise_http;
+    return status_server_profile(s, id).http;
+}
+
+void status_schedule_health_check(struct server *s)
+{
+    s->admin->status->check.has_changed = true;
+}
+
+/* ---- requests ---- */
+
+static bool can_reuse_document(const struct server *s)
+{
+    const struct status_state *status = s->admin->status;
+    const uint64_t reuse_ns = REUSE_MS * NS_PER_MS +
+                              (uint64_t)s->meta.n_shards * REUSE_US_PER_SHARD * 1000;
+
+    return status->document.len > 0 && s->now.ns < status->document_at.ns + reuse_ns;
+}
+
+struct status_request *status_request_start(struct server *s)
+{
+    struct status_state *status = s->admin->status;
+    struct status_request *r = mem_alloc(s->mem, sizeof *r);
+
+    status->n_requests++;
+    r->n_documents = status->n_documents;
+    if (can_reuse_document(s)) return r;
+    r->n_documents++;
+    status->is_requested = true;
+    return r;
+}
+
+bool status_request_poll(struct server *s, struct status_request *r, struct buf *out)
+{
+    const struct status_state *status = s->admin->status;
+
+    if (!status_is_cluster_member(s) || s->bootstrap_wait_reason != NULL) {
+        status_write_startup_document(s, out);
+        return true;
+    }
+    if (status->n_documents < r->n_documents) return false;
+    buf_put(out, status->document.at, status->document.len);
+    return true;
+}
+
+void status_request_free(struct server *s, struct status_request *r)
+{
+    s->admin->status->n_requests--;
+    mem_free(s->mem, r, sizeof *r);
+}
+
+/* ---- messages ---- */
+
+static bool handle_report_message(struct server *s, const struct peer_message *message)
+{
+    struct buf records = buf_new(s->mem);
+    struct report r;
+
+    if (!report_decode(message->body, &r)) return false;
+    if (r.kind == REPORT_EVENTS || r.kind == REPORT_GET_HISTORY || r.kind == REPORT_HISTORY) {
+        event_exchange_handle_message(s, message->from, &r);
+        return true;
+    }
+    if (r.kind == REPORT_GET_SPACE || r.kind == REPORT_SPACE) {
+        space_check_handle_message(s, message->from, &r);
+        return true;
+    }
+    if (r.kind == REPORT_GET_STATUS) status_encode_server_stats(s, &records);
+    if (r.kind == REPORT_GET_ACTIVITY) warnings_encode_activity(s, &r, &records);
+    report_on_message(s, message->from, &r, buf_bytes(&records));
+    buf_free(&records);
+    return true;
+}
+
+/* ---- lifecycle ---- */
+
+void status_init(struct server *s)
+{
+    struct status_state *status = mem_alloc_zeroed(s->mem, sizeof *status);
+    struct buf *const buffers[] = {&status->timeline.elections,    &status->check.rows,
+                                   &status->check.lists.keyspaces, &status->check.lists.shards,
+                                   &status->history.rows,          &status->document};
+
+    for (size_t i = 0; i < sizeof buffers / sizeof *buffers; i++)
+        *buffers[i] = buf_new(s->mem);
+    status->members = hmap_new(s->mem);
+    status->timeline.keyspaces = hmap_new(s->mem);
+    s->admin->status = status;
+    peers_register_handler(s, MESSAGE_REPORT, handle_report_message);
+}
+
+static void run_status_tick(struct server *s)
+{
+    struct status_state *status = s->admin->status;
+
+    if (status->last_tick_at.ns == 0 ||
+        s->now.ns > status->last_tick_at.ns + SUSPENDED_MS * NS_PER_MS) {
+        status->awake_since = s->now;
+        status->history.is_watching = false;
+        status->check.has_changed = true;
+    }
+    status->last_tick_at = s->now;
+    timeline_tick(s);
+    event_exchange_tick(s);
+    if (status->n_requests == 0 && !can_reuse_document(s)) buf_free(&status->document);
+}
+
+bool status_on_iteration(struct server *s)
+{
+    const struct status_state *status = s->admin->status;
+
+    if (s->config.without_timeline || !status_is_cluster_member(s)) return false;
+    if (s->meta.version_non_shard != status->timeline.meta_version) timeline_log_meta_changes(s);
+    const bool is_tick = s->now.ns >=
+                         status->last_tick_at.ns + peer_scan_interval_ms(s, TICK_MS) * NS_PER_MS;
+    if (is_tick) run_status_tick(s);
+    if (LIKELY(!is_tick && !status->is_requested && status->check.step == CHECK_IDLE)) return false;
+    return health_check_step(s);
+}
+
+void status_free(struct server *s)
+{
+    struct status_state *status = s->admin->status;
+
+    health_check_stop(s);
+    timeline_free(s);
+    buf_free(&status->history.rows);
+    buf_free(&status->document);
+    mem_free(s->mem, status, sizeof *status);
+    s->admin->status = NULL;
+}

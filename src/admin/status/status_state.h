@@ -1,0 +1,181 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The state behind status.h, shared by the files that implement that header.
+ *
+ *    timeline.c         observes servers, keyspaces and elections, and logs events
+ *    event_exchange.c   exchanges events and profiles with the other servers
+ *    health_check.c     queries all servers and assesses every keyspace
+ *    status_stats.c   collects this server's statistics for such a query
+ *    status_document.c, status_keyspace.c   write the JSON
+ *
+ * A health check runs when /api/status is requested. To know when a failure began, a
+ * check also runs without a request: after anything has happened that can change the
+ * health, and every few seconds while there is a problem. A healthy cluster in which
+ * nothing happens runs no checks. In a large cluster, only 16 servers (the watchers) check
+ * without a request.
+ *
+ * A profile holds the facts about a server that the cluster metadata lacks, such as the
+ * HTTP address (struct status_profile). */
+#pragma once
+
+#include "admin/health/health.h"
+#include "admin/status/status.h"
+#include "context/event_log.h"
+#include "wire/status_record.h"
+
+enum {
+    /* Number of slow commands, and of conflicts, in a report and in the document. */
+    STATUS_RECENT_MAX = 20,
+    /* After a start, the other servers may need this long to connect. */
+    STATUS_STARTUP_MS = 5000,
+};
+
+/* What this server knows about one member of the cluster, which may be itself. */
+struct status_member {
+    char name[META_NAME_MAX + 1];
+    enum meta_server_state state; /* 0 until the local metadata lists the member. */
+    struct buf profile;           /* The encoded STATUS_RECORD_PROFILE, or empty. */
+
+    /* The reachability that the event log shows. */
+    enum { MEMBER_UNKNOWN = 0, MEMBER_UP, MEMBER_DOWN } logged_reachability;
+    struct incarnation incarnation; /* The member's process when it was last up. */
+    struct instant missing_since;   /* 0 while the member is up. */
+
+    /* The connection on which the member has received this server's profile, and its
+     * events up to `sent_event_id`. */
+    struct conn_id sent_on_conn;
+    uint64_t sent_event_id;
+};
+
+struct timeline {
+    /* When this server's copy of the cluster metadata first was up to date, or 0. Earlier changes
+     * of the copy happened in the past, and are not logged. */
+    struct wall_time started_at;
+    uint64_t meta_version;       /* meta.version_non_shard at the last comparison. */
+    struct hmap keyspaces;       /* Maps a keyspace id to its last known name and policy. */
+    struct buf elections;        /* The recent elections, which are logged together. */
+    struct wall_time elected_at; /* The time of the first of those elections. */
+    struct instant elections_log_at;
+    bool memory_full;
+    uint64_t conditions_hash; /* A hash of the conditions that affect the health. */
+};
+
+struct event_exchange {
+    bool has_history;
+    struct instant next_history_request_at;
+    uint64_t n_history_requests;
+};
+
+/* Counts what a document lists, and holds the lists that are written in several steps. */
+struct status_lists {
+    struct buf keyspaces, shards;
+    uint32_t n_keyspaces, n_shards;
+};
+
+struct health_check {
+    enum { CHECK_IDLE = 0, CHECK_GATHER, CHECK_ADD_STATS, CHECK_ASSESS, CHECK_WRITE } step;
+    struct gather *gather;
+    struct instant started_at;
+    struct wall_time started_at_wall;
+    /* The keyspaces assessed so far. From CHECK_WRITE on, the worst comes first. */
+    struct buf rows;
+    uint32_t next; /* The next keyspace id to assess, or the next row to write. */
+    struct status_lists lists;
+    /* Something has happened since the last check began, or the last check found a
+     * problem. */
+    bool has_changed, has_problem;
+};
+
+/* The health of the cluster, reduced to the values whose change is worth an event. */
+struct health_state {
+    enum health_level level;
+    uint64_t cause_hash;
+};
+
+struct health_history {
+    struct buf rows; /* The struct health_row of the last check, sorted by keyspace id. */
+    /* True if a state that is seen for the first time has really just begun. That is not
+     * so right after this process has started or was suspended. */
+    bool is_watching;
+    struct health_state seen, logged;
+    struct wall_time seen_since, healthy_since;
+    bool has_logged;
+};
+
+struct status_state {
+    struct hmap members; /* Maps a server id to its struct status_member. */
+    /* When the periodic work last ran, and since when it has run without a pause. */
+    struct instant last_tick_at, awake_since;
+    struct timeline timeline;
+    struct event_exchange exchange;
+    struct health_check check;
+    struct health_history history;
+
+    struct buf document; /* The last /api/status document, or empty. */
+    struct instant document_at;
+    uint64_t n_documents;
+    uint32_t n_requests;
+    bool is_requested; /* A request waits for the next document. */
+};
+
+/* ---- status.c ---- */
+/* Returns the member with this id, which is added if necessary. */
+struct status_member *status_get_member(struct server *s, struct server_id id);
+/* Returns the last profile of server `id`. All fields are empty if there is none. */
+struct status_profile status_server_profile(const struct server *s, struct server_id id);
+/* Reads a setting or another text that only the host knows. Returns false if there is no
+ * such text. */
+bool status_read_host_text(const struct server *s, const char *name, char *out, size_t out_bytes);
+/* Returns whether this server has recovered its data and belongs to a cluster. */
+bool status_is_cluster_member(const struct server *s);
+
+/* ---- timeline.c ---- */
+/* Updates `members` and logs the changes of the cluster metadata, if there are any. */
+void timeline_log_meta_changes(struct server *s);
+/* Logs the changes of reachability and memory, and the recent elections. */
+void timeline_tick(struct server *s);
+/* Frees the timeline's state and the members. */
+void timeline_free(struct server *s);
+
+/* ---- event_exchange.c ---- */
+/* Sends this server's profile and shared events to the members that lack them. */
+void event_exchange_tick(struct server *s);
+/* Handles REPORT_EVENTS, REPORT_GET_HISTORY and REPORT_HISTORY. */
+void event_exchange_handle_message(struct server *s, struct server_id from, const struct report *r);
+
+/* ---- health_check.c ---- */
+/* Starts a check if one is due, and does one step of a running check. Returns true if the
+ * next step need not wait, or a document has become ready. */
+bool health_check_step(struct server *s);
+/* Stops a running check. */
+void health_check_stop(struct server *s);
+/* Sets row->since from the earlier checks. `at` is the time that the row describes. */
+void health_history_set_since(struct server *s, struct health_row *row, struct wall_time at);
+
+/* ---- status_stats.c ---- */
+/* Appends the status records with this server's statistics. */
+void status_encode_server_stats(struct server *s, struct buf *out);
+
+/* ---- status_keyspace.c ---- */
+/* Adds a keyspace and its shards to `lists`. `health` describes the keyspace. */
+void status_write_keyspace_json(struct server *s, const struct gather *g,
+                                const struct health *health, struct status_lists *lists);
+
+/* ---- status_document.c ---- */
+/* The health of the whole cluster. */
+struct cluster_health {
+    enum health_level level;
+    struct wall_time since;
+    char summary[HEALTH_SUMMARY_MAX];
+    struct health advice_keyspace; /* The keyspace whose advice and command are shown. */
+};
+/* Appends the fields of a "health" object that the cluster and a keyspace both have. */
+void status_write_health_json(struct server *s, const struct gather *g,
+                              const struct cluster_health *health, struct buf *out);
+/* Appends a histogram as an array. */
+void status_write_histogram_json(struct buf *out, const char *name,
+                                 const uint64_t buckets[STATUS_BUCKETS]);
+/* Appends the /api/status document for the finished check `c`. */
+void status_write_document(struct server *s, const struct health_check *c,
+                           const struct cluster_health *health, struct buf *out);
+/* Appends the document of a server that is still starting or has no cluster yet. */
+void status_write_startup_document(struct server *s, struct buf *out);

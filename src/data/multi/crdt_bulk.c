@@ -1,0 +1,534 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Applies bulk writes to CRDT collections in steps. crdt_bulk.h defines the terms. */
+#include "data/multi/crdt_bulk.h"
+
+#include "base/check.h"
+#include "crdt/array_insert.h"
+
+/* A step counts a large cell as one more cell for each of these many bytes. */
+enum { CELL_COST_BYTES = 1024 };
+
+static bool has_elements(const struct crdt_collection_tree *t)
+{
+    return t->c.tree.count > 0;
+}
+
+/* ---- spans ---- */
+
+static void extend_writer_span(struct crdt_collection_tree *t, struct dot first, uint64_t last)
+{
+    uint32_t i = 0;
+
+    while (i < t->n_spans && t->spans[i].first.writer != first.writer)
+        i++;
+    if (i == t->n_spans) {
+        t->spans = array_insert_gap(t->mem, t->spans, &t->n_spans, &t->spans_cap, i,
+                                    sizeof *t->spans);
+        t->spans[i] = (struct writer_span){first, last};
+    }
+    if (first.n < t->spans[i].first.n) t->spans[i].first = first;
+    if (last > t->spans[i].last) t->spans[i].last = last;
+}
+
+/* Adds a visible part to the spans. The part's expiry times count too, because a write
+ * that restored the part keeps it visible despite a concurrent write that hides it. */
+static void add_part_to_spans(struct crdt_collection_tree *t, const struct expiry_set *d,
+                              struct dot part, uint64_t last)
+{
+    if (expiry_set_latest_ms(d, part) != INT64_MAX) return;
+    extend_writer_span(t, part, last);
+    for (uint32_t i = 0; i < d->n; i++)
+        if (dot_equal(d->at[i].part, part)) extend_writer_span(t, d->at[i].dot, d->at[i].dot.n);
+}
+
+static void add_cell_to_spans(struct crdt_collection_tree *t, const struct cell *c)
+{
+    for (uint32_t i = 0; i < c->reg.n; i++) {
+        const struct value_version *v = &c->reg.at[i];
+
+        if (!v->is_tombstone) add_part_to_spans(t, &c->reg.expiries, v->dot, v->dot.n);
+    }
+    for (uint32_t i = 0; i < c->counter.n; i++) {
+        const struct counter_row *row = &c->counter.at[i];
+
+        if (!counter_row_is_fully_reset(row))
+            add_part_to_spans(t, &c->row_expiries, counter_row_dot(row), row->total.n);
+    }
+    if (has_elements(t)) return;
+    t->n_spans = 0;
+    t->has_missing_spans = false;
+}
+
+bool crdt_bulk_covers_all_elements(const struct crdt_collection *b, enum item_type type,
+                                   const struct bulk_write *w)
+{
+    const struct crdt_collection_tree *t = crdt_collection_visible_tree(b, type);
+
+    for (uint32_t i = 0; i < t->n_spans; i++)
+        if (!bulk_write_covers(w, t->spans[i].first, t->spans[i].last)) return false;
+    return !t->has_missing_spans;
+}
+
+/* ---- hidden elements ---- */
+
+static void extend_hidden_range(struct version_vector *hidden, const struct expiry_set *d)
+{
+    for (uint32_t i = 0; i < d->n; i++)
+        if (expiry_set_latest_ms(d, d->at[i].part) != INT64_MAX)
+            version_vector_advance(hidden, d->at[i].part);
+}
+
+/* Empties the hidden range of a type whose last hidden element was removed. */
+static void clear_unused_hidden_range(struct crdt_collection *b, enum item_type type)
+{
+    struct version_vector *hidden = &b->bulk.hidden[type - ITEM_HASH];
+
+    if (hidden->n > 0 && b->bulk.n_pending == 0 && crdt_collection_count_hidden(b, type) == 0)
+        hidden->n = 0;
+}
+
+bool crdt_bulk_find_pending_hide(const struct crdt_collection *b, enum item_type type, uint32_t nth,
+                                 struct crdt_hidden_element *out)
+{
+    for (uint32_t i = 0; i < b->bulk.n_pending; i++) {
+        const struct pending_bulk_write *p = &b->bulk.pending[i];
+
+        if (p->type != type || p->write.expires_at_ms == 0 || nth-- > 0) continue;
+        out->expires_at_ms = p->write.expires_at_ms;
+        out->hidden_at_ms = p->write.time / 1000;
+        return b->bulk.hidden[type - ITEM_HASH].n > 0;
+    }
+    return false;
+}
+
+/* ---- pending writes ---- */
+
+bool crdt_bulk_apply_pending(const struct crdt_collection *b, struct cell_name name,
+                             const struct encoded_cell *bytes, struct cell *c)
+{
+    const struct crdt_bulk_state *bulk = &b->bulk;
+    bool changed = false;
+
+    for (uint32_t i = bulk->n_pending - bytes->n_missing_writes; i < bulk->n_pending; i++)
+        if (bulk->pending[i].type == name.type && name.field.len > 0)
+            changed |= bulk_write_apply(&bulk->pending[i].write, c);
+    return changed;
+}
+
+static struct pending_bulk_write *add_pending_write(struct crdt_collection *b)
+{
+    struct crdt_bulk_state *bulk = &b->bulk;
+
+    bulk->pending = array_insert_gap(b->mem, bulk->pending, &bulk->n_pending, &bulk->pending_cap,
+                                     bulk->n_pending, sizeof *bulk->pending);
+    return &bulk->pending[bulk->n_pending - 1];
+}
+
+static void drop_pending_writes(struct crdt_bulk_state *bulk, uint32_t n)
+{
+    for (uint32_t i = 0; i < bulk->n_pending; i++) {
+        if (i < n)
+            bulk_write_free(&bulk->pending[i].write);
+        else
+            bulk->pending[i - n] = bulk->pending[i];
+    }
+    bulk->n_pending -= n;
+}
+
+/* ---- the scan for survivors ---- */
+
+static struct survivor_scan *survivor_scan_new(struct crdt_collection *b, enum item_type type,
+                                               const struct bulk_write *w)
+{
+    struct survivor_scan *scan = mem_alloc_zeroed(b->mem, sizeof *scan);
+
+    scan->type = type;
+    scan->write = bulk_write_copy(b->mem, w);
+    scan->cursor = buf_new(b->mem);
+    crdt_tree_open(b, &scan->survivors, (struct bytes){NULL, 0});
+    return scan;
+}
+
+static void survivor_scan_free(struct mem *mem, struct survivor_scan *scan)
+{
+    bulk_write_free(&scan->write);
+    buf_free(&scan->cursor);
+    crdt_tree_close(&scan->survivors);
+    mem_free(mem, scan, sizeof *scan);
+}
+
+static void schedule_tree_free(struct crdt_collection *b, const struct crdt_collection_tree *t)
+{
+    if (t->c.id.entry != 0) b->pages.free_tree_later(b->pages.ctx, t->c.id);
+}
+
+static void abandon_survivor_scan(struct crdt_collection *b)
+{
+    if (b->bulk.scan == NULL) return;
+    schedule_tree_free(b, &b->bulk.scan->survivors);
+    survivor_scan_free(b->mem, b->bulk.scan);
+    b->bulk.scan = NULL;
+}
+
+void crdt_bulk_begin_scan(struct crdt_collection *b, enum item_type type,
+                          const struct bulk_write *w)
+{
+    abandon_survivor_scan(b);
+    b->bulk.scan = survivor_scan_new(b, type, w);
+}
+
+/* Updates the survivors for an element whose current cell is `c`. This changes `c`. */
+static void update_survivor(struct survivor_scan *scan, struct cell_name name, struct cell *c)
+{
+    (void)bulk_write_apply(&scan->write, c);
+    crdt_tree_update_element(&scan->survivors, name, c);
+    add_cell_to_spans(&scan->survivors, c);
+}
+
+static uint64_t cell_work_cost(const struct encoded_cell *bytes)
+{
+    return 1 + bytes->value.len / CELL_COST_BYTES;
+}
+
+/* Checks the next visible elements. A sorted set lists each member under its score first,
+ * so the scan ends before the index by name. */
+static void advance_survivor_scan(struct crdt_collection *b, struct survivor_scan *scan,
+                                  uint64_t n_cells, struct cell_format format)
+{
+    const bool by_score = scan->type == ITEM_ZSET;
+    struct buf scratch = buf_new(b->mem), field = buf_new(b->mem);
+    struct cell c = cell_new(b->mem, format.lww);
+    struct encoded_cell bytes;
+    struct tree_iter w;
+    struct tree_element e;
+
+    tree_seek(&w, &crdt_collection_visible_tree(b, scan->type)->c.tree, buf_bytes(&scan->cursor));
+    for (uint64_t spent = 0;; spent += cell_work_cost(&bytes)) {
+        scan->is_done = !tree_next(&w, &e) || (by_score && e.key.at[0] != PART_SCORES);
+        if (scan->is_done || spent >= n_cells) break;
+        field.len = 0;
+        if (by_score) tree_key_append_field(&field, tree_key_member(e.key));
+        const struct cell_name name = {scan->type, by_score ? buf_bytes(&field) : e.key};
+        check(crdt_collection_get_cell(b, name, &scratch, &bytes));
+        check(cell_decode(bytes.meta, bytes.value, format.writers, &c));
+        (void)crdt_bulk_apply_pending(b, name, &bytes, &c);
+        update_survivor(scan, name, &c);
+    }
+    scan->cursor.len = 0;
+    if (!scan->is_done) buf_put(&scan->cursor, e.key.at, e.key.len);
+    tree_iter_close(&w);
+    cell_free(&c);
+    buf_free(&scratch);
+    buf_free(&field);
+}
+
+void crdt_bulk_continue_scan(struct crdt_collection *b, uint64_t n_cells, struct cell_format format)
+{
+    if (b->bulk.scan != NULL && !b->bulk.scan->is_done)
+        advance_survivor_scan(b, b->bulk.scan, n_cells, format);
+}
+
+void crdt_bulk_on_cell_stored(struct crdt_collection *b, struct cell_name name,
+                              const struct cell *c)
+{
+    struct version_vector *hidden = &b->bulk.hidden[name.type - ITEM_HASH];
+    struct survivor_scan *scan = b->bulk.scan;
+
+    add_cell_to_spans(&b->types[name.type - ITEM_HASH], c);
+    extend_hidden_range(hidden, &c->reg.expiries);
+    extend_hidden_range(hidden, &c->row_expiries);
+    clear_unused_hidden_range(b, name.type);
+    if (LIKELY(scan == NULL) || scan->type != name.type) return;
+
+    const struct version_vector nothing = version_vector_new(b->mem);
+    struct cell copy = cell_new(b->mem, c->reg.lww);
+    cell_merge(&copy, c, &nothing, c, &nothing); /* Merging a cell with itself copies it. */
+    update_survivor(scan, name, &copy);
+    cell_free(&copy);
+}
+
+/* ---- applying a bulk write ---- */
+
+/* Makes the survivors the ordinary collection. The scan is left with the old one. */
+static void install_survivors(struct crdt_collection *b, struct survivor_scan *scan)
+{
+    struct crdt_collection_tree *t = &b->types[scan->type - ITEM_HASH];
+    struct crdt_collection_tree *other = &scan->survivors;
+    const struct crdt_collection_tree old = *t;
+
+    *t = *other;
+    *other = old;
+    t->created_us = old.created_us;
+    t->expires_at_ms = old.expires_at_ms;
+    t->pages.ctx = t;
+    t->c.tree.pages = &t->pages;
+    crdt_collection_reschedule_cleanup(b, scan->type, has_elements(&old));
+}
+
+void crdt_bulk_apply(struct crdt_collection *b, enum item_type type, const struct bulk_write *w,
+                     bool is_local, struct cell_format format)
+{
+    struct crdt_bulk_state *bulk = &b->bulk;
+    struct version_vector *hidden = &bulk->hidden[type - ITEM_HASH];
+    struct survivor_scan *scan = bulk->scan;
+
+    if (scan != NULL && scan->type == type && bulk_write_equal(&scan->write, w)) {
+        bulk->scan = NULL;
+    } else {
+        if (scan != NULL && scan->type == type) abandon_survivor_scan(b);
+        scan = survivor_scan_new(b, type, w);
+    }
+    if (!scan->is_done && !is_local && !crdt_bulk_covers_all_elements(b, type, w))
+        advance_survivor_scan(b, scan, UINT64_MAX, format);
+    install_survivors(b, scan);
+    schedule_tree_free(b, &scan->survivors);
+    survivor_scan_free(b->mem, scan);
+
+    if (w->expires_at_ms != 0)
+        version_vector_merge(hidden, &w->upto);
+    else if (w->after.n == 0 && version_vector_covers(&w->upto, hidden))
+        hidden->n = 0;
+    *add_pending_write(b) = (struct pending_bulk_write){type, bulk_write_copy(b->mem, w)};
+    bulk->last_write_number++;
+    bulk->index = b->index;
+    bulk->applied_at = b->now;
+}
+
+/* ---- the pass over all cells ---- */
+
+/* Consecutive cells that have become empty and have no index entries. Removing them
+ * together is much faster than removing each. */
+struct empty_cell_run {
+    struct buf from;
+    uint64_t n;
+};
+
+static void encode_cell_key(struct buf *out, struct cell_name name)
+{
+    out->len = 0;
+    buf_put_u8(out, (uint8_t)name.type);
+    buf_put(out, name.field.at, name.field.len);
+}
+
+/* Removes the cells of the run, and returns their number. */
+static uint64_t remove_empty_cells(struct crdt_collection *b, struct empty_cell_run *run)
+{
+    const uint64_t n = run->n;
+
+    run->n = 0;
+    if (n == 0) return 0;
+    return tree_remove_range(&b->cells.c.tree, buf_bytes(&run->from), (struct bytes){NULL, 0}, n);
+}
+
+static void finish_cell_pass(struct crdt_collection *b)
+{
+    struct crdt_bulk_state *bulk = &b->bulk;
+
+    drop_pending_writes(bulk,
+                        bulk->n_pending - (uint32_t)(bulk->last_write_number - bulk->pass_upto));
+    bulk->pass_cursor.len = 0;
+    for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
+        clear_unused_hidden_range(b, type);
+}
+
+void crdt_bulk_continue_pass(struct crdt_collection *b, uint64_t n_cells, int64_t stable_ms,
+                             struct cell_format format)
+{
+    if (b->bulk.n_pending == 0) return;
+
+    struct buf *cursor = &b->bulk.pass_cursor, scratch = buf_new(b->mem);
+    struct empty_cell_run run = {.from = buf_new(b->mem)};
+    struct cell c = cell_new(b->mem, format.lww);
+    struct encoded_cell bytes;
+    struct cell_name name;
+    uint64_t spent = 0, rank = tree_rank(&b->cells.c.tree, buf_bytes(cursor));
+
+    if (cursor->len == 0) b->bulk.pass_upto = b->bulk.last_write_number;
+    for (; spent < n_cells && crdt_collection_cell_at_rank(b, rank, &scratch, &name, &bytes);
+         spent += cell_work_cost(&bytes)) {
+        const bool is_behind = name.field.len > 0 && bytes.n_missing_writes > 0;
+
+        check(!is_behind || cell_decode(bytes.meta, bytes.value, format.writers, &c));
+        const bool changed = is_behind && crdt_bulk_apply_pending(b, name, &bytes, &c);
+        if (changed && stable_ms != 0 && !cell_counts_as_key(&c))
+            cell_remove_garbage(&c, stable_ms);
+        if (changed && cell_is_empty(&c) && bytes.cleanup_ms == 0 && !b->bulk.has_resets) {
+            if (run.n++ == 0) encode_cell_key(&run.from, name);
+        } else {
+            rank -= remove_empty_cells(b, &run);
+            if (changed) crdt_collection_put_cell(b, name, &c, format.writers);
+            if (changed && cell_is_empty(&c)) rank--;
+        }
+        rank++;
+        encode_cell_key(cursor, name);
+        buf_put_u8(cursor, 0); /* This gives the next possible name in sort order. */
+    }
+    (void)remove_empty_cells(b, &run);
+    if (spent < n_cells) finish_cell_pass(b);
+    cell_free(&c);
+    buf_free(&scratch);
+    buf_free(&run.from);
+}
+
+enum crdt_work crdt_bulk_next_work(const struct crdt_collection *b)
+{
+    if (b->bulk.has_resets) return CRDT_WORK_RESETS;
+    return b->bulk.n_pending > 0 ? CRDT_WORK_PASS : CRDT_WORK_NONE;
+}
+
+/* ---- encoding ---- */
+
+/* This server encoded the record itself, so the next three functions cannot fail. */
+static uint64_t read_varint(struct cursor *in)
+{
+    uint64_t v;
+
+    check(get_varint(in, &v));
+    return v;
+}
+
+static struct bytes read_blob(struct cursor *in)
+{
+    struct bytes blob;
+
+    check(get_blob(in, &blob));
+    return blob;
+}
+
+static void read_blob_into_buf(struct cursor *in, struct buf *out)
+{
+    const struct bytes blob = read_blob(in);
+
+    buf_put(out, blob.at, blob.len);
+}
+
+static void encode_spans(struct buf *out, const struct crdt_collection_tree *t)
+{
+    if (!has_elements(t)) return;
+    buf_put_u8(out, t->has_missing_spans);
+    buf_put_varint(out, t->n_spans);
+    for (uint32_t i = 0; i < t->n_spans; i++) {
+        buf_put_u64(out, t->spans[i].first.writer);
+        buf_put_varint(out, t->spans[i].first.n);
+        buf_put_varint(out, t->spans[i].last - t->spans[i].first.n);
+    }
+}
+
+static void decode_spans(struct cursor *in, struct crdt_collection_tree *t)
+{
+    struct dot first;
+
+    if (!has_elements(t)) return;
+    t->has_missing_spans = cursor_remaining(in) == 0 || read_varint(in) != 0;
+    for (uint64_t n = cursor_remaining(in) > 0 ? read_varint(in) : 0; n > 0; n--) {
+        check(get_u64(in, &first.writer));
+        first.n = read_varint(in);
+        extend_writer_span(t, first, first.n + read_varint(in));
+    }
+}
+
+static void encode_pending_writes(struct buf *out, const struct crdt_bulk_state *bulk)
+{
+    buf_put_varint(out, bulk->last_write_number);
+    buf_put_varint(out, bulk->n_pending);
+    if (bulk->n_pending == 0) return;
+    for (uint32_t i = 0; i < bulk->n_pending; i++) {
+        buf_put_u8(out, (uint8_t)bulk->pending[i].type);
+        bulk_write_encode(out, &bulk->pending[i].write);
+    }
+    buf_put_varint(out, bulk->index.v);
+    buf_put_varint(out, (uint64_t)bulk->applied_at.ms);
+    buf_put_varint(out, bulk->pass_upto);
+    buf_put_blob(out, buf_bytes(&bulk->pass_cursor));
+}
+
+static void decode_pending_writes(struct cursor *in, struct crdt_collection *b)
+{
+    struct crdt_bulk_state *bulk = &b->bulk;
+
+    bulk->last_write_number = read_varint(in);
+    for (uint64_t n = read_varint(in); n > 0; n--) {
+        struct pending_bulk_write *p = add_pending_write(b);
+
+        *p = (struct pending_bulk_write){(enum item_type)read_varint(in), bulk_write_new(b->mem)};
+        check(bulk_write_decode(in, &p->write));
+    }
+    if (bulk->n_pending == 0) return;
+    bulk->index.v = read_varint(in);
+    bulk->applied_at.ms = (int64_t)read_varint(in);
+    bulk->pass_upto = read_varint(in);
+    read_blob_into_buf(in, &bulk->pass_cursor);
+}
+
+static void encode_survivor_scan(struct buf *out, const struct survivor_scan *scan)
+{
+    buf_put_u8(out, scan != NULL ? (uint8_t)scan->type : 0);
+    if (scan == NULL) return;
+    buf_put_u8(out, scan->is_done);
+    bulk_write_encode(out, &scan->write);
+    buf_put_blob(out, buf_bytes(&scan->cursor));
+    crdt_tree_encode(&scan->survivors, out);
+    encode_spans(out, &scan->survivors);
+}
+
+static void decode_survivor_scan(struct cursor *in, struct crdt_collection *b)
+{
+    const enum item_type type = (enum item_type)read_varint(in);
+    const struct bulk_write none = bulk_write_new(b->mem);
+
+    if (type == ITEM_NONE) return;
+    struct survivor_scan *scan = b->bulk.scan = survivor_scan_new(b, type, &none);
+    scan->is_done = read_varint(in) != 0;
+    check(bulk_write_decode(in, &scan->write));
+    read_blob_into_buf(in, &scan->cursor);
+    crdt_tree_close(&scan->survivors);
+    crdt_tree_open(b, &scan->survivors, read_blob(in));
+    decode_spans(in, &scan->survivors);
+}
+
+void crdt_bulk_encode(const struct crdt_collection *b, struct buf *out)
+{
+    const struct crdt_bulk_state *bulk = &b->bulk;
+    bool has_state = bulk->last_write_number > 0 || bulk->scan != NULL || bulk->has_resets;
+
+    for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
+        has_state = has_state || bulk->hidden[i].n > 0;
+    for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
+        if (has_state || bulk->is_allowed) encode_spans(out, &b->types[i]);
+    if (LIKELY(!has_state)) return;
+    buf_put_u8(out, bulk->has_resets);
+    for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
+        version_vector_encode(out, &bulk->hidden[i]);
+    encode_pending_writes(out, bulk);
+    encode_survivor_scan(out, bulk->scan);
+}
+
+void crdt_bulk_open(struct crdt_collection *b, struct cursor in)
+{
+    struct crdt_bulk_state *bulk = &b->bulk;
+
+    bulk->is_allowed = cursor_remaining(&in) > 0;
+    bulk->pass_cursor = buf_new(b->mem);
+    for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++) {
+        bulk->hidden[i] = version_vector_new(b->mem);
+        decode_spans(&in, &b->types[i]);
+    }
+    if (LIKELY(cursor_remaining(&in) == 0)) return;
+    bulk->has_resets = read_varint(&in) != 0;
+    for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
+        check(version_vector_decode(&in, &bulk->hidden[i]));
+    decode_pending_writes(&in, b);
+    decode_survivor_scan(&in, b);
+}
+
+void crdt_bulk_close(struct crdt_collection *b)
+{
+    struct crdt_bulk_state *bulk = &b->bulk;
+
+    drop_pending_writes(bulk, bulk->n_pending);
+    mem_free(b->mem, bulk->pending, bulk->pending_cap * sizeof *bulk->pending);
+    buf_free(&bulk->pass_cursor);
+    for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
+        version_vector_free(&bulk->hidden[i]);
+    if (bulk->scan != NULL) survivor_scan_free(b->mem, bulk->scan);
+}

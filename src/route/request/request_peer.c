@@ -1,0 +1,184 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Handles requests that other servers forward to this server, and the replies to requests
+ * that this server has forwarded. See request.h. */
+#include "route/backpressure/reply_flow.h"
+#include "route/nearby.h"
+#include "route/outage.h"
+#include "route/request/request_internal.h"
+#include "route/reshard/reroute.h"
+
+/* Stores the body of a forwarded request that must wait. A large body stays in the
+ * receive buffer. */
+static void save_received_body(struct request *r, const struct peer_message *message,
+                               const struct forward *f)
+{
+    if (message->block == NULL || r->body.len > 0 || f->kind == FORWARD_META) {
+        request_save_body(r, f);
+        return;
+    }
+    r->body_block = block_ref(message->block);
+    r->body.at = r->body_block->bytes.at + (message->body.at - r->body_block->bytes.at);
+    r->body.len = r->body.cap = message->body.len;
+}
+
+static void handle_forwarded_request(struct server *s, const struct peer_message *message,
+                                     struct forward *f)
+{
+    const struct group_id group = message->group;
+    struct group_state *gs = server_group_state_ensure(s, group);
+    struct request *r = request_new(s, f->kind, group, f->resp_version);
+    s->route->last_peer_request_at = s->now;
+    r->origin = FROM_PEER;
+    r->peer = message->from;
+    r->peer_id = f->id;
+    r->database = f->database;
+    r->term = f->term;
+    if (f->kind == FORWARD_PREPARE) r->required_term = f->term;
+    r->position = position_from_wire(&f->position);
+    r->writes = true;
+    r->flow = f->flow;
+    reply_flow_on_peer_request(s, r);
+    if (f->term.v == NEARBY_TERM) {
+        if (nearby_handle_request(s, gs, r, f)) return;
+        f->term.v = 0;
+    }
+    if (!group_state_is_leader(gs)) {
+        const struct term term = request_local_leader_term(gs);
+        if (term.v == 0 || (f->term.v != 0 && f->term.v != term.v)) {
+            request_refuse_to_peer(s, gs, r, FORWARD_REFUSED);
+            return;
+        }
+    } else {
+        if (f->term.v != 0 && f->term.v != shard_term(gs->shard).v) {
+            request_refuse_to_peer(s, gs, r, FORWARD_REFUSED);
+            return;
+        }
+        enum shard_refusal refusal = SHARD_BUSY;
+        s->route->borrowed_block = message->block;
+        s->route->borrowed_offset = 0;
+        const bool is_accepted = !request_queue_peer_must_wait(s, r) &&
+                                 request_evaluate(s, gs, r, *f, &refusal);
+        s->route->borrowed_block = NULL;
+        if (is_accepted) return;
+        if (refusal == SHARD_NOT_LEADER) {
+            request_refuse_to_peer(s, gs, r, FORWARD_REFUSED);
+            return;
+        }
+    }
+    save_received_body(r, message, f);
+    request_enter_state(s, r, REQUEST_WAITING);
+    group_state_mark_dirty(s, gs);
+}
+
+bool request_on_forwarded(struct server *s, const struct peer_message *message)
+{
+    struct forward f;
+
+    if (!forward_decode(message->body, &f)) return false;
+    handle_forwarded_request(s, message, &f);
+    return true;
+}
+
+/* Finishes a request with a peer's reply. A large reply for a client is not copied: it is
+ * passed as a reference to the receive buffer `block`. Tasks and internal requests parse
+ * the reply, so they always get it in reply->bytes. */
+static void finish_with_peer_reply(struct server *s, struct request *r,
+                                   const struct forward_reply *reply, struct block *block)
+{
+    struct forward_reply out = *reply;
+
+    if (block != NULL && r->origin == FROM_CLIENT && out.bytes.len >= BLOCK_BYTES_MIN) {
+        out.external = (struct external_section){
+            .block = block,
+            .block_offset = (uint64_t)(out.bytes.at - block->bytes.at),
+            .len = out.bytes.len,
+        };
+        out.bytes.len = 0;
+    }
+    request_finish(s, r, &out, ERROR_NONE);
+}
+
+/* Updates the presumed leader from the reply to `r`. */
+static void update_leader_hint(struct server *s, struct group_state *gs, const struct request *r,
+                               const struct forward_reply *reply)
+{
+    const struct server_id from = r->target;
+    const bool accepts_hint = nearby_accepts_leader_hint(s, gs, from, reply);
+
+    if (accepts_hint) {
+        gs->route->leader_hint = reply->leader;
+        gs->route->leader_hint_term = reply->term;
+    }
+    if (reply->status != FORWARD_REFUSED || r->nearby_state == NEARBY_SENT) return;
+    if (!accepts_hint && gs->route->leader_hint.v == from.v) gs->route->leader_hint.v = 0;
+    if (!accepts_hint || !request_leader_hint_is_usable(s, gs))
+        request_try_next_replica(s, gs, from);
+}
+
+static void handle_forward_reply(struct server *s, struct server_id from,
+                                 const struct forward_reply *reply, struct block *block)
+{
+    struct request *r = hmap_find(&s->route->sent_requests, reply->id);
+    /* Ignore the reply if no request is waiting for it from this server, for example
+     * because the request has timed out. */
+    if (r == NULL || r->target.v != from.v) return;
+    struct group_state *gs = server_group_state_ensure(s, r->group);
+    if (reply->status == FORWARD_DONE || reply->status == FORWARD_REFUSED)
+        update_leader_hint(s, gs, r, reply);
+    if (reply->status != FORWARD_DONE && r->required_term.v != 0) {
+        request_finish(s, r, NULL, ERROR_NOLEADER);
+        return;
+    }
+    if (reply->status == FORWARD_DEFERRED) {
+        reply_flow_on_deferred(s, r, reply);
+        return;
+    }
+    if (reply->status == FORWARD_CLOSED) {
+        reroute_on_request_returned(s, r);
+        return;
+    }
+    if (reply->status == FORWARD_REFUSED) {
+        if (request_was_overtaken(r)) {
+            request_finish(s, r, NULL, ERROR_NOLEADER);
+            return;
+        }
+        request_leave_state(s, r);
+        if (r->nearby_state == NEARBY_SENT) {
+            nearby_on_refused(s, gs, r);
+            return;
+        }
+        if (r->has_lock_wait) request_restart_lock_wait(s, r);
+        request_enter_state(s, r, REQUEST_WAITING);
+        if (request_has_outdated_route(s, r) || !request_target_still_leads(s, gs, r))
+            group_state_schedule_retry(s, gs);
+        return;
+    }
+    /* A follower's reply does not show that the group has a leader. */
+    if (r->term.v != NEARBY_TERM) {
+        gs->route->n_replicas_tried = 0;
+        gs->route->backoff_until.ns = 0;
+        outage_on_leader_found(s, gs);
+    }
+    if (r->kind == FORWARD_META && gs->shard != NULL &&
+        shard_applied_index(gs->shard).v < reply->position.index.v) {
+        /* The leader has changed the cluster metadata. Delay the reply until this
+         * server's replica of the metadata has applied that change too. */
+        request_leave_state(s, r);
+        r->body.len = 0;
+        buf_put(&r->body, reply->bytes.at, reply->bytes.len);
+        r->meta_index = reply->position.index;
+        request_enter_state(s, r, REQUEST_AWAITING_APPLY);
+        return;
+    }
+    reply_flow_record_reply_size(r, reply);
+    finish_with_peer_reply(s, r, reply, block);
+}
+
+bool request_on_reply(struct server *s, const struct peer_message *message)
+{
+    struct forward_reply reply;
+
+    if (!forward_reply_decode(message->body, &reply)) return false;
+    handle_forward_reply(s, message->from, &reply, message->block);
+    return true;
+}

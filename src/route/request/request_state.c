@@ -1,0 +1,770 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the state changes, completion and timeouts of requests. See
+ * request_state.h. */
+#include "route/request/request_state.h"
+
+#include "route/fetch_wait.h"
+#include "route/outage.h"
+#include "route/paxos_prefetch.h"
+#include "route/paxos_wait.h"
+#include "route/route.h"
+#include "shard/txn/txn.h"
+#include "store/disk/verification.h"
+
+enum { SENT_READ_CHECK_MS = 1000 };
+
+/* ---- the client of a request ---- */
+
+struct client_ctx *request_client_ctx(const struct request *r)
+{
+    return r->origin == FROM_CLIENT ? r->reply->client_ctx : NULL;
+}
+
+struct client_ctx *request_result_client(const struct request *r)
+{
+    if (r->origin == FROM_TASK && r->kind == FORWARD_COMMANDS) return r->task->reply->client_ctx;
+    return request_client_ctx(r);
+}
+
+bool request_is_stale_at_site(const struct server *s, const struct request *r)
+{
+    if (!r->replica_is_stale || r->origin != FROM_PEER || r->kind == FORWARD_WAIT) return false;
+    /* The sender of a request for a nearby replica has another replica to try. */
+    if (r->nearby_state == NEARBY_SENT) return false;
+    const struct meta_shard *shard = meta_shard(&s->meta, r->group);
+    return shard != NULL && meta_shard_is_leaderless(&s->meta, shard);
+}
+
+/* Returns whether the client's later requests must wait for this request's reply. They
+ * could overtake a request that is sent in pieces or that waits at the leader. */
+static bool must_be_sent_alone(const struct request *r)
+{
+    return r->body.len > PIECE_BYTES_MAX / 2 || r->has_lock_wait;
+}
+
+/* ---- creation and state changes ---- */
+
+static void link_replica_wait(struct group_state *gs, struct request *r)
+{
+    r->next = NULL;
+    r->prev_next = gs->route->replica_waits_end;
+    *gs->route->replica_waits_end = r;
+    gs->route->replica_waits_end = &r->next;
+}
+
+static void unlink_replica_wait(struct group_state *gs, struct request *r)
+{
+    *r->prev_next = r->next;
+    if (r->next != NULL)
+        r->next->prev_next = r->prev_next;
+    else
+        gs->route->replica_waits_end = r->prev_next;
+}
+
+struct request *request_new(struct server *s, enum forward_kind kind, struct group_id group,
+                            uint8_t resp)
+{
+    struct request *r = mem_alloc_zeroed(s->mem, sizeof *r);
+    r->serial = ++s->route->next_serial;
+    r->kind = kind;
+    r->group = group;
+    r->resp = resp;
+    r->database = meta_group_database(&s->meta, group);
+    r->body = buf_new(s->mem);
+    r->routed_meta_version = s->meta.version;
+    r->created_at = s->now;
+    r->deadline.ns = s->now.ns + server_request_timeout_ns(s);
+    return r;
+}
+
+static struct request *new_meta_request(struct server *s, uint8_t resp)
+{
+    struct request *r = request_new(s, FORWARD_META, (struct group_id){META_GROUP}, resp);
+    const struct forward head = {.kind = FORWARD_META, .resp_version = resp, .n_commands = 1};
+
+    forward_encode(&r->body, &head);
+    r->origin = FROM_SERVER;
+    r->writes = true;
+    return r;
+}
+
+struct request *request_new_for_meta_leader(struct server *s, uint8_t resp,
+                                            const struct bytes *args, uint32_t n_args)
+{
+    struct request *r = new_meta_request(s, resp);
+
+    forward_put_command(&r->body, args, n_args);
+    return r;
+}
+
+struct request *request_new_meta_command(struct server *s, uint8_t resp,
+                                         const struct meta_command *command)
+{
+    struct request *r = new_meta_request(s, resp);
+
+    meta_command_encode(&r->body, command);
+    return r;
+}
+
+void request_leave_state(struct server *s, struct request *r)
+{
+    const enum request_state state = r->state;
+
+    r->state = 0;
+    reply_flow_release_space(s, r);
+    switch (state) {
+    case REQUEST_WAITING:
+    case REQUEST_AWAITING_CONDITION:
+    case REQUEST_DELAYING_ERROR: return;
+    case REQUEST_SENT:
+        hmap_remove(&s->route->sent_requests, r->id);
+        r->conn.v = 0;
+        break;
+    case REQUEST_READ_INDEX:
+    case REQUEST_AWAITING_ACKS:
+    case REQUEST_LEADER_TRANSFER:
+    case REQUEST_AWAITING_APPLY:
+        unlink_replica_wait(server_group_state_ensure(s, r->group), r);
+        break;
+    case REQUEST_CONFIRMING_READ: r->conn.v = 0; break;
+    }
+    request_queue_clear_in_flight(s, r, state == REQUEST_SENT && must_be_sent_alone(r));
+}
+
+/* Sets whether the memory of `r` counts as queued (throttle.h). */
+static void update_queued_bytes(struct server *s, struct request *r, bool queued)
+{
+    const uint64_t bytes = queued ? sizeof *r + r->body.cap : 0;
+
+    s->route->throttle.queued_bytes += bytes - r->queued_bytes;
+    r->queued_bytes = bytes;
+}
+
+void request_free(struct server *s, struct request *r)
+{
+    update_queued_bytes(s, r, false);
+    request_queue_remove(s, r);
+    heap_remove(&s->route->timers, &r->timer);
+    if (r->body_block != NULL)
+        block_unref(r->body_block);
+    else
+        buf_free(&r->body);
+    value_verification_free(s->mem, r->verification);
+    mem_free(s->mem, r, sizeof *r);
+}
+
+static bool is_paxos_request(const struct server *s, const struct request *r)
+{
+    const struct meta_shard *shard = meta_shard(&s->meta, r->group);
+
+    return shard != NULL && meta_shard_is_paxos(&s->meta, shard);
+}
+
+/* Returns whether the request should fail early during an outage (outage.h). The server's
+ * internal requests keep their full timeout, because they are retried anyway. In MODE
+ * paxos, requests from peers fail early too, because the sender cannot know that this
+ * replica lacks a majority. */
+static bool fails_early_in_outage(const struct server *s, const struct request *r)
+{
+    return !r->ignores_outage && (r->origin == FROM_CLIENT || r->origin == FROM_TASK ||
+                                  (r->origin == FROM_SERVER && r->kind == FORWARD_BLOCK) ||
+                                  (r->origin == FROM_PEER && is_paxos_request(s, r)));
+}
+
+/* Shortens the timeout of a waiting request because no leader is expected soon. */
+static void set_outage_deadline(struct server *s, struct request *r)
+{
+    if (r->outage_deadline.ns == 0) r->outage_deadline.ns = s->now.ns + OUTAGE_WAIT_MS * NS_PER_MS;
+    if (r->outage_deadline.ns < r->timer.key)
+        heap_set(&s->route->timers, &r->timer, r->outage_deadline.ns);
+}
+
+/* Sets the request's timer to the deadline. For a forwarded read the timer fires earlier,
+ * to check whether the target server still responds. */
+static void set_request_timer(struct server *s, struct request *r)
+{
+    const uint64_t check_ns = s->now.ns + SENT_READ_CHECK_MS * NS_PER_MS;
+    const bool checks_early = r->state == REQUEST_SENT && r->reads_only &&
+                              check_ns < r->deadline.ns;
+
+    heap_set(&s->route->timers, &r->timer, checks_early ? check_ns : r->deadline.ns);
+}
+
+void request_enter_state(struct server *s, struct request *r, enum request_state state)
+{
+    struct group_state *gs = server_group_state_ensure(s, r->group);
+
+    r->state = state;
+    group_state_mark_active(s, gs);
+    set_request_timer(s, r);
+    if (state == REQUEST_SENT || state == REQUEST_READ_INDEX || state == REQUEST_CONFIRMING_READ ||
+        state == REQUEST_AWAITING_CONDITION)
+        reply_flow_reserve_space(s, r);
+    update_queued_bytes(s, r,
+                        r->writes && !r->has_lock_wait && r->kind != FORWARD_BLOCK &&
+                            (state == REQUEST_WAITING || state == REQUEST_SENT));
+    switch (state) {
+    case REQUEST_WAITING:
+        outage_check_leader(s, gs);
+        if (fails_early_in_outage(s, r) && outage_is_ongoing(s, gs)) set_outage_deadline(s, r);
+        request_queue_mark_waiting(s, r);
+        fetch_wait_prefetch_keys(s, gs, r);
+        if (group_state_is_leader(gs) && shard_is_acceptor(gs->shard))
+            paxos_prefetch_slots(s, gs, r);
+        return;
+    case REQUEST_AWAITING_CONDITION:
+        if (r->queue != NULL) r->queue->advanced_at = s->now;
+        heap_remove(&s->route->timers, &r->timer);
+        /* fall through */
+    case REQUEST_DELAYING_ERROR: request_queue_remove(s, r); return;
+    case REQUEST_SENT:
+        /* During an outage, the time for trying a replica is part of the short wait. */
+        if (UNLIKELY(gs->route->leaderless_since.ns != 0) && r->outage_deadline.ns == 0 &&
+            outage_is_ongoing(s, gs))
+            r->outage_deadline.ns = s->now.ns + OUTAGE_WAIT_MS * NS_PER_MS;
+        hmap_put(&s->route->sent_requests, r->id, r);
+        break;
+    case REQUEST_CONFIRMING_READ: break;
+    case REQUEST_READ_INDEX:
+    case REQUEST_AWAITING_ACKS:
+    case REQUEST_LEADER_TRANSFER:
+    case REQUEST_AWAITING_APPLY: link_replica_wait(gs, r); break;
+    }
+    request_queue_mark_in_flight(s, r, state == REQUEST_SENT && must_be_sent_alone(r));
+    if (state == REQUEST_READ_INDEX) fetch_wait_prefetch_keys(s, gs, r);
+}
+
+/* ---- finishing ---- */
+
+static void reply_to_peer(struct server *s, struct request *r, const struct forward_reply *reply)
+{
+    const struct group_state *gs = server_group_state_ensure(s, r->group);
+    struct forward_reply out = *reply;
+    out.id = r->peer_id;
+    if (out.status == FORWARD_DONE && gs->shard != NULL && shard_is_ready_leader(gs->shard)) {
+        out.leader = s->identity.server;
+        out.term = shard_term(gs->shard);
+    }
+    size_t start;
+    struct buf *body = peer_message_begin(s, r->peer, r->group, MESSAGE_FORWARD_REPLY, &start);
+    /* The reply cannot be sent. The server that forwarded the request will time out, and
+     * will report UNCERTAIN if the request was a write. */
+    if (body == NULL) return;
+    struct external_section external = out.external;
+    external.insert_offset += body->len + FORWARD_REPLY_HEADER_BYTES;
+    struct buf compatible_error = buf_new(s->mem);
+    if (external.block == NULL &&
+        error_translate_for_old_peer(out.bytes, s->meta.cluster.feature_level, &compatible_error))
+        out.bytes = buf_bytes(&compatible_error);
+    forward_reply_encode(body, &out);
+    buf_free(&compatible_error);
+    if (external.block == NULL)
+        peer_message_end(s, r->peer, start);
+    else
+        peer_message_end_with_external(s, r->peer, start, &external);
+}
+
+static void write_error_reply(struct buf *out, uint8_t resp, enum error_code error)
+{
+    struct reply reply = {out, resp};
+    reply_error(&reply, error_by_code(error)->text);
+}
+
+/* Returns whether a forwarded request may have changed data. The reply does not state
+ * that, so it is inferred from the reply's log position. A position in the replying
+ * leader's term may belong to a write. A position in an older term means that the command
+ * only read, like a SETNX that changed nothing.
+ *
+ * There are two exceptions, in which any position counts. In MODE multi the position is
+ * the replica's last write. After an UNCERTAIN error, the request may be a retry with the
+ * same request id, whose write was applied in an older term. */
+static bool may_have_written(const struct server *s, const struct request *r,
+                             const struct forward_reply *reply)
+{
+    const struct meta_shard *shard = meta_shard(&s->meta, r->group);
+
+    if (!r->writes) return false;
+    if (r->reply->client_ctx->last_uncertain_command != 0)
+        return reply->bytes.len == 0 || reply->bytes.at[0] != '-';
+    return reply->term.v == 0 || reply->position.term.v == reply->term.v ||
+           (shard != NULL && meta_shard_is_leaderless(&s->meta, shard));
+}
+
+/* Returns whether the result is the error `wanted`, either as the local error code `error` or
+ * as the text of a reply. */
+static bool result_is_error(const struct forward_reply *reply, enum error_code error,
+                            enum error_code wanted)
+{
+    return error == ERROR_NONE ? error_matches_reply(wanted, reply->bytes) : error == wanted;
+}
+
+static bool result_is_uncertain(const struct forward_reply *reply, enum error_code error)
+{
+    return result_is_error(reply, error, ERROR_UNCERTAIN) ||
+           result_is_error(reply, error, ERROR_UNCERTAIN_LATE);
+}
+
+static void record_uncertain_write(const struct request *r)
+{
+    struct client_ctx *c = request_result_client(r);
+
+    if (c != NULL && r->writes) client_record_uncertain_write(c);
+}
+
+/* Delays a client's NOQUORUM error until the request is OUTAGE_WAIT_MS old, so that
+ * clients that retry immediately cannot overload the server. The request leaves its
+ * queue, so later requests continue. Returns true if the error was delayed. */
+static bool delay_noquorum_error(struct server *s, struct request *r,
+                                 const struct forward_reply *reply, enum error_code error)
+{
+    const uint64_t due_ns = r->created_at.ns + OUTAGE_WAIT_MS * NS_PER_MS;
+
+    if (r->origin != FROM_CLIENT || s->now.ns >= due_ns) return false;
+    if (!result_is_error(reply, error, ERROR_NOQUORUM)) return false;
+    r->delayed_error = ERROR_NOQUORUM;
+    r->deadline.ns = due_ns;
+    r->reply->source_request = NULL;
+    request_enter_state(s, r, REQUEST_DELAYING_ERROR);
+    return true;
+}
+
+void request_finish(struct server *s, struct request *r, const struct forward_reply *reply,
+                    enum error_code error)
+{
+    if (r->state == REQUEST_SENT && error == ERROR_NONE) request_queue_mark_executed(r);
+    if (r->state != 0) request_leave_state(s, r);
+    if (paxos_wait_should_retry(s, r, reply, error)) {
+        request_enter_state(s, r, REQUEST_WAITING);
+        group_state_schedule_retry(s, server_group_state_ensure(s, r->group));
+        return;
+    }
+    if (r->queue != NULL && error == ERROR_NONE) r->queue->advanced_at = s->now;
+    request_queue_remove(s, r);
+    reply_flow_release_space(s, r);
+    if (delay_noquorum_error(s, r, reply, error)) return;
+    if (error == ERROR_UNCERTAIN || error == ERROR_UNCERTAIN_LATE) s->stats.uncertain++;
+    if (result_is_uncertain(reply, error)) record_uncertain_write(r);
+    if (result_is_error(reply, error, ERROR_LOST) && request_result_client(r) != NULL)
+        client_clear_lost_position(request_result_client(r), r->group);
+    switch (r->origin) {
+    case FROM_CLIENT:
+        r->reply->source_request = NULL;
+        if (error != ERROR_NONE) {
+            pending_reply_fail(s, r->reply, error);
+            break;
+        }
+        const struct shard_position seen = position_from_wire(&reply->position);
+        if (r->reply->client_ctx != NULL)
+            client_record_position(r->reply->client_ctx, r->group, &seen,
+                                   may_have_written(s, r, reply));
+        else if (r->has_lock_wait)
+            undo_lock_acquire(s, r, reply->bytes);
+        buf_put(&r->reply->bytes, reply->bytes.at, reply->bytes.len);
+        r->reply->external = reply->external;
+        block_ref(reply->external.block);
+        r->reply->n_replies = 1;
+        pending_reply_mark_ready(s, r->reply);
+        break;
+    case FROM_PEER: {
+        struct forward_reply out = {.status = FORWARD_DONE};
+        struct buf text = buf_new(s->mem);
+        if (error != ERROR_NONE) {
+            write_error_reply(&text, r->resp, error);
+            out.bytes = buf_bytes(&text);
+        } else {
+            out.bytes = reply->bytes;
+            out.external = reply->external;
+            out.position = reply->position;
+        }
+        reply_to_peer(s, r, &out);
+        buf_free(&text);
+        break;
+    }
+    case FROM_TASK: task_on_request_result(s, r, reply, error); break;
+    case FROM_SERVER:
+        if (r->on_done != NULL) r->on_done(s, r, reply, error);
+        break;
+    }
+    request_free(s, r);
+}
+
+void request_refuse_to_peer(struct server *s, struct group_state *gs, struct request *r,
+                            enum forward_status status)
+{
+    struct forward_reply out = {
+        .status = status, .term = gs->route->leader_hint_term, .leader = gs->route->leader_hint};
+    if (group_state_replica(gs) != NULL) {
+        out.term = shard_term(gs->shard);
+        out.leader = shard_leader(gs->shard);
+    }
+    request_return_to_sender(s, r, &out);
+}
+
+void request_return_to_sender(struct server *s, struct request *r,
+                              const struct forward_reply *reply)
+{
+    if (r->state != 0) request_leave_state(s, r);
+    reply_to_peer(s, r, reply);
+    request_free(s, r);
+}
+
+void request_finish_with_ack_count(struct server *s, struct request *r, uint32_t n)
+{
+    struct buf bytes = buf_new(s->mem);
+    struct reply reply = {&bytes, r->resp};
+    reply_int(&reply, n);
+    struct forward_reply done = {.status = FORWARD_DONE, .bytes = buf_bytes(&bytes)};
+    const struct shard *shard = server_group_state_ensure(s, r->group)->shard;
+    if (!shard_is_leaderless(shard))
+        done.position = position_to_wire(shard_position_at(shard, r->position.index));
+    request_finish(s, r, &done, ERROR_NONE);
+    buf_free(&bytes);
+}
+
+/* Returns the log position to report with a reply. In MODE multi, a read may return data
+ * that other replicas wrote. If the client uses SESSION and is connected to another
+ * server, the reported position must cover that data too. */
+static struct shard_position position_for_reply(struct server *s, const struct request *r,
+                                                struct group_state *gs,
+                                                const struct shard_reply_condition *condition)
+{
+    const bool in_session = r->origin == FROM_PEER && r->position.is_committed;
+
+    if (!in_session || condition->wrote || !shard_is_leaderless(gs->shard))
+        return shard_position_at(gs->shard, condition->reply_index);
+    group_state_mark_dirty(s, gs);
+    return shard_session_position(gs->shard);
+}
+
+void request_on_condition_result(struct server *s, struct request *r, struct pending_reply *a,
+                                 enum error_code error)
+{
+    struct group_state *gs = server_group_state_ensure(s, r->group);
+    struct forward_reply reply = {
+        .status = FORWARD_DONE, .bytes = buf_bytes(&a->bytes), .external = a->external};
+
+    if (r->state == REQUEST_CONFIRMING_READ) {
+        if (error == ERROR_PREEMPTED) error = ERROR_NOLEADER;
+        if (error == ERROR_NOLEADER && s->now.ns >= r->deadline.ns &&
+            !paxos_wait_extend_deadline(s, r))
+            error = ERROR_NOQUORUM;
+        /* Discard the result of this read if an earlier read of the same client may still
+         * be evaluated after it. Otherwise the client would see a newer state before an
+         * older one. */
+        const bool too_early = error == ERROR_NONE &&
+                               (r->evaluated_too_early || !request_is_first_in_queue(r));
+        request_leave_state(s, r);
+        if ((error == ERROR_NOLEADER || too_early) && gs->shard != NULL) {
+            for (struct request *later = r->queue_next; later != NULL; later = later->queue_next)
+                later->evaluated_too_early = later->evaluated_too_early ||
+                                             later->state == REQUEST_CONFIRMING_READ;
+            r->evaluated_too_early = too_early;
+            r->n_retries += !too_early;
+            request_enter_state(s, r, REQUEST_WAITING);
+            group_state_schedule_retry(s, gs);
+            return;
+        }
+    }
+    r->state = 0;
+    if (a->condition.reply_index.v != 0 && gs->shard != NULL)
+        reply.position = position_to_wire(position_for_reply(s, r, gs, &a->condition));
+    request_finish(s, r, &reply, error);
+}
+
+/* ---- lost connections and leaders ---- */
+
+static struct request *request_of_timer(struct heap_node *node)
+{
+    return (struct request *)(void *)((char *)node - offsetof(struct request, timer));
+}
+
+/* Retries a read whose leader or peer connection was lost. Fails the read instead if a
+ * later request of the same client has already finished (L3 in request_queue.h). */
+static void retry_lost_read(struct server *s, struct group_state *gs, struct request *r)
+{
+    if (gs->route->leader_hint.v == r->target.v) gs->route->leader_hint.v = 0;
+    if (request_was_overtaken(r)) {
+        request_finish(s, r, NULL, ERROR_NOLEADER);
+        return;
+    }
+    request_leave_state(s, r);
+    request_enter_state(s, r, REQUEST_WAITING);
+    group_state_schedule_retry(s, gs);
+}
+
+void requests_on_conn_lost(struct server *s, struct conn_id conn)
+{
+    /* Collect the requests first, because finishing a request may modify the hash
+     * table. */
+    struct heap lost = heap_new(s->mem);
+    uint64_t at = 0, id;
+    void *value;
+    while (hmap_next(&s->route->sent_requests, &at, &id, &value)) {
+        struct request *r = value;
+        if (r->conn.v != conn.v) continue;
+        /* A write on the lost connection may have been applied. The client's earlier
+         * reads must then not be sent again, because they could see that later write (L3
+         * in request_queue.h). */
+        if (!r->reads_only && s->config.mutant != MUTANT_read_after_lost_write)
+            request_queue_mark_executed(r);
+        heap_remove(&s->route->timers, &r->timer);
+        heap_set(&lost, &r->timer, r->serial);
+    }
+    for (struct heap_node *node; (node = heap_min(&lost)) != NULL;) {
+        struct request *r = request_of_timer(node);
+        heap_remove(&lost, node);
+        struct group_state *gs = server_group_state_ensure(s, r->group);
+        if (r->reads_only) {
+            retry_lost_read(s, gs, r);
+            continue;
+        }
+        if (gs->route->leader_hint.v == r->target.v) gs->route->leader_hint.v = 0;
+        request_finish(s, r, NULL, ERROR_UNCERTAIN);
+    }
+    heap_free(&lost);
+}
+
+void requests_on_replica_removed(struct server *s, struct group_state *gs)
+{
+    struct request *next;
+    for (struct request *r = gs->route->replica_waits; r != NULL; r = next) {
+        next = r->next;
+        if (r->state == REQUEST_READ_INDEX) {
+            request_leave_state(s, r);
+            request_enter_state(s, r, REQUEST_WAITING);
+        } else if (r->state == REQUEST_AWAITING_ACKS) {
+            request_finish(s, r, NULL, ERROR_UNCERTAIN);
+        } else if (r->state == REQUEST_LEADER_TRANSFER) {
+            request_finish(s, r, NULL, ERROR_NOLEADER);
+        }
+    }
+}
+
+/* The leader of an older term is unlikely to reply, but a reply may already be in
+ * transit. So requests sent to that leader get a short grace period. */
+void requests_on_term_change(struct server *s, struct group_state *gs)
+{
+    enum { GRACE_MS = 500, GRACE_ROUND_TRIPS = 3 };
+    const struct term term = shard_term(gs->shard);
+    uint64_t at = 0, id;
+    void *value;
+    while (hmap_next(&s->route->sent_requests, &at, &id, &value)) {
+        struct request *r = value;
+        if (r->group.v != gs->group.v || r->term.v >= term.v || r->term.v == 0) continue;
+        const uint64_t soon = s->now.ns + rtt_timeout_ns(GRACE_MS * NS_PER_MS, GRACE_ROUND_TRIPS,
+                                                         peer_rtt_ns(s, r->target));
+        if (r->timer.key > soon || r->reads_only) heap_set(&s->route->timers, &r->timer, soon);
+    }
+}
+
+/* ---- timeouts ---- */
+
+/* Returns whether the reply to a forwarded request may just be delayed by a large
+ * transfer to or from the leader, or by a backlog in the write-ahead log. */
+static bool is_delayed_by_bulk_data(const struct server *s, const struct group_state *gs,
+                                    const struct request *r)
+{
+    if (r->state != REQUEST_SENT) return false;
+    if (gs->shard != NULL && r->term.v != 0 && r->term.v < shard_term(gs->shard).v) return false;
+    return peer_has_large_in_transit(s, r->target) || wal_backlog_bytes(s->wal) >= WAL_SYNC_BYTES;
+}
+
+/* Handles the early timer of a forwarded read. Retries the read elsewhere if the target
+ * server has become unreachable or is no longer the leader, and otherwise sets the timer
+ * again. Returns false if the request should be treated as timed out. */
+static bool recheck_forwarded_read(struct server *s, struct group_state *gs, struct request *r)
+{
+    if (r->state != REQUEST_SENT || !r->reads_only || s->now.ns >= r->deadline.ns) return false;
+    const bool deposed = gs->shard != NULL && r->term.v != 0 && r->term.v < shard_term(gs->shard).v;
+    /* Retry only if no later request of the client is in flight. Otherwise the repeated
+     * read could see the effects of a later write. */
+    const bool is_only_in_flight = r->queue->n_in_flight == 1;
+    if (deposed && !is_only_in_flight) return false;
+    if (is_only_in_flight && (deposed || !outage_has_recent_contact(s, r->target)))
+        retry_lost_read(s, gs, r);
+    else
+        set_request_timer(s, r);
+    return true;
+}
+
+/* Restores the full timeout of a request whose timeout was shortened during an outage, if
+ * the outage has ended. Returns true if the timeout was restored. */
+static bool restore_deadline_after_outage(struct server *s, const struct group_state *gs,
+                                          struct request *r)
+{
+    if (r->state != REQUEST_WAITING || s->now.ns >= r->deadline.ns) return false;
+    if (outage_is_ongoing(s, gs)) return false;
+    r->outage_deadline.ns = 0;
+    set_request_timer(s, r);
+    return true;
+}
+
+static void fail_prepare_on_lock_timeout(struct server *s, struct request *r)
+{
+    static const uint8_t vote = TXN_VOTE_KEYS_LOCKED;
+    const struct forward_reply refusal = {.status = FORWARD_DONE, .bytes = {&vote, 1}};
+
+    request_finish(s, r, &refusal, ERROR_NONE);
+}
+
+/* Handles the timeout of a request that waits for a resource such as a lock. The request
+ * gets a final attempt, which replies according to the current state. Also handles a
+ * request that is queued after such a waiting request: it gets a later deadline, because
+ * it has not been tried yet. Returns false for all other requests. */
+static bool extend_lock_wait_deadline(struct server *s, struct request *r)
+{
+    const struct request *ahead = r->queue_prev;
+    const bool in_wait_list = request_is_in_wait_list(r);
+
+    if (r->state != REQUEST_WAITING) return false;
+    while (ahead != NULL && !request_is_in_wait_list(ahead) && !ahead->has_lock_wait)
+        ahead = ahead->queue_prev;
+    if (!in_wait_list && ahead == NULL) return false;
+    r->deadline.ns = (in_wait_list ? s->now.ns : ahead->deadline.ns) + server_request_timeout_ns(s);
+    set_request_timer(s, r);
+    if (in_wait_list) request_leave_wait_list(s, r);
+    return true;
+}
+
+/* Postpones the timeout of a request that may be waiting for a busy server (peer/busy.h). Returns
+ * false if the request times out now. A timeout that the client chose, or that an outage has
+ * shortened, is not postponed. A former leader is awaited only while it keeps sending messages, as
+ * it does if it became busy just after it had transferred leadership. */
+static bool postpone_timeout_if_server_busy(struct server *s, const struct group_state *gs,
+                                            struct request *r)
+{
+    enum { RECHECK_MS = 100, LAST_CONTACT_MS_MAX = 500 };
+
+    if (r->state == REQUEST_AWAITING_ACKS || r->state == REQUEST_DELAYING_ERROR) return false;
+    if (server_request_timed_out(s, r->deadline, gs->timeouts_postponed_until)) return false;
+    if (r->state == REQUEST_SENT && gs->shard != NULL && r->term.v != 0 &&
+        r->term.v < shard_term(gs->shard).v) {
+        if (s->now.ns >= gs->timeouts_postponed_until.ns ||
+            s->now.ns >= peer_last_contact(s, r->target).ns + LAST_CONTACT_MS_MAX * NS_PER_MS)
+            return false;
+    } else if (s->now.ns < r->deadline.ns) {
+        return false;
+    }
+    heap_set(&s->route->timers, &r->timer, s->now.ns + RECHECK_MS * NS_PER_MS);
+    return true;
+}
+
+/* Restarts the timeout of a client's pipelined request while the earlier requests keep
+ * getting replies from another server. Large requests are forwarded one at a time, so a
+ * pipeline can take longer than the timeout although nothing has failed. */
+static bool extend_deadline_if_progressing(const struct server *s, const struct group_state *gs,
+                                           struct request *r)
+{
+    const uint64_t timeout_ns = server_request_timeout_ns(s);
+
+    if (r->origin != FROM_CLIENT || r->queue == NULL || r->hit_key_lock || r->keys_are_moving ||
+        r->replica_is_stale || r->has_lock_wait || is_paxos_request(s, r) ||
+        group_state_is_leader(gs) || (r->state != REQUEST_WAITING && r->state != REQUEST_SENT))
+        return false;
+    if (s->now.ns < r->deadline.ns || s->now.ns < r->created_at.ns + timeout_ns ||
+        s->now.ns >= r->queue->advanced_at.ns + timeout_ns / 2)
+        return false;
+    r->deadline.ns = r->queue->advanced_at.ns + timeout_ns;
+    return true;
+}
+
+void request_on_timer(struct server *s, struct request *r)
+{
+    struct group_state *gs = server_group_state_ensure(s, r->group);
+    if (r->state == REQUEST_WAITING && reply_flow_extend_deadline(s, r)) {
+        set_request_timer(s, r);
+        return;
+    }
+    if (extend_lock_wait_deadline(s, r)) return;
+    if (recheck_forwarded_read(s, gs, r) || restore_deadline_after_outage(s, gs, r)) return;
+    if (throttle_extend_deadline(s, gs, r) || paxos_wait_extend_deadline(s, r) ||
+        extend_deadline_if_progressing(s, gs, r)) {
+        set_request_timer(s, r);
+        return;
+    }
+    if (postpone_timeout_if_server_busy(s, gs, r)) return;
+
+    /* The timeout is extended while large transfers delay the reply. Such transfers may
+     * never end, so the extension is at most the time needed to send the largest possible
+     * value. */
+    if (r->extended_deadline.ns == 0) r->extended_deadline = server_request_deadline(s, VALUE_MAX);
+    if (s->now.ns < r->extended_deadline.ns && is_delayed_by_bulk_data(s, gs, r)) {
+        heap_set(&s->route->timers, &r->timer, s->now.ns + NS_PER_SEC);
+        return;
+    }
+    switch (r->state) {
+    case REQUEST_WAITING:
+        if (s->now.ns >= r->deadline.ns && !r->keys_are_moving && !r->replica_is_stale)
+            outage_on_leader_timeout(s, gs);
+        if (r->kind == FORWARD_PREPARE && r->hit_key_lock)
+            fail_prepare_on_lock_timeout(s, r);
+        else if (r->origin == FROM_PEER && !r->hit_key_lock && !request_is_stale_at_site(s, r))
+            request_refuse_to_peer(s, gs, r, FORWARD_REFUSED);
+        else
+            request_finish(s, r, NULL,
+                           r->keys_are_moving       ? ERROR_CLOSED
+                           : r->hit_key_lock        ? ERROR_CLAIMED
+                           : r->replica_is_stale    ? ERROR_STALE
+                           : is_paxos_request(s, r) ? ERROR_NOQUORUM
+                                                    : ERROR_NOLEADER);
+        return;
+    case REQUEST_SENT:
+        request_finish(s, r, NULL,
+                       !r->reads_only        ? ERROR_UNCERTAIN_LATE
+                       : r->replica_is_stale ? ERROR_STALE
+                                             : ERROR_NOQUORUM);
+        return;
+    case REQUEST_CONFIRMING_READ:
+        heap_set(&s->route->timers, &r->timer, s->now.ns + NS_PER_SEC);
+        /* The request does not time out here. Its pending reply, which waits for a
+         * majority to confirm the read, has a separate deadline. */
+        return;
+    case REQUEST_READ_INDEX: request_finish(s, r, NULL, ERROR_NOQUORUM); return;
+    case REQUEST_AWAITING_ACKS:
+        request_finish_with_ack_count(s, r, shard_count_acked_replicas(gs->shard, &r->position));
+        return;
+    case REQUEST_LEADER_TRANSFER: request_finish(s, r, NULL, ERROR_NOLEADER); return;
+    case REQUEST_AWAITING_APPLY: {
+        struct forward_reply done = {.status = FORWARD_DONE, .bytes = buf_bytes(&r->body)};
+        request_finish(s, r, &done, ERROR_NONE);
+        return;
+    }
+    /* The request does not time out here. Its pending reply, which waits for an event
+     * such as the commit, has a separate deadline. */
+    case REQUEST_AWAITING_CONDITION: return;
+    case REQUEST_DELAYING_ERROR:
+        check(r->delayed_error != ERROR_NONE);
+        request_finish(s, r, NULL, r->delayed_error);
+        return;
+    }
+}
+
+void requests_apply_outage_timeout(struct server *s, struct group_state *gs)
+{
+    if (gs->route->request_queues == NULL) return;
+    outage_check_leader(s, gs);
+    if (!outage_is_ongoing(s, gs)) return;
+    for (const struct request_queue *queue = gs->route->request_queues; queue != NULL;
+         queue = queue->list_next)
+        for (struct request *r = queue->first_waiting; r != NULL; r = r->queue_next)
+            if (r->state == REQUEST_WAITING && fails_early_in_outage(s, r))
+                set_outage_deadline(s, r);
+}
+
+void requests_on_peer_connected(struct server *s, struct group_state *gs)
+{
+    if (gs->route->request_queues != NULL) group_state_schedule_retry(s, gs);
+}
+
+void requests_free(struct server *s)
+{
+    struct heap_node *node;
+
+    while ((node = heap_min(&s->route->timers)) != NULL) {
+        struct request *r = request_of_timer(node);
+        /* Call the request's `on_done` callback with an error, so that the callback frees
+         * r->ctx. */
+        if (r->ctx != NULL) r->on_done(s, r, NULL, ERROR_NOLEADER);
+        request_free(s, r);
+    }
+}

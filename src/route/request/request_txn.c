@@ -1,0 +1,248 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Evaluates the requests of cross-shard transactions. request_txn.h describes their
+ * formats. */
+#include "route/request/request_txn.h"
+
+#include "base/text.h"
+#include "route/fetch_wait.h"
+#include "route/route.h"
+#include "shard/txn/backup_hold.h"
+#include "shard/txn/reservation.h"
+
+void txn_encode(struct buf *out, const struct txn *txn)
+{
+    buf_put_u32(out, txn->id.server.v);
+    buf_put_u64(out, txn->id.incarnation.v);
+    buf_put_u64(out, txn->id.number);
+    buf_put(out, txn->groups.at, txn->groups.len);
+}
+
+bool txn_decode(struct bytes in, struct txn *out)
+{
+    struct cursor at = cursor_of(in);
+
+    *out = (struct txn){0};
+    if (!get_u32(&at, &out->id.server.v) || !get_u64(&at, &out->id.incarnation.v) ||
+        !get_u64(&at, &out->id.number))
+        return false;
+    out->groups = (struct bytes){at.at, cursor_remaining(&at)};
+    return out->groups.len % sizeof(uint32_t) == 0;
+}
+
+void prepare_header_encode(struct buf *out, const struct prepare_header *h)
+{
+    char wait[I64_TEXT_MAX];
+    uint8_t fingerprint_and_time[2 * sizeof(uint64_t)];
+    struct buf txn = buf_new(out->mem);
+
+    txn_encode(&txn, &h->txn);
+    store_u64le(fingerprint_and_time, h->fingerprint);
+    store_u64le(fingerprint_and_time + sizeof(uint64_t), (uint64_t)h->time_ms);
+    const struct bytes head[PREPARE_HEADER_ARGS] = {
+        buf_bytes(&txn),
+        {(const uint8_t *)wait, format_i64(wait, (int64_t)h->wait_ms)},
+        {fingerprint_and_time, sizeof fingerprint_and_time},
+        h->expects,
+        h->origins,
+        h->reservation,
+    };
+    forward_put_command(out, head, PREPARE_HEADER_ARGS - (h->reservation.len == 0));
+    buf_free(&txn);
+}
+
+/* Removes the first command from `f` and stores its arguments in `args`. Returns false
+ * unless the command has exactly `n` arguments. */
+static bool pop_header_command(struct forward *f, struct bytes *args, uint32_t n)
+{
+    if (f->n_commands == 0 || forward_peek_n_args(f) != n) return false;
+    forward_next_command(f, args);
+    f->n_commands--;
+    return true;
+}
+
+/* Removes the header from a PREPARE. A missing sixth argument is returned as empty. */
+static bool pop_prepare_header(struct forward *f, struct bytes head[PREPARE_HEADER_ARGS])
+{
+    head[5] = BYTES_OF("");
+    if (!pop_header_command(f, head, PREPARE_HEADER_ARGS - 1) &&
+        !pop_header_command(f, head, PREPARE_HEADER_ARGS))
+        return false;
+    return head[2].len == 2 * sizeof(uint64_t) && head[5].len % sizeof(uint64_t) == 0;
+}
+
+/* Decodes the sixth argument of a PREPARE into `out` and returns `out`, or returns NULL if
+ * the argument is empty. */
+static const struct reservation_request *reservation_decode(struct bytes in, struct txn_id id,
+                                                            struct reservation_request *out)
+{
+    struct cursor at = cursor_of(in);
+
+    if (!get_u64(&at, &id.number)) return NULL;
+    *out = (struct reservation_request){id, {at.at, cursor_remaining(&at)}};
+    return out;
+}
+
+enum shard_refusal evaluate_txn_prepare(struct server *s, struct group_state *gs, struct request *r,
+                                        struct forward f, struct shard_position position,
+                                        struct pending_reply *a,
+                                        struct shard_reply_condition *condition)
+{
+    struct bytes head[PREPARE_HEADER_ARGS];
+    struct txn txn;
+    struct reservation_request reservation;
+    struct decoded_request d;
+    int64_t wait_ms;
+    enum txn_vote vote = TXN_VOTE_YES;
+
+    if (!pop_prepare_header(&f, head) || !txn_decode(head[0], &txn) ||
+        !parse_i64(head[1], &wait_ms))
+        return SHARD_NOT_LEADER;
+    /* The transaction's coordinator sets how long this PREPARE may wait for keys that
+     * other transactions have locked. */
+    if (wait_ms > 0 && !r->hit_key_lock) r->deadline.ns = s->now.ns + (uint64_t)wait_ms * NS_PER_MS;
+    enum shard_refusal refusal = SHARD_NOT_LEADER;
+    if (request_decode(s, f, &d)) {
+        struct shard_request q = request_to_shard_request(s, &d, r);
+        struct reply reply = {&a->bytes, r->resp};
+        q.position = position;
+        q.request_id = f.dedup_id;
+        q.txn_fingerprint = load_u64le(head[2].at);
+        q.expected_replies = head[3];
+        q.origins = head[4];
+        q.reservation = reservation_decode(head[5], txn.id, &reservation);
+        const int64_t now_ms = (int64_t)load_u64le(head[2].at + sizeof(uint64_t));
+        if (now_ms > 0 && now_ms < q.now.ms) q.now.ms = now_ms;
+        /* The shard stores the prepared changes until the transaction ends, so they must
+         * be copies rather than references to the receive buffer. */
+        q.borrowed_block = NULL;
+        q.is_cross_shard = true;
+        q.fetch_tag = fetch_wait_tag_ptr(s, r);
+        q.outbox = &s->route->counting_outbox;
+        if (wait_ms <= 0) q.ticket = 0;
+        buf_put_u8(&a->bytes, TXN_VOTE_YES);
+        refusal = request_keys_belong_to_group(s, r->group, &d)
+                      ? shard_txn_prepare(gs->shard, &q, &txn, &reply, condition, &vote)
+                      : SHARD_PREFIX_CLOSED;
+        if (refusal == SHARD_ACCEPTED)
+            a->bytes.at[0] = (uint8_t)vote;
+        else
+            a->bytes.len = 0;
+    }
+    decoded_request_free(s, &d);
+    /* The periodic check ends a reservation whose coordinator has failed. */
+    if (vote == TXN_VOTE_RESERVED) group_state_mark_active(s, gs);
+    if (refusal != SHARD_KEYS_LOCKED) return refusal;
+    const bool is_held = shard_is_held_for_backup(gs->shard);
+    if (wait_ms > 0 && !is_held) return refusal;
+    const bool reports_hold = s->meta.cluster.feature_level >= META_FEATURE_VOTE_HELD;
+    buf_put_u8(&a->bytes, is_held && reports_hold ? TXN_VOTE_BACKUP_HOLD : TXN_VOTE_KEYS_LOCKED);
+    return SHARD_ACCEPTED;
+}
+
+/* Writes the start of the reply to FORWARD_TXN_READ: how long all keys have been unchanged, and the
+ * log index of each key's last change. */
+static enum shard_refusal write_key_versions(struct group_state *gs, const struct shard_request *q,
+                                             struct buf *out,
+                                             struct shard_reply_condition *condition)
+{
+    const size_t size = q->n_watches * sizeof(struct log_index);
+    struct log_index *changes = mem_alloc_zeroed(out->mem, size);
+    uint64_t unchanged_ns = UINT64_MAX;
+    const enum shard_refusal refusal = shard_watch(gs->shard, q, changes, condition);
+
+    for (uint32_t i = 0; refusal == SHARD_ACCEPTED && i < q->n_watches; i++) {
+        const uint64_t ns = shard_key_unchanged_ns(gs->shard, &changes[i]);
+        if (ns < unchanged_ns) unchanged_ns = ns;
+    }
+    buf_put_u8(out, TXN_VOTE_YES);
+    buf_put_u64(out, unchanged_ns);
+    for (uint32_t i = 0; i < q->n_watches; i++)
+        buf_put_u64(out, changes[i].v);
+    mem_free(out->mem, changes, size);
+    return refusal;
+}
+
+enum shard_refusal evaluate_txn_read(struct server *s, struct group_state *gs, struct request *r,
+                                     struct forward f, struct shard_position position,
+                                     struct pending_reply *a,
+                                     struct shard_reply_condition *condition)
+{
+    enum shard_refusal refusal = SHARD_NOT_LEADER;
+    struct decoded_request d;
+
+    if (request_decode(s, f, &d)) {
+        struct shard_request q = request_to_shard_request(s, &d, r);
+        struct reply reply = {&a->bytes, r->resp};
+        q.position = position;
+        q.is_exec = true;
+        q.fetch_tag = fetch_wait_tag_ptr(s, r);
+        refusal = request_keys_belong_to_group(s, r->group, &d)
+                      ? write_key_versions(gs, &q, &a->bytes, condition)
+                      : SHARD_PREFIX_CLOSED;
+        q.n_watches = 0;
+        /* shard_run_request() reads the same state as write_key_versions() did. So the condition
+         * that shard_run_request() sets for sending the reply, such as the commit of a log entry,
+         * covers the output of both calls. */
+        if (refusal == SHARD_ACCEPTED)
+            refusal = shard_run_request(gs->shard, &q, &reply, condition);
+        if (refusal != SHARD_ACCEPTED) a->bytes.len = 0;
+    }
+    decoded_request_free(s, &d);
+    return refusal;
+}
+
+enum shard_refusal evaluate_txn_resolve(struct group_state *gs, struct forward f,
+                                        struct pending_reply *a,
+                                        struct shard_reply_condition *condition)
+{
+    struct bytes args[2];
+    struct txn txn;
+
+    if (!pop_header_command(&f, args, 2) || !txn_decode(args[0], &txn)) return SHARD_NOT_LEADER;
+    int64_t end;
+    if (!parse_i64(args[1], &end) || end < TXN_ABORT || end > TXN_IN_DOUBT) return SHARD_NOT_LEADER;
+    const enum shard_refusal refusal = shard_txn_resolve(gs->shard, &txn.id, (enum txn_decision)end,
+                                                         condition);
+    if (refusal == SHARD_ACCEPTED) buf_put_u8(&a->bytes, 1);
+    return refusal;
+}
+
+static void merge_reply_conditions(struct shard_reply_condition *merged,
+                                   const struct shard_reply_condition *single)
+{
+    const struct shard_reply_condition before = *merged;
+
+    *merged = *single;
+    if (merged->index.v < before.index.v) merged->index = before.index;
+    if (merged->reply_index.v < before.reply_index.v) merged->reply_index = before.reply_index;
+    if (merged->round < before.round) merged->round = before.round;
+}
+
+enum shard_refusal evaluate_txn_status(struct server *s, struct group_state *gs, struct forward f,
+                                       struct pending_reply *a,
+                                       struct shard_reply_condition *condition)
+{
+    const uint32_t n = f.n_commands > 0 ? forward_peek_n_args(&f) : 0;
+    struct bytes *queries = mem_alloc_zeroed(s->mem, n * sizeof *queries);
+    enum shard_refusal refusal = n > 0 && pop_header_command(&f, queries, n) ? SHARD_ACCEPTED
+                                                                             : SHARD_NOT_LEADER;
+
+    for (uint32_t i = 0; refusal == SHARD_ACCEPTED && i < n; i++) {
+        struct txn txn;
+        struct shard_reply_condition single;
+        enum txn_state state = TXN_NO_RECORD;
+        const struct bytes id = {queries[i].at, TXN_ID_BYTES};
+        if (queries[i].len != TXN_QUERY_BYTES || !txn_decode(id, &txn)) {
+            refusal = SHARD_NOT_LEADER;
+            break;
+        }
+        const bool prepared = queries[i].at[TXN_ID_BYTES] != 0;
+        refusal = shard_txn_query_state(gs->shard, &txn.id, prepared, &state, &single);
+        if (refusal != SHARD_ACCEPTED) break;
+        merge_reply_conditions(condition, &single);
+        buf_put_u8(&a->bytes, (uint8_t)state);
+    }
+    if (refusal != SHARD_ACCEPTED) a->bytes.len = 0;
+    mem_free(s->mem, queries, n * sizeof *queries);
+    return refusal;
+}

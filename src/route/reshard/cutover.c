@@ -1,0 +1,88 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Holds or returns the requests whose keys are changing shards. See cutover.h. */
+#include "route/reshard/cutover.h"
+
+#include "meta/reshard.h"
+#include "route/request/request_state.h"
+
+uint64_t cutover_adoption_round(const struct meta *m)
+{
+    for (uint32_t i = m->n_cutovers; i > 0; i--)
+        if (m->cutovers[i - 1].kind == RESHARD_ADOPT) return m->cutovers[i - 1].round;
+    return 0;
+}
+
+static bool group_serves_all_keys(struct server *s, const struct request *r, struct forward f)
+{
+    struct decoded_request d;
+    const bool is_decoded = request_decode(s, f, &d);
+    struct decoded_request keys = d;
+
+    /* The watched key of a blocking command only carries parameters (waiters.h). */
+    if (r->kind == FORWARD_BLOCK) keys.n_watches = 0;
+    const bool has_all = !is_decoded || request_keys_belong_to_group(s, r->group, &keys);
+    decoded_request_free(s, &d);
+    return has_all;
+}
+
+bool cutover_keys_have_moved(struct server *s, const struct request *r, struct forward f)
+{
+    if (r->group.v == META_GROUP) return false;
+    const bool is_replaced = meta_reshard_successor_keyspace(&s->meta, r->group) != 0;
+
+    switch (r->kind) {
+    case FORWARD_COMMANDS:
+    case FORWARD_EXEC:
+    case FORWARD_WATCH:
+    case FORWARD_TXN_READ:
+    case FORWARD_BLOCK:
+        return is_replaced || meta_shard(&s->meta, r->group) == NULL ||
+               request_database_was_swapped(s, r) || !group_serves_all_keys(s, r, f);
+    case FORWARD_PREPARE:
+    case FORWARD_POSITIONS:
+    case FORWARD_WAIT: return is_replaced;
+    /* A former source still resolves its transactions, and needs a leader for that. */
+    case FORWARD_RESOLVE:
+    case FORWARD_TXN_STATUS:
+    case FORWARD_TRANSFER_LEADER:
+    case FORWARD_META:
+    case FORWARD_KIND_END: break;
+    }
+    return false;
+}
+
+/* Returns the time from which the timeout of a held request counts. */
+static uint64_t held_since_ns(const struct request *r)
+{
+    return r->lock_wait_until.ns > r->created_at.ns ? r->lock_wait_until.ns : r->created_at.ns;
+}
+
+enum shard_refusal cutover_handle_refusal(struct server *s, struct request *r, struct forward f)
+{
+    const uint64_t end_ns = held_since_ns(r) + server_request_timeout_ns(s);
+    /* A wait for a lock or for locked keys has replaced the request's deadline. Another
+     * server's request keeps the shorter deadline for keys, as in cutover_hold_timed_out(). */
+    const bool has_waited = r->lock_wait_until.ns != 0 ||
+                            (r->hit_key_lock && r->origin != FROM_PEER &&
+                             r->kind != FORWARD_PREPARE);
+
+    if (has_waited && r->deadline.ns < end_ns) {
+        r->deadline.ns = end_ns;
+        heap_set(&s->route->timers, &r->timer, end_ns);
+    }
+    if (r->kind == FORWARD_PREPARE) return SHARD_PREFIX_CLOSED;
+    if (meta_reshard_role(&s->meta, r->group) == RESHARD_ROLE_DESTINATION) return SHARD_SEALED;
+    return cutover_keys_have_moved(s, r, f) ? SHARD_PREFIX_CLOSED : SHARD_SEALED;
+}
+
+bool cutover_hold_timed_out(const struct server *s, const struct request *r)
+{
+    return r->origin == FROM_PEER &&
+           s->now.ns > held_since_ns(r) + server_request_timeout_ns(s) / 2;
+}
+
+void cutover_return_to_sender(struct server *s, struct group_state *gs, struct request *r)
+{
+    reply_flow_end_run(s, r);
+    request_refuse_to_peer(s, gs, r, FORWARD_CLOSED);
+}

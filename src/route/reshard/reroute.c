@@ -1,0 +1,318 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Moves waiting requests to their new shards. reroute.h has the rules M1 to M4. */
+#include "route/reshard/reroute.h"
+
+#include "base/text.h"
+#include "meta/reshard.h"
+#include "route/request/request_state.h"
+#include "route/reshard/cutover.h"
+
+static struct forward decode_request_body(const struct request *r)
+{
+    struct forward f;
+    const bool ok = forward_decode(buf_bytes(&r->body), &f);
+
+    check(ok);
+    return f;
+}
+
+/* ---- finding the new shard ---- */
+
+enum placement {
+    PLACEMENT_STAYS = 1,
+    PLACEMENT_MOVES,
+    PLACEMENT_SPANS, /* The keys are in several shards. */
+    /* The request cannot run as it is. Either a SWAPDB has left the database without a
+     * keyspace, or an EXEC has a command such as FLUSHDB that was meant for the old shard. */
+    PLACEMENT_NONE,
+};
+
+/* Finds where the request's commands belong now. Sets `group` for PLACEMENT_MOVES. */
+static enum placement find_placement(struct server *s, const struct request *r,
+                                     struct group_id *group)
+{
+    const struct forward f = decode_request_body(r);
+    struct decoded_request d;
+    bool visits_shards = false;
+
+    *group = r->group;
+    const bool is_decoded = request_decode(s, f, &d);
+    const bool in_one_shard = !is_decoded || request_find_group_of_keys(s, r->database, &d, group);
+    for (uint32_t i = 0; is_decoded && i < d.n_commands; i++)
+        visits_shards |= (d.commands[i]->flags & CF_FANOUT) != 0;
+    decoded_request_free(s, &d);
+    if (visits_shards) return cutover_keys_have_moved(s, r, f) ? PLACEMENT_NONE : PLACEMENT_STAYS;
+    if (!in_one_shard) return PLACEMENT_SPANS;
+    if (group->v != r->group.v) return PLACEMENT_MOVES;
+    return request_database_was_swapped(s, r) ? PLACEMENT_NONE : PLACEMENT_STAYS;
+}
+
+/* ---- moving one request ---- */
+
+void request_restart_lock_wait(struct server *s, struct request *r)
+{
+    const uint64_t waited_ms = (s->now.ns - r->created_at.ns) / NS_PER_MS;
+    const struct forward f = decode_request_body(r);
+    struct buf body = buf_new(s->mem);
+    char text[I64_TEXT_MAX];
+    struct decoded_request d;
+    const bool is_decoded = request_decode(s, f, &d);
+
+    check(is_decoded);
+    uint64_t ms = shard_lock_wait_ms(d.commands[0], d.all_args, d.n_all_args);
+    if (f.dedup_id.len == 0 && r->body_block == NULL) {
+        ms = ms > waited_ms ? ms - waited_ms : 1;
+        for (uint32_t i = 4; i + 1 < d.n_all_args; i += 2)
+            if (bytes_equal_nocase(d.all_args[i], "wait"))
+                d.all_args[i + 1] = (struct bytes){(const uint8_t *)text,
+                                                   format_i64(text, (int64_t)ms)};
+        forward_encode(&body, &f);
+        forward_put_command(&body, d.all_args, d.n_all_args);
+        buf_free(&r->body);
+        r->body = body;
+    }
+    decoded_request_free(s, &d);
+    r->created_at = s->now;
+    /* Once the wait is over, further refusals must not postpone the timeout. */
+    if (ms > 1) r->deadline.ns = s->now.ns + server_request_timeout_ns(s) + ms * NS_PER_MS;
+}
+
+/* Takes `r` out of its queue, and resets everything that refers to the old shard. That
+ * includes the timeout (M4). */
+static void retarget_request(struct server *s, struct request *r, struct group_id group)
+{
+    const struct policy *policy = policy_of_group(s, group);
+    const uint64_t end_ns = s->now.ns + server_request_timeout_ns(s);
+
+    request_queue_remove(s, r);
+    r->group = group;
+    r->routed_meta_version = s->meta.version;
+    r->position = (struct shard_position){0};
+    r->read = policy->read;
+    r->maxlag_ms = policy->maxlag_ms;
+    r->must_read_at_leader = r->command_needs_leader;
+    r->keys_are_moving = r->replica_is_stale = r->hit_key_lock = false;
+    r->nearby_state = NEARBY_UNUSED;
+    r->target.v = 0;
+    r->awaited_resource = r->lock_wait_until.ns = r->outage_deadline.ns = 0;
+    if (r->deadline.ns < end_ns) r->deadline.ns = end_ns;
+    if (r->has_lock_wait) request_restart_lock_wait(s, r);
+}
+
+/* Moves a waiting request of a client to the queue for `group`. `orphans` is NULL if the
+ * client is connected. Otherwise it maps each group to the client's new queue. */
+static void move_to_new_queue(struct server *s, struct request *r, struct group_id group,
+                              struct hmap *orphans)
+{
+    retarget_request(s, r, group);
+    if (s->config.mutant == MUTANT_reshard_reroutes_unordered) r->serial = UINT64_MAX - r->serial;
+    struct request_queue *queue = orphans != NULL ? hmap_find(orphans, group.v) : NULL;
+    if (queue != NULL) request_queue_insert(queue, r);
+    request_enter_state(s, r, REQUEST_WAITING);
+    if (orphans != NULL) hmap_put(orphans, group.v, r->queue);
+    group_state_schedule_retry(s, server_group_state_ensure(s, group));
+}
+
+/* Aborts an EXEC whose watched keys have moved. The log indexes that WATCH recorded in the
+ * old shard cannot show whether the keys have changed. */
+static void abort_exec(struct server *s, struct request *r)
+{
+    struct buf bytes = buf_new(s->mem);
+
+    reply_null_array(&(struct reply){&bytes, r->resp});
+    request_finish(s, r,
+                   &(struct forward_reply){.status = FORWARD_DONE, .bytes = buf_bytes(&bytes)},
+                   ERROR_NONE);
+    buf_free(&bytes);
+}
+
+/* Replaces `r` with a cross-shard transaction, which takes over the pending reply (M3). */
+static void convert_to_transaction(struct server *s, struct request *r)
+{
+    struct client_ctx *c = request_client_ctx(r);
+
+    r->reply->source_request = NULL;
+    c->has_rerouted_transaction = true;
+    s->route->start_transaction(s, r, decode_request_body(r));
+    request_free(s, r);
+}
+
+/* Routes one waiting request of a client again. Returns false if the keys now span shards,
+ * so that the client's later requests must not continue yet. */
+static bool reroute_request(struct server *s, struct request *r, struct hmap *orphans)
+{
+    struct group_id group;
+    const enum placement placement = find_placement(s, r, &group);
+
+    if (placement == PLACEMENT_STAYS) {
+        r->routed_meta_version = s->meta.version;
+        group_state_schedule_retry(s, server_group_state_ensure(s, r->group));
+    } else if (decode_request_body(r).n_watches > 0) {
+        abort_exec(s, r);
+    } else if (placement == PLACEMENT_MOVES) {
+        move_to_new_queue(s, r, group, orphans);
+    } else if (placement == PLACEMENT_NONE) {
+        request_finish(s, r, NULL, ERROR_CLOSED);
+    } else {
+        if (orphans == NULL) convert_to_transaction(s, r);
+        return false;
+    }
+    return true;
+}
+
+/* ---- the requests of a client ---- */
+
+/* Returns whether the client has a request in flight that a leader may still return. A
+ * request that waits for a lock which has not moved does not count, because its wait can
+ * be long. */
+static bool has_returnable_request(struct server *s, const struct client_ctx *c)
+{
+    struct group_id group;
+
+    for (const struct request_queue *q = c->request_queues; q != NULL; q = q->client_next) {
+        if (q->n_in_flight == 0) continue;
+        if (q->n_in_flight > 1 || !q->first->has_lock_wait || q->first->state != REQUEST_SENT ||
+            find_placement(s, q->first, &group) != PLACEMENT_STAYS)
+            return true;
+    }
+    return false;
+}
+
+static void reroute_client(struct server *s, struct client_ctx *c)
+{
+    if (c->has_rerouted_transaction || has_returnable_request(s, c)) return;
+    for (const struct pending_reply *a = c->first_reply; a != NULL; a = a->next) {
+        struct request *r = a->source_request;
+        if (r == NULL || r->state != REQUEST_WAITING || !request_has_outdated_route(s, r)) continue;
+        if (!reroute_request(s, r, NULL)) return;
+    }
+}
+
+void reroute_fail_outdated_requests(struct server *s, struct request_queue *queue)
+{
+    for (struct request *r = queue->first_waiting, *after; r != NULL; r = after) {
+        after = r->queue_next;
+        if (r->state == REQUEST_WAITING && request_has_outdated_route(s, r))
+            request_finish(s, r, NULL, ERROR_CLOSED);
+    }
+}
+
+/* Reroutes the requests of a client that has disconnected. A cross-shard transaction does
+ * not start without its client, so the commands from such a request on are not executed. */
+static void reroute_orphaned_requests(struct server *s, struct request_queue *queue)
+{
+    struct hmap orphans = hmap_new(s->mem);
+    bool should_continue = true;
+
+    for (struct request *r = queue->first_waiting, *after; should_continue && r != NULL;
+         r = after) {
+        after = r->queue_next;
+        should_continue = reroute_request(s, r, &orphans);
+    }
+    if (!should_continue) reroute_fail_outdated_requests(s, queue);
+    hmap_free(&orphans);
+}
+
+void reroute_queue(struct server *s, struct request_queue *queue)
+{
+    if (queue->client_ctx != NULL)
+        reroute_client(s, queue->client_ctx);
+    else if (queue->n_in_flight == 0)
+        reroute_orphaned_requests(s, queue);
+}
+
+void reroute_retry_client(struct server *s, const struct client_ctx *c)
+{
+    for (const struct request_queue *q = c->request_queues; q != NULL; q = q->client_next)
+        if (q->first_waiting != NULL)
+            group_state_schedule_retry(s, server_group_state_ensure(s, q->group));
+}
+
+void reroute_on_transaction_end(struct server *s, struct client_ctx *c)
+{
+    c->has_rerouted_transaction = false;
+    for (struct request_queue *q = c->request_queues; q != NULL; q = q->client_next)
+        q->paused_at = s->now;
+    reroute_retry_client(s, c);
+}
+
+/* ---- other requests ---- */
+
+bool reroute_internal_request(struct server *s, struct request *r)
+{
+    struct group_id group;
+
+    /* Such a request undoes the work of a disconnected client, and has no other owner. */
+    if (r->origin == FROM_SERVER && r->kind == FORWARD_COMMANDS &&
+        find_placement(s, r, &group) == PLACEMENT_MOVES) {
+        retarget_request(s, r, group);
+        request_submit(s, r);
+        return true;
+    }
+    if (r->group.v == META_GROUP || (!request_database_was_swapped(s, r) &&
+                                     !cutover_keys_have_moved(s, r, decode_request_body(r)))) {
+        r->routed_meta_version = s->meta.version;
+        return false;
+    }
+    request_finish(s, r, NULL, ERROR_CLOSED);
+    return true;
+}
+
+void reroute_on_request_returned(struct server *s, struct request *r)
+{
+    enum { PAUSE_MS_MIN = 2, PAUSE_AGE_DIVISOR = 4 };
+    const struct client_ctx *c = request_client_ctx(r);
+    /* Below feature level 4 there are no runs, so the leader may have executed the client's
+     * later requests. */
+    const bool may_be_overtaken = c != NULL && r->flow.limit == 0 && c->last_reply != r->reply;
+
+    if (may_be_overtaken || request_was_overtaken(r)) {
+        request_leave_state(s, r);
+        request_finish(s, r, NULL, ERROR_CLOSED);
+        return;
+    }
+    request_leave_state(s, r);
+    r->keys_are_moving = true;
+    /* The leader's metadata differs from this server's. Newer metadata reroutes the request
+     * immediately. The pause is for the case that the leader is the one that lags. */
+    r->resend_at.ns = s->now.ns + PAUSE_MS_MIN * NS_PER_MS +
+                      (r->has_lock_wait ? 0 : (s->now.ns - r->created_at.ns) / PAUSE_AGE_DIVISOR);
+    request_enter_state(s, r, REQUEST_WAITING);
+    r->queue->has_deferred_request = true;
+    group_state_schedule_retry(s, server_group_state_ensure(s, r->group));
+}
+
+/* ---- requests that wait at a leader ---- */
+
+/* Retries the requests that wait for a lock or for locked keys which have left the shard.
+ * The other waiters keep their places. */
+static void wake_moved_lock_waiters(struct server *s, const struct group_state *gs)
+{
+    struct buf moved = buf_new(s->mem);
+    uint64_t at = 0, resource_id;
+    void *value;
+
+    while (hmap_next(&gs->route->wait_lists, &at, &resource_id, &value)) {
+        const struct wait_list *list = value;
+        for (const struct request_queue *q = list->first; q != NULL; q = q->list_next) {
+            if (cutover_keys_have_moved(s, q->first_waiting, decode_request_body(q->first_waiting)))
+                buf_put(&moved, &q->first_waiting, sizeof(struct request *));
+            else
+                q->first_waiting->routed_meta_version = s->meta.version;
+        }
+    }
+    struct request **requests = (void *)moved.at;
+    for (size_t i = 0; i < moved.len / sizeof(struct request *); i++)
+        request_leave_wait_list(s, requests[i]);
+    buf_free(&moved);
+}
+
+void reroute_on_metadata_change(struct server *s)
+{
+    if (s->route->seen_keyspaces_version == s->meta.version_keyspaces) return;
+    s->route->seen_keyspaces_version = s->meta.version_keyspaces;
+    for (uint32_t i = 0; i < s->n_groups; i++)
+        if (s->all_groups[i]->route->wait_lists.count > 0)
+            wake_moved_lock_waiters(s, s->all_groups[i]);
+    blocked_on_metadata_change(s);
+}

@@ -1,0 +1,191 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Confirms a client's positions in the sources of a resharding. See source_positions.h. */
+#include "route/reshard/source_positions.h"
+
+#include "meta/reshard.h"
+#include "route/request/request_state.h"
+#include "shard/reshard/reshard.h"
+
+/* The key of a watch in FORWARD_POSITIONS is u32 source, u64 term, u8 settled. */
+enum { POSITION_KEY_BYTES = 4 + 8 + 1 };
+
+static bool is_reshard_source(const struct reshard_origin *origin, struct group_id group)
+{
+    for (uint32_t i = 0; i < origin->sources.n; i++)
+        if (origin->sources.at[i].v == group.v) return true;
+    return false;
+}
+
+/* Returns whether `p` is an uncommitted position in an ancestor of `destination`, and no
+ * shard has confirmed it yet. A committed position in an ancestor needs no confirmation. */
+static bool is_unconfirmed_ancestor(const struct meta *m, const struct client_ctx *c,
+                                    const struct client_position *p, struct group_id destination)
+{
+    return !p->seen.is_committed && meta_reshard_is_ancestor(m, p->group, destination) &&
+           !source_position_is_covered(c, p->group);
+}
+
+/* ---- the request ---- */
+
+static uint32_t encode_source_position(struct buf *out, struct group_id source,
+                                       struct shard_position p)
+{
+    uint8_t key[POSITION_KEY_BYTES];
+
+    if (p.index.v == 0) return 0;
+    store_u32le(key, source.v);
+    store_u64le(key + 4, p.term.v);
+    key[POSITION_KEY_BYTES - 1] = p.is_committed;
+    forward_put_watch(out, &(struct forward_watch){{key, sizeof key}, p.index});
+    return 1;
+}
+
+struct request *source_positions_new_request(struct server *s, const struct client_ctx *c,
+                                             struct group_id destination, bool writes)
+{
+    struct request *r = request_new(s, FORWARD_POSITIONS, destination, 2);
+    struct forward f = {.kind = FORWARD_POSITIONS, .resp_version = 2};
+    struct buf watches = buf_new(s->mem);
+    struct reshard_origin origin;
+    const bool has_origin = meta_reshard_find_origin(&s->meta, destination, &origin);
+
+    for (uint32_t i = 0; has_origin && i < c->n_positions; i++) {
+        const struct client_position *p = &c->positions[i];
+        const bool in_source = is_reshard_source(&origin, p->group);
+        if (c->has_session && (in_source || is_unconfirmed_ancestor(&s->meta, c, p, destination)))
+            f.n_watches += encode_source_position(&watches, p->group, p->seen);
+        if (writes && in_source)
+            f.n_watches += encode_source_position(&watches, p->group, p->last_write);
+    }
+    forward_encode(&r->body, &f);
+    buf_put(&r->body, watches.at, watches.len);
+    buf_free(&watches);
+    r->reads_only = true;
+    r->read = READ_LINEARIZABLE;
+    return r;
+}
+
+enum shard_refusal evaluate_source_positions(struct server *s, struct group_state *gs,
+                                             const struct request *r, struct forward f,
+                                             struct shard_reply_condition *condition)
+{
+    const struct shard_request q = {.now = s->wall, .ticket = r->serial};
+    const enum shard_refusal refusal = shard_check_can_run(gs->shard, &q);
+
+    if (refusal != SHARD_ACCEPTED) return refusal;
+    for (uint32_t i = 0; i < f.n_watches; i++) {
+        struct forward_watch w;
+        forward_next_watch(&f, &w);
+        if (w.key.len != POSITION_KEY_BYTES) return SHARD_POSITION_LOST;
+        const struct group_id source = {load_u32le(w.key.at)};
+        const struct shard_position p = {
+            w.last_change, {load_u64le(w.key.at + 4)}, w.key.at[POSITION_KEY_BYTES - 1] != 0};
+        if (shard_reshard_check_position(gs->shard, source, &p) == POSITION_LOST)
+            return SHARD_POSITION_LOST;
+    }
+    return shard_watch(gs->shard, &q, NULL, condition);
+}
+
+/* ---- the state of a session ---- */
+
+bool source_position_is_covered(const struct client_ctx *c, struct group_id group)
+{
+    const struct group_range successors = meta_reshard_successor_shards(&c->server->meta, group);
+
+    for (uint32_t i = 0; i < successors.n; i++)
+        if (client_seen_position(c, (struct group_id){successors.first.v + i}).index.v == 0)
+            return false;
+    return successors.n > 0;
+}
+
+/* Returns whether the client still has a position in a shard that this server does not know
+ * to be serving (P2). */
+static bool awaits_newer_metadata(const struct server *s, struct client_ctx *c)
+{
+    const struct meta *m = &s->meta;
+
+    if (!c->has_unknown_shards || s->config.mutant == MUTANT_reshard_ignores_position) return false;
+    for (uint32_t i = 0; i < c->n_positions; i++) {
+        const struct group_id group = c->positions[i].group;
+        if (group.v >= m->cluster.next_group_id ||
+            meta_reshard_role(m, group) == RESHARD_ROLE_DESTINATION)
+            return true;
+    }
+    c->has_unknown_shards = false;
+    return false;
+}
+
+/* Returns POSITION_NOT_REACHED if `group` must confirm some of the client's positions (P1). */
+static enum shard_position_state confirmation_state(const struct server *s,
+                                                    const struct client_ctx *c,
+                                                    struct group_id group)
+{
+    enum shard_position_state state = POSITION_REACHED;
+    struct reshard_origin origin;
+
+    if (client_seen_position(c, group).index.v != 0 ||
+        !meta_reshard_find_origin(&s->meta, group, &origin))
+        return POSITION_REACHED;
+    for (uint32_t i = 0; i < c->n_positions; i++) {
+        const struct client_position *p = &c->positions[i];
+        if (p->group.v == group.v && p->lost_in_source) return POSITION_LOST;
+        if (p->seen.index.v == 0) continue;
+        if (is_reshard_source(&origin, p->group)) {
+            state = POSITION_NOT_REACHED;
+        } else if (is_unconfirmed_ancestor(&s->meta, c, p, group)) {
+            /* The leader of an older version would accept any position in an ancestor. */
+            if (s->meta.cluster.feature_level < META_FEATURE_FORMER_LOG) return POSITION_LOST;
+            state = POSITION_NOT_REACHED;
+        }
+    }
+    return state;
+}
+
+static void on_positions_confirmed(struct server *s, struct request *r,
+                                   const struct forward_reply *reply, enum error_code error)
+{
+    struct client_ctx *c = r->ctx;
+
+    c->position_check_request = NULL;
+    if (error == ERROR_LOST ||
+        (error == ERROR_NONE && error_matches_reply(ERROR_LOST, reply->bytes))) {
+        client_record_lost_in_source(c, r->group);
+    } else if (error == ERROR_NONE && reply->bytes.len == 0 && reply->position.index.v != 0) {
+        const struct shard_position seen = position_from_wire(&reply->position);
+        client_record_position(c, r->group, &seen, false);
+    } else {
+        return; /* The next periodic retry of the waiting request repeats the confirmation. */
+    }
+    /* This retries the waiting requests of all groups, which includes those of tasks. */
+    s->route->retry_at = s->now;
+}
+
+bool source_positions_allow_shard(const struct server *s, struct client_ctx *c,
+                                  struct group_id group)
+{
+    return !awaits_newer_metadata(s, c) && confirmation_state(s, c, group) == POSITION_REACHED;
+}
+
+enum shard_position_state source_positions_check(struct server *s, struct client_ctx *c,
+                                                 struct group_id group)
+{
+    if (awaits_newer_metadata(s, c)) return POSITION_NOT_REACHED;
+    const enum shard_position_state state = confirmation_state(s, c, group);
+    if (state != POSITION_NOT_REACHED || c->position_check_request != NULL) return state;
+
+    struct request *r = c->position_check_request = source_positions_new_request(s, c, group,
+                                                                                 false);
+    r->origin = FROM_SERVER;
+    r->on_done = on_positions_confirmed;
+    r->ctx = c;
+    request_submit(s, r);
+    return confirmation_state(s, c, group);
+}
+
+void source_positions_cancel_check(struct client_ctx *c)
+{
+    if (c->position_check_request == NULL) return;
+    c->position_check_request->on_done = NULL;
+    c->position_check_request->ctx = NULL;
+    c->position_check_request = NULL;
+}

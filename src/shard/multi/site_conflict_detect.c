@@ -1,0 +1,301 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Decides which concurrent writes have lost data, and records them for CONFLICTS. A site
+ * is one server's replica of a MODE multi shard, and a cell is the CRDT state of one key
+ * or element.
+ *
+ * The cell shows most losses by itself (struct write_conflict). The cell cannot show a delete that
+ * loses to a write that arrives later, because a delete usually leaves nothing behind. So
+ * a site remembers its recent deletes in a small table in memory. The site of the winning
+ * write receives the delete second, and needs no table.
+ *
+ * The records do not affect the data, so sites of different versions may record different
+ * conflicts. */
+#include <inttypes.h>
+
+#include "base/hash.h"
+#include "data/multi/merged.h"
+#include "data/number.h"
+#include "shard/multi/site.h"
+
+/* Size of the table of recent deletes. A newer delete replaces an older one in the same
+ * table slot. */
+enum { RECENT_DELETES_MAX = 1024 };
+
+struct site_delete {
+    /* Hash of the deleted key, its data type and, in a collection, the element's name. */
+    uint64_t hash;
+    struct dot dot;
+    /* Id of one of the versions that the delete removed. A write from another replica
+     * that replaces the same version is concurrent with the delete. */
+    struct dot removed;
+    /* The latest wall-clock time at which some replica is known not to have received this
+     * delete. */
+    int64_t unreplicated_at_us;
+    bool popped; /* A client of this replica received the removed element. */
+};
+
+void site_recent_deletes_free(struct shard *s)
+{
+    if (s->site->recent_deletes != NULL)
+        mem_free(s->config.mem, s->site->recent_deletes,
+                 RECENT_DELETES_MAX * sizeof *s->site->recent_deletes);
+}
+
+/* ---- recent deletes ---- */
+
+static uint64_t hash_cell_name(const struct site_named_cell *at)
+{
+    return hash64_seed(at->key, hash64_seed(at->name.field, at->name.type));
+}
+
+/* Returns whether `name` is a string value or an element, as opposed to a collection's
+ * TTL record (head) or the tombstone of a DEL. */
+static bool is_value_cell(struct cell_name name)
+{
+    return name.type == ITEM_STRING || name.field.len > 0;
+}
+
+void site_remember_delete(struct shard *s, const struct site_named_cell *at,
+                          const struct cell_write *w, bool popped)
+{
+    struct site *site = s->site;
+
+    if (w->kind != WRITE_REMOVE || w->removes_only_seen || !is_value_cell(at->name)) return;
+    if (site->recent_deletes == NULL)
+        site->recent_deletes = mem_alloc_zeroed(s->config.mem,
+                                                RECENT_DELETES_MAX * sizeof *site->recent_deletes);
+    const uint64_t hash = hash_cell_name(at);
+    site->recent_deletes[hash % RECENT_DELETES_MAX] = (struct site_delete){
+        hash, w->dot, write_first_seen_version(w), w->time, popped};
+}
+
+void site_mark_unreplicated_deletes(struct shard *s)
+{
+    const struct site *site = s->site;
+
+    for (uint32_t i = 0; site->recent_deletes != NULL && i < RECENT_DELETES_MAX; i++) {
+        struct site_delete *d = &site->recent_deletes[i];
+
+        if (d->removed.n != 0 && causal_count_acks(site->causal, d->dot) + 1 < site->n_ids)
+            d->unreplicated_at_us = s->wall.ms * 1000;
+    }
+}
+
+static struct site_delete *find_delete(const struct shard *s, const struct site_named_cell *at)
+{
+    if (s->site->recent_deletes == NULL) return NULL;
+    const uint64_t hash = hash_cell_name(at);
+    struct site_delete *d = &s->site->recent_deletes[hash % RECENT_DELETES_MAX];
+    return d->hash == hash && d->removed.n != 0 ? d : NULL;
+}
+
+/* ---- recording ---- */
+
+static void record_conflict(struct shard *s, const struct site_named_cell *at,
+                            struct value_version lost)
+{
+    if (!(lost.is_tombstone && s->config.site_bugs.hides_deletes))
+        site_record_conflict(s, at->key, at->name, &at->cell->reg, &lost);
+}
+
+static void record_lost_command(struct shard *s, const struct site_named_cell *at, struct dot dot,
+                                struct buf *text)
+{
+    record_conflict(s, at, (struct value_version){.dot = dot, .value = buf_bytes(text)});
+    buf_free(text);
+}
+
+static void record_lost_delete(struct shard *s, const struct site_named_cell *at,
+                               struct site_delete *d)
+{
+    record_conflict(s, at, (struct value_version){.dot = d->dot, .is_tombstone = true});
+    d->removed.n = 0;
+}
+
+static int64_t visibility_time_ms(const struct shard *s, const struct site_named_cell *at)
+{
+    return at->name.type == ITEM_STRING ? s->wall.ms : CRDT_COLLECTION_NOW_MS;
+}
+
+static bool all_values_are_equal(const struct reg *r, struct value_version lost)
+{
+    const struct bytes value = lost.dot.n != 0 ? lost.value : r->at[0].value;
+
+    for (uint32_t i = 0; i < r->n; i++)
+        if (r->at[i].is_tombstone || !bytes_equal(r->at[i].value, value)) return false;
+    return !lost.is_tombstone;
+}
+
+/* Records a conflict between concurrent versions, unless the versions that are alive at
+ * `at_ms` can be combined without loss. Returns whether a conflict was recorded. */
+static bool record_conflict_if_lossy(struct shard *s, const struct site_named_cell *at,
+                                     struct value_version lost, int64_t at_ms)
+{
+    const struct reg *r = &at->cell->reg;
+
+    /* Adding a member twice, or with the same score, loses nothing. */
+    if ((at->name.type == ITEM_SET || at->name.type == ITEM_ZSET) && all_values_are_equal(r, lost))
+        return false;
+    if (lost.dot.n == 0 && merged_value_is_lossless(r, at_ms)) return false;
+    record_conflict(s, at, lost);
+    return true;
+}
+
+/* Records a conflict if concurrent increments are invisible to clients because the value
+ * that they would be added to is not a number. */
+static void check_hidden_increments(struct shard *s, const struct site_named_cell *at)
+{
+    const struct cell *c = at->cell;
+    struct buf text = buf_new(s->config.mem);
+    struct visible_state shown;
+    uint32_t i = 0;
+
+    if (c->counter.n == 0 || c->reg.n == 0 || at->name.type == ITEM_ZSET) return;
+    if (!cell_visible_state(c, visibility_time_ms(s, at), &shown) || !shown.has_increments ||
+        shown.value == NULL)
+        return;
+    const struct bytes base = shown.value->value;
+    const bool is_number = base.len == 0 ||
+                           (base.at != NULL &&
+                            number_format_counter(&text, base, (struct amount){0}));
+    buf_free(&text);
+    if (is_number) return;
+    while (counter_row_is_fully_reset(&c->counter.at[i]))
+        i++;
+    buf_putf(&text, "INCRBY ");
+    check(number_format_counter(&text, (struct bytes){NULL, 0}, shown.sum));
+    record_lost_command(s, at, counter_row_dot(&c->counter.at[i]), &text);
+}
+
+/* Records a conflict if the TTL extension `w` was meant for a string value that a
+ * concurrent write has replaced. */
+static void check_lost_ttl_extension(struct shard *s, const struct site_named_cell *at,
+                                     const struct cell_write *w)
+{
+    struct buf text = buf_new(s->config.mem);
+    struct visible_state shown;
+
+    if (!cell_visible_state(at->cell, w->time / 1000, &shown) || shown.value == NULL) return;
+    /* If another replica wrote the value and it has a merge rule, as a HyperLogLog or
+     * bitmap does, that replica applies the TTL extension to the value itself
+     * (site_ttl_extension.c). So nothing is lost. */
+    if (shown.value->rule.len > 0 && shown.value->dot.writer >> 32 != s->config.self.v) return;
+    /* Record no conflict if the visible value expires no earlier than the extended TTL.
+     * The exception is a value without a TTL that was written after the extension: a
+     * client may have written that value only because it found the old value expired. */
+    if (shown.expires_at_ms == 0 ? shown.value->time < w->time
+                                 : w->expires_at_ms != 0 && w->expires_at_ms <= shown.expires_at_ms)
+        return;
+    if (w->expires_at_ms == 0)
+        buf_putf(&text, "PERSIST");
+    else
+        buf_putf(&text, "PEXPIREAT %" PRId64, w->expires_at_ms);
+    record_lost_command(s, at, w->dot, &text);
+}
+
+/* Records a conflict for an element that two replicas removed concurrently, after this
+ * replica returned the element to a client. */
+static void record_double_pop(struct shard *s, const struct site_named_cell *at,
+                              const struct cell_write *w, struct site_delete *d)
+{
+    struct value_version first = {.dot = d->dot, .is_tombstone = true};
+    const struct reg winner = {.n = 1, .at = &first};
+
+    site_record_conflict(s, at->key, at->name, &winner,
+                         &(struct value_version){.dot = w->dot, .is_tombstone = true});
+    d->popped = false;
+}
+
+void site_check_write_conflict(struct shard *s, const struct site_named_cell *at,
+                               const struct cell_write *w, const struct write_conflict *clash)
+{
+    if (!is_value_cell(at->name) || w->removes_only_seen) return;
+    if (w->kind == WRITE_EXPIRY) {
+        if (at->name.type != ITEM_STRING) return;
+        const bool is_own = w->dot.writer >> 32 == s->config.self.v;
+        if ((is_own || !site_queue_ttl_extension(s, at, w)) && clash->has_conflict)
+            check_lost_ttl_extension(s, at, w);
+        return;
+    }
+    if (UNLIKELY(s->site->ttl_extensions.len > 0)) site_retarget_ttl_extensions(s, at->key, w);
+    if (w->dot.writer >> 32 != s->config.self.v && UNLIKELY(write_ttl_extended_at_ms(w) != 0))
+        (void)site_queue_ttl_extension(s, at, w);
+    check_hidden_increments(s, at);
+    if (w->kind == WRITE_ADD) return;
+    /* Decide which versions are unexpired as of the time when the write was made, because
+     * versions may have expired while the write was in transit. */
+    const int64_t at_ms = at->name.type == ITEM_STRING ? w->time / 1000 : CRDT_COLLECTION_NOW_MS;
+    if (UNLIKELY(clash->has_conflict) && record_conflict_if_lossy(s, at, clash->loser, at_ms))
+        return;
+    if (LIKELY(w->dot.writer >> 32 == s->config.self.v)) return;
+
+    struct site_delete *d = find_delete(s, at);
+    if (d == NULL || !write_has_seen(w, d->removed)) return;
+    if (w->kind == WRITE_PUT)
+        record_lost_delete(s, at, d);
+    else if (d->popped)
+        record_double_pop(s, at, w, d);
+}
+
+/* ---- merging two states ---- */
+
+/* Returns the latest unexpired version in `side` that the replica `other` has not seen,
+ * or NULL. */
+static const struct value_version *latest_unseen_version(const struct site_merge_side *side,
+                                                         const struct site_merge_side *other,
+                                                         int64_t now_ms)
+{
+    const struct reg *r = &side->cell->reg;
+    const struct value_version *latest = NULL;
+
+    for (uint32_t i = 0; i < r->n; i++) {
+        const struct value_version *v = &r->at[i];
+
+        if (version_vector_includes(other->seen, v->dot) || reg_expires_at_ms(r, v->dot) < now_ms)
+            continue;
+        if (latest == NULL || version_is_later(v, latest)) latest = v;
+    }
+    return latest;
+}
+
+static bool has_unseen_counter_rows(const struct site_merge_side *side,
+                                    const struct site_merge_side *other)
+{
+    const struct counter *c = &side->cell->counter;
+
+    for (uint32_t i = 0; i < c->n; i++)
+        if (!version_vector_includes(other->seen,
+                                     (struct dot){c->at[i].total.writer, c->at[i].total.n}))
+            return true;
+    return false;
+}
+
+bool site_check_merge_conflict(struct shard *s, const struct site_named_cell *merged,
+                               const struct site_merge_side *ours,
+                               const struct site_merge_side *theirs)
+{
+    if (!is_value_cell(merged->name)) return false;
+    const struct value_version *a = latest_unseen_version(ours, theirs,
+                                                          visibility_time_ms(s, merged));
+    const struct value_version *b = latest_unseen_version(theirs, ours,
+                                                          visibility_time_ms(s, merged));
+    const bool ours_is_new = a != NULL || has_unseen_counter_rows(ours, theirs);
+    const bool theirs_is_new = b != NULL || has_unseen_counter_rows(theirs, ours);
+    struct value_version lost = {.dot.n = 0};
+
+    if (ours_is_new && theirs_is_new) check_hidden_increments(s, merged);
+    if (a != NULL && b != NULL && !(a->is_tombstone && b->is_tombstone)) {
+        if (merged->cell->reg.lww && (a->rule.len == 0 || b->rule.len == 0))
+            lost = version_is_later(a, b) ? *b : *a;
+        if (record_conflict_if_lossy(s, merged, lost, visibility_time_ms(s, merged))) return true;
+    }
+    struct site_delete *d = b != NULL && !b->is_tombstone ? find_delete(s, merged) : NULL;
+    /* A write of the other replica conflicts with our delete if the write was made
+     * without knowing the delete. The other replica's version vector alone does not show
+     * that, because that replica may have merged our state after making the write. So
+     * also count a write from a time when some replica still lacked the delete. */
+    if (d != NULL && version_vector_includes(ours->seen, d->dot) &&
+        (!version_vector_includes(theirs->seen, d->dot) || b->time <= d->unreplicated_at_us))
+        record_lost_delete(s, merged, d);
+    return ours_is_new || theirs_is_new;
+}

@@ -1,0 +1,186 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the rule FD6. See feed_error_check.h. */
+#include "sim/checkers/feed/feed_error_check.h"
+
+#include "context/context.h"
+#include "meta/feed_name.h"
+#include "shard/feed_source.h"
+#include "shard/keyspace_error.h"
+#include "shard/reshard/reshard.h"
+#include "sim/checkers/raft/checks.h"
+#include "sim/checkers/reshard_check.h"
+#include "sim/faults/flipped_byte.h"
+#include "sim/workloads/workload.h"
+
+/* ---- the replicas ---- */
+
+/* Sets of machines, each of which is a subset of the previous one. */
+struct replica_sets {
+    uint32_t replicas;
+    uint32_t reach_cursor; /* The log reaches back to the cursor. */
+    uint32_t sources;      /* The replica has applied the cursor and a later entry. */
+};
+
+/* Finds the log index that the cursor names. Returns false if the replica does not know it. */
+static bool find_cursor_index(struct shard *s, const struct feed_position *p, struct log_index *out)
+{
+    if (p->kind == FEED_AT_SUCCESSOR) return shard_reshard_get_import_end(s, out);
+    if (p->kind == FEED_IN_LOG) *out = p->entry->index;
+    return p->kind == FEED_IN_LOG;
+}
+
+static struct replica_sets classify_replicas(const struct world *w,
+                                             const struct feed_request_state *q)
+{
+    const struct feed_position *p = q->position;
+    struct replica_sets sets = {0};
+    struct log_index cursor;
+
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        const struct machine *m = &w->machines[i];
+        struct shard *s = machine_find_replica(m, q->group);
+        if (s == NULL) continue;
+        sets.replicas |= 1u << i;
+        /* A corrupt write-ahead log may fail to return the entries. */
+        if (m->is_disk_corrupt || m->is_excluded || m->process->id > q->last_process_id ||
+            !find_cursor_index(s, p, &cursor) ||
+            shard_log_start(s, m->process->server->wal).v > cursor.v)
+            continue;
+        sets.reach_cursor |= 1u << i;
+        if (m->process->is_ready && cursor.v < shard_applied_index(s).v &&
+            (p->kind != FEED_IN_LOG || raft_term_at(shard_raft(s), cursor).v == p->entry->term.v))
+            sets.sources |= 1u << i;
+    }
+    return sets;
+}
+
+/* Returns the machines that the queried server's metadata lists for the shard. A removed replica
+ * may keep its log for a while, but no server reads from it. */
+static uint32_t member_machines(const struct world *w, const struct feed_request_state *q)
+{
+    const struct process *queried = q->machine->process;
+    const struct meta_shard *shard = queried == NULL ? NULL
+                                                     : meta_shard(&queried->server->meta, q->group);
+    uint32_t listed = 0;
+
+    for (uint32_t i = 0; shard != NULL && i < w->plan->machines; i++) {
+        const struct process *p = w->machines[i].process;
+        if (p != NULL && meta_shard_has_member(shard, p->server->identity.server))
+            listed |= 1u << i;
+    }
+    return listed;
+}
+
+static bool has_older_epoch(const struct world *w, const struct feed_request_state *q)
+{
+    if (q->position->kind != FEED_IN_LOG) return false;
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        const struct shard *s = machine_find_replica(&w->machines[i], q->group);
+        if (s != NULL && term_epoch(shard_term(s)) < term_epoch(q->position->entry->term))
+            return true;
+    }
+    return false;
+}
+
+struct feed_request_state feed_request_capture_state(const struct machine *machine,
+                                                     struct bytes stream,
+                                                     const struct feed_position *position)
+{
+    const struct world *w = machine->world;
+    struct feed_name name;
+
+    check(feed_name_parse_text(stream, &name));
+    struct feed_request_state q = {
+        .group = name.group,
+        .position = position,
+        .machine = machine,
+        .sent_ns = w->time.now_ns,
+        .last_process_id = w->n_incarnations,
+        .is_foreign = w->recovered_ns != 0 && machine->process != NULL &&
+                      feed_name_is_foreign(&machine->process->server->meta, &name),
+    };
+    const struct replica_sets sets = classify_replicas(w, &q);
+    q.replicas = sets.replicas;
+    q.sources = sets.sources & member_machines(w, &q);
+    q.has_older_epoch = has_older_epoch(w, &q);
+    return q;
+}
+
+/* ---- causes ---- */
+
+/* Returns whether the shard or its keyspace has been dropped. The replicas remain for a
+ * moment, but serve no reader. */
+static bool is_dropped(const struct world *w, struct group_id group)
+{
+    const struct meta_keyspace *k = keyspace_of_group(reshard_newest_meta(w), group);
+
+    return k == NULL || k->state != KEYSPACE_ACTIVE;
+}
+
+/* Returns whether the queried server may have stopped waiting for a replica that it could not
+ * reach. That takes `request-timeout`, on a clock that may be fast. */
+static bool may_have_timed_out(const struct world *w, const struct feed_request_state *q)
+{
+    return w->time.now_ns - q->sent_ns >= q->machine->limits.request_timeout_ns / 2 &&
+           !workload_is_fault_free_since(w, q->sent_ns);
+}
+
+/* A server replies GONE if the leader's log is too short and no other replica has the entries, or
+ * if the reader of a replaced stream requests a snapshot or $. */
+static bool may_have_expired_cursor(const struct world *w, const struct feed_request_state *q)
+{
+    const enum feed_position_kind kind = q->position->kind;
+
+    if (is_dropped(w, q->group)) return true;
+    if (kind != FEED_IN_LOG && kind != FEED_AT_SUCCESSOR)
+        return reshard_has_replaced_shard(w, q->group);
+    const struct replica_sets now = classify_replicas(w, q);
+    if ((q->replicas | now.replicas) == now.reach_cursor) return false;
+    return (q->sources & now.sources & member_machines(w, q)) == 0 || may_have_timed_out(w, q);
+}
+
+static bool may_have_lost_cursor(const struct world *w, const struct feed_request_state *q)
+{
+    const struct feed_position *p = q->position;
+
+    /* A forced failover may discard the entry at which a destination's stream starts. */
+    if (p->kind == FEED_AT_SUCCESSOR) return checks_newest_epoch(w, q->group) > 0;
+    return p->kind == FEED_IN_LOG && feed_log_is_replaced(w, q->group, p->entry);
+}
+
+static bool is_temporary_error(const struct world *w, struct bytes error)
+{
+    if (reply_starts_with(error, "-CORRUPT"))
+        return flipped_byte_is_planned(w->plan) ||
+               (w->plan->workload == &workload_flipped_bytes && w->report.marks[MARK_flips] > 0);
+    return reply_starts_with(error, "-NOLEADER") || reply_starts_with(error, "-TRYAGAIN") ||
+           reply_starts_with(error, "-FULL") || reply_starts_with(error, "-LOADING");
+}
+
+bool feed_check_error(struct world *w, const struct feed_request_state *q, struct bytes error)
+{
+    bool has_cause, is_final = true;
+
+    if (reply_starts_with(error, "-GONE")) {
+        /* The checker does not follow the old cluster after `sennit recover`. */
+        has_cause = q->machine->is_excluded || may_have_expired_cursor(w, q);
+        w->report.marks[MARK_feed_gone]++;
+    } else if (reply_starts_with(error, "-LOST")) {
+        has_cause = may_have_lost_cursor(w, q);
+        w->report.marks[MARK_feed_lost]++;
+    } else if (reply_starts_with(error, "-NOKEYSPACE")) {
+        has_cause = q->is_foreign || q->machine->is_excluded || is_dropped(w, q->group);
+    } else if (reply_starts_with(error, "-FUTURE")) {
+        /* A leader of an older epoch may continue after FAILOVER FORCE. */
+        has_cause = !w->is_quiet_period && (q->has_older_epoch || has_older_epoch(w, q));
+        is_final = false;
+    } else {
+        has_cause = is_temporary_error(w, error);
+        is_final = false;
+    }
+    if (has_cause) return is_final;
+    struct buf state = buf_new(&w->mem);
+    checks_describe_cluster(w, &state);
+    world_fail(w, "feed of group %u, cursor %s: no fault explains %.*s (FD6)\n%.*s", q->group.v,
+               q->position->id, (int)error.len - 2, error.at, (int)state.len, state.at);
+}

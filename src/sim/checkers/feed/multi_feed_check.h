@@ -1,0 +1,42 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Checks what readers of the MODE multi change feed hold (workloads/feed/multi_feed_reader.h). A
+ * site is one server's replica of the shard.
+ *
+ *    FM1  After an entry with the field `current`, the reader has the keys that the site
+ *         showed to clients when it built the entry.
+ *    FM2  GONE needs a short log or a new replica, and LOST or FUTURE needs a lost disk.
+ *    FM3  In the quiet period, the reader reaches the state of all sites.
+ *
+ * The sites' clocks differ, so states are compared as of the latest time at which any site
+ * has built an entry. Keys whose `reread_at_ms` has passed by then are not compared. */
+#pragma once
+
+#include "shard/multi/site_feed.h"
+#include "sim/checkers/feed/feed_map.h"
+#include "sim/world/world.h"
+
+/* The data that a reader holds for one shard. */
+struct multi_feed_copy {
+    struct feed_map map;
+    struct hmap rereads; /* Maps hash64() of a key to its `reread_at_ms`. */
+};
+
+/* Returns an empty copy. */
+struct multi_feed_copy multi_feed_copy_new(struct mem *mem);
+/* Replaces the contents of `to` with those of `from`. */
+void multi_feed_copy_assign(struct multi_feed_copy *to, const struct multi_feed_copy *from);
+/* Applies the JSON array `changes`. */
+void multi_feed_copy_apply(struct multi_feed_copy *copy, struct bytes changes);
+
+/* Records the state of the site that has just built `entry`. This implements
+ * server_config.on_multi_feed. */
+void multi_feed_check_record_state(void *world, struct shard *site,
+                                   const struct site_feed_entry *entry, struct wall_time now);
+/* Checks FM1 for the entry with this id. */
+void multi_feed_check_current(struct world *w, const struct multi_feed_copy *copy, struct bytes id);
+/* Checks FM2 for an error reply. Returns whether the reader must start again from 0. */
+bool multi_feed_check_error(struct world *w, struct bytes reply);
+/* Returns false unless `id` has the version vector of every site of the shard. Otherwise
+ * checks that `copy` equals their state (FM3). */
+bool multi_feed_check_final(struct world *w, struct group_id group,
+                            const struct multi_feed_copy *copy, struct bytes id);

@@ -1,0 +1,45 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The plans that test eviction (workloads/commands/eviction.c). plan.h describes the fields. */
+#include "sim/faults/plan.h"
+#include "sim/workloads/workload.h"
+
+#define CACHE " SHARDS 2 MAXMEMORY 24000"
+
+/* clang-format off */
+static const struct plan plans[] = {
+    {
+        .name = "evict",
+        .about = "a keyspace evicts under kills, partitions, failovers and snapshots",
+        .machines = 3, .shards = 1, .faults_ms = 7000, .workload = &workload_eviction,
+        /* The checker reads each committed entry from a log in memory. */
+        .traits = PLAN_ANY_POLICY | PLAN_SHORT_LOGS, .log_cache_bytes = 1 << 20,
+        .net_min_us = 100, .net_max_us = 6000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 2, 50, 2000, 0, 0}, {FAULT_POWER_LOSS, 0, 1, 50, 1000, 0, 0},
+            {FAULT_FAILOVER, 1, 3, 0, 0, 0, 0}, {FAULT_PARTITION, 0, 1, 200, 2500, 0, 0},
+            {FAULT_DISCONNECT, 0, 1, 0, 0, 0, 0},
+        },
+        .marks = {MARK_evictions, MARK_evict_waits, MARK_evict_refusals, MARK_size_recounts,
+                  MARK_evict_invalidations, MARK_failovers, MARK_snapshots},
+        .n_marks = 7,
+        .policies = {"MODE raft EVICT lru" CACHE, "MODE raft READ any EVICT volatile-lfu" CACHE,
+                     "MODE primary ACK 1 READ lease EVICT random" CACHE,
+                     "MODE primary READ any EVICT lfu" CACHE},
+    },
+    {
+        .name = "evict-spread",
+        .about = "shards on different servers share one MAXMEMORY: kills, partitions and failovers",
+        .machines = 5, .shards = 1, .faults_ms = 7000, .workload = &workload_eviction,
+        .traits = PLAN_ANY_POLICY, .log_cache_bytes = 1 << 20, .is_long = true,
+        .net_min_us = 100, .net_max_us = 6000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 2, 50, 2000, 0, 0}, {FAULT_FAILOVER, 1, 3, 0, 0, 0, 0},
+            {FAULT_PARTITION, 0, 1, 200, 2500, 0, 0},
+        },
+        .marks = {MARK_evictions, MARK_evict_waits},
+        .n_marks = 2,
+        .policies = {"MODE raft EVICT lru" CACHE, "MODE primary READ any EVICT lfu" CACHE},
+    },
+};
+/* clang-format on */
+const struct plan_table eviction_plans = PLAN_TABLE(plans);

@@ -1,0 +1,50 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The plans for keyspaces with MIRROR yes. See workloads/feed/mirror_import.c and mirror_feed.c.
+ * plan.h describes the fields. */
+#include "sim/faults/plan.h"
+#include "sim/workloads/workload.h"
+
+/* clang-format off */
+static const struct plan plans[] = {
+    {
+        .name = "mirror",
+        .about = "two imports write to a mirror that is then promoted: kills, power cuts "
+                 "and cut links",
+        .machines = 3, .shards = 1, .faults_ms = 10000, .workload = &workload_mirror,
+        .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 3, 50, 2000, 0, 0}, {FAULT_POWER_LOSS, 0, 2, 50, 2000, 0, 0},
+            {FAULT_PARTITION, 1, 3, 500, 3000, 0, 0}, {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0},
+            {FAULT_POWER_LOSS_ALL, 0, 2, 50, 300, 0, 0},
+        },
+        .marks = {MARK_open, MARK_kills}, .n_marks = 2,
+    },
+    {
+        .name = "mirror-async",
+        .about = "the same in MODE primary with ACK async and DURABILITY memory: kills "
+                 "and cut links",
+        .machines = 3, .shards = 1, .faults_ms = 10000, .workload = &workload_async_mirror,
+        .traits = PLAN_LOSSY,
+        .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {
+            {FAULT_KILL, 2, 4, 50, 2000, 0, 0}, {FAULT_PARTITION, 1, 3, 500, 3000, 0, 0},
+            {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0},
+        },
+        .marks = {MARK_open, MARK_kills}, .n_marks = 2,
+    },
+    {
+        .name = "mirror-feed",
+        .about = "two clients copy a keyspace's raw feed with MIRROR APPLY: kills, power "
+                 "cuts and cut links",
+        .machines = 3, .shards = 1, .faults_ms = 6000, .workload = &workload_mirror_feed,
+        .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 3, 50, 2000, 0, 0}, {FAULT_POWER_LOSS, 0, 2, 50, 2000, 0, 0},
+            {FAULT_PARTITION, 1, 2, 500, 3000, 0, 0}, {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0},
+            {FAULT_POWER_LOSS_ALL, 0, 1, 50, 300, 0, 0},
+        },
+        .marks = {MARK_open, MARK_mirror_states, MARK_mirror_conflicts}, .n_marks = 3,
+    },
+};
+/* clang-format on */
+const struct plan_table mirror_plans = PLAN_TABLE(plans);

@@ -1,0 +1,218 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A workload (workload.h) for TTL extensions of merged values in MODE multi
+ * (src/shard/multi/site_ttl_extension.c). Clients create bitmaps and HyperLogLogs with a short
+ * TTL, and add items to them at all replicas. An item is a bit or an element. For most
+ * keys, one client concurrently extends the TTL with PEXPIRE or PERSIST. A key is never
+ * created a second time.
+ *
+ *   TE1  If the extension was acknowledged, all replicas finally have every
+ *        acknowledged item, including items that were added concurrently under the
+ *        short TTL.
+ *   TE2  If no extension was applied, the key finally expires at all replicas.
+ *
+ * TE1 does not hold if a replica catches up from a full copy of another replica's data,
+ * so the test plan must have PLAN_LONG_LOGS. */
+#include "resp/reply.h"
+#include "sim/workloads/workload.h"
+
+enum {
+    KEYS_MAX = 200,
+    ITEMS = 16,
+    TTL_MS = 1500,
+    CREATE_EVERY_MS = 300,
+    RECENT_KEYS = 5,     /* Clients use only the newest keys, which may still exist. */
+    CONVERGE_MS = 20000, /* The time that the replicas have to converge after the faults. */
+};
+
+enum extender_action { ACTION_CREATE = 1, ACTION_ADD, ACTION_EXTEND, ACTION_CHECK };
+
+/* Keys with an even number are bitmaps, and the others are HyperLogLogs. */
+struct extended_key {
+    uint32_t n_items; /* Number of items that have been sent. */
+    /* Bit masks of the items (bitmap bits or HyperLogLog elements) added to the key.
+     * `acknowledged` has the items that must survive a TTL extension. `possible` has
+     * every item whose write may have been applied. */
+    uint32_t acknowledged, possible;
+    bool extension_sent;
+    enum op_outcome extension_outcome;
+};
+
+struct extender {
+    enum extender_action action;
+    uint32_t key, item;
+    uint32_t n_checked; /* Number of keys that had the expected value in the quiet period. */
+};
+
+struct extenders {
+    struct extender list[WORKLOAD_CLIENTS];
+    struct extended_key keys[KEYS_MAX];
+    uint32_t n_keys, n_finished;
+    uint64_t create_ns;   /* The time at which the next key is created. */
+    uint64_t check_ns;    /* The time at which the final reads begin. */
+    uint64_t deadline_ns; /* The time by which the replicas must have converged, or 0. */
+    bool is_keyspace_created;
+};
+
+static bool is_bitmap(uint32_t key)
+{
+    return key % 2 == 0;
+}
+
+/* Sends a script that adds the next item (a bit or a HyperLogLog element) to the key.
+ * Only the first item creates the key. The script returns 0 if the key is absent, and
+ * 1 otherwise. */
+static void send_add_item(struct workload_client *client, struct extender *e,
+                          struct extended_key *k)
+{
+    const char *command = is_bitmap(e->key) ? "SETBIT" : "PFADD";
+    const char *value = is_bitmap(e->key) ? ",1" : "";
+
+    e->item = k->n_items++;
+    if (e->action == ACTION_CREATE)
+        workload_send(client,
+                      "EVAL \"redis.call('%s',KEYS[1],0%s) "
+                      "return redis.call('PEXPIRE',KEYS[1],%d)\" 1 ttl:%u",
+                      command, value, TTL_MS, e->key);
+    else
+        workload_send(client,
+                      "EVAL \"if redis.call('EXISTS',KEYS[1]) == 0 then return 0 end "
+                      "redis.call('%s',KEYS[1],ARGV[1]%s) return 1\" 1 ttl:%u %u",
+                      command, value, e->key, e->item);
+}
+
+static void send_random_write(struct workload_client *client, struct extenders *all,
+                              struct extender *e)
+{
+    const uint64_t now_ns = client->run->world->time.now_ns;
+
+    if (now_ns >= all->create_ns && all->n_keys < KEYS_MAX) {
+        all->create_ns = now_ns + CREATE_EVERY_MS * NS_PER_MS;
+        e->action = ACTION_CREATE;
+        e->key = all->n_keys++;
+        all->keys[e->key].extension_outcome = OUTCOME_FAILED;
+        send_add_item(client, e, &all->keys[e->key]);
+        return;
+    }
+    const uint32_t recent = all->n_keys < RECENT_KEYS ? all->n_keys : RECENT_KEYS;
+    e->key = all->n_keys - 1 - (uint32_t)prng_below(&client->prng, recent);
+    struct extended_key *k = &all->keys[e->key];
+    if (!k->extension_sent && prng_chance(&client->prng, 150)) {
+        e->action = ACTION_EXTEND;
+        k->extension_sent = true;
+        if (prng_chance(&client->prng, 300))
+            workload_send(client, "PERSIST ttl:%u", e->key);
+        else
+            workload_send(client, "PEXPIRE ttl:%u 3600000", e->key);
+    } else if (k->n_items < ITEMS) {
+        e->action = ACTION_ADD;
+        send_add_item(client, e, k);
+    }
+}
+
+static void send_final_read(struct workload_client *client, struct extenders *all,
+                            struct extender *e)
+{
+    const uint64_t now_ns = client->run->world->time.now_ns;
+
+    /* The final reads begin only when no write is outstanding and every TTL that was not
+     * extended has ended. */
+    if (all->deadline_ns == 0) {
+        if (workload_has_pending_requests(client->run)) return;
+        all->check_ns = now_ns + 2 * TTL_MS * NS_PER_MS;
+        all->deadline_ns = now_ns + CONVERGE_MS * NS_PER_MS;
+    }
+    if (now_ns < all->check_ns || e->n_checked == all->n_keys) return;
+    e->action = ACTION_CHECK;
+    e->key = e->n_checked;
+    workload_send(client, is_bitmap(e->key) ? "GET ttl:%u" : "PFCOUNT ttl:%u", e->key);
+}
+
+static void send_next_request(struct workload_client *client)
+{
+    static const char *const conflicts[] = {"crdt", "lww", "siblings"};
+    struct extenders *all = client->run->state;
+
+    if (!all->is_keyspace_created) {
+        if (client->index == 0)
+            workload_send(client, "KEYSPACE CREATE ttl MODE multi CONFLICT %s",
+                          conflicts[client->run->world->seed % 3]);
+    } else if (client->run->is_finishing) {
+        send_final_read(client, all, &all->list[client->index]);
+    } else {
+        send_random_write(client, all, &all->list[client->index]);
+    }
+}
+
+/* Returns whether the reply to GET or PFCOUNT shows all items in the bit mask `required`, and only
+ * items in the bit mask `allowed`. An item is a bit of a bitmap, or an element of a HyperLogLog. */
+static bool reply_has_items(struct bytes reply, uint32_t required, uint32_t allowed)
+{
+    struct cursor in = cursor_of(reply);
+    struct bytes bitmap = {0};
+    uint32_t items = 0;
+    int64_t n;
+
+    if (reply_read_int(reply, &n))
+        return n >= __builtin_popcount(required) && n <= __builtin_popcount(allowed);
+    check(reply_starts_with(reply, "$-1") || reply_read_bulk(&in, &bitmap));
+    for (uint32_t i = 0; i < ITEMS && i / 8 < bitmap.len; i++)
+        if (bitmap.at[i / 8] & 0x80 >> i % 8) items |= 1u << i;
+    return (required & ~items) == 0 && (items & ~allowed) == 0;
+}
+
+/* Checks the reply to a final read. A key whose TTL was extended must have every
+ * acknowledged item, and a key without an extension must have expired (rules TE1 and TE2
+ * in the file header). The replicas may still be converging, so an unexpected value fails
+ * the run only after `deadline_ns`. Until then the key is read again. */
+static void check_final_read(struct workload_client *client, struct extender *e, struct bytes reply)
+{
+    struct extenders *all = client->run->state;
+    struct world *w = client->run->world;
+    const struct extended_key *k = &all->keys[e->key];
+
+    if (reply_has_items(reply, k->extension_outcome == OUTCOME_OK ? k->acknowledged : 0,
+                        k->extension_outcome == OUTCOME_FAILED ? 0 : k->possible)) {
+        w->report.marks[MARK_extended] += k->extension_outcome == OUTCOME_OK;
+        client->next_ns = 0;
+        if (++e->n_checked == all->n_keys)
+            client->run->is_done = ++all->n_finished == WORKLOAD_CLIENTS;
+    } else if (w->time.now_ns > all->deadline_ns) {
+        world_fail(w, "at s%u, ttl:%u %s", client->conn.target + 1, e->key,
+                   k->extension_outcome == OUTCOME_FAILED
+                       ? "has not expired (TE2)"
+                       : "does not have the items that were added (TE1)");
+    }
+}
+
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
+{
+    struct extenders *all = client->run->state;
+    struct extender *e = &all->list[client->index];
+    struct extended_key *k = &all->keys[e->key];
+
+    if (!all->is_keyspace_created) {
+        all->is_keyspace_created = outcome == OUTCOME_OK;
+        return;
+    }
+    if (e->action == ACTION_CHECK) {
+        if (outcome == OUTCOME_OK) check_final_read(client, e, reply);
+        return;
+    }
+    /* The reply is 0 if the key does not exist on this replica. Nothing was then added or
+     * extended. */
+    if (reply_starts_with(reply, ":0")) outcome = OUTCOME_FAILED;
+    if (e->action == ACTION_EXTEND) {
+        k->extension_outcome = outcome;
+        return;
+    }
+    if (reply_starts_with(reply, ":1")) k->acknowledged |= 1u << e->item;
+    if (outcome != OUTCOME_FAILED) k->possible |= 1u << e->item;
+}
+
+const struct workload workload_ttl_extension = {
+    .state_bytes = sizeof(struct extenders),
+    .send_request = send_next_request,
+    .on_reply = on_reply,
+    .pause_ms_max = 200,
+    .timeout_message = "a MODE multi key cannot be read although all faults have ended",
+};

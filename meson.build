@@ -29,6 +29,9 @@ add_project_arguments(
 if get_option('slow_checks')
     add_project_arguments('-DSENNIT_CHECK_SLOW', language: 'c')
 endif
+if get_option('tests')
+    add_project_arguments('-DSENNIT_MUTANTS', language: 'c') # See src/base/mutation.h.
+endif
 
 # __FILE__ in a failed check is then src/..., whatever the build directory is.
 prefix_map = '-fmacro-prefix-map=@0@/='
@@ -91,7 +94,8 @@ by_profile = []
 profile = []
 if is_whole
     # GCC would clear and copy structs with x86 string instructions, which are slow to start.
-    whole = ['-O3', '-flto=auto'] + cc.get_supported_arguments('-mstringop-strategy=libcall')
+    whole = ['-O3', '-flto=auto', '-USENNIT_MUTANTS']
+    whole += cc.get_supported_arguments('-mstringop-strategy=libcall')
     # Debian's hardening flags, so that the tests and benchmarks run the code that the package ships.
     hardening = ['-fstack-protector-strong', '-U_FORTIFY_SOURCE', '-D_FORTIFY_SOURCE=2']
     whole += hardening
@@ -106,6 +110,7 @@ if is_whole
         counts = ['-dumpdir', 'profile/'] # both builds must give their functions the same names
         counting = counts + hardening # The profile fits only code with the same branches.
         counting += ['-O3', '-g0', '-w', '-fprofile-generate', '-fprofile-update=single']
+        counting += '-USENNIT_MUTANTS'
         learner = executable('sennit-learner', server_sources,
             c_args: server_args + counting,
             link_args: '-fprofile-generate',

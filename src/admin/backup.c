@@ -20,6 +20,7 @@
 
 #include "admin/backup.h"
 #include "admin/scrub.h"
+#include "base/mutation.h"
 #include "base/text.h"
 #include "controller/integrity.h"
 #include "meta/reshard.h"
@@ -352,7 +353,8 @@ static void execute_backup_begin(struct server *s, struct client_ctx *c, struct 
 
     begin->group = group;
     begin->term = info.term;
-    if (s->config.mutant != MUTANT_backup_of_checkpoint) begin->required_index = info.last;
+    if (!MUTATED(s->config.mutant == MUTANT_backup_of_checkpoint))
+        begin->required_index = info.last;
     task_submit_request(s, &begin->task, backup_new_leader_check_request(s, group));
     task_start(s, &begin->task);
 }

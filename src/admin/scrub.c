@@ -10,6 +10,7 @@
  *      the key at which the running pass continues */
 #include "admin/scrub.h"
 
+#include "base/mutation.h"
 #include "base/utf8.h"
 #include "controller/integrity.h"
 #include "shard/corruption.h"
@@ -263,7 +264,7 @@ void scrub_on_tick(struct server *s)
         start_scrub_pass(s);
     }
     scrub->step.records_max = STEP_RECORDS;
-    scrub->step.bug_skips = s->config.mutant == MUTANT_scrub_skips_records;
+    scrub->step.bug_skips = MUTATED(s->config.mutant == MUTANT_scrub_skips_records);
     scrub_step_open(&scrub->step, s->config.kv);
     start_scrub_job(s, false);
 }

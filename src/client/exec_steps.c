@@ -9,6 +9,7 @@
  * bytes are copied and the pending reply is removed. The client's further commands and
  * its push messages wait until EXEC has replied. If the client disconnects, the remaining
  * steps still run. */
+#include "base/mutation.h"
 #include "base/text.h"
 #include "client/exec_order.h"
 #include "client/multi.h"
@@ -229,7 +230,7 @@ static void store_command_reply(struct server *s, struct exec_steps *x, struct e
  * each command of the failed step. */
 static void fail_step(struct server *s, struct exec_steps *x, struct bytes reply)
 {
-    x->stopped = !x->wrote || s->config.mutant != MUTANT_exec_continues;
+    x->stopped = !x->wrote || !MUTATED(s->config.mutant == MUTANT_exec_continues);
     if (!x->wrote) {
         buf_put(&x->failure, reply.at, reply.len);
         return;

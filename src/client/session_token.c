@@ -22,6 +22,7 @@
  * route/reshard/source_positions.h handles positions from before or after a resharding. */
 #include "base/hash.h"
 #include "base/hex.h"
+#include "base/mutation.h"
 #include "client/client.h"
 #include "route/reshard/source_positions.h"
 
@@ -163,7 +164,7 @@ void session_resume_command(struct server *s, struct client *c, struct bytes tex
     switch (result) {
     case TOKEN_VALID:
         /* This mutant, a deliberate bug for the simulator, ignores the token. */
-        if (s->config.mutant == MUTANT_token_ignored) {
+        if (MUTATED(s->config.mutant == MUTANT_token_ignored)) {
             client_reply_simple(s, &c->client_ctx, "OK");
             break;
         }

@@ -8,6 +8,7 @@
  *       command ends here. It may contain a mistyped password, which must not be sent on.
  *    3  Replace the passwords with their hashes, and send the command to the meta leader.
  *    4  Wait until this server and every server that replies enforce the change. */
+#include "base/mutation.h"
 #include "client/auth.h"
 #include "context/users.h"
 #include "controller/controller.h"
@@ -97,7 +98,8 @@ static bool continue_after_user_change(struct server *s, struct user_command *u)
     struct task *t = &u->task;
 
     if (t->last_result.outcome == ERROR_NOLEADER) return task_fail(t, ERROR_NOQUORUM);
-    if (t->last_result.outcome != ERROR_NONE || s->config.mutant == MUTANT_users_unconfirmed)
+    if (t->last_result.outcome != ERROR_NONE ||
+        MUTATED(s->config.mutant == MUTANT_users_unconfirmed))
         return task_reply_with_last_result(t);
     if (t->deadline.ns == 0) t->deadline.ns = s->now.ns + 2 * server_request_timeout_ns(s);
     if (reconcile_meta_applied_index(s).v < t->last_result.meta_index.v) return false;

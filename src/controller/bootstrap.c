@@ -35,6 +35,7 @@
 #include <stdio.h>
 
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "base/text.h"
 #include "context/shell_command.h"
 #include "controller/controller.h"
@@ -99,7 +100,7 @@ static void list_problems(const struct server *s, struct probes *probes)
     probes->problem[0] = 0;
     for (const struct probe *p = probes->at; p < probes->at + probes->n; p++) {
         if (p->result == PROBE_NO_REPLY) {
-            if (s->config.mutant != MUTANT_init_skips_unreachable)
+            if (!MUTATED(s->config.mutant == MUTANT_init_skips_unreachable))
                 add_problem(probes->problem, p, "is unreachable: ", p->text);
         } else if (p->result == PROBE_OBJECTS && s->identity.server.v == 0) {
             add_problem(probes->problem, p, "", p->text);
@@ -134,7 +135,7 @@ static bool choose_member_to_join(struct bootstrap *b, struct probes *probes)
 static bool is_founder(const struct server *s, const struct probes *probes)
 {
     return probes->at[0].incarnation.v == s->incarnation.v ||
-           s->config.mutant == MUTANT_init_any_founder;
+           MUTATED(s->config.mutant == MUTANT_init_any_founder);
 }
 
 /* Records a round that found all servers empty. Returns whether an earlier round found

@@ -13,6 +13,7 @@
  *
  * A change of leader ends the comparison. A member that receives the first COMPARE too
  * late, because a message was lost, misses the index. The leader then tries again. */
+#include "base/mutation.h"
 #include "controller/integrity.h"
 #include "store/corruption.h"
 
@@ -192,7 +193,7 @@ static void decide_outcome(const struct server *s, struct digest_comparison *c)
         const struct compared_member *member = &c->members[i];
         if (member->digest.progress != DIGEST_KNOWN) continue;
         n_known++;
-        const bool bug = s->config.mutant == MUTANT_leader_digest_wins &&
+        const bool bug = MUTATED(s->config.mutant == MUTANT_leader_digest_wins) &&
                          member->id.v == s->identity.server.v;
         const uint32_t n_equal = bug ? c->n_members + 1
                                      : count_equal_digests(c, member->digest.hash);

@@ -2,6 +2,7 @@
 /* Applies the rules D1 to D4 of disk_failover.h. */
 #include "controller/disk_failover.h"
 
+#include "base/mutation.h"
 #include "controller/integrity.h"
 #include "meta/region_option.h"
 #include "peer/clock_sync.h"
@@ -198,7 +199,7 @@ static void update_replica_withheld(struct server *s, struct group_state *gs,
                              disk_rank(s, s->identity.server) != RANK_HEALTHY &&
                              quorum_disk_rank(s, record) == RANK_HEALTHY &&
                              has_working_replica(s, gs, record) &&
-                             s->config.mutant != MUTANT_failed_disk_serves;
+                             !MUTATED(s->config.mutant == MUTANT_failed_disk_serves);
     d->is_withheld = d->is_withheld
                          ? d->has_better_replicas || is_missing_peer_writes(s, gs, record)
                          : d->has_better_replicas && others_have_received_all(s, gs);
@@ -222,7 +223,7 @@ static void apply_disk_rules_to_shard(struct server *s, struct group_state *gs)
         return;
     }
     d->has_better_replicas = disk_failover_should_not_lead(s, gs, s->identity.server) &&
-                             s->config.mutant != MUTANT_failed_disk_leads;
+                             !MUTATED(s->config.mutant == MUTANT_failed_disk_leads);
     if (d->has_better_replicas) transfer_to_better_disk(s, gs, record);
 }
 

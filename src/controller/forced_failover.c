@@ -17,6 +17,7 @@
  * warns if too few replicas reported to guarantee that no acknowledged write is lost. */
 #include <stdio.h>
 
+#include "base/mutation.h"
 #include "controller/controller.h"
 #include "meta/reshard.h"
 #include "meta/reshard_change.h"
@@ -79,7 +80,7 @@ static bool advance_replica_failover(struct server *s, const struct meta_shard *
 
     if (group_state_replica(gs) == NULL) return false;
     const struct raft_info info = shard_raft_status(gs->shard);
-    const bool bug_unfenced = s->config.mutant == MUTANT_force_unfenced;
+    const bool bug_unfenced = MUTATED(s->config.mutant == MUTANT_force_unfenced);
     if (term_epoch(info.term) < shard->epoch && !bug_unfenced) {
         shard_fence_older_epochs(gs->shard, shard->epoch, s->now);
         group_state_mark_dirty(s, gs);
@@ -194,7 +195,7 @@ static bool can_choose_new_leader(const struct server *s, const struct meta_shar
                                   const struct force_reports *reports)
 {
     const uint32_t members = (uint32_t)shard->n_voters + shard->n_learners + shard->n_old;
-    const bool bug_leased = s->config.mutant == MUTANT_force_before_lease_ends;
+    const bool bug_leased = MUTATED(s->config.mutant == MUTANT_force_before_lease_ends);
     const uint64_t lease_ns = bug_leased ? 0 : s->config.limits.election_ns;
 
     if (reports->n_reports >= members) return true;

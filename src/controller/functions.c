@@ -5,6 +5,7 @@
  * FCALL uses the local copy of the libraries and does not contact other servers. So a
  * change is acknowledged only when the other servers have applied the change, and a
  * restarted server runs no function until it has restored its libraries. */
+#include "base/mutation.h"
 #include "controller/controller.h"
 #include "controller/propagation.h"
 #include "script/cache.h"
@@ -23,7 +24,7 @@ static bool function_change_step(struct server *s, struct task *t)
      * client that receives "already exists" will go on to call the library, possibly on
      * another server. */
     if (t->deadline.ns == 0) t->deadline.ns = s->now.ns + server_request_timeout_ns(s);
-    if (s->config.mutant == MUTANT_function_unheard) return task_reply_with_last_result(t);
+    if (MUTATED(s->config.mutant == MUTANT_function_unheard)) return task_reply_with_last_result(t);
     if (reconcile_meta_applied_index(s).v < t->last_result.meta_index.v ||
         !propagation_is_done(s, &c->propagation))
         return false;

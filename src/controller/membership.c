@@ -2,6 +2,7 @@
 /* The work of each shard's leader: it moves the Raft membership toward the target in the
  * cluster metadata, reports when the two match, and transfers leadership to the preferred
  * leader. */
+#include "base/mutation.h"
 #include "controller/blocked_change.h"
 #include "controller/controller.h"
 #include "controller/disk_failover.h"
@@ -105,7 +106,7 @@ static bool has_entry_of_leader_epoch(const struct follower_check *c, struct log
     const struct shard *shard = c->gs->shard;
 
     return term_epoch(raft_term_at(shard_raft(shard), match)) == term_epoch(shard_term(shard)) ||
-           c->server->config.mutant == MUTANT_promoted_before_epoch;
+           MUTATED(c->server->config.mutant == MUTANT_promoted_before_epoch);
 }
 
 static bool is_follower_caught_up(void *ctx, struct server_id id)
@@ -212,7 +213,7 @@ static bool is_ready_to_lead(const struct server *s, const struct group_state *g
     const struct peer *p = peer_find(s, id);
     struct follower_check c = {s, gs};
 
-    if (disk_state_of(s, id) != DISK_OK && s->config.mutant != MUTANT_failed_disk_regains)
+    if (disk_state_of(s, id) != DISK_OK && !MUTATED(s->config.mutant == MUTANT_failed_disk_regains))
         return false;
     return p != NULL && p->send_conn != NULL && !clock_sync_is_skewed(s, id) &&
            !departure_is_announced(s, id) &&
@@ -229,7 +230,7 @@ static struct server_id find_leader_in_earlier_region(const struct server *s,
 {
     struct server_id found = {0};
 
-    if (policy == NULL || s->config.mutant == MUTANT_region_leads_anywhere) return found;
+    if (policy == NULL || MUTATED(s->config.mutant == MUTANT_region_leads_anywhere)) return found;
     uint32_t best = regions_find_row(policy, meta_server_region(&s->meta, s->identity.server));
     for (uint32_t i = 0; i < info->config.n_voters && best > 0; i++) {
         const struct server_id id = info->config.voters[i];

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The work of the meta leader: it plans changes of the cluster metadata, and evaluates the
  * changes that clients and other servers request. */
+#include "base/mutation.h"
 #include "controller/controller.h"
 #include "controller/reshard/control.h"
 #include "controller/settled_reports.h"
@@ -20,7 +21,8 @@ static uint32_t feature_level_of(void *ctx, struct server_id id)
 {
     const struct server *s = ctx;
     const uint32_t level = peer_feature_level(s, id);
-    if (s->config.mutant == MUTANT_absent_is_upgraded && level == 0) return s->config.feature_level;
+    if (MUTATED(s->config.mutant == MUTANT_absent_is_upgraded) && level == 0)
+        return s->config.feature_level;
     return level;
 }
 
@@ -42,7 +44,7 @@ static void create_cluster_metadata(struct server *s, struct meta_change *change
     if (s->config.feature_level >= META_FEATURE_REGIONS)
         set_meta_text(&self.region, s->config.region);
     const struct probes *list = probes_get(s);
-    const bool forms = list != NULL && s->config.mutant != MUTANT_init_serves_early;
+    const bool forms = list != NULL && !MUTATED(s->config.mutant == MUTANT_init_serves_early);
     meta_create_cluster(change, s->identity.cluster, s->config.feature_level, forms ? list->n : 0,
                         &self, s->config.limits.evict_policy);
 }
@@ -87,7 +89,7 @@ static uint64_t member_absence_ns(const struct server *s, struct bytes name)
 {
     const struct meta_server *member = meta_server_by_name(&s->meta, name);
 
-    if (s->config.mutant == MUTANT_replace_without_delay) return UINT64_MAX;
+    if (MUTATED(s->config.mutant == MUTANT_replace_without_delay)) return UINT64_MAX;
     if (member == NULL || s->controller->meta_leader_since.ns == 0) return 0;
     return absence_duration_ns(s, member->id);
 }
@@ -108,8 +110,8 @@ static void evaluate_join(struct server *s, const struct meta_command *command,
         .zone = command->zone,
         .region = command->region,
         .incarnation = command->incarnation,
-        .bug_same_id = s->config.mutant == MUTANT_same_id ||
-                       s->config.mutant == MUTANT_replace_same_id,
+        .bug_same_id = MUTATED(s->config.mutant == MUTANT_same_id) ||
+                       MUTATED(s->config.mutant == MUTANT_replace_same_id),
         .replace_lost = command->kind == META_COMMAND_REJOIN || command->force != 0,
         .absent_ns = member_absence_ns(s, command->name),
     };
@@ -183,7 +185,7 @@ void meta_leader_evaluate_request(struct server *s, struct server_id from, const
         break;
     case META_COMMAND_WITHDRAW:
         (void)meta_withdraw_replica(&s->meta, command.group, command.server, command.version,
-                                    s->config.mutant == MUTANT_partner_waits, change);
+                                    MUTATED(s->config.mutant == MUTANT_partner_waits), change);
         break;
     case META_COMMAND_READMIT:
         (void)meta_readmit_replica(&s->meta, command.group, command.server, command.version,

@@ -8,6 +8,7 @@
  *
  *    MESSAGE_PAUSED body: u64 version of the member list (epoch); u8 1 if the sender wants a
  *                         reply. The sender has no pending write under an older list. */
+#include "base/mutation.h"
 #include "controller/controller.h"
 #include "route/outage.h"
 
@@ -76,7 +77,7 @@ void paxos_change_apply_members(struct server *s, struct group_state *gs,
     struct paxos_change *change = &gs->controller->paxos_change;
 
     if (s->meta.cluster.feature_level < META_FEATURE_DEPARTURE ||
-        s->config.mutant == MUTANT_paxos_change_unpaused ||
+        MUTATED(s->config.mutant == MUTANT_paxos_change_unpaused) ||
         !shard_pause_writes(gs->shard, member_list_epoch(record), count_old_voters(record) > 0)) {
         install_member_list(s, gs, record);
         return;

@@ -6,6 +6,7 @@
  * places on it. The meta leader chooses each shard's target membership (meta_leader.c).
  * Each shard's leader moves the Raft membership toward that target (membership.c).
  * All of them act only on committed metadata. */
+#include "base/mutation.h"
 #include "controller/controller.h"
 #include "controller/disk_failover.h"
 #include "controller/mutant_settings.h"
@@ -349,7 +350,7 @@ static void reconcile_shard(struct server *s, const struct meta_shard *target)
     if (target == NULL) return;
     if (is_placed_on_this_server(s, target)) create_replica(s, target->group, target);
     const bool needs_state = target->n_withdrawn > 0 ||
-                             s->config.mutant == MUTANT_state_for_foreign_shards;
+                             MUTATED(s->config.mutant == MUTANT_state_for_foreign_shards);
     struct group_state *gs = needs_state ? server_group_state_ensure(s, target->group)
                                          : server_group_state_find(s, target->group);
     if (gs == NULL) return;
@@ -508,10 +509,10 @@ static bool should_delay_server_removal(void *ctx, struct server_id id)
 struct meta_observer reconcile_meta_callbacks(struct server *s)
 {
     const struct meta_region_bugs bugs = {
-        .uses_unlisted_regions = s->config.mutant == MUTANT_region_spills,
-        .all_vote = s->config.mutant == MUTANT_region_all_vote,
-        .ignores_region_spread = s->config.mutant == MUTANT_region_unspread,
-        .keeps_old_home = s->config.mutant == MUTANT_region_home_kept,
+        .uses_unlisted_regions = MUTATED(s->config.mutant == MUTANT_region_spills),
+        .all_vote = MUTATED(s->config.mutant == MUTANT_region_all_vote),
+        .ignores_region_spread = MUTATED(s->config.mutant == MUTANT_region_unspread),
+        .keeps_old_home = MUTATED(s->config.mutant == MUTANT_region_home_kept),
     };
 
     return (struct meta_observer){

@@ -8,6 +8,7 @@
  * A corrupt replica of a Raft group still votes, acknowledges entries and may be elected,
  * because its log is intact. If it were excluded, a healthy replica with a shorter log
  * could never become the leader. */
+#include "base/mutation.h"
 #include "controller/disk_failover.h"
 #include "controller/integrity.h"
 #include "controller/survivors.h"
@@ -99,7 +100,7 @@ static bool transfer_to_healthier_replica(struct server *s, struct group_state *
     const struct raft_members *m = &info->config;
     struct integrity_tracker *tracker = gs->controller->integrity;
 
-    if (s->config.mutant == MUTANT_corrupt_leader_stays) return false;
+    if (MUTATED(s->config.mutant == MUTANT_corrupt_leader_stays)) return false;
     const struct server_id voter = find_successor(s, gs, state, m->voters, m->n_voters);
     const struct server_id learner = find_successor(s, gs, state, m->learners, m->n_learners);
     if (voter.v == 0 && learner.v == 0) return false;
@@ -137,7 +138,8 @@ static bool can_replica_take_over(struct server *s, struct group_state *gs, stru
 {
     struct causal_peer_status site;
 
-    if (s->config.mutant == MUTANT_withdrawal_unverified) return outage_may_send_request(s, id);
+    if (MUTATED(s->config.mutant == MUTANT_withdrawal_unverified))
+        return outage_may_send_request(s, id);
     if (usable_peer_state(s, gs, id) != INTEGRITY_HEALTHY) return false;
     if (shard_is_acceptor(gs->shard)) return true;
     /* A withdrawal could never end, and would hide the writes that only this replica has. */
@@ -167,7 +169,7 @@ static bool choose_repair_source(struct server *s, struct group_state *gs,
                                  const struct meta_shard *record)
 {
     struct integrity_tracker *tracker = gs->controller->integrity;
-    const struct server_id partner = s->config.mutant == MUTANT_partner_ignored
+    const struct server_id partner = MUTATED(s->config.mutant == MUTANT_partner_ignored)
                                          ? (struct server_id){0}
                                          : meta_withdrawal_partner(&s->meta, record,
                                                                    s->identity.server);
@@ -238,7 +240,7 @@ static bool repair_leaderless_replica(struct server *s, struct group_state *gs)
     if (tracker->repair_source.v != 0) gs->route->leader_hint = tracker->repair_source;
     if (!meta_is_replica_withdrawn(record, s->identity.server)) {
         if (!has_quorum || !tracker->probe.has_ended) return has_quorum;
-        if (s->config.mutant == MUTANT_acceptor_wiped)
+        if (MUTATED(s->config.mutant == MUTANT_acceptor_wiped))
             retire_replica(s, gs);
         else if (is_site_joining(s, gs))
             restart_site_join(s, gs);

@@ -27,6 +27,7 @@
  * report which writes they have (holdings.h). The other writes are saved in rollback/.
  *
  * A removed replica leaves a tombstone (context/replica_tombstone.h). */
+#include "base/mutation.h"
 #include "context/replica_tombstone.h"
 #include "controller/holdings.h"
 #include "meta/reshard.h"
@@ -279,7 +280,7 @@ static bool must_wait_for_holdings(const struct server *s, struct group_state *g
     if (shard_is_leaderless(gs->shard))
         return (s->removed || shard_may_have_unreplicated(gs->shard)) &&
                shard_awaits_site_holdings(gs->shard) &&
-               s->config.mutant != MUTANT_site_rollback_unasked;
+               !MUTATED(s->config.mutant == MUTANT_site_rollback_unasked);
     const struct raft_info info = shard_raft_status(gs->shard);
     return info.last.v > 1 && !gs->controller->retire_comparison.is_final &&
            (may_have_lost_committed_entries(gs, &info) || has_unconfirmed_entries(gs, &info));

@@ -30,6 +30,7 @@
 #include <math.h>
 #include <stdio.h>
 
+#include "base/mutation.h"
 #include "context/event_log.h"
 #include "controller/controller.h"
 #include "data/collection/batch.h"
@@ -277,7 +278,7 @@ void rollback_save_entries_after(struct server *s, struct group_state *gs, struc
 
 void rollback_save_replaced(struct server *s, struct group_state *gs, struct log_comparison c)
 {
-    if (s->config.mutant == MUTANT_rollback_uncompared)
+    if (MUTATED(s->config.mutant == MUTANT_rollback_uncompared))
         c = (struct log_comparison){.lost_from = {1}};
     rollback_save_entries_after(s, gs, shard_raft_status(gs->shard).commit, c);
 }

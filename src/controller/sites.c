@@ -14,6 +14,7 @@
  * An unreachable site that stays does not block a change. An unreachable site that is
  * leaving does, because its last writes may exist nowhere else, unless an operator has
  * removed its server. */
+#include "base/mutation.h"
 #include "controller/integrity.h"
 #include "replication/multi/causal.h"
 #include "route/outage.h"
@@ -160,7 +161,8 @@ bool sites_is_change_complete(struct server *s, struct group_state *gs,
     struct server_id reachable[META_REPLICAS_MAX];
     uint32_t n = 0;
 
-    if (s->config.mutant == MUTANT_withdrawal_undrained && record->n_withdrawn > 0) return true;
+    if (MUTATED(s->config.mutant == MUTANT_withdrawal_undrained) && record->n_withdrawn > 0)
+        return true;
     if (shard_is_acceptor(gs->shard)) return is_paxos_change_complete(s, gs, record);
     for (uint8_t i = 0; i < record->n_old; i++)
         if (!shard_has_all_writes_of(gs->shard, record->old[i]) &&

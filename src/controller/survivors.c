@@ -2,6 +2,7 @@
 /* Verifies the remaining replicas before the others are deleted. See survivors.h. */
 #include "controller/survivors.h"
 
+#include "base/mutation.h"
 #include "controller/integrity.h"
 #include "meta/withdrawal.h"
 #include "route/outage.h"
@@ -285,7 +286,8 @@ static void withdraw_corrupt_survivor(struct server *s, struct group_state *gs,
 bool survivors_are_verified(struct server *s, struct group_state *gs,
                             const struct meta_shard *record)
 {
-    if (!must_verify_survivors(s, gs, record) || s->config.mutant == MUTANT_survivor_unverified)
+    if (!must_verify_survivors(s, gs, record) ||
+        MUTATED(s->config.mutant == MUTANT_survivor_unverified))
         return true;
     struct survivor_verification *v = get_verification(s, gs, record);
     if (v->has_ended) return true;

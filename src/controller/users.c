@@ -2,6 +2,7 @@
 /* Puts committed changes of the users into effect. See users.h. */
 #include "controller/users.h"
 
+#include "base/mutation.h"
 #include "controller/controller.h"
 #include "controller/meta_position.h"
 #include "meta/users.h"
@@ -45,7 +46,7 @@ static void enforce_users_if_saved(struct server *s, struct group_state *meta)
 
     if (u->saving.len == 0) return;
     if (!is_users_record_saved(s, meta) && s->store_errno == 0 &&
-        s->config.mutant != MUTANT_users_unsaved)
+        !MUTATED(s->config.mutant == MUTANT_users_unsaved))
         return;
     if (!users_enforce(s, buf_bytes(&u->saving))) {
         reconcile_exit_on_newer_meta(s);
@@ -105,7 +106,7 @@ static bool have_users_caught_up(struct server *s)
 
 static bool are_users_known(struct server *s, const struct shard *meta)
 {
-    if (s->config.mutant == MUTANT_users_unknown) return s->meta.has_cluster;
+    if (MUTATED(s->config.mutant == MUTANT_users_unknown)) return s->meta.has_cluster;
     return meta_server(&s->meta, s->identity.server) != NULL && have_users_caught_up(s) &&
            s->users->enforced_index.v >= shard_raft_status(meta).commit.v;
 }

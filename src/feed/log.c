@@ -4,6 +4,7 @@
  * one that the job reads. That entry keeps the reader's cursor close to the end of the log. */
 #include "feed/log.h"
 
+#include "base/mutation.h"
 #include "base/text.h"
 #include "feed/reshard.h"
 #include "feed/snapshot.h"
@@ -61,7 +62,8 @@ void feed_log_on_wal_read(struct feed_job *job, const struct wal_read_result *do
 /* Returns the last log entry that readers may receive. */
 static struct log_index last_deliverable(const struct server *s, const struct feed_job *job)
 {
-    if (s->config.mutant == MUTANT_feed_before_commit) return shard_raft_status(job->shard).last;
+    if (MUTATED(s->config.mutant == MUTANT_feed_before_commit))
+        return shard_raft_status(job->shard).last;
     return shard_applied_index(job->shard);
 }
 
@@ -94,7 +96,7 @@ static void begin_entry(struct server *s, struct feed_job *job)
     const bool may_resolve = t->time.prepared_index.v != 0 || t->time.time_ms == 0;
     feed_transaction_begin(&t->transaction, may_resolve ? t->payload : BYTES_OF(""));
     feed_job_begin_encoder(job, &t->encoder, &t->changes);
-    feed_encoder_add(&t->encoder, s->config.mutant == MUTANT_feed_shows_prepared
+    feed_encoder_add(&t->encoder, MUTATED(s->config.mutant == MUTANT_feed_shows_prepared)
                                       ? txn_bug_prepared_effects(t->payload)
                                       : t->payload);
 }
@@ -258,7 +260,8 @@ static enum feed_step read_after_cursor(struct server *s, struct feed_job *job,
     const struct log_index applied = last_deliverable(s, job);
     const struct term term = feed_id_at(job->shard, cursor.index).term;
     const bool term_matches = term.v == cursor.term.v ||
-                              (term.v != 0 && s->config.mutant == MUTANT_feed_ignores_term);
+                              (term.v != 0 &&
+                               MUTATED(s->config.mutant == MUTANT_feed_ignores_term));
     const bool is_valid = cursor.index.v <= applied.v && term_matches;
 
     if (is_valid && cursor.index.v < applied.v) return start_reading(s, job, cursor);

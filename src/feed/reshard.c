@@ -3,6 +3,7 @@
 #include "feed/reshard.h"
 
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "meta/reshard.h"
 #include "shard/reshard/reshard.h"
 
@@ -44,7 +45,7 @@ static bool resolve_start_cursor(const struct server *s, struct feed_job *job,
         *step = feed_job_fail(job, ERROR_FEED_LOST);
         return false;
     }
-    if (s->config.mutant == MUTANT_feed_destination_late &&
+    if (MUTATED(s->config.mutant == MUTANT_feed_destination_late) &&
         start.v < shard_applied_index(job->shard).v)
         start.v++;
     *cursor = feed_id_at(job->shard, start);

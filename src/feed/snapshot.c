@@ -2,6 +2,7 @@
 /* Starts, continues and ends the snapshots of the change feed. See snapshot.h. */
 #include "feed/snapshot.h"
 
+#include "base/mutation.h"
 #include "feed/reshard.h"
 #include "shard/feed_source.h"
 #include "shard/repair.h"
@@ -303,7 +304,7 @@ static void put_snapshot_end(struct server *s, struct feed_job *job, const struc
     feed_encoder_put_snapshot_end(&encoder, &changes);
     feed_encoder_end(&encoder, &changes);
     feed_fields_add(&fields, "snapshot", BYTES_OF("end"));
-    if (s->config.mutant == MUTANT_feed_tail_late &&
+    if (MUTATED(s->config.mutant == MUTANT_feed_tail_late) &&
         position.index.v < shard_applied_index(job->shard).v)
         position = feed_id_at(job->shard, (struct log_index){position.index.v + 1});
     feed_job_put_entry(job, feed_id_format(position, id), buf_bytes(&changes), NULL, &fields);

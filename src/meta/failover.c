@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Metadata changes that choose a shard's leader without an election: FAILOVER ... FORCE,
  * FAILOVER ... TO REGION, and moving the single voter of a keyspace with FAILOVER manual. */
+#include "base/mutation.h"
 #include "meta/meta.h"
 #include "meta/record.h"
 #include "meta/region_option.h"
@@ -269,7 +270,7 @@ void meta_move_home_region(const struct meta *m, const struct meta_observer *obs
         buf_free(&error_text);
         return;
     }
-    if (observer != NULL && observer->bugs.keeps_old_home) k = *old;
+    if (observer != NULL && MUTATED(observer->bugs.keeps_old_home)) k = *old;
     if (!force && !regions_equal(&old->policy, &k.policy)) {
         meta_alter_keyspace(m, observer, old, &k, out);
     } else {

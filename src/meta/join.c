@@ -24,6 +24,7 @@
 #include <stdio.h>
 
 #include "base/buf.h"
+#include "base/mutation.h"
 #include "meta/meta.h"
 #include "meta/placement.h"
 #include "meta/record.h"
@@ -329,7 +330,7 @@ bool meta_eval_join(const struct meta *m, const struct meta_observer *observer,
     if (old != NULL && !is_retry && !check_member_replacement(m, observer, joiner, old, error_text))
         return false;
 
-    const bool same_id = is_retry || (old != NULL && joiner->bug_same_id);
+    const bool same_id = is_retry || (old != NULL && MUTATED(joiner->bug_same_id));
     struct meta_server server = {.id.v = m->cluster.next_server_id, .state = SERVER_ACTIVE};
     if (same_id) server = *old;
     if (old != NULL && old->state == SERVER_DRAINING) server.state = SERVER_DRAINING;

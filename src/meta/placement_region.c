@@ -2,6 +2,7 @@
 /* Quotas, stand-ins and the spread of voters over regions. See placement_region.h. */
 #include "meta/placement_region.h"
 
+#include "base/mutation.h"
 #include "meta/record.h"
 #include "meta/region_option.h"
 
@@ -98,8 +99,8 @@ void placement_set_region_quotas(struct placement *p, const struct placement_opt
         }
         r->rank = regions_find_row(rows, r->name);
         const bool listed = r->rank < rows->n_regions;
-        r->quota = listed ? rows->regions[r->rank].count : p->bugs.uses_unlisted_regions;
-        r->may_vote = regions_row_can_vote(rows, r->rank) || (listed && p->bugs.all_vote);
+        r->quota = listed ? rows->regions[r->rank].count : MUTATED(p->bugs.uses_unlisted_regions);
+        r->may_vote = regions_row_can_vote(rows, r->rank) || (listed && MUTATED(p->bugs.all_vote));
     }
 }
 
@@ -145,7 +146,7 @@ uint32_t placement_voters_within_quotas(const struct placement *p, uint32_t *ali
 static uint32_t nth_voter_skew(const struct placement *p, const struct placement_region *r,
                                uint32_t n)
 {
-    return p->bugs.ignores_region_spread || (r == p->favored && n <= p->majority) ? 0 : n;
+    return MUTATED(p->bugs.ignores_region_spread) || (r == p->favored && n <= p->majority) ? 0 : n;
 }
 
 uint32_t placement_skew_cost(const struct placement *p, const struct placement_server *s)

@@ -10,6 +10,7 @@
  * Replication to a server that no reply waits for, such as a learner, is not a backlog.
  *
  *    BACKLOG body: u32 group, repeated */
+#include "base/mutation.h"
 #include "peer/peer_state.h"
 
 enum {
@@ -30,7 +31,7 @@ static void postpone_timeouts(struct server *s, struct bytes groups)
 {
     const struct instant until = {s->now.ns + backlog_valid_ns(s)};
 
-    if (s->config.mutant == MUTANT_backlog_ignored) return;
+    if (MUTATED(s->config.mutant == MUTANT_backlog_ignored)) return;
     s->backlog_until = until;
     for (size_t at = 0; at < groups.len; at += sizeof(uint32_t)) {
         const struct group_id group = {load_u32le(groups.at + at)};

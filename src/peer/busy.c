@@ -3,6 +3,7 @@
  * See busy.h. */
 #include "peer/busy.h"
 
+#include "base/mutation.h"
 #include "peer/events.h"
 #include "peer/peer_state.h"
 
@@ -81,7 +82,7 @@ void server_was_busy(struct server *s, uint64_t ns)
     void *value;
 
     if (ns > s->config.limits.busy_timeout_ns) return;
-    if (s->config.mutant == MUTANT_busy_blames_peers) return;
+    if (MUTATED(s->config.mutant == MUTANT_busy_blames_peers)) return;
     while (hmap_next(&s->peer->by_id, &at, &key, &value))
         postpone_connection_timers(s, value, ns);
     postpone_group_timers(s, s->identity.server, ns, ns);
@@ -152,8 +153,8 @@ bool busy_on_notice(struct server *s, const struct peer_conn *c, struct bytes bo
     if (p->busy_since.ns == 0) p->busy_since = s->now;
     const uint64_t total_ns = s->now.ns - p->busy_since.ns;
     const bool is_too_long = total_ns >= s->config.limits.busy_timeout_ns &&
-                             s->config.mutant != MUTANT_busy_forever;
-    if (is_too_long || s->config.mutant == MUTANT_busy_ignored) return true;
+                             !MUTATED(s->config.mutant == MUTANT_busy_forever);
+    if (is_too_long || MUTATED(s->config.mutant == MUTANT_busy_ignored)) return true;
     postpone_peer_timers(s, p, total_ns);
     if (is_direct) apply_notice_to_tunnels(s, p->id, total_ns);
     return true;

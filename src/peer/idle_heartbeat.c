@@ -26,6 +26,7 @@
  *    MESSAGE_IDLE body: u8 kind (1 BEAT, 2 WAKE, 3 DENY), u64 value (the checksum of a
  *                       BEAT, 1 in a DENY for one group, otherwise 0) */
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "peer/peer_state.h"
 
 enum { IDLE_MSG_BEAT = 1, IDLE_MSG_WAKE, IDLE_MSG_DENY, BEATS_PER_ELECTION = 4 };
@@ -268,7 +269,7 @@ bool idle_heartbeat_on_message(struct server *s, struct peer_conn *c, struct gro
 
 void idle_heartbeat_on_conn_replaced(struct server *s, struct peer_conn *c)
 {
-    if (s->config.mutant != MUTANT_idle_on_old_connection) wake_led_groups(s, c, true);
+    if (!MUTATED(s->config.mutant == MUTANT_idle_on_old_connection)) wake_led_groups(s, c, true);
 }
 
 void idle_heartbeat_on_conn_lost(struct server *s, struct peer_conn *c)
@@ -310,7 +311,7 @@ void idle_heartbeat_check_timeouts(struct server *s)
         if (set_is_empty(&c->idle_groups_in) ||
             !has_heartbeat_timed_out(s, c, c->heartbeat_matched_at))
             continue;
-        if (s->config.mutant == MUTANT_missed_beat_ignored) {
+        if (MUTATED(s->config.mutant == MUTANT_missed_beat_ignored)) {
             c->heartbeat_matched_at = s->now;
             continue;
         }

@@ -11,6 +11,7 @@
  * Below feature level 4, a ping and its reply are empty BATCH frames, and only the dialer
  * pings. An idle heartbeat has the same reply, so such a sample can be too short. The
  * timeouts then stay at their base values, which are those of the older server. */
+#include "base/mutation.h"
 #include "peer/peer_state.h"
 
 enum { PING_REQUEST = 0, PING_REPLY = 1 };
@@ -43,7 +44,7 @@ static void add_rtt_sample(struct server *s, const struct peer_conn *c, struct i
     if (!is_send_conn(s, c)) return;
     const uint64_t ns = s->now.ns - sent.ns;
     peer_find(s, c->id)->round_trip_ns = ns;
-    if (s->config.mutant != MUTANT_rtt_ignored)
+    if (!MUTATED(s->config.mutant == MUTANT_rtt_ignored))
         rtt_add_sample(&s->rtts, c->id, c->tunnel.relay.v, ns);
 }
 

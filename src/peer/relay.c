@@ -5,6 +5,7 @@
  *    RELAY body: u8 kind, u32 from, u32 to, u64 tunnel, u64 offset, bytes (DATA only) */
 #include <stdio.h>
 
+#include "base/mutation.h"
 #include "context/peer_scan_interval.h"
 #include "peer/events.h"
 #include "peer/peer_state.h"
@@ -327,7 +328,7 @@ void relay_on_iteration(struct server *s)
         if (why != NULL) peer_conn_close(s, c, why);
     }
     if (s->meta.cluster.feature_level < META_FEATURE_RELAY) return;
-    if (s->config.without_relay || s->config.mutant == MUTANT_link_not_relayed) return;
+    if (s->config.without_relay || MUTATED(s->config.mutant == MUTANT_link_not_relayed)) return;
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         struct peer *p = peer_find(s, s->meta.servers[i]->id);
         if (p != NULL) open_tunnel_if_unreachable(s, p);

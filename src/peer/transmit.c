@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Writes and limits the data frames of a connection. See transmit.h. */
+#include "base/mutation.h"
 #include "meta/record.h"
 #include "peer/peer_state.h"
 
@@ -78,7 +79,7 @@ static uint64_t limit_space(const struct server *s, const struct peer_conn *c, u
     const uint64_t written = c->transmit.iteration_bytes;
     const uint64_t used = c->out.len > written ? c->out.len : written;
 
-    if (s->config.mutant == MUTANT_no_backpressure) return UINT64_MAX;
+    if (MUTATED(s->config.mutant == MUTANT_no_backpressure)) return UINT64_MAX;
     if (used >= output_max) return 0;
     return space < output_max - used ? space : output_max - used;
 }

@@ -9,6 +9,7 @@
  * A message that cannot be sent still uses a sequence number, so the receiver sees the gap.
  * changed_keys_sweep() periodically sends a message even without changes, so the receiver also
  * notices when the messages stop. */
+#include "base/mutation.h"
 #include "pubsub/pubsub.h"
 
 enum { MESSAGE_BYTES = 64 << 10, STREAM_TIMEOUT_MS = 1000 };
@@ -107,7 +108,8 @@ void changed_keys_sweep(struct server *s)
             peer_last_contact(s, id).ns < o->changed_keys_at.ns)
             continue;
         o->changed_keys_at = s->now;
-        if (s->config.mutant != MUTANT_tracking_trusts) tracking_invalidate_all_clients(s);
+        if (!MUTATED(s->config.mutant == MUTANT_tracking_trusts))
+            tracking_invalidate_all_clients(s);
     }
 }
 

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Queues the messages that are expensive to match against patterns. See match_queue.h. */
+#include "base/mutation.h"
 #include "pubsub/pubsub.h"
 
 /* If more than this waits after the first message, the budget is ignored. That slows the
@@ -40,7 +41,7 @@ static bool must_queue(const struct server *s, enum subscription_kind kind, size
     uint64_t at = 0, key;
     void *value;
 
-    if (q->first != NULL) return s->config.mutant != MUTANT_publish_overtakes_queue;
+    if (q->first != NULL) return !MUTATED(s->config.mutant == MUTANT_publish_overtakes_queue);
     if (kind != CHANNEL_NAME) return false;
     uint64_t steps = channel_table_estimate_steps(&s->channel->local_channels, name_len);
     while (is_origin && hmap_next(&s->channel->peers, &at, &key, &value)) {

@@ -24,6 +24,7 @@
  * From feature level 4 on, `tracks` has the bit WANTS_SCRIPT_LINES if the sender has a MONITOR
  * client. Such a server receives PUBLISH messages of kind PART_KIND_MONITOR, with an empty name and
  * complete MONITOR lines. */
+#include "base/mutation.h"
 #include "pubsub/pubsub.h"
 
 enum { PART_FIRST = 1 << 6, PART_LAST = 1 << 7, PART_KIND_MASK = PART_FIRST - 1 };
@@ -199,7 +200,7 @@ void pubsub_end_iteration(struct server *s)
 bool pubsub_is_change_acked(struct server *s, uint64_t change, bool stop_waiting)
 {
     if (s->meta.cluster.feature_level < PUBSUB_FEATURE ||
-        s->config.mutant == MUTANT_channel_unheard)
+        MUTATED(s->config.mutant == MUTANT_channel_unheard))
         return true;
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;
@@ -338,7 +339,8 @@ static bool on_subscriptions_message(struct server *s, struct pubsub_peer *o, st
     if (!get_u32(in, &events) || !get_u8(in, &tracks)) return false;
     /* A SUBSCRIPTIONS message that was repeated or overtaken must not discard newer
      * subscriptions. */
-    if (from == 0 && upto > o->received_change && s->config.mutant != MUTANT_channel_again)
+    if (from == 0 && upto > o->received_change &&
+        !MUTATED(s->config.mutant == MUTANT_channel_again))
         discard_peer_subscriptions(s, o);
     if (from == o->received_change) {
         while (cursor_remaining(in) > 0)

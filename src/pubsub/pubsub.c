@@ -2,6 +2,7 @@
 /* This file manages the subscribers on this server, and publishes messages. */
 #include "pubsub/pubsub.h"
 
+#include "base/mutation.h"
 #include "script/cache.h"
 
 /* ---- subscriptions ---- */
@@ -96,7 +97,7 @@ void pubsub_init(struct server *s)
     s->channel->script_lines = buf_new(s->mem);
     s->channel->tracking = tracking_new(s->mem);
     s->notifications = notifications_new(s->mem);
-    s->notifications.bug_uncommitted = s->config.mutant == MUTANT_event_uncommitted;
+    s->notifications.bug_uncommitted = MUTATED(s->config.mutant == MUTANT_event_uncommitted);
     pubsub_update_interests(s);
     peers_register_handler(s, MESSAGE_CHANNEL, pubsub_on_message);
     s->route->awaits_subscriptions = true;

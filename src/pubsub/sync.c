@@ -11,6 +11,7 @@
  *    SYNCED  u64 number of the round; u64 number of the sender's last subscription change; u32
  *            the next server id in the sender's metadata. A higher id than the receiver's
  *            shows that a server has joined which the receiver does not know yet. */
+#include "base/mutation.h"
 #include "pubsub/pubsub.h"
 
 #include "peer/links.h"
@@ -124,7 +125,7 @@ void pubsub_sync_on_startup(struct server *s)
     }
     for (uint32_t i = 0; cluster_supports_sync(s) && i < s->meta.n_servers; i++)
         known = has_member_subscriptions(s, s->meta.servers[i]) && known;
-    if (!known && s->config.mutant != MUTANT_start_ignores_subscribers &&
+    if (!known && !MUTATED(s->config.mutant == MUTANT_start_ignores_subscribers) &&
         s->now.ns < pubsub->sync_started_at.ns +
                         server_timeout_ns(s, START_WAIT_MS, START_WAIT_ROUND_TRIPS))
         return;

@@ -3,6 +3,7 @@
 #include "pubsub/tracking.h"
 
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "pubsub/pubsub.h"
 #include "route/authorize.h"
 
@@ -85,7 +86,7 @@ static void send_invalidation(struct server *s, struct tracker *t, const struct 
     if (!t->is_confirmed) return;
     push_invalidation(s, t, key);
     if (read < client_first_unready_command(t->client_ctx) ||
-        s->config.mutant == MUTANT_tracking_passes)
+        MUTATED(s->config.mutant == MUTANT_tracking_passes))
         return;
     hmap_put(&s->channel->tracking.resending, t->id, t);
     if (key != NULL && t->resend_queue.len < RESEND_BYTES_MAX) {

@@ -2,6 +2,7 @@
 /* Tracks the log positions that a client has read and written in each Raft group.
  * Sessions, follower reads and WAIT use these positions. A site is one server's replica
  * of a MODE multi shard. */
+#include "base/mutation.h"
 #include "route/reshard/source_positions.h"
 #include "route/route.h"
 #include "shard/position.h"
@@ -97,7 +98,7 @@ void client_record_lost_in_source(struct client_ctx *c, struct group_id group)
 
 void client_record_uncertain_write(struct client_ctx *c)
 {
-    if (c->server->config.mutant != MUTANT_doubt_forgotten)
+    if (!MUTATED(c->server->config.mutant == MUTANT_doubt_forgotten))
         c->last_uncertain_command = c->commands_total;
 }
 
@@ -134,7 +135,7 @@ bool client_is_in_session(const struct client_ctx *c, struct group_id group)
 {
     const bool watches = c->n_watches > 0 &&
                          (c->multi_group.v == group.v || c->watches_cross_shard) &&
-                         c->server->config.mutant != MUTANT_exec_without_place;
+                         !MUTATED(c->server->config.mutant == MUTANT_exec_without_place);
 
     return c->has_session || watches;
 }
@@ -175,7 +176,7 @@ struct shard_position client_required_position(const struct client_ctx *c, struc
         seen = include_local_site_reads(c, group, seen);
     if (client_is_in_session(c, group)) return seen;
     if (position_origin_server(&seen).v == 0 || !is_leaderless_shard(c, group) ||
-        c->server->config.mutant == MUTANT_site_position_unsent)
+        MUTATED(c->server->config.mutant == MUTANT_site_position_unsent))
         return (struct shard_position){0};
     seen.is_committed = false;
     return seen;

@@ -2,6 +2,7 @@
 /* Announces this server's departure, and tracks those of other servers. See departure.h. */
 #include "route/departure.h"
 
+#include "base/mutation.h"
 #include "route/outage.h"
 
 enum departure_kind { DEPARTURE_NOTICE = 1, DEPARTURE_DRAINED, DEPARTURE_FINISHED };
@@ -150,7 +151,7 @@ bool departure_on_message(struct server *s, const struct peer_message *message)
         return true;
     }
     p->departure.incarnation = p->incarnation;
-    if (s->config.mutant != MUTANT_departure_ignored)
+    if (!MUTATED(s->config.mutant == MUTANT_departure_ignored))
         p->departure.until.ns = s->now.ns + NOTICE_TTL_MS * NS_PER_MS;
     p->departure.is_finished = kind == DEPARTURE_FINISHED;
     if (!has_request_in_flight(s, p->id))

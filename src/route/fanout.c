@@ -30,6 +30,7 @@
 #include <stdio.h>
 
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "base/text.h"
 #include "meta/pattern.h"
 #include "route/authorize.h"
@@ -182,7 +183,7 @@ static void list_shards_to_visit(struct server *s, struct fanout *f, uint32_t or
     for (uint32_t k = 0; k < m->n_keyspaces; k++) {
         const struct meta_keyspace *keyspace = m->keyspaces[k];
         if (keyspace->state != KEYSPACE_ACTIVE || keyspace_ordinal(m, k) < ordinal_min) continue;
-        const bool flushes_other_databases = s->config.mutant == MUTANT_flush_spills &&
+        const bool flushes_other_databases = MUTATED(s->config.mutant == MUTANT_flush_spills) &&
                                              meta_keyspace_database(m, keyspace) != 0;
         if (only != NULL && keyspace != only && !flushes_other_databases) continue;
         if (reports_keys && meta_keyspace_database(m, keyspace) != f->database) continue;

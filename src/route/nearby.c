@@ -2,6 +2,7 @@
 /* Sends requests to nearby replicas, and serves them there. See nearby.h. */
 #include "route/nearby.h"
 
+#include "base/mutation.h"
 #include "route/outage.h"
 #include "route/request/request_eval.h"
 #include "route/request/request_internal.h"
@@ -24,7 +25,7 @@ enum {
 static bool is_on_one_lan(const struct server *s)
 {
     return (s->config.region.len == 0 && peers_rtt_max_ns(s) < RTT_MARGIN_MS * NS_PER_MS) ||
-           s->config.mutant == MUTANT_forwards_far;
+           MUTATED(s->config.mutant == MUTANT_forwards_far);
 }
 
 bool nearby_is_closer(const struct server *s, struct server_id a, struct server_id b)
@@ -200,7 +201,7 @@ static bool serve_follower_read(struct server *s, struct group_state *gs, struct
     r->reads_only = true;
     shard_set_read_visibility(gs->shard, READ_ANY);
     if (shard_check_position(gs->shard, &r->position) != POSITION_REACHED &&
-        s->config.mutant != MUTANT_nearby_ignores_position)
+        !MUTATED(s->config.mutant == MUTANT_nearby_ignores_position))
         return false;
     if (request_replica_lags(s, gs, r) || !only_reads_shard_keys(s, r, *f)) return false;
     request_save_body(r, f);

@@ -2,6 +2,7 @@
 /* Detects shards that have no leader, and logs unreachable servers. See outage.h. */
 #include "route/outage.h"
 
+#include "base/mutation.h"
 #include "route/route.h"
 
 #define SEE_TROUBLESHOOTING "see docs/operations/troubleshooting.md"
@@ -116,7 +117,7 @@ bool outage_is_partitioned(const struct server *s, struct group_id group)
     const struct group_state *gs = server_group_state_find(s, group);
 
     if (shard == NULL || has_quorum(s, shard, outage_is_server_responsive)) return false;
-    if (s->config.mutant == MUTANT_cut_off_unnoticed) return false;
+    if (MUTATED(s->config.mutant == MUTANT_cut_off_unnoticed)) return false;
     /* A majority of the voters is unreachable. A known leader may still serve the shard,
      * because MODE primary may need fewer replicas than a majority. */
     return gs == NULL || meta_shard_is_paxos(&s->meta, shard) || !has_known_leader(s, gs);
@@ -201,11 +202,11 @@ bool outage_is_ongoing(const struct server *s, const struct group_state *gs)
     const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
 
     if (gs->route->leaderless_since.ns == 0) return false;
-    if (s->config.mutant == MUTANT_outage_never)
+    if (MUTATED(s->config.mutant == MUTANT_outage_never))
         /* This mutant, a deliberate bug for the simulator, never detects an outage. */
         return false;
     /* This mutant, a deliberate bug for the simulator, reports an outage immediately. */
-    if (s->config.mutant == MUTANT_outage_at_once) return true;
+    if (MUTATED(s->config.mutant == MUTANT_outage_at_once)) return true;
     return is_leaderless_past_timeout(s, gs) ||
            (shard != NULL && (majority_absent_since_step_down(s, gs, shard) ||
                               !outage_is_majority_reachable(s, shard)));

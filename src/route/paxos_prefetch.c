@@ -2,6 +2,7 @@
 /* Acquires hash slots ahead of time for queued MODE paxos requests. See paxos_prefetch.h. */
 #include "route/paxos_prefetch.h"
 
+#include "base/mutation.h"
 #include "route/request/request_eval.h"
 #include "route/request/request_queue.h"
 
@@ -37,7 +38,7 @@ static struct key_access first_key_access(struct server *s, const struct request
  * replica cannot write now. */
 static bool acquire_hash_slot(struct server *s, struct group_state *gs, struct bytes key)
 {
-    if (s->config.mutant == MUTANT_paxos_no_prefetch) return true;
+    if (MUTATED(s->config.mutant == MUTANT_paxos_no_prefetch)) return true;
     group_state_mark_dirty(s, gs);
     return shard_acquire_slot_early(gs->shard, key, s->now);
 }
@@ -80,7 +81,7 @@ void paxos_prefetch_lost_slots(struct server *s, struct group_state *gs,
                                                                            : r->created_at;
 
     if (s->now.ns < last.ns + server_timeout_ns(s, REACQUIRE_INTERVAL_MS, 1) ||
-        s->config.mutant == MUTANT_paxos_prefetch_once)
+        MUTATED(s->config.mutant == MUTANT_paxos_prefetch_once))
         return;
     queue->prefetched_at = s->now;
     for (uint32_t n = 0; n < REACQUIRE_REQUESTS_MAX && (r = r->queue_next) != NULL; n++) {

@@ -3,6 +3,7 @@
  * paxos_wait.h. */
 #include "route/paxos_wait.h"
 
+#include "base/mutation.h"
 #include "route/outage.h"
 #include "route/request/request_queue.h"
 
@@ -13,7 +14,7 @@ bool paxos_wait_extend_deadline(struct server *s, struct request *r)
     const struct meta_shard *shard = meta_shard(&s->meta, r->group);
 
     if (shard == NULL || !meta_shard_is_paxos(&s->meta, shard) || r->queue == NULL ||
-        s->now.ns < r->deadline.ns || s->config.mutant == MUTANT_paxos_fixed_deadline)
+        s->now.ns < r->deadline.ns || MUTATED(s->config.mutant == MUTANT_paxos_fixed_deadline))
         return false;
     if (r->state != REQUEST_WAITING && r->state != REQUEST_SENT &&
         r->state != REQUEST_CONFIRMING_READ)
@@ -33,12 +34,12 @@ bool paxos_wait_should_retry(struct server *s, struct request *r, const struct f
                                                : error == ERROR_PREEMPTED;
     const enum mutant mutant = s->config.mutant;
 
-    if (LIKELY(!discarded) && (error != ERROR_UNCERTAIN || mutant != MUTANT_paxos_again))
+    if (LIKELY(!discarded) && (error != ERROR_UNCERTAIN || !MUTATED(mutant == MUTANT_paxos_again)))
         return false;
     if (r->origin != FROM_CLIENT || r->reply->client_ctx == NULL || r->n_retries >= RETRIES_MAX ||
-        mutant == MUTANT_paxos_not_repeated)
+        MUTATED(mutant == MUTANT_paxos_not_repeated))
         return false;
-    if (r->reply->next != NULL && mutant != MUTANT_paxos_repeat_overtaken) return false;
+    if (r->reply->next != NULL && !MUTATED(mutant == MUTANT_paxos_repeat_overtaken)) return false;
     r->n_retries++;
     r->deadline = server_request_deadline(s, r->body.len);
     return true;

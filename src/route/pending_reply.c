@@ -6,6 +6,7 @@
  * strictest of their conditions. If that condition is lost, each reply becomes an error.
  * Commands of a later iteration get a new pending reply, because otherwise a client that
  * keeps sending would postpone its oldest reply forever. */
+#include "base/mutation.h"
 #include "route/audit_results.h"
 #include "route/paxos_wait.h"
 #include "route/route.h"
@@ -339,8 +340,8 @@ void push_message_end(struct server *s, struct pending_reply *a)
 static bool may_share_condition(const struct server *s, const struct pending_reply *a,
                                 const struct group_state *gs)
 {
-    return a->gs == gs &&
-           (a->awaiting_since.ns == s->now.ns || s->config.mutant == MUTANT_reply_joins_older);
+    return a->gs == gs && (a->awaiting_since.ns == s->now.ns ||
+                           MUTATED(s->config.mutant == MUTANT_reply_joins_older));
 }
 
 struct pending_reply *pending_reply_reuse_or_reserve(struct client_ctx *c, struct group_state *gs)

@@ -3,6 +3,7 @@
  * docs/internals/wire-format.md has the message format. */
 #include "route/replica_count.h"
 
+#include "base/mutation.h"
 #include "route/outage.h"
 #include "route/route.h"
 #include "shard/position.h"
@@ -180,7 +181,7 @@ struct replica_poll *replica_poll_start(struct server *s, struct group_id group,
     poll->id = ++s->route->next_request_id;
     poll->group = group;
     poll->position = position;
-    poll->requires_sync = requires_sync && s->config.mutant != MUTANT_waitaof_unsynced;
+    poll->requires_sync = requires_sync && !MUTATED(s->config.mutant == MUTANT_waitaof_unsynced);
     poll->interval_ms = 1;
     hmap_put(&s->route->replica_polls, poll->id, poll);
     return poll;

@@ -2,6 +2,7 @@
 /* Samples the sizes of a keyspace's shards, and sets their budgets. See evict_balance.h. */
 #include "server/evict_balance.h"
 
+#include "base/mutation.h"
 #include "route/stats/report.h"
 #include "shard/evict/limit.h"
 
@@ -98,7 +99,7 @@ static void set_shard_budgets(struct server *s, struct balanced_keyspace *k, con
     k->is_changing = total != k->total_bytes;
     k->total_bytes = total;
     k->n_stalled = k->is_changing || !exceeds_margin(total, p) ? 0 : k->n_stalled + 1;
-    const uint64_t limit = s->config.mutant == MUTANT_evict_equal_parts
+    const uint64_t limit = MUTATED(s->config.mutant == MUTANT_evict_equal_parts)
                                ? p->maxmemory_bytes / p->shards
                                : evict_common_limit(sizes, n, p->maxmemory_bytes);
     for (uint32_t i = 0; i < n; i++) {

@@ -10,6 +10,7 @@
 #include "admin/scrub.h"
 #include "admin/status/status.h"
 #include "base/file_error.h"
+#include "base/mutation.h"
 #include "base/temporary.h"
 #include "client/auth.h"
 #include "context/out_of_space.h"
@@ -193,7 +194,7 @@ void server_set_time(struct server *s, struct instant now, struct wall_time wall
     check(now.ns >= s->now.ns);
     s->now = now;
     s->wall = clock_sync_cluster_time(s, now, wall);
-    if (s->config.mutant == MUTANT_deadlines_by_wall)
+    if (MUTATED(s->config.mutant == MUTANT_deadlines_by_wall))
         /* This deliberate bug (mutant) tests the simulator's checkers: keys expire by the
          * local wall clock instead of the time that the servers agree on. */
         s->wall = wall;
@@ -283,7 +284,7 @@ void server_on_wal_done(struct server *s, uint64_t op, int error, uint64_t n_rea
     wal_op_done(s->wal, op, error, n_read, s->now, &out);
     s->lifecycle->has_wal_progress = true;
     server_process_wal_output(s, &out);
-    if (error != 0 && s->config.mutant == MUTANT_read_error_exits)
+    if (error != 0 && MUTATED(s->config.mutant == MUTANT_read_error_exits))
         server_exit(s, 1, "an unrelated failure");
 }
 
@@ -413,7 +414,7 @@ static void run_due_timers(struct server *s)
 static bool is_urgent_raft_message(const struct server *s, const struct raft_msg *m)
 {
     return m->n_entries == 0 && m->data.len == 0 && m->kind != RAFT_SNAPSHOT &&
-           m->kind != RAFT_SNAPSHOT_REPLY && s->config.mutant != MUTANT_heartbeat_queued;
+           m->kind != RAFT_SNAPSHOT_REPLY && !MUTATED(s->config.mutant == MUTANT_heartbeat_queued);
 }
 
 static void send_raft_messages(struct server *s, const struct shard_out *out,

@@ -23,6 +23,7 @@
 #include "admin/scrub.h"
 #include "base/file_error.h"
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "base/text.h"
 #include "context/out_of_space.h"
 #include "context/shell_command.h"
@@ -215,10 +216,10 @@ static void open_wal(struct server *s)
         .idle_watermark_ns = 50 * NS_PER_MS,
         .sync_every_ns = NS_PER_SEC,
         .mem = s->mem,
-        .bug_durable_before_sync = s->config.mutant == MUTANT_durable_before_sync,
-        .bug_corrupt_tail_is_torn = s->config.mutant == MUTANT_tail_damage_is_torn,
-        .bug_full_is_synced = s->config.mutant == MUTANT_full_is_synced,
-        .bug_accepts_any_seq = s->config.mutant == MUTANT_any_life,
+        .bug_durable_before_sync = MUTATED(s->config.mutant == MUTANT_durable_before_sync),
+        .bug_corrupt_tail_is_torn = MUTATED(s->config.mutant == MUTANT_tail_damage_is_torn),
+        .bug_full_is_synced = MUTATED(s->config.mutant == MUTANT_full_is_synced),
+        .bug_accepts_any_seq = MUTATED(s->config.mutant == MUTANT_any_life),
     };
     s->wal = wal_new(&config);
     wal_set_time_source(s->wal, wal_record_time_ms, s);
@@ -260,7 +261,8 @@ static void load_shards(struct server *s)
 static void restore_wal_record(struct server *s, const struct wal_record *r)
 {
     if (r->kind == WAL_WATERMARK) return;
-    if (s->config.mutant == MUTANT_site_rollback_unasked && r->kind == WAL_BASE && r->index.v == 0)
+    if (MUTATED(s->config.mutant == MUTANT_site_rollback_unasked) && r->kind == WAL_BASE &&
+        r->index.v == 0)
         return;
     /* A WAL_REMOVE_GROUP record means that the group's earlier log records belong to a replica
      * that was removed from this server. Discard what was restored from them. */

@@ -15,6 +15,7 @@
  *  A2  No memtable is frozen between two steps.
  *  A3  The last step ends the replica's work for that iteration, so that reads and
  *      checkpoints are possible even if more large entries follow. */
+#include "base/mutation.h"
 #include "data/collection/collection.h"
 #include "shard/corruption.h"
 #include "shard/entry_time.h"
@@ -120,7 +121,7 @@ static uint64_t apply_effects(struct shard *s, const struct raft_entry *entry, s
         store_release_records(s->store);
         e.block = entry->block;
         work += effect_work_units(&e);
-        if (s->config.bug_expires_alone && !staged && e.expires_at_ms != 0 &&
+        if (MUTATED(s->config.bug_expires_alone) && !staged && e.expires_at_ms != 0 &&
             e.expires_at_ms < s->wall.ms)
             continue;
         is_staging |= !staged && e.field.len > 0;
@@ -315,7 +316,7 @@ static uint64_t apply_allowance(const struct shard *s)
     const struct shard_work_budget *work = s->config.work;
     const uint64_t staged = store_staged_count(s->store);
 
-    if (work == NULL || s->config.bug_apply_unlimited) return UINT64_MAX;
+    if (work == NULL || MUTATED(s->config.bug_apply_unlimited)) return UINT64_MAX;
     const uint64_t work_min = 1 + work->apply_max / MIN_BUDGET_DIVISOR;
     return (work->apply_left / 2 > work_min ? work->apply_left / 2 : work_min) +
            (staged > s->n_staged_after_apply ? staged - s->n_staged_after_apply : 0);

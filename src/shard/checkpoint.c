@@ -2,6 +2,7 @@
 /* Decides when to write the memtable to the storage engine, which is called a checkpoint.
  * Log truncation, snapshots for followers and digests all depend on checkpoints. A shard
  * runs one storage job at a time. */
+#include "base/mutation.h"
 #include "shard/corruption.h"
 #include "shard/multi/site.h"
 #include "shard/multi/site_recovery.h"
@@ -192,7 +193,7 @@ static void start_checkpoint(struct shard *s, const struct wal *wal, struct shar
 void checkpoint_on_iteration(struct shard *s, const struct wal *wal, struct shard_out *out)
 {
     if (s->install.active || s->applied.v == 0 || shard_is_halted(s)) return;
-    if (shard_has_partial_entry(s) && !s->config.bug_partial_checkpoint) return;
+    if (shard_has_partial_entry(s) && !MUTATED(s->config.bug_partial_checkpoint)) return;
     /* If a backup waits for this shard, freeze the memtable immediately, which fixes the
      * contents of the next checkpoint. The backup keeps cross-shard transactions paused
      * until the memtable is frozen, and freezing is possible even while a storage job

@@ -11,6 +11,7 @@
  * Most requests use no closed prefix, so an in-memory set of hashes is checked first.
  * Reopened prefixes stay in that set, so every hit is confirmed in the store. */
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "meta/meta.h"
 #include "shard/shard_internal.h"
 #include "shard/txn/lock_move.h"
@@ -134,7 +135,7 @@ static bool is_command_refused(struct shard *s, const struct shard_request *q, u
 
 static bool may_have_closed_prefix(const struct shard *s)
 {
-    return s->maybe_closed.count > 0 && !s->config.bug_never_closed;
+    return s->maybe_closed.count > 0 && !MUTATED(s->config.bug_never_closed);
 }
 
 bool closed_prefix_refuses_key(struct shard *s, struct bytes key, bool writes)

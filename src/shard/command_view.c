@@ -2,6 +2,7 @@
 /* Implements struct view, the interface through which commands read and write a shard.
  * Reads record which log entries the reply depends on. Writes append effects to the
  * current log entry and stage them in the store's overlay. */
+#include "base/mutation.h"
 #include "data/collection/field_ttl.h"
 #include "meta/feed_name.h"
 #include "meta/meta.h"
@@ -410,7 +411,7 @@ static enum error_code view_check_script_key(void *ctx, struct bytes key, bool w
      * those are locked. */
     if (q->is_cross_shard) return ERROR_LUA_KEY_TXN;
     if (closed_prefix_refuses_key(s, key, writes)) return ERROR_CLOSED;
-    if (s->config.data_bugs.script_halves && s->entry.len > 0) {
+    if (MUTATED(s->config.data_bugs.script_halves) && s->entry.len > 0) {
         s->is_entry_open = true;
         evaluation_begin_entry(s, q->now);
     }

@@ -2,6 +2,7 @@
 /* Evaluates requests on the leader. This file decides whether a request may run, runs the
  * commands on the newest state, proposes their effects as a log entry, and sets the reply
  * condition. shard.h defines these terms. */
+#include "base/mutation.h"
 #include "data/collection/field_ttl.h"
 #include "script/cache.h"
 #include "shard/absent_keys.h"
@@ -34,7 +35,7 @@ static enum shard_refusal check_can_serve(const struct shard *s)
 {
     if (s->site != NULL) {
         if (s->site->is_switching_store) return SHARD_NOT_READY;
-        if (site_has_partial_entry(s) && !s->config.site_bugs.finishes_partial_entry)
+        if (site_has_partial_entry(s) && !MUTATED(s->config.site_bugs.finishes_partial_entry))
             return SHARD_BUSY;
     }
     if (s->is_ready) return UNLIKELY(s->is_withheld) ? SHARD_BUSY : SHARD_ACCEPTED;
@@ -184,9 +185,9 @@ bool shard_request_has_expired_key(struct shard *s, const struct shard_request *
 static void rollback_request(struct shard *s, const struct shard_request *q, struct buf *out,
                              size_t start, size_t at)
 {
-    if (s->config.evict_bugs.rollback_counted && s->eviction != NULL)
+    if (MUTATED(s->config.evict_bugs.rollback_counted) && s->eviction != NULL)
         (void)size_item_add_entry_changes(s);
-    if (!s->config.data_bugs.script_stays) {
+    if (!MUTATED(s->config.data_bugs.script_stays)) {
         store_discard_staged_from(s->store, s->next_index);
         absent_keys_on_rollback(s);
         s->entry.len = s->entry_in_place.len = 0;
@@ -463,7 +464,7 @@ static void set_read_condition(struct shard *s, enum policy_read read,
     condition->reply_index = s->reply_index.v > s->read_dependency.v ? s->reply_index
                                                                      : s->read_dependency;
     if (s->must_confirm_leader)
-        read = s->config.lock_bugs.skips_leader_check ? READ_ANY : READ_LINEARIZABLE;
+        read = MUTATED(s->config.lock_bugs.skips_leader_check) ? READ_ANY : READ_LINEARIZABLE;
     /* The leader's lease is checked after the data was read. So a process pause during
      * the read cannot produce a stale reply. */
     if (read == READ_LINEARIZABLE)
@@ -583,7 +584,7 @@ static bool can_share_entry(struct shard *s, const struct shard_request *q)
     /* An EXEC may be undone to await memory, or the verification of a value. */
     if (q->is_exec && (q->pressure != 0 || may_return_unloaded_value(s, q))) return false;
     return !may_use_undeclared_keys(q) && lock_check_fences(s, q) == ERROR_NONE &&
-           (!site_request_has_vset_or_vdel(q) || s->config.site_bugs.shares_dot);
+           (!site_request_has_vset_or_vdel(q) || MUTATED(s->config.site_bugs.shares_dot));
 }
 
 static void run_in_shared_entry(struct shard *s, const struct shard_request *q, struct reply *reply,
@@ -787,8 +788,9 @@ static enum shard_refusal check_can_run(struct shard *s, const struct shard_requ
 {
     const enum shard_refusal refusal = evaluation_check_can_run(s, q);
     const struct txn_bugs *bugs = &s->config.txn_bugs;
-    const bool ignores_locks = has_write_command(q) ? bugs->write_ignores_locks
-                                                    : bugs->watch_ignores_locks && q->n_watches > 0;
+    const bool ignores_locks = has_write_command(q)
+                                   ? MUTATED(bugs->write_ignores_locks)
+                                   : MUTATED(bugs->watch_ignores_locks) && q->n_watches > 0;
 
     return refusal == SHARD_KEYS_LOCKED && ignores_locks ? SHARD_ACCEPTED : refusal;
 }

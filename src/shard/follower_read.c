@@ -2,6 +2,7 @@
 /* Reads on a follower. This file evaluates them locally and reports whether the
  * follower's state is recent enough, either by a read round with the leader or by the
  * follower's lag. */
+#include "base/mutation.h"
 #include "shard/corruption.h"
 #include "shard/fetch.h"
 #include "shard/reshard/hooks.h"
@@ -11,10 +12,11 @@ bool shard_read_locally(struct shard *s, const struct shard_request *q, struct r
 {
     if (UNLIKELY(s->is_withheld)) return false;
     if (UNLIKELY(shard_is_halted(s))) return false;
-    if (shard_has_partial_entry(s) && !s->config.bug_partial_read) return false;
+    if (shard_has_partial_entry(s) && !MUTATED(s->config.bug_partial_read)) return false;
     if (reshard_refusal(s, q) != SHARD_ACCEPTED) return false;
     if (closed_prefix_refuses_request(s, q) || evaluation_must_yield(s, q)) return false;
-    if (!s->config.txn_bugs.follower_ignores_locks && txn_delays_request(s, q)) return false;
+    if (!MUTATED(s->config.txn_bugs.follower_ignores_locks) && txn_delays_request(s, q))
+        return false;
     if (fetch_delays_request(s, q)) return false;
     evaluation_begin_entry(s, q->now);
     (void)evaluation_run_commands(s, q, reply, false);

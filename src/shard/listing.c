@@ -5,6 +5,7 @@
  * a match. In MODE paxos the script has a single hash slot, which must contain all
  * matches. */
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "meta/pattern.h"
 #include "shard/paxos/acceptor.h"
 
@@ -18,7 +19,7 @@ static bool may_match_elsewhere(const struct shard *s, const struct key_pattern 
 
     if (s->acceptor != NULL && (!pattern->has_slot || pattern->slot != s->acceptor->slot))
         return true;
-    if (m == NULL || s->config.bug_lists_part) return false;
+    if (m == NULL || MUTATED(s->config.bug_lists_part)) return false;
     const uint8_t database = meta_group_database(m, s->config.group);
     for (uint32_t k = 0; k < m->n_keyspaces; k++) {
         const struct meta_shard *shard;
@@ -41,7 +42,7 @@ static bool must_delay_listing(struct shard *s)
     if (s->acceptor != NULL && s->acceptor->is_recording_lookups) {
         s->acceptor->needs_owner = true;
         s->refusal = SHARD_BUSY;
-    } else if (!s->config.bug_lists_locked && txn_delays_all_keys_access(s)) {
+    } else if (!MUTATED(s->config.bug_lists_locked) && txn_delays_all_keys_access(s)) {
         s->refusal = SHARD_KEYS_LOCKED;
     }
     return s->refusal != SHARD_ACCEPTED;

@@ -2,6 +2,7 @@
 /* Enforces the rules of a mirror, and stores the positions of imports. See mirror.h. */
 #include "shard/mirror.h"
 
+#include "base/mutation.h"
 #include "meta/meta.h"
 #include "shard/mirror_apply.h"
 
@@ -71,7 +72,8 @@ bool mirror_awaits_commit(struct shard *s)
 {
     struct item item;
 
-    if (s->site != NULL || s->acceptor != NULL || s->config.mirror_bugs.acks_early) return false;
+    if (s->site != NULL || s->acceptor != NULL || MUTATED(s->config.mirror_bugs.acks_early))
+        return false;
     if (s->evict_options.is_mirror) return true;
     return s->untracked_term.v != s->leader_term.v &&
            !is_write_record_final(s, find_write_record(s, &item), &item);
@@ -90,7 +92,7 @@ void mirror_record_client_write(struct shard *s, const struct shard_request *q)
 {
     if (q->is_import || !has_write_command(q, true) || !mirror_tracks_writes(s)) return;
     const struct effect e = make_write_record_effect(true, true);
-    if (!s->config.mirror_bugs.untracked) shard_emit_effect(s, &e);
+    if (!MUTATED(s->config.mirror_bugs.untracked)) shard_emit_effect(s, &e);
 }
 
 bool mirror_has_write_record(struct shard *s)
@@ -148,7 +150,7 @@ enum error_code shard_mirror_refusal(const struct shard *s, const struct shard_r
 
     if (q->is_import == s->evict_options.is_mirror || !has_write_command(q, q->is_import))
         return ERROR_NONE;
-    if (q->is_import) return bugs->unfenced ? ERROR_NONE : ERROR_NOT_MIRROR;
+    if (q->is_import) return MUTATED(bugs->unfenced) ? ERROR_NONE : ERROR_NOT_MIRROR;
     return ERROR_MIRROR;
 }
 
@@ -175,7 +177,7 @@ static void run_position_command(struct shard *s, const struct command_call *cal
     evaluation_record_read(s, found, &item);
     if (!advances) {
         reply_bulk(call->reply, stored);
-    } else if (!bytes_equal(stored, call->args[3]) && !s->config.mirror_bugs.unchecked) {
+    } else if (!bytes_equal(stored, call->args[3]) && !MUTATED(s->config.mirror_bugs.unchecked)) {
         shard_reply_error(s, call->reply, ERROR_POSITION_MOVED, NULL);
     } else {
         const struct effect e = make_put_effect(key, call->args[4], found);

@@ -27,6 +27,7 @@
  * The second item is the "write record". An import's first write creates it. */
 #pragma once
 
+#include "base/mutation.h"
 #include "shard/shard_internal.h"
 
 /* Returns whether the leader must check a client's writes against M4 and M5. */
@@ -50,7 +51,7 @@ void mirror_run_command(void *ctx, const struct command_call *call);
 /* Returns whether keys and hash fields stay stored after their TTL (M2). */
 static inline bool mirror_keeps_expired_keys(const struct shard *s)
 {
-    return s->evict_options.is_mirror && !s->config.mirror_bugs.expires;
+    return s->evict_options.is_mirror && !MUTATED(s->config.mirror_bugs.expires);
 }
 
 /* Returns false if none of the rules concerns the request, as for most requests. */

@@ -2,6 +2,7 @@
 /* Executes MIRROR APPLY and MIRROR STATUS on one shard. See mirror_apply.h. */
 #include "shard/mirror_apply.h"
 
+#include "base/mutation.h"
 #include "base/text.h"
 #include "data/collection/bulk.h"
 #include "data/mirror_effects.h"
@@ -108,7 +109,7 @@ static enum error_code check_cursor(struct shard *s, const struct command_call *
                                               &item);
     evaluation_record_read(s, found, &item);
     return bytes_equal(found ? item.value : BYTES_OF(""), call->args[3]) ||
-                   s->config.mirror_bugs.ignores_cursor
+                   MUTATED(s->config.mirror_bugs.ignores_cursor)
                ? ERROR_NONE
                : ERROR_POSITION_MOVED;
 }

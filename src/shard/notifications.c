@@ -4,6 +4,7 @@
 #include "shard/notifications.h"
 
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "shard/multi/site.h"
 #include "shard/paxos/acceptor.h"
 
@@ -179,7 +180,7 @@ void notifications_queue_events(struct shard *s, bool wrote)
 static enum shard_condition_state pending_events_state(const struct shard *s,
                                                        const struct pending_events_header *h)
 {
-    if (s->config.notifications->bug_uncommitted && h->entry.index.v <= s->acked.v)
+    if (MUTATED(s->config.notifications->bug_uncommitted) && h->entry.index.v <= s->acked.v)
         return CONDITION_MET;
     if (h->ticket != 0)
         return acceptor_check_reply_condition(s,

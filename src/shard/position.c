@@ -3,6 +3,7 @@
  * position is in each mode. */
 #include "shard/position.h"
 
+#include "base/mutation.h"
 #include "meta/meta.h"
 #include "shard/multi/site.h"
 #include "shard/paxos/acceptor.h"
@@ -126,7 +127,7 @@ enum shard_position_state shard_check_position(const struct shard *s,
     const bool is_abandoned = s->is_ready && !is_committed && p->term.v < s->leader_term.v;
     if (p->term.v > now.v) return POSITION_NOT_REACHED;
     if (p->index.v > upto.v) return is_abandoned ? POSITION_LOST : POSITION_NOT_REACHED;
-    if (s->config.bug_position_index) return POSITION_REACHED;
+    if (MUTATED(s->config.bug_position_index)) return POSITION_REACHED;
 
     const struct term term = raft_term_at(s->raft, p->index);
     if (term.v == p->term.v) return POSITION_REACHED;

@@ -8,6 +8,7 @@
  * to wait, because it chooses the index between two checkpoints. */
 #include "shard/repair.h"
 
+#include "base/mutation.h"
 #include "meta/meta.h"
 #include "shard/corruption.h"
 #include "shard/evict/size.h"
@@ -127,7 +128,7 @@ void shard_set_service(struct shard *s, enum shard_service service)
 {
     get_or_create_repair(s)->service = service;
     s->is_withheld = service == SERVICE_WITHHELD &&
-                     !(s->config.bug_diverged_serves && !shard_is_corrupt(s));
+                     !(MUTATED(s->config.bug_diverged_serves) && !shard_is_corrupt(s));
 }
 
 enum shard_service shard_service(const struct shard *s)
@@ -198,7 +199,7 @@ struct log_index repair_apply_limit(const struct shard *s, struct log_index comm
 
     if (LIKELY(r == NULL)) return commit;
     if (awaits_snapshot(s)) return s->applied;
-    if (r->step != STEP_APPLYING || s->config.bug_digest_late) return commit;
+    if (r->step != STEP_APPLYING || MUTATED(s->config.bug_digest_late)) return commit;
     return r->index.v < commit.v ? r->index : commit;
 }
 

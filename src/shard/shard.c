@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The life cycle of a shard replica: creation, recovery and event handling.
  * shard_end_iteration() produces all of the replica's output. */
+#include "base/mutation.h"
 #include "shard/absent_keys.h"
 #include "shard/corruption.h"
 #include "shard/evict/access.h"
@@ -43,8 +44,8 @@ struct shard *shard_new(const struct shard_config *config, struct instant now)
                                     config->mem,
                                     config->read_cache,
                                     config->checkpoint_part_keys,
-                                    config->bug_accepts_partial_checkpoint,
-                                    config->bug_flags_trusted,
+                                    MUTATED(config->bug_accepts_partial_checkpoint),
+                                    MUTATED(config->bug_flags_trusted),
                                     config->tree_bugs,
                                     config->shared};
     bool found;
@@ -136,7 +137,7 @@ void shard_bootstrap(struct shard *s, const struct raft_config *config, uint32_t
     s->applied = start.base;
     s->applied_term = start.base_term;
     s->is_bootstrapping = true;
-    if (s->site != NULL) s->site->ready = first || s->config.site_bugs.joins_early;
+    if (s->site != NULL) s->site->ready = first || MUTATED(s->config.site_bugs.joins_early);
     s->want_checkpoint = true;
 }
 
@@ -265,9 +266,11 @@ void shard_start(struct shard *s, struct instant now)
     /* A halted replica without a checkpoint has lost its root record. */
     if (shard_is_log_missing(s) || (shard_is_halted(s) && s->applied.v == 0))
         shard_mark_needs_repair(s);
-    if (s->acceptor != NULL && s->config.site_bugs.ignores_lost_log) raft_accept_data_loss(s->raft);
+    if (s->acceptor != NULL && MUTATED(s->config.site_bugs.ignores_lost_log))
+        raft_accept_data_loss(s->raft);
     raft_finish_restore(s->raft);
-    if (s->config.bug_divergence_unsaved) raft_set_digest_result(s->raft, RAFT_DIGEST_NONE);
+    if (MUTATED(s->config.bug_divergence_unsaved))
+        raft_set_digest_result(s->raft, RAFT_DIGEST_NONE);
     complete_partial_checkpoint(s);
     shard_load_evict_options(s);
 }

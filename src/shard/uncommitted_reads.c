@@ -11,6 +11,7 @@
  * Membership, checkpoints, transaction locks, closed prefixes and locks use only
  * committed state. Staging therefore stops at an entry that changes a system item, until
  * that entry is applied. It also stops at a large entry, which is applied in steps. */
+#include "base/mutation.h"
 #include "shard/corruption.h"
 #include "shard/evict/access.h"
 #include "shard/shard_internal.h"
@@ -30,7 +31,7 @@ void uncommitted_drop_if_new_leader(struct shard *s)
     const struct term now = raft_term(s->raft);
 
     if (s->uncommitted.term.v == now.v || raft_leader(s->raft).v == 0) return;
-    if (!s->config.bug_keeps_uncommitted) uncommitted_drop_entries(s);
+    if (!MUTATED(s->config.bug_keeps_uncommitted)) uncommitted_drop_entries(s);
     s->uncommitted.term = now;
 }
 

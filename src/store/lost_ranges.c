@@ -4,6 +4,7 @@
 
 #include <errno.h>
 
+#include "base/mutation.h"
 #include "store/quarantine.h"
 
 static bool overlaps_any_range(struct bytes list, uint64_t first, uint64_t last)
@@ -53,7 +54,7 @@ void lost_ranges_load(struct store *s)
     struct engine_key key;
 
     engine_key_for_prefix(&key, 'U', s->root.gen);
-    if (s->root.gen == 0 || s->config.bugs.ignores_lost_ranges ||
+    if (s->root.gen == 0 || MUTATED(s->config.bugs.ignores_lost_ranges) ||
         !s->config.kv.ops->get(s->reader, engine_key_bytes(&key), &list))
         return;
     quarantine_set_lost_ranges(s, list);

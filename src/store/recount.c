@@ -2,6 +2,7 @@
 /* Corrects the totals of a store from its own records. See recount.h. */
 #include "store/recount.h"
 
+#include "base/mutation.h"
 #include "store/quarantine.h"
 
 static void add_counts(struct item_counts *to, struct item_counts more)
@@ -30,7 +31,8 @@ void recount_begin_job(struct store *s)
     struct store_job *job = s->job;
 
     job->written = r->written;
-    job->written.is_unknown |= store_checkpoint_is_corrupt(s) || s->config.bug_flags_trusted;
+    job->written.is_unknown |= store_checkpoint_is_corrupt(s) ||
+                               MUTATED(s->config.bug_flags_trusted);
     job->counts_before = (struct item_counts){s->frozen->wiped ? 0 : s->root.keys,
                                               s->root.system_items};
     job->corrects_counts = r->is_confirmed && !s->frozen->wiped;

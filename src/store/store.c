@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "base/check.h"
+#include "base/mutation.h"
 #include "base/temporary.h"
 #include "data/multi/crdt_collection.h"
 #include "store/last_lookup.h"
@@ -681,7 +682,8 @@ static bool is_collection_effect(const struct effect *e)
 static bool stage_collection_effect(struct store *s, struct log_index index, const struct effect *e,
                                     bool is_final)
 {
-    if (s->config.bugs.leaks_expired_pages && (e->flags & EFFECT_EXPIRED) != 0) return false;
+    if (MUTATED(s->config.bugs.leaks_expired_pages) && (e->flags & EFFECT_EXPIRED) != 0)
+        return false;
     if (e->kind == EFFECT_DELETE)
         store_stage_collection_delete(s, index, e->key);
     else if (e->kind == EFFECT_FREE_PAGES)
@@ -871,7 +873,7 @@ static struct node *rebuild_overlay_before(struct store *s, struct log_index fro
 
 void store_discard_staged_from(struct store *s, struct log_index from)
 {
-    if (!s->config.bugs.keeps_tree_id_counter) s->next_tree_id = (struct tree_id){0};
+    if (!MUTATED(s->config.bugs.keeps_tree_id_counter)) s->next_tree_id = (struct tree_id){0};
     if (s->last_staged == NULL || node_changed_at(s->last_staged).v < from.v) return;
 
     page_undo_rollback(s, from);

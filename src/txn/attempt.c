@@ -4,6 +4,7 @@
 
 #include <stdlib.h>
 
+#include "base/mutation.h"
 #include "route/outage.h"
 #include "txn/move.h"
 
@@ -107,7 +108,7 @@ void attempt_send_request(struct server *s, struct txn_coordinator *x, uint32_t 
     struct txn_round *c = x->round;
     const struct plan_part *part = &x->plan->parts[i];
     const bool prepares = c->kind == FORWARD_PREPARE;
-    const bool late = prepares && s->config.mutant == MUTANT_txn_late_term;
+    const bool late = prepares && MUTATED(s->config.mutant == MUTANT_txn_late_term);
     struct request *r = request_new(s, c->kind, part->group, x->plan->resp);
     const struct forward f = {
         .kind = c->kind,
@@ -217,7 +218,7 @@ void attempt_end(struct server *s, struct txn_coordinator *x, enum txn_decision 
 void attempt_on_conflict(struct txn_coordinator *x)
 {
     x->must_reserve = x->plan->supports_reservations &&
-                      x->plan->server->config.mutant != MUTANT_txn_unreserved;
+                      !MUTATED(x->plan->server->config.mutant == MUTANT_txn_unreserved);
     x->is_sequential |= !x->must_reserve;
     x->restarts_deadline |= x->must_reserve && !x->has_conflicted;
     x->has_conflicted = true;

@@ -4,6 +4,7 @@
 #include "txn/coordinator.h"
 
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "route/outage.h"
 #include "route/request/request_state.h"
 #include "route/reshard/source_positions.h"
@@ -325,7 +326,8 @@ static bool on_first_read_done(struct server *s, struct txn_coordinator *x)
         if (reply->len <= read_header_bytes(x, i)) return abort_with_error(s, x, ERROR_UNCERTAIN);
         unchanged = unchanged && load_u64le(reply->at + 1) / 2 >= s->now.ns - c->started_at.ns;
     }
-    if (unchanged || s->config.mutant == MUTANT_txn_once_read) return commit_and_reply(s, x);
+    if (unchanged || MUTATED(s->config.mutant == MUTANT_txn_once_read))
+        return commit_and_reply(s, x);
     c->kind = FORWARD_EXEC;
     for (uint32_t i = 0; i < c->n; i++)
         attempt_send_request(s, x, i);
@@ -346,7 +348,7 @@ static bool replan_after_first_shard(struct txn_coordinator *x)
     while (!c->participants[first].is_sent)
         first++;
     c->is_replanned = true;
-    if (p->server->config.mutant == MUTANT_txn_unfitted) return true;
+    if (MUTATED(p->server->config.mutant == MUTANT_txn_unfitted)) return true;
     const uint64_t prepared = hash64(buf_bytes(&p->parts[first].commands));
     if (!txn_plan_learn_replies(p, first, shard_replies(x, first))) return true;
     if (client_ctx == NULL || p->meta_version < p->server->meta.version_keyspaces) return false;
@@ -442,7 +444,7 @@ static bool grant_last_attempt(const struct server *s, struct txn_coordinator *x
     if (x->has_started_reserving || !x->plan->supports_reservations ||
         x->last_error != ERROR_TXNABORT || x->deadline.ns == 0)
         return false;
-    if (s->config.mutant == MUTANT_txn_never_queues) return false;
+    if (MUTATED(s->config.mutant == MUTANT_txn_never_queues)) return false;
     x->has_started_reserving = true;
     x->n_lock_free_reads = LOCK_FREE_READS_MAX;
     attempt_on_conflict(x);
@@ -498,7 +500,7 @@ static bool transaction_step(struct server *s, struct task *t)
     struct txn_round *c = x->round;
     /* This mutant is a deliberate bug for the simulator: a missing vote aborts the
      * transaction. */
-    const bool bug = s->config.mutant == MUTANT_txn_silence_aborts;
+    const bool bug = MUTATED(s->config.mutant == MUTANT_txn_silence_aborts);
     /* While the plan only fetches the replies that it needs, wait for all shards, so that
      * one attempt learns all of them. */
     switch (x->plan->has_unknown_reply && c->n_in_flight > 0 ? ROUND_PENDING

@@ -17,6 +17,7 @@
  * The sweep also ends the reservations of failed coordinators. */
 #include <stdlib.h>
 
+#include "base/mutation.h"
 #include "route/request/request_state.h"
 #include "route/route.h"
 #include "shard/txn/reservation.h"
@@ -123,7 +124,7 @@ static void on_participant_state(struct server *s, struct group_state *gs, const
     /* A hub that is PREPARED says nothing about the remaining shards (C4 in txn.h). */
     const bool waits_for_hub = o->state == TXN_PREPARED &&
                                participant_index(&o->txn, gs->group) == n &&
-                               s->config.mutant != MUTANT_txn_trusts_hub;
+                               !MUTATED(s->config.mutant == MUTANT_txn_trusts_hub);
     if (i == n || waits_for_hub) return;
     o->n_reported += !o->has_reported[i];
     o->has_reported[i] = true;

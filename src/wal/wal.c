@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "base/file_error.h"
+#include "base/mutation.h"
 #include "wal/wal_state.h"
 
 enum { ARRAY_CAP_MIN = 8, PAGE_BYTES = 4096 };
@@ -561,7 +562,7 @@ static void on_batch_op_done(struct wal *wal, const struct wal_pending_op *done,
     check(wal->n_batch_ops > 0);
     wal->n_batch_ops--;
     if (error != 0) handle_shortage(wal, error);
-    if (wal->config.bug_durable_before_sync && is_last && wal->n_batch_ops == 1 &&
+    if (MUTATED(wal->config.bug_durable_before_sync) && is_last && wal->n_batch_ops == 1 &&
         done->job == WAL_JOB_BATCH_WRITE)
         wal->durable = wal->submitted;
     if (wal->n_batch_ops > 0 || wal->must_rewrite) return;
@@ -707,7 +708,7 @@ static void dispatch_completed_op(struct wal *wal, const struct wal_pending_op *
         wal_fail(wal, &done->op, error);
         return;
     }
-    if (wal->config.bug_full_is_synced && done->op.kind == WAL_OP_SYNC) error = 0;
+    if (MUTATED(wal->config.bug_full_is_synced) && done->op.kind == WAL_OP_SYNC) error = 0;
     switch (done->job) {
     case WAL_JOB_READ_HEADER:
     case WAL_JOB_READ_NOTE:
@@ -821,7 +822,7 @@ void wal_verify(const struct wal *wal)
      * in wal_state.h). */
     check(wal->submitted <= wal->end);
     check(wal->written <= wal->submitted);
-    check(wal->durable <= wal->written || wal->config.bug_durable_before_sync);
+    check(wal->durable <= wal->written || MUTATED(wal->config.bug_durable_before_sync));
     /* Unless a write or sync has failed (`must_rewrite`), a batch is being written exactly while
      * file operations for it are outstanding (W4 in wal_state.h). */
     check(wal->must_rewrite || (wal->n_batch_ops == 0) == (wal->in_flight.n_parts == 0));

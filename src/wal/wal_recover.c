@@ -21,6 +21,7 @@
 #include <stdio.h>
 
 #include "base/file_error.h"
+#include "base/mutation.h"
 #include "wal/wal_state.h"
 
 enum {
@@ -734,7 +735,8 @@ static void finish_lookahead(struct wal *wal)
     const uint64_t lsn = lsn_at_offset(wal, rec->lookahead_from);
 
     rec->is_looking_ahead = false;
-    if (wal->config.bug_corrupt_tail_is_torn) rec->watermark = min_offset(rec->watermark, lsn);
+    if (MUTATED(wal->config.bug_corrupt_tail_is_torn))
+        rec->watermark = min_offset(rec->watermark, lsn);
     if (rec->watermark > lsn) {
         rec->has_looked_ahead = true;
         rec->pos = rec->lookahead_from;
@@ -846,7 +848,7 @@ static enum wal_record_status decode_current_record(struct wal *wal, struct byte
     struct wal_record_position any;
     uint64_t size;
 
-    if (!wal->config.bug_accepts_any_seq || status != WAL_RECORD_BAD_HEADER ||
+    if (!MUTATED(wal->config.bug_accepts_any_seq) || status != WAL_RECORD_BAD_HEADER ||
         !wal_probe_record_header(in, max_bytes, seq, &any, &size))
         return status;
     const enum wal_record_status of_any = wal_decode_record(in, max_bytes, any.seq, any.lsn, out);
@@ -867,7 +869,7 @@ static void scan_read_buffer(struct wal *wal, const struct wal_op *op, uint64_t 
 
         const struct bytes bytes = {op->into + in, read_bytes - in};
         /* Most startups search the unused rest of the last segment, so this must be fast. */
-        if (rec->is_looking_ahead && !wal->config.bug_accepts_any_seq) {
+        if (rec->is_looking_ahead && !MUTATED(wal->config.bug_accepts_any_seq)) {
             const uint64_t skipped = wal_count_skippable_bytes(bytes, lsn_at_offset(wal, rec->pos));
             rec->pos += skipped;
             if (skipped > 0) continue;

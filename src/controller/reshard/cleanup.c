@@ -10,6 +10,7 @@
  * the copies, so it must go last.
  *
  * Every step can be repeated, so a new leader starts from the beginning. */
+#include "base/mutation.h"
 #include "controller/reshard/control.h"
 #include "meta/former_shard.h"
 #include "meta/record.h"
@@ -57,7 +58,7 @@ static bool clean_up_after_adopt(struct server *s, struct group_state *gs, struc
                                  bool *has_advanced)
 {
     const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, prefix);
-    const bool keeps_copies = s->config.mutant == MUTANT_reshard_reopens_adopted;
+    const bool keeps_copies = MUTATED(s->config.mutant == MUTANT_reshard_reopens_adopted);
     struct shard_closed_prefix closed;
     struct shard_seal seal;
 

@@ -11,6 +11,7 @@
  *      the metadata shows that the round was abandoned. Every step is an entry of the meta
  *      shard's log, so a round is either abandoned or cut over, never both.
  *  L2  Timers only abandon, restart or cancel. A wrong clock cannot cause a cutover. */
+#include "base/mutation.h"
 #include "controller/reshard/control.h"
 #include "meta/former_shard.h"
 #include "meta/reshard.h"
@@ -265,7 +266,7 @@ static void advance_copying_phase(struct server *s, const struct reshard_leader 
  * l->n_sources if all have. */
 static uint32_t first_unfinished_source(const struct server *s, const struct reshard_leader *l)
 {
-    const bool counts_old = s->config.mutant == MUTANT_reshard_counts_old_report;
+    const bool counts_old = MUTATED(s->config.mutant == MUTANT_reshard_counts_old_report);
 
     for (uint32_t i = 0; i < l->n_sources; i++) {
         const struct source_state *source = &l->sources[i];

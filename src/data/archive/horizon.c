@@ -2,6 +2,8 @@
 /* Implements the rounds that horizon.h describes. */
 #include "data/archive/horizon.h"
 
+#include "base/mutation.h"
+
 struct horizon horizon_new(struct mem *mem)
 {
     return (struct horizon){.streams = hmap_new(mem), .step = HORIZON_DONE};
@@ -121,7 +123,7 @@ void horizon_on_stream_info(struct horizon *h, uint32_t shard, const struct hori
     if (info->watermark_ms == 0) return;
     if (info->watermark_ms > h->newest_ms) h->newest_ms = info->watermark_ms;
     if (s->step == HORIZON_QUERY_LIMIT) {
-        const bool is_skipped = h->bug_skips_prepared && info->prepared_index != 0;
+        const bool is_skipped = MUTATED(h->bug_skips_prepared) && info->prepared_index != 0;
         if (!is_skipped && info->watermark_ms < h->round_ms) h->round_ms = info->watermark_ms;
         s->limit = info->last_index;
         s->step = HORIZON_HAS_LIMIT;
@@ -132,7 +134,7 @@ void horizon_on_stream_info(struct horizon *h, uint32_t shard, const struct hori
     }
     if (s->step == HORIZON_QUERY_RESOLVED &&
         (info->prepared_index == 0 || info->prepared_index > s->awaited_index ||
-         h->bug_skips_prepared)) {
+         MUTATED(h->bug_skips_prepared))) {
         s->awaited_index = info->last_index;
         s->step = HORIZON_READING;
     }

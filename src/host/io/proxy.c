@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/mutation.h"
 #include "host/loop_state.h"
 #include "host/os/allocation.h"
 #include "host/os/memory.h"
@@ -158,7 +159,7 @@ void io_proxy_close_all(struct io_proxy *p)
 
 static bool can_copy_send(const struct io_proxy *p, const struct proxy_client *c, size_t len)
 {
-    if (UNLIKELY(p->mutant == IO_MUTANT_IGNORE_OUTPUT_LIMIT)) return true;
+    if (MUTATED(p->mutant == IO_MUTANT_IGNORE_OUTPUT_LIMIT)) return true;
     return c->unconfirmed_output + len <= IO_COPY_BYTES &&
            io_queue_pending_bytes(c->thread->requests) < IO_QUEUE_TO_WORKER_BYTES;
 }
@@ -252,7 +253,7 @@ static void deliver_input_to_core(struct io_proxy *p, struct proxy_client *c, st
 static void on_worker_data(struct io_proxy *p, struct proxy_client *c, struct bytes in)
 {
     if (c->is_closed) return;
-    if (c->is_paused && p->mutant != IO_MUTANT_DELIVER_WHILE_PAUSED)
+    if (c->is_paused && !MUTATED(p->mutant == IO_MUTANT_DELIVER_WHILE_PAUSED))
         buf_put(&c->held_input, in.at, in.len);
     else
         deliver_input_to_core(p, c, in);
@@ -263,7 +264,7 @@ static void on_worker_data(struct io_proxy *p, struct proxy_client *c, struct by
  * core's buffers, so it waits until no bytes are borrowed. */
 static bool must_report_close(const struct io_proxy *p, const struct proxy_client *c)
 {
-    const bool is_reading = !c->is_paused || p->mutant == IO_MUTANT_CLOSE_OVERTAKES_INPUT;
+    const bool is_reading = !c->is_paused || MUTATED(p->mutant == IO_MUTANT_CLOSE_OVERTAKES_INPUT);
 
     return !c->is_closed && c->borrowed_bytes == 0 &&
            (!c->has_socket || (c->has_input_ended && is_reading));

@@ -8,6 +8,7 @@
 #include <sys/eventfd.h>
 #include <unistd.h>
 
+#include "base/mutation.h"
 #include "host/net/net.h"
 #include "host/os/allocation.h"
 
@@ -86,7 +87,7 @@ static size_t input_allowance(const struct io_worker *w, const struct worker_cli
     const size_t limit = w->shared_input < w->shared_input_max ? IO_INPUT_MAX_BYTES
                                                                : IO_INPUT_MIN_BYTES;
 
-    if (UNLIKELY(w->mutant == IO_MUTANT_IGNORE_INPUT_LIMIT)) return limit;
+    if (MUTATED(w->mutant == IO_MUTANT_IGNORE_INPUT_LIMIT)) return limit;
     return limit > client->unconfirmed_input ? limit - client->unconfirmed_input : 0;
 }
 
@@ -253,7 +254,8 @@ static void close_after_output(struct io_worker *w, struct host_conn *c)
     const struct worker_client *client = c->owner_state;
 
     if (client != NULL && client->sending != SEND_NONE) flush_and_process_sends(w);
-    if (client != NULL && client->backlog.len > 0 && w->mutant != IO_MUTANT_CLOSE_OVERTAKES_OUTPUT)
+    if (client != NULL && client->backlog.len > 0 &&
+        !MUTATED(w->mutant == IO_MUTANT_CLOSE_OVERTAKES_OUTPUT))
         c->unsent = buf_bytes(&client->backlog);
     conn_close_gracefully(c);
 }
@@ -337,7 +339,7 @@ struct io_wait io_worker_prepare_wait(struct io_worker *w)
     struct io_wait wait = {is_full ? w->control_epoll_fd : w->epoll_fd, 0};
 
     if (w->net.tls.has_runnable_handshakes) return wait;
-    if (!io_queue_arm_wakeup_if_empty(&w->requests) && w->mutant != IO_MUTANT_LOST_WAKEUP)
+    if (!io_queue_arm_wakeup_if_empty(&w->requests) && !MUTATED(w->mutant == IO_MUTANT_LOST_WAKEUP))
         return wait;
     uv_update_time(&w->uv);
     wait.timeout_ms = uv_backend_timeout(&w->uv);

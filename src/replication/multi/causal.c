@@ -3,6 +3,7 @@
  * headers (stamps) of local writes, tracking of the local log, and the output of each
  * event loop iteration. The code calls one server's replica of the shard a site. causal.h
  * defines the other terms. */
+#include "base/mutation.h"
 #include "replication/multi/causal_state.h"
 
 /* ---- creation and destruction ---- */
@@ -229,7 +230,8 @@ static uint64_t choose_writer_id(const struct causal *c)
 {
     if (c->writer != 0) return c->writer;
     if (can_reuse_writer(c)) return c->last_writer;
-    return c->config.bug_new_writer && c->last_writer != 0 ? c->last_writer : c->new_writer;
+    return MUTATED(c->config.bug_new_writer) && c->last_writer != 0 ? c->last_writer
+                                                                    : c->new_writer;
 }
 
 void causal_require_new_writer(struct causal *c)
@@ -249,7 +251,7 @@ void causal_next_stamp(struct causal *c, struct wall_time wall, struct stamp *ou
         .n_changes = 1,
         /* The new write's timestamp must exceed every timestamp that this replica has
          * seen, even if the wall clock is behind (M5 in tests/model/README.md). */
-        .time = wall_us > after || c->config.bug_later_time ? wall_us : after + 1,
+        .time = wall_us > after || MUTATED(c->config.bug_later_time) ? wall_us : after + 1,
         .deps = c->next_deps.at,
         .n_deps = c->next_deps.n,
     };
@@ -263,8 +265,8 @@ void causal_on_logged(struct causal *c, struct log_index index, const struct sta
     const struct dot last = stamp_last_dot(s);
 
     check(index.v > c->last.v);
-    check(version_vector_is_next(&c->vector, s->dot) || c->config.bug_no_holes ||
-          c->config.bug_new_writer);
+    check(version_vector_is_next(&c->vector, s->dot) || MUTATED(c->config.bug_no_holes) ||
+          MUTATED(c->config.bug_new_writer));
     c->last = index;
     c->stamped.n = 0;
     if (s->time > c->max_timestamp) c->max_timestamp = s->time;
@@ -401,7 +403,7 @@ void causal_end_iteration(struct causal *c, struct instant now, struct wall_time
         struct causal_peer *p = &c->peers[i];
         update_lag(&p->outbound_lag, &c->durable_vector, &p->vector, now);
         update_lag(&p->inbound_lag, &p->vector,
-                   c->config.bug_requests_buffered ? &c->vector : &c->scratch, now);
+                   MUTATED(c->config.bug_requests_buffered) ? &c->vector : &c->scratch, now);
         causal_age_update(&p->age, &p->vector, &c->vector, now);
     }
     out->caught_up = causal_finished_catch_up(c);

@@ -25,6 +25,7 @@
  *
  * STATUS messages are not periodic. A site requests one from a peer after connecting, when the peer
  * has been missing an entry for status_interval_ns, or when causal stability needs one. */
+#include "base/mutation.h"
 #include "replication/multi/causal_state.h"
 
 /* While RESEND messages bring no entries, the interval between them doubles, up to this multiple of
@@ -156,7 +157,7 @@ static void on_peer_restart(struct causal *c, struct causal_peer *p, uint64_t in
     p->is_compacted = false;
     p->cursor_state = CAUSAL_CURSOR_AWAITS_STATUS;
     causal_discard_buffered(c, p->id);
-    if (!c->config.bug_same_incarnation) c->candidate.is_set = false;
+    if (!MUTATED(c->config.bug_same_incarnation)) c->candidate.is_set = false;
     for (uint32_t i = 0; i < c->n_peers; i++)
         c->peers[i].must_send_status = true;
 }
@@ -367,7 +368,7 @@ bool causal_receive(struct causal *c, struct server_id from, struct bytes body, 
      * tombstones that have already been removed, and would then bring back deleted keys
      * (M13 in tests/model/README.md). */
     if (p == NULL)
-        return !c->config.bug_removed || kind != CAUSAL_MSG_ENTRIES ||
+        return !MUTATED(c->config.bug_removed) || kind != CAUSAL_MSG_ENTRIES ||
                causal_handle_entries(c, NULL, &in, block, wall);
     p->last_contact = now;
     switch ((enum causal_msg_kind)kind) {

@@ -10,6 +10,7 @@
  * A peer below feature level 4 ignores the window, so its entries may find the buffer full and are
  * then dropped. This replica later notices that they are missing and requests them with a RESEND
  * message. */
+#include "base/mutation.h"
 #include "replication/multi/causal_state.h"
 
 /* Returns true if the entry with header `s` can be delivered: all earlier entries with
@@ -17,8 +18,9 @@
  * tests/model/README.md). */
 static bool is_deliverable(const struct causal *c, const struct stamp *s)
 {
-    if (!c->config.bug_no_holes && !version_vector_is_next(&c->vector, s->dot)) return false;
-    for (uint32_t i = 0; i < s->n_deps && !c->config.bug_causal_order; i++)
+    if (!MUTATED(c->config.bug_no_holes) && !version_vector_is_next(&c->vector, s->dot))
+        return false;
+    for (uint32_t i = 0; i < s->n_deps && !MUTATED(c->config.bug_causal_order); i++)
         if (!version_vector_includes(&c->vector, s->deps[i])) return false;
     return true;
 }

@@ -16,6 +16,7 @@
  * After step 3, no entry can arrive that is older than X or concurrent with V, so the candidate
  * becomes the stable point, c->stable. There is one candidate at a time, and only while a tombstone
  * or expired data is waiting for removal. */
+#include "base/mutation.h"
 #include "replication/multi/causal_state.h"
 
 /* On a new replica, sets the version vector that the replica must reach to count as caught up (M14
@@ -64,12 +65,13 @@ void causal_stability_on_status(struct causal *c, struct causal_peer *p, int64_t
     /* Ignore the status of a peer with another member list when deciding whether
      * tombstones can be removed. That peer may still accept old writes from a removed
      * replica (M13 in tests/model/README.md). */
-    if (p->members_version != c->members_version && !config->bug_same_members) return;
+    if (p->members_version != c->members_version && !MUTATED(config->bug_same_members)) return;
     if (!c->is_ready)
         set_catch_up_target(c);
     else if (p->incarnation_sum == causal_incarnation_sum(c) &&
-             (clock > m->clock || config->bug_stable_skips_clocks) &&
-             (version_vector_covers(&c->scratch, &m->vector) || config->bug_stable_skips_peers))
+             (clock > m->clock || MUTATED(config->bug_stable_skips_clocks)) &&
+             (version_vector_covers(&c->scratch, &m->vector) ||
+              MUTATED(config->bug_stable_skips_peers)))
         p->passed_candidate = true;
 }
 
@@ -126,7 +128,7 @@ bool causal_advance_stable_point(struct causal *c, struct wall_time wall, bool h
     m->is_confirmed = m->is_confirmed || try_confirm_candidate(c);
     if (!m->is_confirmed) return false;
     if (!version_vector_covers(&c->durable_vector, &m->vector) &&
-        !c->config.bug_stable_skips_arrival)
+        !MUTATED(c->config.bug_stable_skips_arrival))
         return false;
     c->stable = (struct stable_point){m->clock / 1000, m->index};
     m->is_set = false;

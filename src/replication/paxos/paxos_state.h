@@ -23,6 +23,7 @@
 #include "base/heap.h"
 #include "base/hmap.h"
 #include "base/minute_counter.h"
+#include "base/mutation.h"
 #include "base/prng.h"
 #include "replication/paxos/paxos.h"
 
@@ -312,7 +313,7 @@ struct paxos {
 /* Returns true unless a test has disabled `rule`. */
 static inline bool paxos_rule_is_on(const struct paxos *p, enum paxos_rule rule)
 {
-    return LIKELY(p->config.disabled_rule != rule);
+    return LIKELY(!MUTATED(p->config.disabled_rule == rule));
 }
 
 /* Returns the set that contains only the member at this position. */

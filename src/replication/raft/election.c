@@ -19,6 +19,7 @@
  * The first rule ends as soon as the connection to the leader breaks, so that a crashed
  * leader is replaced quickly. The second rule does not, because a connection can break
  * while the leader is still alive and serving reads. */
+#include "base/mutation.h"
 #include "replication/raft/raft_state.h"
 #include "replication/raft/timing.h"
 
@@ -41,7 +42,7 @@ bool raft_may_campaign(const struct raft *raft)
 
     if (!raft_trust_may_vote(raft->state.trust)) return false;
     if (raft->is_diverged) return false;
-    if (!raft_has_entry_in_epoch(raft) && !raft->settings.bug_epoch_elects) return false;
+    if (!raft_has_entry_in_epoch(raft) && !MUTATED(raft->settings.bug_epoch_elects)) return false;
     /* A voter may campaign. So may a former voter whose removal from the group is not yet
      * committed, because that replica may be the only one whose log is recent enough to
      * win [THESIS 4.2.2]. */
@@ -155,10 +156,11 @@ static bool candidate_is_up_to_date(const struct raft *raft, const struct raft_m
 {
     const struct term ours = raft_log_term(&raft->log, raft->log.last);
 
-    if (term_epoch(msg->log_term) != term_epoch(msg->term) && !raft->settings.bug_epoch_elects)
+    if (term_epoch(msg->log_term) != term_epoch(msg->term) &&
+        !MUTATED(raft->settings.bug_epoch_elects))
         return false;
-    if (raft->settings.bug_vote_shorter_log) return true;
-    if (raft->settings.bug_vote_bare_index) return msg->index.v >= raft->log.last.v;
+    if (MUTATED(raft->settings.bug_vote_shorter_log)) return true;
+    if (MUTATED(raft->settings.bug_vote_bare_index)) return msg->index.v >= raft->log.last.v;
     if (msg->log_term.v != ours.v) return msg->log_term.v > ours.v;
     return msg->index.v >= raft->log.last.v;
 }
@@ -176,7 +178,7 @@ static void send_vote_reply(struct raft *raft, const struct raft_msg *to, enum r
 
 static bool can_vote(const struct raft *raft)
 {
-    return raft_trust_may_vote(raft->state.trust) || raft->settings.bug_unrepaired_counts;
+    return raft_trust_may_vote(raft->state.trust) || MUTATED(raft->settings.bug_unrepaired_counts);
 }
 
 /* A PreVote only reports whether a real vote would be granted, and changes neither the

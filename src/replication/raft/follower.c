@@ -12,6 +12,7 @@
  * Under ACK async no client waits for followers, so a follower acknowledges the entries
  * of a few milliseconds together. Acknowledging each append would double the number of
  * messages. A leader that needs a prompt reply starts a read round; see raft_expedite_commit(). */
+#include "base/mutation.h"
 #include "replication/raft/raft_state.h"
 
 #include <string.h>
@@ -133,7 +134,7 @@ static bool append_leader_entries(struct raft *raft, struct log_index prev,
         const struct log_index at = {prev.v + 1 + i};
         if (at.v <= raft->log.last.v) {
             if (raft_log_term(&raft->log, at).v == entries[i].term.v) continue;
-            if (raft->settings.bug_no_truncate) continue;
+            if (MUTATED(raft->settings.bug_no_truncate)) continue;
             if (at.v <= raft->commit.v) return false;
             raft_truncate_log(raft, (struct log_index){at.v - 1});
         }
@@ -412,7 +413,7 @@ void raft_follower_send_reply(struct raft *raft)
         raft->ack_sent_at = raft->now;
         raft->ack_sent_index = raft->verified;
         const uint64_t mark = raft_write_seq_for_index(raft, raft->verified);
-        if (raft->settings.bug_ack_before_durable) {
+        if (MUTATED(raft->settings.bug_ack_before_durable)) {
             emit_ack(raft, raft->verified, 0);
         } else {
             if (mark > 0 && ack->is_urgent) emit_ack(raft, raft->durable, 0);

@@ -22,6 +22,7 @@
  * that an idle heartbeat confirms a set of (group, term) pairs, which sender and receiver track
  * independently. A leader that was deposed or restarted is therefore not considered active merely
  * because its server is up. */
+#include "base/mutation.h"
 #include "replication/raft/raft_state.h"
 #include "replication/raft/timing.h"
 
@@ -54,7 +55,7 @@ static void restart_timers_after_idle(struct raft *raft)
 
 void raft_idle_wake(struct raft *raft)
 {
-    if (!raft->is_idle || raft->settings.bug_idle_never_wakes) return;
+    if (!raft->is_idle || MUTATED(raft->settings.bug_idle_never_wakes)) return;
 
     raft->is_idle = false;
     raft->woken = true;

@@ -2,6 +2,7 @@
 /* The entry points of the Raft core: raft_step() dispatches events, and
  * raft_end_iteration() collects the output. This file also tracks the pending disk writes
  * and keeps them consistent with changes to the log. */
+#include "base/mutation.h"
 #include "replication/raft/raft_state.h"
 #include "replication/raft/timing.h"
 
@@ -321,7 +322,7 @@ static bool check_term(struct raft *raft, const struct raft_msg *msg)
                               (msg->kind == RAFT_PREVOTE_REPLY && !(msg->flags & RAFT_REJECT));
 
     if (hypothetical) return true;
-    if (raft->settings.bug_old_epoch_accepted &&
+    if (MUTATED(raft->settings.bug_old_epoch_accepted) &&
         term_epoch(msg->term) < term_epoch(raft->state.term))
         return true;
     if (msg->term.v < raft->state.term.v) {
@@ -408,7 +409,7 @@ static void on_compact(struct raft *raft, struct log_index index, struct log_ind
         const uint64_t needed = peer_compaction_limit(raft, &raft->peers[i]);
         if (needed < upto) upto = needed;
     }
-    if (raft->settings.bug_compact_past_followers) upto = index.v;
+    if (MUTATED(raft->settings.bug_compact_past_followers)) upto = index.v;
     if (upto <= raft->log.base.v) return;
     raft_log_compact(&raft->log, (struct log_index){upto});
     raft_membership_on_compact(raft);
@@ -609,7 +610,7 @@ static void finalize_messages(struct raft *raft)
     const uint64_t state_after = raft->state_write_seq > raft->durable_write_seq
                                      ? raft->state_write_seq
                                      : 0;
-    const bool skips_wait = raft->settings.bug_vote_before_durable;
+    const bool skips_wait = MUTATED(raft->settings.bug_vote_before_durable);
     const enum raft_trust trust = raft->state.trust;
 
     for (uint32_t i = 0; i < raft->n_msgs; i++) {

@@ -17,6 +17,7 @@
  * After the next round, the leader replies with its commit index, which the follower must
  * apply before reading. Request numbers start at a random value, so that a reply to an
  * earlier incarnation of the server matches no pending request. */
+#include "base/mutation.h"
 #include "replication/raft/raft_state.h"
 #include "replication/raft/timing.h"
 
@@ -43,7 +44,8 @@ bool raft_lease_valid(const struct raft *raft, struct instant now)
 {
     if (raft->role != RAFT_LEADER || !raft_has_committed_in_term(raft)) return false;
     if (raft_can_read_without_quorum(raft)) return true;
-    if (!transfer_is_over(raft) && !raft->settings.bug_lease_through_transfer) return false;
+    if (!transfer_is_over(raft) && !MUTATED(raft->settings.bug_lease_through_transfer))
+        return false;
 
     const uint64_t from_ns = raft_quorum_value(raft, RAFT_QUORUM_LEASE);
     return from_ns > 0 &&
@@ -52,7 +54,7 @@ bool raft_lease_valid(const struct raft *raft, struct instant now)
 
 bool raft_may_confirm_reads(const struct raft *raft)
 {
-    if (raft->settings.bug_lease_through_transfer) return raft->role == RAFT_LEADER;
+    if (MUTATED(raft->settings.bug_lease_through_transfer)) return raft->role == RAFT_LEADER;
     return raft->role == RAFT_LEADER && !raft->transfer_ready && !raft_is_removed_voter(raft);
 }
 
@@ -66,7 +68,7 @@ static uint64_t read_at_leader(struct raft *raft, enum raft_read_mode mode)
          * later reads, AppendEntries requests carry the flag RAFT_LEASE from now on. */
         raft->lease_used = true;
     }
-    if (raft->settings.bug_stale_read_round && raft->round > 0) return raft->round;
+    if (MUTATED(raft->settings.bug_stale_read_round) && raft->round > 0) return raft->round;
     raft_idle_wake(raft);
     raft->round_wanted = true;
     if (raft_may_confirm_reads(raft)) raft->read_round = raft->round + 1;

@@ -14,6 +14,7 @@
  * The follower rejects that heartbeat if any earlier append was lost, so the leader
  * detects losses without a timer per message. In PROBE, the heartbeat repeats the
  * probe. */
+#include "base/mutation.h"
 #include "replication/raft/raft_state.h"
 #include "replication/raft/timing.h"
 
@@ -642,7 +643,7 @@ void raft_maybe_commit(struct raft *raft)
     if (upto.v > raft->log.last.v) upto = raft->log.last;
     if (upto.v <= raft->commit.v) return;
     if (raft_log_term(&raft->log, upto).v != raft->state.term.v &&
-        !raft->settings.bug_commit_old_term)
+        !MUTATED(raft->settings.bug_commit_old_term))
         return;
     raft->commit = upto;
     /* A replica with a corrupt log does not know how far it had applied before its restart. It

@@ -2,6 +2,7 @@
 /* Recovery at startup. The caller replays the records of the write-ahead log in the order
  * in which they were written. This file rebuilds the Raft log and state from them and
  * detects data loss. */
+#include "base/mutation.h"
 #include "replication/raft/raft_state.h"
 
 /* A restarted replica does not remember whether it promised a leader not to vote during
@@ -202,7 +203,7 @@ static void detect_reboot(struct raft *raft)
 
     if (state->boot_id != 0 && state->boot_id == raft->settings.boot_id) return;
     if (state->term.v != 0) {
-        if (uses_memory_durability(raft) && !raft->settings.bug_reboot_ignored)
+        if (uses_memory_durability(raft) && !MUTATED(raft->settings.bug_reboot_ignored))
             raft_trust_apply_event(raft, RAFT_TRUST_ON_REBOOT);
         raft->state_dirty = true;
     }
@@ -236,7 +237,8 @@ static void restore_commit_index(struct raft *raft)
     if (raft->state.commit.v > raft->commit.v) raft->commit = raft->state.commit;
     while (at.v > raft->commit.v && raft_log_entry(&raft->log, at)->kind != RAFT_COMMAND)
         at.v--;
-    raft->applied_before_restart = raft->settings.bug_restart_serves_stale ? raft->applied : at;
+    raft->applied_before_restart = MUTATED(raft->settings.bug_restart_serves_stale) ? raft->applied
+                                                                                    : at;
 }
 
 /* Finishes recovery. If this replica is the only voter, every durable entry is committed.

@@ -8,6 +8,7 @@
  * followers count the same duration, and their estimates differ. */
 #pragma once
 
+#include "base/mutation.h"
 #include "replication/raft/raft_state.h"
 
 /* Returns a timeout of at least `base_ns` that allows for `round_trips` round trips to the
@@ -20,7 +21,7 @@ static inline uint64_t raft_voters_timeout_ns(const struct raft *raft, uint64_t 
 
     if (rtts == NULL || round_trips * rtts->max_ns <= base_ns) return base_ns;
     for (uint32_t i = 0; i < raft->n_peers; i++)
-        if (raft->peers[i].voter || raft->settings.bug_learners_slow_elections)
+        if (raft->peers[i].voter || MUTATED(raft->settings.bug_learners_slow_elections))
             ns = rtt_timeout_ns(ns, round_trips, rtt_estimate_ns(rtts, raft->peers[i].id));
     return ns;
 }
@@ -51,6 +52,6 @@ static inline bool raft_peer_recently_active(const struct raft *raft,
  * `rtt_ns`. */
 static inline uint32_t raft_inflight_max(const struct raft *raft, uint64_t rtt_ns)
 {
-    if (raft->settings.bug_inflight_fixed) return raft->settings.inflight_max;
+    if (MUTATED(raft->settings.bug_inflight_fixed)) return raft->settings.inflight_max;
     return (uint32_t)rtt_window(raft->settings.inflight_max, RAFT_APPENDS_PER_SECOND, rtt_ns);
 }

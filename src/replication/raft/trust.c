@@ -4,6 +4,7 @@
  * and of the leader's record for each peer (enum raft_repair_state). */
 #include "replication/raft/trust.h"
 
+#include "base/mutation.h"
 #include "replication/raft/raft_state.h"
 
 enum {
@@ -76,7 +77,7 @@ static void begin_repair(struct raft *raft, struct raft_progress *peer,
                          enum raft_repair_state state)
 {
     peer->repair = state;
-    if (!raft->settings.bug_unrepaired_counts) peer->match.v = 0;
+    if (!MUTATED(raft->settings.bug_unrepaired_counts)) peer->match.v = 0;
     peer->repair_target_index = raft->log.last;
     peer->repair_round = raft->round + 1;
     raft->round_wanted = true;

@@ -2,6 +2,7 @@
 /* Counts the memory of client buffers. See client_memory.h. */
 #include "route/backpressure/client_memory.h"
 
+#include "base/mutation.h"
 #include "route/route.h"
 
 /* The use of one block by pending replies. */
@@ -57,7 +58,7 @@ bool client_memory_reply_fits(struct server *s, const struct client_ctx *c,
     struct client_memory *m = &s->route->memory;
     const uint64_t client_bytes = client_output_bytes(c) + bytes;
 
-    if (client_bytes <= m->share_bytes || s->config.mutant == MUTANT_reply_ignores_limit)
+    if (client_bytes <= m->share_bytes || MUTATED(s->config.mutant == MUTANT_reply_ignores_limit))
         return true;
     const bool is_next = a == c->first_reply;
     const bool has_waited_timeout = s->now.ns >= since.ns + server_request_timeout_ns(s);

@@ -2,6 +2,7 @@
 /* Limits the number of unfinished requests of one client. See pipeline_window.h. */
 #include "route/backpressure/pipeline_window.h"
 
+#include "base/mutation.h"
 #include "route/route.h"
 
 enum {
@@ -13,7 +14,7 @@ enum {
 
 uint64_t pipeline_window_size(const struct server *s)
 {
-    if (s->config.mutant == MUTANT_pipeline_window_fixed) return PIPELINE_WINDOW_MIN;
+    if (MUTATED(s->config.mutant == MUTANT_pipeline_window_fixed)) return PIPELINE_WINDOW_MIN;
     return rtt_window(PIPELINE_WINDOW_MIN, REQUESTS_PER_SECOND, peers_rtt_max_ns(s));
 }
 

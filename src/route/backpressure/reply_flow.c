@@ -2,6 +2,7 @@
 /* Makes commands wait while their replies do not fit. See reply_flow.h. */
 #include "route/backpressure/reply_flow.h"
 
+#include "base/mutation.h"
 #include "route/backpressure/pipeline_window.h"
 #include "route/request/request_state.h"
 #include "route/route.h"
@@ -351,7 +352,7 @@ bool reply_flow_defer_if_run_ended(struct server *s, struct request *r)
 {
     if (r->origin != FROM_PEER || !r->flow.follows) return false;
     const uint64_t key = request_queue_peer_key(r);
-    if (*run_table_entry(s, key) == key || s->config.mutant == MUTANT_deferred_overtaken)
+    if (*run_table_entry(s, key) == key || MUTATED(s->config.mutant == MUTANT_deferred_overtaken))
         return false;
     return_as_deferred(s, r, 0);
     return true;

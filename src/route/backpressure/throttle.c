@@ -3,6 +3,7 @@
  * the terms and the rules T1 to T9. */
 #include "route/backpressure/throttle.h"
 
+#include "base/mutation.h"
 #include "route/route.h"
 #include "shard/memory_use.h"
 
@@ -299,7 +300,7 @@ static uint8_t current_pressure_bits(const struct server *s, bool is_draining)
                         t->uncommitted_bytes > throttle_limit_fraction(s, BURST_DIVISOR));
     const bool full = !throttle_input_can_fit(s, 1, true) ||
                       (!disk_has_space(s) && t->is_over_limit) ||
-                      (holds && s->config.mutant == MUTANT_throttle_refuses);
+                      (holds && MUTATED(s->config.mutant == MUTANT_throttle_refuses));
 
     return (full ? PRESSURE_FULL : 0) | (holds ? PRESSURE_DELAYS_GROWTH : 0) |
            (t->is_over_limit ? PRESSURE_AWAITS_COMMIT : 0) | (is_draining ? PRESSURE_DRAINING : 0) |

@@ -3,6 +3,7 @@
  * "try", "subrequest" and "ticket". */
 #include "route/blocking/blocked.h"
 
+#include "base/mutation.h"
 #include "route/authorize.h"
 #include "route/outage.h"
 #include "route/request/request_eval.h"
@@ -230,7 +231,7 @@ static bool keeps_waiting_after_error(const struct server *s, const struct block
 {
     if (problem == ERROR_NONE || b->client_resumed) return false;
     if (is_uncertain_error(problem))
-        return r->reads_only || s->config.mutant == MUTANT_waiter_pops_again;
+        return r->reads_only || MUTATED(s->config.mutant == MUTANT_waiter_pops_again);
     return b->last_tried->was_queued || b->unblock_reason != UNBLOCK_NONE ||
            problem == ERROR_PREEMPTED ||
            (problem != ERROR_NOQUORUM && !outage_is_ongoing(s, b->last_tried->shard->gs));
@@ -639,7 +640,7 @@ static void on_lease_renewed(struct server *s, struct request *r, const struct f
     for (struct dlist_link *at = shard->subrequests.first; at != NULL; at = at->next) {
         struct blocked_subrequest *sub = CONTAINER_OF(at, struct blocked_subrequest, link);
         const bool is_in_flight = sub->parent->in_flight != NULL && sub->parent->last_tried == sub;
-        if (sub->lease_id != 0 && s->config.mutant == MUTANT_waiter_forgotten) continue;
+        if (sub->lease_id != 0 && MUTATED(s->config.mutant == MUTANT_waiter_forgotten)) continue;
         if ((sub->lease_id != p.lease_id || checks_all) && !is_in_flight)
             wake_subrequest(s, sub, NEXT_TRY_PEEK);
     }

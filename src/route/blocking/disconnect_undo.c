@@ -3,6 +3,7 @@
  * Elements that a blocking pop removed are pushed back. An acquired lock is released,
  * because no other client knows the fencing token. A lock with an OWNER is kept until the
  * TTL expires, because the client may reconnect and claim the lock. */
+#include "base/mutation.h"
 #include "meta/reshard.h"
 #include "route/request/request_state.h"
 
@@ -93,7 +94,7 @@ static void submit_restore_command(void *ctx, const struct bytes *args, uint32_t
 void undo_blocking_pop(struct server *s, struct group_id group, struct pop_source from,
                        struct bytes reply)
 {
-    if (s->config.mutant == MUTANT_waiter_unheard) return;
+    if (MUTATED(s->config.mutant == MUTANT_waiter_unheard)) return;
     blocking_undo_pop(from, reply, s->mem, submit_restore_command,
                       &(struct restore_target){s, group});
 }

@@ -4,6 +4,7 @@
 #include "route/blocking/waiters.h"
 
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "data/collection/blocking.h"
 #include "route/request/request_eval.h"
 
@@ -183,7 +184,7 @@ static uint32_t count_waiters_ahead(const struct shard_waiters *owner,
     const struct waiter_queue *q = hmap_find(&owner->by_demand, hash_demand(owner, d));
     uint32_t rank = 0;
 
-    if (q == NULL || owner->server->config.mutant == MUTANT_waiter_passed) return 0;
+    if (q == NULL || MUTATED(owner->server->config.mutant == MUTANT_waiter_passed)) return 0;
     for (struct dlist_link *at = q->entries.first;
          at != NULL && waiter_of_queue_link(at) != w && rank < NOTIFIED_MAX; at = at->next)
         rank++;
@@ -225,7 +226,7 @@ static void waiter_free(struct server *s, struct waiter *w)
         dlist_remove(&q->entries, &w->entries[i].link);
         if (q->entries.first == NULL)
             waiter_queue_free(s, q);
-        else if (q->demand.consumes && s->config.mutant != MUTANT_waiter_keeps_turn)
+        else if (q->demand.consumes && !MUTATED(s->config.mutant == MUTANT_waiter_keeps_turn))
             mark_key_changed(q->key);
     }
     dlist_remove(&s->route->waiters.notified, &w->notified_link);
@@ -554,7 +555,7 @@ static enum shard_refusal enqueue_stream_reader(struct server *s, struct try_con
 
     const struct blocking_context context = make_blocking_context(s, t->gs, false);
     struct buf ids = buf_new(s->mem);
-    if (s->config.mutant != MUTANT_waiter_unpinned)
+    if (!MUTATED(s->config.mutant == MUTANT_waiter_unpinned))
         blocking_resolve_last_ids(&context, &t->parsed, t->args, &ids);
     refusal = enqueue_waiter(s, t, false);
     forward_encode(out,

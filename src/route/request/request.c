@@ -2,6 +2,7 @@
 /* Decides where a request goes: the request is evaluated on this server, is forwarded to
  * the leader, or waits. request.h defines the terms, and request_queue.h describes the
  * ordering rules. */
+#include "base/mutation.h"
 #include "base/text.h"
 #include "context/keyspace_stats.h"
 #include "context/out_of_space.h"
@@ -331,7 +332,7 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
     case REPLY_WITHHELD: *refusal = SHARD_BUSY; return false;
     case REPLY_DEFERRED: return true;
     }
-    if (r->origin == FROM_PEER && s->config.mutant != MUTANT_site_reply_uncovered)
+    if (r->origin == FROM_PEER && !MUTATED(s->config.mutant == MUTANT_site_reply_uncovered))
         shard_cover_reply_position(gs->shard, &r->position, s->wal_errno != 0, &condition);
     if (r->was_throttled) gs->route->throttle.stalled_since.ns = 0;
     group_state_mark_dirty(s, gs);
@@ -429,7 +430,7 @@ void request_try_next_replica(struct server *s, struct group_state *gs, struct s
     const uint32_t rounds = gs->route->n_replicas_tried / shard->n_voters;
     /* The mutant, a deliberate bug that tests the simulator's checkers, lets the backoff
      * grow too long. */
-    const uint32_t doublings_max = s->config.mutant == MUTANT_asked_ever_less
+    const uint32_t doublings_max = MUTATED(s->config.mutant == MUTANT_asked_ever_less)
                                        ? 14
                                        : BACKOFF_DOUBLINGS_MAX;
     gs->route->backoff_until.ns = s->now.ns +
@@ -579,7 +580,7 @@ bool request_reads_expired_key(struct server *s, struct group_state *gs, const s
     struct forward f;
     struct decoded_request d;
     struct wall_time first_expiry;
-    if (s->config.mutant == MUTANT_follower_expires) return false;
+    if (MUTATED(s->config.mutant == MUTANT_follower_expires)) return false;
     if (!store_next_expiry_time(shard_store(gs->shard), &first_expiry)) return false;
     if (first_expiry.ms >= s->wall.ms || !forward_decode(buf_bytes(&r->body), &f)) return false;
     bool reads_expired = false;
@@ -658,7 +659,7 @@ bool request_read_local_replica(struct server *s, struct group_state *gs, struct
  * is the monotonic clock, so that a change of the wall clock has no effect. */
 static struct instant lag_clock_now(const struct server *s)
 {
-    if (s->config.mutant != MUTANT_lag_by_wall) return s->now;
+    if (!MUTATED(s->config.mutant == MUTANT_lag_by_wall)) return s->now;
     /* The mutant, a deliberate bug that tests the simulator's checkers, uses the
      * wall-clock time that has elapsed since startup. */
     const int64_t elapsed_ms = clock_sync_local_wall_ms(s) - s->started_wall.ms;
@@ -697,7 +698,7 @@ static bool try_follower_read(struct server *s, struct group_state *gs, struct r
     /* A follower that cannot log its term sends no message, and stops receiving entries. */
     if (UNLIKELY(s->route->disks.own > DISK_FULL) && shard_leader(gs->shard).v != 0) return false;
     struct client_ctx *c = request_client_ctx(r);
-    if (c != NULL && c->tracker != NULL && s->config.mutant != MUTANT_tracking_follower)
+    if (c != NULL && c->tracker != NULL && !MUTATED(s->config.mutant == MUTANT_tracking_follower))
         /* A client with CLIENT TRACKING reads at the leader, because a follower could
          * return the old value after the invalidation was sent (TR1 in
          * pubsub/tracking.h). */
@@ -705,7 +706,7 @@ static bool try_follower_read(struct server *s, struct group_state *gs, struct r
     if (r->read == READ_ANY) {
         /* The replica is within a large entry. The read goes to the leader, or waits
          * until the entry is applied. */
-        if (shard_has_partial_entry(gs->shard) && s->config.mutant != MUTANT_partial_read)
+        if (shard_has_partial_entry(gs->shard) && !MUTATED(s->config.mutant == MUTANT_partial_read))
             return false;
         if (request_queue_has_earlier(find_queue_for_request(r), r)) return false;
         if (c != NULL && has_awaiting_reply(c, gs)) return false;

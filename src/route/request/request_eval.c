@@ -2,6 +2,7 @@
 /* Decodes requests and evaluates them at the local leader. See request_eval.h. */
 #include "route/request/request_eval.h"
 
+#include "base/mutation.h"
 #include "meta/record.h"
 #include "meta/reshard.h"
 #include "route/authorize.h"
@@ -172,7 +173,7 @@ static const struct caller_permissions *caller_of_request(struct server *s,
                                                           const struct request *r)
 {
     if (LIKELY(d->caller.len == 0)) return NULL;
-    if (s->config.mutant == MUTANT_caller_dropped && r->origin == FROM_PEER) return NULL;
+    if (MUTATED(s->config.mutant == MUTANT_caller_dropped) && r->origin == FROM_PEER) return NULL;
     return caller_decode_permissions(s, request_client_ctx(r), d->caller);
 }
 

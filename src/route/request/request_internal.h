@@ -3,6 +3,7 @@
  * request_retry.c use. request.h defines the terms. */
 #pragma once
 
+#include "base/mutation.h"
 #include "route/request/request_state.h"
 
 /* Returns the path (server, term and connection) to record for a request that is executed
@@ -13,7 +14,8 @@
 static inline struct request_path request_local_path(const struct server *s,
                                                      const struct group_state *gs, bool reads_only)
 {
-    const bool is_paxos_read = (reads_only || s->config.mutant == MUTANT_paxos_write_passes_read) &&
+    const bool is_paxos_read = (reads_only ||
+                                MUTATED(s->config.mutant == MUTANT_paxos_write_passes_read)) &&
                                shard_is_acceptor(gs->shard);
 
     return (struct request_path){

@@ -4,6 +4,7 @@
 #include "route/request/request_queue.h"
 
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "route/paxos_prefetch.h"
 #include "route/request/request_state.h"
 #include "route/reshard/reroute.h"
@@ -198,7 +199,7 @@ static struct request_queue *ensure_enqueued(struct server *s, struct request *r
 
 void request_queue_mark_waiting(struct server *s, struct request *r)
 {
-    if (s->config.mutant == MUTANT_returned_goes_last && r->queue != NULL) {
+    if (MUTATED(s->config.mutant == MUTANT_returned_goes_last) && r->queue != NULL) {
         request_queue_remove(s, r);
         r->serial = ++s->route->next_serial;
     }
@@ -266,7 +267,7 @@ bool request_queue_may_send(const struct request_queue *queue, const struct requ
     if (queue->n_exclusive > 0) return false;
     if (queue->n_in_flight == 0) return true;
     if (queue->client_ctx != NULL &&
-        queue->client_ctx->server->config.mutant == MUTANT_beside_any_way)
+        MUTATED(queue->client_ctx->server->config.mutant == MUTANT_beside_any_way))
         return true;
     /* Requests may be pipelined only to a known leader term. Without a term, the target
      * could refuse an earlier request, become the leader, and then accept this request
@@ -291,7 +292,7 @@ bool request_queue_peer_must_wait(const struct server *s, const struct request *
     const struct request_queue *queue = hmap_find(&s->route->peer_request_queues,
                                                   request_queue_peer_key(r));
 
-    if (queue == NULL || s->config.mutant == MUTANT_passes_at_leader) return false;
+    if (queue == NULL || MUTATED(s->config.mutant == MUTANT_passes_at_leader)) return false;
     return queue->first_waiting != NULL ||
            (queue->n_in_flight > 0 && queue->path.conn.v == PAXOS_READ_CONN_ID);
 }
@@ -435,8 +436,8 @@ static void drain_wait_lists(struct server *s, struct group_state *gs,
 void wait_lists_retry_all(struct server *s, struct group_state *gs)
 {
     drain_wait_lists(s, gs,
-                     s->config.mutant == MUTANT_lock_wait_fails ? fail_resource_wait
-                                                                : retry_resource_wait);
+                     MUTATED(s->config.mutant == MUTANT_lock_wait_fails) ? fail_resource_wait
+                                                                         : retry_resource_wait);
 }
 
 void wait_lists_fail_all(struct server *s, struct group_state *gs)

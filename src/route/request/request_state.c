@@ -3,6 +3,7 @@
  * request_state.h. */
 #include "route/request/request_state.h"
 
+#include "base/mutation.h"
 #include "route/fetch_wait.h"
 #include "route/outage.h"
 #include "route/paxos_prefetch.h"
@@ -505,7 +506,7 @@ void requests_on_conn_lost(struct server *s, struct conn_id conn)
         /* A write on the lost connection may have been applied. The client's earlier
          * reads must then not be sent again, because they could see that later write (L3
          * in request_queue.h). */
-        if (!r->reads_only && s->config.mutant != MUTANT_read_after_lost_write)
+        if (!r->reads_only && !MUTATED(s->config.mutant == MUTANT_read_after_lost_write))
             request_queue_mark_executed(r);
         heap_remove(&s->route->timers, &r->timer);
         heap_set(&lost, &r->timer, r->serial);

@@ -2,6 +2,7 @@
 /* Moves waiting requests to their new shards. reroute.h has the rules M1 to M4. */
 #include "route/reshard/reroute.h"
 
+#include "base/mutation.h"
 #include "base/text.h"
 #include "meta/reshard.h"
 #include "route/request/request_state.h"
@@ -105,7 +106,8 @@ static void move_to_new_queue(struct server *s, struct request *r, struct group_
                               struct hmap *orphans)
 {
     retarget_request(s, r, group);
-    if (s->config.mutant == MUTANT_reshard_reroutes_unordered) r->serial = UINT64_MAX - r->serial;
+    if (MUTATED(s->config.mutant == MUTANT_reshard_reroutes_unordered))
+        r->serial = UINT64_MAX - r->serial;
     struct request_queue *queue = orphans != NULL ? hmap_find(orphans, group.v) : NULL;
     if (queue != NULL) request_queue_insert(queue, r);
     request_enter_state(s, r, REQUEST_WAITING);

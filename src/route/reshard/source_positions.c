@@ -2,6 +2,7 @@
 /* Confirms a client's positions in the sources of a resharding. See source_positions.h. */
 #include "route/reshard/source_positions.h"
 
+#include "base/mutation.h"
 #include "meta/reshard.h"
 #include "route/request/request_state.h"
 #include "shard/reshard/reshard.h"
@@ -104,7 +105,8 @@ static bool awaits_newer_metadata(const struct server *s, struct client_ctx *c)
 {
     const struct meta *m = &s->meta;
 
-    if (!c->has_unknown_shards || s->config.mutant == MUTANT_reshard_ignores_position) return false;
+    if (!c->has_unknown_shards || MUTATED(s->config.mutant == MUTANT_reshard_ignores_position))
+        return false;
     for (uint32_t i = 0; i < c->n_positions; i++) {
         const struct group_id group = c->positions[i].group;
         if (group.v >= m->cluster.next_group_id ||

@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/hash.h"
+#include "base/mutation.h"
 
 enum {
     VARINT_BYTES_MAX = 10,
@@ -190,8 +191,8 @@ static void move_range_to_literal(struct range_encoder *e)
  * ranges are skipped only before a copy, so an unrelated receiver scans only once. */
 static void compare_range(struct range_encoder *e, struct buf *out)
 {
-    const bool is_same = e->range.len > 0 && !e->bug_resent &&
-                         (range_hash(&e->range, e->seed) == e->hash || e->bug_same);
+    const bool is_same = e->range.len > 0 && !MUTATED(e->bug_resent) &&
+                         (range_hash(&e->range, e->seed) == e->hash || MUTATED(e->bug_same));
 
     e->state = RANGE_AWAITED;
     e->scan.work++;

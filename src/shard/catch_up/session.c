@@ -2,6 +2,7 @@
 /* One end of a catch-up. See session.h. */
 #include "shard/catch_up/session.h"
 
+#include "base/mutation.h"
 #include "base/rtt.h"
 #include "meta/meta.h"
 #include "shard/catch_up/duplex.h"
@@ -91,8 +92,8 @@ struct catch_up *catch_up_new(struct shard *s, const struct catch_up_config *con
     duplex_consume(&c->duplex, 0, window_bytes(c));
     c->encoder = range_encoder_new(mem, config->records, config->seed);
     c->encoder.n_to_omit = config->n_to_omit;
-    c->encoder.bug_same = s->config.bug_range_same;
-    c->encoder.bug_resent = s->config.bug_range_resent;
+    c->encoder.bug_same = MUTATED(s->config.bug_range_same);
+    c->encoder.bug_resent = MUTATED(s->config.bug_range_resent);
     c->summarizer = range_summarizer_new(mem, config->old[0], range_bytes, config->seed);
     c->decoder = range_decoder_new(mem, config->old[1], range_bytes, config->seed,
                                    config->record_bytes_max);

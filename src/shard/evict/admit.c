@@ -2,6 +2,7 @@
 /* Decides whether a write may add data to a shard that has a limit (admit.h). */
 #include "shard/evict/admit.h"
 
+#include "base/mutation.h"
 #include "shard/evict/evict.h"
 #include "shard/evict/limit.h"
 
@@ -30,7 +31,7 @@ enum shard_refusal admit_check_growth(const struct shard *s)
     if (ev->budget.is_full && s->evict_options.policy == EVICT_NONE) return SHARD_OVER_LIMIT;
     if (ev->exhausted_index.v == raft_last_index(s->raft).v && !s->is_entry_open)
         return SHARD_OVER_LIMIT;
-    return s->config.evict_bugs.never_waits ? SHARD_ACCEPTED : SHARD_EVICTING;
+    return MUTATED(s->config.evict_bugs.never_waits) ? SHARD_ACCEPTED : SHARD_EVICTING;
 }
 
 /* Returns whether an argument is so large that its key would displace all other keys, and

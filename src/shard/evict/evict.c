@@ -3,6 +3,7 @@
  * existing data, sweeps the pages of deleted collections, or evicts keys. */
 #include "shard/evict/evict.h"
 
+#include "base/mutation.h"
 #include "shard/evict/admit.h"
 #include "shard/evict/limit.h"
 #include "shard/evict/size.h"
@@ -46,7 +47,8 @@ static uint64_t excess_bytes(const struct shard *s)
 {
     const struct eviction *ev = s->eviction;
     const uint64_t limit = shard_data_limit(s);
-    const uint64_t bytes = ev->size.bytes + (ev->bug_index.v > s->applied.v ? ev->bug_bytes : 0);
+    const uint64_t bytes = ev->size.bytes +
+                           (MUTATED(ev->hidden_index.v > s->applied.v) ? ev->hidden_bytes : 0);
 
     return limit > 0 && bytes > limit ? bytes - limit : 0;
 }
@@ -55,7 +57,7 @@ static bool has_dead_pages(struct shard *s)
 {
     struct bytes key;
 
-    return !s->config.evict_bugs.ignores_dead && store_find_deleted_tree(s->store, &key);
+    return !MUTATED(s->config.evict_bugs.ignores_dead) && store_find_deleted_tree(s->store, &key);
 }
 
 static struct effect make_eviction_effect(const struct victim *v)
@@ -73,19 +75,20 @@ static void evict_key(struct shard *s, const struct victim *v)
     const struct effect e = make_eviction_effect(v);
     const struct evict_bugs *bugs = &s->config.evict_bugs;
     struct eviction *ev = s->eviction;
-    const bool bug_untracked = bugs->untracked && notifications_is_tracking(s);
+    const bool bug_untracked = MUTATED(bugs->untracked) && notifications_is_tracking(s);
 
     if (bug_untracked) s->config.notifications->is_tracking = false;
-    if (bugs->unlogged) {
+    if (MUTATED(bugs->unlogged)) {
         store_stage(s->store, s->next_index, &e);
         size_item_log(s, false);
     } else {
         s->view.emit(s, &e);
     }
     if (bug_untracked) s->config.notifications->is_tracking = true;
-    if (bugs->ignores_staged) {
-        ev->bug_bytes = (ev->bug_index.v > s->applied.v ? ev->bug_bytes : 0) + v->bytes;
-        ev->bug_index = s->next_index;
+    if (MUTATED(bugs->ignores_staged)) {
+        ev->hidden_bytes = (MUTATED(ev->hidden_index.v > s->applied.v) ? ev->hidden_bytes : 0) +
+                           v->bytes;
+        ev->hidden_index = s->next_index;
     }
     if (s->config.counts != NULL) s->config.counts->evicted++;
 }
@@ -211,7 +214,7 @@ static bool is_size_ready(const struct shard *s)
 
 void evict_step(struct shard *s, const struct wal *wal, struct shard_out *out)
 {
-    if (s->config.evict_bugs.on_follower && s->leader_term.v == 0) evict_on_follower(s);
+    if (MUTATED(s->config.evict_bugs.on_follower) && s->leader_term.v == 0) evict_on_follower(s);
     if (!s->is_ready) return;
     evaluation_flush_shared_entry(s);
     const bool writes_wait = admit_check_growth(s) == SHARD_EVICTING;

@@ -34,9 +34,9 @@ struct eviction {
     struct log_index exhausted_index;
     struct instant writes_wait_since; /* See shard_evicting_since(). */
     /* For the deliberate bug evict_bugs.ignores_staged: the bytes that were evicted up to
-     * the uncommitted entry `bug_index`. */
-    uint64_t bug_bytes;
-    struct log_index bug_index;
+     * the uncommitted entry `hidden_index`. */
+    uint64_t hidden_bytes;
+    struct log_index hidden_index;
 };
 
 /* Loads the data size from the store. Call this when the replica has become a ready

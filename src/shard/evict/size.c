@@ -2,6 +2,7 @@
 /* Reads and writes the size item (size.h). */
 #include "shard/evict/size.h"
 
+#include "base/mutation.h"
 #include "shard/corruption.h"
 #include "shard/evict/evict.h"
 #include "shard/evict/limit.h"
@@ -87,6 +88,7 @@ bool size_item_add_entry_changes(struct shard *s)
     struct data_size *size = &s->eviction->size;
     const struct data_size before = *size;
 
-    data_size_add_entry(s->store, s->next_index, size, s->config.evict_bugs.pages_uncounted);
+    data_size_add_entry(s->store, s->next_index, size,
+                        MUTATED(s->config.evict_bugs.pages_uncounted));
     return size->bytes != before.bytes || size->counted_upto != before.counted_upto;
 }

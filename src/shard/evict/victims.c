@@ -4,6 +4,7 @@
 
 #include <string.h>
 
+#include "base/mutation.h"
 #include "shard/evict/history.h"
 #include "shard/reshard/hooks.h"
 #include "shard/shard_internal.h"
@@ -45,12 +46,12 @@ void victims_free(struct victims *v)
 
 static bool needs_ttl(const struct shard *s)
 {
-    return evict_is_volatile(s->evict_options.policy) && !s->config.evict_bugs.without_ttl;
+    return evict_is_volatile(s->evict_options.policy) && !MUTATED(s->config.evict_bugs.without_ttl);
 }
 
 static bool is_locked(const struct shard *s, struct bytes key)
 {
-    return txn_is_key_locked(s, key) && !s->config.evict_bugs.claimed;
+    return txn_is_key_locked(s, key) && !MUTATED(s->config.evict_bugs.claimed);
 }
 
 static bool uses_history(const struct shard *s)

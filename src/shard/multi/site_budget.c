@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The queue of sites that wait for time or memory, and the size of the windows. See
  * site_budget.h. */
+#include "base/mutation.h"
 #include "shard/corruption.h"
 #include "shard/multi/site.h"
 
@@ -35,7 +36,7 @@ bool site_budget_allows_step(const struct shard *s)
 {
     const struct site_budget *b = s->config.budget;
 
-    if (s->config.site_bugs.unbudgeted) return true;
+    if (MUTATED(s->config.site_bugs.unbudgeted)) return true;
     return b->replication_units < b->work_max && (b->running == s || b->first == NULL);
 }
 

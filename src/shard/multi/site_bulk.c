@@ -17,6 +17,7 @@
  *    local entry        varint cells, then bulk_write_encode() for a step of that write's scan
  *    local entry        varint cells, then i64 stable time for a step of the pass; the
  *                       type is 0 */
+#include "base/mutation.h"
 #include "data/multi/crdt_bulk.h"
 #include "shard/multi/site.h"
 
@@ -86,7 +87,7 @@ void site_bulk_apply(struct shard *s, struct store_crdt_collection *sb, const st
     struct bulk_write w = bulk_write_new(mem_temporary(s->config.mem));
 
     check(site_bulk_decode(e, &w));
-    crdt_bulk_apply(&sb->crdt, bulk_effect_type(e), &w, s->config.site_bugs.bulk_unscanned,
+    crdt_bulk_apply(&sb->crdt, bulk_effect_type(e), &w, MUTATED(s->config.site_bugs.bulk_unscanned),
                     site_cell_format(s));
     bulk_write_free(&w);
 }
@@ -215,7 +216,7 @@ static bool needs_scan(struct shard *s, const struct effect *e, uint64_t *budget
     struct item item;
     bool needs = false;
 
-    if (s->config.site_bugs.bulk_unscanned) return false;
+    if (MUTATED(s->config.site_bugs.bulk_unscanned)) return false;
     if (!store_find(s->store, e->key, &item) || !meta_is_crdt_collection(item.meta)) return false;
     check(site_bulk_decode(e, &w));
     store_crdt_collection_open_item(&sb, s->store, &item);
@@ -300,7 +301,8 @@ static void replicate_counter_resets(struct shard *s, struct bytes key)
 
         site->seen.len = 0;
         buf_put_u8(&site->seen, (uint8_t)name.type | SITE_META_ONLY_SEEN);
-        if (!s->config.site_bugs.bulk_unreset) cell_list_partial_resets(&site->seen, c, &w);
+        if (!MUTATED(s->config.site_bugs.bulk_unreset))
+            cell_list_partial_resets(&site->seen, c, &w);
         site->n_changes++;
         shard_append_effect(s, &(struct effect){.kind = EFFECT_REMOVE,
                                                 .key = key,

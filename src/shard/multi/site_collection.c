@@ -16,6 +16,7 @@
  * report conflicts. A large collection gets one bulk write instead. An expired collection is
  * removed in the same ways. Under last-writer-wins, DEL also leaves a timestamped tombstone, which
  * later removes the older elements that the DEL had not seen (site_tombstones.c). */
+#include "base/mutation.h"
 #include "data/eval.h"
 #include "shard/multi/site.h"
 
@@ -113,8 +114,8 @@ void site_collection_merge_effect(struct shard *s, struct log_index index, const
     }
     struct cell *c = site_collection_load_cell(s->site, &sb.crdt, name);
     const uint32_t resets = cell_count_partial_resets(c);
-    if (s->config.site_bugs.removes_unseen && e->kind == EFFECT_REMOVE) c->reg.n = 0;
-    if (s->config.site_bugs.sweeps_by_time) w.removes_only_seen = false;
+    if (MUTATED(s->config.site_bugs.removes_unseen) && e->kind == EFFECT_REMOVE) c->reg.n = 0;
+    if (MUTATED(s->config.site_bugs.sweeps_by_time)) w.removes_only_seen = false;
     /* The write cannot fail, because site_collection_effect_is_valid() validated it on arrival. */
     check(cell_apply_write(c, &w, &clash));
     const struct site_named_cell at = {e->key, name, c};
@@ -157,7 +158,8 @@ static void write_cell_versions(struct shard *s, struct store_crdt_collection *s
     check(cell_apply_write(c, &w, NULL));
     site_remember_delete(s, &(struct site_named_cell){sb->key, name, c}, &w,
                          site->intent.returns_removed);
-    if (s->config.site_bugs.drops_tombstones_early && name.field.len > 0) cell_remove_garbage(c, 0);
+    if (MUTATED(s->config.site_bugs.drops_tombstones_early) && name.field.len > 0)
+        cell_remove_garbage(c, 0);
     crdt_collection_put_cell(&sb->crdt, name, c, causal_writers(site->causal));
     shard_append_effect(s, &e);
 }

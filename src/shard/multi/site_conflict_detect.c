@@ -13,6 +13,7 @@
 #include <inttypes.h>
 
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "data/multi/merged.h"
 #include "data/number.h"
 #include "shard/multi/site.h"
@@ -94,7 +95,7 @@ static struct site_delete *find_delete(const struct shard *s, const struct site_
 static void record_conflict(struct shard *s, const struct site_named_cell *at,
                             struct value_version lost)
 {
-    if (!(lost.is_tombstone && s->config.site_bugs.hides_deletes))
+    if (!(lost.is_tombstone && MUTATED(s->config.site_bugs.hides_deletes)))
         site_record_conflict(s, at->key, at->name, &at->cell->reg, &lost);
 }
 

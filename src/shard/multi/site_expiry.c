@@ -18,6 +18,7 @@
  * decide differently, and several sites may safely restore the same element.
  *
  * A large collection is hidden by one bulk write (site_bulk.c), and restored in steps. */
+#include "base/mutation.h"
 #include "shard/multi/site.h"
 
 enum {
@@ -36,7 +37,7 @@ static bool head_covers_element(const struct shard *s, const struct value_versio
     const struct crdt_collection_head h = crdt_collection_decode_head(head);
 
     return h.created_us / 1000 <= x->expires_at_ms && h.expires_at_ms >= x->hidden_at_ms &&
-           !s->config.site_bugs.never_restores;
+           !MUTATED(s->config.site_bugs.never_restores);
 }
 
 static const struct reg *load_head(struct shard *s, struct crdt_collection *b, enum item_type type)

@@ -5,6 +5,7 @@
  * A snapshot needs no checkpoint in this mode, because no effect moves data between keys
  * without naming the data. Each entry of a snapshot first reports the new log entries, and
  * then scans further keys. A long snapshot therefore retains no log. */
+#include "base/mutation.h"
 #include "shard/multi/site_feed_keys.h"
 #include "shard/position.h"
 #include "store/corruption.h"
@@ -131,7 +132,7 @@ static enum site_feed_result report_log_entry(struct site_feed_builder *b)
     if (meta.len > 0) check(stamp_decode(meta, &s->site->stamp_deltas, &stamp));
     if (meta.len > 0 && !version_vector_includes(&c->done, stamp.dot)) {
         if (!version_vector_is_next(&c->done, stamp.dot)) return SITE_FEED_TRIMMED;
-        if (s->config.site_bugs.feed_skips && next->v > s->applied.v)
+        if (MUTATED(s->config.site_bugs.feed_skips) && next->v > s->applied.v)
             version_vector_advance(&c->done, stamp_last_dot(&stamp));
         else if (!report_effects(b, entry.payload, &stamp))
             return SITE_FEED_MALFORMED;

@@ -7,6 +7,7 @@
  * way, whichever level that replica currently knows. */
 #include <math.h>
 
+#include "base/mutation.h"
 #include "crdt/edits.h"
 #include "meta/meta.h"
 #include "shard/multi/site.h"
@@ -82,7 +83,8 @@ void site_set_write_options(struct shard *s, const struct cell *c, enum item_typ
     const int64_t settled_ms = causal_stable_point(s->site->causal).time_ms -
                                s->config.clock_skew_ms;
     w->retain_expired_from_ms = settled_ms > 0 ? settled_ms : 1;
-    if (s->config.site_bugs.drops_expired_increments) w->retain_expired_from_ms = INT64_MAX;
+    if (MUTATED(s->config.site_bugs.drops_expired_increments))
+        w->retain_expired_from_ms = INT64_MAX;
 }
 
 /* Returns whether `v` is an integer small enough that sums of a few such values are exact

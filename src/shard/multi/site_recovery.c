@@ -2,6 +2,7 @@
 /* Recovers a MODE multi replica whose write-ahead log is corrupt. See site_recovery.h. */
 #include "shard/multi/site_recovery.h"
 
+#include "base/mutation.h"
 #include "base/rtt.h"
 #include "crdt/array_insert.h"
 #include "shard/corruption.h"
@@ -180,7 +181,8 @@ void site_recovery_on_iteration(struct shard *s, struct shard_out *out)
     site_recovery_before_job(s, out);
     if (!s->is_ready) return;
     if (site_all_peers_have_reported(s)) report_orphans(s, out);
-    if (s->site->n_ids == 1 || s->config.site_bugs.ignores_lost_log || has_caught_up(s, r, out)) {
+    if (s->site->n_ids == 1 || MUTATED(s->config.site_bugs.ignores_lost_log) ||
+        has_caught_up(s, r, out)) {
         report_orphans(s, out);
         r->has_ended = true;
         /* After a checkpoint, a restart no longer finds the gap and the orphans. */

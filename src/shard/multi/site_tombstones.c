@@ -13,6 +13,7 @@
  *
  * Removing those elements when the DEL arrives would need a search of the whole collection within
  * one event loop iteration. */
+#include "base/mutation.h"
 #include "shard/multi/site.h"
 
 enum { CLEANUP_CELLS_PER_ENTRY = 16 };
@@ -180,7 +181,7 @@ bool site_collection_clean_up(struct shard *s, struct bytes key, struct stable_p
     }
     const bool any = next_stable_cleanup(&sb.crdt, settled, &scratch, &due);
     const bool searched = any && due.name.type == ITEM_TOMBSTONE &&
-                          !s->config.site_bugs.del_keeps_unseen &&
+                          !MUTATED(s->config.site_bugs.del_keeps_unseen) &&
                           remove_elements_older_than_del(s, &sb, &scratch);
     if (any && cell_name_is_head(due.name))
         remove_expired_collection(s, &sb, due.name.type);

@@ -3,6 +3,7 @@
  * site_transfer.h. */
 #include "shard/multi/site_transfer.h"
 
+#include "base/mutation.h"
 #include "base/rtt.h"
 #include "shard/corruption.h"
 #include "shard/rtt.h"
@@ -397,7 +398,7 @@ static void replay_log_into_merged_store(struct shard *s, struct site_receiver *
             break;
         }
         site_budget_spend(s, 1);
-        if (e.kind == RAFT_COMMAND && !s->config.site_bugs.skips_replay)
+        if (e.kind == RAFT_COMMAND && !MUTATED(s->config.site_bugs.skips_replay))
             site_budget_spend(s, site_replay_for_transfer(s, &e, &t->replayed_bytes,
                                                           end - s->config.budget->total_units));
         if (t->replayed_bytes > 0) break;

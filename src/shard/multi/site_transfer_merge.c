@@ -2,6 +2,7 @@
 /* Merges the sender's and the receiver's checkpoints into the new store of a state
  * transfer. See site_transfer.h. */
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "shard/multi/site_transfer.h"
 
 /* Merging a cell searches two stores and writes to one, and so costs this many units of
@@ -143,7 +144,7 @@ void site_merge_local_cells(struct shard *s, struct site_receiver *t)
             return;
         }
         site_budget_spend(s, cell_merge_units(our.bytes));
-        if (s->config.site_bugs.own_elements_lost && our.name.field.len > 0) continue;
+        if (MUTATED(s->config.site_bugs.own_elements_lost) && our.name.field.len > 0) continue;
         apply_pending_bulk_writes(s, t, &our);
         if (!store_read_cell(t->merged_store, our.key, our.name, &t->scratch, &there))
             check(merge_cell(s, t, &our, (struct encoded_cell){0}));

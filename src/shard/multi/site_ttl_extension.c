@@ -13,6 +13,7 @@
  * version before the rewrite arrives. The change then inherits the old TTL too. So a
  * rewrite carries the time of the original extension, and its receivers treat the rewrite
  * as that extension. Only versions with the old TTL are rewritten, so the chain ends. */
+#include "base/mutation.h"
 #include "data/multi/merged.h"
 #include "shard/multi/site.h"
 
@@ -70,8 +71,8 @@ bool site_queue_ttl_extension(struct shard *s, const struct site_named_cell *at,
     size_t n;
     struct site_ttl_extension *all = queued_extensions(s->site, &n);
 
-    if (s->config.site_bugs.never_extends) return false;
-    if (s->config.site_bugs.extends_once && is_rewrite) return false;
+    if (MUTATED(s->config.site_bugs.never_extends)) return false;
+    if (MUTATED(s->config.site_bugs.extends_once) && is_rewrite) return false;
     /* If an extension for this key is already queued, and had not expired when the new
      * extension was written, only update the queued expiry time. */
     for (size_t i = 0; i < n; i++) {

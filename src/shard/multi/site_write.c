@@ -2,6 +2,7 @@
 /* Builds and applies the log entries of a site (one server's replica of a MODE multi
  * shard). This file handles local writes, entries from other sites, and log replay.
  * site.h defines the terms. */
+#include "base/mutation.h"
 #include "shard/corruption.h"
 #include "shard/multi/site.h"
 
@@ -73,7 +74,7 @@ bool site_memtable_is_ahead_of_wal(const struct shard *s)
 bool site_can_freeze_memtable(struct shard *s)
 {
     s->site->memtable_is_paused = site_memtable_is_ahead_of_wal(s) &&
-                                  !s->config.site_bugs.checkpoints_unsynced;
+                                  !MUTATED(s->config.site_bugs.checkpoints_unsynced);
     return !s->site->memtable_is_paused;
 }
 
@@ -117,7 +118,7 @@ struct cell_write site_prepare_local_write(struct shard *s, const struct cell *c
     const struct version_context context = {named.dots, named.n};
     const size_t from = site->seen.len;
     cell_prepare_write(&site->seen, c, &w, increment, e->has_context ? &context : NULL, now_ms);
-    if (s->config.site_bugs.omits_replaced_versions && !site_is_collection_effect(e) &&
+    if (MUTATED(s->config.site_bugs.omits_replaced_versions) && !site_is_collection_effect(e) &&
         (e->kind == EFFECT_PUT || e->kind == EFFECT_DELETE))
         site->seen.len = 0;
     /* Replicate the increment, not the total, because each replica computes its own
@@ -271,12 +272,12 @@ static void merge_effect(const struct merge_context *j, struct log_index index, 
         .write = site_effect_to_write(e, j->stamp),
         .key = e->key,
         .block = e->block,
-        .logged_key_delta = j->has_key_deltas && !s->config.site_bugs.recounts_on_replay
+        .logged_key_delta = j->has_key_deltas && !MUTATED(s->config.site_bugs.recounts_on_replay)
                                 ? &logged_delta
                                 : NULL,
     };
-    if (s->config.site_bugs.last_arrival_wins) w.write.time = INT64_MAX;
-    if (s->config.site_bugs.ignores_rules && !site_is_collection_effect(e))
+    if (MUTATED(s->config.site_bugs.last_arrival_wins)) w.write.time = INT64_MAX;
+    if (MUTATED(s->config.site_bugs.ignores_rules) && !site_is_collection_effect(e))
         drop_merge_rule(&w.write);
     /* Note whether the key has already expired here. If it is a collection, this effect
      * from another replica may finish removing it before this replica's own cleanup does.
@@ -365,7 +366,8 @@ static uint64_t merge_effects_within_budget(const struct merge_context *j, struc
                              &(struct effect_args){j, index, &e, flags});
         n += e.field.len > 0 ? ELEMENT_UNITS : 1;
         spent = n + (uint64_t)(in->at - from) / SITE_UNIT_BYTES;
-        if (j->s->config.site_bugs.applies_first_effect_only && !j->is_replay) in->at = in->end;
+        if (MUTATED(j->s->config.site_bugs.applies_first_effect_only) && !j->is_replay)
+            in->at = in->end;
     }
     if (j->writes_to_memtable && store_has_staged(j->s->store)) store_commit(j->s->store, index);
     return spent;

@@ -4,6 +4,7 @@
 #include "shard/paxos/acceptor.h"
 
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "data/collection/field_ttl.h"
 #include "meta/meta.h"
 #include "shard/corruption.h"
@@ -321,7 +322,7 @@ enum shard_refusal acceptor_run_request(struct shard *s, const struct shard_requ
     }
     s->acceptor->slot = keys.slot;
     const bool has_expired_key = shard_request_has_expired_key(s, q) &&
-                                 s->config.paxos.disabled_rule != RULE_EXPIRY_AGREED;
+                                 !MUTATED(s->config.paxos.disabled_rule == RULE_EXPIRY_AGREED);
     return writes || q->read_as_write || has_expired_key ? run_write(s, q, reply, condition)
                                                          : run_read(s, q, reply, condition);
 }

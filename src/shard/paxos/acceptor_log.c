@@ -7,6 +7,7 @@
  * and for the membership change that repairs it. The acceptor still logs writes to that key. It
  * confirms no read of the key, and neither sends nor accepts a copy of the key's hash slot. */
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "shard/corruption.h"
 #include "shard/paxos/acceptor.h"
 #include "shard/repair.h"
@@ -58,7 +59,7 @@ static struct effect effect_with_ballot(struct shard *s, const struct effect *e)
     if (e->kind == EFFECT_DELETE && (e->flags & EFFECT_SYSTEM) == 0) a->has_deletes = true;
     if (e->kind == EFFECT_RENAME) a->has_deletes = true;
     if (e->kind != EFFECT_DELETE && e->meta.len == 0) stored.meta = buf_bytes(&a->encoded_ballot);
-    if (e->field.len > 0 && s->config.paxos.disabled_rule == RULE_ELEMENT_VERSION)
+    if (e->field.len > 0 && MUTATED(s->config.paxos.disabled_rule == RULE_ELEMENT_VERSION))
         stored.meta = BYTES_OF("\1\1");
     return stored;
 }
@@ -540,7 +541,7 @@ static void install_changed_item(struct shard *s, const struct slot_item *k)
     if (clears) {
         const struct effect clear = {
             .kind = EFFECT_DELETE, .flags = acceptor_clear_flags(item.type), .key = e.key};
-        if (item.type != e.type || s->config.paxos.disabled_rule != RULE_STATE_REPLACES)
+        if (item.type != e.type || !MUTATED(s->config.paxos.disabled_rule == RULE_STATE_REPLACES))
             shard_append_and_stage(s, &clear, &clear);
     }
     if (item_is_tree_type(e.type)) {

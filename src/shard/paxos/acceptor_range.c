@@ -3,6 +3,7 @@
  * FLUSHALL. A survey (replication/paxos/survey.c) confirms with a majority that this replica has
  * missed no write in the range. */
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "base/text.h"
 #include "meta/meta.h"
 #include "shard/paxos/acceptor.h"
@@ -64,7 +65,7 @@ bool shard_has_caught_up(struct shard *s, struct instant since)
     struct acceptor_catch_up *c = &s->acceptor->catch_up;
 
     if (since.ns > c->wanted.ns) c->wanted = since;
-    return c->done.ns >= since.ns || s->config.paxos.disabled_rule == RULE_CATCH_UP;
+    return c->done.ns >= since.ns || MUTATED(s->config.paxos.disabled_rule == RULE_CATCH_UP);
 }
 
 /* Checks the attempt in progress. Returns true while its outcome is unknown. A survey

@@ -7,6 +7,7 @@
  *
  * A tree id is unique only within its shard, so each collection gets a new id
  * (imported_tree_id()). */
+#include "base/mutation.h"
 #include "data/collection/collection.h"
 #include "shard/reshard/resume.h"
 #include "shard/shard_internal.h"
@@ -52,7 +53,7 @@ static void copy_collection(struct shard *s, const struct stored_item *item)
     copy->new_id = imported_tree_id(s->config.group, ++copy->n_trees);
     copy->after_record = resume_position_after_item(s, copy->stream, item->position, item->key);
     copy->after_record.n_trees = copy->n_trees;
-    if (s->config.reshard_bugs.keeps_tree_ids) copy->new_id = copy->old_id;
+    if (MUTATED(s->config.reshard_bugs.keeps_tree_ids)) copy->new_id = copy->old_id;
 
     struct buf *value = &s->scratch;
     value->len = 0;

@@ -2,6 +2,7 @@
 /* Logs the batches in a destination, and decides when the destination may serve. */
 #include "shard/reshard/destination.h"
 
+#include "base/mutation.h"
 #include "meta/reshard.h"
 #include "shard/evict/access.h"
 #include "shard/mirror.h"
@@ -72,11 +73,11 @@ static bool has_all_end_batches(struct shard *s, const struct reshard_origin *or
     if (origin->round == 0) return false;
     /* A forced failover or a recovery after the cutover may have lost an END, which would never
      * arrive again. */
-    if (term_epoch(s->applied_term) > 0 || bugs->serves_early) return true;
+    if (term_epoch(s->applied_term) > 0 || MUTATED(bugs->serves_early)) return true;
     for (uint32_t i = 0; i < origin->sources.n; i++) {
         if (!destination_find_stream(s, origin->sources.at[i], &record, &change)) return false;
         if (change.v > s->applied.v || record.round == 0) return false;
-        if (record.round != origin->round && !bugs->counts_old_end) return false;
+        if (record.round != origin->round && !MUTATED(bugs->counts_old_end)) return false;
     }
     return true;
 }
@@ -239,7 +240,7 @@ static struct stream_record log_takeover(struct shard *s, const struct stream_re
     record.position = old->position;
     record.position.has_partial_tree = false;
     stream_record_encode(&head, &record);
-    if (old->position.has_partial_tree && !s->config.reshard_bugs.keeps_partial_tree) {
+    if (old->position.has_partial_tree && !MUTATED(s->config.reshard_bugs.keeps_partial_tree)) {
         const struct effect dead = store_deleted_tree_effect(
             key, imported_tree_id(old->source, old->position.n_trees));
         effect_encode(&head, &dead);
@@ -255,7 +256,7 @@ static struct stream_record log_takeover(struct shard *s, const struct stream_re
  * metadata is outdated after a restart does not know that. */
 static bool is_end_still_needed(const struct shard *s, const struct stream_record *record)
 {
-    return record->round != 0 && !s->config.reshard_bugs.replaces_end &&
+    return record->round != 0 && !MUTATED(s->config.reshard_bugs.replaces_end) &&
            meta_reshard_round_state(s->config.meta, record->source, record->round, BYTES_OF("")) !=
                RESHARD_ROUND_ABANDONED;
 }
@@ -288,7 +289,7 @@ struct shard_import_result shard_import_batch(struct shard *s, const struct resh
         if (status != BATCH_COMMITTED) return (struct shard_import_result){.status = status};
         last.sequence = 0;
     }
-    const bool bug_repeats = s->config.reshard_bugs.batch_twice && next->sequence > 1 &&
+    const bool bug_repeats = MUTATED(s->config.reshard_bugs.batch_twice) && next->sequence > 1 &&
                              next->sequence <= last.sequence;
     if (next->sequence > last.sequence || bug_repeats) {
         if (s->disk_full) return (struct shard_import_result){.status = BATCH_NO_SPACE};

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Connects the life cycle of a replica with its part in a resharding. See hooks.h. */
+#include "base/mutation.h"
 #include "meta/reshard.h"
 #include "shard/corruption.h"
 #include "shard/reshard/hooks.h"
@@ -105,7 +106,7 @@ bool reshard_needs_sync(const struct shard *s, struct log_index from, struct log
     struct raft_entry entry;
 
     if (from.v == 0 || s->site != NULL || s->acceptor != NULL ||
-        s->config.reshard_bugs.seal_unsynced)
+        MUTATED(s->config.reshard_bugs.seal_unsynced))
         return false;
     for (; from.v <= upto.v; from.v++)
         if (raft_entry_at(s->raft, from, &entry) && entry_needs_sync(&entry)) return true;

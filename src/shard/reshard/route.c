@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Decides which of a source's streams receive a key or a system item. */
+#include "base/mutation.h"
 #include "meta/reshard.h"
 #include "shard/reshard/former_log.h"
 #include "shard/reshard/hooks.h"
@@ -20,7 +21,7 @@ bool source_will_separate_keys(void *ctx, struct bytes a, struct bytes b)
 {
     const struct shard *s = ctx;
 
-    return s->reshard.source != NULL && !s->config.reshard_bugs.plain_rename &&
+    return s->reshard.source != NULL && !MUTATED(s->config.reshard_bugs.plain_rename) &&
            source_stream_for_key(s, a) != source_stream_for_key(s, b);
 }
 
@@ -34,7 +35,7 @@ struct reshard_stream *source_system_streams(const struct shard *s, const struct
     *n = 0;
     if (!batch_allows_system_effect(e)) return NULL;
     if (e->key.at[0] == SYSTEM_DEDUP) {
-        if (!s->config.reshard_bugs.omits_requests) *n = src->n_streams;
+        if (!MUTATED(s->config.reshard_bugs.omits_requests)) *n = src->n_streams;
         return src->streams;
     }
     if (e->key.at[0] == SYSTEM_FORMER_LOG) {

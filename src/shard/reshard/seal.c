@@ -14,6 +14,7 @@
  *
  *    key    u8 SYSTEM_RESHARD, u8 0
  *    value  u8 format 1 */
+#include "base/mutation.h"
 #include "meta/reshard.h"
 #include "shard/reshard/hooks.h"
 #include "shard/shard_internal.h"
@@ -254,7 +255,7 @@ bool seal_blocks_request(struct shard *s, const struct shard_request *q)
 
     if (!shard_reshard_find_seal(s, &seal))
         return s->reshard.may_be_sealed && visits_any_key(q) && seal_awaits_metadata(s);
-    if (s->config.reshard_bugs.flush_after_end && q->n_commands == 1 &&
+    if (MUTATED(s->config.reshard_bugs.flush_after_end) && q->n_commands == 1 &&
         (q->commands[0]->flags & CF_FANOUT) != 0 && (q->commands[0]->flags & CF_WRITE) != 0)
         return false;
     return seal.prefix.len == 0 || (visits_any_key(q) && !is_adopted(s, &seal)) ||

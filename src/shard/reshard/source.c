@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Takes the leader of a source through the steps that source.h lists. */
+#include "base/mutation.h"
 #include "meta/reshard.h"
 #include "shard/corruption.h"
 #include "shard/mirror.h"
@@ -210,9 +211,9 @@ static bool advance_sealing_round(struct shard *s, struct source_status *status)
         status->must_step = true;
     }
     if (src->end_after.v == 0 &&
-        (shard_txns_resolved_upto(s, src->seal_index) || bugs->ends_prepared))
-        src->end_after.v = flush_and_get_last_index(s).v - bugs->seal_unsynced;
-    if (bugs->reopens_on_timer && src->has_sent_end &&
+        (shard_txns_resolved_upto(s, src->seal_index) || MUTATED(bugs->ends_prepared)))
+        src->end_after.v = flush_and_get_last_index(s).v - MUTATED(bugs->seal_unsynced);
+    if (MUTATED(bugs->reopens_on_timer) && src->has_sent_end &&
         s->now.ns > src->sealed_at.ns + BUG_REOPEN_MS * NS_PER_MS &&
         shard_reshard_find_seal(s, &seal))
         status->must_step |= !shard_reshard_unseal(s);
@@ -227,7 +228,7 @@ static void send_end_batch(struct shard *s)
         .index = {src->log.next.v - 1},
         .term = s->leader_term,
         .request_ids_max = shard_count_dedup_items(s),
-        .last_token = s->config.reshard_bugs.omits_token ? 0 : lock_last_token(s),
+        .last_token = MUTATED(s->config.reshard_bugs.omits_token) ? 0 : lock_last_token(s),
     };
 
     if (mirror_has_write_record(s)) end.flags |= STREAM_HAS_WRITE_RECORD;
@@ -244,8 +245,9 @@ static enum source_pause tail_log(struct shard *s, int64_t *budget_bytes)
 {
     struct reshard_source *src = s->reshard.source;
     const bool ends = is_in_sealing_round(s) && src->end_after.v != 0;
-    struct log_index upto = s->config.reshard_bugs.tails_uncommitted ? raft_last_index(s->raft)
-                                                                     : s->applied;
+    struct log_index upto = MUTATED(s->config.reshard_bugs.tails_uncommitted)
+                                ? raft_last_index(s->raft)
+                                : s->applied;
 
     if (is_in_sealing_round(s) && src->has_sent_end) return PAUSE_DONE;
     if (ends && upto.v > src->end_after.v) upto = src->end_after;

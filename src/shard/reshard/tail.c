@@ -2,6 +2,7 @@
 /* Routes the effects in a source's log to the destinations of their keys. The effects of
  * one entry may end up in several batches, which is harmless because no client sees a
  * destination before END. */
+#include "base/mutation.h"
 #include "shard/reshard/resume.h"
 #include "shard/shard_state.h"
 
@@ -90,7 +91,7 @@ static enum source_pause route_entry(struct shard *s, struct bytes payload, int6
     const uint8_t *begin = in.at;
     struct effect e;
 
-    if (s->config.reshard_bugs.skips_entry && src->log.next.v % BUG_SKIPS_EVERY == 0)
+    if (MUTATED(s->config.reshard_bugs.skips_entry) && src->log.next.v % BUG_SKIPS_EVERY == 0)
         return PAUSE_DONE;
     if (src->offset > 0) in.at += src->offset;
     while (cursor_remaining(&in) > 0) {

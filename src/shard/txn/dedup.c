@@ -21,6 +21,7 @@
  * that were applied at least `dedup_keep_ns` ago are old enough, and the leader logs the
  * deletes. A leader that started recently keeps ids longer, which is safe. */
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "shard/paxos/acceptor.h"
 #include "shard/txn/record_codec.h"
 
@@ -139,7 +140,7 @@ void dedup_record_reply(struct shard *s, const struct shard_request *q, uint8_t 
         .key = {key.at, key.len},
         .value = buf_bytes(&value),
     };
-    if (s->config.bug_dedup_unlogged)
+    if (MUTATED(s->config.bug_dedup_unlogged))
         store_stage(s->store, s->next_index, &e);
     else
         shard_emit_effect(s, &e);

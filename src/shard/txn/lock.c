@@ -26,6 +26,7 @@
  * FENCE checks only the item, not the lease. While the item has the token, no other
  * client was granted the lock, even if the lease ended long ago. */
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "base/text.h"
 #include "data/caller.h"
 #include "meta/meta.h"
@@ -503,7 +504,7 @@ static uint64_t issue_token(struct shard *s, struct wall_time now)
     struct lock_record last = {.token = 0};
 
     const bool found = find_lock_item(s, SYSTEM_FENCING_TOKEN, none, &last);
-    if (s->config.lock_bugs.ignores_last_token) last.token = 0;
+    if (MUTATED(s->config.lock_bugs.ignores_last_token)) last.token = 0;
     last.token++;
     if (now_us > last.token && now_us < (uint64_t)TOKEN_MAX) last.token = now_us;
     last.ttl_ms = term_epoch(s->leader_term);
@@ -542,13 +543,13 @@ static void extend_lock(struct shard *s, struct bytes name, struct lock_record *
     const struct lock_bugs *bugs = &s->config.lock_bugs;
     struct lease *lease = lease_find(s, name);
 
-    const uint32_t logged_ms = bugs->stale_remainder ? lock->ttl_ms : remaining_ms(lock);
-    if (ttl_ms > logged_ms && !bugs->renewal_unlogged) {
+    const uint32_t logged_ms = MUTATED(bugs->stale_remainder) ? lock->ttl_ms : remaining_ms(lock);
+    if (ttl_ms > logged_ms && !MUTATED(bugs->renewal_unlogged)) {
         if (ttl_ms > lock->ttl_ms) lock->ttl_ms = ttl_ms;
         lock->used_ms = lock->ttl_ms - ttl_ms;
         emit_lock_item(s, SYSTEM_LOCK, name, lock, false);
     }
-    if (instant_after_ms(s, ttl_ms).ns > lease->end.key || bugs->renewal_shortens)
+    if (instant_after_ms(s, ttl_ms).ns > lease->end.key || MUTATED(bugs->renewal_shortens))
         lease_set_ttl(s, lease, ttl_ms);
 }
 

@@ -15,6 +15,7 @@
  * The shard keeps serving during a pass, which logs one batch per event loop iteration. A
  * pass that cannot log anything for half an election timeout is abandoned, so that locks
  * never prevent a transfer. */
+#include "base/mutation.h"
 #include "shard/rtt.h"
 #include "shard/shard_internal.h"
 
@@ -61,7 +62,8 @@ static bool start_handoff(struct shard *s, uint64_t repeat_ms)
     struct lock_handoff *c = &s->locks.handoff;
 
     if (c->active) return true;
-    if (shard_count_locks(s) == 0 || !can_log(s) || s->config.lock_bugs.skips_handoff) return false;
+    if (shard_count_locks(s) == 0 || !can_log(s) || MUTATED(s->config.lock_bugs.skips_handoff))
+        return false;
     if (c->ended_at.ns != 0 && s->now.ns < c->ended_at.ns + repeat_ms * NS_PER_MS) return false;
     *c = (struct lock_handoff){
         .active = true, .place = system_kind_start(SYSTEM_LOCK), .deadline = handoff_deadline(s)};

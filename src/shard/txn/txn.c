@@ -7,6 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/mutation.h"
 #include "meta/meta.h"
 #include "shard/corruption.h"
 #include "shard/entry_time.h"
@@ -411,7 +412,7 @@ void claims_collect(const struct shard *s, const struct shard_request *q, struct
         const struct command *c = q->commands[i];
         const bool writes = (c->flags & CF_WRITE) != 0;
         uint32_t at = 0;
-        if (s->config.txn_bugs.skips_read_locks && q->is_cross_shard && !writes) continue;
+        if (MUTATED(s->config.txn_bugs.skips_read_locks) && q->is_cross_shard && !writes) continue;
         if (c->flags & CF_FANOUT) buf_put_u64(out, CLAIM_ALL_KEYS | writes);
         while ((at = command_next_key(c, at, q->args[i], q->n_args[i])) != 0)
             append_claim(out, q->args[i][at], writes);
@@ -458,7 +459,8 @@ bool txn_queue_if_blocked(struct shard *s, const struct shard_request *q)
 {
     const struct shard_txns *c = s->txns;
 
-    if (q->is_cross_shard && shard_is_held_for_backup(s) && !s->config.txn_bugs.ignores_backup_hold)
+    if (q->is_cross_shard && shard_is_held_for_backup(s) &&
+        !MUTATED(s->config.txn_bugs.ignores_backup_hold))
         return true;
     if (c == NULL || (c->n_holders == 0 && c->waiters.count == 0)) return false;
 
@@ -693,7 +695,7 @@ enum shard_refusal shard_txn_resolve(struct shard *s, const struct txn_id *id,
         emit_prepared_effects(s, &prepared);
         buf_free(&prepared.bytes);
     }
-    if (commit && !s->config.txn_bugs.omits_done_record)
+    if (commit && !MUTATED(s->config.txn_bugs.omits_done_record))
         txn_record_emit(s, id, &done, parts);
     else
         txn_record_clear_parts(s, id, 0, parts);
@@ -731,14 +733,15 @@ enum shard_refusal shard_txn_query_state(struct shard *s, const struct txn_id *i
      * the asking shard had removed its record, this shard would abort. */
     if (o != NULL && o->change.v > s->applied.v && raft_is_ack_async(s->raft))
         *state = TXN_PREPARED;
-    if (o == NULL && prepared && !s->config.txn_bugs.skips_blocking_id) {
+    if (o == NULL && prepared && !MUTATED(s->config.txn_bugs.skips_blocking_id)) {
         claims_init(s);
         hmap_put(&s->txns->blocked_ids, txn_id_hash(id), s->txns);
     }
     evaluation_begin_entry(s, s->wall);
     evaluation_record_read(s, found, &item);
-    evaluation_end_entry(s, s->config.txn_bugs.skips_leader_check ? READ_ANY : READ_LINEARIZABLE,
-                         condition);
+    evaluation_end_entry(
+        s, MUTATED(s->config.txn_bugs.skips_leader_check) ? READ_ANY : READ_LINEARIZABLE,
+        condition);
     return SHARD_ACCEPTED;
 }
 

@@ -3,6 +3,7 @@
  * storage engine, drop a shard and replace one store with another. store/store.h defines
  * the terms. */
 #include "base/check.h"
+#include "base/mutation.h"
 #include "store/fetch.h"
 #include "store/memory/page_undo.h"
 #include "store/quarantine.h"
@@ -39,7 +40,7 @@ struct kv_job *store_begin_job(struct store *s, enum store_job_kind kind,
         .gen = s->root.gen,
         .new_gen = s->root.gen,
         .install_gen = install_generation(s),
-        .bug_part_is_complete = s->config.bug_part_is_complete,
+        .bug_part_is_complete = MUTATED(s->config.bug_part_is_complete),
     };
     return &s->job->kv;
 }
@@ -123,7 +124,8 @@ static int run_checkpoint_job(struct kv_job *kv, struct kv_txn *txn)
             job->next_part_start = n->position;
             job->root.gen = job->new_gen;
             return batch_put_root(&b, job->group,
-                                  job->bug_part_is_complete ? &job->root : &job->partial_root);
+                                  MUTATED(job->bug_part_is_complete) ? &job->root
+                                                                     : &job->partial_root);
         }
         position = n->position;
         if (!defers_nodes || !n->needs_last_part) rc = batch_write_node(&b, n);
@@ -142,7 +144,7 @@ void store_freeze_memtable(struct store *s, const struct store_base *base)
 
     memtable_sort(s->memtable);
     s->frozen = s->memtable;
-    if (s->config.bugs.writes_collections_early) s->frozen->has_last_part_nodes = false;
+    if (MUTATED(s->config.bugs.writes_collections_early)) s->frozen->has_last_part_nodes = false;
     s->memtable = memtable_new(s->config.mem, &s->small_chunk_pool);
     root_record_set_base(&s->frozen_root, s->config.mem, base);
     s->frozen_root.keys = s->count.keys;

@@ -6,6 +6,7 @@
 
 #include "base/check.h"
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "base/prng.h"
 #include "store/disk/checksum.h"
 #include "store/disk/held_records.h"
@@ -310,7 +311,7 @@ static struct bytes held_record_value(const struct kv_reader *r, const struct he
 {
     const size_t head = held->key.len + CHECKSUM_HEADER_BYTES;
 
-    if (held->check != KV_CORRUPT || !r->m->bug_unverified) return held->value;
+    if (held->check != KV_CORRUPT || !MUTATED(r->m->bug_unverified)) return held->value;
     return (struct bytes){held->bytes + head, held->size - sizeof *held - head - 1};
 }
 

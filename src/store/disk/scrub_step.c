@@ -4,6 +4,8 @@
 
 #include <string.h>
 
+#include "base/mutation.h"
+
 /* A step ends after this many bytes of values, so that checkpoints do not wait long. */
 enum { STEP_BYTES = 1 << 20 };
 
@@ -79,8 +81,9 @@ void scrub_step_verify(struct scrub_step *step, const struct kv_ops *ops)
             engine_key_set(&step->next, key);
             return;
         }
-        handle_check_result(step, step->bug_skips && step->n_records % 2 == 1 ? KV_VALID : result,
-                            key, value);
+        handle_check_result(
+            step, MUTATED(step->bug_skips) && step->n_records % 2 == 1 ? KV_VALID : result, key,
+            value);
         bytes += value.len;
         ops->release(step->reader, NULL, 0);
     }

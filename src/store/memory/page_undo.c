@@ -3,6 +3,7 @@
 #include "store/memory/page_undo.h"
 
 #include "base/check.h"
+#include "base/mutation.h"
 
 /* Pages are copied while the undo log is larger than this. A large log entry changes each
  * page many times, so copies then need less memory than inverses. */
@@ -143,7 +144,7 @@ void page_undo_rollback(struct store *s, struct log_index from)
     struct page_undo *u = s->page_undo;
 
     for (const struct inverse_edit *i; (i = newest_inverse(s)) != NULL && i->index.v >= from.v;) {
-        if (s->config.bugs.skips_page_undo && is_overwrite_of_leaf(s, i))
+        if (MUTATED(s->config.bugs.skips_page_undo) && is_overwrite_of_leaf(s, i))
             node_set_changed_at(find_edited_page(s, i), i->previous_index);
         else
             restore_page(find_edited_page(s, i), i);

@@ -219,8 +219,8 @@ static void print_plan_result(struct ci_results *t, uint32_t plan)
     printf("%-12s %u seeds passed, %u failed;", p->name, t->n_seeds_passed[plan],
            t->n_seeds_failed[plan]);
     printf(" %" PRIu64 " operations, %" PRIu64 " unknown, %" PRIu64 " histories;",
-           t->marks[plan][MARK_answered], t->marks[plan][MARK_unknown],
-           t->marks[plan][MARK_histories]);
+           t->marks[plan][MARK_ops_completed], t->marks[plan][MARK_ops_unknown],
+           t->marks[plan][MARK_linearizable_histories]);
     printf(" longest wait for a reply %" PRIu64 " ms\n", t->longest_wait_ns[plan] / NS_PER_MS);
     for (uint32_t i = 0; i < p->n_marks && t->options->requires_marks; i++) {
         if (t->marks[plan][p->marks[i]] > 0) continue;

@@ -72,13 +72,13 @@ static void check_key_linearizable(struct world *w, struct test_object *o)
     enum linear_result r = linearizability_check(&cs->values, ops, n, 0, SEARCH_STATES_MAX,
                                                  &n_placed);
     if (r == LINEAR_INVALID && w->plan->maxlag_ms > 0) {
-        w->report.marks[MARK_lagged]++;
+        w->report.marks[MARK_stale_histories]++;
         backdate_reads(ops, n, w->plan->maxlag_ms * NS_PER_MS);
         r = linearizability_check(&cs->values, ops, n, 0, SEARCH_STATES_MAX, &n_placed);
     }
     switch (r) {
-    case LINEAR_VALID: w->report.marks[MARK_histories]++; break;
-    case LINEAR_UNDECIDED: w->report.marks[MARK_undecided]++; break;
+    case LINEAR_VALID: w->report.marks[MARK_linearizable_histories]++; break;
+    case LINEAR_UNDECIDED: w->report.marks[MARK_undecided_histories]++; break;
     case LINEAR_INVALID: fail_not_linearizable(w, o, ops, n, n_placed); break;
     }
     mem_free(&w->mem, ops, (o->n_ops + 1) * sizeof *ops);
@@ -162,7 +162,7 @@ static bool is_loss_allowed(struct world *w, struct bytes value)
     struct rollback_origin saved;
 
     if (!find_in_rollback(w, value, &saved)) return false;
-    w->report.marks[MARK_answers_lost]++;
+    w->report.marks[MARK_acked_rollbacks]++;
     return has_ack_async(w->clients) || saved.epoch < checks_newest_epoch(w, saved.group);
 }
 
@@ -216,7 +216,7 @@ static void check_lossy_history(struct world *w, const struct test_object *o)
         const struct bytes value = linear_value_bytes(&w->clients->values, op->a);
         /* The loss of any acknowledged write is allowed once a server has logged that it
          * discarded writes without saving them in its rollback/ directory. */
-        const bool has_unsaved_discards = w->report.marks[MARK_untold] > 0;
+        const bool has_unsaved_discards = w->report.marks[MARK_incomplete_rollbacks] > 0;
         const bool may_be_lost = has_unsaved_discards || is_loss_allowed(w, value) ||
                                  disaster_may_lose_write(w, value, op->completed_ns);
         if (last != NULL && (last->is_unknown || last->completed_ns >= op->invoked_ns)) continue;
@@ -224,7 +224,7 @@ static void check_lossy_history(struct world *w, const struct test_object *o)
         world_fail(w, "%s: SET %.*s at %.3f ms was acknowledged, is lost, and is not in rollback/",
                    o->key, (int)value.len, (const char *)value.at, (double)op->invoked_ns / 1e6);
     }
-    w->report.marks[MARK_histories]++;
+    w->report.marks[MARK_linearizable_histories]++;
 }
 
 /* Returns whether clients used the key `o` before `sennit recover` ran. The recovery may

@@ -243,7 +243,7 @@ void cross_shard_check(struct world *w)
 
     if (x == NULL) return;
     if (x->has_gaps) {
-        w->report.marks[MARK_undecided]++;
+        w->report.marks[MARK_undecided_histories]++;
         return;
     }
     for (uint32_t i = 0; i < x->n_keys; i++)
@@ -254,5 +254,5 @@ void cross_shard_check(struct world *w)
     for (uint32_t i = 0; i < x->n_backups; i++)
         for (uint32_t k = 0; k < x->n_txns; k++)
             check_txn_in_backup(x, &x->backups[i], k);
-    w->report.marks[MARK_serial]++;
+    w->report.marks[MARK_serializable_histories]++;
 }

@@ -69,6 +69,7 @@ void recycled_wal_check(struct world *w, uint32_t machine)
         const bool is_last = segment->end >= wal->written;
         const uint64_t end_lsn = is_last ? wal->written : segment->end;
         check_segment(w, m, segment, end_lsn);
-        w->report.marks[MARK_leftovers] += is_last && has_stale_record_at(m, segment, end_lsn);
+        w->report.marks[MARK_stale_wal_records] += is_last &&
+                                                   has_stale_record_at(m, segment, end_lsn);
     }
 }

@@ -110,7 +110,7 @@ void stalls_after_iteration(struct machine *m)
     if (hung == NULL || hung != w->hung_machine) w->hung_since_ns = w->time.now_ns;
     w->hung_machine = hung;
     const bool is_overdue = w->time.now_ns > w->hung_since_ns + REPLACED_WITHIN_MS * NS_PER_MS;
-    w->report.marks[MARK_hung] += is_overdue;
+    w->report.marks[MARK_hung_server_checks] += is_overdue;
     uint32_t at = 0;
     for (struct shard *s; (s = server_next_replica(m->process->server, &at)) != NULL;) {
         const struct raft_info info = shard_raft_status(s);

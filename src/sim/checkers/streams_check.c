@@ -307,7 +307,7 @@ static void check_unreceived_deliveries(const struct streams_checker *ck)
          * with an unknown outcome can add an entry after the last XREADGROUP. */
         if (c->delivered_by_ns == NEVER_NS) return;
         if (may_be_skipped(c)) continue;
-        ck->world->report.marks[c->n_reads > 0 ? MARK_consumed : MARK_unheard]++;
+        ck->world->report.marks[c->n_reads > 0 ? MARK_group_deliveries : MARK_unknown_deliveries]++;
         if (c->n_reads > 0 || left > 0) {
             left = c->n_reads > 0 ? 0 : left - 1;
             continue;

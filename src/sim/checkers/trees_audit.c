@@ -113,7 +113,7 @@ static void audit_key(struct tree_audit *a, struct bytes key, const struct item 
     a->digest = hash64_pair(key, item->value, a->digest + (uint64_t)item->expires_at_ms);
     collection_open(&c, item->value, &pages, last.mem);
     a->id = c.id;
-    a->world->report.marks[MARK_chunked] += item->type == ITEM_CHUNKED_STRING;
+    a->world->report.marks[MARK_chunked_strings] += item->type == ITEM_CHUNKED_STRING;
     for (tree_seek(&walk, &c.tree, buf_bytes(&last)); tree_next(&walk, &e); n++) {
         if (bytes_compare(buf_bytes(&last), e.key) >= 0)
             fail_audit(a, "elements out of order (E4)");
@@ -152,7 +152,7 @@ static void audit_page(struct tree_audit *a, struct bytes key, const struct item
     if (!reached && !is_deleted) fail_audit(a, "a page is leaked (E5)");
     if (reached && is_deleted) fail_audit(a, "the tree of a live key is listed for sweeping (E5)");
     a->world->report.marks[MARK_pages_dead] += is_deleted;
-    a->world->report.marks[MARK_values_apart] += item->type == ITEM_EXTERNAL_VALUE;
+    a->world->report.marks[MARK_out_of_line_values] += item->type == ITEM_EXTERNAL_VALUE;
 }
 
 static void visit_items_of_kind(struct tree_audit *a, enum position_kind kind,

@@ -134,7 +134,7 @@ static void on_wipe_all_disks_timer(void *ctx, uint64_t unused, uint64_t unused_
     (void)unused_too;
     if (w->bootstrap->is_formed) return;
     world_log(w, "---- the operator empties all disks");
-    w->report.marks[MARK_start_overs]++;
+    w->report.marks[MARK_bootstrap_restarts]++;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         world_kill_server(w, i, false);
         world_wipe_disk(w, i);
@@ -150,7 +150,7 @@ static bool wipe_before_forming(struct world *w, struct machine *m)
     const struct server_id id = run->machines[m->index].id;
     if (id.v != 0) run->next_wipe_ns = w->time.now_ns + WIPE_ALL_DELAY_MS * NS_PER_MS;
     if (id.v == 1) timeline_schedule(&w->time, run->next_wipe_ns, on_wipe_all_disks_timer, w, 0, 0);
-    w->report.marks[MARK_forming_wipes] += id.v != 0;
+    w->report.marks[MARK_bootstrap_disk_losses] += id.v != 0;
     if (id.v != 0) m->lost_server_id = id;
     world_kill_server(w, m->index, false);
     world_wipe_disk(w, m->index);
@@ -249,7 +249,7 @@ static void check_new_cluster(struct world *w, uint32_t machine, struct cluster_
             world_fail(w, "s%u and s%u are in different clusters (I1)", machine + 1, i + 1);
         w->machines[i].lost_server_id.v = 0;
     }
-    w->report.marks[MARK_inits]++;
+    w->report.marks[MARK_cluster_inits]++;
     run->cluster = id;
     run->used_ids = 0;
     w->checks = checks_new(w);
@@ -282,8 +282,10 @@ void bootstrap_check_rules(struct world *w, uint32_t machine)
     /* A server opens its log only when its identity is on disk. */
     if (s->wal == NULL) {
         b->was_empty = true;
-        w->report.marks[MARK_kept_out] += b->must_not_join && s->bootstrap_wait_reason != NULL &&
-                                          strstr(s->bootstrap_wait_reason, "existing cluster: ");
+        w->report.marks[MARK_joins_rejected] += b->must_not_join &&
+                                                s->bootstrap_wait_reason != NULL &&
+                                                strstr(s->bootstrap_wait_reason,
+                                                       "existing cluster: ");
         return;
     }
     if (b->id.v == 0) check_new_identity(w, machine, s);

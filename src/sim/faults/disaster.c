@@ -210,7 +210,7 @@ bool disaster_may_lose_write(struct world *w, struct bytes value, uint64_t acked
     if (acked_ns > w->loss_window_end_ns || acked_ns < w->loss_window_start_ns) return false;
     for (size_t i = 0; value.len > 0 && i + value.len <= all.len; i++)
         if (memcmp(all.at + i, value.at, value.len) == 0) return false;
-    w->report.marks[MARK_gone]++;
+    w->report.marks[MARK_acked_writes_lost]++;
     return true;
 }
 
@@ -233,7 +233,7 @@ static void on_interrupt_recovery(void *ctx, uint64_t machine, uint64_t cuts_pow
     struct machine *m = &w->machines[machine];
 
     if (!m->runs_recover || m->process == NULL) return;
-    w->report.marks[MARK_interrupted]++;
+    w->report.marks[MARK_recoveries_interrupted]++;
     world_kill_server(w, m->index, cuts_power != 0);
     timeline_schedule(&w->time, w->time.now_ns + NS_PER_SEC, on_restart_survivor, w, machine, 0);
 }
@@ -303,7 +303,7 @@ static void schedule_joins_after_recovery(struct world *w, struct machine *m)
 {
     m->runs_recover = false;
     w->recovered_ns = w->time.now_ns;
-    w->report.marks[MARK_recovered]++;
+    w->report.marks[MARK_survivors_recovered]++;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const uint64_t start_ns = w->time.now_ns + prng_below(&w->fault_prng, 3 * NS_PER_SEC);
         const bool has_old_disk = i < DISASTER_MEMBERS && w->n_old_disks_returning > 0;
@@ -375,7 +375,7 @@ bool disaster_handle_exit(struct machine *m, int code, const char *reason)
         return true;
     }
     if (!m->is_excluded || strstr(reason, "recovered without this server") == NULL) return false;
-    m->world->report.marks[MARK_outcasts]++;
+    m->world->report.marks[MARK_excluded_member_exits]++;
     m->was_started = m->should_restart = false;
     world_kill_server(m->world, m->index, false);
     return true;

@@ -78,7 +78,8 @@ int errno_fault_for_write(struct machine *m, enum write_site site)
         w->time.now_ns > process->fatal_error_ns + EXIT_TIMEOUT_MS * NS_PER_MS)
         world_fail(w, "%s keeps running after a permanent disk error", m->name);
     if (error == 0 || site / 2 == WAL_OP_READ) return 0;
-    w->report.marks[file_error_is_transient(error) ? MARK_writes_lacked : MARK_writes_broken]++;
+    w->report.marks[file_error_is_transient(error) ? MARK_transient_write_errors
+                                                   : MARK_permanent_write_errors]++;
     if (file_error_is_transient(error) && process->server->wal_open) return error;
     if (!errno_fault_is_fatal(m, site, error) || process->fatal_error_ns != 0) return error;
     process->fatal_error_ns = w->time.now_ns;

@@ -111,7 +111,7 @@ static void flip_wal_bits(struct world *w, struct machine *m, const struct fault
      * past that position. */
     for (int64_t i = 0; i < f->param; i++)
         n_flipped += disk_flip_bit(&m->disk, 8, &w->disk_prng);
-    w->report.marks[MARK_flips] += n_flipped;
+    w->report.marks[MARK_bit_flips] += n_flipped;
     if (n_flipped > 0) m->is_disk_corrupt = true;
     if (kill) world_kill_server(w, m->index, false);
 }
@@ -132,7 +132,7 @@ static void kill_and_truncate_wal(struct world *w, struct machine *m)
 {
     world_kill_server(w, m->index, false);
     if (!disk_truncate_random_file(&m->disk, &w->disk_prng)) return;
-    w->report.marks[MARK_shortened]++;
+    w->report.marks[MARK_wal_truncations]++;
     m->is_disk_corrupt = true;
 }
 
@@ -159,7 +159,7 @@ static void restart_at_feature_level(struct world *w, struct machine *m, uint32_
     const bool is_downgrade = feature_level < m->feature_level;
 
     if (feature_level == m->feature_level) return;
-    w->report.marks[is_downgrade ? MARK_put_back : MARK_upgrades]++;
+    w->report.marks[is_downgrade ? MARK_downgrades : MARK_upgrades]++;
     m->feature_level = feature_level;
     m->downgrade_grace_until_ns = is_downgrade ? w->time.now_ns + DOWNGRADE_GRACE_MS * NS_PER_MS
                                                : 0;
@@ -179,7 +179,7 @@ static void stall_disk(struct world *w, struct machine *m, const struct fault *f
 {
     const uint64_t until_ns = w->time.now_ns + f->duration_ns;
 
-    w->report.marks[MARK_stalls]++;
+    w->report.marks[MARK_disk_stalls]++;
     if (until_ns > m->disk_stalled_until_ns) m->disk_stalled_until_ns = until_ns;
 }
 
@@ -415,7 +415,7 @@ void faults_fire_trigger(struct world *w, enum fault_trigger trigger, uint32_t l
     struct fault *f = &w->schedule.faults[fault_index];
 
     w->waiting_faults[trigger] = 0;
-    w->report.marks[MARK_moments]++;
+    w->report.marks[MARK_triggered_faults]++;
     world_log(w, "---- a waiting fault is triggered on s%u", leader + 1);
     switch (trigger) {
     case TRIGGER_LEADERSHIP_TRANSFER: set_inbound_partition(w, leader, false); break;
@@ -546,7 +546,7 @@ static void end_fault(struct world *w, uint64_t fault_index, struct machine *m)
     switch (f->kind) {
     case FAULT_LONG_OUTAGE:
         m->n_power_off_faults--;
-        w->report.marks[MARK_replaced] += checks_is_machine_drained(w, m->index);
+        w->report.marks[MARK_replaced_server_returns] += checks_is_machine_drained(w, m->index);
         restart_machine(w, m->index);
         break;
     case FAULT_LOST_STORE:

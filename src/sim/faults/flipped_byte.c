@@ -81,7 +81,7 @@ static void on_repair_poll_timer(void *ctx, uint64_t unused, uint64_t unused_too
 
 void flipped_byte_track_repair(struct machine *m)
 {
-    m->world->report.marks[MARK_flips]++;
+    m->world->report.marks[MARK_bit_flips]++;
     if (!m->has_flipped_byte) on_repair_poll_timer(m, 0, 0);
 }
 
@@ -95,7 +95,7 @@ void flipped_byte_inject(struct world *w, struct machine *m, uint32_t n)
         check(stored != NULL);
         const size_t at = prng_below(&w->fault_prng, len);
         stored[at] ^= (uint8_t)prng_range(&w->fault_prng, 1, UINT8_MAX);
-        w->report.marks[MARK_flips]++;
+        w->report.marks[MARK_bit_flips]++;
         world_log(w, "%s: byte %zu of a '%c' record of %zu bytes changes", m->name, at,
                   c.wanted_key.at[0], len);
     }

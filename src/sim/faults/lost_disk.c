@@ -178,7 +178,7 @@ static void on_lost_disk_poll_timer(void *ctx, uint64_t fault_index, uint64_t un
         f->b = is_ready && bootstrap_is_cluster_formed(w) && can_lose_one_disk(w);
         if (f->b != 0) lose_disk(w, fault_index, m);
     } else if (is_ready) {
-        w->report.marks[MARK_renewed]++;
+        w->report.marks[MARK_lost_disk_rejoins]++;
         w->n_disks_lost--;
         if (unused_spare_machine(w) != NULL &&
             unused_spare_machine(w)->lost_disk_fault == fault_index + 1)

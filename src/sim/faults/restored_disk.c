@@ -115,6 +115,6 @@ void disk_image_restore(struct machine *m)
     m->kv = image->kv;
     m->disk_image = NULL;
     mem_free(&w->mem, image, sizeof *image);
-    w->report.marks[MARK_put_back_disks]++;
+    w->report.marks[MARK_disk_rollbacks]++;
     world_start_server(w, m->index);
 }

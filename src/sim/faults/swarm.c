@@ -17,8 +17,9 @@ static const struct plan plans[] = {{
     /* Each seed decides whether it has a feed reader, so --ci adds no feed seeds. */
     .feed_reader = true,
     /* A batch has only a few dozen seeds, so require only marks that many seeds reach. */
-    .marks = {MARK_histories, MARK_transactions, MARK_cutovers, MARK_feed_changes, MARK_clashes,
-              MARK_power_cuts, MARK_links_cut, MARK_failovers, MARK_config_changes, MARK_snapshots},
+    .marks = {MARK_linearizable_histories, MARK_transactions, MARK_cutovers, MARK_feed_changes,
+              MARK_write_conflicts, MARK_power_cuts, MARK_links_cut, MARK_failovers,
+              MARK_config_changes, MARK_snapshots},
     .n_marks = 10,
 }};
 

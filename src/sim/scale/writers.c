@@ -95,7 +95,7 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
         c->n_unknown += outcome == OUTCOME_UNKNOWN;
     }
     if (outcome != OUTCOME_OK) return;
-    client->run->world->report.marks[MARK_answered]++;
+    client->run->world->report.marks[MARK_ops_completed]++;
     writer->n_read_back += writer->pending_job == WRITERS_READ_BACK;
     check_counter_value(client, c, workload_parse_counter(reply));
 }

@@ -166,7 +166,7 @@ void bank_on_exec_reply(struct basic_client *c, const struct pending_op *p,
         world_fail(cs->world, "%s: EXEC ran although a queued command was rejected", o->key);
     if (first->type == '_' && op->kind == LINEAR_WRITE_WATCHED) {
         op->result_flag = false;
-        cs->world->report.marks[MARK_watches_broken]++;
+        cs->world->report.marks[MARK_watch_aborts]++;
         history_complete_op(cs, o, p->op_index, OP_OK);
         return;
     }

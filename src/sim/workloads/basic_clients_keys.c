@@ -311,7 +311,7 @@ enum op_state history_outcome_of_error(struct basic_clients *cs, struct bytes te
              (const char *)text.at);
     reshard_check_client_error(cs->world, text);
     if (reply_text_has_prefix(text, "UNCERTAIN ")) return OP_UNKNOWN;
-    if (reply_text_has_prefix(text, "STALE ")) cs->world->report.marks[MARK_stale]++;
+    if (reply_text_has_prefix(text, "STALE ")) cs->world->report.marks[MARK_stale_rejections]++;
     if (reply_text_has_prefix(text, "CORRUPT ") && flipped_byte_is_planned(cs->world->plan))
         return OP_FAILED;
     for (uint32_t i = 0; i < sizeof not_applied_errors / sizeof not_applied_errors[0]; i++)
@@ -324,8 +324,9 @@ void history_complete_op(struct basic_clients *cs, struct test_object *o, uint32
                          enum op_state state)
 {
     struct world *w = cs->world;
-    static const enum mark marks[] = {
-        [OP_OK] = MARK_answered, [OP_UNKNOWN] = MARK_unknown, [OP_FAILED] = MARK_refused};
+    static const enum mark marks[] = {[OP_OK] = MARK_ops_completed,
+                                      [OP_UNKNOWN] = MARK_ops_unknown,
+                                      [OP_FAILED] = MARK_ops_rejected};
 
     check(o->states[op] == OP_PENDING);
     o->states[op] = state;
@@ -368,7 +369,7 @@ static void record_op_result(struct basic_clients *cs, struct test_object *o, st
             return;
         }
         op->result_value = history_value_id_of_reply(cs, o, p);
-        if (op->result_value == 0) cs->world->report.marks[MARK_lapsed]++;
+        if (op->result_value == 0) cs->world->report.marks[MARK_values_expired]++;
         return;
     case LINEAR_SWAP: op->result_value = history_value_id_of_reply(cs, o, p); return;
     case LINEAR_WRITE:
@@ -431,7 +432,7 @@ void basic_client_on_wait_reply(struct basic_client *c, const struct parsed_part
 
     if (wait_reply->type == ':' && wait_reply->n >= 2 && c->last_set_object != NULL) {
         c->last_set_object->ops[c->last_set_op].is_wait_confirmed = true;
-        cs->world->report.marks[MARK_held]++;
+        cs->world->report.marks[MARK_waits_confirmed]++;
     } else if (wait_reply->type == '-' && reply_text_has_prefix(wait_reply->text, "LOST ")) {
         cs->world->report.marks[MARK_wait_lost]++;
     } else if (wait_reply->type == '-' && reply_text_has_prefix(wait_reply->text, "UNCERTAIN ")) {

@@ -209,7 +209,7 @@ static void check_reply(struct workload_client *client, struct bytes reply)
     const bool no_master = reply_starts_with(reply, "*-1");
 
     if (is_connected_since(w, sent_ns)) {
-        w->report.marks[MARK_relayed] += !holds_for_all_pairs(w, has_link);
+        w->report.marks[MARK_requests_relayed] += !holds_for_all_pairs(w, has_link);
         if (no_master)
             world_fail(w, "s%u names no master although it is connected (B1)",
                        client->conn.target + 1);
@@ -219,7 +219,7 @@ static void check_reply(struct workload_client *client, struct bytes reply)
     }
     if (all->last_request[client->index] == REQUEST_SENTINEL &&
         is_isolated_since(w, client->conn.target, sent_ns)) {
-        w->report.marks[MARK_steered]++;
+        w->report.marks[MARK_sentinel_rejections]++;
         if (!no_master)
             world_fail(w, "s%u is isolated and names a master (B5)", client->conn.target + 1);
     }

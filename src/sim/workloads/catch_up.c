@@ -5,7 +5,7 @@
  *
  *    CU1  No snapshot fails verification. checks.c checks this rule in all plans.
  *    CU2  The replica reuses most of its data. All its snapshot traffic, in both
- *         directions, is at most 1/TRAFFIC_PART of the data.
+ *         directions, is at most 1/TRAFFIC_DIVISOR of the data.
  *    CU3  The replica installs the snapshot within ROUND_TRIPS_MAX round trips of its
  *         start, plus LOCAL_MS. */
 #include <inttypes.h>

@@ -79,7 +79,7 @@ static void check_memory_usage(struct world *world)
     for (uint32_t i = 0; i < world->plan->machines; i++) {
         const struct process *p = world->machines[i].process;
         if (p == NULL) continue;
-        world->report.marks[MARK_short_of_memory] += !mem_has_space(&p->mem, p->mem.limit / 4);
+        world->report.marks[MARK_memory_pressure] += !mem_has_space(&p->mem, p->mem.limit / 4);
         if (p->mem.used > MEMORY_FACTOR_MAX * p->mem.limit)
             world_fail(world, "s%u uses %zu bytes under a limit of %zu (FW2)", i + 1, p->mem.used,
                        p->mem.limit);

@@ -101,7 +101,7 @@ static void flip_random_bit(struct workload_client *c)
     const size_t at = prng_below(&c->prng, len);
     stored[at] ^= (uint8_t)(1 << prng_below(&c->prng, 8));
     world_log(w, "flipping a bit of byte %zu of a record of kind %c", at, key.at[0]);
-    w->report.marks[MARK_flips]++;
+    w->report.marks[MARK_bit_flips]++;
 }
 
 /* ---- requests ---- */

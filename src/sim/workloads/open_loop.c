@@ -203,7 +203,7 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     if (w->schedule.n == 0) check_latency(client, &e, outcome);
     if (outcome != OUTCOME_OK || e.kind == REPLY_OTHER) return;
     check_counter_value(client, &e, reply);
-    w->report.marks[MARK_overlapped] += client->is_waiting;
+    w->report.marks[MARK_pipelined_replies] += client->is_waiting;
 }
 
 const struct workload workload_open_loop = {

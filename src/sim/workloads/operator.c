@@ -72,7 +72,7 @@ static void complete_keyspace_op(struct basic_clients *cs, const struct operator
 
     if (p->type == '+') {
         o->object->keyspace_exists = !drops;
-        marks[drops ? MARK_keyspaces_dropped : MARK_keyspaces_made]++;
+        marks[drops ? MARK_keyspaces_dropped : MARK_keyspaces_created]++;
         history_complete_op(cs, o->object, o->op_index, adopts ? OP_FAILED : OP_OK);
     } else if (!drops && reply_text_has_prefix(p->text, "KEYSEXIST 1 ")) {
         op->result_flag = true;
@@ -109,8 +109,8 @@ static void on_forced_failover_reply(struct basic_clients *cs, const struct pars
 
     cs->may_have_lost_writes = cs->may_have_lost_writes || uncertain ||
                                (p->type == '+' && !lost_nothing);
-    cs->world->report.marks[MARK_forced] += lost_nothing;
-    cs->world->report.marks[MARK_forced_loss] += p->type == '+' && !lost_nothing;
+    cs->world->report.marks[MARK_forced_failovers] += lost_nothing;
+    cs->world->report.marks[MARK_lossy_forced_failovers] += p->type == '+' && !lost_nothing;
 }
 
 void operator_on_reply(struct basic_client *c, const struct parsed_part *p)
@@ -124,7 +124,7 @@ void operator_on_reply(struct basic_client *c, const struct parsed_part *p)
              (int)(p->text.len < 110 ? p->text.len : 110), (const char *)p->text.at);
     world_log(cs->world, "operator: %s: %s", o->text, cs->last_error);
     if (o->object != NULL) complete_keyspace_op(cs, o, p);
-    if (ok && strncmp(o->text, "SERVER", 6) == 0) cs->world->report.marks[MARK_server_orders]++;
+    if (ok && strncmp(o->text, "SERVER", 6) == 0) cs->world->report.marks[MARK_server_commands]++;
     if (o->is_force) on_forced_failover_reply(cs, p);
     if (ok && o->is_failover) cs->world->report.marks[MARK_failovers] += !o->is_force;
     /* An "exists" error for KEYSPACE CREATE counts as success. An earlier attempt has

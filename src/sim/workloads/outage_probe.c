@@ -261,7 +261,7 @@ static void on_rejection(struct outage_probes *p, struct outage_probe *o)
     const uint64_t now_ns = w->time.now_ns;
     const bool just_started = now_ns < o->process_start_ns + STARTUP_GRACE_MS * NS_PER_MS;
 
-    w->report.marks[MARK_refusals]++;
+    w->report.marks[MARK_probes_rejected]++;
     /* Once a server has rejected a SET while the majority is down, the server must reject
      * later requests quickly (rule P1 in outage_probe.h). A rejected WAIT does not count,
      * because a server also rejects commands that only read when the leader steps down in
@@ -302,7 +302,7 @@ static void check_wait_reply(struct outage_probes *p, struct outage_probe *o, in
                    o->machine + 1, n);
     /* Choose at random whether the probe's next request is another WAIT or a SET. */
     o->is_wait_next = prng_chance(&p->prng, 500);
-    p->world->report.marks[MARK_counted_none]++;
+    p->world->report.marks[MARK_wait_returned_zero]++;
 }
 
 static void handle_reply(struct outage_probes *p, struct outage_probe *o,

@@ -66,8 +66,8 @@ struct repairs_state {
     bool is_divergence_saved; /* The victim has recorded durably that it has diverged. */
     bool was_unhealthy[PLAN_MACHINES_MAX];
     bool has_restarted[PLAN_MACHINES_MAX];
-    uint64_t counted_checkpoint
-        [PLAN_MACHINES_MAX]; /* The log index of the last checkpoint whose key count was checked (rule RP6). */
+    /* The log index of the last checkpoint whose key count was checked (rule RP6). */
+    uint64_t counted_checkpoint[PLAN_MACHINES_MAX];
     bool is_checked;     /* A final KEYSPACE CHECK has found nothing to do. */
     uint32_t n_verified; /* The final reads have reached this key. */
     struct pending_request pending[WORKLOAD_CLIENTS];
@@ -154,7 +154,7 @@ static void corrupt_record(struct world *w, const struct machine *m, uint32_t ke
 
     check(find_stored_record(w, m, key, &s) && s.len > 0);
     world_log(w, "damaging key %u on %s", key, m->name);
-    w->report.marks[kind == CORRUPTION_DIVERGE ? MARK_divergences : MARK_flips]++;
+    w->report.marks[kind == CORRUPTION_DIVERGE ? MARK_divergences : MARK_bit_flips]++;
     s.value[s.len - 1] = '!';
     if (kind == CORRUPTION_DIVERGE) {
         check(kv_memory_run_job(m->kv, &s.job, 0) == 0);
@@ -347,7 +347,8 @@ static void on_reply(struct workload_client *c, enum op_outcome outcome, struct 
     if (outcome != OUTCOME_OK || request->kind == REQUEST_ALTER) return;
     if (request->kind == REQUEST_SET) {
         r->acked[request->key] = true;
-        w->report.marks[MARK_sole_copies] += r->is_partitioned && c->conn.target == r->victim;
+        w->report.marks[MARK_sole_replica_writes] += r->is_partitioned &&
+                                                     c->conn.target == r->victim;
     } else if (request->kind == REQUEST_CHECK) {
         const bool is_lost = r->kind == CORRUPTION_ALL && r->n_corruptions > 0;
         const bool is_alone = r->kind == CORRUPTION_SURVIVOR && r->has_altered;

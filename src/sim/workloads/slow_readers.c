@@ -43,7 +43,7 @@ static void check_client_buffers(struct workload_run *run, const struct server *
     uint64_t *marks = run->world->report.marks;
     const struct client_buffers_usage f = client_buffers_measure(s);
 
-    marks[MARK_awaited_space] += f.n_waiting;
+    marks[MARK_reply_memory_waits] += f.n_waiting;
     marks[MARK_replies_deferred] += s->stats.replies_deferred > 0;
     marks[MARK_clients_evicted] += s->stats.evicted_clients > 0;
     if (f.all_but_largest_bytes > limit)

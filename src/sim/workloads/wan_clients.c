@@ -98,7 +98,7 @@ static uint64_t check_reply(struct workload_client *client, enum op_outcome outc
     if (outcome != OUTCOME_OK || !parse_counter_reply(reply, &value) || value != r.value)
         world_fail(w, "distant client %u expected %u, but received '%.*s' (T1)", client->index,
                    r.value, reply.len > 2 ? (int)reply.len - 2 : 0, (const char *)reply.at);
-    w->report.marks[MARK_overlapped] += client->is_waiting;
+    w->report.marks[MARK_pipelined_replies] += client->is_waiting;
     return took_ns;
 }
 

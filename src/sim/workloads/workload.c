@@ -64,7 +64,7 @@ static void complete_request(struct workload_client *client, enum op_outcome out
     if (!workload->is_open_loop)
         client->next_ns = w->time.now_ns +
                           prng_below(&client->prng, workload->pause_ms_max * NS_PER_MS);
-    w->report.marks[MARK_open] += outcome == OUTCOME_UNKNOWN;
+    w->report.marks[MARK_requests_unknown] += outcome == OUTCOME_UNKNOWN;
     workload->on_reply(client, outcome, reply);
 }
 

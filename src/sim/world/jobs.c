@@ -139,7 +139,7 @@ void machine_queue_rollback(struct machine *m, const struct server_action *a, co
     struct rollback_job *rollback = mem_alloc_zeroed(&w->mem, sizeof *rollback);
     uint32_t shard;
 
-    w->report.marks[MARK_discarded]++;
+    w->report.marks[MARK_rollbacks]++;
     rollback->job.run = run_rollback_job;
     rollback->group = a->group;
     rollback->lines = buf_new(&w->mem);

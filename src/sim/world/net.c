@@ -358,13 +358,13 @@ static void send_frame(struct net *n, struct net_stream *s, int side, struct byt
     switch (prng_below(&n->prng, 3)) {
     case 0: n->marks[MARK_frames_dropped]++; break;
     case 1:
-        n->marks[MARK_frames_doubled]++;
+        n->marks[MARK_frames_duplicated]++;
         send_raw(n, s, side, frame);
         send_raw(n, s, side, frame);
         break;
     default:
         send_delayed_frame(n, s, side);
-        n->marks[MARK_frames_late]++;
+        n->marks[MARK_frames_reordered]++;
         buf_put(&p->delayed_frame, frame.at, frame.len);
         p->n_frames_to_overtake = (uint32_t)prng_range(&n->prng, 1, 4);
     }
@@ -461,7 +461,7 @@ static void on_reset(void *ctx, uint64_t id, uint64_t side)
 void net_reset_stream(struct net *n, struct net_stream *s)
 {
     if (s->pipes[0].is_sender_closed && s->pipes[1].is_sender_closed) return;
-    n->marks[MARK_streams_broken]++;
+    n->marks[MARK_connections_broken]++;
     for (int side = 0; side < 2; side++) {
         struct net_pipe *p = &s->pipes[side];
         p->is_sender_closed = true;

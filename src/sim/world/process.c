@@ -206,14 +206,14 @@ static bool accept_expected_exit(struct machine *m, const char *why)
     struct world *w = m->world;
 
     if (m->is_removal_requested && strstr(why, "was removed") != NULL) {
-        w->report.marks[MARK_removed]++;
+        w->report.marks[MARK_removed_server_exits]++;
         m->is_removed = true;
         m->was_started = m->should_restart = false;
         return true;
     }
     if (strstr(why, "start the newer version") != NULL &&
         w->time.now_ns < m->downgrade_grace_until_ns) {
-        w->report.marks[MARK_too_old]++;
+        w->report.marks[MARK_old_version_exits]++;
         m->feature_level = world_initial_feature_level(m->world) + 1;
         return true;
     }

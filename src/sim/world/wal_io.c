@@ -60,7 +60,7 @@ static int perform_wal_op(struct machine *m, const struct wal_op *op, uint64_t *
     switch (op->kind) {
     case WAL_OP_CREATE:
         if (m->n_disk_full_faults > 0) {
-            w->report.marks[MARK_creates_refused]++;
+            w->report.marks[MARK_segment_create_errors]++;
             return ENOSPC;
         }
         return disk_create(&m->disk, op->file, op->length);

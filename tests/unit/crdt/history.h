@@ -68,7 +68,7 @@ uint32_t history_closed_sets(const struct history *h, write_mask base, write_mas
 uint32_t history_next_write(const struct history *h, write_mask applied, write_mask remaining,
                             uint64_t choice);
 
-/* history_enumerate() calls `look` for every history that extends `h` by `n` writes on three
+/* history_enumerate() calls `visit` for every history that extends `h` by `n` writes on three
  * sites. Each added write takes every site, every closed set as its past, each of `kinds`
  * kinds, and each of `clocks` timestamps. */
 typedef void history_visit_fn(const struct history *h, void *ctx);

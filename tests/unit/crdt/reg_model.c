@@ -75,7 +75,7 @@ static uint32_t visible_version_of(const struct reg_model *p, write_mask set)
     return visible != NO_WRITE && p->h->at[visible].kind == DEL ? NO_WRITE : visible;
 }
 
-/* Returns the write in `set` with the lowest dot above `from`, or NONE if there is no
+/* Returns the write in `set` with the lowest dot above `from`, or NO_WRITE if there is no
  * such write. `from` may be NULL. */
 static uint32_t next_write_by_dot(const struct reg_model *p, write_mask set, const struct dot *from)
 {

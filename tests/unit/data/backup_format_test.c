@@ -257,5 +257,5 @@ int main(void)
         cmocka_unit_test(invalid_record_with_valid_checksum_is_rejected),
         cmocka_unit_test(other_formats_are_distinguished_from_corruption),
     };
-    return cmocka_run_group_tests_name("copy", tests, NULL, NULL);
+    return cmocka_run_group_tests_name("backup_format", tests, NULL, NULL);
 }

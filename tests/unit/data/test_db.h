@@ -3,7 +3,7 @@
  * view with an unsorted array of items, and records each emitted effect (logged state
  * change) as text.
  *
- * The keys and string values that `find` and `walk` return are freed at the next call on
+ * The keys and string values that `find` and `next_key` return are freed at the next call on
  * the view, so the address sanitizer detects a command that keeps them longer.
  *
  * Each effect is encoded and decoded before it is applied, and its flags are checked:
@@ -16,7 +16,7 @@
 enum {
     TEST_DB_TEXT_MAX = 8192,
     /* `find` does not return strings longer than this, and the command must fetch them
-     * with `read`. The real store does the same for values that are stored in pieces. */
+     * with `read_value`. The real store does the same for values that are stored in pieces. */
     TEST_DB_INLINE_VALUE_MAX = 64,
 };
 

@@ -416,5 +416,5 @@ int main(void)
         cmocka_unit_test(waiters_are_retried_in_order_when_the_leader_changes),
         cmocka_unit_test(request_waiting_for_locked_keys_outlives_client),
     };
-    return cmocka_run_group_tests_name("lane", tests, NULL, NULL);
+    return cmocka_run_group_tests_name("request_queue", tests, NULL, NULL);
 }

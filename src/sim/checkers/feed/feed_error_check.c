@@ -151,8 +151,8 @@ static bool may_have_lost_cursor(const struct world *w, const struct feed_reques
 static bool is_temporary_error(const struct world *w, struct bytes error)
 {
     if (reply_starts_with(error, "-CORRUPT"))
-        return flipped_byte_is_planned(w->plan) ||
-               (w->plan->workload == &workload_flipped_bytes && w->report.marks[MARK_flips] > 0);
+        return flipped_byte_is_planned(w->plan) || (w->plan->workload == &workload_flipped_bytes &&
+                                                    w->report.marks[MARK_bit_flips] > 0);
     return reply_starts_with(error, "-NOLEADER") || reply_starts_with(error, "-TRYAGAIN") ||
            reply_starts_with(error, "-FULL") || reply_starts_with(error, "-LOADING");
 }

@@ -111,7 +111,7 @@ static bool may_have_corrupt_records(const struct world *w)
     const struct workload *workload = w->plan->workload;
 
     return flipped_byte_is_planned(w->plan) ||
-           (w->report.marks[MARK_flips] > 0 &&
+           (w->report.marks[MARK_bit_flips] > 0 &&
             (workload == &workload_flipped_bytes || workload == &workload_corruption ||
              workload == &workload_sole_copy));
 }

@@ -339,7 +339,7 @@ static void append_change(struct oracle *o, const struct oracle_change *change, 
 /* Returns the row to which the next increment by `writer` is added, as the index of the
  * row's first increment in `oracle.changes`. A row is a run of increments by one writer
  * (replica incarnation). The result is the writer's newest row that is neither
- * overwritten nor expired, or NOWHERE if there is none. */
+ * overwritten nor expired, or NO_PART if there is none. */
 static uint32_t find_current_row(const struct key_query *q, uint32_t writer)
 {
     const struct recorded_change *all[ORACLE_CHANGES_MAX];

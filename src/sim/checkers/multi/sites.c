@@ -518,7 +518,7 @@ static void check_version_vector(struct sites *s, uint32_t machine, const struct
         world_fail(s->world, "the version vector of s%" PRIu32 " does not match its log:%.*s (Y1)",
                    machine + 1, (int)text.len, (const char *)text.at);
     }
-    s->world->report.marks[MARK_states]++;
+    s->world->report.marks[MARK_state_transfers]++;
     world_log(s->world, "     s%" PRIu32 " received a state transfer; its log ends at %" PRIu32,
               machine + 1, log->n);
     log->seen_at_transfer = log->seen = reported;
@@ -643,7 +643,7 @@ static void trigger_checkpoint_faults(struct sites *s, uint32_t machine, struct 
     struct term term;
     const struct log_index at = store_partial_checkpoint_index(shard_store(shard), &term);
 
-    if (at.v != 0 && log->causal == NULL) s->world->report.marks[MARK_halves]++;
+    if (at.v != 0 && log->causal == NULL) s->world->report.marks[MARK_partial_checkpoints]++;
     if (at.v != 0 && at.v != log->partial_checkpoint.v)
         faults_fire_trigger(s->world, TRIGGER_PARTIAL_CHECKPOINT, machine);
     log->partial_checkpoint = at;
@@ -726,9 +726,9 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     /* A partly applied entry is in the version vector and has recorded some conflicts,
      * but is not in the log yet. Clients cannot see the replica meanwhile. */
     const bool is_applying = site_has_partial_entry(shard);
-    w->report.marks[MARK_split] += is_applying;
+    w->report.marks[MARK_multi_step_applies] += is_applying;
     if (!is_applying) {
-        w->report.marks[MARK_clashes] += n_conflicts - log->n_conflicts;
+        w->report.marks[MARK_write_conflicts] += n_conflicts - log->n_conflicts;
         log->n_conflicts = n_conflicts;
         check_version_vector(s, machine, shard);
     }

@@ -132,7 +132,7 @@ static void record_bulk_write(struct sites *s, uint32_t entry, const struct effe
     check(site_bulk_decode(e, bulk));
     *write = (struct cell_write){.dot = bulk->dot, .time = bulk->time};
     write->expires_at_ms = bulk->expires_at_ms;
-    s->world->report.marks[bulk->expires_at_ms != 0 ? MARK_mass_hides : MARK_mass_removals]++;
+    s->world->report.marks[bulk->expires_at_ms != 0 ? MARK_bulk_expiries : MARK_bulk_removals]++;
     for (uint32_t k = 0; k < s->keys[key].n_elements; k++) {
         struct site_element *elem = &s->keys[key].elements[k];
 
@@ -180,7 +180,7 @@ static void record_single_write(struct sites *s, uint32_t entry, const struct ef
                               .created_us = -1};
 
     if (w.kind == EFFECT_EXPIRY && write->expires_at_ms == 0)
-        s->world->report.marks[MARK_restored]++;
+        s->world->report.marks[MARK_elements_restored]++;
     if (e->type == ITEM_TOMBSTONE && e->value.len > sizeof w.number)
         w.created_us = (int64_t)load_u64le(e->value.at + sizeof w.number);
     if (e->type == ITEM_TOMBSTONE)
@@ -599,7 +599,8 @@ bool sites_check_collection(struct sites *s, uint32_t machine, struct shard *sha
     struct bytes arg = {NULL, 0};
     char rank[I64_TEXT_MAX];
 
-    s->world->report.marks[MARK_mass_scans] += has_running_bulk_scan(shard->store, q.key->name);
+    s->world->report.marks[MARK_bulk_scan_reads] += has_running_bulk_scan(shard->store,
+                                                                          q.key->name);
     check_reply_number(&q, COMMAND_PEXPIRETIME, arg, t.expires_at_ms);
     check_reply_number(&q, reads[t.type].count, arg, t.count);
     for (uint32_t e = 0, n = 0; e < q.key->n_elements; e++) {
@@ -611,7 +612,7 @@ bool sites_check_collection(struct sites *s, uint32_t machine, struct shard *sha
         else if (t.type != ITEM_STRING)
             arg = tree_key_member(buf_bytes(&elem->field));
         if (find_unsent_reset(&q, elem) != NULL) {
-            s->world->report.marks[MARK_mass_resets]++;
+            s->world->report.marks[MARK_counter_reset_waits]++;
             continue;
         }
         if (t.type == ITEM_SET) buf_put_u8(&s->expected, '1');

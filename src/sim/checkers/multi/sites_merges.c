@@ -109,7 +109,7 @@ void sites_record_merge_write(struct sites *s, uint32_t key, uint32_t entry,
     k->merges = array_insert_gap(mem, k->merges, &k->n_merges, &k->merges_cap, k->n_merges,
                                  sizeof w);
     k->merges[k->n_merges - 1] = w;
-    s->world->report.marks[MARK_merged] += has_rule;
+    s->world->report.marks[MARK_merge_rule_writes] += has_rule;
 }
 
 static bool read_merged_key(struct sites *s, struct shard *shard, const struct site_key *k,

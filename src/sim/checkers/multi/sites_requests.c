@@ -182,9 +182,9 @@ uint32_t sites_invoke_op(struct world *w, const struct site_op *op)
 void sites_complete_op(struct world *w, uint32_t number, enum site_op_outcome outcome)
 {
     struct site_op *op = &w->sites->ops[number - 1];
-    static const enum mark marks[] = {[SITE_OP_OK] = MARK_answered,
-                                      [SITE_OP_UNKNOWN] = MARK_unknown,
-                                      [SITE_OP_FAILED] = MARK_refused};
+    static const enum mark marks[] = {[SITE_OP_OK] = MARK_ops_completed,
+                                      [SITE_OP_UNKNOWN] = MARK_ops_unknown,
+                                      [SITE_OP_FAILED] = MARK_ops_rejected};
 
     w->report.marks[marks[outcome]]++;
     /* PERSIST returns 0 if the key has no TTL on this replica. The replica may still log

@@ -82,7 +82,8 @@ void checks_on_log_line(struct world *w, uint32_t machine, const char *text)
     if (strstr(text, "failed verification") != NULL && !w->machines[machine].has_flipped_byte)
         world_fail(w, "s%u: a differential snapshot failed verification (CU1)", machine + 1);
     if (strstr(text, "not written whole") != NULL) w->report.marks[MARK_torn_tails]++;
-    if (strstr(text, "they are not in rollback/") != NULL) w->report.marks[MARK_untold]++;
+    if (strstr(text, "they are not in rollback/") != NULL)
+        w->report.marks[MARK_incomplete_rollbacks]++;
 }
 
 /* ---- K8: every server supports the cluster's feature level ---- */
@@ -93,7 +94,7 @@ static void check_feature_level(struct world *w, uint32_t machine)
     const uint32_t level = server_feature_level(w->machines[machine].process->server);
 
     if (level <= c->feature_level) return;
-    w->report.marks[MARK_raised] += c->feature_level != 0;
+    w->report.marks[MARK_feature_level_raises] += c->feature_level != 0;
     c->feature_level = level;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
@@ -181,7 +182,7 @@ static void check_replica(struct world *w, uint32_t machine, struct shard *s)
 
 static void check_store_totals(struct world *w, const struct machine *m, struct shard *s)
 {
-    const uint64_t n_corruptions = (uint64_t)w->report.marks[MARK_flips] +
+    const uint64_t n_corruptions = (uint64_t)w->report.marks[MARK_bit_flips] +
                                    w->report.marks[MARK_hidden_records];
 
     if (n_corruptions == 0 && store_correction_count(shard_store(s)) > 0)

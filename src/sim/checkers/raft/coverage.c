@@ -45,21 +45,21 @@ void coverage_count_replica_events(struct world *w, uint32_t machine, const stru
         log_membership(w, machine, g, info);
     }
     if (info->needs_repair != r->needs_repair) {
-        marks[info->rebooted       ? MARK_rebooted
-              : info->needs_repair ? MARK_doubtful
-                                   : MARK_repaired]++;
+        marks[info->rebooted       ? MARK_unsynced_power_losses
+              : info->needs_repair ? MARK_logs_needing_repair
+                                   : MARK_logs_repaired]++;
         world_log(w, "     s%u: group %" PRIu32 " is %s", machine + 1, g->group.v,
                   info->needs_repair ? "awaiting repair" : "repaired");
     }
     if (r->was_inspected && info->is_idle != r->is_idle) {
-        marks[info->is_idle ? MARK_silences : MARK_wakes]++;
+        marks[info->is_idle ? MARK_idle_transitions : MARK_idle_wakeups]++;
         r->woke_ns = info->is_idle ? 0 : w->time.now_ns;
     }
     /* An idle replica runs no election timer. For test coverage, count the cases in which
      * a replica leaves the idle state and starts an election before a full election
      * timeout has passed. */
     if (r->woke_ns != 0 && info->role == RAFT_PRECANDIDATE) {
-        marks[MARK_bereaved] += w->time.now_ns < r->woke_ns + 900 * NS_PER_MS;
+        marks[MARK_election_wakeups] += w->time.now_ns < r->woke_ns + 900 * NS_PER_MS;
         r->woke_ns = 0;
     }
     r->is_idle = info->is_idle;
@@ -84,7 +84,7 @@ void coverage_trigger_checkpoint_faults(struct world *w, uint32_t machine, struc
     struct term term;
     const struct log_index at = store_partial_checkpoint_index(shard_store(s), &term);
 
-    if (at.v != 0 && !r->was_inspected) w->report.marks[MARK_halves]++;
+    if (at.v != 0 && !r->was_inspected) w->report.marks[MARK_partial_checkpoints]++;
     if (at.v != 0 && at.v != r->partial_checkpoint.v)
         faults_fire_trigger(w, TRIGGER_PARTIAL_CHECKPOINT, machine);
     r->partial_checkpoint = at;

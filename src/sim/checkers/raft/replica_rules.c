@@ -220,7 +220,7 @@ void replica_check_uncommitted_reads(struct world *w, uint32_t machine, struct s
     struct raft_entry e;
 
     if (visible.v == shard_applied_index(s).v) return;
-    w->report.marks[MARK_ahead]++;
+    w->report.marks[MARK_uncommitted_reads]++;
     if (!raft_entry_at(shard_raft(s), visible, &e) || !is_entry_visible(s, &e))
         world_fail(w,
                    "group %" PRIu32 ": the data that s%u shows differs from its log entry "

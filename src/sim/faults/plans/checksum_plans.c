@@ -12,7 +12,7 @@ static const struct plan plans[] = {
         .machines = 1, .shards = 1, .faults_ms = 10000, .traits = PLAN_ANY_POLICY,
         .net_min_us = 50, .net_max_us = 500, .sync_min_us = 100, .sync_max_us = 3000,
         .faults = {{FAULT_KILL, 2, 6, 10, 300, 0, 0}, {FAULT_POWER_LOSS, 1, 4, 10, 300, 0, 0}},
-        .marks = {MARK_flips, MARK_checkpoints}, .n_marks = 2,
+        .marks = {MARK_bit_flips, MARK_checkpoints}, .n_marks = 2,
         .workload = &workload_flipped_bytes,
         .policies = {"MODE raft REPLICAS 1", "MODE multi REPLICAS 1"},
     },

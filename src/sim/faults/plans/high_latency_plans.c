@@ -9,7 +9,7 @@
     .no_feed_reader = "the plan measures throughput", .sync_min_us = 100, .sync_max_us = 2000
 #define THREE_REGIONS                                                                              \
     .machines = 3, .regions = "abc", .policies = {"MODE raft REGIONS eu:1,us:1,ap:1 SURVIVE region"}
-#define OVERLAP_MARK .marks = {MARK_overlapped}, .n_marks = 1
+#define OVERLAP_MARK .marks = {MARK_pipelined_replies}, .n_marks = 1
 
 /* clang-format off */
 static const struct plan plans[] = {

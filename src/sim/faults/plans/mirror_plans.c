@@ -17,7 +17,7 @@ static const struct plan plans[] = {
             {FAULT_PARTITION, 1, 3, 500, 3000, 0, 0}, {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0},
             {FAULT_POWER_LOSS_ALL, 0, 2, 50, 300, 0, 0},
         },
-        .marks = {MARK_open, MARK_kills}, .n_marks = 2,
+        .marks = {MARK_requests_unknown, MARK_kills}, .n_marks = 2,
     },
     {
         .name = "mirror-async",
@@ -30,7 +30,7 @@ static const struct plan plans[] = {
             {FAULT_KILL, 2, 4, 50, 2000, 0, 0}, {FAULT_PARTITION, 1, 3, 500, 3000, 0, 0},
             {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0},
         },
-        .marks = {MARK_open, MARK_kills}, .n_marks = 2,
+        .marks = {MARK_requests_unknown, MARK_kills}, .n_marks = 2,
     },
     {
         .name = "mirror-feed",
@@ -43,7 +43,7 @@ static const struct plan plans[] = {
             {FAULT_PARTITION, 1, 2, 500, 3000, 0, 0}, {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0},
             {FAULT_POWER_LOSS_ALL, 0, 1, 50, 300, 0, 0},
         },
-        .marks = {MARK_open, MARK_mirror_states, MARK_mirror_conflicts}, .n_marks = 3,
+        .marks = {MARK_requests_unknown, MARK_mirror_states, MARK_mirror_conflicts}, .n_marks = 3,
     },
 };
 /* clang-format on */

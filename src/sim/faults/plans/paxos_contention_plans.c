@@ -4,7 +4,7 @@
 #include "sim/workloads/workload.h"
 
 #define LATENCIES .net_min_us = 100, .net_max_us = 1000, .sync_min_us = 100, .sync_max_us = 2000
-#define CONTENDED .shards = 1, .marks = {MARK_overlapped}, .n_marks = 1, LATENCIES
+#define CONTENDED .shards = 1, .marks = {MARK_pipelined_replies}, .n_marks = 1, LATENCIES
 
 /* clang-format off */
 static const struct plan plans[] = {
@@ -25,14 +25,17 @@ static const struct plan plans[] = {
         .name = "paxos-races",
         .about = "MODE paxos replicas at unequal distances acquire idle hash slots concurrently",
         .machines = 5, .faults_ms = 6000, .workload = &workload_paxos_races, CONTENDED,
-        .regions = "aabcd", .link = {.rtt_ms = 30}, .links = {{6, 0, "ab"}, {4, 0, "cd"}, {8, 0, "bc"}},
+        .regions = "aabcd", .link = {.rtt_ms = 30},
+        .links = {{6, 0, "ab"}, {4, 0, "cd"}, {8, 0, "bc"}},
         .policies = {"MODE paxos REPLICAS 5"},
     },
     {
         .name = "paxos-stalls",
         .about = "the owner of a contended hash slot or its links stall, and it is preempted",
         .machines = 3, .faults_ms = 5000, .workload = &workload_paxos_stalls, CONTENDED,
-        .faults = {{FAULT_PAUSE, 3, 5, 120, 300, 0, 0}, {FAULT_PARTITION_ONEWAY, 12, 18, 120, 300, 0, 0}},
+        .faults = {
+            {FAULT_PAUSE, 3, 5, 120, 300, 0, 0}, {FAULT_PARTITION_ONEWAY, 12, 18, 120, 300, 0, 0},
+        },
         .policies = {"MODE paxos"},
     },
     {

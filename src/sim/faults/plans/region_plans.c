@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The plans for healthy distant clusters, and for MODE multi across regions. plan.h describes the fields. */
+/* The plans for healthy distant clusters, and for MODE multi across regions. plan.h describes the
+ * fields. */
 #include "sim/faults/plan.h"
 #include "sim/workloads/workload.h"
 
@@ -9,7 +10,7 @@
 #define HEALTHY                                                                                    \
     .machines = 4, .regions = "abca", .link = {.rtt_ms = 250, .mbit = 100},                        \
     .links = {{80, 100, "ab"}}, .shards = 1, .faults_ms = 3000, .workload = &workload_open_loop,   \
-    .traits = PLAN_ANY_POLICY, .marks = {MARK_overlapped}, .n_marks = 1, LATENCIES
+    .traits = PLAN_ANY_POLICY, .marks = {MARK_pipelined_replies}, .n_marks = 1, LATENCIES
 
 /* clang-format off */
 static const struct plan plans[] = {
@@ -43,10 +44,11 @@ static const struct plan plans[] = {
         .about = "MODE multi with three sites in each of two regions: each write crosses "
                  "the link once",
         .no_feed_reader = "the plan measures traffic and latency",
-        .machines = 6, .regions = "ababab", .link = {.rtt_ms = 80, .mbit = 100}, .shards = 1, .faults_ms = 2000,
+        .machines = 6, .regions = "ababab", .link = {.rtt_ms = 80, .mbit = 100}, .shards = 1,
+        .faults_ms = 2000,
         .workload = &workload_multi_relay, .traits = PLAN_LONG_LOGS, LATENCIES,
         .log_bytes_checkpoint = 1 << 20,
-        .marks = {MARK_held},
+        .marks = {MARK_waits_confirmed},
         .n_marks = 1,
         .policies = {"MODE multi REGIONS eu:3,us:3"},
     },
@@ -55,11 +57,14 @@ static const struct plan plans[] = {
         .about = "MODE multi in two regions: sites, often relays, are killed or their "
                  "disks hang",
         .no_feed_reader = "the plan measures traffic and latency",
-        .machines = 6, .regions = "ababab", .link = {.rtt_ms = 250, .mbit = 100}, .shards = 1, .faults_ms = 2000,
+        .machines = 6, .regions = "ababab", .link = {.rtt_ms = 250, .mbit = 100}, .shards = 1,
+        .faults_ms = 2000,
         .workload = &workload_multi_relay, .traits = PLAN_LONG_LOGS, LATENCIES,
         .log_bytes_checkpoint = 1 << 20,
-        .faults = {{FAULT_LONG_OUTAGE, 1, 1, 7000, 8000, 0, 0}, {FAULT_DISK_STALL, 1, 1, 7000, 8000, 0, 0}},
-        .marks = {MARK_restarts, MARK_stalls},
+        .faults = {
+            {FAULT_LONG_OUTAGE, 1, 1, 7000, 8000, 0, 0}, {FAULT_DISK_STALL, 1, 1, 7000, 8000, 0, 0},
+        },
+        .marks = {MARK_restarts, MARK_disk_stalls},
         .n_marks = 2,
         .policies = {"MODE multi REGIONS eu:3,us:3"},
     },
@@ -70,12 +75,14 @@ static const struct plan plans[] = {
         .machines = 6, .regions = "aabbbc", .shards = 1, .faults_ms = 15000,
         .traits = PLAN_MULTI | PLAN_ANY_POLICY | PLAN_SHORT_LOGS, LATENCIES,
         .faults = {
-            {FAULT_PARTITION_ONEWAY, 1, 4, 200, 6000, 0, 0}, {FAULT_PARTITION, 1, 4, 200, 9000, 0, 0},
-            {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0}, {FAULT_KILL, 1, 4, 50, 8000, 0, 0},
-            {FAULT_POWER_LOSS, 0, 3, 50, 4000, 0, 0}, {FAULT_PAUSE, 0, 2, 200, 5000, 0, 0},
-            {FAULT_DISK_STALL, 0, 2, 500, 4000, 0, 0}, {FAULT_DISK_FULL, 0, 1, 1000, 4000, 0, 0},
+            {FAULT_PARTITION_ONEWAY, 1, 4, 200, 6000, 0, 0},
+            {FAULT_PARTITION, 1, 4, 200, 9000, 0, 0}, {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0},
+            {FAULT_KILL, 1, 4, 50, 8000, 0, 0}, {FAULT_POWER_LOSS, 0, 3, 50, 4000, 0, 0},
+            {FAULT_PAUSE, 0, 2, 200, 5000, 0, 0}, {FAULT_DISK_STALL, 0, 2, 500, 4000, 0, 0},
+            {FAULT_DISK_FULL, 0, 1, 1000, 4000, 0, 0},
         },
-        .marks = {MARK_answered, MARK_links_cut, MARK_kills, MARK_clashes, MARK_states},
+        .marks = {MARK_ops_completed, MARK_links_cut, MARK_kills, MARK_write_conflicts,
+                  MARK_state_transfers},
         .n_marks = 5,
         .policies = {"MODE multi CONFLICT crdt REGIONS eu:2,us:3,ap:1",
                      "MODE multi CONFLICT lww REGIONS eu:2,us:3,ap:1",
@@ -87,7 +94,7 @@ static const struct plan plans[] = {
         .machines = 32, .regions = "abcdabcdabcdabcdabcdabcdabcdabcd", .shards = 1,
         .faults_ms = 2000, .traits = PLAN_MULTI | PLAN_ANY_POLICY, LATENCIES,
         .faults = {{FAULT_PARTITION, 1, 1, 200, 1000, 0, 0}, {FAULT_KILL, 1, 1, 50, 1000, 0, 0}},
-        .marks = {MARK_answered, MARK_clashes},
+        .marks = {MARK_ops_completed, MARK_write_conflicts},
         .n_marks = 2,
         .policies = {"MODE multi CONFLICT crdt REGIONS eu:8,us:8,ap:8,sa:8",
                      "MODE multi CONFLICT siblings REGIONS eu:8,us:8,ap:8,sa:8"},

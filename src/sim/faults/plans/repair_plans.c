@@ -6,52 +6,52 @@
 #include "sim/workloads/workload.h"
 
 /* clang-format off */
-#define CLUSTER                                                                          \
-    .machines = 3, .shards = 1, .faults_ms = 8000,                                       \
-    .traits = PLAN_ANY_POLICY | PLAN_LONG_LOGS,                                          \
-    .net_min_us = 100, .net_max_us = 6000, .sync_min_us = 100, .sync_max_us = 5000,    \
-    .faults = {                                                                          \
-        {FAULT_KILL, 1, 4, 10, 800, 0, 0}, {FAULT_POWER_LOSS, 0, 2, 10, 800, 0, 0},           \
-        {FAULT_PARTITION, 0, 2, 100, 2500, 0, 0}, {FAULT_DISCONNECT, 0, 2, 0, 0, 0, 0},        \
+#define CLUSTER                                                                                    \
+    .machines = 3, .shards = 1, .faults_ms = 8000,                                                 \
+    .traits = PLAN_ANY_POLICY | PLAN_LONG_LOGS,                                                    \
+    .net_min_us = 100, .net_max_us = 6000, .sync_min_us = 100, .sync_max_us = 5000,                \
+    .faults = {                                                                                    \
+        {FAULT_KILL, 1, 4, 10, 800, 0, 0}, {FAULT_POWER_LOSS, 0, 2, 10, 800, 0, 0},                \
+        {FAULT_PARTITION, 0, 2, 100, 2500, 0, 0}, {FAULT_DISCONNECT, 0, 2, 0, 0, 0, 0},            \
     }
 #define REPAIR_MARKS .marks = {MARK_data_repairs, MARK_data_checks}, .n_marks = 2
-#define RECORD_FLIPS(more_traits)                                                               \
-    .machines = 3, .shards = 1, .faults_ms = 8000,                                       \
-    .traits = PLAN_ANY_POLICY | PLAN_CORRUPT_ONE | PLAN_CHECKPOINTS | (more_traits),           \
-    .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 4000,    \
-    .faults = {                                                                          \
-        {FAULT_CORRUPT_RECORD, 2, 5, 0, 0, 1, 6}, {FAULT_KILL, 0, 3, 10, 800, 0, 0},        \
-        {FAULT_POWER_LOSS, 0, 1, 10, 800, 0, 0}, {FAULT_PARTITION, 0, 2, 100, 2500, 0, 0},     \
-    },                                                                                   \
-    .marks = {MARK_flips}, .n_marks = 1
-#define ENGINE_FAULT(kind, max, more_traits)                                            \
-    .machines = 3, .shards = 1, .faults_ms = 8000,                                       \
-    .traits = PLAN_ANY_POLICY | PLAN_CORRUPT_ONE | (more_traits),                         \
-    .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 4000,    \
-    .faults = {                                                                          \
-        {kind, 1, max, 10, 800, 0, 0}, {FAULT_KILL, 0, 2, 10, 800, 0, 0},                  \
-        {FAULT_POWER_LOSS, 0, 1, 10, 800, 0, 0}, {FAULT_PARTITION, 0, 2, 100, 2500, 0, 0},     \
-    },                                                                                   \
-    .marks = {MARK_flips}, .n_marks = 1
-#define WAL_FLIPS(more_traits)                                                           \
-    .machines = 3, .shards = 1, .faults_ms = 10000,                                      \
-    .traits = PLAN_ANY_POLICY | PLAN_CORRUPT_ONE | (more_traits),                         \
-    .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 4000,    \
-    .faults = {                                                                          \
-        {FAULT_WAL_BITFLIP, 1, 3, 100, 1500, 2, 8}, {FAULT_WAL_TRUNCATE, 0, 1, 100, 1500, 0, 0},     \
-        {FAULT_KILL, 0, 3, 10, 1500, 0, 0}, {FAULT_PARTITION, 0, 3, 100, 2500, 0, 0},     \
-    },                                                                                   \
-    .marks = {MARK_flips}, .n_marks = 1
-#define WAL_FLIPS_AND_DRAINS(more_traits)                                                \
-    .machines = 4, .shards = 1, .faults_ms = 8000,                                       \
-    .traits = PLAN_CORRUPT_ONE | PLAN_CHECKPOINTS | (more_traits),                             \
-    .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 4000,    \
-    .faults = {                                                                          \
-        {FAULT_WAL_BITFLIP, 1, 3, 100, 1500, 2, 8}, {FAULT_WAL_BITFLIP_LIVE, 1, 4, 0, 0, 2, 8},        \
-        {FAULT_KILL_IN_CHECKPOINT, 2, 6, 50, 500, 0, 0},                                        \
-        {FAULT_MEMBERSHIP, 2, 4, 0, 0, MEMBER_DRAIN, MEMBER_ACTIVATE},           \
-    },                                                                                   \
-    .marks = {MARK_flips, MARK_server_orders}, .n_marks = 2
+#define RECORD_FLIPS(more_traits)                                                                  \
+    .machines = 3, .shards = 1, .faults_ms = 8000,                                                 \
+    .traits = PLAN_ANY_POLICY | PLAN_CORRUPT_ONE | PLAN_CHECKPOINTS | (more_traits),               \
+    .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 4000,                \
+    .faults = {                                                                                    \
+        {FAULT_CORRUPT_RECORD, 2, 5, 0, 0, 1, 6}, {FAULT_KILL, 0, 3, 10, 800, 0, 0},               \
+        {FAULT_POWER_LOSS, 0, 1, 10, 800, 0, 0}, {FAULT_PARTITION, 0, 2, 100, 2500, 0, 0},         \
+    },                                                                                             \
+    .marks = {MARK_bit_flips}, .n_marks = 1
+#define ENGINE_FAULT(kind, max, more_traits)                                                       \
+    .machines = 3, .shards = 1, .faults_ms = 8000,                                                 \
+    .traits = PLAN_ANY_POLICY | PLAN_CORRUPT_ONE | (more_traits),                                  \
+    .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 4000,                \
+    .faults = {                                                                                    \
+        {kind, 1, max, 10, 800, 0, 0}, {FAULT_KILL, 0, 2, 10, 800, 0, 0},                          \
+        {FAULT_POWER_LOSS, 0, 1, 10, 800, 0, 0}, {FAULT_PARTITION, 0, 2, 100, 2500, 0, 0},         \
+    },                                                                                             \
+    .marks = {MARK_bit_flips}, .n_marks = 1
+#define WAL_FLIPS(more_traits)                                                                     \
+    .machines = 3, .shards = 1, .faults_ms = 10000,                                                \
+    .traits = PLAN_ANY_POLICY | PLAN_CORRUPT_ONE | (more_traits),                                  \
+    .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 4000,                \
+    .faults = {                                                                                    \
+        {FAULT_WAL_BITFLIP, 1, 3, 100, 1500, 2, 8}, {FAULT_WAL_TRUNCATE, 0, 1, 100, 1500, 0, 0},   \
+        {FAULT_KILL, 0, 3, 10, 1500, 0, 0}, {FAULT_PARTITION, 0, 3, 100, 2500, 0, 0},              \
+    },                                                                                             \
+    .marks = {MARK_bit_flips}, .n_marks = 1
+#define WAL_FLIPS_AND_DRAINS(more_traits)                                                          \
+    .machines = 4, .shards = 1, .faults_ms = 8000,                                                 \
+    .traits = PLAN_CORRUPT_ONE | PLAN_CHECKPOINTS | (more_traits),                                 \
+    .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 4000,                \
+    .faults = {                                                                                    \
+        {FAULT_WAL_BITFLIP, 1, 3, 100, 1500, 2, 8}, {FAULT_WAL_BITFLIP_LIVE, 1, 4, 0, 0, 2, 8},    \
+        {FAULT_KILL_IN_CHECKPOINT, 2, 6, 50, 500, 0, 0},                                           \
+        {FAULT_MEMBERSHIP, 2, 4, 0, 0, MEMBER_DRAIN, MEMBER_ACTIVATE},                             \
+    },                                                                                             \
+    .marks = {MARK_bit_flips, MARK_server_commands}, .n_marks = 2
 
 static const struct plan plans[] = {
     {
@@ -96,7 +96,7 @@ static const struct plan plans[] = {
         .about = "the same record is corrupt on all replicas",
         .no_feed_reader = "no replica can supply a snapshot",
         CLUSTER, .workload = &workload_total_loss,
-        .marks = {MARK_flips, MARK_data_checks}, .n_marks = 2,
+        .marks = {MARK_bit_flips, MARK_data_checks}, .n_marks = 2,
         .policies = {"MODE raft", "MODE multi CONFLICT lww", "MODE paxos"},
     },
     {
@@ -106,7 +106,7 @@ static const struct plan plans[] = {
         .traits = PLAN_ANY_POLICY | PLAN_LONG_LOGS,
         .net_min_us = 100, .net_max_us = 6000, .sync_min_us = 100, .sync_max_us = 5000,
         .workload = &workload_sole_copy,
-        .marks = {MARK_sole_copies}, .n_marks = 1,
+        .marks = {MARK_sole_replica_writes}, .n_marks = 1,
         .policies = {"MODE multi CONFLICT lww", "MODE multi CONFLICT crdt"},
     },
     {

@@ -9,7 +9,7 @@
 /* Crashes, partitions, pauses and leader transfers at the steps of a resharding. */
 #define OUTAGES(min, max) {FAULT_RESHARD, min, max, 50, 2000, ACTION_KILL, ACTION_FAILOVER}
 #define ACTIONS(action, min, max) {FAULT_RESHARD, min, max, 100, 2000, action, action}
-#define ROUND_STEPS (1u << STEP_CAUGHT_UP | 1u << STEP_SEALED | 1u << STEP_END_LOGGED | \
+#define ROUND_STEPS (1u << STEP_CAUGHT_UP | 1u << STEP_SEALED | 1u << STEP_END_LOGGED |            \
                      1u << STEP_CUTOVER_LOGGED)
 
 static const struct plan plans[] = {
@@ -37,13 +37,14 @@ static const struct plan plans[] = {
         .traits = PLAN_PIPELINES | PLAN_TRANSACTIONS | PLAN_CROSS_SHARD,
         .initial_level = META_FEATURE_LEVEL_MAX, .log_cache_bytes = 1 << 20,
         .reshard = {.keyspaces = {"default", "own"}},
-        .marks = {MARK_splits, MARK_merges, MARK_adoptions, MARK_serial},
+        .marks = {MARK_splits, MARK_merges, MARK_adoptions, MARK_serializable_histories},
         .n_marks = 4,
     },
     {
         .name = "reshard-resume",
         .about = "the leaders of the sources change, stop and crash during a slow copy",
-        .machines = 3, .shards = 1, .faults_ms = 10000, LAN, .initial_level = META_FEATURE_LEVEL_MAX,
+        .machines = 3, .shards = 1, .faults_ms = 10000, LAN,
+        .initial_level = META_FEATURE_LEVEL_MAX,
         .reshard = {.keyspaces = {"own"}, .transfer_bytes_per_s = 4 << 10},
         .faults = {
             {FAULT_FAILOVER, 16, 24, 0, 0, 0, 0}, {FAULT_STOP, 1, 2, 50, 500, 0, 0},
@@ -102,7 +103,7 @@ static const struct plan plans[] = {
         .faults = {
             OUTAGES(1, 3), {FAULT_RESHARD, 2, 3, 3000, 5000, ACTION_ISOLATE, ACTION_ISOLATE},
         },
-        .marks = {MARK_cutovers, MARK_repeats, MARK_resumed},
+        .marks = {MARK_cutovers, MARK_request_retries, MARK_sessions_resumed},
         .n_marks = 3,
     },
     {
@@ -120,7 +121,8 @@ static const struct plan plans[] = {
         .name = "reshard-links",
         .about = "the leaders of sources receive late replies, repeat batches and miss rounds",
         .machines = 5, .shards = 1, .faults_ms = 10000, LAN, .is_long = true,
-        .reshard = {.keyspaces = {"own"}, .step_mask = 1u << STEP_COPY | 1u << STEP_CAUGHT_UP | 1u << STEP_SEALED},
+        .reshard = {.keyspaces = {"own"},
+                    .step_mask = 1u << STEP_COPY | 1u << STEP_CAUGHT_UP | 1u << STEP_SEALED},
         .faults = {
             {FAULT_RESHARD, 8, 12, 300, 1800, ACTION_CUT_REPLIES, ACTION_CUT_REPLIES},
             {FAULT_RESHARD, 4, 8, 100, 500, ACTION_CUT_FOLLOWERS, ACTION_CUT_FOLLOWERS},
@@ -134,12 +136,14 @@ static const struct plan plans[] = {
         .about = "cross-shard transactions during reshardings, with coordinators that fail",
         .machines = 3, .shards = 1, .faults_ms = 10000, LAN, .is_long = true,
         .traits = PLAN_CROSS_SHARD | PLAN_TRANSACTIONS | PLAN_ANY_POLICY,
-        .initial_level = META_FEATURE_LEVEL_MAX, .log_cache_bytes = 1 << 20, .reshard = {.keyspaces = {"own"}},
+        .initial_level = META_FEATURE_LEVEL_MAX, .log_cache_bytes = 1 << 20,
+        .reshard = {.keyspaces = {"own"}},
         .faults = {
             OUTAGES(2, 6), {FAULT_KILL_COORDINATOR, 1, 4, 50, 1500, 0, 1},
             {FAULT_PAUSE_COORDINATOR, 0, 2, 500, 2000, 0, 0}, ACTIONS(ACTION_CANCEL, 0, 1),
         },
-        .marks = {MARK_cutovers, MARK_transactions, MARK_moments, MARK_serial},
+        .marks = {MARK_cutovers, MARK_transactions, MARK_triggered_faults,
+                  MARK_serializable_histories},
         .n_marks = 4,
         .policies = {"MODE raft SHARDS 3", "MODE primary ACK 1 SHARDS 2 READ lease"},
     },
@@ -151,7 +155,7 @@ static const struct plan plans[] = {
         .initial_level = META_FEATURE_LEVEL_MAX, .log_cache_bytes = 1 << 20,
         .reshard = {.keyspaces = {"own", "default"}},
         .faults = {OUTAGES(1, 4), {FAULT_KILL_COORDINATOR, 0, 2, 50, 1500, 0, 1}},
-        .marks = {MARK_cutovers, MARK_adoptions, MARK_copies, MARK_serial},
+        .marks = {MARK_cutovers, MARK_adoptions, MARK_backups, MARK_serializable_histories},
         .n_marks = 4,
     },
     {
@@ -164,7 +168,7 @@ static const struct plan plans[] = {
             OUTAGES(2, 6), {FAULT_KILL_IN_CHECKPOINT, 0, 2, 20, 500, 0, 1},
             {FAULT_PARTITION, 0, 2, 500, 3000, 0, 0},
         },
-        .marks = {MARK_cutovers, MARK_adoptions, MARK_collected, MARK_snapshots},
+        .marks = {MARK_cutovers, MARK_adoptions, MARK_collection_txns, MARK_snapshots},
         .n_marks = 4,
     },
     {
@@ -173,7 +177,7 @@ static const struct plan plans[] = {
         .machines = 4, .shards = 1, .faults_ms = 10000, LAN, .is_long = true,
         .workload = &workload_streams, .traits = PLAN_ANY_POLICY, .reshard = {.keyspaces = {"own"}},
         .faults = {OUTAGES(2, 6), ACTIONS(ACTION_CANCEL, 0, 1)},
-        .marks = {MARK_cutovers, MARK_consumed},
+        .marks = {MARK_cutovers, MARK_group_deliveries},
         .n_marks = 2,
         .policies = {"MODE raft", "MODE primary ACK 1 READ lease"},
     },
@@ -183,7 +187,7 @@ static const struct plan plans[] = {
         .machines = 4, .shards = 1, .faults_ms = 12000, LAN, .is_long = true,
         .queue_clients = true, .reshard = {.keyspaces = {"default"}},
         .faults = {OUTAGES(1, 4)},
-        .marks = {MARK_cutovers, MARK_jobs_got, MARK_jobs_moved, MARK_news_read},
+        .marks = {MARK_cutovers, MARK_jobs_popped, MARK_jobs_moved, MARK_xread_entries},
         .n_marks = 4,
     },
     {
@@ -192,7 +196,7 @@ static const struct plan plans[] = {
         .machines = 3, .shards = 1, .faults_ms = 12000, LAN, .is_long = true,
         .traits = PLAN_LOCKS, .reshard = {.keyspaces = {"default"}},
         .faults = {OUTAGES(1, 5), {FAULT_CLOCK_JUMP, 0, 3, 0, 0, -2000, 2000}},
-        .marks = {MARK_cutovers, MARK_locked, MARK_fenced},
+        .marks = {MARK_cutovers, MARK_locks_granted, MARK_tokens_rejected},
         .n_marks = 3,
     },
     {
@@ -201,16 +205,17 @@ static const struct plan plans[] = {
         .machines = 3, .shards = 1, .faults_ms = 15000, LAN, .is_long = true,
         .traits = PLAN_WRONG_CLOCK | PLAN_TTLS, .reshard = {.keyspaces = {"default"}},
         .faults = {OUTAGES(1, 4), {FAULT_CLOCK_JUMP, 1, 3, 0, 0, -18000000, 18000000}},
-        .marks = {MARK_cutovers, MARK_minded, MARK_lapsed},
+        .marks = {MARK_cutovers, MARK_on_time_expiries, MARK_values_expired},
         .n_marks = 3,
     },
     {
         .name = "reshard-watches",
         .about = "reshardings between WATCH and EXEC",
         .machines = 3, .shards = 1, .faults_ms = 15000, LAN, .is_long = true,
-        .traits = PLAN_WATCHERS, .log_cache_bytes = 1 << 20, .reshard = {.keyspaces = {"own", "fill"}},
+        .traits = PLAN_WATCHERS, .log_cache_bytes = 1 << 20,
+        .reshard = {.keyspaces = {"own", "fill"}},
         .faults = {OUTAGES(0, 4)},
-        .marks = {MARK_cutovers, MARK_transactions, MARK_watches_broken},
+        .marks = {MARK_cutovers, MARK_transactions, MARK_watch_aborts},
         .n_marks = 3,
         .policies = {"MODE raft"},
     },
@@ -220,7 +225,7 @@ static const struct plan plans[] = {
         .machines = 4, .shards = 1, .faults_ms = 6000, LAN, .is_long = true,
         .workload = &workload_reshard_scans, .reshard = {.keyspaces = {"default", "own", "fill"}},
         .faults = {OUTAGES(0, 3)},
-        .marks = {MARK_cutovers, MARK_adoptions, MARK_listed},
+        .marks = {MARK_cutovers, MARK_adoptions, MARK_key_listings},
         .n_marks = 3,
     },
     {
@@ -229,7 +234,7 @@ static const struct plan plans[] = {
         .machines = 3, .shards = 1, .faults_ms = 10000, LAN, .is_long = true,
         .caching_clients = true, .reshard = {.keyspaces = {"own"}},
         .faults = {OUTAGES(0, 3)},
-        .marks = {MARK_cutovers, MARK_heard, MARK_invalidated},
+        .marks = {MARK_cutovers, MARK_pubsub_messages, MARK_cache_invalidations},
         .n_marks = 3,
         .policies = {"MODE raft"},
     },
@@ -250,7 +255,10 @@ static const struct plan plans[] = {
         .about = "FAILOVER FORCE at each step of a resharding",
         .machines = 5, .shards = 1, .faults_ms = 15000, LAN, .is_long = true,
         .traits = PLAN_LOSSY | PLAN_ANY_POLICY | PLAN_LONG_LOGS, .reshard = {.keyspaces = {"own"}},
-        .faults = {{FAULT_RESHARD, 1, 3, 3000, 6000, ACTION_FORCE_FAILOVER, ACTION_FORCE_FAILOVER}, OUTAGES(0, 2)},
+        .faults = {
+            {FAULT_RESHARD, 1, 3, 3000, 6000, ACTION_FORCE_FAILOVER, ACTION_FORCE_FAILOVER},
+            OUTAGES(0, 2),
+        },
         .marks = {MARK_cutovers, MARK_epochs, MARK_attempts_restarted},
         .n_marks = 3,
         .policies = {"MODE primary ACK 1 READ lease", "MODE raft READ lease",
@@ -263,7 +271,7 @@ static const struct plan plans[] = {
         .machines = 5, .shards = 1, .faults_ms = 15000, LAN, .is_long = true,
         .traits = PLAN_LOSSY | PLAN_DISASTER, .reshard = {.keyspaces = {"default", "fill"}},
         .faults = {{FAULT_RESHARD, 1, 1, 5000, 8000, ACTION_DISASTER, ACTION_DISASTER}},
-        .marks = {MARK_cutovers, MARK_recovered},
+        .marks = {MARK_cutovers, MARK_survivors_recovered},
         .n_marks = 2,
     },
     {
@@ -275,9 +283,10 @@ static const struct plan plans[] = {
         .faults = {
             {FAULT_MEMBERSHIP, 2, 5, 0, 0, MEMBER_DRAIN, MEMBER_ACTIVATE},
             {FAULT_MEMBERSHIP, 0, 1, 0, 0, MEMBER_REMOVE, MEMBER_REPLACE},
-            ACTIONS(ACTION_DISK_FULL, 1, 3), OUTAGES(0, 3), {FAULT_LOSSY_NETWORK, 0, 1, 1000, 4000, 0, 0},
+            ACTIONS(ACTION_DISK_FULL, 1, 3), OUTAGES(0, 3),
+            {FAULT_LOSSY_NETWORK, 0, 1, 1000, 4000, 0, 0},
         },
-        .marks = {MARK_cutovers, MARK_server_orders, MARK_cancellations},
+        .marks = {MARK_cutovers, MARK_server_commands, MARK_cancellations},
         .n_marks = 3,
     },
 };

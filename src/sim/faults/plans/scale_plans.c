@@ -4,14 +4,14 @@
 #include "sim/workloads/workload.h"
 
 /* clang-format off */
-#define SCALE(name_, machines_, zones_, shards_)                                         \
-    {                                                                                    \
-        .name = name_,                                                                   \
-        .about = #machines_ " servers and " #shards_ " shards in " #zones_ " zones: "    \
-                 "idle traffic, a rolling restart, a lost server and a lost zone",       \
-        .machines = machines_, .shards = 1, .scale = {zones_, shards_},                  \
-        .net_min_us = 100, .net_max_us = 300, .sync_min_us = 500, .sync_max_us = 2000, \
-        .measures_speed = true, .workload = &workload_scale,                             \
+#define SCALE(name_, machines_, zones_, shards_)                                                   \
+    {                                                                                              \
+        .name = name_,                                                                             \
+        .about = #machines_ " servers and " #shards_ " shards in " #zones_ " zones: "              \
+                 "idle traffic, a rolling restart, a lost server and a lost zone",                 \
+        .machines = machines_, .shards = 1, .scale = {zones_, shards_},                            \
+        .net_min_us = 100, .net_max_us = 300, .sync_min_us = 500, .sync_max_us = 2000,             \
+        .measures_speed = true, .workload = &workload_scale,                                       \
     }
 
 static const struct plan plans[] = {

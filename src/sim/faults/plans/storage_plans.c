@@ -23,7 +23,7 @@ static const struct plan plans[] = {
             {FAULT_DISK_SLOW, 0, 2, 500, 3000, 5, 50}, {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0},
             {FAULT_STOP, 0, 2, 100, 1000, 0, 0}, {FAULT_SYNC_ERROR, 0, 1, 100, 1000, 0, 0},
         },
-        .marks = {MARK_answered, MARK_power_cuts, MARK_writes_lost, MARK_writes_torn,
+        .marks = {MARK_ops_completed, MARK_power_cuts, MARK_writes_lost, MARK_writes_torn,
                   MARK_sync_errors, MARK_checkpoints, MARK_transactions},
         .n_marks = 7,
     },
@@ -34,7 +34,8 @@ static const struct plan plans[] = {
         .machines = 1, .shards = 1, .faults_ms = 30000,
         .net_min_us = 50, .net_max_us = 500, .sync_min_us = 100, .sync_max_us = 3000,
         .faults = {{FAULT_KILL, 10, 30, 20, 300, 0, 0}, {FAULT_POWER_LOSS, 20, 50, 20, 300, 0, 0}},
-        .marks = {MARK_answered, MARK_power_cuts, MARK_kills, MARK_leftovers, MARK_torn_tails},
+        .marks = {MARK_ops_completed, MARK_power_cuts, MARK_kills, MARK_stale_wal_records,
+                  MARK_torn_tails},
         .n_marks = 5,
         .segment_bytes = 4096,
     },
@@ -45,10 +46,12 @@ static const struct plan plans[] = {
         .traits = PLAN_CHECKPOINTS | PLAN_TRANSACTIONS | PLAN_TTLS,
         .net_min_us = 100, .net_max_us = 3000, .sync_min_us = 100, .sync_max_us = 5000,
         .faults = {
-            {FAULT_KILL_IN_CHECKPOINT, 8, 20, 50, 3000, 0, 1}, {FAULT_PARTITION_ONEWAY, 0, 4, 200, 3000, 0, 0},
+            {FAULT_KILL_IN_CHECKPOINT, 8, 20, 50, 3000, 0, 1},
+            {FAULT_PARTITION_ONEWAY, 0, 4, 200, 3000, 0, 0},
             {FAULT_POWER_LOSS_ALL, 0, 2, 0, 0, 0, 0},
         },
-        .marks = {MARK_answered, MARK_moments, MARK_kills, MARK_power_cuts, MARK_halves},
+        .marks = {MARK_ops_completed, MARK_triggered_faults, MARK_kills, MARK_power_cuts,
+                  MARK_partial_checkpoints},
         .n_marks = 5,
     },
     {
@@ -61,7 +64,7 @@ static const struct plan plans[] = {
             {FAULT_POWER_LOSS_ALL, 8, 12, 50, 300, 0, 0}, {FAULT_KILL, 0, 3, 50, 1000, 0, 0},
             {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0},
         },
-        .marks = {MARK_held, MARK_power_cuts},
+        .marks = {MARK_waits_confirmed, MARK_power_cuts},
         .n_marks = 2,
     },
     {
@@ -71,8 +74,9 @@ static const struct plan plans[] = {
         .machines = 3, .shards = 1, .faults_ms = 25000,
         .net_min_us = 100, .net_max_us = 3000, .sync_min_us = 500, .sync_max_us = 20000,
         .faults = {
-            {FAULT_POWER_LOSS, 3, 12, 50, 4000, 0, 0}, {FAULT_POWER_LOSS_ALL, 1, 4, 100, 2000, 0, 0},
-            {FAULT_KILL, 0, 4, 50, 1000, 0, 0}, {FAULT_PARTITION_ONEWAY, 0, 3, 200, 3000, 0, 0},
+            {FAULT_POWER_LOSS, 3, 12, 50, 4000, 0, 0},
+            {FAULT_POWER_LOSS_ALL, 1, 4, 100, 2000, 0, 0}, {FAULT_KILL, 0, 4, 50, 1000, 0, 0},
+            {FAULT_PARTITION_ONEWAY, 0, 3, 200, 3000, 0, 0},
         },
         .marks = {MARK_power_cuts, MARK_writes_lost, MARK_writes_torn, MARK_torn_tails},
         .n_marks = 4,
@@ -87,7 +91,7 @@ static const struct plan plans[] = {
             {FAULT_WAL_BITFLIP, 1, 4, 100, 3000, 1, 5}, {FAULT_WAL_BITFLIP_LIVE, 0, 2, 0, 0, 1, 3},
             {FAULT_KILL, 0, 3, 50, 2000, 0, 0}, {FAULT_PARTITION_ONEWAY, 0, 2, 200, 2000, 0, 0},
         },
-        .marks = {MARK_flips, MARK_doubtful, MARK_repaired},
+        .marks = {MARK_bit_flips, MARK_logs_needing_repair, MARK_logs_repaired},
         .n_marks = 3,
     },
     {
@@ -99,11 +103,12 @@ static const struct plan plans[] = {
         .net_min_us = 100, .net_max_us = 3000, .sync_min_us = 100, .sync_max_us = 3000,
         .faults = {
             {FAULT_WAL_TRUNCATE, 0, 3, 100, 2000, 0, 0}, {FAULT_BAD_SECTORS, 0, 3, 100, 4000, 1, 3},
-            {FAULT_BAD_SECTORS_LIVE, 0, 3, 1000, 6000, 1, 6}, {FAULT_ENGINE_ERROR, 0, 2, 0, 0, 0, 0},
-            {FAULT_KILL, 0, 3, 50, 3000, 0, 0}, {FAULT_PARTITION, 0, 3, 200, 3000, 0, 0},
+            {FAULT_BAD_SECTORS_LIVE, 0, 3, 1000, 6000, 1, 6},
+            {FAULT_ENGINE_ERROR, 0, 2, 0, 0, 0, 0}, {FAULT_KILL, 0, 3, 50, 3000, 0, 0},
+            {FAULT_PARTITION, 0, 3, 200, 3000, 0, 0},
         },
-        .marks = {MARK_shortened, MARK_read_errors, MARK_engine_errors, MARK_doubtful,
-                  MARK_repaired},
+        .marks = {MARK_wal_truncations, MARK_read_errors, MARK_engine_errors,
+                  MARK_logs_needing_repair, MARK_logs_repaired},
         .n_marks = 5,
     },
     {
@@ -115,9 +120,11 @@ static const struct plan plans[] = {
         .net_min_us = 100, .net_max_us = 3000, .sync_min_us = 100, .sync_max_us = 5000,
         .faults = {
             {FAULT_WAL_TRUNCATE, 2, 6, 100, 3000, 0, 0}, {FAULT_WAL_BITFLIP, 2, 5, 100, 3000, 1, 3},
-            {FAULT_KILL_IN_CHECKPOINT, 4, 12, 50, 3000, 0, 1}, {FAULT_PARTITION_ONEWAY, 0, 4, 200, 3000, 0, 0},
+            {FAULT_KILL_IN_CHECKPOINT, 4, 12, 50, 3000, 0, 1},
+            {FAULT_PARTITION_ONEWAY, 0, 4, 200, 3000, 0, 0},
         },
-        .marks = {MARK_shortened, MARK_flips, MARK_halves, MARK_doubtful, MARK_repaired},
+        .marks = {MARK_wal_truncations, MARK_bit_flips, MARK_partial_checkpoints,
+                  MARK_logs_needing_repair, MARK_logs_repaired},
         .n_marks = 5,
     },
     {
@@ -130,7 +137,7 @@ static const struct plan plans[] = {
             {FAULT_DISK_SLOW, 1, 4, 1000, 8000, 5, 60},
             {FAULT_SYNC_ERROR, 0, 3, 200, 3000, 0, 0}, {FAULT_KILL, 0, 3, 50, 2000, 0, 0},
         },
-        .marks = {MARK_stalls, MARK_sync_errors, MARK_exits, MARK_answered},
+        .marks = {MARK_disk_stalls, MARK_sync_errors, MARK_exits, MARK_ops_completed},
         .n_marks = 4,
     },
     {
@@ -141,7 +148,7 @@ static const struct plan plans[] = {
         .faults = {
             {FAULT_DISK_FULL, 2, 8, 1000, 8000, 0, 0}, {FAULT_KILL, 0, 3, 50, 2000, 0, 0},
         },
-        .marks = {MARK_creates_refused, MARK_answered},
+        .marks = {MARK_segment_create_errors, MARK_ops_completed},
         .n_marks = 2,
     },
     {
@@ -180,7 +187,8 @@ static const struct plan plans[] = {
             {FAULT_ERRNO, 6, 6, 200, 4000, 0, 0}, {FAULT_POWER_LOSS, 4, 12, 50, 1000, 0, 0},
             {FAULT_KILL, 0, 3, 50, 1000, 0, 0},
         },
-        .marks = {MARK_answered, MARK_writes_lacked, MARK_writes_broken, MARK_power_cuts},
+        .marks = {MARK_ops_completed, MARK_transient_write_errors, MARK_permanent_write_errors,
+                  MARK_power_cuts},
         .n_marks = 4,
     },
     {
@@ -191,9 +199,11 @@ static const struct plan plans[] = {
         .net_min_us = 100, .net_max_us = 3000, .sync_min_us = 100, .sync_max_us = 3000,
         .faults = {
             {FAULT_ERRNO, 6, 6, 500, 4000, 0, 0}, {FAULT_KILL, 0, 3, 50, 2000, 0, 0},
-            {FAULT_POWER_LOSS, 0, 4, 50, 2000, 0, 0}, {FAULT_PARTITION_ONEWAY, 0, 2, 200, 3000, 0, 0},
+            {FAULT_POWER_LOSS, 0, 4, 50, 2000, 0, 0},
+            {FAULT_PARTITION_ONEWAY, 0, 2, 200, 3000, 0, 0},
         },
-        .marks = {MARK_answered, MARK_writes_lacked, MARK_writes_broken, MARK_exits},
+        .marks = {MARK_ops_completed, MARK_transient_write_errors, MARK_permanent_write_errors,
+                  MARK_exits},
         .n_marks = 4,
     },
     {
@@ -205,7 +215,7 @@ static const struct plan plans[] = {
             {FAULT_KILL, 0, 4, 100, 3000, 0, 0}, {FAULT_PARTITION_ONEWAY, 0, 3, 200, 3000, 0, 0},
             {FAULT_DISCONNECT, 1, 5, 0, 0, 0, 0}, {FAULT_POWER_LOSS, 0, 2, 100, 2000, 0, 0},
         },
-        .marks = {MARK_answered, MARK_streams_broken},
+        .marks = {MARK_ops_completed, MARK_connections_broken},
         .n_marks = 2,
     },
     {
@@ -216,9 +226,10 @@ static const struct plan plans[] = {
         .net_min_us = 1000, .net_max_us = 40000, .sync_min_us = 200, .sync_max_us = 5000,
         .faults = {
             {FAULT_KILL, 4, 12, 50, 3000, 0, 0}, {FAULT_PARTITION, 4, 12, 300, 4000, 0, 0},
-            {FAULT_PARTITION_ONEWAY, 0, 6, 300, 4000, 0, 0}, {FAULT_SLOW_LINKS, 0, 4, 500, 4000, 2, 10},
+            {FAULT_PARTITION_ONEWAY, 0, 6, 300, 4000, 0, 0},
+            {FAULT_SLOW_LINKS, 0, 4, 500, 4000, 2, 10},
         },
-        .marks = {MARK_answered, MARK_elections},
+        .marks = {MARK_ops_completed, MARK_elections},
         .n_marks = 2,
     },
     {
@@ -232,8 +243,8 @@ static const struct plan plans[] = {
             {FAULT_PAUSE, 1, 4, 500, 5000, 1, 1}, {FAULT_POWER_LOSS, 0, 3, 50, 3000, 0, 0},
             {FAULT_FAILOVER, 0, 3, 0, 0, 0, 0}, {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0},
         },
-        .marks = {MARK_answered, MARK_transactions, MARK_elections, MARK_copies,
-                  MARK_copies_ended},
+        .marks = {MARK_ops_completed, MARK_transactions, MARK_elections, MARK_backups,
+                  MARK_backups_interrupted},
         .n_marks = 5,
     },
 };

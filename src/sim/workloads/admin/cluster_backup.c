@@ -131,7 +131,7 @@ static void download_next_shard(struct cluster_backup_client *client)
         return;
     }
     cross_shard_record_backup(client->world, &client->contents, client->began_ns);
-    client->world->report.marks[MARK_copies]++;
+    client->world->report.marks[MARK_backups]++;
     client->is_finished = client->is_finishing;
     client->phase = BACKUP_IDLE;
 }

@@ -226,7 +226,7 @@ static void record_message(struct planned_client *c, struct bytes reply)
     const struct bytes digits = {mark + 1, (size_t)(reply.at + reply.len - mark) - 3};
     check(parse_i64(digits, &number));
     write_at(c->all, (uint32_t)number)->received_mask |= 1u << c->machine;
-    c->all->world->report.marks[MARK_heard]++;
+    c->all->world->report.marks[MARK_pubsub_messages]++;
 }
 
 static void on_reply(void *ctx, struct bytes reply)
@@ -254,7 +254,7 @@ static void on_reply(void *ctx, struct bytes reply)
         c->subscribed_ns = w->time.now_ns;
     }
     if (c->role != ROLE_LOCK) return;
-    w->report.marks[MARK_locked] += c->token == 0;
+    w->report.marks[MARK_locks_granted] += c->token == 0;
     c->token = c->token == 0 ? workload_parse_counter(reply) : 0;
 }
 

@@ -168,7 +168,7 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     } else if (o->subcommand == NULL) {
         client->run->world->report.marks[MARK_failovers] += outcome == OUTCOME_OK;
     } else if (outcome == OUTCOME_OK || o->target->is_removed) {
-        client->run->world->report.marks[MARK_server_orders]++;
+        client->run->world->report.marks[MARK_server_commands]++;
         o->subcommand = NULL;
     }
 }

@@ -85,7 +85,7 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
         world_fail(w, "%s at s%u omits the key listed%02d (RS9)",
                    l->command == LISTER_KEYS ? "KEYS" : "SCAN", client->conn.target + 1,
                    __builtin_ctz(~l->found_mask));
-    w->report.marks[MARK_listed] += w->report.marks[MARK_cutovers] > l->n_cutovers_before;
+    w->report.marks[MARK_key_listings] += w->report.marks[MARK_cutovers] > l->n_cutovers_before;
     l->command = LISTER_IDLE;
     client->run->is_done = client->run->is_finishing;
 }

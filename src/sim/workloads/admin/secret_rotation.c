@@ -87,7 +87,7 @@ void secret_rotation_check(struct machine *m)
         const struct process *other = w->machines[i].process;
         if (other == NULL || (other->known_secrets & accepted_secrets_mask(m)) != 0) continue;
         const struct peer *p = peer_find(m->process->server, other->server->identity.server);
-        w->report.marks[MARK_secrets_differed]++;
+        w->report.marks[MARK_secret_mismatches]++;
         if (p != NULL && p->send_conn != NULL && p->incarnation.v == other->server->incarnation.v)
             world_fail(w, "%s trusts %s, which has none of its secrets (SR1)", m->name,
                        w->machines[i].name);
@@ -146,7 +146,7 @@ static void advance_rotation(struct world *w, struct rotation *r)
     if (++r->n_done < w->plan->machines) return;
     r->n_done = 0;
     r->step++;
-    w->report.marks[MARK_rotations] += r->step == STEP_CATCH_UP;
+    w->report.marks[MARK_secret_rotations] += r->step == STEP_CATCH_UP;
 }
 
 static void on_operator_timer(void *ctx, uint64_t unused, uint64_t unused_too)

@@ -47,7 +47,7 @@ static void on_disconnect(void *ctx)
 {
     struct shard_backup_client *t = ctx;
 
-    t->world->report.marks[MARK_copies_ended] += t->state == BACKUP_DOWNLOADING;
+    t->world->report.marks[MARK_backups_interrupted] += t->state == BACKUP_DOWNLOADING;
     t->state = BACKUP_IDLE;
     t->is_pausing = false;
 }
@@ -85,7 +85,7 @@ static void complete_backup(struct shard_backup_client *t)
     backup_contents_end_shard(&t->contents);
     world_log(w, "     backup client: %" PRIu32 " keys from s%u, %zu bytes", t->contents.n,
               t->conn.target + 1, t->contents.bytes.len);
-    w->report.marks[MARK_copies]++;
+    w->report.marks[MARK_backups]++;
     basic_clients_record_backup(w, &t->contents, t->begin_sent_ns, t->begin_replied_ns);
     t->is_finished = t->is_finishing;
     t->state = BACKUP_IDLE;

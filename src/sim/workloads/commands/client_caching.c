@@ -84,12 +84,12 @@ static void on_push_message(struct caching_client *c, const struct parsed_reply 
         if (c->event_received[n])
             world_fail(w, "the keyspace event of write %d arrived twice (E1)", (int)n);
         c->event_received[n] = c->all->has_event[n] = true;
-        w->report.marks[MARK_heard]++;
+        w->report.marks[MARK_pubsub_messages]++;
     } else if (last->type == '_') {
         memset(c->cache, 0, sizeof c->cache);
     } else if (parse_key_number(last->text, "own:C", &n)) {
         c->cache[n] = (struct cached_value){0};
-        w->report.marks[MARK_invalidated]++;
+        w->report.marks[MARK_cache_invalidations]++;
     }
 }
 

@@ -313,7 +313,7 @@ static void replay_trail(struct collection_client *c, struct bytes trail)
         for (uint32_t i = 0; i < d->n_steps; i++)
             (void)apply_to_model(c, &d->steps[i]);
         buf_put(&c->trail, text.at, text.len);
-        c->all->world->report.marks[MARK_failed] += d->ending == ENDING_ERROR;
+        c->all->world->report.marks[MARK_scripts_failed] += d->ending == ENDING_ERROR;
         if (c->must_see_txn == number) c->must_see_txn = 0;
     }
     if (c->must_see_txn != 0)
@@ -374,7 +374,7 @@ static void check_txn_replies(struct collection_client *c, struct cursor in)
     }
     c->model = before;
     c->n_final_keys_read += c->is_final_read;
-    c->all->world->report.marks[MARK_collected]++;
+    c->all->world->report.marks[MARK_collection_txns]++;
 }
 
 /* Records that the next read on this connection must include the transaction that was
@@ -410,8 +410,8 @@ static void on_reply(void *ctx, struct bytes reply)
     }
     if (is_error && reply_starts_with(reply, endings[d->ending].error)) {
         if (!is_aborted_script(d)) require_read_your_write(c);
-        w->report.marks[MARK_stopped] += d->ending == ENDING_OTHER_SHARD;
-        w->report.marks[MARK_spent] += d->ending == ENDING_OVER_LIMIT;
+        w->report.marks[MARK_scripts_aborted] += d->ending == ENDING_OTHER_SHARD;
+        w->report.marks[MARK_script_step_limits] += d->ending == ENDING_OVER_LIMIT;
         return;
     }
     if (reply.at[0] != '-' || reply_starts_with(reply, "-ERR "))

@@ -382,9 +382,9 @@ static void record_txn_replies(struct txn_client *c, struct recorded_txn *txn,
 
 static void complete_txn(struct txn_client *c, enum txn_outcome state)
 {
-    static const enum mark marks[] = {[TXN_OUTCOME_OK] = MARK_answered,
-                                      [TXN_OUTCOME_FAILED] = MARK_refused,
-                                      [TXN_OUTCOME_UNKNOWN] = MARK_unknown};
+    static const enum mark marks[] = {[TXN_OUTCOME_OK] = MARK_ops_completed,
+                                      [TXN_OUTCOME_FAILED] = MARK_ops_rejected,
+                                      [TXN_OUTCOME_UNKNOWN] = MARK_ops_unknown};
     struct recorded_txn *txn = &c->all->txns[c->txn];
 
     txn->outcome = state;
@@ -400,9 +400,9 @@ static void count_successful_txn(struct world *w, const struct recorded_txn *txn
                        (form_is_rename_or_copy(txn->form) && !txn->destination_existed);
 
     w->report.marks[MARK_transactions] += txn->form == FORM_EXEC;
-    w->report.marks[MARK_moved] += moved;
+    w->report.marks[MARK_values_moved] += moved;
     if (txn->form == FORM_KEYSPACE)
-        w->report.marks[txn_number % 2 == 0 ? MARK_keyspaces_dropped : MARK_keyspaces_made]++;
+        w->report.marks[txn_number % 2 == 0 ? MARK_keyspaces_dropped : MARK_keyspaces_created]++;
 }
 
 static void handle_reply(void *ctx, const struct parsed_reply *reply)
@@ -427,7 +427,7 @@ static void handle_reply(void *ctx, const struct parsed_reply *reply)
     if (p->type == '-') {
         complete_txn(c, outcome_of_error(c, txn, p->text));
     } else if (p->type == '_' && txn->follows_watch) {
-        w->report.marks[MARK_watches_broken]++;
+        w->report.marks[MARK_watch_aborts]++;
         complete_txn(c, TXN_OUTCOME_FAILED);
     } else {
         record_txn_replies(c, txn, p);
@@ -586,7 +586,7 @@ static void record_expiry(struct cross_shard_workload *x, uint32_t number, uint6
                                      .accesses = {t}};
 
     x->keys[number].has_expired = true;
-    x->world->report.marks[MARK_lapsed]++;
+    x->world->report.marks[MARK_values_expired]++;
     add_version(x, number, (struct key_version){.index = index, .txn = record_new_txn(x, txn)});
 }
 

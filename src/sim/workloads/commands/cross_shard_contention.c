@@ -109,7 +109,7 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
                    (unsigned)ms);
     client->is_waiting = --c->replies_left[client->index] > 0;
     if (client->is_waiting) return;
-    w->report.marks[MARK_answered]++;
+    w->report.marks[MARK_ops_completed]++;
     w->report.marks[MARK_transactions] += c->n_lists_filled == SHARDS;
     if (c->n_lists_filled < SHARDS) c->n_lists_filled++;
     if (!c->final_read_sent) return;

@@ -187,7 +187,7 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     if (!filter_states_by_reply(t, n))
         world_fail(w, "client %u received %d in database %u, which its writes do not explain (N1)",
                    client->index, (int)n, database_number(client, c->db));
-    w->report.marks[MARK_moved] += c->kind == DB_OP_MOVE && n == 1;
+    w->report.marks[MARK_values_moved] += c->kind == DB_OP_MOVE && n == 1;
     t->db = c->db;
     t->selected_on_conn = client->conn.n_conns;
     if (t->is_final_read && c->kind == DB_OP_GET && ++t->n_final_reads == DBS_PER_CLIENT)

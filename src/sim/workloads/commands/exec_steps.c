@@ -354,7 +354,7 @@ static void check_key_list(const struct workload_client *client, const struct ex
                        client->index, shown[i] ? "with the unexpected" : "without", i);
         if (shown[i]) k->state = KEY_PRESENT;
     }
-    client->run->world->report.marks[MARK_listed]++;
+    client->run->world->report.marks[MARK_key_listings]++;
 }
 
 /* Returns the number in a bulk string, or 0 for a null. */
@@ -439,11 +439,11 @@ static void check_reply_array(const struct workload_client *client, struct bytes
                                                     reply));
             fail_unless(client, t->database->is_split && op->arg != t->tag,
                         "a script may not list keys that only its shard can contain (XS5)");
-            marks[MARK_lists_refused]++;
+            marks[MARK_key_listings_rejected]++;
         } else {
             expect_reply_format(client, !reply_starts_with(reply, "-ERR"));
             if (reply_starts_with(reply, "-UNCERTAIN")) mark_op_unknown(t, op);
-            marks[MARK_skipped] += error_matches_reply(ERROR_EXEC_SKIPPED, reply);
+            marks[MARK_exec_steps_skipped] += error_matches_reply(ERROR_EXEC_SKIPPED, reply);
             write_failed |= is_write(op);
         }
     }
@@ -478,7 +478,7 @@ static void on_exec_reply(const struct workload_client *client, enum op_outcome 
         t->name = -1;
     } else if (reply_starts_with(reply, "*-1")) {
         fail_unless(client, t->watch != WATCH_NONE, "EXEC replied nil without WATCH (XS1)");
-        client->run->world->report.marks[MARK_watches_broken]++;
+        client->run->world->report.marks[MARK_watch_aborts]++;
     } else {
         fail_unless(client, t->watch != WATCH_BROKEN, "EXEC ran after a watched key changed (XS2)");
         check_reply_array(client, reply);

@@ -62,7 +62,7 @@ static void check_expiry_time(struct expiry_client *client, bool exists)
                    " "
                    "ms too late (D2)",
                    k->number, k->ttl_ms, (client->conn.sent_ns - latest_ns) / NS_PER_MS);
-    w->report.marks[MARK_minded] += !exists;
+    w->report.marks[MARK_on_time_expiries] += !exists;
     if (!exists) k->number = 0;
 }
 

@@ -87,7 +87,7 @@ static void check_fcall_reply(struct workload_client *client, struct bytes reply
         world_fail(w, "s%u runs version %d after version %d was guaranteed (F2)",
                    client->conn.target + 1, (int)number, (int)version_min);
     get_version(all, number)->has_run = true;
-    w->report.marks[MARK_called]++;
+    w->report.marks[MARK_function_calls]++;
     if (all->is_last_loaded && version_min == all->guaranteed)
         all->finished_mask |= 1u << client->index;
     client->run->is_done = (all->finished_mask | 1u << LOADER) == (1u << WORKLOAD_CLIENTS) - 1;

@@ -175,7 +175,7 @@ static void check_stream_reply(struct queue_client *p, const struct parsed_reply
                 set_stream_entry_state(all, p->last_read_id, JOB_REJECTED);
         set_stream_entry_state(all, p->last_read_id, JOB_PUSHED);
         p->reads_from_ns = 0;
-        all->world->report.marks[MARK_news_read]++;
+        all->world->report.marks[MARK_xread_entries]++;
     }
 }
 
@@ -263,7 +263,7 @@ static void check_received_job(struct queue_client *p, const struct parsed_reply
         all->jobs.at[job] = JOB_POPPED;
     }
     all->progress_ns = w->time.now_ns;
-    w->report.marks[moves ? MARK_jobs_moved : MARK_jobs_got]++;
+    w->report.marks[moves ? MARK_jobs_moved : MARK_jobs_popped]++;
     for (struct queue_client *other = all->list; other < all->list + N_WORKERS; other++)
         if ((other->task == TASK_POP || (other->task == TASK_MOVE && of_jobs0)) &&
             other->unblock_at_ns == 0 && other->conn.sent_ns + slack_ns(w) < p->conn.sent_ns)

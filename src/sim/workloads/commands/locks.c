@@ -118,7 +118,7 @@ static void on_lock_granted(struct lock_client *l, uint64_t token)
     struct lock_clients *all = l->all;
 
     check_token_increases(l, token);
-    all->world->report.marks[MARK_locked]++;
+    all->world->report.marks[MARK_locks_granted]++;
     l->token = token;
     l->lease_end_ns = 0;
     l->superseded_ns = token < all->highest_token ? virtual_now_ns(l) : 0;
@@ -293,7 +293,7 @@ static void handle_error_reply(struct lock_client *l, struct bytes text)
     const bool fenced = text.len > 7 && memcmp(text.at, "FENCED ", 7) == 0;
 
     if (!fenced) return;
-    l->all->world->report.marks[MARK_fenced]++;
+    l->all->world->report.marks[MARK_tokens_rejected]++;
     check_lease_has_ended(l, "to expiry");
     l->token = l->lease_end_ns = 0;
 }

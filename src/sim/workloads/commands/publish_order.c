@@ -5,7 +5,8 @@
  * as soon as the message arrives.
  *
  *   PO1  A subscriber that has received a message finds the key, unless the SET failed.
- *   PO2  The messages of one connection reach a subscriber's connection in order, and at most once. */
+ *   PO2  The messages of one connection reach a subscriber's connection in order, and at most
+ *        once. */
 #include "base/text.h"
 #include "resp/reply.h"
 #include "sim/workloads/workload.h"
@@ -117,7 +118,7 @@ static void on_push_message(struct workload_client *client, struct bytes message
     if (client->is_waiting) return;
     s->pair_being_read = *last;
     workload_send(client, "EXISTS news:%u", s->pair_being_read);
-    client->run->world->report.marks[MARK_heard]++;
+    client->run->world->report.marks[MARK_pubsub_messages]++;
 }
 
 static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)

@@ -100,7 +100,7 @@ static void check_message_order(struct pubsub_client *p, uint32_t publisher, uin
         world_fail(w, "subscriber %u missed message %" PRIu32 " of publisher %" PRIu32 " (H2)",
                    client_index(p), progress->next_seq, publisher);
     *progress = (struct receive_progress){n + 1, true};
-    w->report.marks[MARK_heard]++;
+    w->report.marks[MARK_pubsub_messages]++;
 }
 
 static void on_message(struct pubsub_client *p, struct bytes message)

@@ -227,7 +227,7 @@ static void send_append_attempt(struct session_client *r)
     }
     expect_reply(r, EXPECT_APPEND, 0);
     r->all->append_keys[r->append_key]->words[r->word].n_maybe_applied++;
-    w->report.marks[MARK_repeats] += r->n_attempts++ > 0;
+    w->report.marks[MARK_request_retries] += r->n_attempts++ > 0;
 }
 
 /* Sends the final GET for the next unread key that the clients appended to. Does nothing
@@ -280,7 +280,7 @@ static void begin_session(struct session_client *r)
     }
     buf_putf(&r->out, "SESSION RESUME %s\r\n", r->token);
     expect_reply(r, EXPECT_RESUME, 0);
-    r->all->world->report.marks[MARK_resumed]++;
+    r->all->world->report.marks[MARK_sessions_resumed]++;
 }
 
 static void tick_roamer(struct session_client *r)
@@ -458,7 +458,7 @@ static void handle_error_reply(struct session_client *r, enum expected_kind kind
     r->has_refused_command = kind == EXPECT_OK;
     /* A client that tests WATCH restarts its transaction after any error. */
     if (is_watch_test(r->all) || has_prefix(text, "LOST ")) r->needs_new_session = true;
-    if (has_prefix(text, "STALE ")) w->report.marks[MARK_stale]++;
+    if (has_prefix(text, "STALE ")) w->report.marks[MARK_stale_rejections]++;
 }
 
 static void on_append_reply(struct session_client *r, const struct parsed_reply *reply)
@@ -546,7 +546,7 @@ static void on_exec_reply(struct session_client *r, const struct parsed_part *p)
     if (p->type == '-')
         handle_error_reply(r, EXPECT_EXEC, p->text);
     else
-        marks[p->type == '_' ? MARK_watches_broken : MARK_transactions]++;
+        marks[p->type == '_' ? MARK_watch_aborts : MARK_transactions]++;
 }
 
 static void handle_reply(struct session_client *r, const struct parsed_reply *reply)
@@ -792,9 +792,9 @@ void session_clients_check(struct world *w)
             n_acknowledged += word->end_offset != 0;
         }
     }
-    w->report.marks[MARK_once] += n_acknowledged;
+    w->report.marks[MARK_dedup_requests] += n_acknowledged;
     const int leader = world_find_leader(w, world_group_under_test(w));
     if (rs == NULL || leader < 0) return;
     struct shard *s = machine_find_replica(&w->machines[leader], world_group_under_test(w));
-    w->report.marks[MARK_forgotten] += shard_count_dedup_items(s) < n_acknowledged;
+    w->report.marks[MARK_request_ids_expired] += shard_count_dedup_items(s) < n_acknowledged;
 }

@@ -242,7 +242,7 @@ static void on_app_reply(struct workload_client *client, enum op_outcome outcome
     case STEP_VERIFY:
         if (!reply_starts_with(reply, ":0"))
             world_fail(w, "the denied write to acl:%u:%u was applied (A5)", a->version, a->key);
-        w->report.marks[MARK_denied]++;
+        w->report.marks[MARK_writes_denied]++;
         a->step = STEP_LOGIN;
         break;
     }

@@ -174,7 +174,7 @@ static void maybe_disconnect_or_stall(struct multi_feed_reader *r)
  * reader has seen. The manual says that readers must then start again. */
 static void restart_after_restore(struct multi_feed_reader *r)
 {
-    const uint64_t restored = r->all->world->report.marks[MARK_put_back_disks];
+    const uint64_t restored = r->all->world->report.marks[MARK_disk_rollbacks];
 
     if (r->n_restored_disks == restored) return;
     r->n_restored_disks = restored;

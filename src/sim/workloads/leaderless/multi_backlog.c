@@ -51,8 +51,8 @@ struct backlog_state {
     uint32_t n_adds;
     int64_t acknowledged[SETS]; /* The number of acknowledged members of each set. */
     uint32_t n_finished;
-    uint64_t allowed_duplicates
-        [PLAN_MACHINES_MAX]; /* The duplicates that were received while may_receive_duplicates() was true. */
+    /* The duplicates that were received while may_receive_duplicates() was true. */
+    uint64_t allowed_duplicates[PLAN_MACHINES_MAX];
 };
 
 /* Returns whether a server may receive an entry twice now, because a disk has recently stalled in a
@@ -89,8 +89,8 @@ static void check_server_budget(struct world *w, struct backlog_state *all, cons
                    "%s dropped %" PRIu64 " entries and received %" PRIu64
                    " twice, although no message was lost (MB3)",
                    m->name, b->n_dropped, b->n_duplicates);
-    w->report.marks[MARK_backlog] += b->buffered_bytes > b->window_bytes;
-    w->report.marks[MARK_split] += b->n_split > 0;
+    w->report.marks[MARK_multi_backlogs] += b->buffered_bytes > b->window_bytes;
+    w->report.marks[MARK_multi_step_applies] += b->n_split > 0;
 }
 
 static void send_sadd(struct workload_client *client, uint32_t set, uint32_t number)

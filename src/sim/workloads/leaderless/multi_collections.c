@@ -131,7 +131,7 @@ static void on_reply(void *ctx, const struct parsed_reply *reply)
 {
     struct crdt_client *s = ctx;
 
-    s->conn.world->report.marks[MARK_scored] += reply->parts[0].type != '-';
+    s->conn.world->report.marks[MARK_multi_collection_writes] += reply->parts[0].type != '-';
     s->is_waiting = false;
 }
 

@@ -76,7 +76,7 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
         all->is_keyspace_created = outcome == OUTCOME_OK;
         return;
     }
-    w->report.marks[MARK_stale] += reply_starts_with(reply, "-STALE");
+    w->report.marks[MARK_stale_rejections] += reply_starts_with(reply, "-STALE");
     if (reply_starts_with(reply, "-LOST")) memset(r->highest_seen, 0, sizeof r->highest_seen);
     if (outcome != OUTCOME_OK) return;
     const int64_t value = parse_counter_reply(reply);

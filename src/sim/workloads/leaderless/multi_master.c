@@ -391,7 +391,7 @@ static void handle_reply(void *ctx, const struct parsed_reply *reply)
     case REQUEST_RESUME:
         c->session = c->token_vector;
         c->is_resumed = true;
-        w->report.marks[MARK_resumed]++;
+        w->report.marks[MARK_sessions_resumed]++;
         return;
     case REQUEST_WRITES:
     case REQUEST_NONE: break;

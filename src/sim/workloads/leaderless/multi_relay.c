@@ -222,7 +222,7 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     if (!reply_read_int(reply, &n) || n < w->plan->machines - 1)
         world_fail(w, "WAIT did not count all other sites: %.*s (RL3)", (int)reply.len,
                    (const char *)reply.at);
-    w->report.marks[MARK_held]++;
+    w->report.marks[MARK_waits_confirmed]++;
 }
 
 const struct workload workload_multi_relay = {

@@ -288,7 +288,7 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     const struct contender_op *op = &c->ops[c->n_replies++];
 
     client->is_waiting = c->n_replies < c->n_ops;
-    w->report.marks[MARK_overlapped] += workload_has_pending_requests(client->run);
+    w->report.marks[MARK_pipelined_replies] += workload_has_pending_requests(client->run);
     if (outcome != OUTCOME_OK) {
         c->saw_second = false;
         check_error_is_allowed(client, op, outcome, reply);

@@ -187,7 +187,7 @@ static void check_key_list(struct workload_client *client, struct bytes reply)
         if (!shown[i] && must_be_listed(&all->keys[i], l))
             world_fail(client->run->world, "client %u got a list without key %u (KL1)",
                        client->index, i);
-    client->run->world->report.marks[MARK_listed]++;
+    client->run->world->report.marks[MARK_key_listings]++;
 }
 
 static void check_key_count(struct workload_client *client, int64_t n)

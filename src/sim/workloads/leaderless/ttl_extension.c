@@ -172,7 +172,7 @@ static void check_final_read(struct workload_client *client, struct extender *e,
 
     if (reply_has_items(reply, k->extension_outcome == OUTCOME_OK ? k->acknowledged : 0,
                         k->extension_outcome == OUTCOME_FAILED ? 0 : k->possible)) {
-        w->report.marks[MARK_extended] += k->extension_outcome == OUTCOME_OK;
+        w->report.marks[MARK_ttls_extended] += k->extension_outcome == OUTCOME_OK;
         client->next_ns = 0;
         if (++e->n_checked == all->n_keys)
             client->run->is_done = ++all->n_finished == WORKLOAD_CLIENTS;

@@ -244,5 +244,5 @@ int main(void)
         cmocka_unit_test(many_locks_are_logged_in_batches),
         cmocka_unit_test(lock_handoff_that_cannot_commit_is_abandoned),
     };
-    return cmocka_run_group_tests_name("lock_carry", tests, NULL, NULL);
+    return cmocka_run_group_tests_name("lock_handoff", tests, NULL, NULL);
 }

@@ -14,8 +14,8 @@
  *
  * At most BACKUPS_MAX backups run at a time. An open export prevents the storage engine
  * from reclaiming space. A backup is therefore aborted if its client is idle for
- * BACKUP_IDLE_MS, or reads less than BACKUP_RATE_BYTES_S on average after the first BACKUP_GRACE_MS. The next
- * NEXT then returns an error. */
+ * BACKUP_IDLE_MS, or reads less than BACKUP_RATE_BYTES_S on average after the first
+ * BACKUP_GRACE_MS. The next NEXT then returns an error. */
 #include <stdio.h>
 
 #include "admin/backup.h"
@@ -39,7 +39,8 @@ struct backup_begin_task {
     struct term term;
     struct log_index required_index;
     struct instant next_checkpoint_request_at;
-    /* In MODE paxos, the local replica must first get the writes that were acknowledged before this time. 0 once the replica has them. */
+    /* In MODE paxos, the local replica must first get the writes that were acknowledged before this
+     * time. 0 once the replica has them. */
     struct instant catch_up_to;
 };
 

@@ -6,9 +6,9 @@
  * The creator of a block may append to `bytes` until the block is shared. Appending may
  * move the bytes, so references into a block are offsets. A shared block never changes.
  *
- *      struct block *b = block_from_buf(&bytes);        leaves the buf empty
- *      entry->block = block_ref(b);                 one reference for each holder
- *      block_unref(b);                              the last call frees the block
+ *      struct block *b = block_from_buf(&bytes);  leaves the buf empty
+ *      entry->block = block_ref(b);               one reference for each holder
+ *      block_unref(b);                            the last call frees the block
  *
  * Only the event loop thread changes reference counts. Another thread may read a block
  * while the event loop holds a reference to that block. */

@@ -207,7 +207,7 @@ static void branch_insert(struct branch *branch, uint32_t at, uint64_t key, void
 }
 
 /* Moves the upper half of the full branch `left` to a new branch, and returns the new
- * branch. Stores the separator key for the parent in `*between`. */
+ * branch. Stores the separator key for the parent in `*separator`. */
 static struct branch *branch_split(struct omap *map, struct branch *left, uint64_t *separator)
 {
     enum { KEEP = KEYS_MAX / 2, MOVE = KEYS_MAX - KEEP - 1 };

@@ -30,9 +30,9 @@ enum handshake_result {
     HANDSHAKE_FAILED, /* errno is set. */
 };
 
-/* Prepares TLS on the socket. If `context` verifies servers, `name` is the host name or IP address that the server's
- * certificate must have, and must outlive the transport. A host name is also sent to the
- * server (SNI). */
+/* Prepares TLS on the socket. If `context` verifies servers, `name` is the host name or IP address
+ * that the server's certificate must have, and must outlive the transport. A host name is also sent
+ * to the server (SNI). */
 void transport_use_tls(struct transport *c, SSL_CTX *context, const char *name);
 /* Starts or continues the TLS handshake. */
 enum handshake_result transport_handshake(struct transport *c);

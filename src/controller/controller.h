@@ -10,9 +10,9 @@
  * Raft membership matches the target. A site is one server's replica of a MODE multi or
  * MODE paxos shard. To retire a replica is to remove it from this server.
  *
- *      keyspace_run_change_command(s, client, command, args, n_args);     replies when complete
- *      failover_run_command(s, client, args, n_args);               replies when complete
- *      reconcile_on_iteration(s);                             in every iteration
+ *      keyspace_run_change_command(s, client, command, args, n_args);  replies when complete
+ *      failover_run_command(s, client, args, n_args);                  replies when complete
+ *      reconcile_on_iteration(s);                                      in every iteration
  *
  *  S1  A replica is removed only after a membership without the replica is committed,
  *      or the keyspace is dropped. A site is removed only when the shard's record no

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Runs FAILOVER keyspace [TO server | TO REGION region], a planned leadership transfer. forced_failover.c handles
- * FORCE, and keyspaces with FAILOVER manual.
+/* Runs FAILOVER keyspace [TO server | TO REGION region], a planned leadership transfer.
+ * forced_failover.c handles FORCE, and keyspaces with FAILOVER manual.
  *
  * Any server accepts the command. That server sends a FORWARD_TRANSFER_LEADER request to the leader
  * of each shard, one shard at a time. The leader pauses writes, lets the new leader catch

@@ -2,7 +2,7 @@
 /* Checks the replicas of a shard, and repairs those whose data is wrong.
  *
  * A replica needs repair if a record fails its checksum (shard/corruption.h), or if its
- * digest differs from that of the majority (digest_comparison.c). Such a replica sends ASK to the
+ * digest differs from that of the majority (digest_comparison.c). Such a replica sends QUERY to the
  * shard's other replicas several times per second. The request announces the sender's
  * state, and the STATUS reply returns the receiver's. A replica that has not recently
  * announced a problem is assumed to be healthy. repair.c decides what to do:
@@ -12,8 +12,8 @@
  *    MODE multi and paxos    The server withdraws from the shard and joins it again with an
  *                            empty replica (meta/withdrawal.h).
  *
- * KEYSPACE CHECK (admin/health/keyspace_check.c) polls the replicas with the same ASK. All requests
- * can be repeated, so a lost message or a restart only causes a delay.
+ * KEYSPACE CHECK (admin/health/keyspace_check.c) polls the replicas with the same QUERY. All
+ * requests can be repeated, so a lost message or a restart only causes a delay.
  *
  *  V1  A replica's data is replaced only by data whose checksums were verified after the
  *      problem was found.

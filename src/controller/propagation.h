@@ -2,8 +2,8 @@
 /* Waits until the other servers have applied the cluster metadata that this server has.
  *
  *      struct propagation p = {0};
- *      if (!propagation_is_done(s, &p)) return false;   in each step of a task
- *      propagation_cancel(s, &p);                        when the task ends
+ *      if (!propagation_is_done(s, &p)) return false;  in each step of a task
+ *      propagation_cancel(s, &p);                      when the task ends
  *
  * Only servers that reply are waited for, so a partitioned server cannot block a
  * change. */

@@ -127,8 +127,8 @@ static bool is_leaving_and_unreachable(const struct server *s, struct server_id 
 }
 
 /* Returns whether a MODE paxos membership change is complete. The first reachable new
- * member that is not corrupt must sweep the hash slots, which means a Paxos round for each slot with data.
- * After that, a majority of the new members has every value that a majority of the old
+ * member that is not corrupt must sweep the hash slots, which means a Paxos round for each slot
+ * with data. After that, a majority of the new members has every value that a majority of the old
  * members had accepted. */
 static bool is_paxos_change_complete(struct server *s, struct group_state *gs,
                                      const struct meta_shard *record)

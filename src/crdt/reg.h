@@ -19,7 +19,7 @@
  *
  *      struct reg r = reg_new(mem, false);
  *      reg_apply_write(&r, &version, replaced, n_replaced);
- *      const struct value_version *shown = reg_visible_version(&r, now_ms);     NULL if there is no value
+ *      const struct value_version *shown = reg_visible_version(&r, now_ms);  NULL if no value
  *
  *  J1  reg_merge() is commutative, associative and idempotent on pairs of a register and
  *      its version vector.

@@ -13,7 +13,7 @@
  * and a TTL change is a separate effect. The dots and timestamps of a value are stored as opaque
  * metadata, called `meta`.
  *
- *     struct cursor in = entry_effects(payload, NULL);
+ *     struct cursor in = entry_effects_cursor(payload, NULL);
  *     while (effect_decode(&in, &effect) == EFFECT_OK) apply(&effect);
  *
  * Encoding (format 1): the payload of a log entry is a sequence of effects. The payload may start

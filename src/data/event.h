@@ -7,7 +7,7 @@
  * events.
  *
  *     call.events = &events;
- *     command_run(&call);              the view calls event_record_effect() before each effect
+ *     command_run(&call);                     calls event_record_effect() before each effect
  *     while (event_decode_next(&in, &event))  `in` is a cursor over events.out */
 #pragma once
 

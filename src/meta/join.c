@@ -6,8 +6,8 @@
  *                         s2 may replace server 2 (meta_allow_replacement()).
  *    s2 asks to join      s2 gets id 4. Server 2 loses its name and addresses, enters
  *                         state SERVER_LEAVING, and has server 4 as its successor.
- *    meta_plan_placement() runs     The replicas of server 2 move to server 4, shard by shard.
- *                         Then the record of server 2 is deleted.
+ *    placement runs       meta_plan_placement() moves the replicas of server 2 to server 4,
+ *                         shard by shard. Then the record of server 2 is deleted.
  *
  * The replacement never gets the old id, because other servers rely on the votes and
  * acknowledgements given under that id. If the old disk reappears before server 2 is

@@ -124,7 +124,8 @@ struct placement_options {
      * lists all previous voters, including those that stay. */
     bool is_paxos;
 };
-/* Returns the placement options that a keyspace's policy implies. The result may point to `policy`. */
+/* Returns the placement options that a keyspace's policy implies. The result may point to
+ * `policy`. */
 struct placement_options placement_options_for_policy(const struct policy *policy);
 
 /* Returns the working state for placing replicas, with the health and replica count of

@@ -52,5 +52,6 @@ void meta_reshard_cut_over(const struct meta *m, const struct meta_observer *obs
 void meta_reshard_finish(const struct meta *m, struct meta_change *out);
 
 /* Appends the updates of `sennit recover`. These cancel a resharding that has not reached
- * its cutover, drop the former shards, and end every round that the lost servers may have started. */
+ * its cutover, drop the former shards, and end every round that the lost servers may have
+ * started. */
 void meta_reshard_recover(const struct meta *m, struct meta_change *out);

@@ -2,7 +2,7 @@
 /* Connections to the other servers (peers), and the messages sent over them. This module does not
  * interpret message bodies. Each higher module registers a handler for its message kinds.
  *
- *      peers_register_handler(s, MESSAGE_REPORT, report_message);   once, at startup
+ *      peers_register_handler(s, MESSAGE_REPORT, handle_report_message);   once, at startup
  *      size_t start;
  *      struct buf *body = peer_message_begin(s, to, group, MESSAGE_REPORT, &start);
  *      if (body != NULL) {                                    NULL if it cannot be sent

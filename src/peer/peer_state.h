@@ -132,8 +132,8 @@ struct peers {
     /* Identifies the process run of the joining server for which "join request is
      * waiting" was last logged, so that the line is logged only once per run. */
     struct incarnation logged_joiner;
-    uint32_t
-        next_join_address; /* Selects the address of a --join list to try next (address_change.c). */
+    /* Selects the address of a --join list to try next (address_change.c). */
+    uint32_t next_join_address;
     /* Time of the next announcement of changed addresses (address_change.c). */
     struct instant announce_addresses_at;
     /* Number of consecutive periodic checks that found another member using one of this

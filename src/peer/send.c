@@ -6,7 +6,7 @@
 
 enum {
     PEER_OUT_MAX = 64 << 20,
-    /* An empty output buffer keeps at most 1/KEPT_PART of the memory limit. */
+    /* An empty output buffer keeps at most 1/OUT_BUFFER_MEMORY_DIVISOR of the memory limit. */
     OUT_BUFFER_MEMORY_DIVISOR = 32,
     BATCH_BYTES = 256 * 1024, /* A batch is sent once it exceeds this size. */
 };

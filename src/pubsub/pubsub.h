@@ -150,8 +150,8 @@ void notify_apply_interests(struct server *s);
  * last call. */
 void notify_publish_shard_events(struct server *s, struct shard *shard);
 /* Returns whether the client may see this message. The result is false only for a keyspace
- * event of a key that the client's user may not access with the command `via`. `message` is NULL to check only the
- * channel's name. */
+ * event of a key that the client's user may not access with the command `via`. `message` is NULL to
+ * check only the channel's name. */
 bool notify_is_visible(const struct client_ctx *c, enum command_id via, struct bytes channel,
                        const struct bytes *message);
 

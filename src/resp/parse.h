@@ -74,8 +74,8 @@ struct resp_peeked {
 
 /* Extracts a few arguments of the command at the start of `in`, so that the caller can
  * prefetch data before the command is parsed. Returns the command's size in bytes.
- * Returns 0 if the command is incomplete or malformed, has no key, or is not a RESP array with short
- * length lines. */
+ * Returns 0 if the command is incomplete or malformed, has no key, or is not a RESP array with
+ * short length lines. */
 size_t resp_peek_command(struct bytes in, struct resp_peeked *out);
 
 /* Returns the name of the incomplete command at the start of `in`, or empty bytes if the

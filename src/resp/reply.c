@@ -305,7 +305,7 @@ bool reply_read_int(struct bytes reply, int64_t *out)
 }
 
 /* Skips one scalar reply, or the header of an aggregate. For an aggregate, adds the
- * number of nested replies to `*more`. Returns false if the input is incomplete or
+ * number of nested replies to `*n_pending`. Returns false if the input is incomplete or
  * malformed. */
 static bool skip_scalar_or_header(struct cursor *in, uint64_t *n_pending)
 {

@@ -2,15 +2,16 @@
 /* A server's cache of the Lua scripts for EVAL and EVALSHA, indexed by the SHA1 of their text. Each
  * script runs in its own sandbox (sandbox.h).
  *
- *      struct script *script = script_cache_add(scripts, text, &why);   compile and cache
+ *      struct script *script = script_cache_add(scripts, text, &why);  compile and cache
  *      script = script_cache_find(scripts, sha);                       look up later
  *      sandbox_run(script_get_sandbox(scripts, script), limits, f, &job, &why);
  *
  * The callback f() finds the compiled script in the Lua registry under SCRIPT_NAME.
  *
- * A script has at most SCRIPT_TEXT_MAX bytes. When all scripts together exceed SCRIPTS_BYTES_MAX,
- * the least recently used scripts are evicted. At most SCRIPT_SANDBOXES_MAX scripts have a sandbox,
- * which typically takes 0.2 MB. The other scripts are compiled again when needed.
+ * A script has at most SCRIPT_TEXT_MAX bytes. When all scripts together exceed
+ * SCRIPT_CACHE_BYTES_MAX, the least recently used scripts are evicted. At most SCRIPT_SANDBOXES_MAX
+ * scripts have a sandbox, which typically takes 0.2 MB. The other scripts are compiled again when
+ * needed.
  *
  * A pointer to a script is valid until the next call of script_cache_add() or script_cache_clear().
  * Only the event loop thread may use the cache. */

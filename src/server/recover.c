@@ -244,7 +244,8 @@ static void start_recovery_checkpoint(struct server *s, struct group_state *gs,
 }
 
 /* Starts a new epoch in the replicas of former shards, and of dropped shards that this server
- * has not removed yet. The next start would otherwise miss their log, and treat the whole log as lost. */
+ * has not removed yet. The next start would otherwise miss their log, and treat the whole log as
+ * lost. */
 static void checkpoint_dropped_shards(struct server *s)
 {
     for (uint32_t i = 0; i < s->n_groups; i++) {

@@ -156,9 +156,9 @@ static bool has_pending_peer_reply(const struct group_state *gs)
 }
 
 /* Returns whether other servers may still forward requests to this server or wait for its
- * replies, in a cluster whose servers do not all understand a departure. The quiet period must cover the time in which they learn of the new leaders.
- * That time depends on the network and the load, as the duration of the leadership
- * transfers does, so the period includes that duration. */
+ * replies, in a cluster whose servers do not all understand a departure. The quiet period must
+ * cover the time in which they learn of the new leaders. That time depends on the network and the
+ * load, as the duration of the leadership transfers does, so the period includes that duration. */
 static bool may_peers_still_forward(const struct server *s)
 {
     const struct lifecycle *lifecycle = s->lifecycle;

@@ -31,7 +31,7 @@ enum {
     LARGE_BYTES_PER_UNIT = 8,
     VALUE_BYTES_PER_UNIT = 256,
     SWEEP_UNITS = 256,          /* An EFFECT_FREE_PAGES removes many pages. */
-    CUT_ELEMENTS_PER_UNIT = 16, /* Most CUT effects remove whole pages. */
+    CUT_ELEMENTS_PER_UNIT = 16, /* Most REMOVE_RANGE effects remove whole pages. */
     /* A replica may use the full budget divided by this number even if nothing is left. */
     MIN_BUDGET_DIVISOR = 64,
 };
@@ -93,7 +93,7 @@ static uint64_t stage_cut(struct shard *s, struct log_index index, const struct 
 
 struct apply_budget {
     uint64_t total_units;
-    uint64_t cut_units; /* Units for the elements that CUT effects remove. */
+    uint64_t cut_units; /* Units for the elements that REMOVE_RANGE effects remove. */
 };
 
 /* Applies the entry's effects from `*in` on, until they end or a part of `budget` is used up.

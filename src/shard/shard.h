@@ -2,10 +2,10 @@
 /* One replica of one shard. A shard combines a Raft group, a store and command evaluation
  * into one core (a state machine without I/O).
  *
- *      requests ──► shard_run_request()      evaluates the commands and proposes their effects
- *      messages ──► shard_receive_raft()  ┐
+ *      requests ──► shard_run_request()     evaluates the commands and proposes their effects
+ *      messages ──► shard_receive_raft()    ┐
  *      disk     ──► shard_on_wal_durable()  ├─ only change state
- *      time     ──► shard_tick()     ┘
+ *      time     ──► shard_tick()            ┘
  *                   shard_end_iteration() ──► WAL records, messages, storage jobs
  *
  * An effect is a logged state change that a command produces. The leader stages effects
@@ -679,7 +679,7 @@ bool shard_missing_writes(const struct shard *s, uint32_t i, struct instant now,
                           struct server_id *from, uint64_t *ns);
 struct shard_site_stats {
     /* Approximate number of keys whose tombstones or expired data await removal. Counting
-     * stops at the `count_most` argument of shard_get_site_stats(). Such data is kept until
+     * stops at the `count_max` argument of shard_get_site_stats(). Such data is kept until
      * every replica has received the delete or last write. */
     uint64_t n_tombstones;
     /* How long the oldest key counted in `n_tombstones` has been awaiting removal. */

@@ -24,7 +24,7 @@ bool compute_handles_command(const struct command *command);
 /* Adds to the plan a command that stores its result, such as SINTERSTORE. */
 txn_planner_fn compute_plan_store;
 /* Adds to the plan a read-only command such as SINTER. Instead of a reply, the function
- * writes a note for compute_reply() to `told`. */
+ * writes a note for compute_reply() to `client_reply`. */
 txn_planner_fn compute_plan_read;
 /* Runs a read-only command on the fetched values and writes its reply. `replies` are the
  * `n` replies to the commands that compute_plan_read() has added. */

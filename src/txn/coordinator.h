@@ -6,11 +6,18 @@
  * Each shard votes once per attempt, in reply to PREPARE. If all vote yes, the
  * transaction is committed, and the client's reply is sent together with the decision. If
  * any votes no, the attempt is aborted. The first attempt asks all shards concurrently
- * and does not wait for claims. A "conflict" is a locked key, or a reply that differs from the reply that the plan expects. After a conflict, the transaction reserves all its keys before it prepares (reserve.h), so the next attempt succeeds. The first attempt also works that way if this server already has transactions waiting for one of the shards.
+ * and does not wait for claims. A "conflict" is a locked key, or a reply that differs from the
+ * reply that the plan expects. After a conflict, the transaction reserves all its keys before it
+ * prepares (reserve.h), so the next attempt succeeds. The first attempt also works that way if this
+ * server already has transactions waiting for one of the shards.
  *
- * Below feature level 4 there are no reservations. Later attempts then prepare the shards one at a time in group id order, and wait for claims; the fixed order prevents deadlocks.
+ * Below feature level 4 there are no reservations. Later attempts then prepare the shards one at a
+ * time in group id order, and wait for claims; the fixed order prevents deadlocks.
  *
- * A reply may differ in every attempt, such as the head of a busy queue below level 4, or the result of SPOP. That shard is then prepared first and may return any reply. That shard's claims keep the value stable while the other parts are planned again. This breaks the group id order, so the attempt waits only briefly in shards with lower ids.
+ * A reply may differ in every attempt, such as the head of a busy queue below level 4, or the
+ * result of SPOP. That shard is then prepared first and may return any reply. That shard's claims
+ * keep the value stable while the other parts are planned again. This breaks the group id order, so
+ * the attempt waits only briefly in shards with lower ids.
  *
  * A read-only transaction normally claims nothing. Each leader returns the values and how
  * long they have been unchanged. If that is longer than the whole read took, all values

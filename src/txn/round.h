@@ -51,7 +51,7 @@ enum round_result {
 struct txn_round *round_new(struct server *s, const struct txn_plan *plan, enum forward_kind kind);
 /* Frees a round that has no request in flight. */
 void round_free(struct server *s, struct txn_round *c);
-/* Records a shard's reply. This is the `done` callback of the round's requests. */
+/* Records a shard's reply. This is the `on_done` callback of the round's requests. */
 void round_on_reply(struct server *s, struct request *r, const struct forward_reply *reply,
                     enum error_code o);
 /* Detaches an attempt (`c`) from its transaction and sends the decision `end` to the

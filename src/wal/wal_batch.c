@@ -15,7 +15,7 @@
 #include "wal/wal_state.h"
 
 /* An emptied batch frees its buffer if the buffer has grown to more than this multiple of
- * `batch_bytes_max`, or to more than 1/KEPT_PART of the memory limit. */
+ * `batch_bytes_max`, or to more than 1/BUFFER_MEMORY_DIVISOR of the memory limit. */
 enum { BUFFER_SLACK_FACTOR = 4, BUFFER_MEMORY_DIVISOR = 32 };
 /* wal.syncing and wal.unsynced hold copies of records that await a sync. When no records
  * are waiting, their buffers are freed if larger than this size. */

@@ -41,12 +41,12 @@
  * The remaining kinds exist from feature level 4. Their `records` are a blob of status records
  * (status_record.h).
  *
- *    GET_STATUS      like GET_REPLICAS
- *    STATUS          blob records, then the fields of REPLICAS
- *    EVENTS, HISTORY blob records
- *    GET_HISTORY     no further fields
+ *    GET_STATUS        like GET_REPLICAS
+ *    STATUS            blob records, then the fields of REPLICAS
+ *    EVENTS, HISTORY   blob records
+ *    GET_HISTORY       no further fields
  *    GET_SPACE, SPACE  blob records
- *    GET_ACTIVITY    u32 keyspace id, blob records (from feature level 5)
+ *    GET_ACTIVITY      u32 keyspace id, blob records (from feature level 5)
  *
  * Rows are in strictly ascending order of group. The requesting server picks the id at random, and
  * the reply echoes the id. The requester can thus recognize replies to earlier requests, including

@@ -6,7 +6,7 @@
  *                  connection starts again from the first event, because messages on the
  *                  old connection may have been lost. So the events that happened during
  *                  a partition arrive afterwards.
- *    ASK_HISTORY   Sent to one other server after a start, since the log is not on disk.
+ *    GET_HISTORY   Sent to one other server after a start, since the log is not on disk.
  *    HISTORY       All events and profiles that the sender has. The receiver keeps the
  *                  events from before its start, and the profiles that it lacks.
  *

@@ -4,8 +4,8 @@
  *
  * A check collects a report from every server, adds this server's statistics, assesses
  * the keyspaces, and writes the document if a client waits for one. Each step gets its own
- * event loop iteration, and the last two are spread over several. The cluster metadata may change between those iterations, so the check
- * refers to keyspaces by id. */
+ * event loop iteration, and the last two are spread over several. The cluster metadata may change
+ * between those iterations, so the check refers to keyspaces by id. */
 #include <stdlib.h>
 #include <string.h>
 

@@ -4,7 +4,7 @@
  *    timeline.c         observes servers, keyspaces and elections, and logs events
  *    event_exchange.c   exchanges events and profiles with the other servers
  *    health_check.c     queries all servers and assesses every keyspace
- *    status_stats.c   collects this server's statistics for such a query
+ *    status_stats.c     collects this server's statistics for such a query
  *    status_document.c, status_keyspace.c   write the JSON
  *
  * A health check runs when /api/status is requested. To know when a failure began, a

@@ -3,16 +3,16 @@
  * element, each element would repeat the key in the log and rewrite a page of the tree. A batch
  * effect writes each page once.
  *
- *    kind  field                    value
- *    PUT   PART_BATCH               for each element: blob tree key, blob value
- *    CUT   PART_KEY_LIST            for each element, in ascending order: blob tree key
- *    CUT   PART_RANGE, tree key     a tree key, the exclusive end of a range in SCORES
- *    CUT   PART_BITMAP, u64be rank  a bitmap; bit i % 8 of byte i / 8 removes the element
- *                                   at rank + i, counted before the effect
+ *    kind          field                    value
+ *    PUT           PART_BATCH               for each element: blob tree key, blob value
+ *    REMOVE_RANGE  PART_KEY_LIST            for each element, in ascending order: blob tree key
+ *    REMOVE_RANGE  PART_RANGE, tree key     a tree key, the exclusive end of a range in SCORES
+ *    REMOVE_RANGE  PART_BITMAP, u64be rank  a bitmap; bit i % 8 of byte i / 8 removes the element
+ *                                           at rank + i, counted before the effect
  *
  * Except in a stream, the elements of one effect belong to one part of the tree. For a sorted set,
  * batch effects change SCORES and FIELDS separately, so the set is consistent only after all
- * effects of the command. CUT applies only to lists, sets and sorted sets.
+ * effects of the command. REMOVE_RANGE applies only to lists, sets and sorted sets.
  *
  * A reader of the change feed has no tree, so the log must name what a command removes. PART_BITMAP
  * therefore only removes members from FIELDS that earlier effects have removed from SCORES. If a

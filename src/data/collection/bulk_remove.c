@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Removes many elements of a collection at a cost per page of its tree. See bulk.h.
  *
- * A range of a list or stream is a sequence of pages, which CUT effects drop. The members
+ * A range of a list or stream is a sequence of pages, which REMOVE_RANGE effects drop. The members
  * in a range of a sorted set are also scattered over the index by name. If the range is a
  * large part of the set, one scan of that index is faster than a search per member. */
 #include "data/collection/batch.h"

@@ -31,9 +31,10 @@
  *    form 3  struct field_ttl_summary, as varints
  *    form 4  blob head, then struct field_ttl_summary
  *
- * Elements change through PUT, REMOVE and CUT effects (effect.h) whose field is a tree key. For a
- * sorted set, PUT and REMOVE use the key in FIELDS. A batch effect (batch.h) changes many elements.
- * Only collection_apply() turns effects into changes, so all replicas store the same bytes.
+ * Elements change through PUT, REMOVE and REMOVE_RANGE effects (effect.h) whose field is a tree
+ * key. For a sorted set, PUT and REMOVE use the key in FIELDS. A batch effect (batch.h) changes
+ * many elements. Only collection_apply() turns effects into changes, so all replicas store the same
+ * bytes.
  *
  *    collection_open(&c, value, &pages, mem);     an empty value: a new collection
  *    collection_apply(&c, &effect);
@@ -105,7 +106,8 @@ MUST_USE bool collection_read_id(struct bytes value, struct tree_id *id, bool *h
  * has a TTL. */
 bool collection_read_ttl_summary(struct bytes value, struct field_ttl_summary *out);
 /* Applies an effect that sets an element (PUT), removes one (REMOVE) or removes a range
- * (CUT). `type` is the collection's type, which REMOVE and CUT effects do not carry. */
+ * (REMOVE_RANGE). `type` is the collection's type, which REMOVE and REMOVE_RANGE effects do not
+ * carry. */
 void collection_apply(struct collection *c, enum item_type type, const struct effect *e);
 /* Works like collection_apply(), for an effect that is not a batch effect. */
 void collection_apply_element(struct collection *c, enum item_type type, const struct effect *e);

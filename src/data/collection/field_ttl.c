@@ -241,7 +241,7 @@ void field_ttl_apply(struct collection *c, const struct effect *e)
     struct field_ttl_summary *t = &c->ttls;
 
     if (e->kind == EFFECT_REMOVE_RANGE) {
-        /* A CUT of another part is invalid for a hash, and may have a shorter value. */
+        /* A REMOVE_RANGE of another part is invalid for a hash, and may have a shorter value. */
         if (e->field.at[0] == PART_EXPIRY)
             delete_expired_fields(c, (struct bytes){e->value.at, FIELD_TTL_PREFIX_BYTES});
     } else if (e->field.at[0] == PART_TTLS) {

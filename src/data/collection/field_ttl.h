@@ -15,10 +15,10 @@
  *
  *    PUT, REMOVE in TTLS     Set or remove the TTL of an existing field.
  *    PUT, REMOVE in FIELDS   Set or remove a field, and also remove the field's TTL.
- *    CUT in EXPIRY           Delete the first FIELD_TTL_CUT_MAX fields in the range.
+ *    REMOVE_RANGE in EXPIRY  Delete the first FIELD_TTL_CUT_MAX fields in the range.
  *
- * The value of that CUT is the end of the range: PART_EXPIRY and a time. From feature level 4, the
- * names of the deleted fields follow as blobs. Only the change feed reads the names.
+ * The value of that REMOVE_RANGE is the end of the range: PART_EXPIRY and a time. From feature
+ * level 4, the names of the deleted fields follow as blobs. Only the change feed reads the names.
  *
  * A million fields can expire at the same moment, and removing them takes time. Readers therefore
  * skip expired fields that are still stored. */

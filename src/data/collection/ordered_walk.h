@@ -43,6 +43,6 @@ bool ordered_walk_next(struct ordered_walk *w, struct tree_element *out);
 /* Frees the memory of a walk. */
 void ordered_walk_end(struct ordered_walk *w);
 
-/* Sorts `n` set members numerically. `blobs` holds the tree key and the empty value of each member. Returns false and leaves `out`
- * undefined if there are too many or if one is not an integer. */
+/* Sorts `n` set members numerically. `blobs` holds the tree key and the empty value of each member.
+ * Returns false and leaves `out` undefined if there are too many or if one is not an integer. */
 bool sort_integer_members(struct bytes blobs, uint64_t n, int64_t out[INTSET_MEMBERS_MAX]);

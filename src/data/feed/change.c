@@ -28,8 +28,8 @@ static void put_integer(struct buf *out, const char *prefix, int64_t v)
 
 /* ---- Strings ----
  *
- * The functions with a parameter `most` process the start of *in and remove it. They stop
- * after `most` bytes, or at the next character boundary. */
+ * The functions with a parameter `max_bytes` process the start of *in and remove it. They stop
+ * after `max_bytes` bytes, or at the next character boundary. */
 
 static void skip_bytes(struct bytes *in, size_t len)
 {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the `redis_functions` table for scripts, including redis.call(), and
- * math.random_state(). Also installs the libraries `cjson`, `cmsgpack`, `struct` and `bit`. Work is
+ * math.random(). Also installs the libraries `cjson`, `cmsgpack`, `struct` and `bit`. Work is
  * counted in steps, and one step is about one Lua instruction. */
 #include <lauxlib.h>
 #include <lua-bitop.h>
@@ -403,7 +403,7 @@ static int redis_set_repl(lua_State *L)
     return 0;
 }
 
-/* ---- math.random_state(), with the drand48() generator that Redis uses ---- */
+/* ---- math.random(), with the drand48() generator that Redis uses ---- */
 
 static int math_random(lua_State *L)
 {

@@ -31,7 +31,7 @@
  *   effect                         also updates
  *   PUT of an entry (shape 0)      length, entries added, last ID, list of shapes
  *   REMOVE of an entry             length, greatest deleted ID
- *   CUT of entries                 length
+ *   REMOVE_RANGE of entries        length
  *   PUT or REMOVE in PENDING       OWNED
  *   REMOVE of a consumer or group  removes everything that belongs to it
  *   PUT of the field PART_HEAD     the head, except length and shapes; this can also

@@ -2,9 +2,9 @@
 /* Performs the file operations of the write-ahead log (src/wal) in order, on a separate
  * thread.
  *
- *      event loop                             thread
- *      wal_thread_push() ... _kick()  ──────► pwrite, fdatasync, ...
- *      wal_thread_take_results()              ◄────── wake_event_loop()
+ *      event loop                                          thread
+ *      wal_thread_push() ... wal_thread_submit()  ──────►  pwrite, fdatasync, ...
+ *      wal_thread_take_results()                  ◄──────  notify()
  *
  * The loop and the thread share only two arrays, under one lock. A write that is followed
  * by a sync is reported together with that sync. The write alone is of no use to the

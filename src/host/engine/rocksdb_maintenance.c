@@ -5,9 +5,9 @@
  * This thread compacts the whole database in two cases. Each requires changes that are a fixed
  * part of the database, which limits the additional writes:
  *
- *  - Deleted records take more than 1/GARBAGE_PART of the size of the files.
- *  - The writes have paused, and the upper levels have more than 1/UPPER_PART of that size. The
- *    records in those levels may have replaced others.
+ *  - Deleted records take more than 1/GARBAGE_DIVISOR of the size of the files.
+ *  - The writes have paused, and the upper levels have more than 1/UPPER_LEVELS_DIVISOR of that
+ *    size. The records in those levels may have replaced others.
  *
  * A compaction writes its output before it deletes its input. The server therefore refuses
  * growing writes while the disk still has space for one compaction (kv_status.is_low_on_space). */

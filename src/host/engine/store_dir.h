@@ -3,7 +3,8 @@
  *
  *      store/db/        the storage engine
  *      store/new/       a copy in progress, which replaces db/ once it is verified
- *      store/corrupt/   the previous db/, until the replicas are repaired (server/engine_maintenance.h)
+ *      store/corrupt/   the previous db/, until the replicas are repaired
+ *                       (server/engine_maintenance.h)
  *      store/reserve    disk space that is released when the disk is full
  *      store/data.mdb   the store of a release up to 0.3; while it exists, db/ is obsolete
  *

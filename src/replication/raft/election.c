@@ -376,8 +376,8 @@ static uint32_t campaign_position(const struct raft *raft)
 
 /* Moves the next election forward because the leader is presumed dead. This replica first
  * waits until the leader's read lease, if any, has expired. The replica then waits one
- * heartbeat interval or round trip per follower that campaigns before it (campaign_position()), plus
- * random jitter. The delay keeps the followers from all campaigning concurrently. */
+ * heartbeat interval or round trip per follower that campaigns before it (campaign_position()),
+ * plus random jitter. The delay keeps the followers from all campaigning concurrently. */
 void raft_election_on_leader_lost(struct raft *raft)
 {
     const uint64_t interval_ns = raft_voters_timeout_ns(raft, raft->settings.heartbeat_ns, 1);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The in-memory part of a Raft log. This file is internal to src/replication/raft.
  *
- *       base        first_in_memory                    last
+ *       base   first_in_memory                  last
  *         │  evicted  │        in memory          │
  *         ├───────────┼───────────────────────────┤
  *         └─ terms are known from base to last ───┘

@@ -548,8 +548,8 @@ void raft_expedite_commit(struct raft *raft)
 
 /* Sends an append without entries (a heartbeat). Its prevLogIndex is normally the last
  * entry sent, so the follower rejects the heartbeat if an append was lost. While entries
- * are queued, or a large entry or a snapshot is in flight, the heartbeat would overtake that transfer and be
- * rejected although nothing was lost, so the match index is used instead. */
+ * are queued, or a large entry or a snapshot is in flight, the heartbeat would overtake that
+ * transfer and be rejected although nothing was lost, so the match index is used instead. */
 static void send_heartbeat(struct raft *raft, struct raft_progress *peer)
 {
     struct log_index prev = {peer->next.v - 1};

@@ -8,7 +8,7 @@
 #include "shard/memory_use.h"
 
 enum {
-    /* Less than 1/DRAINING_PART of the limit is not worth waiting for (T2). */
+    /* Less than 1/DRAINING_DIVISOR of the limit is not worth waiting for (T2). */
     DRAINING_DIVISOR = 32,
     /* Uncommitted entries, and the growth in one event loop iteration, may each use 1/BURST_DIVISOR
      * of the limit (T3). */

@@ -11,7 +11,7 @@ enum {
     SIGNAL_TTL_MS = 1000,
     /* A delayed message must not make a failed disk look healthy. */
     DISK_STATE_TTL_MS = 5000,
-    /* Replication to a server pauses while its unsent messages take 1/UNSENT_PART of the
+    /* Replication to a server pauses while its unsent messages take 1/UNSENT_DIVISOR of the
      * memory limit, and at least UNSENT_LIMIT_BYTES_MIN. */
     UNSENT_DIVISOR = 16,
     UNSENT_LIMIT_BYTES_MIN = 1 << 20,

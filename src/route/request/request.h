@@ -5,9 +5,9 @@
  *
  *      struct request *r = request_new(s, FORWARD_COMMANDS, group, c->resp);
  *      forward_encode(&r->body, &forward);
- *      r->origin = FROM_SERVER;     (or use task_submit_request(), as part of a client's command)
- *      r->on_done = on_result_message;         (called with the result)
- *      request_submit(s, r);        (the route module now owns r)
+ *      r->origin = FROM_SERVER;         (or use task_submit_request(), within a client's command)
+ *      r->on_done = on_result_message;  (called with the result)
+ *      request_submit(s, r);            (the route module now owns r)
  *
  * Terms. A group is one Raft group: a shard, or the meta shard that stores the cluster
  * metadata. To "evaluate" a request is to execute it against the local replica. A request

@@ -66,8 +66,8 @@ bool request_reads_expired_key(struct server *s, struct group_state *gs, const s
 bool request_replica_lags(const struct server *s, const struct group_state *gs,
                           const struct request *r);
 /* Executes a read at the local replica and finishes the request, or makes it wait there.
- * Returns false if the replica currently refuses one of the keys; the leader may still be able to serve the
- * read. */
+ * Returns false if the replica currently refuses one of the keys; the leader may still be able to
+ * serve the read. */
 bool request_read_local_replica(struct server *s, struct group_state *gs, struct request *r);
 /* Finishes a leadership transfer request if the transfer has ended. Returns true if `r`
  * was finished and freed. */

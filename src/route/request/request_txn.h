@@ -49,7 +49,8 @@ struct prepare_header { /* The header of a PREPARE, as described above. */
 void prepare_header_encode(struct buf *out, const struct prepare_header *h);
 /* Appends the transaction's id and the ids of its participating Raft groups to `out`. */
 void txn_encode(struct buf *out, const struct txn *txn);
-/* Decodes the output of txn_encode(). The result points into `in`. Returns false if `in` is malformed. */
+/* Decodes the output of txn_encode(). The result points into `in`. Returns false if `in` is
+ * malformed. */
 MUST_USE bool txn_decode(struct bytes in, struct txn *out);
 
 /* Evaluates PREPARE, the first phase of two-phase commit. Each evaluate_ function in this file

@@ -3,9 +3,9 @@
  * which calls were slow. INFO commandstats, latencystats and errorstats, SLOWLOG and
  * LATENCY report these data. A "call" is one execution of a command.
  *
- *    before the command     calls_start_timer()  reads the clock if the command may run long
- *    after the command      calls_record_command()   counts the call if its reply is ready
- *    pending_reply_mark_ready()  calls_on_reply_ready()  counts a call whose reply had to wait
+ *    before the command   calls_start_timer()     reads the clock if the command may run long
+ *    after the command    calls_record_command()  counts the call if its reply is ready
+ *    reply becomes ready  calls_on_reply_ready()  counts a call whose reply had to wait
  *
  * A call lasts from the event loop iteration in which it was read until its reply is
  * ready. The duration therefore includes all waiting that the client experiences. The

@@ -4,11 +4,11 @@
  * multi shard.
  *
  * Time. Work is counted in units: one for each change of a string, a few for each element
- * of a collection, and one for each KiB. An event loop iteration starts no further work after `work_max`
- * units. Work is done in steps of about half that amount, so an iteration exceeds the
- * limit by at most one step. A site with work left joins a queue, and the queued sites
- * take turns in the next iterations. Tombstone removal has a second budget of the same
- * size, so that neither kind of work can starve the other.
+ * of a collection, and one for each KiB. An event loop iteration starts no further work after
+ * `work_max` units. Work is done in steps of about half that amount, so an iteration exceeds the
+ * limit by at most one step. A site with work left joins a queue, and the queued sites take turns
+ * in the next iterations. Tombstone removal has a second budget of the same size, so that neither
+ * kind of work can starve the other.
  *
  * Memory. A link is a pair of a site on this server and one of the site's peers. The
  * links share 1/16 of the memory limit equally. A link's share is its window: the bytes

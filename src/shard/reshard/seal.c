@@ -10,7 +10,7 @@
  * stream record (batch.h) that names the shard itself as the source. The mark has the seal's
  * round, and stays after the seal is removed.
  *
- * The final entry (R7) is a WIPE that follows a PUT of another system item:
+ * The final entry (R7) is a FLUSH that follows a PUT of another system item:
  *
  *    key    u8 SYSTEM_RESHARD, u8 0
  *    value  u8 format 1 */

@@ -6,9 +6,9 @@
  * and the shard's last token. LOCK RELEASE removes the item, or the leader does when the
  * lease ends.
  *
- *    key u8 SYSTEM_LOCK, name   value u8 format 1, u64 token, u32 TTL in ms, owner
- *                               or    u8 format 2, u64 token, u32 TTL, u32 ms used, owner
- *    key u8 SYSTEM_FENCING_TOKEN        value u8 format 1, u64 token, u32 epoch of the token
+ *    key u8 SYSTEM_LOCK, name      value u8 format 1, u64 token, u32 TTL in ms, owner
+ *                                  or    u8 format 2, u64 token, u32 TTL, u32 ms used, owner
+ *    key u8 SYSTEM_FENCING_TOKEN   value u8 format 1, u64 token, u32 epoch of the token
  *
  * Leases exist only in the leader's memory and use its monotonic clock, so wall clocks
  * cannot end them. A new leader restarts each lease with the item's remaining time: the

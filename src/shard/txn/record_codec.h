@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Encodes and decodes the stored values of locks (lock.c) and request ids (dedup.c). Those files describe
- * the formats. A resharding sends the values to other servers. */
+/* Encodes and decodes the stored values of locks (lock.c) and request ids (dedup.c). Those files
+ * describe the formats. A resharding sends the values to other servers. */
 #pragma once
 
 #include "base/buf.h"

@@ -14,7 +14,7 @@
  *
  * A reservation exists only in the leader's memory, and may end at any time. That is
  * safe, because a PREPARE checks its locks and its expected replies as usual. A
- * reservation ends with the PREPARE, with a SETTLE of its id, with the leader's term, or
+ * reservation ends with the PREPARE, with a RESOLVE of its id, with the leader's term, or
  * in shard_end_reservations(). */
 #pragma once
 

@@ -2,11 +2,11 @@
 /* A shard's role as participant in the two-phase commit of a cross-shard transaction. The
  * coordinator is in src/txn. A "claim" is a transaction's lock on a key.
  *
- *      shard_txn_prepare()  PREPARED: the effects are logged but not applied, and the keys
- *                       are claimed.
- *      shard_txn_resolve()   On commit, DONE: the effects are applied and the claims released.
- *                       On abort, the record and its claims are removed.
- *      shard_txn_remove_done()   The DONE record is removed.
+ *      shard_txn_prepare()      PREPARED: the effects are logged but not applied, and the keys
+ *                               are claimed.
+ *      shard_txn_resolve()      On commit, DONE: the effects are applied and the claims released.
+ *                               On abort, the record and its claims are removed.
+ *      shard_txn_remove_done()  The DONE record is removed.
  *
  * A transaction is committed exactly when all of its shards have committed a PREPARED
  * record. No separate decision is logged. A shard that receives no decision therefore

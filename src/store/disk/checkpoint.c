@@ -14,7 +14,7 @@ enum { SWEEP_GENS_MAX = 256 };
 /* The storage engine needs at most about this much memory for each key of a transaction. It
  * borrows the larger values from the memtable. */
 enum { ENGINE_BYTES_PER_KEY = 160 };
-/* For one part of a checkpoint, the engine needs about 1/PART_MEMORY_PART of the memory limit.
+/* For one part of a checkpoint, the engine needs about 1/PART_MEMORY_DIVISOR of the memory limit.
  * A part has at most about PART_BYTES_MAX of records, and at least PART_KEYS_MIN keys. */
 enum { PART_MEMORY_DIVISOR = 8, PART_BYTES_MAX = 96 << 20, PART_KEYS_MIN = 256 };
 

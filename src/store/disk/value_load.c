@@ -56,7 +56,8 @@ static void load_next_piece(struct store *s, struct value_load *f)
         return;
     }
     /* If the piece has changed since its verification (verification.h), the start of the reply
-     * may have been sent, so its sender has to close the connection. A retry of the command finds the key in quarantine. */
+     * may have been sent, so its sender has to close the connection. A retry of the command finds
+     * the key in quarantine. */
     f->block->is_source_corrupt = true;
     (void)store_report_corrupt(s, engine_key_bytes(&at));
 }

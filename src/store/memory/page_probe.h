@@ -9,8 +9,8 @@
  * a queue while other probes run. A finished probe leaves its pages in the CPU cache and
  * its positions in struct tree_search_cache. Probes never affect the result of a command.
  *
- *      page_probe_by_name(s, &tree, field, false);      for each upcoming command
- *      page_probes_finish(s);                        before the store changes */
+ *      page_probe_by_name(s, &tree, field, false);  for each upcoming command
+ *      page_probes_finish(s);                       before the store changes */
 #pragma once
 
 #include "store/store_state.h"

@@ -14,17 +14,17 @@ enum {
     /* A store with less data than this keeps no read cache, because a server may have
      * thousands of stores. */
     CACHE_BYTES_MIN = 16 << 10,
-    /* Compact the store's memory when more than 1/DEAD_PART of its bytes hold key
+    /* Compact the store's memory when more than 1/DEAD_DIVISOR of its bytes hold key
      * versions that newer ones have replaced. */
     DEAD_DIVISOR = 6,
-    /* While the shard is idle, compact the store's memory when more than 1/RESTING_PART
+    /* While the shard is idle, compact the store's memory when more than 1/IDLE_DIVISOR
      * of its bytes are replaced or not worth caching. */
     IDLE_DIVISOR = 16,
-    /* Evict from a store's read cache only if that cache is more than 1/WORTH_PART of the
+    /* Evict from a store's read cache only if that cache is more than 1/EVICTABLE_DIVISOR of the
      * store's committed data in memory. */
     EVICTABLE_DIVISOR = 8,
     /* Evict even recently used keys when the server's read cache exceeds its limit by
-     * more than 1/PATIENCE_PART of that limit. */
+     * more than 1/OVERSHOOT_DIVISOR of that limit. */
     OVERSHOOT_DIVISOR = 16,
     STEPS_PER_NODE = 4,
     STEPS_PER_CALL = 4096,

@@ -13,8 +13,8 @@
  *     struct applier *a = apply_open(options, name, NULL);
  *     apply_read_position(a, &state);                 to resume, send PSYNC id offset+1
  *     apply_begin_snapshot(a); load the snapshot; apply_end_snapshot(a, id, offset, database);
- *     apply_add_command(a, args, n_args, offset);    for every command of the stream
- *     apply_flush(a);                        when no more input is waiting
+ *     apply_add_command(a, args, n_args, offset);     for every command of the stream
+ *     apply_flush(a);                                 when no more input is waiting
  *
  * All functions block, and retry through leader changes and broken connections. They print
  * nothing. After APPLY_FAILED, apply_error() returns the cause. */

@@ -4,8 +4,8 @@
 
 #include <stdlib.h>
 
-#include "base/glob.h"
-#include "base/glob_set.h"
+#include "base/glob/glob.h"
+#include "base/glob/glob_set.h"
 #include "data/effect.h"
 
 struct acl_pattern *pattern_set_find(const struct pattern_set *set, struct bytes text)

@@ -13,7 +13,7 @@
  *    the text, and then match the rest of the pattern.
  *
  * Patterns such as "*:orders" have no prefix, so all of them are candidates. If step 2 becomes
- * expensive, all such patterns are matched in one pass (base/glob_set.h). */
+ * expensive, all such patterns are matched in one pass (base/glob/glob_set.h). */
 #pragma once
 
 #include "base/buf.h"
@@ -48,7 +48,7 @@ struct pattern_node {
 /* The part of the index that a match changes. */
 struct pattern_globs {
     struct glob_set *all; /* The patterns with REST_GLOB, or NULL if there is only one. */
-    uint64_t steps;       /* The work (base/glob.h) of all matches so far. */
+    uint64_t steps;       /* The work (base/glob/glob.h) of all matches so far. */
 };
 
 struct pattern_set {

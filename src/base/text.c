@@ -2,7 +2,7 @@
 /* Parses and formats numbers, and matches Redis glob patterns; see text.h. */
 #include "base/text.h"
 
-#include "base/glob.h"
+#include "base/glob/glob.h"
 
 /* Parses the leading decimal digits of `b`. Returns the number of digits, or 0 if there
  * are none or the number overflows. */

@@ -2,7 +2,7 @@
 /* Checks that a mirror is complete before its promotion. See promotion.h. */
 #include "controller/promotion.h"
 
-#include "route/request/request_state.h"
+#include "route/request/request_wait.h"
 #include "route/reshard/cutover.h"
 #include "wire/report.h"
 

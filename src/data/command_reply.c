@@ -9,7 +9,7 @@
 #include <string.h>
 
 #include "base/check.h"
-#include "base/glob.h"
+#include "base/glob/glob.h"
 #include "base/text.h"
 #include "data/category.h"
 #include "data/eval.h"

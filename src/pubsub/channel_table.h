@@ -6,7 +6,7 @@
  * tests every pattern. */
 #pragma once
 
-#include "base/glob.h"
+#include "base/glob/glob.h"
 #include "base/hmap.h"
 #include "data/command.h"
 
@@ -60,7 +60,7 @@ struct channel_table channel_table_new(struct mem *mem);
 struct pubsub_channel *channel_table_find(const struct channel_table *r,
                                           enum subscription_kind kind, struct bytes name);
 /* Returns the number of subscribers that would receive a message, by name or by pattern. Adds the
- * work (base/glob.h) to *spent. */
+ * work (base/glob/glob.h) to *spent. */
 uint64_t channel_table_count_subscribers(const struct channel_table *r, enum subscription_kind kind,
                                          struct bytes name, uint64_t *spent);
 /* Returns roughly the most work that it takes to match all patterns against a name. */

@@ -12,7 +12,7 @@ struct channel_listing {
     enum subscription_kind kind;
     struct buf pattern;
     struct glob glob;
-    uint64_t spent;   /* The steps (base/glob.h) since the last pause. */
+    uint64_t spent;   /* The steps (base/glob/glob.h) since the last pause. */
     struct buf found; /* The elements of the reply. */
     uint64_t n_found;
     /* The names that are not matched yet, as blobs from offset `next` on. */

@@ -10,7 +10,7 @@
  * waits. */
 #pragma once
 
-#include "base/glob.h"
+#include "base/glob/glob.h"
 #include "pubsub/channel_table.h"
 
 struct client_ctx;
@@ -19,7 +19,7 @@ struct server;
 struct match_queue {
     struct queued_message *first, *last;
     uint64_t bytes;        /* The size of all queued messages. */
-    uint64_t budget_steps; /* The steps (base/glob.h) that one iteration may spend. */
+    uint64_t budget_steps; /* The steps (base/glob/glob.h) that one iteration may spend. */
     uint64_t spent_steps;
     struct glob_search search; /* The match in progress. */
 };

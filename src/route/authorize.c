@@ -9,7 +9,7 @@
 #include "context/audit.h"
 #include "context/users_check.h"
 #include "route/request/request_eval.h"
-#include "route/request/request_state.h"
+#include "route/request/request_wait.h"
 
 enum { CACHED_USERS = 64 };
 

@@ -26,7 +26,7 @@ core_sources += files(
     'request/request_retry.c',
     'request/request_eval.c',
     'request/request_txn.c',
-    'request/request_state.c',
+    'request/request_wait.c',
     'reshard/reroute.c',
     'route.c',
     'script_cache.c',

@@ -104,7 +104,7 @@ static inline bool scripts_must_yield(const struct script_cache *s)
     return s->spent_ns >= 50 * NS_PER_MS;
 }
 
-/* Counts the steps of glob matching (base/glob.h) as run time, so that a pipeline with expensive
+/* Counts the steps of glob matching (base/glob/glob.h) as run time, so that a pipeline with expensive
  * patterns yields as a pipeline of slow scripts does. Accepts NULL. */
 static inline void scripts_charge_glob_time(struct script_cache *s, uint64_t steps)
 {

@@ -6,7 +6,7 @@
 #include "base/hash.h"
 #include "base/mutation.h"
 #include "route/outage.h"
-#include "route/request/request_state.h"
+#include "route/request/request_wait.h"
 #include "route/reshard/source_positions.h"
 #include "shard/keyspace_error.h"
 #include "shard/txn/backup_hold.h"

@@ -18,7 +18,7 @@
 #include <stdlib.h>
 
 #include "base/mutation.h"
-#include "route/request/request_state.h"
+#include "route/request/request_wait.h"
 #include "route/route.h"
 #include "shard/txn/reservation.h"
 #include "txn/coordinator.h"

@@ -4,7 +4,7 @@
 
 #include <stdlib.h>
 
-#include "route/request/request_state.h"
+#include "route/request/request_wait.h"
 #include "route/route.h"
 #include "txn/coordinator.h"
 

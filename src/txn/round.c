@@ -2,7 +2,7 @@
 /* Collects the votes of a round, and sends the decision to the shards. */
 #include "txn/round.h"
 
-#include "route/request/request_state.h"
+#include "route/request/request_wait.h"
 
 static size_t round_size(const struct txn_round *c)
 {

@@ -4,7 +4,7 @@
 #include <float.h>
 #include <math.h>
 
-#include "base/glob.h"
+#include "base/glob/glob.h"
 #include "base/hex.h"
 #include "base/text.h"
 #include "base/utf8.h"

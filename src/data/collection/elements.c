@@ -6,7 +6,7 @@
 #include <math.h>
 
 #include "base/check.h"
-#include "base/glob.h"
+#include "base/glob/glob.h"
 #include "base/text.h"
 #include "data/collection/bulk.h"
 #include "data/collection/hash_order.h"

@@ -6,7 +6,7 @@
  * turn every scan into a log write. They also skip the keys that the client's user may not access,
  * and the old copies of keys that another keyspace has adopted. */
 #include "base/check.h"
-#include "base/glob.h"
+#include "base/glob/glob.h"
 #include "base/text.h"
 #include "data/caller.h"
 #include "data/collection/field_ttl.h"

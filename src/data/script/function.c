@@ -3,7 +3,7 @@
  * decodes dumps for FUNCTION RESTORE. */
 #include "data/script/function.h"
 
-#include "base/glob.h"
+#include "base/glob/glob.h"
 #include "base/text.h"
 #include "data/eval.h"
 #include "data/rdb/dump.h"

@@ -4,7 +4,7 @@
 
 #include "base/mutation.h"
 #include "route/backpressure/pipeline_window.h"
-#include "route/request/request_state.h"
+#include "route/request/request_wait.h"
 #include "route/route.h"
 
 enum {

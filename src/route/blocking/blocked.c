@@ -7,7 +7,7 @@
 #include "route/authorize.h"
 #include "route/outage.h"
 #include "route/request/request_eval.h"
-#include "route/request/request_state.h"
+#include "route/request/request_wait.h"
 #include "route/stats/cross_slot.h"
 
 enum {

@@ -5,7 +5,7 @@
  * TTL expires, because the client may reconnect and claim the lock. */
 #include "base/mutation.h"
 #include "meta/reshard.h"
-#include "route/request/request_state.h"
+#include "route/request/request_wait.h"
 
 /* Number of arguments in the longest form of the command: "LOCK ACQUIRE name ttl-ms OWNER
  * id WAIT ms". */

@@ -7,7 +7,7 @@
 #include "meta/reshard.h"
 #include "route/authorize.h"
 #include "route/fetch_wait.h"
-#include "route/request/request_state.h"
+#include "route/request/request_wait.h"
 #include "route/reshard/cutover.h"
 #include "route/route.h"
 #include "shard/absent_keys.h"

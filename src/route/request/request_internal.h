@@ -4,7 +4,7 @@
 #pragma once
 
 #include "base/mutation.h"
-#include "route/request/request_state.h"
+#include "route/request/request_wait.h"
 
 /* Returns the path (server, term and connection) to record for a request that is executed
  * on this server. A client's requests run concurrently only if their paths are equal.

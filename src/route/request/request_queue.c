@@ -6,7 +6,7 @@
 #include "base/hash.h"
 #include "base/mutation.h"
 #include "route/paxos_prefetch.h"
-#include "route/request/request_state.h"
+#include "route/request/request_wait.h"
 #include "route/reshard/reroute.h"
 #include "route/reshard/source_positions.h"
 

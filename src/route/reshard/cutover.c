@@ -3,7 +3,7 @@
 #include "route/reshard/cutover.h"
 
 #include "meta/reshard.h"
-#include "route/request/request_state.h"
+#include "route/request/request_wait.h"
 
 uint64_t cutover_adoption_round(const struct meta *m)
 {

@@ -5,7 +5,7 @@
 #include "base/mutation.h"
 #include "base/text.h"
 #include "meta/reshard.h"
-#include "route/request/request_state.h"
+#include "route/request/request_wait.h"
 #include "route/reshard/cutover.h"
 
 static struct forward decode_request_body(const struct request *r)

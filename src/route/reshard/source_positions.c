@@ -4,7 +4,7 @@
 
 #include "base/mutation.h"
 #include "meta/reshard.h"
-#include "route/request/request_state.h"
+#include "route/request/request_wait.h"
 #include "shard/reshard/reshard.h"
 
 /* The key of a watch in FORWARD_POSITIONS is u32 source, u64 term, u8 settled. */

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Compares the search for long glob patterns with plain backtracking, and checks the number of
- * steps that hostile patterns take (base/glob.h). text_test.c covers the syntax. */
+ * steps that hostile patterns take (base/glob/glob.h). text_test.c covers the syntax. */
 #include "unit.h"
 
 #include <string.h>
 
-#include "base/glob.h"
-#include "base/glob_set.h"
+#include "base/glob/glob.h"
+#include "base/glob/glob_set.h"
 #include "base/prng.h"
 #include "mem_test_alloc.h"
 

@@ -5,7 +5,7 @@
 #include <stdlib.h>
 
 #include "mem_test_alloc.h"
-#include "route/request/request_state.h"
+#include "route/request/request_wait.h"
 #include "route/reshard/cutover.h"
 #include "server/module_states.h"
 #include "unit.h"

@@ -15,11 +15,11 @@
  * Repetitive patterns and texts then take linear time, and no input takes more than a few times
  * (segment length * text length / 1024) steps. Windows start small and double, so that a pass
  * costs little if the segment matches early. */
-#include "base/glob.h"
+#include "base/glob/glob.h"
 
 #include <string.h>
 
-#include "base/glob_element.h"
+#include "base/glob/glob_element.h"
 
 #define ALWAYS_INLINE inline __attribute__((always_inline))
 

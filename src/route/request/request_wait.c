@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the state changes, completion and timeouts of requests. See
- * request_state.h. */
-#include "route/request/request_state.h"
+ * request_wait.h. */
+#include "route/request/request_wait.h"
 
 #include "base/mutation.h"
 #include "route/fetch_wait.h"

@@ -5,11 +5,11 @@
  * is set while the pattern up to that bit matches the text so far. Each text byte advances the
  * bits whose next element matches the byte. A bit before a star also stays set. No mask has a
  * start bit, so no bit advances into the next pattern. */
-#include "base/glob_set.h"
+#include "base/glob/glob_set.h"
 
 #include <string.h>
 
-#include "base/glob_element.h"
+#include "base/glob/glob_element.h"
 
 /* The rows after the masks. */
 enum { ROW_STARTS = MASK_ROWS, ROW_STARS, ROW_MATCHED, ROWS };

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The `cjson` library for Lua scripts: cjson_encode(), cjson_decode(), null, the settings functions
+/* The `cjson` library for Lua scripts: encode(), decode(), null, the settings functions
  * and new().
  *
  * Results and error texts match lua-cjson, the library that Redis uses. sennit cannot use

@@ -89,7 +89,7 @@ static int is_table_key_less(lua_State *L)
     return 1;
 }
 
-/* The iterator that the sorted sorted_pairs() returns. The upvalues are the table, the sorted
+/* The iterator that the sorted pairs() returns. The upvalues are the table, the sorted
  * array of keys, and the number of keys already visited. */
 static int sorted_pairs_next(lua_State *L)
 {
@@ -107,7 +107,7 @@ static int sorted_pairs_next(lua_State *L)
     return 2;
 }
 
-/* Implements sorted_pairs() with sorted key order, for the Lua functions of `CONFLICT merge`,
+/* Implements pairs() with sorted key order, for the Lua functions of `CONFLICT merge`,
  * which must give the same result on every replica. Lua's own order depends on the order
  * of insertion, and on memory addresses if tables or functions are keys. String keys
  * alone would be deterministic, because Lua 5.1 hashes strings without a seed. But a
@@ -250,7 +250,7 @@ static int wrap_tostring(lua_State *L)
     return call_original(L);
 }
 
-/* Wraps wrap_unpack() with a range check. Lua's original overflows on a range of more than
+/* Wraps unpack() with a range check. Lua's original overflows on a range of more than
  * 2^31 elements and writes beyond the Lua stack. */
 static int wrap_unpack(lua_State *L)
 {
@@ -378,7 +378,7 @@ int library_open_deterministic(lua_State *L)
 
 /* ---- additional functions for EVAL and FCALL ---- */
 
-/* A position in a table traversal: the table and the key that metered_next() last returned. */
+/* A position in a table traversal: the table and the key that next() last returned. */
 struct traversal_position {
     const void *table, *text;
     lua_Number number;
@@ -395,7 +395,7 @@ static struct traversal_position traversal_position_of(lua_State *L, int key)
     };
 }
 
-/* Implements metered_next() and charges its work to the script's instruction limit. A traversal
+/* Implements next() and charges its work to the script's instruction limit. A traversal
  * may have to skip many empty slots, so the cost of the whole table is charged when a
  * traversal starts. A call that continues from the previously returned key costs nothing
  * extra. Any other call counts as a new traversal. */

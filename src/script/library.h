@@ -8,7 +8,7 @@
 
 /* Replaces the Lua globals with the deterministic library. This is a lua_CFunction. */
 int library_open_deterministic(lua_State *L);
-/* Adds the standard functions that are safe but not deterministic, such as metered_next() and
+/* Adds the standard functions that are safe but not deterministic, such as next() and
  * math.sin(). Call this lua_CFunction after library_open_deterministic(), and only for scripts that
  * run on a single server (EVAL and FCALL). */
 int library_open_nondeterministic(lua_State *L);

@@ -167,7 +167,7 @@ static int struct_pack(lua_State *L)
 
 /* ---- unpack ---- */
 
-/* Stack slots for the arguments of struct_unpack(). The results are pushed after them. */
+/* Stack slots for the arguments of struct.unpack(). The results are pushed after them. */
 enum { UNPACK_ARGS = 3 };
 
 static lua_Number unpack_number_field(const struct format_parser *f, const char *at)

@@ -61,7 +61,7 @@ commands. A command that exceeds its limit fails and changes nothing.
 
 Stored data has size limits too. A key has at most {size("data/effect.h", "KEY_MAX")}. A field or
 member is stored as an internal key with a prefix, which leaves
-{size("data/collection/elements.h", "NAME_MAX")} for its name.
+{size("data/collection/elements.h", "ELEMENT_NAME_MAX")} for its name.
 
 ## Keys in several shards
 
@@ -127,7 +127,7 @@ design rules out:
 
 Deleting, overwriting or expiring a [large collection](../modes/multi.md#large-collections) takes
 constant time. Below feature level 4, one command can remove, replace or copy at most
-{count("data/item.h", "MANY_REMOVED_MAX")} elements.
+{count("data/item.h", "MULTI_MASTER_REMOVED_MAX")} elements.
 
 ## MODE paxos
 

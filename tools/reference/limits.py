@@ -25,8 +25,9 @@ DATA = "## Keys and values\n\n" + limits(
     ("Length of a key", size("data/effect.h", "KEY_MAX")),
     ("Length of a string value (`proto-max-bulk-len`)", size(DEFAULTS, "value_bytes_max")),
     ("Length of a hash field name, or of a member of a set or sorted set",
-     size(ELEMENTS, "NAME_MAX")),
-    ("Length of a hash value, list element or stream entry", size(ELEMENTS, "ELEMENT_MAX")),
+     size(ELEMENTS, "ELEMENT_NAME_MAX")),
+    ("Length of a hash value, list element or stream entry",
+     size(ELEMENTS, "ELEMENT_VALUE_MAX")),
     ("Length of a hash value or list element in MODE multi",
      size("data/multi/crdt_collection.h", "CRDT_COLLECTION_ELEMENT_MAX")),
     ("Elements of a collection in MODE paxos", count("data/item.h", "PAXOS_ELEMENTS_MAX")),
@@ -64,14 +65,14 @@ run time limit.
     ("Size of the log entry of a command or EXEC that writes to collections",
      size(BULK, "BULK_ENTRY_MAX")),
     ("Elements that one command removes, replaces or copies in MODE multi below feature level 4",
-     count("data/item.h", "MANY_REMOVED_MAX")),
+     count("data/item.h", "MULTI_MASTER_REMOVED_MAX")),
     ("Total length of the key names that KEYS returns", size("route/fanout.c", "KEYS_BYTES_MAX")),
 )
 
 CLUSTER = "## Cluster\n\n" + limits(
     ("Servers in a cluster", count("meta/meta.h", "META_SERVERS_MAX")),
     ("Keyspaces in a cluster", count("meta/command.c", "KEYSPACES_MAX")),
-    ("Shards in a cluster", count("meta/command.c", "GROUPS_MAX")),
+    ("Shards in a cluster", count("meta/command.c", "CLUSTER_SHARDS_MAX")),
     ("Shards of one keyspace (SHARDS)", count(POLICY, "POLICY_SHARDS_MAX")),
     ("Replicas of one shard, in any mode (REPLICAS)", count(POLICY, "POLICY_REPLICAS_MAX")),
     ("Additional non-voting replicas of one shard (LEARNERS)",
@@ -80,7 +81,7 @@ CLUSTER = "## Cluster\n\n" + limits(
     ("Replicas of one shard with REGIONS in MODE raft and primary",
      count(POLICY, "POLICY_MEMBERS_MAX")),
     ("Replicas of one shard with REGIONS in MODE multi", count(POLICY, "POLICY_SITES_MAX")),
-    ("Numbered databases", count("data/item.h", "DATABASES")),
+    ("Numbered databases", count("data/item.h", "N_DATABASES")),
     ("Length of the name of a keyspace, server, region or zone",
      size("meta/meta.h", "META_NAME_MAX")),
 ) + """
@@ -98,12 +99,12 @@ TRANSACTIONS = "## Transactions, sessions and locks\n\n" + limits(
     ("Elements that one command moves between shards", count("txn/plan.h", "PLAN_ELEMENTS_MAX")),
     ("Commands of one transaction in one shard; MGET, MSET and DEL count once per key",
      "less than " + count("wire/frame.h", "FORWARD_COMMANDS_MAX")),
-    ("Keys of a blocking pop across shards", count("route/blocking/blocked.c", "LEGS_MAX")),
+    ("Keys of a blocking pop across shards", count("route/blocking/blocked.c", "SUBREQUESTS_MAX")),
     ("Shards in one session token", count("client/session_token.c", "TOKEN_SHARDS_MAX")),
     ("CLIENT REQUEST ids that one shard stores", count(DEFAULTS, "dedup_max")),
-    ("Length of a CLIENT REQUEST id", size("shard/shard.h", "SHARD_DEDUP_MAX")),
+    ("Length of a CLIENT REQUEST id", size("shard/shard.h", "SHARD_REQUEST_ID_MAX")),
     ("Length of a reply that is stored for a CLIENT REQUEST id",
-     size("shard/txn/dedup.c", "DEDUP_ANSWER_MAX")),
+     size("shard/txn/dedup.c", "DEDUP_REPLY_BYTES_MAX")),
     ("Locks in one shard", count("shard/txn/lock.c", "LOCKS_MAX")),
     ("Length of the name or owner of a lock", size("shard/txn/lock.c", "NAME_MAX_BYTES")),
     ("TTL of a lock", count("shard/txn/lock.c", "DAY_MS") + " ms"),
@@ -114,7 +115,7 @@ SCRIPTS = "## Scripts and functions\n\n" + limits(
      f"{constant(DEFAULTS, 'script_limit_ns') // 1000000} ms"),
     ("Memory of a running script", size("data/script/script.h", "SCRIPT_BYTES_MAX")),
     ("Length of a script", size("script/cache.h", "SCRIPT_TEXT_MAX")),
-    ("Size of the script cache of one server", size("script/cache.h", "SCRIPTS_BYTES_MAX")),
+    ("Size of the script cache of one server", size("script/cache.h", "SCRIPT_CACHE_BYTES_MAX")),
     ("Function libraries in a cluster", count(FUNCTIONS, "LIBRARIES_MAX")),
     ("Total size of all function libraries", size(FUNCTIONS, "LIBRARIES_BYTES_MAX")),
     ("Size of one function library", size(FUNCTIONS, "LIBRARY_BYTES_MAX")),
@@ -134,7 +135,8 @@ connection more slowly.
     ("Connections to one server (`maxclients`)", count(DEFAULTS, "clients_max"),
      "New connections can run only administrative commands."),
     ("Requests of one client that wait for other servers",
-     count("route/backpressure/pipeline_window.h", "PIPELINE_BASE") + ", or more over a long round trip",
+     count("route/backpressure/pipeline_window.h", "PIPELINE_WINDOW_MIN")
+     + ", or more over a long round trip",
      PAUSES),
     ("Unsent replies before a pause (`client-output-pause-bytes`)",
      size(DEFAULTS, "client_output_pause_bytes"), PAUSES),
@@ -156,9 +158,9 @@ buffers such input up to half of `client-query-buffer-limit`, and up to a third 
 is free under `--memory`. Beyond that, the client must read replies before it can send more.
 
 **Large transactions.** A command or MULTI that is larger than `--memory` fails with FULL. Watched
-keys beyond {size("client/multi.c", "FREE_BYTES")} must fit in the memory that is free.
+keys beyond {size("client/multi.c", "UNCHECKED_BYTES_MAX")} must fit in the memory that is free.
 
-**Extra connections.** The server accepts {count("route/pending_reply.h", "CLIENTS_EXTRA_MAX")}
+**Extra connections.** The server accepts {count("route/pending_reply.h", "CLIENTS_OVER_LIMIT_MAX")}
 connections beyond `maxclients`, so that an operator can always connect. A data command or PING on
 an extra connection fails with `ERR max number of clients reached`. When all extra connections are
 in use, a new connection replaces the extra connection that has been idle longest.

@@ -10,7 +10,7 @@ INTRODUCTION = f"""
 - A counter starts from 0 when the server starts. CONFIG RESETSTAT does not change it.
 - Every histogram has the same 18 buckets, which double from 0.00005 to 6.5536 seconds, and `+Inf`.
 - Disk sizes, descriptor counts and virtual memory are measured every
-  {count("host/os/usage.c", "MEASURE_EVERY_S")} seconds. They are absent if the disk has not
+  {count("host/os/usage.c", "MEASURE_INTERVAL_S")} seconds. They are absent if the disk has not
   responded for {count("host/os/usage.c", "STALE_AFTER_S")} seconds.
 - In a label value, a control character or a byte that is not UTF-8 appears as text such as `\\xff`.
 """

@@ -44,7 +44,7 @@ NOTES = f"""
   any quotes, spaces and `#` characters.
 - **`--tls-key-file-pass`:** CONFIG GET returns `(hidden)` in place of the passphrase.
 - **`--memory`:** The flag must be 0 or at least
-  {size("host/config/config.h", "CONFIG_MEMORY_LEAST")}. Near the memory limit, writers
+  {size("host/config/config.h", "CONFIG_MEMORY_MIN")}. Near the memory limit, writers
   [wait](../operations/sizing.md#at-the-limit) for a checkpoint to free memory.
 - **`--maxclients`:** If the process may not open enough files, the server lowers this limit and
   logs the new value. Operators can still connect [at the limit](limits.md#client-connections).

@@ -281,7 +281,7 @@ void bootstrap_on_join_refused(struct server *s, struct bytes reason)
         probe_copy_text(get_bootstrap_state(s)->join_refusal, PROBE_TEXT_MAX, reason);
 }
 
-void bootstrap_request_init(struct server *s)
+void bootstrap_mark_init_requested(struct server *s)
 {
     if (s->bootstrap_wait_reason == NULL || s->identity.server.v != 0) return;
     struct bootstrap *b = get_bootstrap_state(s);
@@ -293,7 +293,7 @@ void bootstrap_init_command(struct server *s, struct reply *r)
 {
     const char *state = "ready", *problem = "";
 
-    bootstrap_request_init(s);
+    bootstrap_mark_init_requested(s);
     if (s->bootstrap_wait_reason != NULL) {
         const struct bootstrap *b = get_bootstrap_state(s);
         state = s->meta.cluster.forming_size != 0            ? "forming"

@@ -15,7 +15,7 @@ bool bootstrap_on_iteration(struct server *s);
 void bootstrap_on_join_refused(struct server *s, struct bytes reason);
 /* Asks for the cluster to be created unless it exists. The request stays valid until a
  * round of probes finds a problem or a cluster. */
-void bootstrap_request_init(struct server *s);
+void bootstrap_mark_init_requested(struct server *s);
 /* Executes SERVER INIT: requests the cluster's creation, and replies with the progress. */
 void bootstrap_init_command(struct server *s, struct reply *r);
 /* Frees the bootstrap state, if there is any. */

@@ -31,7 +31,7 @@ static inline bool meta_is_former_shard(const struct meta_shard *shard)
 
 /* Returns the record of the hidden keyspace. */
 struct meta_keyspace meta_former_keyspace(void);
-/* Appends the update that makes the source `shard` a former shard. */
+/* Appends the update that records `shard` as replaced by a resharding. */
 void meta_add_former_shard(const struct meta_shard *shard, struct meta_change *out);
 /* Appends the update that drops the shard `group`, if it is a former shard. */
 void meta_drop_former_shard(const struct meta *m, struct group_id group, struct meta_change *out);

@@ -517,8 +517,8 @@ static struct pending_reply *unlink_awaiting_reply(struct group_state *gs,
  * connection in any order, but the reads finish in order. If a read must be evaluated
  * again, so must all later reads, or the client would see a newer state before an older
  * one. */
-static enum shard_condition_state check_awaiting_reply(const struct pending_reply *a,
-                                                       const struct group_state *gs)
+static enum shard_condition_state reply_condition_state(const struct pending_reply *a,
+                                                        const struct group_state *gs)
 {
     const struct request *r = a->owner_request;
 
@@ -538,7 +538,7 @@ void pending_replies_check_conditions(struct server *s, struct group_state *gs)
     struct pending_reply **at = &gs->route->awaiting;
 
     while (*at != NULL) {
-        const enum shard_condition_state state = check_awaiting_reply(*at, gs);
+        const enum shard_condition_state state = reply_condition_state(*at, gs);
         if (state == CONDITION_PENDING) {
             at = &(*at)->condition_next;
             continue;

@@ -73,9 +73,8 @@ bool mirror_has_target_changed(const struct resp_value *reply);
 /* Closes the link's connection, so that the next connection goes to another server. */
 void mirror_avoid_server(struct cluster_link *l);
 
-/* Sends a command, whose last argument is followed by NULL, to &m->source.link or to
- * &m->target. Replaces *out with the reply, which is an error reply or NULL unless the
- * result is MIRROR_OK. `out` may be NULL. */
+/* Sends a command on the source's or the target's link. The arguments end with NULL. If `out` is
+ * not NULL, the reply replaces *out. After a failure, that reply is an error or NULL. */
 enum mirror_result mirror_call(struct mirror *m, struct cluster_link *l, struct owned_reply *out,
                                const char *const *args);
 #define MIRROR_CALL(m, l, out, ...) mirror_call(m, l, out, (const char *const[]){__VA_ARGS__, NULL})

@@ -38,7 +38,7 @@ static void skip_bytes(struct bytes *in, size_t len)
 
 #define EACH_BYTE(byte) (UINT64_C(0x0101010101010101) * (byte))
 
-/* Returns the number of bytes at the start of `at` that a JSON string contains unchanged. */
+/* Returns the number of bytes at the start of `at` that need no escaping in JSON. */
 static size_t count_unescaped_bytes(const uint8_t *at, size_t len)
 {
     size_t n = 0;

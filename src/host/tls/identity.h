@@ -24,7 +24,7 @@ struct tls_authorities {
     X509_STORE *store;
     STACK_OF(X509) * all; /* The certificates in the store. */
     int64_t expiry_s;     /* The Unix time at which the first of them expires. */
-    /* Why an authority of the file was left out, or an empty text. */
+    /* Why a certificate in the CA file was skipped. The text is empty if none was. */
     struct config_error skipped;
 };
 

@@ -106,7 +106,7 @@ struct local_command {
 static bool may_run_locally(struct server *s, struct client_ctx *c, const struct group_state *gs)
 {
     return group_state_is_leader(gs) &&
-           (!source_positions_need_check(s, c) || source_positions_allow_shard(s, c, gs->group)) &&
+           (!source_positions_need_check(s, c) || source_positions_are_reached(s, c, gs->group)) &&
            request_queue_may_send(request_queue_find(c, gs->group), NULL,
                                   request_local_path(s, gs, false));
 }

@@ -162,7 +162,7 @@ static void on_positions_confirmed(struct server *s, struct request *r,
     s->route->retry_at = s->now;
 }
 
-bool source_positions_allow_shard(const struct server *s, struct client_ctx *c,
+bool source_positions_are_reached(const struct server *s, struct client_ctx *c,
                                   struct group_id group)
 {
     return !awaits_newer_metadata(s, c) && confirmation_state(s, c, group) == POSITION_REACHED;

@@ -28,7 +28,7 @@ static inline bool source_positions_need_check(const struct server *s, const str
 enum shard_position_state source_positions_check(struct server *s, struct client_ctx *c,
                                                  struct group_id group);
 /* Returns whether the session may use the shard now. Sends no request. */
-bool source_positions_allow_shard(const struct server *s, struct client_ctx *c,
+bool source_positions_are_reached(const struct server *s, struct client_ctx *c,
                                   struct group_id group);
 /* Cancels the client's confirmation, because its positions are replaced or freed. */
 void source_positions_cancel_check(struct client_ctx *c);

@@ -152,7 +152,7 @@ static void add_key_slot(struct request_slot *n, struct bytes key)
     n->slot = slot;
 }
 
-static struct request_slot slot_of_request(const struct shard_request *q)
+static struct request_slot hash_slot_of_request(const struct shard_request *q)
 {
     struct request_slot n = {.has_keys = false};
 
@@ -301,7 +301,7 @@ enum shard_refusal acceptor_run_request(struct shard *s, const struct shard_requ
                                         struct reply *reply,
                                         struct shard_reply_condition *condition)
 {
-    const struct request_slot keys = slot_of_request(q);
+    const struct request_slot keys = hash_slot_of_request(q);
     const bool writes = has_command_flag(q, CF_WRITE);
 
     *condition = (struct shard_reply_condition){0};
@@ -330,7 +330,7 @@ enum shard_refusal acceptor_run_request(struct shard *s, const struct shard_requ
 enum error_code shard_check_can_block(struct shard *s, const struct shard_request *q,
                                       enum item_type type)
 {
-    const struct request_slot keys = slot_of_request(q);
+    const struct request_slot keys = hash_slot_of_request(q);
 
     if (!acceptor_supports_collections(s)) return ERROR_TYPES_VERSION;
     if (type == ITEM_STREAM) return ERROR_MANY_STREAM;

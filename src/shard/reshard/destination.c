@@ -226,8 +226,8 @@ static void log_batch(struct shard *s, const struct reshard_batch *batch, struct
     evaluation_end_entry(s, READ_ANY, &condition);
 }
 
-/* Logs the first batch of a new leader's stream in place of the stream `old`, whose position
- * stays (resume.h). Returns the new stream record. */
+/* Logs the first batch of a new leader's stream, which replaces the stream `old`. The position of
+ * `old` is kept for resuming (resume.h). Returns the new stream record. */
 static struct stream_record log_takeover(struct shard *s, const struct stream_record *old,
                                          const struct stream_record *first)
 {

@@ -59,7 +59,7 @@ static void on_init_job_timer(void *ctx, uint64_t unused, uint64_t unused_too)
         world_log(w, "---- SERVER INIT on %s", m->name);
         run->init_was_sent = true;
         server_set_time(m->process->server, machine_monotonic_time(m), machine_wall_time(m));
-        bootstrap_request_init(m->process->server);
+        bootstrap_mark_init_requested(m->process->server);
         world_schedule_iteration(m);
     }
     timeline_schedule(&w->time, w->time.now_ns + prng_range(&run->prng, NS_PER_MS, 2 * NS_PER_SEC),

@@ -404,7 +404,9 @@ static void corrupt_one_block(void)
     files_change_bytes(table.path, table.size / 4, 1, UINT8_MAX, 1);
 }
 
-static uint32_t n_unreadable; /* The records that corrupt_one_block() destroys. */
+/* A block has at most about this many sample records. A salvage also loses the newer versions of
+ * their keys, although a lookup can still read those from other files. */
+enum { BLOCK_RECORDS_MAX = 12 };
 
 /* Prepares a store in which a read has found a corrupt block. */
 static void make_corrupt_dir(void)
@@ -412,8 +414,7 @@ static void make_corrupt_dir(void)
     files_copy("closed", "data");
     corrupt_one_block();
     open_store();
-    n_unreadable = sample_check(kv, SAMPLE_ROUNDS).corrupt;
-    assert_in_range(n_unreadable, 1, SAMPLE_RECORDS / 50);
+    assert_in_range(sample_check(kv, SAMPLE_ROUNDS).corrupt, 1, BLOCK_RECORDS_MAX);
     assert_true(kv.ops->status(engine).has_corrupt_file);
     assert_int_equal(run_write_job(put_probe), EILSEQ);
     close_store();
@@ -427,7 +428,7 @@ static void expect_salvaged(void)
         const struct sample_result result = sample_check(kv, SAMPLE_ROUNDS);
         assert_false(result.was_replaced || kv.ops->status(engine).has_corrupt_file);
         assert_int_equal(result.corrupt, 0);
-        assert_in_range(result.lost, 1, n_unreadable + 2);
+        assert_in_range(result.lost, 1, BLOCK_RECORDS_MAX);
         assert_int_equal(run_write_job(put_probe), 0);
         close_store();
         assert_true(files_exist(CORRUPT_PATH) && !files_exist(NEW_PATH));

@@ -189,6 +189,12 @@ static void reply_role(const struct server *s, const struct client_ctx *c, struc
 
 /* ---- dispatch ---- */
 
+static void server_list_command(struct server *s, struct client_ctx *c, struct reply *r)
+{
+    c->expects_server_names = true;
+    admin_server_list_command(s, r);
+}
+
 void admin_execute_command(struct server *s, struct client_ctx *c, const struct command *command,
                            const struct bytes *args, uint32_t n_args, struct reply *r)
 {
@@ -199,33 +205,16 @@ void admin_execute_command(struct server *s, struct client_ctx *c, const struct 
         return;
     }
     s->admin->current_client = c;
-    if (command->id >= COMMAND_COMMAND && command->id <= COMMAND_COMMAND_GETKEYS) {
-        command_table_reply(r, command, args, n_args);
-        return;
-    }
     switch ((int)command->id) {
-    case COMMAND_MODULE_LIST: reply_array(r, 0); return;
-    case COMMAND_CONFIG_GET:
-    case COMMAND_CONFIG_SET:
-    case COMMAND_CONFIG_RESETSTAT: admin_config_command(s, command, args, n_args, r); return;
-    case COMMAND_INFO: admin_info_command(s, args, n_args, r); return;
-    case COMMAND_ROLE: reply_role(s, c, r); return;
-    case COMMAND_SERVER_INIT: bootstrap_init_command(s, r); return;
-    case COMMAND_SERVER_LIST:
-        c->expects_server_names = true;
-        admin_server_list_command(s, r);
+#define COMMAND(...)
+#define ADMIN_COMMAND(id, name, arity, keys, handler, ...)                                         \
+    case COMMAND_##id:                                                                             \
+        handler;                                                                                   \
         return;
+#include "data/command.def"
+#undef COMMAND
     }
-    if (command->id > COMMAND_SLOWLOG && command->id < COMMAND_LATENCY)
-        slowlog_command(s, c, command, args, n_args, r);
-    else if (command->id > COMMAND_LATENCY && command->id <= COMMAND_LATENCY_DOCTOR)
-        admin_latency_command(s, command, args, n_args, r);
-    else if (command->id >= COMMAND_CLUSTER_INFO && command->id <= COMMAND_CLUSTER_KEYSLOT)
-        admin_cluster_command(s, command, args, r);
-    else if (command->id > COMMAND_SENTINEL && command->id <= COMMAND_SENTINEL_MYID)
-        admin_sentinel_command(s, command, args, r);
-    else
-        reply_errorf(r, "ERR '%s' is not supported by this server", command->name);
+    reply_errorf(r, "ERR '%s' is not supported by this server", command->name);
 }
 
 /* ---- lifecycle ---- */

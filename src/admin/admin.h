@@ -46,8 +46,7 @@ struct admin {
 };
 
 /* ---- admin.c ---- */
-/* Executes an administrative command that can reply immediately, and writes its reply to
- * `r`. */
+/* Executes a command whose row is an ADMIN_COMMAND (command.def), and writes its reply to `r`. */
 void admin_execute_command(struct server *s, struct client_ctx *c, const struct command *command,
                            const struct bytes *args, uint32_t n_args, struct reply *r);
 /* Returns the leader of a group as far as this server knows, or id 0 if unknown. */

@@ -1,11 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Executes the subcommands of ACL that only read the users, and passes the others on. */
+/* Executes the subcommands of ACL that only read the users. */
 #include "client/acl_command.h"
 
 #include "base/hex.h"
 #include "base/text.h"
 #include "client/auth.h"
-#include "client/permission.h"
 #include "context/redact.h"
 #include "context/users.h"
 #include "context/users_check.h"
@@ -158,33 +157,27 @@ static void acl_dryrun_command(const struct server *s, struct reply *r, const st
     }
 }
 
+static void acl_load_command(struct reply *r)
+{
+    reply_error(r, "ERR This Redis instance is not configured to use an ACL file. You "
+                   "may want to specify users via the ACL SETUSER command and then "
+                   "issue a CONFIG REWRITE (assuming you have a Redis configuration "
+                   "file set) in order to store users in the Redis configuration.");
+}
+
 void acl_command(struct server *s, struct client *c, const struct command *command,
                  const struct bytes *args, uint32_t n_args)
 {
-    switch ((int)command->id) {
-    case COMMAND_ACL_SETUSER:
-    case COMMAND_ACL_DELUSER:
-    case COMMAND_ACL_DUMP:
-    case COMMAND_ACL_RESTORE: users_change_command(s, c, command, args, n_args); return;
-    case COMMAND_ACL_LOG: acl_log_command(s, c, args, n_args); return;
-    }
-
     struct reply r = immediate_reply_begin(&c->client_ctx);
+
     switch ((int)command->id) {
-    case COMMAND_ACL_GETUSER: acl_getuser_command(s, &r, args[2]); break;
-    case COMMAND_ACL_LIST: acl_list_command(s, &r, true); break;
-    case COMMAND_ACL_USERS: acl_list_command(s, &r, false); break;
-    case COMMAND_ACL_WHOAMI: reply_bulk(&r, c->client_ctx.user->name); break;
-    case COMMAND_ACL_CAT: acl_cat_command(&r, args, n_args); break;
-    case COMMAND_ACL_GENPASS: acl_genpass_command(s, &r, args, n_args); break;
-    case COMMAND_ACL_DRYRUN: acl_dryrun_command(s, &r, args, n_args); break;
-    case COMMAND_ACL_SAVE: reply_ok(&r); break;
-    case COMMAND_ACL_LOAD:
-        reply_error(&r, "ERR This Redis instance is not configured to use an ACL file. You "
-                        "may want to specify users via the ACL SETUSER command and then "
-                        "issue a CONFIG REWRITE (assuming you have a Redis configuration "
-                        "file set) in order to store users in the Redis configuration.");
+#define COMMAND(...)
+#define ACL_COMMAND(id, name, arity, keys, handler, ...)                                           \
+    case COMMAND_##id:                                                                             \
+        handler;                                                                                   \
         break;
+#include "data/command.def"
+#undef COMMAND
     default: check(false);
     }
     immediate_reply_end(s, &c->client_ctx);

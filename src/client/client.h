@@ -255,7 +255,7 @@ bool session_set_client_name(struct server *s, struct client *c, struct bytes na
 bool command_awaits_earlier_replies(const struct client *c, const struct command *command);
 /* Returns whether the command reads or writes keys. */
 bool command_accesses_keys(const struct command *command);
-/* Executes a subcommand of CLIENT (client_command.c). */
+/* Executes a command whose row is a CLIENT_COMMAND (client_command.c). */
 void session_client_command(struct server *s, struct client *c, const struct command *command,
                             const struct bytes *args, uint32_t n_args);
 /* Appends the client's line of CLIENT LIST, without a newline or a password hash. */

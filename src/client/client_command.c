@@ -413,42 +413,37 @@ static void client_request_command(struct server *s, struct client *c, struct by
     client_reply_simple(s, &c->client_ctx, "OK");
 }
 
+static void client_setname_command(struct server *s, struct client *c, struct bytes name)
+{
+    if (session_set_client_name(s, c, name)) client_reply_simple(s, &c->client_ctx, "OK");
+}
+
+static void client_unpause_command(struct server *s, struct client *c)
+{
+    client_pause_end(s);
+    client_reply_simple(s, &c->client_ctx, "OK");
+}
+
+static void client_import_command(struct server *s, struct client *c, struct bytes on_off)
+{
+    if (s->meta.cluster.feature_level >= META_FEATURE_MIRROR)
+        set_on_off_flag(s, c, &c->client_ctx.is_importing, on_off);
+    else
+        client_reply_error_code(s, &c->client_ctx,
+                                s->meta.has_cluster ? ERROR_IMPORT_VERSION : ERROR_NOLEADER);
+}
+
 void session_client_command(struct server *s, struct client *c, const struct command *command,
                             const struct bytes *args, uint32_t n_args)
 {
     switch ((int)command->id) {
-    case COMMAND_CLIENT_ID: reply_client_id(s, c); return;
-    case COMMAND_CLIENT_GETNAME: reply_client_name(s, c); return;
-    case COMMAND_CLIENT_SETNAME:
-        if (session_set_client_name(s, c, args[2])) client_reply_simple(s, &c->client_ctx, "OK");
+#define COMMAND(...)
+#define CLIENT_COMMAND(id, name, arity, keys, handler, ...)                                        \
+    case COMMAND_##id:                                                                             \
+        handler;                                                                                   \
         return;
-    case COMMAND_CLIENT_SETINFO: client_setinfo_command(s, c, args); return;
-    case COMMAND_CLIENT_INFO: client_info_command(s, c); return;
-    case COMMAND_CLIENT_LIST: client_list_command(s, c, args, n_args); return;
-    case COMMAND_CLIENT_KILL: client_kill_command(s, c, args, n_args); return;
-    case COMMAND_CLIENT_UNBLOCK: client_unblock_command(s, c, args, n_args); return;
-    case COMMAND_CLIENT_PAUSE: client_pause_command(s, c, args, n_args); return;
-    case COMMAND_CLIENT_UNPAUSE:
-        client_pause_end(s);
-        client_reply_simple(s, &c->client_ctx, "OK");
-        return;
-    case COMMAND_CLIENT_REPLY: set_reply_mode(s, c, args[2]); return;
-    case COMMAND_CLIENT_NO_EVICT: set_on_off_flag(s, c, &c->client_ctx.no_evict, args[2]); return;
-    case COMMAND_CLIENT_NO_TOUCH: set_on_off_flag(s, c, &c->client_ctx.no_touch, args[2]); return;
-    case COMMAND_CLIENT_IMPORT:
-        if (s->meta.cluster.feature_level >= META_FEATURE_MIRROR)
-            set_on_off_flag(s, c, &c->client_ctx.is_importing, args[2]);
-        else
-            client_reply_error_code(s, &c->client_ctx,
-                                    s->meta.has_cluster ? ERROR_IMPORT_VERSION : ERROR_NOLEADER);
-        return;
-    case COMMAND_CLIENT_TRACKING:
-    case COMMAND_CLIENT_CACHING:
-    case COMMAND_CLIENT_GETREDIR:
-    case COMMAND_CLIENT_TRACKINGINFO:
-        session_tracking_command(s, &c->client_ctx, command, args, n_args);
-        return;
-    case COMMAND_CLIENT_REQUEST: client_request_command(s, c, args[2]); return;
+#include "data/command.def"
+#undef COMMAND
     }
     check(false);
 }

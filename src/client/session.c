@@ -46,6 +46,18 @@ void session_reset(struct server *s, struct client *c)
     c->client_ctx.name[0] = 0;
 }
 
+static void reset_command(struct server *s, struct client *c)
+{
+    session_reset(s, c);
+    client_reply_simple(s, &c->client_ctx, "RESET");
+}
+
+static void quit_command(struct server *s, struct client *c)
+{
+    client_reply_simple(s, &c->client_ctx, "OK");
+    c->close_after_reply = true;
+}
+
 /* ---- KEYSPACE, SERVER ---- */
 
 static void keyspace_list_or_info_command(struct server *s, struct client *c,
@@ -62,6 +74,13 @@ static void keyspace_list_or_info_command(struct server *s, struct client *c,
     immediate_reply_end(s, &c->client_ctx);
     check(effects.len == 0);
     buf_free(&effects);
+}
+
+static void keyspace_info_command(struct server *s, struct client *c, const struct bytes *args,
+                                  uint32_t n_args)
+{
+    if (!keyspace_info_start_with_usage(s, &c->client_ctx, args[2]))
+        keyspace_list_or_info_command(s, c, args, n_args);
 }
 
 /* ---- dispatch ---- */
@@ -135,6 +154,11 @@ static void execute_keyless_command(struct server *s, struct client *c,
 static void execute_admin_command(struct server *s, struct client *c, const struct command *command,
                                   const struct bytes *args, uint32_t n_args)
 {
+    if (command->id == COMMAND_CONFIG_SET &&
+        (users_set_requirepass(s, c, args, n_args) ||
+         admin_config_set_start_async(s, &c->client_ctx, args, n_args)))
+        return;
+
     struct reply r = immediate_reply_begin(&c->client_ctx);
     const size_t start = r.out->len;
 
@@ -149,86 +173,32 @@ static void execute_admin_command(struct server *s, struct client *c, const stru
     pubsub_reply_after_peer_acks(s, &c->client_ctx);
 }
 
-static void dispatch_by_command_id(struct server *s, struct client *c,
-                                   const struct command *command, const struct bytes *args,
-                                   uint32_t n_args)
+/* Calls the handler that the command's row names. See command.def. */
+static void call_handler(struct server *s, struct client *c, const struct command *command,
+                         const struct bytes *args, uint32_t n_args)
 {
+    struct client_ctx *ctx = &c->client_ctx;
+
     /* The cast to int avoids a compiler warning about the enum values that the switch
      * does not list. */
     switch ((int)command->id) {
-    case COMMAND_AUTH: auth_command(s, c, args, n_args); return;
-    case COMMAND_HELLO: auth_hello_command(s, c, args, n_args); return;
-    case COMMAND_MULTI: multi_command(s, c); return;
-    case COMMAND_EXEC: multi_exec_command(s, c); return;
-    case COMMAND_DISCARD: multi_discard_command(s, c); return;
-    case COMMAND_WATCH: watch_command(s, c, command, args, n_args); return;
-    case COMMAND_SELECT: database_select_command(s, c, args[1]); return;
-    case COMMAND_SWAPDB: database_swapdb_command(s, c, args); return;
-    case COMMAND_MIRROR_SWAPDB: database_mirror_swapdb_command(s, c, args); return;
-    case COMMAND_WAIT: wait_command(s, &c->client_ctx, args); return;
-    case COMMAND_WAITAOF: waitaof_command(s, &c->client_ctx, args); return;
-    case COMMAND_MONITOR: monitor_begin(s, &c->client_ctx); return;
-    case COMMAND_SHUTDOWN: shutdown_command(s, c, args, n_args); return;
-    case COMMAND_READONLY:
-    case COMMAND_READWRITE: client_reply_simple(s, &c->client_ctx, "OK"); return;
-    case COMMAND_QUIT:
-        client_reply_simple(s, &c->client_ctx, "OK");
-        c->close_after_reply = true;
+#define COMMAND(...)
+#define SESSION_COMMAND(id, name, arity, keys, handler, ...)                                       \
+    case COMMAND_##id:                                                                             \
+        handler;                                                                                   \
         return;
-    case COMMAND_RESET:
-        session_reset(s, c);
-        client_reply_simple(s, &c->client_ctx, "RESET");
+#define CLIENT_COMMAND(id, ...)                                                                    \
+    case COMMAND_##id:                                                                             \
+        session_client_command(s, c, command, args, n_args);                                       \
         return;
-    case COMMAND_FAILOVER: failover_run_command(s, &c->client_ctx, args, n_args); return;
-    case COMMAND_KEYSPACE_CREATE:
-    case COMMAND_KEYSPACE_ALTER:
-    case COMMAND_KEYSPACE_CANCEL:
-    case COMMAND_KEYSPACE_DROP:
-    case COMMAND_SERVER_DRAIN:
-    case COMMAND_SERVER_REMOVE:
-    case COMMAND_SERVER_REPLACE:
-    case COMMAND_SERVER_ACTIVATE:
-        keyspace_run_change_command(s, &c->client_ctx, command, args, n_args);
+#define ACL_COMMAND(id, ...)                                                                       \
+    case COMMAND_##id:                                                                             \
+        acl_command(s, c, command, args, n_args);                                                  \
         return;
-    case COMMAND_KEYSPACE_LIST: keyspace_list_or_info_command(s, c, args, n_args); return;
-    case COMMAND_KEYSPACE_INFO:
-        if (!keyspace_info_start_with_usage(s, &c->client_ctx, args[2]))
-            keyspace_list_or_info_command(s, c, args, n_args);
-        return;
-    case COMMAND_KEYSPACE_CHECK: admin_keyspace_check_command(s, &c->client_ctx, args[2]); return;
-    case COMMAND_KEYSPACE_DIGEST: admin_keyspace_digest_command(s, &c->client_ctx, args[2]); return;
-    case COMMAND_KEYSPACE_HEALTH:
-        admin_keyspace_health_command(s, &c->client_ctx, args, n_args);
-        return;
-    case COMMAND_CONFIG_SET:
-        if (users_set_requirepass(s, c, args, n_args)) return;
-        if (admin_config_set_start_async(s, &c->client_ctx, args, n_args)) return;
-        break;
-    case COMMAND_CONFIG_REWRITE: admin_config_rewrite(s, &c->client_ctx); return;
-    case COMMAND_SHARD_LIST: admin_shard_list_command(s, &c->client_ctx, args, n_args); return;
-    case COMMAND_FUNCTION_LOAD:
-    case COMMAND_FUNCTION_RESTORE:
-    case COMMAND_FUNCTION_DELETE:
-    case COMMAND_FUNCTION_FLUSH:
-        functions_run_change_command(s, &c->client_ctx, args, n_args);
-        return;
-    case COMMAND_SESSION_TOKEN: session_token_command(s, c); return;
-    case COMMAND_SESSION_RESUME: session_resume_command(s, c, args[2]); return;
-    case COMMAND_BACKUP_BEGIN:
-    case COMMAND_BACKUP_HOLD:
-    case COMMAND_BACKUP_FIX:
-    case COMMAND_BACKUP_NEXT:
-    case COMMAND_BACKUP_END:
-    case COMMAND_BACKUP_DONE: backup_command(s, &c->client_ctx, command, args, n_args); return;
+#include "data/command.def"
+#undef COMMAND
     }
-    if (command->id >= COMMAND_CLIENT && command->id < COMMAND_COMMAND)
-        session_client_command(s, c, command, args, n_args);
-    else if (is_acl_command(command))
-        acl_command(s, c, command, args, n_args);
-    else if (command->id >= COMMAND_SUBSCRIBE)
-        pubsub_execute_command(s, &c->client_ctx, command, args, n_args);
-    else
-        execute_admin_command(s, c, command, args, n_args);
+    execute_admin_command(s, c, command, args, n_args);
 }
 
 static NOT_INLINED void start_fanout_command(struct server *s, struct client *c,
@@ -246,10 +216,12 @@ void session_execute_keyless(struct server *s, struct client *c, const struct co
 {
     if (command->flags & CF_FANOUT)
         start_fanout_command(s, c, command, args, n_args);
-    else if ((command->flags & CF_KEYLESS) && command->id != COMMAND_SELECT)
+    else if (command->id == COMMAND_SELECT) /* eval_select() does not change the connection. */
+        database_select_command(s, c, args[1]);
+    else if (command->flags & CF_KEYLESS)
         execute_keyless_command(s, c, command, args, n_args);
     else
-        dispatch_by_command_id(s, c, command, args, n_args);
+        call_handler(s, c, command, args, n_args);
 }
 
 /* Returns whether the command executes immediately inside MULTI instead of being

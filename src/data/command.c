@@ -8,6 +8,9 @@
 #include "data/command_hash.h"
 #include "data/eval.h"
 
+#define KEY_FIELDS(next_, first_, last_, step_)                                                    \
+    .next_key = next_, .first_key = first_, .last_key = last_, .key_step = step_
+
 static const struct command command_table[COMMAND_END] = {
 #define COMMAND(id_, name_, arity_, keys_, eval_, flags_, group_, since_, complexity_, arguments_, \
                 summary_)                                                                          \
@@ -15,7 +18,7 @@ static const struct command command_table[COMMAND_END] = {
         .id = COMMAND_##id_,                                                                       \
         .name = name_,                                                                             \
         .arity = arity_,                                                                           \
-        keys_,                                                                                     \
+        KEY_FIELDS keys_,                                                                          \
         .eval = eval_,                                                                             \
         .flags = flags_,                                                                           \
         .group = group_,                                                                           \

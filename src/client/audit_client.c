@@ -37,11 +37,6 @@ static bool is_administrative(const struct command *command)
     return (command->flags & CF_ADMIN) != 0 || command->id == COMMAND_KEYSPACE_CHECK;
 }
 
-static bool is_subscription_command(const struct command *command)
-{
-    return command->id >= COMMAND_SUBSCRIBE && command->id <= COMMAND_SUNSUBSCRIBE;
-}
-
 /* Returns the bits of enum audit_class that select the command. */
 static uint32_t audit_classes_of(const struct command *command)
 {
@@ -55,8 +50,7 @@ static uint32_t audit_classes_of(const struct command *command)
     /* Writes without keys, such as FLUSHALL and FUNCTION LOAD, affect all applications. */
     if ((command->flags & (CF_WRITE | CF_SHARD)) == CF_WRITE) return AUDIT_ADMIN | AUDIT_WRITE;
     if (command_has_effect(command) || command_is_script(command)) return AUDIT_WRITE;
-    if ((command->flags & (CF_READ | CF_SHARD | CF_FANOUT)) || is_subscription_command(command))
-        return AUDIT_READ;
+    if (command->flags & (CF_READ | CF_SHARD | CF_FANOUT | CF_SUBSCRIPTION)) return AUDIT_READ;
     return 0;
 }
 
@@ -65,7 +59,7 @@ static uint32_t next_listed_arg(const struct command *command, uint32_t after,
                                 const struct bytes *args, uint32_t n_args)
 {
     if (command->id == COMMAND_PUBLISH || command->id == COMMAND_SPUBLISH) return after == 0;
-    if (!is_administrative(command) && !is_subscription_command(command))
+    if (!is_administrative(command) && !(command->flags & CF_SUBSCRIPTION))
         return command_next_key(command, after, args, n_args);
     if (after == 0 && strchr(command->name, '|') != NULL) after = 1;
     return after + 1 < n_args ? after + 1 : 0;
@@ -145,7 +139,7 @@ static void describe_multi_queue(struct server *s, const struct client *c,
             database_parse_number(args[1], &database) == ERROR_NONE)
             d->database = database;
         /* A subscription command has one reply for each channel, or one error. */
-        if (is_subscription_command(command) && n != 2) d->element = AUDIT_UNKNOWN_ELEMENT;
+        if ((command->flags & CF_SUBSCRIPTION) && n != 2) d->element = AUDIT_UNKNOWN_ELEMENT;
         if (d->element >= 0) d->element++;
     }
     buf_free(&array);

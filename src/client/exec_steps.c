@@ -401,8 +401,7 @@ static void append_subscribe_replies(const struct exec_steps *x, struct buf *out
 {
     for (uint32_t i = 0; i < x->order.n; i++) {
         const struct exec_command *e = &x->order.commands[i];
-        if (e->done && e->command->id >= COMMAND_SUBSCRIBE &&
-            e->command->id <= COMMAND_SUNSUBSCRIBE)
+        if (e->done && (e->command->flags & CF_SUBSCRIPTION))
             buf_put(out, x->replies.at + e->reply_at, e->reply_len);
     }
 }

@@ -61,7 +61,7 @@ void observe_command_before_run(struct server *s, struct client *c, const struct
 
     /* CLIENT CACHING applies to the next command other than CLIENT, or to an entire transaction. */
     const bool keeps_caching_flag = c->in_multi ? id != COMMAND_EXEC && id != COMMAND_DISCARD
-                                                : id == COMMAND_MULTI || (id >= COMMAND_CLIENT &&
-                                                                          id < COMMAND_COMMAND);
+                                                : id == COMMAND_MULTI ||
+                                                      strncmp(command->name, "client|", 7) == 0;
     if (t != NULL && !keeps_caching_flag) t->has_caching_flag = false;
 }

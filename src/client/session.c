@@ -224,21 +224,6 @@ void session_execute_keyless(struct server *s, struct client *c, const struct co
         call_handler(s, c, command, args, n_args);
 }
 
-/* Returns whether the command executes immediately inside MULTI instead of being
- * queued. */
-static bool bypasses_multi_queue(const struct command *command)
-{
-    switch ((int)command->id) {
-    case COMMAND_EXEC:
-    case COMMAND_DISCARD:
-    case COMMAND_MULTI:
-    case COMMAND_WATCH:
-    case COMMAND_QUIT:
-    case COMMAND_RESET: return true;
-    }
-    return false;
-}
-
 bool command_awaits_earlier_replies(const struct client *c, const struct command *command)
 {
     if (command == NULL) return false;
@@ -250,46 +235,7 @@ bool command_awaits_earlier_replies(const struct client *c, const struct command
          * request queues. A blocking command cannot wait there, so to keep the order it
          * starts only when those queues are empty. */
         return c->client_ctx.request_queues != NULL;
-    switch ((int)command->id) {
-    /* These three commands may change the user, which earlier commands must keep. */
-    case COMMAND_AUTH:
-    case COMMAND_HELLO:
-    case COMMAND_RESET:
-    case COMMAND_WATCH:
-    case COMMAND_MONITOR: /* MONITOR output must not be sent before the OK reply. */
-    case COMMAND_WAIT:
-    case COMMAND_CLIENT_PAUSE:
-    case COMMAND_SHUTDOWN:
-    case COMMAND_WAITAOF:
-    case COMMAND_SWAPDB:
-    case COMMAND_MIRROR_SWAPDB:
-    case COMMAND_FAILOVER:
-    case COMMAND_KEYSPACE_CREATE:
-    case COMMAND_KEYSPACE_ALTER:
-    case COMMAND_KEYSPACE_CANCEL:
-    case COMMAND_KEYSPACE_DROP:
-    case COMMAND_KEYSPACE_CHECK:
-    case COMMAND_KEYSPACE_DIGEST:
-    case COMMAND_KEYSPACE_HEALTH:
-    case COMMAND_SERVER_DRAIN:
-    case COMMAND_SERVER_REMOVE:
-    case COMMAND_SERVER_REPLACE:
-    case COMMAND_SERVER_ACTIVATE:
-    case COMMAND_FUNCTION_LOAD:
-    case COMMAND_FUNCTION_RESTORE:
-    case COMMAND_FUNCTION_DELETE:
-    case COMMAND_FUNCTION_FLUSH:
-    case COMMAND_ACL_SETUSER:
-    case COMMAND_ACL_DELUSER:
-    case COMMAND_ACL_RESTORE:
-    case COMMAND_SESSION_TOKEN:
-    case COMMAND_SESSION_RESUME:
-    case COMMAND_SHARD_LIST:
-    case COMMAND_BACKUP_BEGIN:
-    case COMMAND_BACKUP_HOLD:
-    case COMMAND_BACKUP_FIX: return true;
-    }
-    return false;
+    return (command->flags & CF_BARRIER) != 0;
 }
 
 bool command_accesses_keys(const struct command *command)
@@ -355,7 +301,7 @@ void session_dispatch_command(struct server *s, struct client *c, const struct c
         return;
     }
     if (UNLIKELY(c->client_ctx.tracker != NULL || s->channel->monitors.count > 0) &&
-        (!c->in_multi || bypasses_multi_queue(command)))
+        (!c->in_multi || (command->flags & CF_NOQUEUE)))
         observe_command_before_run(s, c, command, args, n_args);
     calls_start_timer(s, command, n_args);
     if (UNLIKELY(!command_arity_ok(command, n_args)))
@@ -371,7 +317,7 @@ void session_dispatch_command(struct server *s, struct client *c, const struct c
         feed_access_execute(s, c, feed, command, args, n_args);
     else if (UNLIKELY(may_need_lookup) && database_reply_if_missing(s, c, command, args, n_args))
         return;
-    else if (UNLIKELY(c->in_multi) && !bypasses_multi_queue(command))
+    else if (UNLIKELY(c->in_multi) && !(command->flags & CF_NOQUEUE))
         multi_queue_command(s, c, command, args, n_args);
     else if (LIKELY(command->flags & CF_SHARD)) {
         if (UNLIKELY(command->flags & CF_BLOCKING) &&

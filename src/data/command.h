@@ -72,6 +72,14 @@ enum command_flag {
     CF_KEY_TARGET = 1 << 24,
     /* The flags describe only the first key. The other keys are sources that are read. */
     CF_KEY_SOURCES = 1 << 25,
+
+    CF_NOQUEUE = 1 << 26, /* Executes immediately inside MULTI instead of being queued. */
+    /* Starts only after the client's earlier commands have replies. For example, AUTH must not
+     * change the user of those commands, and MONITOR's output must not precede its OK. */
+    CF_BARRIER = 1 << 27,
+    CF_NOCLUSTER = 1 << 28,    /* Allowed while the server waits for its cluster. */
+    CF_SUBSCRIPTION = 1 << 29, /* Subscribes or unsubscribes. The replies are push messages. */
+    CF_SCRIPT = 1 << 30,       /* Runs a script or a function. */
 };
 
 struct caller_permissions;
@@ -140,7 +148,7 @@ bool command_arity_ok(const struct command *c, uint32_t n_args);
 /* Returns whether the command is EVAL, EVALSHA, FCALL or one of their _RO forms. */
 static inline bool command_is_script(const struct command *c)
 {
-    return c->id >= COMMAND_EVAL && c->id <= COMMAND_FCALL_RO;
+    return (c->flags & CF_SCRIPT) != 0;
 }
 /* Returns whether the command is FCALL or FCALL_RO. */
 static inline bool command_is_fcall(const struct command *c)

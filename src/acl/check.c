@@ -76,21 +76,12 @@ uint8_t selector_grant_flags(const struct command *c)
 
 uint32_t acl_keyspace_arg_index(const struct command *c, uint32_t *access)
 {
-    const bool reads = c->id == COMMAND_KEYSPACE_DIGEST || c->id == COMMAND_KEYSPACE_CHECK;
+    const bool reads = c->permission == NEEDS_READ_KEYSPACE;
 
     *access = reads ? ACL_READ : ACL_WRITE;
-    switch ((int)c->id) {
-    case COMMAND_FAILOVER: return 1;
-    case COMMAND_KEYSPACE_CREATE:
-    case COMMAND_KEYSPACE_ALTER:
-    case COMMAND_KEYSPACE_CANCEL:
-    case COMMAND_KEYSPACE_DROP:
-    case COMMAND_KEYSPACE_FLUSH:
-    case COMMAND_KEYSPACE_CHECK:
-    case COMMAND_KEYSPACE_DIGEST:
-    case COMMAND_MIRROR_RESET: return 2;
-    }
-    return 0;
+    if (!reads && c->permission != NEEDS_WRITE_KEYSPACE && c->permission != NEEDS_DELETE_KEYSPACE)
+        return 0;
+    return command_is_subcommand(c) ? 2 : 1;
 }
 
 /* Returns the access that the command needs to every key, or 0 if it needs none. */
@@ -98,20 +89,10 @@ static uint32_t required_all_keys_access(const struct checked_command *call)
 {
     uint32_t access;
 
-    switch ((int)call->c->id) {
-    case COMMAND_FLUSHALL:
-    case COMMAND_FLUSHDB:
-    case COMMAND_MIRROR_APPLY:
-    case COMMAND_MIRROR_SWAPDB:
-    case COMMAND_SWAPDB: return ACL_WRITE;
-    case COMMAND_BACKUP_BEGIN:
-    case COMMAND_BACKUP_HOLD:
-    case COMMAND_BACKUP_FIX:
-    case COMMAND_BACKUP_NEXT: return ACL_READ;
-    case COMMAND_KEYSPACE_CREATE:
-        if (has_option_word(call, 3, "database")) return ACL_WRITE;
-        break;
-    }
+    if (call->c->permission == NEEDS_READ_ALL) return ACL_READ;
+    if (call->c->permission == NEEDS_WRITE_ALL) return ACL_WRITE;
+    if (call->c->id == COMMAND_KEYSPACE_CREATE && has_option_word(call, 3, "database"))
+        return ACL_WRITE;
     const uint32_t at = acl_keyspace_arg_index(call->c, &access);
     return at != 0 && bytes_equal(call->args[at], BYTES_OF("default")) ? access : 0;
 }
@@ -146,8 +127,7 @@ static bool permits_keyspace(const struct acl_selector *s, const struct command 
     if (name.len > KEYSPACE_NAME_MAX) return pattern_set_matches_all(&s->keys, access);
     if (name.len > 0) memcpy(prefix, name.at, name.len);
     prefix[name.len] = ':';
-    if (c->id == COMMAND_KEYSPACE_DROP || c->id == COMMAND_KEYSPACE_FLUSH)
-        access |= PATTERN_OPEN_ENDED;
+    if (c->permission == NEEDS_DELETE_KEYSPACE) access |= PATTERN_OPEN_ENDED;
     return pattern_set_matches(&s->keys, (struct bytes){prefix, name.len + 1}, access);
 }
 
@@ -166,14 +146,10 @@ static bool permits_channel(const struct acl_selector *s, struct bytes channel, 
 /* Returns the number of channels that the command uses. They start at args[1]. */
 static uint32_t count_channels(const struct checked_command *call)
 {
-    switch ((int)call->c->id) {
-    case COMMAND_PUBLISH:
-    case COMMAND_SPUBLISH: return 1;
-    case COMMAND_SUBSCRIBE:
-    case COMMAND_SSUBSCRIBE:
-    case COMMAND_PSUBSCRIBE: return call->n_args - 1;
-    }
-    return 0;
+    const enum command_permission needs = call->c->permission;
+
+    if (needs == NEEDS_CHANNEL) return 1;
+    return needs == NEEDS_CHANNELS || needs == NEEDS_PATTERNS ? call->n_args - 1 : 0;
 }
 
 static bool deny_command(struct selector_denial *f, enum acl_reason reason, enum acl_scope scope,
@@ -212,7 +188,7 @@ static bool selector_permits_call(const struct acl_selector *s, const struct che
 
     const uint32_t n_channels = count_channels(call);
     for (uint32_t at = 1; at <= n_channels; at++)
-        if (!permits_channel(s, call->args[at], call->c->id == COMMAND_PSUBSCRIBE))
+        if (!permits_channel(s, call->args[at], call->c->permission == NEEDS_PATTERNS))
             return deny_command(f, ACL_DENIED_CHANNEL, ACL_ONE_KEY, call->args[at], at);
     return true;
 }

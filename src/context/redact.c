@@ -149,40 +149,6 @@ static bool is_secret_in_unknown(const struct bytes *args, uint32_t i)
     return false;
 }
 
-/* Returns whether no argument of the command is a value or a credential, apart from the
- * passwords that is_secret_argument() recognizes. */
-static bool has_only_public_args(const struct command *command)
-{
-    static const bool harmless[COMMAND_END] = {
-        [COMMAND_ACL_DELUSER] = true,        [COMMAND_ACL_DRYRUN] = true,
-        [COMMAND_ACL_GETUSER] = true,        [COMMAND_ACL_LOG] = true,
-        [COMMAND_ACL_SETUSER] = true,        [COMMAND_BACKUP_BEGIN] = true,
-        [COMMAND_BACKUP_HOLD] = true,        [COMMAND_CLIENT_IMPORT] = true,
-        [COMMAND_CLIENT_KILL] = true,        [COMMAND_CLIENT_LIST] = true,
-        [COMMAND_CLIENT_NO_EVICT] = true,    [COMMAND_CLIENT_PAUSE] = true,
-        [COMMAND_CLIENT_UNBLOCK] = true,     [COMMAND_CONFIG_GET] = true,
-        [COMMAND_CONFIG_SET] = true,         [COMMAND_CONFLICTS] = true,
-        [COMMAND_FAILOVER] = true,           [COMMAND_KEYSPACE_ALTER] = true,
-        [COMMAND_KEYSPACE_CANCEL] = true,    [COMMAND_KEYSPACE_CHECK] = true,
-        [COMMAND_KEYSPACE_CREATE] = true,    [COMMAND_KEYSPACE_DIGEST] = true,
-        [COMMAND_KEYSPACE_DROP] = true,      [COMMAND_KEYSPACE_FEED] = true,
-        [COMMAND_KEYSPACE_FLUSH] = true,     [COMMAND_KEYSPACE_HEALTH] = true,
-        [COMMAND_KEYSPACE_INFO] = true,      [COMMAND_LATENCY_HISTOGRAM] = true,
-        [COMMAND_LATENCY_HISTORY] = true,    [COMMAND_LATENCY_RESET] = true,
-        [COMMAND_LOCK_LIST] = true,          [COMMAND_MIRROR_RESET] = true,
-        [COMMAND_MIRROR_STATUS] = true,      [COMMAND_MIRROR_SWAPDB] = true,
-        [COMMAND_MIRROR_WRITTEN] = true,     [COMMAND_SENTINEL_GET_MASTER_ADDR_BY_NAME] = true,
-        [COMMAND_SENTINEL_MASTER] = true,    [COMMAND_SENTINEL_REPLICAS] = true,
-        [COMMAND_SENTINEL_SENTINELS] = true, [COMMAND_SENTINEL_SLAVES] = true,
-        [COMMAND_SERVER_ACTIVATE] = true,    [COMMAND_SERVER_DRAIN] = true,
-        [COMMAND_SERVER_REMOVE] = true,      [COMMAND_SERVER_REPLACE] = true,
-        [COMMAND_SHARD_LIST] = true,         [COMMAND_SHUTDOWN] = true,
-        [COMMAND_SLOWLOG_GET] = true,
-    };
-
-    return harmless[command->id];
-}
-
 /* Returns whether args[i] is a part of the command's name, or a key at a fixed position. */
 static bool is_name_or_key(const struct command *command, uint32_t n_args, uint32_t i)
 {
@@ -204,11 +170,16 @@ static bool is_secret_argument(const struct bytes *args, uint32_t n_args, uint32
     if (command == NULL && container != NULL && i == 1) return is_secret_in_unknown(args + 1, 0);
     if (command == NULL) return is_secret_in_unknown(args, i);
     if (i == 0) return false;
-    if ((hides_values || command_is_sennit_only(command)) && !has_only_public_args(command))
-        return !is_name_or_key(command, n_args, i);
-    if (command->id == COMMAND_AUTH) return true;
-    if (command->id == COMMAND_HELLO) return i > 1 || args[1].len > 1;
-    if (command->id == COMMAND_CONFIG_SET) return is_secret_in_config_set(args, i);
+    switch (command->logged) {
+    case SHOW_KEYS: return !is_name_or_key(command, n_args, i);
+    case SHOW_AS_REDIS:
+        if (hides_values || command_is_sennit_only(command))
+            return !is_name_or_key(command, n_args, i);
+        break;
+    case SHOW_ALL: break;
+    case SHOW_PROTOCOL: return hides_values || i > 1 || args[1].len > 1;
+    case SHOW_SETTINGS: return is_secret_in_config_set(args, i);
+    }
     return bytes_equal_nocase(args[0], "acl") && is_secret_in_acl(args, i);
 }
 

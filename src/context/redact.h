@@ -7,9 +7,8 @@
  * anywhere, so a command that takes passwords shows only the arguments that are recognized
  * as something else.
  *
- * Other arguments may be values, tokens or serialized users. A command shows only its name
- * and keys, unless redact.c lists the command as harmless. As an exception, Redis' commands
- * show their values in SLOWLOG and MONITOR, as they do in Redis. */
+ * Other arguments may be values, tokens or serialized users. The `logged` column of a
+ * command's row says which of them may be shown (enum logged_arguments in data/command.h). */
 #pragma once
 
 #include "base/bytes.h"

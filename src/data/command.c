@@ -12,8 +12,8 @@
     .next_key = next_, .first_key = first_, .last_key = last_, .key_step = step_
 
 static const struct command command_table[COMMAND_END] = {
-#define COMMAND(id_, name_, arity_, keys_, eval_, flags_, group_, since_, complexity_, arguments_, \
-                summary_)                                                                          \
+#define COMMAND(id_, name_, arity_, keys_, eval_, flags_, group_, since_, complexity_,             \
+                permission_, logged_, arguments_, summary_)                                        \
     [COMMAND_##id_] = {                                                                            \
         .id = COMMAND_##id_,                                                                       \
         .name = name_,                                                                             \
@@ -21,6 +21,8 @@ static const struct command command_table[COMMAND_END] = {
         KEY_FIELDS keys_,                                                                          \
         .eval = eval_,                                                                             \
         .flags = flags_,                                                                           \
+        .permission = permission_,                                                                 \
+        .logged = logged_,                                                                         \
         .group = group_,                                                                           \
         .since = since_,                                                                           \
         .complexity = complexity_,                                                                 \

@@ -82,6 +82,34 @@ enum command_flag {
     CF_SCRIPT = 1 << 30,       /* Runs a script or a function. */
 };
 
+/* The ACL permission that a command needs in addition to the access to its key arguments.
+ * src/acl/check.c enforces it. */
+enum command_permission {
+    NEEDS_KEYS,      /* Nothing in addition. */
+    NEEDS_READ_ALL,  /* Read access to all keys. */
+    NEEDS_WRITE_ALL, /* Write access to all keys. */
+    /* Access to the keyspace that the first argument after the command's name specifies. To
+     * delete, a user needs write access to every key with the keyspace's prefix. */
+    NEEDS_READ_KEYSPACE,
+    NEEDS_WRITE_KEYSPACE,
+    NEEDS_DELETE_KEYSPACE,
+    NEEDS_CHANNEL,  /* Access to the channel in args[1]. */
+    NEEDS_CHANNELS, /* Access to every argument as a channel. */
+    NEEDS_PATTERNS, /* Access to every argument as a channel pattern. */
+};
+
+/* The arguments that MONITOR, SLOWLOG, the audit log and errors may show. context/redact.c
+ * hides the others, and also the passwords in any subcommand of ACL. */
+enum logged_arguments {
+    SHOW_KEYS, /* Only the command's name and the keys at fixed positions. */
+    /* All arguments, as in Redis. In the audit log, and for a command that Redis does not have,
+     * this is the same as SHOW_KEYS. */
+    SHOW_AS_REDIS,
+    SHOW_ALL,      /* No argument is a value or a credential. */
+    SHOW_PROTOCOL, /* Only the protocol version of HELLO, and nothing in the audit log. */
+    SHOW_SETTINGS, /* Names of settings, and the values that are not secret. */
+};
+
 struct caller_permissions;
 struct command_call;
 struct event_collector;
@@ -109,6 +137,7 @@ void outbox_append_message(struct buf *messages, enum subscription_kind kind, st
 
 struct command {
     enum command_id id;
+    enum command_permission permission;
     const char *name; /* In lower case; "config|get" for a subcommand. */
     /* Number of arguments including the command name, as in Redis. -N means at least
      * N. */
@@ -116,6 +145,7 @@ struct command {
     uint32_t flags;
     /* Indexes of the key arguments, as in Redis. All 0 if the command has no keys. */
     int8_t first_key, last_key, key_step;
+    enum logged_arguments logged;
     /* Implements command_next_key() for commands whose key positions depend on other
      * arguments (numkeys, STREAMS). NULL for all other commands. */
     uint32_t (*next_key)(uint32_t after, const struct bytes *args, uint32_t n_args);

@@ -49,7 +49,9 @@ static const char *yes_no(bool b)
 
 static void print_commands(void)
 {
-#define COMMAND(id, name, arity, keys, eval, flags, ...) ROW("command", name, __VA_ARGS__);
+#define COMMAND(id, name, arity, keys, eval, flags, group, since, complexity, permission, logged,  \
+                ...)                                                                               \
+    ROW("command", name, group, since, complexity, __VA_ARGS__);
 #include "data/command.def"
 #define DIFFERENCE(...) ROW("difference", __VA_ARGS__);
 #include "differences.def"

@@ -108,8 +108,8 @@ static enum error_code check_command_allowed(const struct script_run *r, const s
     if (!command_arity_ok(c, n_args)) return ERROR_LUA_ARITY;
     if (!(c->flags & (CF_SHARD | CF_KEYLESS)) && !script_is_key_listing_command(c))
         return ERROR_LUA_REFUSED;
-    if ((c->id >= COMMAND_EVAL && c->id <= COMMAND_FUNCTION_KILL) || (c->flags & CF_LOCK))
-        return ERROR_LUA_REFUSED;
+    if (c->flags & (CF_SCRIPT | CF_LOCK)) return ERROR_LUA_REFUSED;
+    if ((c->flags & CF_KEYLESS) && strcmp(c->group, "scripting") == 0) return ERROR_LUA_REFUSED;
     if (c->id == COMMAND_MIRROR_APPLY) return ERROR_LUA_REFUSED;
     const bool publishes = c->id == COMMAND_PUBLISH || c->id == COMMAND_SPUBLISH;
     if (r->is_read_only && ((c->flags & CF_WRITE) || publishes)) return ERROR_LUA_READS_ONLY;

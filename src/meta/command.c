@@ -7,6 +7,7 @@
 #include "meta/keyspace_command.h"
 #include "meta/keyspace_shards.h"
 #include "meta/meta.h"
+#include "meta/option/option.h"
 #include "meta/placement_region.h"
 #include "meta/record.h"
 #include "meta/region_option.h"
@@ -80,20 +81,15 @@ static const char *missing_feature_error(const struct meta *m, const struct poli
     if (p->mode == MODE_PAXOS && m->cluster.feature_level < META_FEATURE_PAXOS)
         return "BADPOLICY MODE paxos is not available until all servers run a version "
                "that supports it; upgrade them, or use MODE raft";
-    if (p->is_numbered_db && m->cluster.feature_level < META_FEATURE_DATABASES)
-        return "BADPOLICY DATABASE is not available until all servers run a version that "
-               "supports it";
-    if (p->n_regions > 0 && m->cluster.feature_level < META_FEATURE_REGIONS)
-        return "BADPOLICY REGIONS is not available until all servers run a version that "
-               "supports it";
-    if ((p->maxmemory_bytes > 0 || p->evict != EVICT_NONE) &&
-        m->cluster.feature_level < META_FEATURE_EVICT)
-        return "BADPOLICY MAXMEMORY and EVICT are not available until all servers run a "
-               "version that supports them";
-    if (p->mirror && m->cluster.feature_level < META_FEATURE_MIRROR)
-        return "BADPOLICY MIRROR is not available until all servers run a version that "
-               "supports it";
-    return NULL;
+
+    /* If several options are unavailable, report the one with the lowest level. */
+    const struct policy_option *missing = NULL;
+    for (enum policy_option_id id = 0; id < OPTION_END; id++) {
+        const struct policy_option *o = &policy_options[id];
+        if (o->feature_level <= m->cluster.feature_level || !policy_option_is_set(p, id)) continue;
+        if (missing == NULL || o->feature_level < missing->feature_level) missing = o;
+    }
+    return missing != NULL ? missing->feature_error : NULL;
 }
 
 /* Returns whether each region that `p` lists has an active server, and writes an error
@@ -450,44 +446,31 @@ static uint32_t count_unsettled_shards(const struct meta *m, const struct meta_k
     return n;
 }
 
-static void reply_primary_options(struct reply *reply, const struct policy *p)
+/* Appends the field of KEYSPACE INFO for one option, if the option is shown. */
+static void reply_option(const struct meta *m, struct reply *reply, const struct policy *p,
+                         enum policy_option_id id)
 {
-    char ack[8];
+    if (!policy_option_is_shown(p, id)) return;
 
-    snprintf(ack, sizeof ack, "%u", p->ack);
-    reply_map_field_str(reply, "ack",
-                        p->ack == ACK_ASYNC ? "async"
-                        : p->ack == ACK_ALL ? "all"
-                                            : ack);
-    reply_map_field_str(reply, "durability", policy_durability_name(p->durability));
-    reply_map_field_str(reply, "failover", policy_failover_name(p->failover));
-}
-
-static void reply_multi_options(struct reply *reply, const struct policy *p)
-{
-    reply_map_field_str(reply, "durability", policy_durability_name(p->durability));
-    reply_map_field_str(reply, "conflict", policy_conflict_name(p->conflict));
-    reply_map_field_str(reply, "strict", p->strict ? "yes" : "no");
-    if (p->script.len == 0) return;
-    reply_bulk_str(reply, "script");
-    reply_bulk(reply, p->script);
-}
-
-static void reply_region_options(const struct meta *m, struct reply *reply, const struct policy *p)
-{
-    struct buf text = buf_new(m->mem);
-
-    regions_print(&text, p);
-    reply_bulk_str(reply, "regions");
-    reply_bulk(reply, buf_bytes(&text));
-    reply_map_field_str(reply, "survive", regions_survive_name(p));
-    buf_free(&text);
-}
-
-static uint64_t count_info_pairs(const struct policy *p)
-{
-    if (p->mode == MODE_MULTI) return p->script.len > 0 ? 11 : 10;
-    return p->mode == MODE_PRIMARY ? 13 : p->mode == MODE_PAXOS ? 7 : 10;
+    const char *name = policy_options[id].info_name, *keyword = policy_option_keyword(p, id);
+    if (keyword != NULL) {
+        reply_map_field_str(reply, name, keyword);
+    } else if (id == OPTION_ACK) {
+        char ack[8];
+        snprintf(ack, sizeof ack, "%u", p->ack);
+        reply_map_field_str(reply, name, ack);
+    } else if (id == OPTION_REGIONS) {
+        struct buf text = buf_new(m->mem);
+        regions_print(&text, p);
+        reply_bulk_str(reply, name);
+        reply_bulk(reply, buf_bytes(&text));
+        buf_free(&text);
+    } else if (id == OPTION_SCRIPT) {
+        reply_bulk_str(reply, name);
+        reply_bulk(reply, p->script);
+    } else {
+        reply_map_field_uint(reply, name, policy_option_get(p, id));
+    }
 }
 
 static void handle_keyspace_info(const struct meta *m, const struct meta_observer *observer,
@@ -501,29 +484,25 @@ static void handle_keyspace_info(const struct meta *m, const struct meta_observe
     if (k == NULL) return;
 
     const struct policy *p = &k->policy;
-    const bool multi = p->mode == MODE_MULTI;
-    const bool has_leader = p->mode == MODE_PRIMARY || p->mode == MODE_RAFT;
     const uint8_t database = meta_keyspace_database(m, k);
     const bool shows_database = p->is_numbered_db || (k->id == KEYSPACE_DEFAULT && database != 0);
-    reply_map(reply, count_info_pairs(p) + shows_database + (p->n_regions > 0 ? 2 : 0) +
-                         (p->evict != EVICT_NONE) + p->mirror);
+    uint64_t n_pairs = shows_database ? 4 : 3; /* With name, state and unsettled. */
+    for (enum policy_option_id id = 0; id < OPTION_END; id++)
+        n_pairs += id != OPTION_DATABASE && policy_option_is_shown(p, id);
+
+    reply_map(reply, n_pairs);
     reply_bulk_str(reply, "name");
     reply_bulk(reply, meta_text_bytes(&k->name));
-    reply_map_field_str(reply, "mode", policy_mode_name(p->mode));
+    reply_option(m, reply, p, OPTION_MODE);
     reply_map_field_str(reply, "state", keyspace_state_name(k->state));
     if (shows_database) reply_map_field_uint(reply, "database", database);
-    reply_map_field_uint(reply, "replicas", p->replicas);
-    if (has_leader) reply_map_field_uint(reply, "learners", p->learners);
-    if (p->n_regions > 0) reply_region_options(m, reply, p);
-    reply_map_field_uint(reply, "shards", p->shards);
-    reply_map_field_uint(reply, "unsettled", count_unsettled_shards(m, k));
-    if (p->mode == MODE_PRIMARY) reply_primary_options(reply, p);
-    if (multi) reply_multi_options(reply, p);
-    if (has_leader) reply_map_field_str(reply, "read", policy_read_name(p->read));
-    if (has_leader) reply_map_field_uint(reply, "maxlag", p->maxlag_ms);
-    reply_map_field_uint(reply, "maxmemory", p->maxmemory_bytes);
-    if (p->evict != EVICT_NONE) reply_map_field_str(reply, "evict", policy_evict_name(p->evict));
-    if (p->mirror) reply_map_field_str(reply, "mirror", "yes");
+    /* The reply has the order of the table, except for DATABASE and SCRIPT. */
+    for (enum policy_option_id id = OPTION_MODE + 1; id < OPTION_END; id++) {
+        if (id != OPTION_DATABASE && id != OPTION_SCRIPT) reply_option(m, reply, p, id);
+        if (id == OPTION_SHARDS)
+            reply_map_field_uint(reply, "unsettled", count_unsettled_shards(m, k));
+        if (id == OPTION_STRICT) reply_option(m, reply, p, OPTION_SCRIPT);
+    }
 }
 
 static const struct keyspace_subcommand {

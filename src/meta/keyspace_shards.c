@@ -3,6 +3,7 @@
 #include "meta/keyspace_shards.h"
 
 #include "base/hash.h"
+#include "meta/option/option.h"
 #include "meta/placement_region.h"
 #include "meta/record.h"
 #include "meta/region_option.h"
@@ -37,9 +38,11 @@ void keyspace_shards_delete(const struct meta *m, uint32_t keyspace, struct meta
 
 bool keyspace_shards_need_reconfig(const struct policy *a, const struct policy *b)
 {
-    return a->mode != b->mode || a->ack != b->ack || a->durability != b->durability ||
-           a->failover != b->failover || a->replicas != b->replicas || a->learners != b->learners ||
-           !regions_equal(a, b) || a->mirror != b->mirror;
+    for (enum policy_option_id id = 0; id < OPTION_END; id++)
+        if (policy_options[id].flags & OPTION_RECONFIGURES &&
+            policy_option_get(a, id) != policy_option_get(b, id))
+            return true;
+    return !regions_equal(a, b);
 }
 
 void keyspace_shards_reassign(const struct meta *m, const struct meta_observer *observer,

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A policy is the set of options of a keyspace: MODE, REPLICAS, ACK and so on. This
  * module parses, validates, prints and encodes policies.
- * docs/reference/keyspace-options.md explains the options.
+ * option/option.def lists and explains the options.
  *
  *      struct policy p = policy_default(MODE_RAFT);
  *      if (!policy_parse(&p, true, args, n_args, &why)) ... `error_text` holds the error text */
@@ -117,18 +117,6 @@ static inline bool policy_has_memory_options(const struct policy *p)
     return p->maxmemory_bytes > 0 || p->evict != EVICT_NONE;
 }
 
-/* Describes one option of KEYSPACE CREATE and KEYSPACE ALTER. */
-struct policy_option {
-    const char *name;
-    uint8_t modes; /* Bit (1 << mode) is set if that mode accepts the option. */
-    /* The modes that accept the option, as text for the error message "<option name>
-     * requires <modes_text>". */
-    const char *modes_text;
-    const char *help; /* The description in the manual, as Markdown. */
-};
-
-/* Returns option number `i`, counting from 0, or NULL if there are no more options. */
-const struct policy_option *policy_option_at(uint32_t i);
 /* Returns the default options of a mode. */
 struct policy policy_default(enum policy_mode mode);
 /* Applies options such as "MODE raft SHARDS 8" to `p`. `create` distinguishes KEYSPACE
@@ -149,8 +137,6 @@ const char *policy_mode_name(enum policy_mode mode);
 const char *policy_read_name(enum policy_read read);
 /* Returns the name of a DURABILITY value. */
 const char *policy_durability_name(enum policy_durability durability);
-/* Returns the name of a FAILOVER value. */
-const char *policy_failover_name(enum policy_failover failover);
 /* Returns the name of a CONFLICT value. */
 const char *policy_conflict_name(enum policy_conflict conflict);
 /* Returns the name of an EVICT value, such as "lru". */

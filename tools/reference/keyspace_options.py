@@ -27,12 +27,13 @@ A dash means that the mode does not accept the option.
 
 
 def default(option: str, mode: str) -> str:
-    if not any(row[:2] == [option, mode] for row in rows("option")):
+    keyword = next((row[-1] for row in rows("option") if row[:2] == [option, mode]), None)
+    if keyword is None:
         return "-"
     words = next(text for name, text in rows("policy") if name == mode).split()
     if option in words:
         return code(words[words.index(option) + 1])
-    return {"EVICT": "`none`", "MIRROR": "`no`"}.get(option, "not set")
+    return code(keyword) if keyword else "not set"
 
 
 def values(option: str, error: str) -> str:
@@ -54,7 +55,7 @@ def wrap(markdown: str) -> str:
 def section(option: str) -> str:
     accepted = [row for row in rows("option") if row[0] == option]
     modes = [mode for mode in MODES if any(row[1] == mode for row in accepted)]
-    _, _, create_error, alter_error, description = accepted[0]
+    _, _, create_error, alter_error, description, _ = accepted[0]
     # ALTER refuses a fixed option before it parses the value, and so returns a different error.
     alterable = "yes" if alter_error == create_error else "no"
     if option in ("MODE", "CONFLICT"):
@@ -65,7 +66,7 @@ def section(option: str) -> str:
 
 
 options = list(dict.fromkeys(row[0] for row in rows("option")))
-print_page("Keyspace options", "src/meta/policy.c", INTRODUCTION,
+print_page("Keyspace options", "src/meta/option/option.def", INTRODUCTION,
            table(["Option", *(f"MODE {mode}" for mode in MODES)],
                  ([f"[{option}](#{option.lower()})", *(default(option, mode) for mode in MODES)]
                   for option in options if option != "MODE")),

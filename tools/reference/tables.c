@@ -10,7 +10,7 @@
 
 #include "host/config/config_help.h"
 #include "host/config/redis_directive.h"
-#include "meta/policy.h"
+#include "meta/option/option.h"
 
 #define ROW(...) print_row((const char *const[]){__VA_ARGS__, NULL})
 
@@ -114,16 +114,20 @@ static void append_invalid_value_error(struct buf *out, const char *option, enum
 
 /* Prints an option once for each mode that accepts it. The errors for an invalid value
  * show which values the parser accepts, and whether ALTER accepts the option at all. */
-static void print_policy_option(struct mem *mem, const struct policy_option *option)
+static void print_policy_option(struct mem *mem, enum policy_option_id id)
 {
+    const struct policy_option *option = &policy_options[id];
+
     for (enum policy_mode mode = MODE_PRIMARY; mode < MODE_END; mode++) {
         struct buf create = buf_new(mem), alter = buf_new(mem);
+        const struct policy defaults = policy_default(mode);
 
         if (!(option->modes & 1u << mode)) continue;
         append_invalid_value_error(&create, option->name, mode, true);
         append_invalid_value_error(&alter, option->name, mode, false);
         ROW("option", option->name, policy_mode_name(mode), (const char *)create.at,
-            (const char *)alter.at, option->help);
+            (const char *)alter.at, option->help,
+            option->kind == OPTION_IS_KEYWORD ? policy_option_keyword(&defaults, id) : "");
         buf_free(&create);
         buf_free(&alter);
     }
@@ -143,8 +147,8 @@ static void print_policies(void)
 {
     struct mem mem = {.resize = heap_resize};
 
-    for (uint32_t i = 0; policy_option_at(i) != NULL; i++)
-        print_policy_option(&mem, policy_option_at(i));
+    for (enum policy_option_id id = 0; id < OPTION_END; id++)
+        print_policy_option(&mem, id);
     for (enum policy_mode mode = MODE_PRIMARY; mode < MODE_END; mode++) {
         const struct policy p = policy_default(mode);
         struct buf text = buf_new(&mem);

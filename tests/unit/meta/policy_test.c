@@ -4,6 +4,7 @@
 #include "unit.h"
 
 #include "mem_test_alloc.h"
+#include "meta/option/option.h"
 #include "meta/policy.h"
 
 enum { ARGS_MAX = 32 };
@@ -383,6 +384,23 @@ static void merge_script_length_is_limited(void **state)
     buf_free(&script);
 }
 
+static void assert_values_have_keywords(enum policy_option_id id, uint32_t first, uint32_t end)
+{
+    for (uint32_t i = 0; i < OPTION_KEYWORDS_MAX; i++)
+        assert_true((policy_options[id].keywords[i] != NULL) == (i >= first && i < end));
+}
+
+static void each_enum_value_has_a_keyword(void **state)
+{
+    (void)state;
+    assert_values_have_keywords(OPTION_MODE, 1, MODE_END);
+    assert_values_have_keywords(OPTION_READ, 1, READ_END);
+    assert_values_have_keywords(OPTION_DURABILITY, 1, DURABILITY_END);
+    assert_values_have_keywords(OPTION_FAILOVER, 1, FAILOVER_END);
+    assert_values_have_keywords(OPTION_CONFLICT, 1, CONFLICT_END);
+    assert_values_have_keywords(OPTION_EVICT, 0, EVICT_END);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -397,6 +415,7 @@ int main(void)
         cmocka_unit_test(raft_policy_encoding_is_unchanged),
         cmocka_unit_test(policy_extension_is_optional_and_validated),
         cmocka_unit_test(merge_script_length_is_limited),
+        cmocka_unit_test(each_enum_value_has_a_keyword),
     };
     return cmocka_run_group_tests(tests, set_up, tear_down);
 }

@@ -15,6 +15,7 @@
 #include "cli/text_table.h"
 #include "cli/units.h"
 #include "cli/warnings.h"
+#include "meta/option/option.h"
 
 enum { HEALTH_RETRY_MS = 500 };
 
@@ -230,44 +231,65 @@ static int run_conflicts_subcommand(struct resp_client *c, const struct options 
 
 /* ---- list ---- */
 
-enum { LIST_COLUMNS = 17 };
-static const struct text_column list_columns[LIST_COLUMNS] = {
-    {"KEYSPACE", COLUMN_TEXT},    {"MODE", COLUMN_TEXT},       {"STATE", COLUMN_TEXT},
-    {"SHARDS", COLUMN_NUMBER},    {"REPLICAS", COLUMN_NUMBER}, {"LEARNERS", COLUMN_NUMBER},
-    {"ACK", COLUMN_TEXT},         {"DURABILITY", COLUMN_TEXT}, {"FAILOVER", COLUMN_TEXT},
-    {"READ", COLUMN_TEXT},        {"MAXLAG", COLUMN_NUMBER},   {"PENDING SHARDS", COLUMN_NUMBER},
-    {"DATABASE", COLUMN_NUMBER},  {"REGIONS", COLUMN_TEXT},    {"SURVIVE", COLUMN_TEXT},
-    {"MAXMEMORY", COLUMN_NUMBER}, {"EVICT", COLUMN_TEXT}};
-static const char *const list_fields[LIST_COLUMNS] = {
-    "name",     "mode",       "state",    "shards",    "replicas", "learners",
-    "ack",      "durability", "failover", "read",      "maxlag",   "unsettled",
-    "database", "regions",    "survive",  "maxmemory", "evict"};
+/* The columns of `sennit keyspace list`. The options fill the positions between the others. */
+enum { NAME_COLUMN = 0, STATE_COLUMN = 2, PENDING_COLUMN = 11 };
+struct list_layout {
+    uint32_t n_columns;
+    struct text_column columns[TEXT_TABLE_COLUMNS_MAX];
+    const char *fields[TEXT_TABLE_COLUMNS_MAX];                  /* Of KEYSPACE INFO. */
+    const struct policy_option *options[TEXT_TABLE_COLUMNS_MAX]; /* NULL for the others. */
+};
 
-static void add_keyspace_row(struct text_table *table, const struct resp_value *info)
+static struct list_layout build_list_layout(void)
 {
-    for (size_t k = 0; k < LIST_COLUMNS; k++) {
-        const struct resp_value *v = value_map_get(info, list_fields[k]);
+    struct list_layout layout = {
+        .n_columns = 3,
+        .columns = {[NAME_COLUMN] = {"KEYSPACE", COLUMN_TEXT},
+                    [STATE_COLUMN] = {"STATE", COLUMN_TEXT},
+                    [PENDING_COLUMN] = {"PENDING SHARDS", COLUMN_NUMBER}},
+        .fields = {
+            [NAME_COLUMN] = "name", [STATE_COLUMN] = "state", [PENDING_COLUMN] = "unsettled"}};
+
+    for (const struct policy_option *o = policy_options; o < policy_options + OPTION_END; o++) {
+        const uint32_t k = o->list_column;
+        const bool is_number = o->kind == OPTION_IS_NUMBER || o->kind == OPTION_IS_MILLISECONDS ||
+                               o->kind == OPTION_IS_SIZE;
+        if (k == 0) continue;
+        check(k < TEXT_TABLE_COLUMNS_MAX && layout.fields[k] == NULL);
+        layout.columns[k] = (struct text_column){o->name, is_number ? COLUMN_NUMBER : COLUMN_TEXT};
+        layout.fields[k] = o->info_name;
+        layout.options[k] = o;
+        layout.n_columns++;
+    }
+    return layout;
+}
+
+static void add_keyspace_row(struct text_table *table, const struct list_layout *layout,
+                             const struct resp_value *info)
+{
+    for (uint32_t k = 0; k < layout->n_columns; k++) {
+        const struct policy_option *o = layout->options[k];
+        const struct resp_value *v = value_map_get(info, layout->fields[k]);
         struct bytes text = value_text(v);
-        enum text_style style = STYLE_PLAIN;
         char formatted[UNIT_TEXT_MAX];
-        if (strcmp(list_fields[k], "state") == 0 && !bytes_equal(text, BYTES_OF("active")))
-            style = STYLE_WARNING;
-        if (strcmp(list_fields[k], "unsettled") == 0) style = STYLE_WARNING;
+        const bool warns = k == PENDING_COLUMN ||
+                           (k == STATE_COLUMN && !bytes_equal(text, BYTES_OF("active")));
         if (v != NULL && v->kind == VALUE_INTEGER && v->integer == 0 &&
-            strcmp(list_fields[k], "database") != 0)
+            o != &policy_options[OPTION_DATABASE])
             text.len = 0;
-        if (strcmp(list_fields[k], "maxlag") == 0 && text.len > 0)
+        if (o != NULL && o->kind == OPTION_IS_MILLISECONDS && text.len > 0)
             text = bytes_of_str(format_human_duration((uint64_t)v->integer, formatted));
-        if (strcmp(list_fields[k], "maxmemory") == 0 && text.len > 0)
+        if (o != NULL && o->kind == OPTION_IS_SIZE && text.len > 0)
             text = bytes_of_str(format_human_size((uint64_t)v->integer, formatted));
-        text_table_add(table, text, style);
+        text_table_add(table, text, warns ? STYLE_WARNING : STYLE_PLAIN);
     }
 }
 
 static int run_list_subcommand(struct resp_client *c, const struct options *o)
 {
     static const char *const list_args[] = {"KEYSPACE", "LIST"};
-    struct text_table table = text_table_new(list_columns, LIST_COLUMNS);
+    const struct list_layout layout = build_list_layout();
+    struct text_table table = text_table_new(layout.columns, layout.n_columns);
     const struct resp_value *reply;
     struct owned_reply names;
     uint32_t shown = 0;
@@ -287,7 +309,7 @@ static int run_list_subcommand(struct resp_client *c, const struct options *o)
         if (code != 0 || reply->kind != VALUE_ARRAY) continue;
         if (o->json && shown++ > 0) putchar(',');
         if (o->json) json_print_map(stdout, reply);
-        add_keyspace_row(&table, reply);
+        add_keyspace_row(&table, &layout, reply);
     }
     if (o->json)
         puts("]");

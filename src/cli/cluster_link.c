@@ -10,6 +10,7 @@
 #include "base/hash.h"
 #include "base/hex.h"
 #include "base/text.h"
+#include "meta/option/option.h"
 
 void sleep_ms(unsigned ms)
 {
@@ -227,29 +228,19 @@ static bool set_unexpected_reply_error(struct cluster_link *l, const char *what)
     return false;
 }
 
-/* Returns whether a field of KEYSPACE INFO only follows from REGIONS, so that KEYSPACE
- * CREATE would refuse the field as an option. */
-static bool is_implied_by_regions(const struct resp_value *info, const char *option)
-{
-    return value_text(value_map_get(info, "REGIONS")).len > 0 &&
-           (strcmp(option, "REPLICAS") == 0 || strcmp(option, "LEARNERS") == 0);
-}
-
 /* Converts a KEYSPACE INFO reply to the options of KEYSPACE CREATE, such as "MODE raft
  * REPLICAS 3". A SCRIPT value is hex-encoded. Returns false if the reply is malformed. */
 bool policy_from_keyspace_info(const struct resp_value *info, struct buf *out)
 {
-    static const char *const options[] = {"MODE",     "REPLICAS",  "LEARNERS", "REGIONS",
-                                          "SURVIVE",  "SHARDS",    "ACK",      "DURABILITY",
-                                          "FAILOVER", "READ",      "MAXLAG",   "CONFLICT",
-                                          "STRICT",   "MAXMEMORY", "EVICT",    "DATABASE"};
+    const bool has_regions = value_text(value_map_get(info, "regions")).len > 0;
+    const unsigned omitted = OPTION_NOT_IN_BACKUP | (has_regions ? OPTION_IMPLIED_BY_REGIONS : 0);
 
     out->len = 0;
-    for (size_t i = 0; i < sizeof options / sizeof options[0]; i++) {
-        const struct bytes v = value_text(value_map_get(info, options[i]));
-        if (v.len == 0 || is_implied_by_regions(info, options[i])) continue;
+    for (const struct policy_option *o = policy_options; o < policy_options + OPTION_END; o++) {
+        const struct bytes v = value_text(value_map_get(info, o->info_name));
+        if (v.len == 0 || o->flags & omitted || o->kind == OPTION_IS_SCRIPT) continue;
         if (memchr(v.at, ' ', v.len) != NULL) return false;
-        buf_putf(out, "%s%s %.*s", out->len > 0 ? " " : "", options[i], (int)v.len,
+        buf_putf(out, "%s%s %.*s", out->len > 0 ? " " : "", o->name, (int)v.len,
                  (const char *)v.at);
     }
     const struct bytes script = value_text(value_map_get(info, "SCRIPT"));

@@ -10,6 +10,7 @@
 #include "base/hash.h"
 #include "cli/mirror/mirror.h"
 #include "cli/status/cluster_snapshot.h"
+#include "meta/option/option.h"
 
 enum { NUMBER_TEXT_MAX = 24 };
 
@@ -47,21 +48,17 @@ static enum mirror_result fetch_keyspace_side(struct mirror *m, struct cluster_l
 /* REGIONS and LEARNERS describe the source's servers, so they are not copied. */
 static enum mirror_result create_target(struct mirror *m, const struct resp_value *info)
 {
-    static const char *const copied[] = {"mode",       "shards",   "replicas", "ack",
-                                         "durability", "failover", "read",     "maxlag",
-                                         "maxmemory",  "evict",    "database"};
-    enum { COPIED = sizeof copied / sizeof *copied };
-    const char *args[2 * COPIED + 6] = {"KEYSPACE", "CREATE", m->keyspace, "MIRROR", "yes"};
+    const char *args[2 * OPTION_END + 6] = {"KEYSPACE", "CREATE", m->keyspace, "MIRROR", "yes"};
     const struct bytes regions = row_get_text(info, "regions");
-    char values[COPIED][NUMBER_TEXT_MAX];
+    char values[OPTION_END][NUMBER_TEXT_MAX];
     struct owned_reply reply = {0};
     int n = 5;
 
-    for (size_t i = 0; i < COPIED; i++) {
-        const struct bytes value = row_get_text(info, copied[i]);
-        if (value.len == 0) continue;
+    for (size_t i = 0; i < OPTION_END; i++) {
+        const struct bytes value = row_get_text(info, policy_options[i].info_name);
+        if (value.len == 0 || policy_options[i].flags & OPTION_NOT_MIRRORED) continue;
         snprintf(values[i], sizeof values[i], "%.*s", (int)value.len, (const char *)value.at);
-        args[n++] = copied[i];
+        args[n++] = policy_options[i].info_name;
         args[n++] = values[i];
     }
     enum mirror_result result = mirror_call(m, &m->target, NULL, args);

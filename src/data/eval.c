@@ -9,6 +9,7 @@
 #include "data/collection/field_ttl.h"
 #include "data/event.h"
 #include "data/string/edit.h"
+#include "data/type.h"
 
 static uint8_t delete_effect_flags(enum item_type type)
 {
@@ -110,12 +111,14 @@ uint32_t command_delete_if_expired(const struct view *view, struct bytes key, st
 
 const char *eval_type_name(enum item_type type)
 {
-    static const char *const names[ITEM_TYPE_END] = {
-        [ITEM_NONE] = "none", [ITEM_STRING] = "string", [ITEM_TOMBSTONE] = "none",
-        [ITEM_HASH] = "hash", [ITEM_SET] = "set",       [ITEM_ZSET] = "zset",
-        [ITEM_LIST] = "list", [ITEM_STREAM] = "stream",
-    };
-    return names[item_is_string(type) ? ITEM_STRING : type];
+    return data_type_of(type)->name;
+}
+
+enum error_code eval_check_paxos_collection(enum item_type type, uint64_t n)
+{
+    const enum error_code error = data_type_of(type)->leaderless_error;
+
+    return error == ERROR_NONE && n > PAXOS_ELEMENTS_MAX ? ERROR_PAXOS_LARGE : error;
 }
 
 bool eval_require_string(const struct command_call *call, const struct item *item)

@@ -16,6 +16,7 @@ core_sources += files(
     'float80.c',
     'number.c',
     'synopsis.c',
+    'type.c',
     'archive/cut.c',
     'archive/horizon.c',
     'collection/batch.c',

@@ -6,16 +6,11 @@
  * set different. Both conditions are checked when the run ends. */
 #include "data/mirror_effects.h"
 
-#include <math.h>
-
 #include "base/hash.h"
 #include "base/prng.h"
 #include "data/collection/batch.h"
 #include "data/collection/elements.h"
-#include "data/stream/stream_tree.h"
-
-/* LINSERT renumbers the elements long before a list position has LIST_FIELD_MAX bytes. */
-enum { LIST_FIELD_MIN = 1 + sizeof(uint64_t), LIST_FIELD_MAX = 1024 };
+#include "data/type.h"
 
 struct effect_validator {
     struct mirror_effects *m;
@@ -44,78 +39,15 @@ static void open_collection(struct effect_validator *k, const struct item *item)
     collection_open(&k->c, item->value, &k->pages, eval_scratch_allocator(k->m->call));
 }
 
-/* ---- single elements ---- */
-
 static bool is_in_tree_part(struct bytes field, enum tree_part part)
 {
     return field.at[0] == part;
 }
 
-static bool field_exists_for_ttl(const struct effect_validator *k, struct bytes ttl_key)
-{
-    struct buf field = eval_scratch_buf(k->m->call);
-    struct tree_element element;
-
-    buf_put(&field, ttl_key.at, ttl_key.len);
-    field.at[0] = PART_FIELDS;
-    const bool found = tree_find(&k->c.tree, buf_bytes(&field), &element);
-    buf_free(&field);
-    return found;
-}
-
-static bool is_valid_score(const uint8_t *score)
-{
-    uint8_t canonical[SCORE_BYTES];
-
-    score_encode(canonical, score_decode(score));
-    return !isnan(score_decode(score)) && memcmp(canonical, score, SCORE_BYTES) == 0;
-}
-
-static bool is_valid_stream_effect(const struct effect *e)
-{
-    struct stream_fields fields;
-
-    if (!tree_part_is_stream(e->field.at[0])) return false;
-    if (e->kind != EFFECT_PUT) return true;
-    if (is_in_tree_part(e->field, PART_PENDING))
-        return stream_pending_decode(e->value).consumer.len <= STREAM_NAME_MAX;
-    if (!is_in_tree_part(e->field, PART_ENTRIES)) return true;
-    stream_fields_open(&fields, BYTES_OF(""), e->value);
-    return fields.n > 0;
-}
-
-/* Checks a PUT or REMOVE of one element. effect_decode() has checked the element's format,
- * but does not know the type of the stored collection. */
-static bool is_valid_element_effect(const struct effect_validator *k, const struct effect *e)
-{
-    const bool is_put = e->kind == EFFECT_PUT;
-    const bool is_named = is_in_tree_part(e->field, PART_FIELDS) &&
-                          e->field.len <= PART_NAME_OFFSET + ELEMENT_NAME_MAX;
-
-    switch ((int)k->type) {
-    case ITEM_HASH:
-        if (is_in_tree_part(e->field, PART_TTLS))
-            return !is_put || field_exists_for_ttl(k, e->field);
-        return is_named;
-    case ITEM_SET: return is_named;
-    case ITEM_ZSET: return is_named && (!is_put || is_valid_score(e->value.at));
-    case ITEM_LIST:
-        return is_in_tree_part(e->field, PART_LIST) && e->field.len >= LIST_FIELD_MIN &&
-               e->field.len <= LIST_FIELD_MAX;
-    case ITEM_STREAM: return is_valid_stream_effect(e);
-    default: return is_put;
-    }
-}
-
 /* Checks the removal of a range, which must stay inside one part of the tree. */
 static bool is_valid_range_removal(const struct effect_validator *k, const struct effect *e)
 {
-    static const uint8_t parts[ITEM_TYPE_END] = {[ITEM_HASH] = PART_EXPIRY,
-                                                 [ITEM_SET] = PART_FIELDS,
-                                                 [ITEM_ZSET] = PART_SCORES,
-                                                 [ITEM_LIST] = PART_LIST,
-                                                 [ITEM_STREAM] = PART_ENTRIES};
-    const uint8_t part = parts[k->type], end = (uint8_t)(part + 1);
+    const uint8_t part = data_type_of(k->type)->tree.range_part, end = (uint8_t)(part + 1);
 
     return e->field.at[0] == part && bytes_compare(e->field, e->value) < 0 &&
            bytes_compare(e->value, (struct bytes){&end, 1}) <= 0;
@@ -154,7 +86,7 @@ static bool check_zset_batch(struct effect_validator *k, const struct effect *ba
             return false;
         if (bytes_compare(previous, element_effect.field) >= 0 ||
             tree_key_member(element_effect.field).len > ELEMENT_NAME_MAX ||
-            !is_valid_score(zset_element_score(element_effect.field, element_effect.value)) ||
+            !score_is_valid(zset_element_score(element_effect.field, element_effect.value)) ||
             tree_find(&k->c.tree, element_effect.field, &old))
             return false;
         k->index_checksum += index_checksum_delta(k, element_effect.field, element_effect.value);
@@ -169,7 +101,7 @@ static bool check_put_batch(struct effect_validator *k, const struct effect *bat
 
     if (k->type == ITEM_ZSET) return check_zset_batch(k, batch);
     while (batch_next_put(batch, &in, &element_effect))
-        if (!is_valid_element_effect(k, &element_effect)) return false;
+        if (!data_type_of(k->type)->tree.accepts_effect(&k->c, &element_effect)) return false;
     return true;
 }
 
@@ -225,7 +157,7 @@ static bool check_removal_by_range(struct effect_validator *k, const struct effe
 
 static bool check_removal_batch(struct effect_validator *k, const struct effect *e)
 {
-    if (k->type != ITEM_LIST && k->type != ITEM_SET && k->type != ITEM_ZSET) return false;
+    if (!type_has_flag(k->type, TYPE_REMOVES_BATCHES)) return false;
     switch (e->field.at[0]) {
     case PART_BITMAP: return check_removal_by_bitmap(k, e);
     case PART_KEY_LIST: return check_removal_by_names(k, e);
@@ -242,7 +174,7 @@ static bool check_collection_effect(struct effect_validator *k, const struct eff
         return e->kind == EFFECT_PUT ? check_put_batch(k, e) : check_removal_batch(k, e);
     if (k->index_checksum != 0) return false;
     return e->kind == EFFECT_REMOVE_RANGE ? is_valid_range_removal(k, e)
-                                          : is_valid_element_effect(k, e);
+                                          : data_type_of(k->type)->tree.accepts_effect(&k->c, e);
 }
 
 static enum error_code emit_element_effect(struct effect_validator *k, const struct effect *e)
@@ -274,7 +206,7 @@ static bool finish_collection_run(struct effect_validator *k)
     k->in_run = false;
     if (k->index_checksum != 0 || !k->view->find(k->view->ctx, k->run_key, &item)) return false;
     open_collection(k, &item);
-    const bool is_usable = item.type == ITEM_STREAM || k->c.tree.count > 0;
+    const bool is_usable = type_has_flag(item.type, TYPE_MAY_BE_EMPTY) || k->c.tree.count > 0;
     collection_close(&k->c);
     return is_usable;
 }

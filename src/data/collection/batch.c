@@ -3,6 +3,7 @@
 #include "data/collection/batch.h"
 
 #include "data/collection/hash_order.h"
+#include "data/type.h"
 
 bool batch_next_put(const struct effect *batch, struct cursor *in, struct effect *out)
 {
@@ -59,7 +60,8 @@ static bool is_valid_batch_put(const struct effect *e)
     for (const uint8_t part = element_put.field.at[0]; cursor_remaining(&in) > 0;) {
         if (!batch_next_put(e, &in, &element_put) || !is_valid_batch_element(&element_put))
             return false;
-        if (element_put.field.at[0] != part && e->type != ITEM_STREAM) return false;
+        if (element_put.field.at[0] != part && !type_has_flag(e->type, TYPE_HAS_OWN_LAYOUT))
+            return false;
     }
     return true;
 }
@@ -101,7 +103,7 @@ bool batch_effect_is_valid(const struct effect *e)
  * such as a stream's counters or the index of field TTLs. */
 static bool has_side_effects(const struct collection *c, const struct effect *e)
 {
-    return e->type == ITEM_STREAM ||
+    return type_has_flag(e->type, TYPE_HAS_OWN_LAYOUT) ||
            (e->type == ITEM_HASH &&
             (e->field.at[0] != PART_FIELDS || c->ttls.count > 0 || hash_is_ordered(c)));
 }
@@ -169,7 +171,6 @@ static void apply_batch_cut(struct tree *t, const struct effect *e)
 void batch_effect_apply(struct collection *c, enum item_type type, const struct effect *e)
 {
     if (e->kind == EFFECT_PUT && e->type == type) apply_batch_put(c, e);
-    if (e->kind == EFFECT_REMOVE_RANGE &&
-        (type == ITEM_LIST || type == ITEM_SET || type == ITEM_ZSET))
+    if (e->kind == EFFECT_REMOVE_RANGE && type_has_flag(type, TYPE_REMOVES_BATCHES))
         apply_batch_cut(&c->tree, e);
 }

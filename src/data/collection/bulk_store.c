@@ -6,7 +6,7 @@
 #include "data/collection/hash_order.h"
 #include "data/collection/zset.h"
 #include "data/rdb/txdump.h"
-#include "data/stream/stream.h"
+#include "data/type.h"
 
 enum {
     EFFECT_HEAD_BYTES = 20, /* Encoded size of an effect without its byte strings. */
@@ -211,7 +211,7 @@ static void write_element(struct collection_writer *t, struct bytes key, struct 
         emit_put(t, key, value);
         return;
     }
-    if (key.at[0] != t->part && t->put.type != ITEM_STREAM) emit_batch(t);
+    if (key.at[0] != t->part && !type_has_flag(t->put.type, TYPE_HAS_OWN_LAYOUT)) emit_batch(t);
     t->part = key.at[0];
     buf_put_blob(&t->batch, key);
     buf_put_blob(&t->batch, value);
@@ -289,7 +289,7 @@ enum error_code bulk_store(const struct result_set *g, struct bytes key, enum it
     if (error != ERROR_NONE) return error;
     if (eval_lookup_key(call, key, &old)) eval_delete_key(call, key, old.type);
     t.put.flags = t.uses_batches ? EFFECT_CREATED : elements_creation_flags(call, type);
-    if (t.uses_batches && type != ITEM_LIST && type != ITEM_STREAM) {
+    if (t.uses_batches && type_has_flag(type, TYPE_HAS_NAMES)) {
         if (type == ITEM_ZSET) write_sorted_elements(&t, g, true);
         write_sorted_elements(&t, g, false);
     } else {
@@ -364,19 +364,22 @@ static void gather_elements(struct result_set *g, struct elements *source)
     ordered_walk_end(&w);
 }
 
+bool bulk_gather_elements(struct result_set *g, struct bytes key, enum item_type type)
+{
+    struct elements source;
+
+    if (!elements_open(&source, g->call, key, type)) return false;
+    gather_elements(g, &source);
+    elements_close(&source);
+    return true;
+}
+
 bool bulk_copy_collection(const struct command_call *call, struct bytes from, struct bytes to,
                           enum item_type type)
 {
     struct result_set g = result_set_new(call);
-    struct elements source;
 
-    if (type == ITEM_STREAM) {
-        if (!stream_copy_to_result(&g, from)) return false;
-    } else {
-        if (!elements_open(&source, call, from, type)) return false;
-        gather_elements(&g, &source);
-        elements_close(&source);
-    }
+    if (!data_type_of(type)->tree.copy(&g, from, type)) return false;
     const enum error_code error = bulk_store(&g, to, type);
     buf_free(&g.encoded);
     return error == ERROR_NONE || eval_fail(call, error);

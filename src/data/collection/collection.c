@@ -3,13 +3,14 @@
  * them. collection.h describes the layout. */
 #include "data/collection/collection.h"
 
+#include <math.h>
+
 #include "base/check.h"
 #include "base/hash.h"
 #include "data/collection/batch.h"
 #include "data/collection/field_ttl.h"
-#include "data/collection/hash_order.h"
 #include "data/stream/stream_tree.h"
-#include "data/string/chunks.h"
+#include "data/type.h"
 
 enum { FORM_NAME_INDEX = 1, FORM_HEAD = 2, FORM_TTLS = 3, FORM_HEAD_AND_TTLS = 4 };
 
@@ -209,6 +210,14 @@ double score_decode(const uint8_t *at)
     return sortable_to_score(load_u64be(at));
 }
 
+bool score_is_valid(const uint8_t *score)
+{
+    uint8_t canonical[SCORE_BYTES];
+
+    score_encode(canonical, score_decode(score));
+    return !isnan(score_decode(score)) && memcmp(canonical, score, SCORE_BYTES) == 0;
+}
+
 void tree_key_append_score(struct buf *out, double score)
 {
     uint8_t bytes[SCORE_BYTES];
@@ -255,11 +264,15 @@ bool collection_effect_is_valid(const struct effect *e)
 
 bool collection_element_effect_is_valid(const struct effect *e)
 {
+    return item_is_tree_type(e->type) ? data_type_of(e->type)->tree.is_valid_effect(e)
+                                      : collection_plain_effect_is_valid(e);
+}
+
+bool collection_plain_effect_is_valid(const struct effect *e)
+{
     const bool is_typed = e->kind == EFFECT_PUT;
 
-    if (e->type == ITEM_CHUNKED_STRING) return chunks_is_valid_effect(e);
-    if (tree_part_is_stream(e->field.at[0]) || e->type == ITEM_STREAM)
-        return stream_effect_is_valid(e);
+    if (tree_part_is_stream(e->field.at[0])) return stream_effect_is_valid(e);
     if (is_typed && e->type == ITEM_ZSET && e->value.len != SCORE_BYTES) return false;
     if (is_typed && e->type == ITEM_SET && e->value.len != 0) return false;
     switch (e->field.at[0]) {
@@ -397,41 +410,29 @@ void collection_apply(struct collection *c, enum item_type type, const struct ef
 
 void collection_apply_element(struct collection *c, enum item_type type, const struct effect *e)
 {
-    const bool scored = type == ITEM_ZSET;
-
-    if (type == ITEM_STREAM) {
-        stream_apply(c, e);
-        return;
-    }
-    if (UNLIKELY(c->ttls.count > 0 || tree_part_is_field_ttl(e->field.at[0]))) {
+    if (UNLIKELY(c->ttls.count > 0 || tree_part_is_field_ttl(e->field.at[0])) &&
+        !type_has_flag(type, TYPE_HAS_OWN_LAYOUT))
         field_ttl_apply(c, e);
-        return;
-    }
+    else
+        data_type_of(type)->tree.apply(c, e);
+}
+
+void collection_apply_plain(struct collection *c, const struct effect *e)
+{
     switch ((int)e->kind) {
-    case EFFECT_PUT:
-        if (scored)
-            put_zset_member(c, e->field, e->value);
-        else if (type == ITEM_HASH)
-            hash_order_put(c, e);
-        else if (type == ITEM_CHUNKED_STRING)
-            chunks_write(&c->tree, chunks_key_offset(e->field), e->value);
-        else
-            tree_put(&c->tree, e->field, e->value);
-        break;
-    case EFFECT_REMOVE:
-        if (scored)
-            remove_zset_member(c, e->field);
-        else if (type == ITEM_HASH)
-            hash_order_remove(c, e->field);
-        else
-            tree_remove(&c->tree, e->field);
-        break;
-    case EFFECT_REMOVE_RANGE:
-        if (scored)
-            remove_zset_range(c, e->field, e->value);
-        else
-            tree_remove_range(&c->tree, e->field, e->value, UINT64_MAX);
-        break;
+    case EFFECT_PUT: tree_put(&c->tree, e->field, e->value); break;
+    case EFFECT_REMOVE: tree_remove(&c->tree, e->field); break;
+    case EFFECT_REMOVE_RANGE: tree_remove_range(&c->tree, e->field, e->value, UINT64_MAX); break;
+    default: check(false);
+    }
+}
+
+void collection_apply_scored(struct collection *c, const struct effect *e)
+{
+    switch ((int)e->kind) {
+    case EFFECT_PUT: put_zset_member(c, e->field, e->value); break;
+    case EFFECT_REMOVE: remove_zset_member(c, e->field); break;
+    case EFFECT_REMOVE_RANGE: remove_zset_range(c, e->field, e->value); break;
     default: check(false);
     }
 }

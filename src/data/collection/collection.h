@@ -111,6 +111,10 @@ bool collection_read_ttl_summary(struct bytes value, struct field_ttl_summary *o
 void collection_apply(struct collection *c, enum item_type type, const struct effect *e);
 /* Works like collection_apply(), for an effect that is not a batch effect. */
 void collection_apply_element(struct collection *c, enum item_type type, const struct effect *e);
+/* Implements tree_type.apply (type.h) by changing only the named elements. */
+void collection_apply_plain(struct collection *c, const struct effect *e);
+/* Implements tree_type.apply for a sorted set, and updates both of its indexes. */
+void collection_apply_scored(struct collection *c, const struct effect *e);
 /* Finds the score of a sorted set member. `field` is the member's name as encoded by
  * tree_key_append_field(). Returns false if there is no such member. */
 bool collection_find_score(const struct collection *c, struct bytes field, double *score);
@@ -137,6 +141,9 @@ bool collection_is_queue_page(struct bytes page);
 MUST_USE bool collection_effect_is_valid(const struct effect *e);
 /* Works like collection_effect_is_valid(), but rejects batch effects. */
 MUST_USE bool collection_element_effect_is_valid(const struct effect *e);
+/* Implements tree_type.is_valid_effect (type.h) for hashes, sets, sorted sets and lists. Also
+ * validates a removal that carries no type. */
+MUST_USE bool collection_plain_effect_is_valid(const struct effect *e);
 
 /* ---- Tree keys ---- */
 /* Appends the tree key under which a hash field or set member is found by name:
@@ -159,3 +166,5 @@ struct bytes tree_key_member(struct bytes key);
 void score_encode(uint8_t out[SCORE_BYTES], double score);
 /* Decodes a score that score_encode() encoded. */
 double score_decode(const uint8_t *at);
+/* Returns whether score_encode() produces these bytes for a score that is not NaN. */
+bool score_is_valid(const uint8_t *score);

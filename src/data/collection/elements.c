@@ -10,6 +10,7 @@
 #include "base/text.h"
 #include "data/collection/bulk.h"
 #include "data/collection/hash_order.h"
+#include "data/type.h"
 #include "script/cache.h"
 
 /* The work that is charged to a script's limit for one write to a collection. The unit is
@@ -96,7 +97,7 @@ static enum error_code check_argument_limits(const struct command_call *call, st
         if (error != ERROR_NONE) return error;
     }
     /* The argument of RESTORE is a payload, whose elements dump_decode_payload() has checked. */
-    if ((call->command->flags & writes) != writes || type == ITEM_STREAM ||
+    if ((call->command->flags & writes) != writes || type_has_flag(type, TYPE_HAS_OWN_LAYOUT) ||
         call->command->id == COMMAND_RESTORE)
         return ERROR_NONE;
     for (uint32_t i = 2; i < call->n_args; i++) {
@@ -338,7 +339,7 @@ bool elements_check_pop(const struct elements *e, uint64_t n)
 
 void elements_remove_range(struct elements *e, uint64_t from, uint64_t to)
 {
-    if (from < to && to - from == elements_count(e) && e->type != ITEM_STREAM)
+    if (from < to && to - from == elements_count(e) && !type_has_flag(e->type, TYPE_MAY_BE_EMPTY))
         delete_emptied_key(e);
     else if (from < to)
         bulk_remove_range(e, from, to);

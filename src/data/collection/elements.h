@@ -22,6 +22,12 @@
 enum { ELEMENT_NAME_MAX = KEY_MAX - 16 }; /* Maximum length of a field name or member. */
 #define ELEMENT_VALUE_MAX (VALUE_MAX - (1 << 20))
 
+/* Returns whether `key` is a tree key in PART_FIELDS whose name is within the limit. */
+static inline bool tree_key_is_name(struct bytes key)
+{
+    return key.at[0] == PART_FIELDS && key.len <= PART_NAME_OFFSET + ELEMENT_NAME_MAX;
+}
+
 /* A collection that a command has opened. */
 struct elements {
     const struct command_call *call;

@@ -5,7 +5,9 @@
 #include "base/check.h"
 #include "base/text.h"
 #include "data/collection/elements.h"
+#include "data/collection/hash_order.h"
 #include "data/number.h"
+#include "data/type.h"
 
 static bool open_hash(struct elements *e, const struct command_call *call)
 {
@@ -206,3 +208,58 @@ void eval_hscan(const struct command_call *call)
 {
     elements_scan(call, ITEM_HASH, reply_field_and_value, 2);
 }
+
+/* ---- The data type ---- */
+
+static bool is_valid_record(struct bytes value)
+{
+    return collection_is_valid(value) && hash_order_is_valid(value);
+}
+
+static bool field_exists_for_ttl(const struct collection *c, struct bytes ttl_key)
+{
+    struct buf field = buf_new(c->head_storage.mem);
+    struct tree_element element;
+
+    buf_put(&field, ttl_key.at, ttl_key.len);
+    field.at[0] = PART_FIELDS;
+    const bool found = tree_find(&c->tree, buf_bytes(&field), &element);
+    buf_free(&field);
+    return found;
+}
+
+static bool accepts_effect(const struct collection *c, const struct effect *e)
+{
+    if (e->field.at[0] != PART_TTLS) return tree_key_is_name(e->field);
+    return e->kind != EFFECT_PUT || field_exists_for_ttl(c, e->field);
+}
+
+static void apply_effect(struct collection *c, const struct effect *e)
+{
+    if (e->kind == EFFECT_PUT)
+        hash_order_put(c, e);
+    else if (e->kind == EFFECT_REMOVE)
+        hash_order_remove(c, e->field);
+    else
+        collection_apply_plain(c, e);
+}
+
+const struct data_type hash_type = {
+    "hash",                                               /* name */
+    "hashtable",                                          /* encoding */
+    "HLEN",                                               /* length_command */
+    TYPE_HAS_NAMES | TYPE_HAS_VALUES | TYPE_HAS_LISTPACK, /* flags */
+    KIND_HASH,                                            /* dump_kind */
+    ERROR_NONE,                                           /* leaderless_error */
+    {
+        PART_EXPIRY,                      /* range_part */
+        is_valid_record,                  /* is_valid_record */
+        collection_plain_effect_is_valid, /* is_valid_effect */
+        accepts_effect,                   /* accepts_effect */
+        apply_effect,                     /* apply */
+        bulk_gather_elements,             /* copy */
+        dump_elements_payload,            /* dump */
+        rdb_decode_elements,              /* decode */
+        restore_has_element,              /* has_element */
+    },
+};

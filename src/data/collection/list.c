@@ -10,6 +10,7 @@
 #include "base/check.h"
 #include "base/text.h"
 #include "data/collection/bulk.h"
+#include "data/type.h"
 
 enum {
     NUMBER_BYTES = 8,
@@ -657,3 +658,34 @@ void eval_lmpop(const struct command_call *call)
     }
     reply_null_array(call->reply);
 }
+
+/* ---- The data type ---- */
+
+static bool accepts_effect(const struct collection *c, const struct effect *e)
+{
+    /* LINSERT renumbers the elements long before a tree key has FIELD_MAX bytes. */
+    enum { FIELD_MIN = 1 + NUMBER_BYTES, FIELD_MAX = 1024 };
+
+    (void)c;
+    return e->field.at[0] == PART_LIST && e->field.len >= FIELD_MIN && e->field.len <= FIELD_MAX;
+}
+
+const struct data_type list_type = {
+    "list",                                                     /* name */
+    "quicklist",                                                /* encoding */
+    "LLEN",                                                     /* length_command */
+    TYPE_HAS_VALUES | TYPE_REMOVES_BATCHES | TYPE_HAS_LISTPACK, /* flags */
+    KIND_LIST,                                                  /* dump_kind */
+    ERROR_NONE,                                                 /* leaderless_error */
+    {
+        PART_LIST,                        /* range_part */
+        collection_is_valid,              /* is_valid_record */
+        collection_plain_effect_is_valid, /* is_valid_effect */
+        accepts_effect,                   /* accepts_effect */
+        collection_apply_plain,           /* apply */
+        bulk_gather_elements,             /* copy */
+        dump_elements_payload,            /* dump */
+        rdb_decode_elements,              /* decode */
+        restore_has_element,              /* has_element */
+    },
+};

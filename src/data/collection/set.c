@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "base/text.h"
 #include "data/collection/bulk.h"
+#include "data/type.h"
 
 static const struct bytes no_value = {NULL, 0};
 
@@ -399,3 +400,31 @@ void eval_sintercard(const struct command_call *call)
     reply_int(call->reply, (int64_t)compute_set_operation(&s, SET_OP_INTER, limit, NULL));
     close_input_sets(&s);
 }
+
+/* ---- The data type ---- */
+
+static bool accepts_effect(const struct collection *c, const struct effect *e)
+{
+    (void)c;
+    return tree_key_is_name(e->field);
+}
+
+const struct data_type set_type = {
+    "set",                                                     /* name */
+    "hashtable",                                               /* encoding */
+    "SCARD",                                                   /* length_command */
+    TYPE_HAS_NAMES | TYPE_REMOVES_BATCHES | TYPE_HAS_LISTPACK, /* flags */
+    KIND_SET,                                                  /* dump_kind */
+    ERROR_NONE,                                                /* leaderless_error */
+    {
+        PART_FIELDS,                      /* range_part */
+        collection_is_valid,              /* is_valid_record */
+        collection_plain_effect_is_valid, /* is_valid_effect */
+        accepts_effect,                   /* accepts_effect */
+        collection_apply_plain,           /* apply */
+        bulk_gather_elements,             /* copy */
+        dump_elements_payload,            /* dump */
+        rdb_decode_elements,              /* decode */
+        restore_has_element,              /* has_element */
+    },
+};

@@ -10,6 +10,7 @@
 #include "base/check.h"
 #include "base/text.h"
 #include "data/number.h"
+#include "data/type.h"
 
 bool zset_open(struct elements *e, const struct command_call *call)
 {
@@ -717,3 +718,31 @@ void eval_zmpop(const struct command_call *call)
     }
     reply_null_array(call->reply);
 }
+
+/* ---- The data type ---- */
+
+static bool accepts_effect(const struct collection *c, const struct effect *e)
+{
+    (void)c;
+    return tree_key_is_name(e->field) && (e->kind != EFFECT_PUT || score_is_valid(e->value.at));
+}
+
+const struct data_type zset_type = {
+    "zset",     /* name */
+    "skiplist", /* encoding */
+    "ZCARD",    /* length_command */
+    TYPE_HAS_NAMES | TYPE_HAS_SCORES | TYPE_REMOVES_BATCHES | TYPE_HAS_LISTPACK, /* flags */
+    KIND_ZSET,                                                                   /* dump_kind */
+    ERROR_NONE, /* leaderless_error */
+    {
+        PART_SCORES,                      /* range_part */
+        collection_is_valid,              /* is_valid_record */
+        collection_plain_effect_is_valid, /* is_valid_effect */
+        accepts_effect,                   /* accepts_effect */
+        collection_apply_scored,          /* apply */
+        bulk_gather_elements,             /* copy */
+        dump_elements_payload,            /* dump */
+        rdb_decode_elements,              /* decode */
+        restore_has_element,              /* has_element */
+    },
+};

@@ -10,6 +10,7 @@
 #include "base/hex.h"
 #include "base/utf8.h"
 #include "data/eval.h"
+#include "data/type.h"
 
 enum { STRING_WORK = 8 }; /* The cost of starting a string, in bytes. */
 
@@ -201,7 +202,7 @@ static bool put_write_members(struct buf *out, const struct feed_change *c)
 {
     if (c->expire_at_ms != 0) put_integer(out, ",\"expire_at_ms\":", c->expire_at_ms);
     if (c->type == ITEM_CHUNKED_STRING) put_integer(out, ",\"offset\":", (int64_t)c->offset);
-    if (c->type == ITEM_ZSET) {
+    if (type_has_flag(c->type, TYPE_HAS_SCORES)) {
         buf_put_u8(out, ',');
         put_score(out, c->score);
     } else if (c->type == ITEM_STREAM && c->field_kind == FEED_FIELD_NONE) {
@@ -209,7 +210,7 @@ static bool put_write_members(struct buf *out, const struct feed_change *c)
         put_stream_id(out, stream_head_decode(c->value).last_id);
         return false;
     }
-    return c->type != ITEM_ZSET && c->type != ITEM_SET;
+    return type_has_flag(c->type, TYPE_HAS_VALUES);
 }
 
 /* Appends all members except the value. Returns whether a value follows. */
@@ -218,7 +219,7 @@ static bool put_members_before_value(struct buf *out, const struct feed_change *
     if (c->op != FEED_FLUSH && c->op != FEED_SNAPSHOT_END) put_string_member(out, ",\"key", c->key);
     if (c->op == FEED_PUT || c->op == FEED_REMOVE_RANGE) {
         put_literal(out, ",\"type\":\"");
-        put_literal(out, eval_type_name(c->type));
+        put_literal(out, data_type_of(c->type)->name);
         buf_put_u8(out, '"');
     }
     put_field_member(out, c);

@@ -5,6 +5,7 @@
 #include "base/text.h"
 #include "data/collection/bulk.h"
 #include "data/keys/database.h"
+#include "data/type.h"
 
 /* Implements DEL and UNLINK. */
 void eval_del(const struct command_call *call)
@@ -37,7 +38,7 @@ void eval_type(const struct command_call *call)
     struct item item;
 
     eval_lookup_key(call, call->args[1], &item);
-    reply_simple(call->reply, eval_type_name(item.type));
+    reply_simple(call->reply, data_type_of(item.type)->name);
 }
 
 /* ---- TTLs ---- */

@@ -2,6 +2,7 @@
 /* Implements OBJECT and MEMORY USAGE, which report how a key is stored. */
 #include "base/text.h"
 #include "data/collection/elements.h"
+#include "data/type.h"
 
 /* Looks up the key in args[2]. Replies with null and returns false if the key does not
  * exist. */
@@ -17,7 +18,8 @@ static const char *string_encoding_name(const struct item *item)
     enum { EMBSTR_MAX = 44 };
     int64_t v;
 
-    if (item->type == ITEM_CHUNKED_STRING || item->value.len > EMBSTR_MAX) return "raw";
+    if (item->type == ITEM_CHUNKED_STRING || item->value.len > EMBSTR_MAX)
+        return data_type_of(item->type)->encoding;
     return parse_i64(eval_string_in_memory(item), &v) ? "int" : "embstr";
 }
 
@@ -39,21 +41,17 @@ static const char *compact_encoding_name(const struct elements *e)
 
 void eval_object_encoding(const struct command_call *call)
 {
-    static const char *const large[ITEM_TYPE_END] = {[ITEM_HASH] = "hashtable",
-                                                     [ITEM_SET] = "hashtable",
-                                                     [ITEM_ZSET] = "skiplist",
-                                                     [ITEM_LIST] = "quicklist"};
     struct elements e;
     struct item item;
 
     if (!lookup_key_or_reply_null(call, &item)) return;
     if (item_is_string(item.type)) {
         reply_bulk_str(call->reply, string_encoding_name(&item));
-    } else if (large[item.type] == NULL) {
-        reply_bulk_str(call->reply, eval_type_name(item.type));
+    } else if (!type_has_flag(item.type, TYPE_HAS_LISTPACK)) {
+        reply_bulk_str(call->reply, data_type_of(item.type)->encoding);
     } else if (elements_open(&e, call, call->args[2], item.type)) {
         const char *small = compact_encoding_name(&e);
-        reply_bulk_str(call->reply, small != NULL ? small : large[e.type]);
+        reply_bulk_str(call->reply, small != NULL ? small : data_type_of(e.type)->encoding);
         elements_close(&e);
     }
 }

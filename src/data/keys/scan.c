@@ -11,6 +11,7 @@
 #include "data/caller.h"
 #include "data/collection/field_ttl.h"
 #include "data/eval.h"
+#include "data/type.h"
 #include "script/cache.h"
 
 enum {
@@ -83,7 +84,7 @@ struct scan_options {
 static bool matches_scan_filter(const struct scan_options *s, struct glob *glob, struct bytes key,
                                 const struct item *item)
 {
-    if (s->has_type && !bytes_equal_nocase(s->type, eval_type_name(item->type))) return false;
+    if (s->has_type && !bytes_equal_nocase(s->type, data_type_of(item->type)->name)) return false;
     return !s->has_pattern || glob_matches_text(glob, key);
 }
 

@@ -10,6 +10,7 @@
 #include "data/collection/field_ttl.h"
 #include "data/number.h"
 #include "data/rdb/listpack.h"
+#include "data/type.h"
 
 /* The state for decoding one collection. */
 struct collection_decoder {
@@ -323,15 +324,18 @@ static bool decode_all_items(struct collection_decoder *w, enum rdb_kind kind)
     return true;
 }
 
-bool rdb_decode_collection(struct rdb_decoder *r, enum rdb_kind kind)
+bool rdb_decode_elements(struct rdb_decoder *r, enum rdb_kind kind)
 {
     struct collection_decoder w = {.r = r, .scratch = buf_new(r->mem), .name = buf_new(r->mem)};
-
-    r->type = rdb_kind_to_item_type(kind);
-    if (r->type == ITEM_STREAM) return rdb_decode_stream(r, kind);
     const bool ok = decode_all_items(&w, kind) &&
                     (!w.has_name || rdb_fail_corrupt(r, "the last name has no value"));
     buf_free(&w.scratch);
     buf_free(&w.name);
     return ok;
+}
+
+bool rdb_decode_collection(struct rdb_decoder *r, enum rdb_kind kind)
+{
+    r->type = rdb_kind_to_item_type(kind);
+    return data_type_of(r->type)->tree.decode(r, kind);
 }

@@ -4,17 +4,13 @@
 
 #include "base/check.h"
 #include "data/collection/field_ttl.h"
+#include "data/type.h"
 
 enum { LENGTH_6_BIT_LIMIT = 64, LENGTH_14_BIT_LIMIT = 16384 };
 
 void dump_put_type(struct buf *out, enum item_type type)
 {
-    static const uint8_t types[ITEM_TYPE_END] = {[ITEM_STRING] = KIND_STRING,
-                                                 [ITEM_LIST] = KIND_LIST,
-                                                 [ITEM_SET] = KIND_SET,
-                                                 [ITEM_HASH] = KIND_HASH,
-                                                 [ITEM_ZSET] = KIND_ZSET};
-    buf_put_u8(out, types[type]);
+    buf_put_u8(out, (uint8_t)data_type_of(type)->dump_kind);
 }
 
 void dump_put_length(struct buf *out, uint64_t len)
@@ -116,21 +112,21 @@ void dump_put_element(struct buf *out, const struct collection *c, enum item_typ
                       const struct tree_element *element)
 {
     if (c->ttls.count > 0) dump_put_length(out, relative_field_expiry(c, element));
-    if (type != ITEM_LIST) dump_put_string(out, tree_key_member(element->key));
-    if (type == ITEM_ZSET) dump_put_score(out, tree_key_score(element->key));
-    if (type == ITEM_HASH || type == ITEM_LIST) dump_put_length(out, element->value.len);
+    if (type_has_flag(type, TYPE_HAS_NAMES)) dump_put_string(out, tree_key_member(element->key));
+    if (type_has_flag(type, TYPE_HAS_SCORES)) dump_put_score(out, tree_key_score(element->key));
+    if (type_has_flag(type, TYPE_HAS_VALUES)) dump_put_length(out, element->value.len);
 }
 
 uint64_t dump_element_bytes(const struct collection *c, enum item_type type,
                             const struct tree_element *element)
 {
-    const bool has_value = type == ITEM_HASH || type == ITEM_LIST;
+    const bool has_value = type_has_flag(type, TYPE_HAS_VALUES);
     uint64_t len = has_value ? encoded_length_bytes(element->value.len) + element->value.len : 0;
 
     if (c->ttls.count > 0) len += encoded_length_bytes(relative_field_expiry(c, element));
-    if (type != ITEM_LIST) {
+    if (type_has_flag(type, TYPE_HAS_NAMES)) {
         const uint64_t name = tree_key_member(element->key).len;
         len += encoded_length_bytes(name) + name;
     }
-    return type == ITEM_ZSET ? len + sizeof(double) : len;
+    return type_has_flag(type, TYPE_HAS_SCORES) ? len + sizeof(double) : len;
 }

@@ -8,6 +8,7 @@
 #include "base/hash.h"
 #include "data/collection/elements.h"
 #include "data/rdb/decoder.h"
+#include "data/type.h"
 #include "script/functions.h"
 
 enum {
@@ -100,7 +101,7 @@ static bool validate_element(struct rdb_decoder *r, const struct rdb_element *e)
 {
     const struct record_scan *s = r->ctx;
 
-    if (r->type != ITEM_LIST) remember_name(s->f, e->name);
+    if (type_has_flag(r->type, TYPE_HAS_NAMES)) remember_name(s->f, e->name);
     add_to_key_size(r, 1, e->name.len, e->value.len);
     return true;
 }
@@ -347,8 +348,8 @@ static bool read_file_header(struct rdb_decoder *r, struct rdb_file *f)
 /* Old releases of Redis could save an empty collection, and Redis skips one on load. */
 static bool is_empty_collection(const struct rdb_record *record)
 {
-    return record->kind == RDB_KEY && record->n_elements == 0 && record->type != ITEM_STRING &&
-           record->type != ITEM_STREAM;
+    return record->kind == RDB_KEY && record->n_elements == 0 &&
+           !type_has_flag(record->type, TYPE_MAY_BE_EMPTY);
 }
 
 void rdb_file_open(struct rdb_file *f, struct bytes contents, struct mem *mem)

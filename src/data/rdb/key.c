@@ -5,6 +5,7 @@
 
 #include "data/rdb/decoder.h"
 #include "data/rdb/stream_dump.h"
+#include "data/type.h"
 
 /* ---- Whole values ---- */
 
@@ -150,9 +151,9 @@ static bool add_element_to_part(struct rdb_decoder *r, const struct rdb_element 
 
     if (!emit_part_if_full(r)) return false;
     if (s->key->has_field_ttls) dump_put_length(out, (uint64_t)e->expiry_ms);
-    if (r->type != ITEM_LIST) dump_put_string(out, e->name);
-    if (r->type == ITEM_ZSET) dump_put_score(out, e->score);
-    if (r->type == ITEM_HASH || r->type == ITEM_LIST) dump_put_string(out, e->value);
+    if (type_has_flag(r->type, TYPE_HAS_NAMES)) dump_put_string(out, e->name);
+    if (type_has_flag(r->type, TYPE_HAS_SCORES)) dump_put_score(out, e->score);
+    if (type_has_flag(r->type, TYPE_HAS_VALUES)) dump_put_string(out, e->value);
     s->items.n++;
     s->elements++;
     s->bytes = out->len;

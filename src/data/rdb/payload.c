@@ -5,6 +5,7 @@
 #include "data/collection/bulk.h"
 #include "data/collection/field_ttl.h"
 #include "data/rdb/decoder.h"
+#include "data/type.h"
 
 struct payload_builder {
     struct decoded_payload *result;
@@ -95,11 +96,11 @@ static bool on_collection_element(struct rdb_decoder *r, const struct rdb_elemen
         return true;
     }
     b->key.len = 0;
-    if (r->type == ITEM_LIST)
+    if (!type_has_flag(r->type, TYPE_HAS_NAMES))
         tree_key_append_list_position(&b->key, LIST_POSITION_INITIAL + b->result->n_elements);
     else
         tree_key_append_field(&b->key, e->name);
-    if (r->type == ITEM_ZSET) {
+    if (type_has_flag(r->type, TYPE_HAS_SCORES)) {
         score_encode(number, e->score);
         return append_decoded_element(r, (struct bytes){number, sizeof number});
     }

@@ -7,29 +7,10 @@
 #include "data/collection/list.h"
 #include "data/multi/crdt_collection.h"
 #include "data/rdb/dump.h"
-#include "data/rdb/stream_dump.h"
-#include "data/stream/stream.h"
+#include "data/type.h"
 
-static void load_large_entry(void *ctx, const struct tree_element *element, struct buf *out)
-{
-    elements_read_value(ctx, element, out);
-}
-
-/* dump_stream_payload() and dump_elements_payload() append a collection's DUMP payload to `out`.
- * They return false if they stopped early because the payload exceeded `max_bytes` bytes. */
-static bool dump_stream_payload(struct elements *e, uint64_t max_bytes, struct buf *out,
-                                enum rdb_kind *footer_kind)
-{
-    struct stream_dump d;
-
-    stream_dump_open(&d, &e->c, load_large_entry, e);
-    stream_dump_next_part(&d, max_bytes, UINT32_MAX, out);
-    stream_dump_close(&d);
-    *footer_kind = d.footer_kind;
-    return d.n_dumped == elements_count(e);
-}
-
-static bool dump_elements_payload(struct elements *e, uint64_t max_bytes, struct buf *out)
+bool dump_elements_payload(struct elements *e, uint64_t max_bytes, struct buf *out,
+                           enum rdb_kind *footer_kind)
 {
     uint64_t left = elements_count(e);
     struct tree_element element;
@@ -41,9 +22,10 @@ static bool dump_elements_payload(struct elements *e, uint64_t max_bytes, struct
             check(ordered_walk_next(&w, &element));
         } while (elements_is_expired(e, element.key));
         dump_put_element(out, &e->c, e->type, &element);
-        if (e->type == ITEM_HASH || e->type == ITEM_LIST) elements_read_value(e, &element, out);
+        if (type_has_flag(e->type, TYPE_HAS_VALUES)) elements_read_value(e, &element, out);
     }
     ordered_walk_end(&w);
+    *footer_kind = out->at[0];
     return left == 0;
 }
 
@@ -58,10 +40,7 @@ static bool dump_collection_payload(const struct command_call *call, enum item_t
     struct elements e;
 
     if (!elements_open(&e, call, call->args[1], type)) return false;
-    const bool is_complete = type == ITEM_STREAM
-                                 ? dump_stream_payload(&e, max_bytes, out, footer_kind)
-                                 : dump_elements_payload(&e, max_bytes, out);
-    if (type != ITEM_STREAM) *footer_kind = out->at[0];
+    const bool is_complete = data_type_of(type)->tree.dump(&e, max_bytes, out, footer_kind);
     elements_close(&e);
     if (!is_complete)
         eval_reply_error(call, max_bytes == free_bytes ? ERROR_REPLY_MEMORY : ERROR_REPLY_LONG);
@@ -182,18 +161,16 @@ static enum error_code store_restored_value(const struct command_call *call,
     return error;
 }
 
-static bool has_restored_element(struct elements *e, uint64_t rank, struct bytes field,
-                                 struct bytes value)
+bool restore_has_element(struct elements *e, uint64_t rank, struct bytes field, struct bytes value)
 {
     struct tree_element element;
     struct tree_iter w;
     double score;
     bool found;
 
-    if (e->type == ITEM_STREAM) return stream_has_element(e, field, value);
-    if (e->type == ITEM_ZSET)
+    if (type_has_flag(e->type, TYPE_HAS_SCORES))
         return collection_find_score(&e->c, field, &score) && score == score_decode(value.at);
-    if (e->type == ITEM_LIST) {
+    if (!type_has_flag(e->type, TYPE_HAS_NAMES)) {
         if (rank >= elements_count(e)) return false;
         tree_seek_rank(&w, &e->c.tree, rank);
         found = tree_next(&w, &element);
@@ -239,7 +216,7 @@ static void restore_part(const struct command_call *call, const struct decoded_p
     const bool is_next = at > 0 && is_next_part(&e, part, at);
     while (same && get_blob(&in, &field) && get_blob(&in, &value)) {
         if (!is_next)
-            same = has_restored_element(&e, at++, field, value);
+            same = data_type_of(e.type)->tree.has_element(&e, at++, field, value);
         else if (e.type == ITEM_LIST)
             list_push(&e, false, value);
         else
@@ -273,7 +250,8 @@ static enum error_code decode_restore_payload(const struct command_call *call,
     const enum error_code store_error = eval_check_collection_allowed(call, u->type,
                                                                       u->n_elements / 2);
     if (store_error != ERROR_NONE) return store_error;
-    if (call->is_multi_master && u->type > ITEM_LIST) return ERROR_MANY_STREAM;
+    const enum error_code mode_error = data_type_of(u->type)->leaderless_error;
+    if (call->is_multi_master && mode_error != ERROR_NONE) return mode_error;
     if (call->is_multi_master && u->has_field_ttls) return ERROR_MANY_FIELD_TTL;
     if (call->is_multi_master && !fits_crdt_collection(u)) return ERROR_MANY_VALUE;
     return ERROR_NONE;

@@ -53,14 +53,6 @@ void stream_put_head(struct stream *s);
  * replies with the number removed. `scope` selects what to remove: the stream's entries,
  * or a consumer group's pending entries. */
 void stream_remove_id_args(struct stream *s, struct stream_key scope, uint32_t at);
-/* Returns whether the stream already has the entry, group, consumer or pending entry that
- * `field` and `value` encode, in the format of a PUT effect. RESTORE uses this to
- * recognize a part of a stream that is sent twice. */
-bool stream_has_element(struct elements *e, struct bytes field, struct bytes value);
-struct result_set;
-/* Adds the stream at `key`, with its consumer groups, to `g` in the form that
- * bulk_store() takes. Returns false after replying with an error. */
-bool stream_copy_to_result(struct result_set *g, struct bytes key);
 
 /* ---- Blocking reads ---- */
 /* Implements blocking_parse() for XREAD and XREADGROUP. */

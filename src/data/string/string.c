@@ -6,7 +6,9 @@
 #include "base/check.h"
 #include "base/text.h"
 #include "data/number.h"
+#include "data/string/chunks.h"
 #include "data/string/edit.h"
+#include "data/type.h"
 
 /* ---- Options of SET and GETEX ---- */
 
@@ -501,3 +503,50 @@ void eval_incrbyfloat(const struct command_call *call)
     reply_bulk(call->reply, sum);
     call->view->emit(call->view->ctx, &e);
 }
+
+/* ---- The data type ---- */
+
+const struct data_type string_type = {
+    "string",                            /* name */
+    "raw",                               /* encoding */
+    "STRLEN",                            /* length_command */
+    TYPE_HAS_VALUES | TYPE_MAY_BE_EMPTY, /* flags */
+    KIND_STRING,                         /* dump_kind */
+    ERROR_NONE,                          /* leaderless_error */
+    {0},                                 /* tree */
+};
+
+static bool accepts_chunk_effect(const struct collection *c, const struct effect *e)
+{
+    (void)c;
+    return e->kind == EFFECT_PUT;
+}
+
+static void apply_chunk_effect(struct collection *c, const struct effect *e)
+{
+    if (e->kind == EFFECT_PUT)
+        chunks_write(&c->tree, chunks_key_offset(e->field), e->value);
+    else
+        collection_apply_plain(c, e);
+}
+
+/* DUMP and RESTORE treat a chunked string as a plain string. */
+const struct data_type chunked_string_type = {
+    "string",        /* name */
+    "raw",           /* encoding */
+    "STRLEN",        /* length_command */
+    TYPE_HAS_VALUES, /* flags */
+    KIND_STRING,     /* dump_kind */
+    ERROR_NONE,      /* leaderless_error */
+    {
+        0,                      /* range_part */
+        collection_is_valid,    /* is_valid_record */
+        chunks_is_valid_effect, /* is_valid_effect */
+        accepts_chunk_effect,   /* accepts_effect */
+        apply_chunk_effect,     /* apply */
+        bulk_gather_elements,   /* copy */
+        NULL,                   /* dump */
+        NULL,                   /* decode */
+        NULL,                   /* has_element */
+    },
+};

@@ -1,0 +1,81 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Defines struct data_type, the properties and operations of a data type. Code that handles keys of
+ * any type uses this table instead of listing the types.
+ *
+ * Each type defines its table at the end of its own file, such as collection/hash.c, and type.c
+ * lists the tables. Write a table without designators, so that the compiler reports a missing
+ * entry (-Wmissing-field-initializers). */
+#pragma once
+
+#include "data/rdb/dump.h"
+
+struct elements;
+struct rdb_decoder;
+struct result_set;
+
+enum type_flag {
+    TYPE_HAS_NAMES = 1,    /* Elements are identified by a field name or member. */
+    TYPE_HAS_VALUES = 2,   /* The key or its elements have values other than scores. */
+    TYPE_HAS_SCORES = 4,   /* Each element has a score. */
+    TYPE_MAY_BE_EMPTY = 8, /* The key can exist without elements. */
+    /* Batch effects (collection/batch.h) may remove elements directly from the tree. */
+    TYPE_REMOVES_BATCHES = 16,
+    TYPE_HAS_LISTPACK = 32, /* OBJECT ENCODING reports a compact encoding for a small value. */
+    /* The tree has a layout of its own. A batch effect may mix tree parts, every element goes
+     * through tree_type.apply, and the type's commands check the sizes of their arguments. */
+    TYPE_HAS_OWN_LAYOUT = 64,
+};
+
+/* The operations of a type that is stored as a tree (collection/collection.h). */
+struct tree_type {
+    /* The part of the tree in which a mirror may remove a range, or 0. */
+    uint8_t range_part;
+    /* Returns whether a record from another server is safe to open. */
+    bool (*is_valid_record)(struct bytes value);
+    /* Returns whether an effect on one element is well-formed. */
+    bool (*is_valid_effect)(const struct effect *e);
+    /* Returns whether a well-formed PUT or REMOVE from a mirror's source may be applied to `c`. */
+    bool (*accepts_effect)(const struct collection *c, const struct effect *e);
+    /* Applies a PUT, REMOVE or REMOVE_RANGE that is not a batch effect. */
+    void (*apply)(struct collection *c, const struct effect *e);
+    /* Adds the elements of `key` to `g` in the form that bulk_store() takes, for COPY and RENAME.
+     * Returns false after replying with an error. */
+    bool (*copy)(struct result_set *g, struct bytes key, enum item_type type);
+    /* Appends the DUMP payload without its footer, and sets the argument for dump_put_footer().
+     * Returns false if the payload is incomplete because it exceeded `max_bytes`. */
+    bool (*dump)(struct elements *e, uint64_t max_bytes, struct buf *out,
+                 enum rdb_kind *footer_kind);
+    /* Decodes an RDB value for RESTORE or an import, and passes its elements to the sink. */
+    bool (*decode)(struct rdb_decoder *r, enum rdb_kind kind);
+    /* Returns whether `e` has the element with this rank, tree key and value. RESTORE uses this
+     * to recognize a part that is sent twice. */
+    bool (*has_element)(struct elements *e, uint64_t rank, struct bytes field, struct bytes value);
+};
+
+struct data_type {
+    const char *name;           /* The name in TYPE, SCAN and the change feed. */
+    const char *encoding;       /* The reply to OBJECT ENCODING for a large value. */
+    const char *length_command; /* The command that returns the length of a key. */
+    uint8_t flags;              /* A set of enum type_flag. */
+    enum rdb_kind dump_kind;    /* The RDB type of the plain encoding. */
+    /* The reason why MODE multi and MODE paxos refuse the type, or ERROR_NONE. */
+    enum error_code leaderless_error;
+    struct tree_type tree; /* All zero unless item_is_tree_type(). */
+};
+
+/* Returns the table of a type. For an item that is not a user's value, such as a tombstone, the
+ * table has only the name "none". */
+const struct data_type *data_type_of(enum item_type type);
+
+static inline bool type_has_flag(enum item_type type, enum type_flag flag)
+{
+    return (data_type_of(type)->flags & flag) != 0;
+}
+
+/* The following functions implement `copy`, `dump`, `decode` and `has_element` for each type whose elements
+ * enum type_flag fully describes. */
+bool bulk_gather_elements(struct result_set *g, struct bytes key, enum item_type type);
+bool dump_elements_payload(struct elements *e, uint64_t max_bytes, struct buf *out,
+                           enum rdb_kind *footer_kind);
+bool rdb_decode_elements(struct rdb_decoder *r, enum rdb_kind kind);
+bool restore_has_element(struct elements *e, uint64_t rank, struct bytes field, struct bytes value);

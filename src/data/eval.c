@@ -109,11 +109,6 @@ uint32_t command_delete_if_expired(const struct view *view, struct bytes key, st
     return (uint32_t)(before - count_fields_with_ttl(&item));
 }
 
-const char *eval_type_name(enum item_type type)
-{
-    return data_type_of(type)->name;
-}
-
 enum error_code eval_check_paxos_collection(enum item_type type, uint64_t n)
 {
     const enum error_code error = data_type_of(type)->leaderless_error;

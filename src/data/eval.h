@@ -24,8 +24,6 @@ static inline bool view_run_guarded(const struct view *view, void (*run)(const v
  * also deleted if the call may write. For an absent key, *out has the type ITEM_NONE and
  * no expiry time. */
 bool eval_lookup_key(const struct command_call *call, struct bytes key, struct item *out);
-/* Returns the name that the TYPE command reports for this type. */
-const char *eval_type_name(enum item_type type);
 /* Returns true if the item is a string or absent. Otherwise replies with WRONGTYPE. */
 bool eval_require_string(const struct command_call *call, const struct item *item);
 

@@ -5,6 +5,7 @@
  * always has work. If a key exists or a write must be repeated, the pipeline is emptied, and the
  * keys of each batch go through the steps of `enum load_step` together. */
 #include "cli/load/attempt.h"
+#include "data/type.h"
 
 enum {
     /* The batches are large, so that many writes share each sync of the server's log. */
@@ -61,18 +62,6 @@ static struct bytes batch_item_value(const struct batch_item *item)
 
 /* ---- the commands of each step ---- */
 
-static const char *size_command_for_type(enum item_type type)
-{
-    static const char *const names[] = {[ITEM_HASH] = "HLEN",
-                                        [ITEM_SET] = "SCARD",
-                                        [ITEM_ZSET] = "ZCARD",
-                                        [ITEM_LIST] = "LLEN",
-                                        [ITEM_STREAM] = "XLEN"};
-
-    check(type >= ITEM_HASH && type <= ITEM_STREAM);
-    return names[type];
-}
-
 static void encode_step_commands(const struct key_loader *l, struct reply *out,
                                  const struct batch_item *item)
 {
@@ -89,7 +78,7 @@ static void encode_step_commands(const struct key_loader *l, struct reply *out,
         if (item->step == STEP_COMPARE && key->type == ITEM_STRING)
             load_encode_getrange(out, key->name, 0, item->value_len + 1);
         else if (item->step == STEP_COMPARE)
-            load_encode_key_command(out, size_command_for_type(key->type), key->name);
+            load_encode_key_command(out, data_type_of(key->type)->length_command, key->name);
         load_encode_key_command(out, "PEXPIRETIME", key->name);
     }
 }

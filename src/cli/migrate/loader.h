@@ -34,7 +34,7 @@ enum { IMPORT_DATABASES_MAX = N_TARGET_DATABASES + CLI_ARGS_MAX };
 /* The keys in one database of the file that have not expired. */
 struct database_key_counts {
     uint64_t source_database;
-    uint64_t keys[ITEM_STREAM + 1]; /* Indexed by enum item_type. */
+    uint64_t keys[ITEM_TYPE_END]; /* Indexed by enum item_type. */
 };
 
 struct import_result {

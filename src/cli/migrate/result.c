@@ -4,11 +4,12 @@
 
 #include "cli/migrate/loader.h"
 #include "cli/text_table.h"
-#include "data/eval.h"
+#include "data/type.h"
 
 static const enum item_type types[] = {ITEM_STRING, ITEM_HASH, ITEM_LIST,
                                        ITEM_SET,    ITEM_ZSET, ITEM_STREAM};
 enum { N_TYPES = sizeof types / sizeof *types };
+static_assert(N_TYPES == ITEM_TYPE_END - 3, "list all but none, tombstone and chunked string");
 
 static void print_result_json(const struct import_options *options, const struct import_result *r)
 {
@@ -21,7 +22,7 @@ static void print_result_json(const struct import_options *options, const struct
         printf("%s{\"database\":%llu", i > 0 ? "," : "",
                (unsigned long long)r->databases[i].source_database);
         for (size_t k = 0; k < N_TYPES; k++)
-            printf(",\"%s\":%llu", eval_type_name(types[k]),
+            printf(",\"%s\":%llu", data_type_of(types[k])->name,
                    (unsigned long long)r->databases[i].keys[types[k]]);
         putchar('}');
     }

@@ -18,6 +18,7 @@
  * later removes the older elements that the DEL had not seen (site_tombstones.c). */
 #include "base/mutation.h"
 #include "data/eval.h"
+#include "data/type.h"
 #include "shard/multi/site.h"
 
 /* ---- one write ---- */
@@ -91,7 +92,7 @@ void site_check_type_conflict(struct shard *s, struct store_crdt_collection *sb)
         const struct value_version v = {
             .dot = {r->n > 0 ? r->at[0].dot.writer : 0, type},
             .time = has ? crdt_collection_visible_tree(b, type)->created_us : -1,
-            .value = bytes_of_str(eval_type_name(type))};
+            .value = bytes_of_str(data_type_of(type)->name)};
         reg_apply_write(&types, &v, NULL, 0);
     }
     if (types.n > 1)

@@ -6,6 +6,7 @@
 #include "base/hash.h"
 #include "base/mutation.h"
 #include "data/collection/field_ttl.h"
+#include "data/type.h"
 #include "meta/meta.h"
 #include "shard/corruption.h"
 #include "shard/rtt.h"
@@ -333,7 +334,8 @@ enum error_code shard_check_can_block(struct shard *s, const struct shard_reques
     const struct request_slot keys = hash_slot_of_request(q);
 
     if (!acceptor_supports_collections(s)) return ERROR_TYPES_VERSION;
-    if (type == ITEM_STREAM) return ERROR_MANY_STREAM;
+    const enum error_code error = data_type_of(type)->leaderless_error;
+    if (error != ERROR_NONE) return error;
     s->acceptor->slot = keys.slot;
     return keys.is_cross_slot ? ERROR_BUCKETS : ERROR_NONE;
 }

@@ -3,7 +3,7 @@
 #include "shard/reshard/batch.h"
 
 #include "base/check.h"
-#include "data/collection/hash_order.h"
+#include "data/type.h"
 #include "shard/reshard/reshard.h"
 #include "shard/txn/record_codec.h"
 
@@ -134,7 +134,7 @@ static bool is_valid_import(const struct effect *e)
 {
     if (e->type == ITEM_EXTERNAL_VALUE) return true;
     if (e->type == ITEM_PAGE) return page_is_valid(e->value);
-    return collection_is_valid(e->value) && (e->type != ITEM_HASH || hash_order_is_valid(e->value));
+    return data_type_of(e->type)->tree.is_valid_record(e->value);
 }
 
 static bool is_valid_key_effect(const struct effect *e)

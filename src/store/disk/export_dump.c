@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "data/backup_format.h"
 #include "data/collection/hash_order.h"
+#include "data/type.h"
 
 /* A backup splits a large collection into several DUMP payloads (parts). select_part_elements()
  * measures a part by visiting elements in B+tree order, but a small hash is written in
@@ -142,7 +143,7 @@ static void encode_next(struct dump_encoder *d)
     } else if (d->n_left > 0) {
         check(ordered_walk_next(&d->iter, &element));
         dump_put_element(&d->output, &d->c, d->type, &element);
-        if (d->type == ITEM_HASH || d->type == ITEM_LIST) {
+        if (type_has_flag(d->type, TYPE_HAS_VALUES)) {
             d->pending = element.value;
             d->pending_page = element.external_page;
             d->pending_offset = 0;

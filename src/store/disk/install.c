@@ -4,7 +4,7 @@
  * fails the install, not the process. store/store_state.h describes the stream. */
 #include "base/check.h"
 #include "base/hash.h"
-#include "data/collection/hash_order.h"
+#include "data/type.h"
 #include "store/store_state.h"
 
 enum { BATCH_BYTES = 1 << 20 };
@@ -95,8 +95,8 @@ static bool is_valid_at_position(uint64_t position, struct bytes key, const stru
 {
     switch (key_position_kind((struct key_position){position})) {
     case POSITION_KEY:
-        if (item_is_tree_type(r->type) && !collection_is_valid(r->value)) return false;
-        if (r->type == ITEM_HASH && !hash_order_is_valid(r->value)) return false;
+        if (item_is_tree_type(r->type) && !data_type_of(r->type)->tree.is_valid_record(r->value))
+            return false;
         return r->type < ITEM_PAGE && position == key_position_of(key).v;
     case POSITION_SYSTEM: break;
     case POSITION_PAGE:

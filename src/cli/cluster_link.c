@@ -5,45 +5,11 @@
 
 #include <stdio.h>
 #include <string.h>
-#include <time.h>
 
 #include "base/hash.h"
 #include "base/hex.h"
 #include "base/text.h"
 #include "meta/option/option.h"
-
-void sleep_ms(unsigned ms)
-{
-    struct timespec left = {.tv_sec = ms / 1000, .tv_nsec = (long)(ms % 1000) * 1000000};
-
-    nanosleep(&left, NULL);
-}
-
-uint64_t clock_ms(void)
-{
-    struct timespec t;
-
-    clock_gettime(CLOCK_MONOTONIC, &t);
-    return (uint64_t)t.tv_sec * 1000 + (uint64_t)t.tv_nsec / 1000000;
-}
-
-bool has_error_code(const struct resp_value *reply, const char *code)
-{
-    const size_t len = strlen(code);
-
-    return reply->kind == VALUE_ERROR && reply->text.len > len &&
-           memcmp(reply->text.at, code, len) == 0 && reply->text.at[len] == ' ';
-}
-
-bool is_transient_error(const struct resp_value *reply)
-{
-    static const char *const codes[] = {"NOLEADER", "NOQUORUM", "UNCERTAIN",  "STALE",
-                                        "LOADING",  "TRYAGAIN", "CLUSTERDOWN"};
-
-    for (size_t i = 0; i < sizeof codes / sizeof codes[0]; i++)
-        if (has_error_code(reply, codes[i])) return true;
-    return false;
-}
 
 /* ---- connecting ---- */
 
@@ -403,11 +369,9 @@ bool link_fetch_layout(struct cluster_link *l, struct mem *mem, struct manifest 
 {
     /* KEYSPACE DROP may wait 10 seconds for an unreachable shard. */
     enum { RETRY_MS = 20000, PAUSE_MS = 100 };
-    const uint64_t began_ms = clock_ms();
+    const struct retry retry = retry_begin(RETRY_MS, PAUSE_MS);
 
-    while (!try_fetch_layout(l, mem, out)) {
-        if (!l->is_layout_changing || clock_ms() - began_ms >= RETRY_MS) return false;
-        sleep_ms(PAUSE_MS);
-    }
+    while (!try_fetch_layout(l, mem, out))
+        if (!l->is_layout_changing || !retry_wait(&retry)) return false;
     return true;
 }

@@ -10,6 +10,7 @@
 
 #include "cli/backup/manifest.h"
 #include "cli/cli.h"
+#include "cli/retry.h"
 
 /* A long timeout for backup and restore: a server may be transferring a 512 MB value or
  * writing a checkpoint. */
@@ -73,14 +74,3 @@ MUST_USE bool policy_from_keyspace_info(const struct resp_value *info, struct bu
  * is true for a leader, and for any replica of a MODE multi or MODE paxos shard. If a
  * shard has several such rows, callers use the highest count. */
 bool shard_row_is_authoritative(const struct resp_value *row);
-
-/* Returns whether `reply` is a temporary error, such as NOLEADER. This includes
- * UNCERTAIN, where the command may have been applied, so retry only idempotent
- * commands. */
-bool is_transient_error(const struct resp_value *reply);
-/* Returns whether `reply` is an error that starts with `code` and a space. */
-bool has_error_code(const struct resp_value *reply, const char *code);
-/* Sleeps for `ms` milliseconds, or until a signal arrives. */
-void sleep_ms(unsigned ms);
-/* Returns this machine's monotonic time in milliseconds. */
-uint64_t clock_ms(void);

@@ -17,6 +17,7 @@ cli_sources = files(
     'probe.c',
     'progress.c',
     'recover.c',
+    'retry.c',
     'store.c',
     'safe_stop.c',
     'server_command.c',

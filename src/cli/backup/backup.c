@@ -317,8 +317,7 @@ static enum step_result begin_shard_download(struct backup_run *r, struct manife
         const struct resp_value *reply = link_call(r->download_link, 3, args);
         if (reply == NULL) return STEP_RETRY;
         if (reply->kind != VALUE_ERROR) return parse_begin_reply(r, reply, s);
-        if (is_transient_error(reply) || has_error_code(reply, "FULL") ||
-            has_error_code(reply, "ERR no such shard;"))
+        if (is_transient_or_full_error(reply) || has_error_code(reply, "ERR no such shard;"))
             return fail_temporarily(r, reply);
         if (has_error_code(reply, "NOAUTH"))
             return fail_permanently(r, "a shard's leader requires a password (NOAUTH); pass the "
@@ -501,7 +500,7 @@ static bool download_shard_set_with_retries(struct backup_run *r, const struct s
 {
     const struct progress_line before = r->progress;
     const struct manifest_shard *first = set->shards[0];
-    uint64_t start_ms = clock_ms();
+    struct retry retry = retry_begin(RETRY_TIMEOUT_MS, RETRY_PAUSE_MS);
 
     for (;;) {
         const enum step_result step = try_download_shard_set(r, set);
@@ -517,13 +516,11 @@ static bool download_shard_set_with_retries(struct backup_run *r, const struct s
             else
                 fprintf(stderr, "sennit: restarting the backup of all %u shards: %s\n", set->n,
                         r->link.error);
-            start_ms = clock_ms();
+            retry = retry_begin(RETRY_TIMEOUT_MS, RETRY_PAUSE_MS);
         }
         r->progress.keys = before.keys;
         r->progress.bytes = before.bytes;
-        if (clock_ms() - start_ms >= RETRY_TIMEOUT_MS || strstr(r->link.error, "NOPERM ") != NULL)
-            break;
-        sleep_ms(RETRY_PAUSE_MS);
+        if (strstr(r->link.error, "NOPERM ") != NULL || !retry_wait(&retry)) break;
         /* Retry through the next server, which may have newer information about the
          * leader. */
         if (r->link.is_open) r->link.current = (r->link.current + 1) % r->link.n_servers;

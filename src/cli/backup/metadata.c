@@ -41,24 +41,21 @@ static const struct resp_value *call_once(struct cluster_link *l, struct mem *me
     return reply;
 }
 
-static bool wait_if_retryable(const struct resp_value *reply, uint64_t start_ms)
+static bool wait_if_retryable(const struct resp_value *reply, const struct retry *retry)
 {
-    if ((reply != NULL && !is_transient_error(reply)) || clock_ms() - start_ms > RETRY_TIMEOUT_MS)
-        return false;
-    sleep_ms(RETRY_PAUSE_MS);
-    return true;
+    return (reply == NULL || is_transient_error(reply)) && retry_wait(retry);
 }
 
 /* Like call_once(), but retries after temporary errors. The command must be idempotent. */
 static const struct resp_value *call_with_retries(struct cluster_link *l, struct mem *mem,
                                                   const struct bytes *words, uint32_t n)
 {
-    const uint64_t start_ms = clock_ms();
+    const struct retry retry = retry_begin(RETRY_TIMEOUT_MS, RETRY_PAUSE_MS);
     const struct resp_value *reply;
 
     do {
         reply = call_once(l, mem, words, n);
-    } while (wait_if_retryable(reply, start_ms));
+    } while (wait_if_retryable(reply, &retry));
     return reply;
 }
 
@@ -79,7 +76,7 @@ bool metadata_restore_functions(struct cluster_link *l, const struct buf *dump, 
 {
     const struct bytes words[] = {BYTES_OF("FUNCTION"), BYTES_OF("RESTORE"), buf_bytes(dump),
                                   bytes_of_str(replace ? "REPLACE" : "APPEND")};
-    const uint64_t start_ms = clock_ms();
+    const struct retry retry = retry_begin(RETRY_TIMEOUT_MS, RETRY_PAUSE_MS);
     const struct resp_value *reply;
 
     do {
@@ -89,7 +86,7 @@ bool metadata_restore_functions(struct cluster_link *l, const struct buf *dump, 
         buf_free(&existing);
         if (!is_dumped || same) return is_dumped;
         reply = call_once(l, dump->mem, words, 4);
-    } while (wait_if_retryable(reply, start_ms));
+    } while (wait_if_retryable(reply, &retry));
     return reply != NULL && reply->kind != VALUE_ERROR;
 }
 

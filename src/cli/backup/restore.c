@@ -251,11 +251,11 @@ static const char *policy_after_restore(const struct restore_run *r,
 static bool check_keyspace_writable(struct restore_run *r, const struct manifest_keyspace_entry *k)
 {
     const char *const args[] = {"KEYSPACE", "HEALTH", k->name};
-    const uint64_t start_ms = clock_ms();
+    const struct retry retry = retry_begin(WRITABLE_TIMEOUT_MS, RETRY_PAUSE_MS);
 
     if (find_keyspace_in_layout(&r->initial_layout, k) == r->initial_layout.n_keyspaces)
         return true;
-    for (;; sleep_ms(RETRY_PAUSE_MS)) {
+    for (;;) {
         const struct resp_value *reply = link_call_checked(&r->link, 3, args);
         if (reply == NULL || reply->kind != VALUE_ARRAY || reply->n == 0)
             /* Older servers do not support KEYSPACE HEALTH, so skip the check as long as
@@ -264,7 +264,7 @@ static bool check_keyspace_writable(struct restore_run *r, const struct manifest
         const struct resp_value *health = value_array_at(reply, 0);
         const struct resp_value *writable = value_map_get(health, "writable");
         if (writable == NULL || writable->integer != 0) return true;
-        if (clock_ms() - start_ms < WRITABLE_TIMEOUT_MS) continue;
+        if (retry_wait(&retry)) continue;
         const struct bytes why = value_text(value_map_get(health, "summary")),
                            advice = value_text(value_map_get(health, "help"));
         print_problem("%.*s; %.*s", (int)why.len, (const char *)why.at, (int)advice.len,
@@ -462,7 +462,7 @@ static bool send_keyspace_command(struct restore_run *r, const char *verb,
 {
     char policy[MANIFEST_POLICY_MAX + 1];
     const char *args[LINK_ARGS_MAX];
-    const uint64_t start_ms = clock_ms();
+    const struct retry retry = retry_begin(RETRY_TIMEOUT_MS, RETRY_PAUSE_MS);
     bool is_outcome_unknown = false;
 
     memcpy(policy, k->policy, strlen(k->policy) + 1);
@@ -479,8 +479,7 @@ static bool send_keyspace_command(struct restore_run *r, const char *verb,
             snprintf(r->link.error, sizeof r->link.error, "%.*s", (int)reply->text.len,
                      (const char *)reply->text.at);
         if (!is_transient && is_outcome_unknown && keyspace_exists(r, k)) return true;
-        if (!is_transient || clock_ms() - start_ms > RETRY_TIMEOUT_MS) break;
-        sleep_ms(RETRY_PAUSE_MS);
+        if (!is_transient || !retry_wait(&retry)) break;
     }
     print_problem("keyspace %s: %s", k->name, r->link.error);
     return false;
@@ -545,7 +544,7 @@ static bool is_key_count_plausible(const struct restore_run *r, const struct man
 
 static bool verify_key_counts(struct restore_run *r)
 {
-    const uint64_t start_ms = clock_ms();
+    const struct retry retry = retry_begin(KEY_COUNT_TIMEOUT_MS, RETRY_PAUSE_MS);
 
     for (;;) {
         struct manifest layout;
@@ -559,9 +558,8 @@ static bool verify_key_counts(struct restore_run *r)
             manifest_free(&layout);
             return true;
         }
-        if (clock_ms() - start_ms < KEY_COUNT_TIMEOUT_MS) {
+        if (retry_wait(&retry)) {
             if (has_layout) manifest_free(&layout);
-            sleep_ms(RETRY_PAUSE_MS);
             continue;
         }
         if (!has_layout) return report_failure(r, r->link.error);

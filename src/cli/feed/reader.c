@@ -251,8 +251,7 @@ static struct feed_event handle_stream_reply(struct feed_reader *r, struct feed_
         if (reply->kind == VALUE_BULK) link_add_servers(&r->link, reply->text);
         return no_event;
     }
-    if (is_transient_error(reply) || has_error_code(reply, "FULL") || has_error_code(reply, "BUSY"))
-        return schedule_stream_retry(r, s, reply->text);
+    if (is_transient_or_full_error(reply)) return schedule_stream_retry(r, s, reply->text);
     if (reply->kind == VALUE_ERROR) return fail_stream(r, s, "", reply->text);
     if (request == FEED_REQUEST_READ) return handle_xread_reply(r, s, reply);
     s->wants_info = false;

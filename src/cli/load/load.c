@@ -38,7 +38,7 @@ void load_count_key(struct key_loader *l, uint64_t *counter, bool may_expire)
 {
     ++*counter;
     l->counts->without_ttl += !may_expire;
-    l->stalled_since_ms = 0;
+    l->retry.deadline_ms = 0;
 }
 
 void load_count_conflict(struct key_loader *l, struct bytes key)
@@ -205,14 +205,13 @@ static bool reconnect_loader(struct key_loader *l)
 
 bool load_wait_before_retry(struct key_loader *l)
 {
-    if (l->stalled_since_ms == 0) l->stalled_since_ms = clock_ms();
+    if (l->retry.deadline_ms == 0) l->retry = retry_begin(LOAD_STALL_TIMEOUT_MS, PAUSE_MS);
     do {
-        if (clock_ms() - l->stalled_since_ms >= LOAD_STALL_TIMEOUT_MS) {
+        if (!retry_wait(&l->retry)) {
             progress_hide(l->progress);
             print_problem("no progress for %d s: %s", LOAD_STALL_TIMEOUT_MS / 1000, l->link->error);
             return false;
         }
-        sleep_ms(PAUSE_MS);
     } while (!l->link->is_open && !reconnect_loader(l));
     return true;
 }

@@ -83,8 +83,8 @@ struct key_loader {
     /* The server's wall clock minus this machine's monotonic clock, used to decide
      * whether a key has expired by the server's time. */
     int64_t clock_offset_ms;
-    /* When the first retry since the last finished key began, or 0 if there was none. */
-    uint64_t stalled_since_ms;
+    /* The retries since the last finished key. The deadline is 0 if there was none. */
+    struct retry retry;
     uint64_t n_conflicts;
     char conflict_keys[LOAD_CONFLICTS_SHOWN][LOAD_KEY_TEXT_MAX]; /* The first of those keys. */
     /* While a collection is loaded in parts, points to the field of `counts` under which the

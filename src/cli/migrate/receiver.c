@@ -130,8 +130,7 @@ static enum step_result on_psync_error(struct psync_receiver *r, struct bytes te
     const struct resp_value reply = {.kind = VALUE_ERROR, .text = text};
 
     source_set_error(&r->source, "PSYNC failed: ", text);
-    r->source.is_denied = !has_error_code(&reply, "NOMASTERLINK") &&
-                          !has_error_code(&reply, "BUSY") && !is_transient_error(&reply);
+    r->source.is_denied = !is_transient_error(&reply);
     return STEP_RETRY;
 }
 

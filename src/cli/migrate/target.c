@@ -133,16 +133,15 @@ static void free_keyspaces(struct import_target *t)
 
 bool import_target_refresh(struct import_target *t)
 {
-    const uint64_t start_ms = clock_ms();
+    const struct retry retry = retry_begin(REFRESH_TIMEOUT_MS, RETRY_PAUSE_MS);
 
     free_keyspaces(t);
     while ((!t->link.is_open && !link_reconnect(&t->link)) ||
            !link_fetch_layout(&t->link, t->mem, &t->layout)) {
-        if (t->link.is_denied || clock_ms() - start_ms >= REFRESH_TIMEOUT_MS) {
+        if (t->link.is_denied || !retry_wait(&retry)) {
             print_problem("%s", t->link.error);
             return false;
         }
-        sleep_ms(RETRY_PAUSE_MS);
     }
     if (!build_keyspace_array(t)) return false;
     for (int i = 0; i < t->options->n_rules; i++)

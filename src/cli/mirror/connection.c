@@ -70,12 +70,6 @@ void mirror_close(struct mirror *m)
     owned_reply_free(&m->target_shards);
 }
 
-bool mirror_is_retryable_error(const struct resp_value *reply)
-{
-    return is_transient_error(reply) || has_error_code(reply, "FULL") ||
-           has_error_code(reply, "OOM") || has_error_code(reply, "BUSY");
-}
-
 bool mirror_reply_is_error(const struct resp_value *reply, enum error_code code)
 {
     return reply->kind == VALUE_ERROR &&
@@ -113,7 +107,7 @@ enum mirror_result mirror_call(struct mirror *m, struct cluster_link *l, struct 
         result = mirror_set_error(m, MIRROR_RETRY, "%s: %s", side, l->error);
     else if (reply->kind == VALUE_ERROR)
         result = mirror_set_error(
-            m, mirror_is_retryable_error(reply) ? MIRROR_RETRY : MIRROR_FAILED, "%s: %s %s: %.*s",
+            m, is_transient_or_full_error(reply) ? MIRROR_RETRY : MIRROR_FAILED, "%s: %s %s: %.*s",
             side, args[0], args[1], (int)reply->text.len, (const char *)reply->text.at);
     if (reply != NULL && out != NULL) resp_client_take_reply(&l->client, out);
     if (result == MIRROR_RETRY) mirror_avoid_server(l);

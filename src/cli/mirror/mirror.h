@@ -63,8 +63,6 @@ enum mirror_result mirror_set_error(struct mirror *m, enum mirror_result result,
                                     ...);
 /* Prints a line about the keyspace to stdout. */
 PRINTF_LIKE(2, 3) void mirror_print_status(const struct mirror *m, const char *format, ...);
-/* Returns whether repeating the command may succeed after this error reply. */
-bool mirror_is_retryable_error(const struct resp_value *reply);
 /* Returns whether `reply` is exactly the error `code`. */
 bool mirror_reply_is_error(const struct resp_value *reply, enum error_code code);
 /* Returns whether the error reply means that the target's options, shards or cursors are not

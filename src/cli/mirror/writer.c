@@ -242,7 +242,7 @@ static enum mirror_result handle_target_reply(struct mirror_writer *w,
         return MIRROR_OK;
     }
     if (mirror_has_target_changed(reply)) return mirror_set_error(w->m, MIRROR_RETRY, "%s", "");
-    if (mirror_is_retryable_error(reply)) return schedule_reconnect(w, reply->text);
+    if (is_transient_or_full_error(reply)) return schedule_reconnect(w, reply->text);
     if (reply->kind == VALUE_ERROR)
         return mirror_set_error(
             w->m, MIRROR_FAILED, "target: %.*s%s", (int)reply->text.len,

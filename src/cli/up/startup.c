@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "cli/cluster_link.h"
+#include "cli/retry.h"
 #include "cli/up/up.h"
 #include "host/os/clock.h"
 
@@ -213,9 +214,8 @@ bool up_create_example_keyspace(const struct local_cluster *up, size_t example_i
         if (!connect_to_server(up, up_first_member(up), &c)) return false;
         const bool replied = resp_client_call(&c, n, args, &reply);
         const bool created = replied && reply->kind != VALUE_ERROR;
-        const bool refused = replied && reply->kind == VALUE_ERROR &&
-                             strncmp((const char *)reply->text.at, "NO", 2) != 0 &&
-                             strncmp((const char *)reply->text.at, "UNCERTAIN", 9) != 0;
+        const bool refused = replied && reply->kind == VALUE_ERROR && !is_transient_error(reply) &&
+                             !has_error_code(reply, "NOKEYSPACE");
         resp_client_close(&c);
         if (created) return true;
         if (refused) break;

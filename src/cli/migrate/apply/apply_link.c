@@ -55,10 +55,8 @@ bool apply_enable_import_mode(struct cluster_link *l)
 
 bool apply_wait_to_retry(struct applier *a)
 {
-    if (a->retry_deadline_ms == 0) a->retry_deadline_ms = clock_ms() + RETRY_TIMEOUT_MS;
-    if (a->target.link.is_denied || clock_ms() > a->retry_deadline_ms) return false;
-    sleep_ms(RETRY_PAUSE_MS);
-    return true;
+    if (a->retry.deadline_ms == 0) a->retry = retry_begin(RETRY_TIMEOUT_MS, RETRY_PAUSE_MS);
+    return !a->target.link.is_denied && retry_wait(&a->retry);
 }
 
 /* ---- requests ---- */
@@ -124,7 +122,7 @@ static const struct resp_value *receive_replies(struct applier *a, enum batch_ou
     }
     if (!l->is_open) *outcome = BATCH_UNKNOWN;
     /* The server may be partitioned from the others, so try the next one. */
-    if (l->is_open && *outcome == BATCH_UNKNOWN && a->retry_deadline_ms != 0) {
+    if (l->is_open && *outcome == BATCH_UNKNOWN && a->retry.deadline_ms != 0) {
         link_close(l);
         l->current = (l->current + 1) % l->n_servers;
     }
@@ -134,7 +132,7 @@ static const struct resp_value *receive_replies(struct applier *a, enum batch_ou
 const struct resp_value *apply_call(struct applier *a, unsigned database, const struct bytes *args,
                                     uint32_t n_args)
 {
-    const uint64_t retry_end_ms = a->retry_deadline_ms;
+    const uint64_t retry_end_ms = a->retry.deadline_ms;
     const struct resp_value *reply;
     enum batch_outcome outcome;
 
@@ -144,7 +142,7 @@ const struct resp_value *apply_call(struct applier *a, unsigned database, const 
         send_request(a);
         reply = receive_replies(a, &outcome);
     } while (outcome == BATCH_UNKNOWN && apply_wait_to_retry(a));
-    a->retry_deadline_ms = retry_end_ms;
+    a->retry.deadline_ms = retry_end_ms;
     return outcome == BATCH_COMMITTED ? reply : NULL;
 }
 
@@ -185,7 +183,7 @@ enum batch_outcome apply_txn_receive(struct applier *a)
     enum batch_outcome outcome;
 
     (void)receive_replies(a, &outcome);
-    if (outcome == BATCH_COMMITTED) a->retry_deadline_ms = 0;
+    if (outcome == BATCH_COMMITTED) a->retry.deadline_ms = 0;
     return outcome;
 }
 

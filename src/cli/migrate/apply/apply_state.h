@@ -62,8 +62,8 @@ struct applier {
     uint32_t batch_max;       /* Halved after a failure, to find the failing command. */
 
     struct buf request;
-    uint32_t n_replies;         /* The number of replies that `request` gets. */
-    uint64_t retry_deadline_ms; /* 0 if the last attempt succeeded. */
+    uint32_t n_replies; /* The number of replies that `request` gets. */
+    struct retry retry; /* The deadline is 0 if the last attempt succeeded. */
     char error[2 * LINK_ERROR_MAX];
     /* The connections on which apply_promote_keyspaces() waits for a reply. */
     struct resp_client promotion_clients[PROMOTIONS_MAX];

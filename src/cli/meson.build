@@ -16,6 +16,7 @@ cli_sources = files(
     'lock_command.c',
     'probe.c',
     'progress.c',
+    'publish_file.c',
     'recover.c',
     'retry.c',
     'store.c',

@@ -52,7 +52,8 @@ foreach name : [
     'cli/migrate/convert/convert_network', 'cli/migrate/convert/convert_read',
     'cli/migrate/convert/convert_settings', 'cli/migrate/convert/convert_state',
     'cli/migrate/convert/convert_users', 'cli/migrate/psync_decoder', 'cli/mirror/cursor',
-    'cli/resp_client', 'host/config/config', 'host/config/config_edit', 'host/config/config_hint',
+    'cli/publish_file', 'cli/resp_client',
+    'host/config/config', 'host/config/config_edit', 'host/config/config_hint',
     'host/config/config_parse', 'host/config/config_problems', 'host/config/redis_directive',
     'host/config/text_file', 'host/members_file', 'host/os/clock', 'host/os/entropy',
 ]

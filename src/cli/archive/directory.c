@@ -13,6 +13,7 @@
 #include <unistd.h>
 
 #include "cli/cli.h"
+#include "cli/publish_file.h"
 
 #define MARKER_FILE_NAME "continuous"
 #define GENERATION_PREFIX "full-"
@@ -108,18 +109,6 @@ bool archive_dir_open(struct archive_dir *d, struct mem *mem, const char *path)
     return ok && archive_dir_n_generations(d) > 0;
 }
 
-static bool open_and_fsync(int dir_fd, const char *name, int flags)
-{
-    const int fd = openat(dir_fd, name, flags | O_CLOEXEC, 0600);
-
-    if (fd < 0) return false;
-    const bool ok = fsync(fd) == 0;
-    const int error = errno;
-    close(fd);
-    errno = error;
-    return ok;
-}
-
 static bool ensure_marker_file(struct archive_dir *d, bool is_empty)
 {
     if (archive_dir_exists(d->path)) return true;
@@ -128,9 +117,12 @@ static bool ensure_marker_file(struct archive_dir *d, bool is_empty)
                       d->path);
         return false;
     }
-    return (open_and_fsync(d->fd, MARKER_FILE_NAME, O_WRONLY | O_CREAT) && fsync(d->fd) == 0 &&
-            open_and_fsync(d->fd, "..", O_RDONLY)) ||
-           report_io_error("write to", d->path);
+    const int fd = openat(d->fd, MARKER_FILE_NAME, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+    const bool ok = (fd >= 0 && fsync(fd) == 0 && fsync(d->fd) == 0 &&
+                     sync_directory_at((struct path_at){d->fd, ".."})) ||
+                    report_io_error("write to", d->path);
+    if (fd >= 0) close(fd);
+    return ok;
 }
 
 bool archive_dir_open_for_writing(struct archive_dir *d, struct mem *mem, const char *path)
@@ -177,9 +169,13 @@ static bool rename_generation(struct archive_dir *d, uint32_t number, bool to_pa
 
     archive_dir_generation_path(d, number, !to_partial, from);
     archive_dir_generation_path(d, number, to_partial, to);
-    return (open_and_fsync(AT_FDCWD, from, O_RDONLY) && rename(from, to) == 0 &&
-            fsync(d->fd) == 0) ||
-           report_io_error("rename", from);
+    const int fd = open(from, O_RDONLY | O_CLOEXEC);
+    const bool ok = (fd >= 0 && publish_file(fd, (struct path_at){AT_FDCWD, from},
+                                             (struct path_at){AT_FDCWD, to},
+                                             PUBLISH_REPLACE) == PUBLISH_DONE) ||
+                    report_io_error("rename", from);
+    if (fd >= 0) close(fd);
+    return ok;
 }
 
 bool archive_dir_publish_generation(struct archive_dir *d, uint32_t number)

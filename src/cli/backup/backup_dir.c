@@ -11,6 +11,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "cli/publish_file.h"
+
 enum { FILE_NAME_MAX = 32, READ_BYTES = 1 << 20 };
 
 static bool set_io_error(struct backup_dir *d, const char *what, const char *file, int error)
@@ -157,14 +159,7 @@ int shard_file_create(struct backup_dir *d, uint32_t shard)
 
 bool shard_file_write(struct backup_dir *d, int fd, struct bytes bytes)
 {
-    while (bytes.len > 0) {
-        const ssize_t n = write(fd, bytes.at, bytes.len);
-        if (n < 0 && errno == EINTR) continue;
-        if (n < 0) return set_io_error(d, "write to", "", errno);
-        bytes.at += n;
-        bytes.len -= (size_t)n;
-    }
-    return true;
+    return write_fully(fd, bytes) || set_io_error(d, "write to", "", errno);
 }
 
 bool shard_file_sync_and_close(struct backup_dir *d, int fd)
@@ -185,6 +180,19 @@ static bool sync_parent_directory(struct backup_dir *d)
     return synced;
 }
 
+/* Gives the manifest its final name. The entries of the shard files become durable first. */
+static bool publish_manifest(struct backup_dir *d, int fd)
+{
+    if (fsync(d->fd) != 0) return set_io_error(d, "sync", "", errno);
+    const enum publish_result result = publish_file(fd, (struct path_at){d->fd, "manifest.partial"},
+                                                    (struct path_at){d->fd, "manifest"},
+                                                    PUBLISH_REPLACE);
+    if (result == PUBLISH_FILE_SYNC_FAILED) return set_io_error(d, "sync a file in", "", errno);
+    if (result == PUBLISH_RENAME_FAILED)
+        return set_io_error(d, "rename", "manifest.partial", errno);
+    return result == PUBLISH_DONE || set_io_error(d, "sync", "", errno);
+}
+
 bool backup_dir_write_manifest(struct backup_dir *d, const struct manifest *m)
 {
     const int fd = openat(d->fd, "manifest.partial", O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC,
@@ -193,14 +201,10 @@ bool backup_dir_write_manifest(struct backup_dir *d, const struct manifest *m)
 
     struct buf text = buf_new(d->mem);
     manifest_encode(m, &text);
-    const bool is_written = shard_file_write(d, fd, buf_bytes(&text));
+    const bool ok = shard_file_write(d, fd, buf_bytes(&text)) && publish_manifest(d, fd);
     buf_free(&text);
-    if (!shard_file_sync_and_close(d, fd) || !is_written) return false;
-    if (fsync(d->fd) != 0) return set_io_error(d, "sync", "", errno);
-    if (renameat(d->fd, "manifest.partial", d->fd, "manifest") != 0)
-        return set_io_error(d, "rename", "manifest.partial", errno);
-    if (fsync(d->fd) != 0) return set_io_error(d, "sync", "", errno);
-    return sync_parent_directory(d);
+    if (close(fd) != 0) return set_io_error(d, "close a file in", "", errno);
+    return ok && sync_parent_directory(d);
 }
 
 void shard_files_remove(struct backup_dir *d, const struct manifest *m)

@@ -4,7 +4,6 @@
 
 #include <errno.h>
 #include <fcntl.h>
-#include <libgen.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/file.h>
@@ -14,6 +13,7 @@
 #include "base/buf.h"
 #include "base/hash.h"
 #include "cli/feed/parse.h"
+#include "cli/publish_file.h"
 #include "host/os/memory.h"
 
 #define MAGIC "sennit-feed-cursor"
@@ -195,29 +195,6 @@ static void format_cursor_file(const struct feed_reader *r, struct buf *out)
     buf_put(out, end, CHECKSUM_LINE_BYTES);
 }
 
-static bool write_all_and_sync(int fd, struct bytes text)
-{
-    while (text.len > 0) {
-        const ssize_t n = write(fd, text.at, text.len);
-        if (n < 0 && errno != EINTR) return false;
-        if (n > 0) text = (struct bytes){text.at + n, text.len - (size_t)n};
-    }
-    return fsync(fd) == 0;
-}
-
-/* Makes a new file durable. A replaced file needs no such sync, because the older cursor
- * only repeats lines. */
-static bool sync_directory(const struct cursor_file *f)
-{
-    char path[PATH_MAX];
-
-    memcpy(path, f->path, sizeof path);
-    const int fd = open(dirname(path), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    const bool ok = (fd >= 0 && fsync(fd) == 0) || report_file_error(f, "sync", errno);
-    if (fd >= 0) close(fd);
-    return ok;
-}
-
 bool cursor_file_save(struct cursor_file *f, const struct feed_reader *r)
 {
     struct mem mem = memory_malloc_allocator();
@@ -232,15 +209,23 @@ bool cursor_file_save(struct cursor_file *f, const struct feed_reader *r)
     flock(fd, LOCK_EX | LOCK_NB);
     if (!is_new && fstat(f->fd, &old) == 0) fchmod(fd, old.st_mode & 0777);
     format_cursor_file(r, &text);
-    const bool ok = (write_all_and_sync(fd, buf_bytes(&text)) && rename(temporary, f->path) == 0) ||
-                    report_file_error(f, "write", errno);
+    /* A replacement needs no directory sync, because the older cursor only repeats lines. */
+    const enum publish_result result = write_fully(fd, buf_bytes(&text))
+                                           ? publish_file(fd, (struct path_at){AT_FDCWD, temporary},
+                                                          (struct path_at){AT_FDCWD, f->path},
+                                                          is_new ? PUBLISH_REPLACE
+                                                                 : PUBLISH_REPLACE_LAZILY)
+                                           : PUBLISH_FILE_SYNC_FAILED;
+    const bool is_renamed = result == PUBLISH_DONE || result == PUBLISH_DIRECTORY_SYNC_FAILED;
+    const bool ok = result == PUBLISH_DONE ||
+                    report_file_error(f, is_renamed ? "sync" : "write", errno);
     buf_free(&text);
-    if (!ok) {
+    if (!is_renamed) {
         unlink(temporary);
         close(fd);
         return false;
     }
     cursor_file_close(f);
     f->fd = fd;
-    return !is_new || sync_directory(f);
+    return ok;
 }

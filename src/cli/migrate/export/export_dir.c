@@ -13,6 +13,7 @@
 
 #include "base/text.h"
 #include "cli/cli.h"
+#include "cli/publish_file.h"
 
 #define RDB_NAME "export.rdb"
 #define SCRATCH_NAME "export.spare"
@@ -132,22 +133,10 @@ bool export_dir_create_files(struct export_dir *d, int *rdb_fd, int *scratch_fd)
     return *scratch_fd >= 0 || export_dir_report_error(d, errno);
 }
 
-/* Renames the RDB file unless its final name exists. Some file systems lack
- * RENAME_NOREPLACE, and others lack hard links. */
-static int rename_without_replacing(const struct export_dir *d)
-{
-    if (renameat2(d->fd, RDB_NAME, AT_FDCWD, d->final_path, RENAME_NOREPLACE) == 0) return 0;
-    return errno == EINVAL || errno == ENOSYS ? linkat(d->fd, RDB_NAME, AT_FDCWD, d->final_path, 0)
-                                              : -1;
-}
-
 bool export_dir_publish(struct export_dir *d, int rdb_fd, bool overwrite)
 {
-    if (fsync(rdb_fd) != 0 || (overwrite ? renameat(d->fd, RDB_NAME, AT_FDCWD, d->final_path)
-                                         : rename_without_replacing(d)) != 0)
-        return export_dir_report_error(d, errno);
-    const int parent = openat(d->fd, "..", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    const bool synced = (parent >= 0 && fsync(parent) == 0) || export_dir_report_error(d, errno);
-    if (parent >= 0) close(parent);
-    return synced;
+    return publish_file(rdb_fd, (struct path_at){d->fd, RDB_NAME},
+                        (struct path_at){AT_FDCWD, d->final_path},
+                        overwrite ? PUBLISH_REPLACE : PUBLISH_NO_REPLACE) == PUBLISH_DONE ||
+           export_dir_report_error(d, errno);
 }

@@ -152,9 +152,9 @@ static int64_t count_led_shards(const struct resp_value *shards, struct bytes na
     int64_t n = 0;
 
     for (uint32_t i = 0; i < shards->n; i++, row += row->span)
-        n += bytes_equal(value_text(value_map_get(row, "role")), BYTES_OF("leader")) &&
-             bytes_equal(value_text(value_map_get(row, "name")), name) &&
-             !bytes_equal(value_text(value_map_get(row, "keyspace")), BYTES_OF("(meta)"));
+        n += bytes_equal(row_get_text(row, "role"), BYTES_OF("leader")) &&
+             bytes_equal(row_get_text(row, "name"), name) &&
+             !bytes_equal(row_get_text(row, "keyspace"), BYTES_OF("(meta)"));
     return n;
 }
 
@@ -173,10 +173,9 @@ static void print_server_table(const struct resp_value *servers, const struct re
 
     for (uint32_t i = 0; i < servers->n; i++) {
         const struct resp_value *row = value_array_at(servers, i);
-        const bool is_active = bytes_equal(value_text(value_map_get(row, "state")),
-                                           BYTES_OF("active"));
+        const bool is_active = bytes_equal(row_get_text(row, "state"), BYTES_OF("active"));
         for (size_t k = 0; k < KEYS; k++) {
-            struct bytes text = value_text(value_map_get(row, keys[k]));
+            struct bytes text = row_get_text(row, keys[k]);
             enum text_style tone = STYLE_PLAIN;
             if (strcmp(keys[k], "reachable") == 0) {
                 const bool up = bytes_equal(text, BYTES_OF("1"));
@@ -186,9 +185,8 @@ static void print_server_table(const struct resp_value *servers, const struct re
             if (strcmp(keys[k], "state") == 0 && !is_active) tone = STYLE_WARNING;
             if (strcmp(keys[k], "to-go") == 0 && is_active) text.len = 0;
             if (strcmp(keys[k], "leads") == 0)
-                text_table_addf(
-                    &g, tone, "%lld",
-                    (long long)count_led_shards(shards, value_text(value_map_get(row, "name"))));
+                text_table_addf(&g, tone, "%lld",
+                                (long long)count_led_shards(shards, row_get_text(row, "name")));
             else
                 text_table_add(&g, text, tone);
         }
@@ -212,8 +210,7 @@ static void print_servers_json(const struct resp_value *servers, const struct re
             json_print_string(stdout, name);
             putchar(':');
             if (bytes_equal(name, BYTES_OF("leads")))
-                printf("%lld",
-                       (long long)count_led_shards(shards, value_text(value_map_get(row, "name"))));
+                printf("%lld", (long long)count_led_shards(shards, row_get_text(row, "name")));
             else
                 json_print_value(stdout, value_array_at(row, k + 1));
         }
@@ -256,7 +253,7 @@ static const struct resp_value *find_server_row(const struct resp_value *servers
 {
     for (uint32_t i = 0; i < servers->n; i++) {
         const struct resp_value *row = value_array_at(servers, i);
-        if (bytes_equal(value_text(value_map_get(row, "name")), bytes_of_str(name))) return row;
+        if (bytes_equal(row_get_text(row, "name"), bytes_of_str(name))) return row;
     }
     return NULL;
 }
@@ -290,8 +287,7 @@ static bool shard_has_leader(const struct resp_value *rows, struct bytes shard)
 {
     for (uint32_t i = 0; i < rows->n; i++) {
         const struct resp_value *row = value_array_at(rows, i);
-        if (bytes_equal(value_text(value_map_get(row, "shard")), shard) &&
-            shard_row_is_authoritative(row))
+        if (bytes_equal(row_get_text(row, "shard"), shard) && shard_row_is_authoritative(row))
             return true;
     }
     return false;
@@ -310,9 +306,8 @@ static void warn_if_stuck(struct cluster_link *link, const struct options *o)
     if (rows == NULL || rows->kind != VALUE_ARRAY) return;
     for (uint32_t i = 0; i < rows->n; i++) {
         const struct resp_value *row = value_array_at(rows, i);
-        const struct bytes keyspace = value_text(value_map_get(row, "keyspace"));
-        if (bytes_equal(keyspace, warned) ||
-            shard_has_leader(rows, value_text(value_map_get(row, "shard"))))
+        const struct bytes keyspace = row_get_text(row, "keyspace");
+        if (bytes_equal(keyspace, warned) || shard_has_leader(rows, row_get_text(row, "shard")))
             continue;
         warned = keyspace;
         if (is_replace_in_place(o)) {
@@ -406,7 +401,7 @@ static int wait_for_drain_or_removal(struct cluster_link *link, const struct opt
         if (row == NULL)
             return print_completion(o, is_replace_in_place(o) ? "has rejoined the cluster"
                                                               : "was removed from the cluster");
-        const struct bytes state = value_text(value_map_get(row, "state"));
+        const struct bytes state = row_get_text(row, "state");
         const bool is_active = bytes_equal(state, BYTES_OF("active"));
         if (bytes_equal(state, BYTES_OF("drained"))) return print_completion(o, "is drained");
         if (is_active && !is_replace_in_place(o))
@@ -464,9 +459,9 @@ static void warn_of_unreplicated_writes(struct cluster_link *link, const char *n
     if (rows == NULL || rows->kind != VALUE_ARRAY) return;
     const struct resp_value *row = rows + 1;
     for (uint32_t i = 0; i < rows->n; i++, row += row->span) {
-        const struct bytes keyspace = value_text(value_map_get(row, "keyspace"));
-        if (!bytes_equal(value_text(value_map_get(row, "role")), BYTES_OF("site")) ||
-            !bytes_equal(value_text(value_map_get(row, "name")), bytes_of_str(name)) ||
+        const struct bytes keyspace = row_get_text(row, "keyspace");
+        if (!bytes_equal(row_get_text(row, "role"), BYTES_OF("site")) ||
+            !bytes_equal(row_get_text(row, "name"), bytes_of_str(name)) ||
             row_integer_or_zero(row, "applied") >= 0 || bytes_equal(keyspace, warned))
             continue;
         warned = keyspace;

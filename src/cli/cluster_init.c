@@ -54,9 +54,9 @@ static enum init_status send_server_init(struct init_state *state, uint32_t serv
         /* An older version accepts clients only when it is a member of a cluster. */
         return strncmp(state->problem, unknown, sizeof unknown - 1) == 0 ? INIT_READY : INIT_FAILED;
     }
-    const struct bytes cluster_state = value_text(value_map_get(reply, "state"));
+    const struct bytes cluster_state = row_get_text(reply, "state");
     const bool forming = bytes_equal(cluster_state, BYTES_OF("forming"));
-    set_problem(state, value_text(value_map_get(reply, "problem")));
+    set_problem(state, row_get_text(reply, "problem"));
     state->is_new_cluster = state->is_new_cluster || forming ||
                             bytes_equal(cluster_state, BYTES_OF("creating"));
     state->cluster_exists = forming || bytes_equal(cluster_state, BYTES_OF("joining"));

@@ -234,7 +234,7 @@ static bool check_keyspace_active(struct cluster_link *l, const struct resp_valu
     if (info == NULL)
         return strstr(l->error, "NOKEYSPACE ") != NULL &&
                set_layout_changing_error(l, bytes_of_str(name));
-    const struct bytes state = value_text(value_map_get(info, "state"));
+    const struct bytes state = row_get_text(info, "state");
     return state.len == 0 || bytes_equal(state, BYTES_OF("active")) ||
            set_layout_changing_error(l, bytes_of_str(name));
 }
@@ -282,16 +282,9 @@ static bool parse_slot_range(struct bytes text, uint32_t *first, uint32_t *last)
     return true;
 }
 
-static int64_t row_integer_or_minus_one(const struct resp_value *row, const char *name)
-{
-    const struct resp_value *v = value_map_get(row, name);
-
-    return v != NULL && v->kind == VALUE_INTEGER ? v->integer : -1;
-}
-
 bool shard_row_is_authoritative(const struct resp_value *row)
 {
-    const struct bytes role = value_text(value_map_get(row, "role"));
+    const struct bytes role = row_get_text(row, "role");
 
     return bytes_equal(role, BYTES_OF("leader")) || bytes_equal(role, BYTES_OF("site")) ||
            bytes_equal(role, BYTES_OF("acceptor"));
@@ -302,9 +295,8 @@ bool shard_row_is_authoritative(const struct resp_value *row)
 static bool add_shard_row_to_manifest(struct cluster_link *l, const struct resp_value *row,
                                       struct manifest *m)
 {
-    const struct bytes keyspace = value_text(value_map_get(row, "keyspace"));
-    const int64_t shard = row_integer_or_minus_one(row, "shard"),
-                  keys = row_integer_or_minus_one(row, "keys");
+    const struct bytes keyspace = row_get_text(row, "keyspace");
+    const int64_t shard = row_get_integer(row, "shard"), keys = row_get_integer(row, "keys");
     const uint32_t at = manifest_find_keyspace(m, keyspace);
     struct manifest_shard *s = m->n_shards == 0 ? NULL : &m->shards[m->n_shards - 1];
 
@@ -317,12 +309,10 @@ static bool add_shard_row_to_manifest(struct cluster_link *l, const struct resp_
         s = manifest_add_shard(m);
         s->shard = (uint32_t)shard;
         s->keyspace = at;
-        if (!parse_slot_range(value_text(value_map_get(row, "slots")), &s->slot_first,
-                              &s->slot_last))
+        if (!parse_slot_range(row_get_text(row, "slots"), &s->slot_first, &s->slot_last))
             return set_unexpected_reply_error(l, "SHARD LIST");
     }
-    const int64_t epoch = row_integer_or_minus_one(row, "epoch"),
-                  term = row_integer_or_minus_one(row, "term");
+    const int64_t epoch = row_get_integer(row, "epoch"), term = row_get_integer(row, "term");
     if (shard_row_is_authoritative(row) && epoch >= 0 && term >= 0)
         s->term.v = term_of_epoch((uint32_t)epoch).v | (uint64_t)term;
     if (shard_row_is_authoritative(row) && keys > 0 && (uint64_t)keys > s->n_keys)

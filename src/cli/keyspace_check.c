@@ -27,10 +27,10 @@ int run_keyspace_check(struct resp_client *c, const char *name, bool json, bool 
     struct text_table table = text_table_new(columns, COLUMNS);
     const struct resp_value *row = reply + 1;
     for (uint32_t i = 0; i < reply->n; i++, row += row->span) {
-        const bool has_problem = value_text(value_map_get(row, "problem")).len > 0;
+        const bool has_problem = row_get_text(row, "problem").len > 0;
         problems += has_problem;
         for (size_t k = 0; k < COLUMNS; k++)
-            text_table_add(&table, value_text(value_map_get(row, keys[k])),
+            text_table_add(&table, row_get_text(row, keys[k]),
                            has_problem ? STYLE_WARNING : STYLE_PLAIN);
     }
     if (json) {

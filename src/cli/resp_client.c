@@ -551,3 +551,22 @@ struct bytes value_text(const struct resp_value *v)
         return (struct bytes){(const uint8_t *)"", 0};
     return v->text;
 }
+
+struct bytes row_get_text(const struct resp_value *row, const char *name)
+{
+    return value_text(row == NULL ? NULL : value_map_get(row, name));
+}
+
+int64_t row_get_integer(const struct resp_value *row, const char *name)
+{
+    const struct resp_value *v = row == NULL ? NULL : value_map_get(row, name);
+
+    return v != NULL && v->kind == VALUE_INTEGER ? v->integer : -1;
+}
+
+uint64_t row_get_count(const struct resp_value *row, const char *name)
+{
+    const int64_t n = row_get_integer(row, name);
+
+    return n > 0 ? (uint64_t)n : 0;
+}

@@ -125,3 +125,11 @@ const struct resp_value *value_map_get(const struct resp_value *map, const char 
 /* Returns the text of a value. The text is empty for a NULL pointer, a nil or an
  * array. */
 struct bytes value_text(const struct resp_value *v);
+/* Returns the text of field `name` in a reply row. The text is empty if the field is
+ * missing or `row` is NULL. */
+struct bytes row_get_text(const struct resp_value *row, const char *name);
+/* Returns the integer field `name` of a reply row, or -1 if the field is missing or `row`
+ * is NULL. */
+int64_t row_get_integer(const struct resp_value *row, const char *name);
+/* Works like row_get_integer(), but returns 0 instead of a negative number. */
+uint64_t row_get_count(const struct resp_value *row, const char *name);

@@ -60,7 +60,7 @@ static int64_t field_number_or_zero(const struct resp_value *map, const char *na
 {
     int64_t n;
 
-    return parse_i64(value_text(value_map_get(map, name)), &n) && n > 0 ? n : 0;
+    return parse_i64(row_get_text(map, name), &n) && n > 0 ? n : 0;
 }
 
 /* ---- streams ---- */
@@ -126,7 +126,7 @@ static void record_successor_streams(struct feed_recorder *r, struct bytes next)
 
 static void record_feed_entry(struct feed_recorder *r, uint32_t shard, const struct feed_entry *e)
 {
-    const struct bytes txn = value_text(value_map_get(e->fields, "txn"));
+    const struct bytes txn = row_get_text(e->fields, "txn");
     struct archive_record record = {
         .kind = ARCHIVE_ENTRY,
         .entry = {.shard = shard,
@@ -164,7 +164,7 @@ static void on_stream_info(struct feed_recorder *r, uint32_t shard, const struct
     struct archive_position last;
 
     if (map->kind != VALUE_ARRAY || value_map_get(map, "prepared-index") == NULL ||
-        !parse_feed_entry_id(value_text(value_map_get(map, "last-generated-id")), &last)) {
+        !parse_feed_entry_id(row_get_text(map, "last-generated-id"), &last)) {
         fail_on_unexpected_reply(r, "XINFO STREAM");
         return;
     }
@@ -176,8 +176,8 @@ static void on_stream_info(struct feed_recorder *r, uint32_t shard, const struct
         .watermark_ms = field_number_or_zero(map, "time"),
         .last_index = last.index,
         .prepared_index = (uint64_t)field_number_or_zero(map, "prepared-index"),
-        .is_empty = bytes_equal(value_text(value_map_get(map, "first-id")),
-                                value_text(value_map_get(map, "last-generated-id")))};
+        .is_empty = bytes_equal(row_get_text(map, "first-id"),
+                                row_get_text(map, "last-generated-id"))};
     horizon_on_stream_info(&r->horizon, shard, &info);
 }
 

@@ -91,8 +91,8 @@ static bool update_keyspace(struct feed_recorder *r, const char *name, struct bu
                                                   (const char *const[]){"KEYSPACE", "INFO", name});
 
     if (info == NULL || !policy_from_keyspace_info(info, policy)) return false;
-    const struct bytes state = value_text(value_map_get(info, "state"));
-    const struct bytes mode = value_text(value_map_get(info, "MODE"));
+    const struct bytes state = row_get_text(info, "state");
+    const struct bytes mode = row_get_text(info, "MODE");
     if (state.len > 0 && !bytes_equal(state, BYTES_OF("active"))) {
         *is_active = false;
         return true;

@@ -285,13 +285,13 @@ static bool parse_cluster_id(struct bytes hex, uint64_t *out)
 static enum step_result parse_begin_reply(struct backup_run *r, const struct resp_value *map,
                                           struct manifest_shard *s)
 {
-    const struct bytes version = value_text(value_map_get(map, "version"));
+    const struct bytes version = row_get_text(map, "version");
     uint64_t time, cluster;
 
     if (map->kind != VALUE_ARRAY || !read_number_field(map, "term", &s->term.v) ||
         !read_number_field(map, "index", &s->index.v) || !read_number_field(map, "time", &time) ||
-        !parse_cluster_id(value_text(value_map_get(map, "cluster")), &cluster) ||
-        version.len == 0 || version.len > MANIFEST_VERSION_MAX)
+        !parse_cluster_id(row_get_text(map, "cluster"), &cluster) || version.len == 0 ||
+        version.len > MANIFEST_VERSION_MAX)
         return fail_permanently(
             r, "unexpected reply to BACKUP; the server may run an incompatible version");
     s->time_ms = (int64_t)time;

@@ -8,7 +8,6 @@
 
 #include "base/hash.h"
 #include "base/hex.h"
-#include "cli/status/cluster_snapshot.h"
 #include "host/os/memory.h"
 
 enum { KEY_TEXT_MAX = CONFIG_NAME_MAX + 16, TOKEN_FORMAT = 1 };

@@ -265,8 +265,8 @@ static bool check_keyspace_writable(struct restore_run *r, const struct manifest
         const struct resp_value *writable = value_map_get(health, "writable");
         if (writable == NULL || writable->integer != 0) return true;
         if (retry_wait(&retry)) continue;
-        const struct bytes why = value_text(value_map_get(health, "summary")),
-                           advice = value_text(value_map_get(health, "help"));
+        const struct bytes why = row_get_text(health, "summary"),
+                           advice = row_get_text(health, "help");
         print_problem("%.*s; %.*s", (int)why.len, (const char *)why.at, (int)advice.len,
                       (const char *)advice.at);
         return false;
@@ -277,8 +277,8 @@ static bool has_server_in_region(const struct resp_value *servers, struct bytes 
 {
     for (uint32_t i = 0; i < servers->n; i++) {
         const struct resp_value *row = value_array_at(servers, i);
-        if (bytes_equal(value_text(value_map_get(row, "region")), region) &&
-            bytes_equal(value_text(value_map_get(row, "state")), BYTES_OF("active")))
+        if (bytes_equal(row_get_text(row, "region"), region) &&
+            bytes_equal(row_get_text(row, "state"), BYTES_OF("active")))
             return true;
     }
     return false;

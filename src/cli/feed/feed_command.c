@@ -142,7 +142,7 @@ static bool start_new_snapshot(struct feed_job *job, struct feed_stream *s)
  * only the first number of two ids. */
 static void record_stop_id(struct feed_stream *s, const struct resp_value *info)
 {
-    char *end = feed_copy_text(value_text(value_map_get(info, "last-generated-id")));
+    char *end = feed_copy_text(row_get_text(info, "last-generated-id"));
 
     if (value_map_get(info, "prepared") == NULL) end[strcspn(end, "-")] = 0;
     free(s->context);

@@ -25,7 +25,7 @@ static void append_raw_json_field(struct buf *out, const char *name, const char 
 
 void feed_lines_format(struct buf *out, uint32_t shard, const struct feed_entry *entry)
 {
-    const struct bytes txn = value_text(value_map_get(entry->fields, "txn"));
+    const struct bytes txn = row_get_text(entry->fields, "txn");
 
     json_open(out, NULL, '{');
     json_add_uint(out, "shard", shard);
@@ -35,7 +35,7 @@ void feed_lines_format(struct buf *out, uint32_t shard, const struct feed_entry 
     if (value_map_get(entry->fields, "current") != NULL) json_add_bool(out, "current", true);
     if (txn.len > 0) json_add_text(out, "txn", txn);
     for (size_t i = 0; i < sizeof json_fields / sizeof *json_fields; i++) {
-        const struct bytes text = value_text(value_map_get(entry->fields, json_fields[i].name));
+        const struct bytes text = row_get_text(entry->fields, json_fields[i].name);
         if (text.len > 0)
             append_raw_json_field(out, json_fields[i].name, json_fields[i].open, text,
                                   json_fields[i].close);

@@ -193,8 +193,8 @@ static bool parse_entry(const struct resp_value *v, struct feed_entry *out)
     if (data == NULL) data = value_map_get(fields, "effects");
     *out = (struct feed_entry){.id = value_text(value_array_at(v, 0)),
                                .data = value_text(data),
-                               .snapshot = value_text(value_map_get(fields, "snapshot")),
-                               .next = value_text(value_map_get(fields, "next")),
+                               .snapshot = row_get_text(fields, "snapshot"),
+                               .next = row_get_text(fields, "next"),
                                .fields = fields};
     return data != NULL && feed_id_is_valid(out->id) &&
            (out->next.len == 0 || feed_next_field_is_valid(out->next));

@@ -22,14 +22,6 @@ static const struct resp_value *fetch_keyspace_info(struct cluster_link *link, c
     return link->is_open ? link_call_checked(link, 3, args) : NULL;
 }
 
-/* Returns a numeric field of KEYSPACE INFO, or 0 if the field is absent or unknown. */
-static uint64_t info_field_number(const struct resp_value *info, const char *name)
-{
-    const struct resp_value *v = info != NULL ? value_map_get(info, name) : NULL;
-
-    return v != NULL && v->kind == VALUE_INTEGER && v->integer > 0 ? (uint64_t)v->integer : 0;
-}
-
 struct import_capacity capacity_new(struct import_target *target)
 {
     const uint32_t n = target->n_keyspaces;
@@ -43,10 +35,9 @@ struct import_capacity capacity_new(struct import_target *target)
                                                    : NULL;
         c.keyspaces[i] = (struct keyspace_capacity){
             .evicts = k->evicts,
-            .limit_bytes = k->max_memory > 0 ? k->max_memory
-                                             : info_field_number(info, "data_limit"),
-            .existing_bytes = k->is_empty ? 0 : info_field_number(info, "data_size"),
-            .evicted_keys = info_field_number(info, "evicted_keys")};
+            .limit_bytes = k->max_memory > 0 ? k->max_memory : row_get_count(info, "data_limit"),
+            .existing_bytes = k->is_empty ? 0 : row_get_count(info, "data_size"),
+            .evicted_keys = row_get_count(info, "evicted_keys")};
         memcpy(c.keyspaces[i].name, k->name, sizeof k->name);
     }
     return c;
@@ -129,8 +120,8 @@ void capacity_report_evictions(const struct import_capacity *c)
 {
     for (const struct keyspace_capacity *k = c->keyspaces; k < c->keyspaces + c->n_keyspaces; k++) {
         if (!k->evicts || k->file_bytes == 0) continue;
-        const uint64_t evicted = info_field_number(fetch_keyspace_info(&c->target->link, k->name),
-                                                   "evicted_keys");
+        const uint64_t evicted = row_get_count(fetch_keyspace_info(&c->target->link, k->name),
+                                               "evicted_keys");
         if (evicted > k->evicted_keys)
             print_problem("warning: keyspace %s evicted %llu keys during the import; to keep all "
                           "keys, raise MAXMEMORY and run the command again",

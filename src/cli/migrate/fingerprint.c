@@ -242,7 +242,7 @@ static void on_consumer_groups_reply(struct key_probe *p, const struct resp_valu
     for (uint32_t i = 0; i < reply->n; i++, group += group->span) {
         hash_reply(p, value_map_get(group, "name"));
         hash_reply(p, value_map_get(group, "last-delivered-id"));
-        buf_put_blob(&p->names, value_text(value_map_get(group, "name")));
+        buf_put_blob(&p->names, row_get_text(group, "name"));
     }
     strcpy(p->cursor, "-");
     request_pending_entries(p);

@@ -185,9 +185,7 @@ static uint64_t read_proto_max_bulk_len(struct cluster_link *link)
     const struct resp_value *reply = link->is_open ? link_call(link, 3, args) : NULL;
     uint64_t size;
 
-    return reply != NULL && parse_size(value_text(value_map_get(reply, args[2])), &size)
-               ? size
-               : VALUE_MAX;
+    return reply != NULL && parse_size(row_get_text(reply, args[2]), &size) ? size : VALUE_MAX;
 }
 
 static bool check_server_feature_levels(struct cluster_link *link)
@@ -198,7 +196,7 @@ static bool check_server_feature_levels(struct cluster_link *link)
     for (uint32_t i = 0; rows != NULL && i < rows->n; i++) {
         const struct resp_value *row = value_array_at(rows, i),
                                 *level = value_map_get(row, "level");
-        const struct bytes name = value_text(value_map_get(row, "name"));
+        const struct bytes name = row_get_text(row, "name");
         if (level == NULL || level->integer <= 0 || level->integer >= FEATURE_LEVEL_NEEDED)
             continue;
         print_problem("server %.*s has feature level %lld, but an import needs level %d; "
@@ -218,7 +216,7 @@ static bool check_keyspace_writable(const struct rdb_validation *v, const struct
     const struct resp_value *info = link->is_open ? link_call(link, 3, args) : NULL;
 
     if (v->load->keep_expired || info == NULL ||
-        !bytes_equal(value_text(value_map_get(info, "mirror")), BYTES_OF("yes")))
+        !bytes_equal(row_get_text(info, "mirror"), BYTES_OF("yes")))
         return true;
     print_problem("keyspace %s has MIRROR yes, so only `sennit import --follow` may write to it",
                   args[2]);

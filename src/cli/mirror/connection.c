@@ -5,7 +5,6 @@
 #include <stdio.h>
 
 #include "cli/mirror/mirror.h"
-#include "cli/status/cluster_snapshot.h"
 #include "host/os/memory.h"
 
 /* Connecting blocks the other shards of the keyspace. */

@@ -9,7 +9,6 @@
 
 #include "base/hash.h"
 #include "cli/mirror/mirror.h"
-#include "cli/status/cluster_snapshot.h"
 #include "meta/option/option.h"
 
 enum { NUMBER_TEXT_MAX = 24 };

@@ -16,7 +16,6 @@
 #include <stdlib.h>
 
 #include "cli/mirror/mirror.h"
-#include "cli/status/cluster_snapshot.h"
 
 enum {
     POLL_MS = 20,

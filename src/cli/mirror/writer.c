@@ -5,7 +5,6 @@
 #include <errno.h>
 #include <stdio.h>
 
-#include "cli/status/cluster_snapshot.h"
 #include "resp/reply.h"
 
 enum {

@@ -31,18 +31,6 @@ static struct bytes pop_until_delimiter(struct bytes *b, char delimiter)
     return taken;
 }
 
-struct bytes row_get_text(const struct resp_value *row, const char *name)
-{
-    return value_text(row == NULL ? NULL : value_map_get(row, name));
-}
-
-int64_t row_get_integer(const struct resp_value *row, const char *name)
-{
-    const struct resp_value *v = row == NULL ? NULL : value_map_get(row, name);
-
-    return v != NULL && v->kind == VALUE_INTEGER ? v->integer : -1;
-}
-
 /* Returns the value in the "field:value" line of an INFO-style text, or an empty text if
  * there is no such line. */
 static struct bytes info_field_text(struct bytes text, const char *field)

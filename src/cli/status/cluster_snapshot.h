@@ -94,12 +94,6 @@ uint64_t cluster_snapshot_feature_level(const struct cluster_snapshot *snap);
 uint64_t server_info_number(const struct snapshot_server *s, const char *field);
 /* Returns a field of the server's INFO reply, or an empty text if the field is missing. */
 struct bytes server_info_text(const struct snapshot_server *s, const char *field);
-/* Returns the text of field `name` in a reply row. The text is empty if the field is
- * missing or `row` is NULL. */
-struct bytes row_get_text(const struct resp_value *row, const char *name);
-/* Returns the integer field `name` of a reply row, or -1 if the field is missing or `row`
- * is NULL. */
-int64_t row_get_integer(const struct resp_value *row, const char *name);
 /* Warning thresholds: a replica's lag in log entries, and the age of the oldest tombstone
  * that awaits removal. */
 enum { LAG_WARN_ENTRIES = 1000, TOMBSTONE_WARN_MS = 60000 };

@@ -13,13 +13,6 @@
 
 enum { PAIRS_SHOWN_MAX = 12, VALUE_SHOWN_BYTES = 40 };
 
-static int64_t integer_field(const struct resp_value *row, const char *name)
-{
-    const struct resp_value *v = value_map_get(row, name);
-
-    return v != NULL && v->kind == VALUE_INTEGER ? v->integer : -1;
-}
-
 static int64_t max_i64(int64_t a, int64_t b)
 {
     return a > b ? a : b;
@@ -41,11 +34,11 @@ static struct site_backlog *find_or_add_pair(struct site_backlogs *s, struct byt
 
 static void accumulate_backlog(struct site_backlog *p, const struct resp_value *send)
 {
-    const int64_t writes = integer_field(send, "writes");
+    const int64_t writes = row_get_integer(send, "writes");
 
     p->writes = writes < 0 || p->writes < 0 ? -1 : p->writes + writes;
-    p->lag_ms = max_i64(p->lag_ms, integer_field(send, "behind-ms"));
-    p->bytes_sent += max_i64(integer_field(send, "bytes"), 0);
+    p->lag_ms = max_i64(p->lag_ms, row_get_integer(send, "behind-ms"));
+    p->bytes_sent += max_i64(row_get_integer(send, "bytes"), 0);
 }
 
 void site_backlogs_collect(struct site_backlogs *s, const struct resp_value *shards,
@@ -56,13 +49,12 @@ void site_backlogs_collect(struct site_backlogs *s, const struct resp_value *sha
 
     for (uint32_t i = 0; i < n; i++, row += row->span) {
         const struct resp_value *sends = value_map_get(row, "sends");
-        const struct bytes from = value_text(value_map_get(row, "name"));
+        const struct bytes from = row_get_text(row, "name");
         if (sends == NULL || sends->kind != VALUE_ARRAY) continue;
         if (only_server.len > 0 && !bytes_equal(from, only_server)) continue;
         for (uint32_t k = 0; k < sends->n; k++) {
             const struct resp_value *send = value_array_at(sends, k);
-            accumulate_backlog(find_or_add_pair(s, from, value_text(value_map_get(send, "to"))),
-                               send);
+            accumulate_backlog(find_or_add_pair(s, from, row_get_text(send, "to")), send);
         }
     }
 }
@@ -142,20 +134,20 @@ struct multi_keyspace_totals sum_conflicts_and_tombstones(const struct resp_valu
     int64_t shard = -1;
 
     for (uint32_t i = 0; i < n; i++, row += row->span) {
-        if (!bytes_equal(value_text(value_map_get(row, "keyspace")), keyspace)) continue;
-        if (integer_field(row, "shard") != shard) shard_max = (struct multi_keyspace_totals){0};
-        shard = integer_field(row, "shard");
+        if (!bytes_equal(row_get_text(row, "keyspace"), keyspace)) continue;
+        if (row_get_integer(row, "shard") != shard) shard_max = (struct multi_keyspace_totals){0};
+        shard = row_get_integer(row, "shard");
         const struct multi_keyspace_totals before = shard_max;
-        shard_max.conflicts = max_i64(shard_max.conflicts, integer_field(row, "conflicts"));
+        shard_max.conflicts = max_i64(shard_max.conflicts, row_get_integer(row, "conflicts"));
         shard_max.conflicts_last_minute = max_i64(shard_max.conflicts_last_minute,
-                                                  integer_field(row, "conflicts-minute"));
-        shard_max.tombstones = max_i64(shard_max.tombstones, integer_field(row, "to-forget"));
+                                                  row_get_integer(row, "conflicts-minute"));
+        shard_max.tombstones = max_i64(shard_max.tombstones, row_get_integer(row, "to-forget"));
         sum.conflicts += shard_max.conflicts - before.conflicts;
         sum.conflicts_last_minute += shard_max.conflicts_last_minute - before.conflicts_last_minute;
         sum.tombstones += shard_max.tombstones - before.tombstones;
-        if (integer_field(row, "to-forget-ms") <= sum.tombstone_age_ms) continue;
-        sum.tombstone_age_ms = integer_field(row, "to-forget-ms");
-        sum.waits_for = value_text(value_map_get(row, "waits-for"));
+        if (row_get_integer(row, "to-forget-ms") <= sum.tombstone_age_ms) continue;
+        sum.tombstone_age_ms = row_get_integer(row, "to-forget-ms");
+        sum.waits_for = row_get_text(row, "waits-for");
     }
     return sum;
 }
@@ -197,9 +189,9 @@ static void add_conflict_cells(struct text_table *table, struct buf *text,
     const struct resp_value *other_values = value_map_get(conflict, "aside");
 
     text->len = 0;
-    append_display_text(text, value_text(value_map_get(conflict, "key")));
+    append_display_text(text, row_get_text(conflict, "key"));
     text_table_add(table, buf_bytes(text), STYLE_PLAIN);
-    text_table_add(table, value_text(value_map_get(conflict, "policy")), STYLE_PLAIN);
+    text_table_add(table, row_get_text(conflict, "policy"), STYLE_PLAIN);
     text->len = 0;
     append_conflict_version(text, value_map_get(conflict, "kept"));
     text_table_add(table, buf_bytes(text), STYLE_PLAIN);
@@ -207,7 +199,7 @@ static void add_conflict_cells(struct text_table *table, struct buf *text,
     for (uint32_t i = 0; other_values != NULL && i < other_values->n; i++)
         append_conflict_version(text, value_array_at(other_values, i));
     text_table_add(table, buf_bytes(text), STYLE_PLAIN);
-    text_table_add(table, value_text(value_map_get(conflict, "error")), STYLE_WARNING);
+    text_table_add(table, row_get_text(conflict, "error"), STYLE_WARNING);
 }
 
 void conflicts_print_table(const struct resp_value *conflicts, FILE *out, bool coloured)
@@ -222,7 +214,7 @@ void conflicts_print_table(const struct resp_value *conflicts, FILE *out, bool c
     table.n_id_columns = 2;
     for (uint32_t i = 0; i < conflicts->n; i++) {
         const struct resp_value *conflict = value_array_at(conflicts, i);
-        const time_t seconds = (time_t)(integer_field(conflict, "time-ms") / 1000);
+        const time_t seconds = (time_t)(row_get_integer(conflict, "time-ms") / 1000);
         char when[32] = "";
         struct tm tm;
         if (gmtime_r(&seconds, &tm) != NULL) strftime(when, sizeof when, "%Y-%m-%dT%H:%M:%SZ", &tm);
@@ -267,10 +259,10 @@ void conflicts_print_json(const struct resp_value *conflicts, FILE *out)
         const struct resp_value *conflict = value_array_at(conflicts, i);
         const struct resp_value *other_values = value_map_get(conflict, "aside");
         fprintf(out, "%s{\"time_ms\":%lld,", i > 0 ? "," : "",
-                (long long)integer_field(conflict, "time-ms"));
-        json_print_field(out, "key", value_text(value_map_get(conflict, "key")));
-        json_print_field(out, "policy", value_text(value_map_get(conflict, "policy")));
-        json_print_field(out, "error", value_text(value_map_get(conflict, "error")));
+                (long long)row_get_integer(conflict, "time-ms"));
+        json_print_field(out, "key", row_get_text(conflict, "key"));
+        json_print_field(out, "policy", row_get_text(conflict, "policy"));
+        json_print_field(out, "error", row_get_text(conflict, "error"));
         fputs("\"kept\":", out);
         print_version_json(out, value_map_get(conflict, "kept"));
         print_versions_json(out, "other_values", other_values);

@@ -19,8 +19,7 @@ static const char *const stat_field_names[N_ACCEPTOR_STATS] = {
 static struct acceptor_summary *find_or_add_acceptor(struct acceptor_summaries *a,
                                                      const struct resp_value *row)
 {
-    const struct bytes server = value_text(value_map_get(row, "name")),
-                       keyspace = value_text(value_map_get(row, "keyspace"));
+    const struct bytes server = row_get_text(row, "name"), keyspace = row_get_text(row, "keyspace");
 
     for (uint32_t i = 0; i < a->n; i++)
         if (bytes_equal(a->items[i].server, server) && bytes_equal(a->items[i].keyspace, keyspace))
@@ -54,7 +53,7 @@ struct acceptor_summaries acceptor_summaries_collect(const struct resp_value *sh
     struct acceptor_summaries a = {NULL, 0};
 
     for (uint32_t i = 0; i < n; i++, row += row->span)
-        if (bytes_equal(value_text(value_map_get(row, "role")), BYTES_OF("acceptor")))
+        if (bytes_equal(row_get_text(row, "role"), BYTES_OF("acceptor")))
             accumulate_acceptor_stats(find_or_add_acceptor(&a, row), row);
     return a;
 }

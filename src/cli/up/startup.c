@@ -86,7 +86,7 @@ static bool is_in_server_list(const struct local_cluster *up, const struct up_se
     if (!connect_to_server(up, up_first_member(up), &c)) return false;
     if (resp_client_call(&c, 2, list, &reply))
         for (uint32_t i = 0; !found && i < reply->n; i++)
-            found = bytes_equal(value_text(value_map_get(value_array_at(reply, i), "name")),
+            found = bytes_equal(row_get_text(value_array_at(reply, i), "name"),
                                 bytes_of_str(s->name));
     resp_client_close(&c);
     return found;
@@ -263,7 +263,7 @@ static uint32_t configured_replica_count(const struct local_cluster *up, struct 
 static bool is_voter(const struct resp_value *replica)
 {
     return shard_row_is_authoritative(replica) ||
-           bytes_equal(value_text(value_map_get(replica, "role")), BYTES_OF("follower"));
+           bytes_equal(row_get_text(replica, "role"), BYTES_OF("follower"));
 }
 
 /* Returns whether every shard in a SHARD LIST reply has its expected number of voters.
@@ -275,15 +275,15 @@ static bool shards_have_voters(const struct local_cluster *up, const struct resp
     if (rows->kind != VALUE_ARRAY || rows->n == 0) return false;
     while (i < rows->n) {
         const struct resp_value *first = value_array_at(rows, i);
-        const struct bytes shard = value_text(value_map_get(first, "shard"));
+        const struct bytes shard = row_get_text(first, "shard");
         uint32_t voters = 0;
         for (; i < rows->n; i++) {
             const struct resp_value *replica = value_array_at(rows, i);
-            if (!bytes_equal(value_text(value_map_get(replica, "shard")), shard)) break;
+            if (!bytes_equal(row_get_text(replica, "shard"), shard)) break;
             voters += is_voter(replica);
         }
         if (voters >= up_expected_voters(up->n_servers)) continue;
-        const struct bytes keyspace = value_text(value_map_get(first, "keyspace"));
+        const struct bytes keyspace = row_get_text(first, "keyspace");
         if (voters < up_expected_voters(configured_replica_count(up, keyspace))) return false;
     }
     return true;

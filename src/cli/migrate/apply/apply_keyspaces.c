@@ -41,7 +41,7 @@ static bool visit_if_target(struct applier *a, const char *name, target_visitor 
     const struct resp_value *info = APPLY_CALL(a, 0, "KEYSPACE", "INFO", name);
 
     if (info == NULL) return false;
-    const struct bytes mode = value_text(value_map_get(info, "mode"));
+    const struct bytes mode = row_get_text(info, "mode");
     const struct resp_value *database = value_map_get(info, "database");
     if (!is_target_keyspace(a, name, database != NULL ? database->integer : -1) ||
         !(bytes_equal(mode, BYTES_OF("raft")) || bytes_equal(mode, BYTES_OF("primary"))))

@@ -200,24 +200,24 @@ static void print_server_table(const struct resp_value *servers, const struct re
 static void print_servers_json(const struct resp_value *servers, const struct resp_value *shards)
 {
     const struct resp_value *row = servers + 1;
+    struct buf doc = json_begin();
 
-    putchar('[');
+    json_open(&doc, NULL, '[');
     for (uint32_t i = 0; i < servers->n; i++, row += row->span) {
-        fputs(i > 0 ? ",{" : "{", stdout);
+        json_open(&doc, NULL, '{');
         for (uint32_t k = 0; k + 1 < row->n; k += 2) {
-            const struct bytes name = value_text(value_array_at(row, k));
-            if (k > 0) putchar(',');
-            json_print_string(stdout, name);
-            putchar(':');
-            if (bytes_equal(name, BYTES_OF("leads")))
-                printf("%lld", (long long)count_led_shards(shards, row_get_text(row, "name")));
+            const struct resp_value *name = value_array_at(row, k);
+            json_put_field_name(&doc, name);
+            if (bytes_equal(value_text(name), BYTES_OF("leads")))
+                json_add_int(&doc, NULL, count_led_shards(shards, row_get_text(row, "name")));
             else
-                json_print_value(stdout, value_array_at(row, k + 1));
+                json_add_value(&doc, NULL, value_array_at(row, k + 1));
         }
-        json_print_aliases(stdout, row);
-        putchar('}');
+        json_add_aliases(&doc, row);
+        json_close(&doc, '}');
     }
-    puts("]");
+    json_close(&doc, ']');
+    json_print_line(stdout, &doc);
 }
 
 static int report_server_list_error(const struct resp_client *c, const struct resp_value *reply)

@@ -112,9 +112,12 @@ static int print_failure(const struct init_state *state, const struct cluster_in
                                                      "joined it";
 
     if (o->json) {
-        fputs("{\"ok\":false,\"error\":", stdout);
-        json_print_string(stdout, bytes_of_str(why));
-        puts("}");
+        struct buf doc = json_begin();
+        json_open(&doc, NULL, '{');
+        json_add_bool(&doc, "ok", false);
+        json_add_str(&doc, "error", why);
+        json_close(&doc, '}');
+        json_print_line(stdout, &doc);
     }
     print_problem("%s: %s", outcome, why);
     if (status != INIT_FAILED)
@@ -139,10 +142,16 @@ int cluster_init(const struct cli_target *target, const struct cluster_init_opti
     if (status == INIT_READY && state.is_new_cluster) wait_for_other_servers(&state);
     link_close(&state.link);
     if (status != INIT_READY) return print_failure(&state, options, status);
-    if (options->json)
-        printf("{\"ok\":true,\"created\":%s}\n", state.is_new_cluster ? "true" : "false");
-    else
+    if (options->json) {
+        struct buf doc = json_begin();
+        json_open(&doc, NULL, '{');
+        json_add_bool(&doc, "ok", true);
+        json_add_bool(&doc, "created", state.is_new_cluster);
+        json_close(&doc, '}');
+        json_print_line(stdout, &doc);
+    } else {
         puts(state.is_new_cluster ? "the cluster was created, and all its servers have joined"
                                   : "the cluster already exists; nothing was changed");
+    }
     return 0;
 }

@@ -84,15 +84,16 @@ static enum wait_exit_code poll_until_safe(struct wait_state *w, const struct cl
     }
 }
 
-static void print_messages_json(const char *name, const struct message_list *m)
+static void add_messages_json(struct buf *doc, const char *name, const struct message_list *m)
 {
-    printf(",\"%s\":[", name);
-    for (uint32_t i = 0; i < m->n; i++) {
-        if (i > 0) putchar(',');
-        json_print_string(stdout, bytes_of_str(m->text[i]));
-    }
-    if (m->n_omitted > 0) printf(",\"and %u more\"", m->n_omitted);
-    putchar(']');
+    char omitted[32];
+
+    json_open(doc, name, '[');
+    for (uint32_t i = 0; i < m->n; i++)
+        json_add_str(doc, NULL, m->text[i]);
+    snprintf(omitted, sizeof omitted, "and %u more", m->n_omitted);
+    if (m->n_omitted > 0) json_add_str(doc, NULL, omitted);
+    json_close(doc, ']');
 }
 
 static void print_messages(FILE *out, const char *prefix, const struct message_list *m)
@@ -108,11 +109,15 @@ static void print_result(const struct wait_state *w, enum wait_exit_code code)
     char waited[UNIT_TEXT_MAX];
 
     if (w->json) {
-        printf("{\"ok\":%s,\"code\":%d,\"waited_ms\":%llu", code == WAIT_SAFE ? "true" : "false",
-               (int)code, (unsigned long long)waited_ms);
-        print_messages_json("waiting_for", &w->safety.blockers);
-        print_messages_json("warnings", &w->safety.warnings);
-        puts("}");
+        struct buf doc = json_begin();
+        json_open(&doc, NULL, '{');
+        json_add_bool(&doc, "ok", code == WAIT_SAFE);
+        json_add_int(&doc, "code", code);
+        json_add_uint(&doc, "waited_ms", waited_ms);
+        add_messages_json(&doc, "waiting_for", &w->safety.blockers);
+        add_messages_json(&doc, "warnings", &w->safety.warnings);
+        json_close(&doc, '}');
+        json_print_line(stdout, &doc);
     } else if (code == WAIT_SAFE) {
         print_messages(stdout, "warning: ", &w->safety.warnings);
         puts("safe to stop one server: all servers are connected and all replicas have "

@@ -7,6 +7,7 @@
 #include "cli/archive/generation.h"
 #include "cli/archive/timestamp.h"
 #include "cli/backup/backup_dir.h"
+#include "cli/json_print.h"
 #include "host/os/memory.h"
 
 static bool verify_shard(struct backup_dir *dir, const struct manifest_shard *shard)
@@ -56,18 +57,28 @@ static void print_restorable_spans(const struct buf *spans, size_t n_generations
 {
     const struct archive_span *all = (const void *)spans->at;
     char from[TIMESTAMP_TEXT_MAX], to[TIMESTAMP_TEXT_MAX];
+    struct buf doc = json_begin();
 
-    if (json) printf("{\"full_backups\":%zu,\"spans\":[", n_generations);
+    json_open(&doc, NULL, '{');
+    json_add_uint(&doc, "full_backups", n_generations);
+    json_open(&doc, "spans", '[');
     for (size_t i = 0; i < spans->len / sizeof *all; i++) {
         timestamp_format(all[i].from_ms, from);
         timestamp_format(all[i].to_ms, to);
-        if (json)
-            printf("%s{\"from\":\"%s\",\"to\":\"%s\",\"from_ms\":%lld,\"to_ms\":%lld}",
-                   i > 0 ? "," : "", from, to, (long long)all[i].from_ms, (long long)all[i].to_ms);
-        else
-            printf("restorable: %s to %s\n", from, to);
+        if (!json) printf("restorable: %s to %s\n", from, to);
+        json_open(&doc, NULL, '{');
+        json_add_str(&doc, "from", from);
+        json_add_str(&doc, "to", to);
+        json_add_int(&doc, "from_ms", all[i].from_ms);
+        json_add_int(&doc, "to_ms", all[i].to_ms);
+        json_close(&doc, '}');
     }
-    if (json) puts("]}");
+    json_close(&doc, ']');
+    json_close(&doc, '}');
+    if (json)
+        json_print_line(stdout, &doc);
+    else
+        buf_free(&doc);
 }
 
 int archive_list_or_verify(const char *path, bool verifies, bool json)

@@ -22,6 +22,7 @@
 #include "cli/backup/backup_dir.h"
 #include "cli/backup/metadata.h"
 #include "cli/backup/snapshot_set.h"
+#include "cli/json_print.h"
 #include "cli/progress.h"
 #include "cli/units.h"
 #include "host/os/clock.h"
@@ -100,25 +101,39 @@ static void print_result_json(const struct backup_run *r)
 {
     const struct manifest *m = &r->manifest;
     uint64_t keys = 0, bytes = 0;
+    struct buf doc = json_begin();
+    char cluster[17];
 
-    printf("{\"cluster\":\"%016llx\",\"time\":%lld,\"keyspaces\":[",
-           (unsigned long long)m->cluster.v, (long long)m->time_ms);
+    snprintf(cluster, sizeof cluster, "%016llx", (unsigned long long)m->cluster.v);
+    json_open(&doc, NULL, '{');
+    json_add_str(&doc, "cluster", cluster);
+    json_add_int(&doc, "time", m->time_ms);
+    json_open(&doc, "keyspaces", '[');
     for (uint32_t i = 0; i < m->n_keyspaces; i++)
-        printf("%s\"%s\"", i > 0 ? "," : "", m->keyspaces[i].name);
-    fputs("],\"shards\":[", stdout);
+        json_add_str(&doc, NULL, m->keyspaces[i].name);
+    json_close(&doc, ']');
+    json_open(&doc, "shards", '[');
     for (uint32_t i = 0; i < m->n_shards; i++) {
         const struct manifest_shard *s = &m->shards[i];
-        printf("%s{\"shard\":%u,\"keyspace\":\"%s\",\"epoch\":%u,\"term\":%llu,"
-               "\"index\":%llu,\"keys\":%llu,\"bytes\":%llu}",
-               i > 0 ? "," : "", s->shard, m->keyspaces[s->keyspace].name, term_epoch(s->term),
-               (unsigned long long)term_number(s->term), (unsigned long long)s->index.v,
-               (unsigned long long)s->n_keys, (unsigned long long)s->value_bytes);
+        json_open(&doc, NULL, '{');
+        json_add_uint(&doc, "shard", s->shard);
+        json_add_str(&doc, "keyspace", m->keyspaces[s->keyspace].name);
+        json_add_uint(&doc, "epoch", term_epoch(s->term));
+        json_add_uint(&doc, "term", term_number(s->term));
+        json_add_uint(&doc, "index", s->index.v);
+        json_add_uint(&doc, "keys", s->n_keys);
+        json_add_uint(&doc, "bytes", s->value_bytes);
+        json_close(&doc, '}');
         keys += s->n_keys;
         bytes += s->value_bytes;
     }
-    printf("],\"keys\":%llu,\"bytes\":%llu,\"has_users\":%s,\"seconds\":%.3f}\n",
-           (unsigned long long)keys, (unsigned long long)bytes, m->users.len > 0 ? "true" : "false",
-           progress_elapsed_seconds(&r->progress));
+    json_close(&doc, ']');
+    json_add_uint(&doc, "keys", keys);
+    json_add_uint(&doc, "bytes", bytes);
+    json_add_bool(&doc, "has_users", m->users.len > 0);
+    json_add_fixed(&doc, "seconds", 3, progress_elapsed_seconds(&r->progress));
+    json_close(&doc, '}');
+    json_print_line(stdout, &doc);
 }
 
 static void print_summary(const struct backup_run *r, const char *what)

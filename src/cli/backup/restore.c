@@ -24,6 +24,7 @@
 #include "cli/backup/load.h"
 #include "cli/backup/metadata.h"
 #include "cli/backup/restore_warnings.h"
+#include "cli/json_print.h"
 #include "cli/warnings.h"
 #include "host/os/memory.h"
 
@@ -587,19 +588,18 @@ static struct load_counts sum_tallies(const struct restore_run *r)
     return sum;
 }
 
-static void print_tally_json(const char *name, const struct load_counts *t)
+static void add_tally_json(struct buf *doc, const struct load_counts *t)
 {
-    printf("{\"keyspace\":\"%s\",\"restored\":%llu,\"there\":%llu,\"expired\":%llu,"
-           "\"conflicts\":%llu,\"already_present\":%llu}",
-           name, (unsigned long long)t->written, (unsigned long long)t->identical,
-           (unsigned long long)t->expired, (unsigned long long)t->conflicts,
-           (unsigned long long)t->identical);
+    json_add_uint(doc, "restored", t->written);
+    json_add_uint(doc, "there", t->identical);
+    json_add_uint(doc, "expired", t->expired);
+    json_add_uint(doc, "conflicts", t->conflicts);
+    json_add_uint(doc, "already_present", t->identical);
 }
 
 static void print_result(const struct restore_run *r, double seconds)
 {
     const struct load_counts sum = sum_tallies(r);
-    bool first = true;
 
     if (!r->opts->json) {
         printf("restored: %llu keys in %.1f s; %llu already present, %llu skipped as "
@@ -608,18 +608,21 @@ static void print_result(const struct restore_run *r, double seconds)
                (unsigned long long)sum.expired);
         return;
     }
-    fputs("{\"keyspaces\":[", stdout);
+    struct buf doc = json_begin();
+    json_open(&doc, NULL, '{');
+    json_open(&doc, "keyspaces", '[');
     for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++) {
         if (!is_keyspace_selected(r, i)) continue;
-        if (!first) putchar(',');
-        first = false;
-        print_tally_json(r->manifest.keyspaces[i].name, &r->tallies[i]);
+        json_open(&doc, NULL, '{');
+        json_add_str(&doc, "keyspace", r->manifest.keyspaces[i].name);
+        add_tally_json(&doc, &r->tallies[i]);
+        json_close(&doc, '}');
     }
-    printf("],\"restored\":%llu,\"there\":%llu,\"expired\":%llu,\"conflicts\":%llu,"
-           "\"already_present\":%llu,\"seconds\":%.3f}\n",
-           (unsigned long long)sum.written, (unsigned long long)sum.identical,
-           (unsigned long long)sum.expired, (unsigned long long)sum.conflicts,
-           (unsigned long long)sum.identical, seconds);
+    json_close(&doc, ']');
+    add_tally_json(&doc, &sum);
+    json_add_fixed(&doc, "seconds", 3, seconds);
+    json_close(&doc, '}');
+    json_print_line(stdout, &doc);
 }
 
 static bool restore_functions(struct restore_run *r)

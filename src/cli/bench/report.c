@@ -236,91 +236,81 @@ void bench_report_print_text(const struct bench_options *p,
 
 /* ---- JSON output ---- */
 
-static void print_number_field_json(const char *name, uint64_t v)
-{
-    printf("\"%s\":%llu,", name, (unsigned long long)v);
-}
-
-static void print_result_json(const struct bench_result *o)
+static void add_result_json(struct buf *doc, const struct bench_result *o)
 {
     const struct error_counts *f = &o->error_counts;
 
-    printf("\"seconds\":%.6f,", (double)o->took_ns / ns_per_s);
-    print_number_field_json("requests", histogram_count(&o->latency));
-    printf("\"rate\":%.1f,", bench_result_rate(o));
-    print_number_field_json("errors", atomic_load(&o->errors));
-    fputs("\"error_kinds\":[", stdout);
+    json_add_fixed(doc, "seconds", 6, (double)o->took_ns / ns_per_s);
+    json_add_uint(doc, "requests", histogram_count(&o->latency));
+    json_add_fixed(doc, "rate", 1, bench_result_rate(o));
+    json_add_uint(doc, "errors", atomic_load(&o->errors));
+    json_open(doc, "error_kinds", '[');
     for (uint32_t i = 0; i < f->n; i++) {
-        fputs(i > 0 ? ",{" : "{", stdout);
-        json_print_field(stdout, "code", bytes_of_str(f->items[i].code));
-        json_print_field(stdout, "text", bytes_of_str(f->items[i].text));
-        printf("\"count\":%llu}", (unsigned long long)f->items[i].count);
+        json_open(doc, NULL, '{');
+        json_add_str(doc, "code", f->items[i].code);
+        json_add_str(doc, "text", f->items[i].text);
+        json_add_uint(doc, "count", f->items[i].count);
+        json_close(doc, '}');
     }
-    fputs("],", stdout);
+    json_close(doc, ']');
 }
 
-static void print_options_json(const struct bench_options *p)
+static void add_options_json(struct buf *doc, const struct bench_options *p)
 {
     const struct bench_traffic *t = &p->traffic;
     char mix[MIX_TEXT_MAX], distribution[DISTRIBUTION_TEXT_MAX];
 
-    json_print_field(stdout, "mix", bytes_of_str(traffic_describe(t, mix)));
-    print_number_field_json("clients", p->clients);
-    print_number_field_json("threads", p->threads);
-    print_number_field_json("pipeline", p->pipeline);
-    print_number_field_json("keys", t->keys);
-    print_number_field_json("value_bytes_min", t->value_min);
-    print_number_field_json("value_bytes_max", t->value_max);
-    json_print_field(stdout, "distribution",
-                     bytes_of_str(distribution_format(&t->distribution, distribution)));
-    print_number_field_json("rate_wanted", p->rate);
-    printf("\"open_loop\":%s,", p->open_loop ? "true" : "false");
+    json_add_str(doc, "mix", traffic_describe(t, mix));
+    json_add_uint(doc, "clients", p->clients);
+    json_add_uint(doc, "threads", p->threads);
+    json_add_uint(doc, "pipeline", p->pipeline);
+    json_add_uint(doc, "keys", t->keys);
+    json_add_uint(doc, "value_bytes_min", t->value_min);
+    json_add_uint(doc, "value_bytes_max", t->value_max);
+    json_add_str(doc, "distribution", distribution_format(&t->distribution, distribution));
+    json_add_uint(doc, "rate_wanted", p->rate);
+    json_add_bool(doc, "open_loop", p->open_loop);
 }
 
-static void print_measurement_json(const struct bench_options *p,
-                                   const struct keyspace_measurement *m)
+static void add_measurement_json(struct buf *doc, const struct bench_options *p,
+                                 const struct keyspace_measurement *m)
 {
     const struct bench_result *o = &m->load;
 
-    fputs("{\"keyspace\":", stdout);
-    if (m->keyspace != NULL)
-        json_print_string(stdout, bytes_of_str(m->keyspace));
-    else
-        fputs("null", stdout);
-    fputs(",\"policy\":", stdout);
-    if (m->policy.reply != NULL)
-        json_print_map(stdout, m->policy.reply);
-    else
-        fputs("null", stdout);
-    putchar(',');
-    print_options_json(p);
-    fputs("\"fill\":", stdout);
+    json_open(doc, NULL, '{');
+    json_add_str(doc, "keyspace", m->keyspace);
+    json_add_map(doc, "policy", m->policy.reply);
+    add_options_json(doc, p);
     if (m->was_filled) {
-        putchar('{');
-        print_result_json(&m->fill);
-        printf("\"complete\":%s},", atomic_load(&m->fill.errors) == 0 ? "true" : "false");
+        json_open(doc, "fill", '{');
+        add_result_json(doc, &m->fill);
+        json_add_bool(doc, "complete", atomic_load(&m->fill.errors) == 0);
+        json_close(doc, '}');
     } else {
-        fputs("null,", stdout);
+        json_add_null(doc, "fill");
     }
-    print_result_json(o);
-    print_number_field_json("misses", o->misses);
-    print_number_field_json("connections_lost", o->connections_lost);
-    printf("\"rate_kept\":%s,", bench_result_met_target_rate(o) ? "true" : "false");
-    printf("\"complete\":%s,", o->gave_up || m->was_stopped ? "false" : "true");
-    printf("\"cpu_seconds\":%.3f,", (double)o->cpu_ns / ns_per_s);
-    printf("\"latency_us\":{\"mean\":%.1f", histogram_mean(&o->latency) / ns_per_us);
+    add_result_json(doc, o);
+    json_add_uint(doc, "misses", o->misses);
+    json_add_uint(doc, "connections_lost", o->connections_lost);
+    json_add_bool(doc, "rate_kept", bench_result_met_target_rate(o));
+    json_add_bool(doc, "complete", !o->gave_up && !m->was_stopped);
+    json_add_fixed(doc, "cpu_seconds", 3, (double)o->cpu_ns / ns_per_s);
+    json_open(doc, "latency_us", '{');
+    json_add_fixed(doc, "mean", 1, histogram_mean(&o->latency) / ns_per_us);
     for (uint32_t i = 0; i < N_QUANTILES; i++)
-        printf(",\"%s\":%.1f", quantiles[i].name, (double)quantile_ns(o, i) / ns_per_us);
-    fputs("}}", stdout);
+        json_add_fixed(doc, quantiles[i].name, 1, (double)quantile_ns(o, i) / ns_per_us);
+    json_close(doc, '}');
+    json_close(doc, '}');
 }
 
 void bench_report_print_json(const struct bench_options *p,
                              const struct keyspace_measurement *measurements, uint32_t n)
 {
-    putchar('[');
-    for (uint32_t i = 0; i < n; i++) {
-        if (i > 0) putchar(',');
-        print_measurement_json(p, &measurements[i]);
-    }
-    puts("]");
+    struct buf doc = json_begin();
+
+    json_open(&doc, NULL, '[');
+    for (uint32_t i = 0; i < n; i++)
+        add_measurement_json(&doc, p, &measurements[i]);
+    json_close(&doc, ']');
+    json_print_line(stdout, &doc);
 }

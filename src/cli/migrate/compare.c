@@ -89,10 +89,14 @@ static void print_difference(struct comparison *c, struct bytes key, struct key_
     char text[LOAD_KEY_TEXT_MAX];
 
     if (c->options->json) {
-        printf("%s{\"database\":%u,\"difference\":\"%s\",\"key\":", c->n_different > 0 ? "," : "",
-               c->redis.database, d.name);
-        json_print_string(stdout, key);
-        printf("}");
+        struct buf doc = json_begin();
+        if (c->n_different > 0) putchar(',');
+        json_open(&doc, NULL, '{');
+        json_add_uint(&doc, "database", c->redis.database);
+        json_add_str(&doc, "difference", d.name);
+        json_add_text(&doc, "key", key);
+        json_close(&doc, '}');
+        json_print(stdout, &doc);
     } else {
         printf("database %u, key '%s': %s\n", c->redis.database, load_format_key(key, text),
                d.text);
@@ -352,12 +356,18 @@ static bool run_comparison(struct comparison *c)
     c->sennit.client = &c->target.link.client;
     if (c->options->json) printf("{\"differences\":[");
     const bool ok = compare_databases(c);
-    if (c->options->json)
-        printf("],\"complete\":%s,\"keys\":%" PRIu64 ",\"different\":%" PRIu64
-               ",\"changing\":%" PRIu64 "}\n",
-               ok ? "true" : "false", c->n_keys, c->n_different, c->n_changing);
-    else if (ok)
+    if (c->options->json) {
+        struct buf doc = json_begin();
+        json_close(&doc, ']');
+        json_add_bool(&doc, "complete", ok);
+        json_add_uint(&doc, "keys", c->n_keys);
+        json_add_uint(&doc, "different", c->n_different);
+        json_add_uint(&doc, "changing", c->n_changing);
+        json_close(&doc, '}');
+        json_print_line(stdout, &doc);
+    } else if (ok) {
         printf("keys compared: %" PRIu64 "; different: %" PRIu64 "\n", c->n_keys, c->n_different);
+    }
     if (ok && !c->options->json && c->n_changing > 0)
         printf("keys that changed too often to be compared: %" PRIu64 "\n", c->n_changing);
     return ok;

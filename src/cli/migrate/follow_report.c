@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <unistd.h>
 
+#include "cli/json_print.h"
 #include "cli/units.h"
 
 enum {
@@ -72,13 +73,21 @@ static void print_progress(const char *state, const struct follow_stats *f, bool
         fputs("\033[K", stderr);
         return;
     }
-    if (json)
-        printf("{\"state\":\"%s\",\"snapshot_bytes\":%llu,\"offset\":%llu,"
-               "\"lag_bytes\":%llu,\"lag_ms\":%llu,\"commands_per_second\":%.0f}",
-               state, f->snapshot_bytes, f->offset, f->lag_bytes, f->lag_ms, f->commands_per_s);
-    else
+    if (json) {
+        struct buf doc = json_begin();
+        json_open(&doc, NULL, '{');
+        json_add_str(&doc, "state", state);
+        json_add_uint(&doc, "snapshot_bytes", f->snapshot_bytes);
+        json_add_uint(&doc, "offset", f->offset);
+        json_add_uint(&doc, "lag_bytes", f->lag_bytes);
+        json_add_uint(&doc, "lag_ms", f->lag_ms);
+        json_add_fixed(&doc, "commands_per_second", 0, f->commands_per_s);
+        json_close(&doc, '}');
+        json_print_line(stdout, &doc);
+    } else {
         print_progress_text(stdout, state, f);
-    putchar('\n');
+        putchar('\n');
+    }
     fflush(stdout);
 }
 

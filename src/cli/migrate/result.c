@@ -2,6 +2,7 @@
 /* Prints the result of import_load_rdb() as a table or as JSON. */
 #include <stdio.h>
 
+#include "cli/json_print.h"
 #include "cli/migrate/loader.h"
 #include "cli/text_table.h"
 #include "data/type.h"
@@ -13,20 +14,27 @@ static_assert(N_TYPES == ITEM_TYPE_END - 3, "list all but none, tombstone and ch
 
 static void print_result_json(const struct import_options *options, const struct import_result *r)
 {
-    printf("{\"dry_run\":%s,\"imported\":%llu,\"already_present\":%llu,\"expired\":%llu,"
-           "\"libraries\":%llu,\"bytes\":%llu,\"seconds\":%.3f,\"databases\":[",
-           options->dry_run ? "true" : "false", (unsigned long long)r->imported,
-           (unsigned long long)r->already_present, (unsigned long long)r->expired,
-           (unsigned long long)r->libraries, (unsigned long long)r->file_bytes, r->seconds);
+    struct buf doc = json_begin();
+
+    json_open(&doc, NULL, '{');
+    json_add_bool(&doc, "dry_run", options->dry_run);
+    json_add_uint(&doc, "imported", r->imported);
+    json_add_uint(&doc, "already_present", r->already_present);
+    json_add_uint(&doc, "expired", r->expired);
+    json_add_uint(&doc, "libraries", r->libraries);
+    json_add_uint(&doc, "bytes", r->file_bytes);
+    json_add_fixed(&doc, "seconds", 3, r->seconds);
+    json_open(&doc, "databases", '[');
     for (uint32_t i = 0; i < r->n_databases; i++) {
-        printf("%s{\"database\":%llu", i > 0 ? "," : "",
-               (unsigned long long)r->databases[i].source_database);
+        json_open(&doc, NULL, '{');
+        json_add_uint(&doc, "database", r->databases[i].source_database);
         for (size_t k = 0; k < N_TYPES; k++)
-            printf(",\"%s\":%llu", data_type_of(types[k])->name,
-                   (unsigned long long)r->databases[i].keys[types[k]]);
-        putchar('}');
+            json_add_uint(&doc, data_type_of(types[k])->name, r->databases[i].keys[types[k]]);
+        json_close(&doc, '}');
     }
-    puts("]}");
+    json_close(&doc, ']');
+    json_close(&doc, '}');
+    json_print_line(stdout, &doc);
 }
 
 static void print_database_table(const struct import_result *r)

@@ -17,6 +17,7 @@
 #include <signal.h>
 #include <stdio.h>
 
+#include "cli/json_print.h"
 #include "cli/migrate/import.h"
 #include "cli/migrate/switch_steps.h"
 
@@ -284,9 +285,14 @@ int import_switch_main(const struct import_options *options)
     uint64_t paused_ms = 0;
     const bool ok = switch_open(&s, options) && check_masters(&s) && run_switch(&s, &paused_ms);
 
-    if (ok && options->json)
-        printf("{\"state\":\"switched\",\"paused_ms\":%llu}\n", (unsigned long long)paused_ms);
-    else if (ok)
+    if (ok && options->json) {
+        struct buf doc = json_begin();
+        json_open(&doc, NULL, '{');
+        json_add_str(&doc, "state", "switched");
+        json_add_uint(&doc, "paused_ms", paused_ms);
+        json_close(&doc, '}');
+        json_print_line(stdout, &doc);
+    } else if (ok) {
         printf("switched: sennit accepts writes; writers were paused for %llu ms\n"
                "%s\n"
                "Move the clients to sennit, then stop Redis: after a restart, Redis would "
@@ -294,6 +300,7 @@ int import_switch_main(const struct import_options *options)
                (unsigned long long)paused_ms,
                s.is_cluster ? "Writes to the Redis Cluster now wait indefinitely."
                             : "Writes to Redis now get the error READONLY.");
+    }
     switch_close(&s);
     return ok ? 0 : 1;
 }

@@ -107,18 +107,28 @@ bool site_backlogs_print(const struct site_backlogs *s, FILE *out, bool all, boo
     return shows_all_columns;
 }
 
-void site_backlogs_print_json(const struct site_backlogs *s, FILE *out)
+void site_backlogs_add_json(struct buf *doc, const char *name, const struct site_backlogs *s)
 {
-    fputc('[', out);
+    json_open(doc, name, '[');
     for (uint32_t i = 0; i < s->n; i++) {
         const struct site_backlog *p = &s->pairs[i];
-        fputs(i > 0 ? ",{" : "{", out);
-        json_print_field(out, "from", p->from);
-        json_print_field(out, "to", p->to);
-        fprintf(out, "\"writes\":%lld,\"behind_ms\":%lld,\"bytes\":%lld}", (long long)p->writes,
-                (long long)p->lag_ms, (long long)p->bytes_sent);
+        json_open(doc, NULL, '{');
+        json_add_text(doc, "from", p->from);
+        json_add_text(doc, "to", p->to);
+        json_add_int(doc, "writes", p->writes);
+        json_add_int(doc, "behind_ms", p->lag_ms);
+        json_add_int(doc, "bytes", p->bytes_sent);
+        json_close(doc, '}');
     }
-    fputc(']', out);
+    json_close(doc, ']');
+}
+
+void site_backlogs_print_json(const struct site_backlogs *s, FILE *out)
+{
+    struct buf doc = json_begin();
+
+    site_backlogs_add_json(&doc, NULL, s);
+    json_print(out, &doc);
 }
 
 /* ---- totals of a keyspace ---- */
@@ -229,45 +239,44 @@ void conflicts_print_table(const struct resp_value *conflicts, FILE *out, bool c
     text_table_free(&table);
 }
 
-static void print_version_json(FILE *out, const struct resp_value *version)
+static void add_version_json(struct buf *doc, const char *name, const struct resp_value *version)
 {
     if (version == NULL || version->kind != VALUE_ARRAY || version->n != 2) {
-        fputs("null", out);
+        json_add_null(doc, name);
         return;
     }
-    fputc('{', out);
-    json_print_field(out, "server", value_text(value_array_at(version, 0)));
-    fputs("\"value\":", out);
-    json_print_value(out, value_array_at(version, 1));
-    fputc('}', out);
+    json_open(doc, name, '{');
+    json_add_text(doc, "server", value_text(value_array_at(version, 0)));
+    json_add_value(doc, "value", value_array_at(version, 1));
+    json_close(doc, '}');
 }
 
-static void print_versions_json(FILE *out, const char *name, const struct resp_value *versions)
+static void add_versions_json(struct buf *doc, const char *name, const struct resp_value *versions)
 {
-    fprintf(out, ",\"%s\":[", name);
-    for (uint32_t i = 0; versions != NULL && i < versions->n; i++) {
-        if (i > 0) fputc(',', out);
-        print_version_json(out, value_array_at(versions, i));
-    }
-    fputc(']', out);
+    json_open(doc, name, '[');
+    for (uint32_t i = 0; versions != NULL && i < versions->n; i++)
+        add_version_json(doc, NULL, value_array_at(versions, i));
+    json_close(doc, ']');
 }
 
 void conflicts_print_json(const struct resp_value *conflicts, FILE *out)
 {
-    fputc('[', out);
+    struct buf doc = json_begin();
+
+    json_open(&doc, NULL, '[');
     for (uint32_t i = 0; i < conflicts->n; i++) {
         const struct resp_value *conflict = value_array_at(conflicts, i);
         const struct resp_value *other_values = value_map_get(conflict, "aside");
-        fprintf(out, "%s{\"time_ms\":%lld,", i > 0 ? "," : "",
-                (long long)row_get_integer(conflict, "time-ms"));
-        json_print_field(out, "key", row_get_text(conflict, "key"));
-        json_print_field(out, "policy", row_get_text(conflict, "policy"));
-        json_print_field(out, "error", row_get_text(conflict, "error"));
-        fputs("\"kept\":", out);
-        print_version_json(out, value_map_get(conflict, "kept"));
-        print_versions_json(out, "other_values", other_values);
-        print_versions_json(out, "aside", other_values);
-        fputc('}', out);
+        json_open(&doc, NULL, '{');
+        json_add_int(&doc, "time_ms", row_get_integer(conflict, "time-ms"));
+        json_add_text(&doc, "key", row_get_text(conflict, "key"));
+        json_add_text(&doc, "policy", row_get_text(conflict, "policy"));
+        json_add_text(&doc, "error", row_get_text(conflict, "error"));
+        add_version_json(&doc, "kept", value_map_get(conflict, "kept"));
+        add_versions_json(&doc, "other_values", other_values);
+        add_versions_json(&doc, "aside", other_values);
+        json_close(&doc, '}');
     }
-    fputs("]\n", out);
+    json_close(&doc, ']');
+    json_print_line(out, &doc);
 }

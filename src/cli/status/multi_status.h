@@ -9,6 +9,7 @@
  * All texts point into the reply, which must outlive the summaries. */
 #pragma once
 
+#include "base/buf.h"
 #include "cli/resp_client.h"
 #include "cli/text_table.h"
 
@@ -42,6 +43,8 @@ void site_backlogs_free(struct site_backlogs *s);
 bool site_backlogs_print(const struct site_backlogs *s, FILE *out, bool all, bool coloured);
 /* Prints the MODE multi replication backlog of each pair of servers as a JSON array. */
 void site_backlogs_print_json(const struct site_backlogs *s, FILE *out);
+/* Appends that array to a document. */
+void site_backlogs_add_json(struct buf *doc, const char *name, const struct site_backlogs *s);
 
 struct multi_keyspace_totals {
     int64_t conflicts, conflicts_last_minute, tombstones, tombstone_age_ms;

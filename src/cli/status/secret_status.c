@@ -81,14 +81,15 @@ void secrets_print_table(FILE *out, const struct cluster_snapshot *snap, bool on
     text_table_free(&table);
 }
 
-void secrets_print_json(FILE *out, const struct snapshot_server *s)
+void secrets_add_json(struct buf *doc, const struct snapshot_server *s)
 {
     if (first_secret_fingerprint(s).len == 0) {
-        fputs("\"cluster_secret\":null,", out);
+        json_add_null(doc, "cluster_secret");
         return;
     }
-    fputs("\"cluster_secret\":{", out);
-    json_print_field(out, "uses", first_secret_fingerprint(s));
-    json_print_field(out, "also_accepts", second_secret_fingerprint(s));
-    fprintf(out, "\"second_connections\":%llu},", second_secret_connections(s));
+    json_open(doc, "cluster_secret", '{');
+    json_add_text(doc, "uses", first_secret_fingerprint(s));
+    json_add_text(doc, "also_accepts", second_secret_fingerprint(s));
+    json_add_uint(doc, "second_connections", second_secret_connections(s));
+    json_close(doc, '}');
 }

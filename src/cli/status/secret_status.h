@@ -13,5 +13,5 @@ bool secrets_find_mismatch(const struct cluster_snapshot *snap, const struct sna
  * `only_rotation`, prints them only while a server accepts two different secrets. */
 void secrets_print_table(FILE *out, const struct cluster_snapshot *snap, bool only_rotation,
                          bool coloured);
-/* Prints the field "cluster_secret" of a server's JSON object, and a comma. */
-void secrets_print_json(FILE *out, const struct snapshot_server *s);
+/* Appends the field "cluster_secret" of a server's JSON object. */
+void secrets_add_json(struct buf *doc, const struct snapshot_server *s);

@@ -567,103 +567,76 @@ static void print_status_screen(FILE *out, const struct options *opts,
 
 /* ---- JSON output ---- */
 
-/* Prints the "broken_links" field. `links` is NULL if the queried server is too old to
- * report broken links. */
-static void print_broken_links_json(FILE *out, const struct resp_value *links)
-{
-    fputs("\"broken_links\":", out);
-    if (links == NULL)
-        fputs("[]", out);
-    else
-        json_print_rows(out, links);
-    fputc(',', out);
-}
-
 /* Prints one server as a JSON object. "to_go" and "dialled" are the old names of
  * "shards_remaining" and "client_reachable", and are kept for existing scripts. */
-static void print_server_json(FILE *out, const struct snapshot_server *s)
+static void add_server_json(struct buf *doc, const struct snapshot_server *s)
 {
-    fputc('{', out);
-    json_print_field(out, "name", s->name);
-    json_print_field(out, "address", s->address);
-    json_print_field(out, "http", row_get_text(s->row, "http"));
-    json_print_field(out, "id", s->id);
-    json_print_field(out, "flags", s->flags);
-    json_print_field(out, "state", row_get_text(s->row, "state"));
-    json_print_field(out, "region", row_get_text(s->row, "region"));
-    json_print_field(out, "zone", row_get_text(s->row, "zone"));
-    fprintf(out, "\"to_go\":%lld,\"rollback_files\":%llu,\"rollback_entries\":%llu,",
-            (long long)row_get_integer(s->row, "to-go"),
-            (unsigned long long)server_info_number(s, "rollback_files"),
-            (unsigned long long)server_info_number(s, "rollback_entries"));
-    fprintf(out, "\"wal_retention_seconds\":%llu,",
-            (unsigned long long)server_info_number(s, "wal_retention_seconds"));
-    fprintf(out, "\"level\":%lld,\"used_memory\":%llu,\"connected\":%s,",
-            (long long)row_get_integer(s->row, "level"),
-            (unsigned long long)server_info_number(s, "used_memory"),
-            s->connected ? "true" : "false");
-    fprintf(out, "\"shards_remaining\":%lld,\"client_reachable\":%s,",
-            (long long)row_get_integer(s->row, "to-go"), s->info.reply != NULL ? "true" : "false");
-    secrets_print_json(out, s);
-    print_broken_links_json(out, value_map_get(s->row, "broken-links"));
-    fprintf(out, "\"transactions_in_doubt\":%llu,",
-            (unsigned long long)server_info_number(s, "transactions_in_doubt"));
-    fprintf(out, "\"leads\":%u,\"locks_held\":%llu,\"locks_waiting\":%llu,\"dialled\":%s}",
-            s->n_led_shards, (unsigned long long)server_info_number(s, "locks_held"),
-            (unsigned long long)server_info_number(s, "locks_waiting"),
-            s->info.reply != NULL ? "true" : "false");
-}
-
-static void print_health_json(FILE *out, const struct resp_value *health)
-{
-    /* `health` is NULL if the server is too old to support KEYSPACE HEALTH. */
-    if (health == NULL)
-        fputs("null", out);
-    else
-        json_print_map(out, health);
+    json_open(doc, NULL, '{');
+    json_add_text(doc, "name", s->name);
+    json_add_text(doc, "address", s->address);
+    json_add_text(doc, "http", row_get_text(s->row, "http"));
+    json_add_text(doc, "id", s->id);
+    json_add_text(doc, "flags", s->flags);
+    json_add_text(doc, "state", row_get_text(s->row, "state"));
+    json_add_text(doc, "region", row_get_text(s->row, "region"));
+    json_add_text(doc, "zone", row_get_text(s->row, "zone"));
+    json_add_int(doc, "to_go", row_get_integer(s->row, "to-go"));
+    json_add_uint(doc, "rollback_files", server_info_number(s, "rollback_files"));
+    json_add_uint(doc, "rollback_entries", server_info_number(s, "rollback_entries"));
+    json_add_uint(doc, "wal_retention_seconds", server_info_number(s, "wal_retention_seconds"));
+    json_add_int(doc, "level", row_get_integer(s->row, "level"));
+    json_add_uint(doc, "used_memory", server_info_number(s, "used_memory"));
+    json_add_bool(doc, "connected", s->connected);
+    json_add_int(doc, "shards_remaining", row_get_integer(s->row, "to-go"));
+    json_add_bool(doc, "client_reachable", s->info.reply != NULL);
+    secrets_add_json(doc, s);
+    json_add_rows(doc, "broken_links", value_map_get(s->row, "broken-links"));
+    json_add_uint(doc, "transactions_in_doubt", server_info_number(s, "transactions_in_doubt"));
+    json_add_uint(doc, "leads", s->n_led_shards);
+    json_add_uint(doc, "locks_held", server_info_number(s, "locks_held"));
+    json_add_uint(doc, "locks_waiting", server_info_number(s, "locks_waiting"));
+    json_add_bool(doc, "dialled", s->info.reply != NULL);
+    json_close(doc, '}');
 }
 
 static void print_status_json(FILE *out, const struct cluster_snapshot *snap)
 {
+    struct buf doc = json_begin();
     char url[STATUS_TEXT_MAX];
 
-    fprintf(out, "{\"level\":%llu,\"servers\":[",
-            (unsigned long long)cluster_snapshot_feature_level(snap));
-    for (uint32_t i = 0; i < snap->n_servers; i++) {
-        if (i > 0) fputc(',', out);
-        print_server_json(out, &snap->servers[i]);
-    }
-    fputs("],\"keyspaces\":[", out);
+    json_open(&doc, NULL, '{');
+    json_add_uint(&doc, "level", cluster_snapshot_feature_level(snap));
+    json_open(&doc, "servers", '[');
+    for (uint32_t i = 0; i < snap->n_servers; i++)
+        add_server_json(&doc, &snap->servers[i]);
+    json_close(&doc, ']');
+    json_open(&doc, "keyspaces", '[');
     for (uint32_t i = 0; i < snap->n_keyspaces; i++) {
-        fputs(i > 0 ? ",{" : "{", out);
-        json_print_field(out, "name", row_get_text(snap->keyspace_infos[i].reply, "name"));
-        fputs("\"policy\":", out);
-        json_print_map(out, snap->keyspace_infos[i].reply);
-        fputs(",\"health\":", out);
-        print_health_json(out, cluster_snapshot_health_row(
-                                   snap, row_get_text(snap->keyspace_infos[i].reply, "name")));
-        fputc('}', out);
+        const struct bytes name = row_get_text(snap->keyspace_infos[i].reply, "name");
+        json_open(&doc, NULL, '{');
+        json_add_text(&doc, "name", name);
+        json_add_map(&doc, "policy", snap->keyspace_infos[i].reply);
+        /* The health is null if the server is too old to support KEYSPACE HEALTH. */
+        json_add_map(&doc, "health", cluster_snapshot_health_row(snap, name));
+        json_close(&doc, '}');
     }
-    fputs("],\"attention\":[", out);
-    for (uint32_t i = 0; i < snap->n_problems; i++) {
-        if (i > 0) fputc(',', out);
-        json_print_string(out, bytes_of_str(snap->problems[i].text));
-    }
-    fputs("],\"shards\":", out);
-    json_print_rows(out, snap->shards.reply);
-    fputs(",\"sites\":", out);
-    site_backlogs_print_json(&snap->sites, out);
-    fputs(",\"replication\":", out);
-    site_backlogs_print_json(&snap->sites, out);
-    fprintf(out, ",\"code\":%d,", snap->code);
-    json_print_field(out, "summary", bytes_of_str(snap->summary));
-    json_print_field(out, "help", bytes_of_str(snap->help));
-    json_print_field(out, "command", hints_adapt_command(snap->command));
-    json_print_field(out, "dashboard", bytes_of_str(dashboard_url(snap, url)));
-    fprintf(out, "\"since_ms\":%lld,", (long long)snap->since_ms);
-    fputs("\"members\":", out);
-    print_health_json(out, cluster_snapshot_health_row(snap, BYTES_OF("(meta)")));
-    fputs("}\n", out);
+    json_close(&doc, ']');
+    json_open(&doc, "attention", '[');
+    for (uint32_t i = 0; i < snap->n_problems; i++)
+        json_add_str(&doc, NULL, snap->problems[i].text);
+    json_close(&doc, ']');
+    json_add_rows(&doc, "shards", snap->shards.reply);
+    site_backlogs_add_json(&doc, "sites", &snap->sites);
+    site_backlogs_add_json(&doc, "replication", &snap->sites);
+    json_add_int(&doc, "code", snap->code);
+    json_add_str(&doc, "summary", snap->summary);
+    json_add_str(&doc, "help", snap->help);
+    json_add_text(&doc, "command", hints_adapt_command(snap->command));
+    json_add_str(&doc, "dashboard", dashboard_url(snap, url));
+    json_add_int(&doc, "since_ms", snap->since_ms);
+    json_add_map(&doc, "members", cluster_snapshot_health_row(snap, BYTES_OF("(meta)")));
+    json_close(&doc, '}');
+    json_print_line(out, &doc);
 }
 
 /* ---- running once or with --watch ---- */
@@ -708,9 +681,12 @@ static void query_other_servers(struct cluster_link *link, struct cluster_snapsh
 static int report_no_reply(const struct options *opts, const struct cluster_link *link)
 {
     if (opts->json) {
-        printf("{\"code\":%d,\"error\":", STATUS_UNAVAILABLE);
-        json_print_string(stdout, bytes_of_str(link->error));
-        puts("}");
+        struct buf doc = json_begin();
+        json_open(&doc, NULL, '{');
+        json_add_int(&doc, "code", STATUS_UNAVAILABLE);
+        json_add_str(&doc, "error", link->error);
+        json_close(&doc, '}');
+        json_print_line(stdout, &doc);
     }
     print_problem("%s", link->error);
     return STATUS_UNAVAILABLE;
@@ -732,9 +708,11 @@ static int print_status_once(const struct options *opts, struct cluster_link *li
 static void print_no_reply(FILE *out, const struct options *opts, const struct cluster_link *link)
 {
     if (opts->json) {
-        fputs("{\"error\":", out);
-        json_print_string(out, bytes_of_str(link->error));
-        fputs("}\n", out);
+        struct buf doc = json_begin();
+        json_open(&doc, NULL, '{');
+        json_add_str(&doc, "error", link->error);
+        json_close(&doc, '}');
+        json_print_line(out, &doc);
         return;
     }
     set_text_style(out, opts->coloured, STYLE_ERROR);

@@ -5,6 +5,7 @@
 
 #include "cli/backup/backup.h"
 #include "cli/cluster_link.h"
+#include "cli/json_print.h"
 #include "cli/migrate/export/export_dir.h"
 #include "cli/migrate/export/export_keys.h"
 #include "cli/units.h"
@@ -87,13 +88,18 @@ static void print_result(const struct export_job *job)
                seconds, (unsigned long long)n->expired);
         return;
     }
-    printf("{\"format\":\"%s\",\"keys\":%llu,\"expired\":%llu,\"bytes\":%llu,"
-           "\"without_field_ttls\":%llu,\"without_siblings\":%llu,"
-           "\"without_active_times\":%llu,\"seconds\":%.3f}\n",
-           format_names[o->format], (unsigned long long)n->keys, (unsigned long long)n->expired,
-           (unsigned long long)bytes, (unsigned long long)n->without_field_ttls,
-           (unsigned long long)n->without_siblings, (unsigned long long)n->without_active_times,
-           seconds);
+    struct buf doc = json_begin();
+    json_open(&doc, NULL, '{');
+    json_add_str(&doc, "format", format_names[o->format]);
+    json_add_uint(&doc, "keys", n->keys);
+    json_add_uint(&doc, "expired", n->expired);
+    json_add_uint(&doc, "bytes", bytes);
+    json_add_uint(&doc, "without_field_ttls", n->without_field_ttls);
+    json_add_uint(&doc, "without_siblings", n->without_siblings);
+    json_add_uint(&doc, "without_active_times", n->without_active_times);
+    json_add_fixed(&doc, "seconds", 3, seconds);
+    json_close(&doc, '}');
+    json_print_line(stdout, &doc);
 }
 
 /* ---- the export ---- */

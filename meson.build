@@ -78,7 +78,8 @@ is_whole = cc.get_id() == 'gcc' and get_option('b_sanitize') == 'none' and get_o
 subdir('src')
 
 # The executables are defined here and not in src/, so that they land in the build root.
-server_sources = [main_sources, host_sources, cli_sources]
+server_sources = [main_sources, host_sources, libclient_sources, mirror_sources, backup_sources,
+    migrate_sources, cli_sources]
 server_args = ['-D_GNU_SOURCE', '-DSENNIT_VERSION="@0@"'.format(meson.project_version())]
 server = {
     'include_directories': src_inc,

@@ -49,5 +49,9 @@ sennit_core = static_library('sennit_core', core_sources,
 # The host, the simulator and the command-line tools each define their own list of sources.
 subdir('host')
 subdir('sim')
+subdir('libclient')
+subdir('mirror')
+subdir('backup')
+subdir('migrate')
 subdir('cli')
 main_sources = files('main.c')

@@ -4,15 +4,14 @@
 
 #include <errno.h>
 #include <limits.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
-#include "cli/hints.h"
 #include "host/config/config_hint.h"
 #include "host/net/unix_socket.h"
+#include "libclient/hints.h"
 
 struct cli_command {
     const char *name, *summary;
@@ -59,33 +58,6 @@ static void print_help(FILE *out)
           "  sennit up --nodes 3 --dir ./data\n"
           "  redis-cli -p 6379 SET greeting hello\n",
           out);
-}
-
-int usage_error(const char *format, ...)
-{
-    va_list args;
-
-    fputs("sennit: ", stderr);
-    va_start(args, format);
-    vfprintf(stderr, format, args);
-    va_end(args);
-    fputc('\n', stderr);
-    return 2;
-}
-
-int print_problem(const char *format, ...)
-{
-    va_list args;
-    char *text;
-
-    va_start(args, format);
-    const int len = vasprintf(&text, format, args);
-    va_end(args);
-    check(len >= 0);
-    fprintf(stderr, "sennit: %s\n", text);
-    hints_print(stderr, text);
-    free(text);
-    return 1;
 }
 
 bool has_help_flag(int n, const char *const *args)
@@ -225,13 +197,6 @@ int cli_parse_args(const struct command_syntax *syntax, int n, const char *const
     return syntax->target == NULL ? 0 : load_target(syntax->target, server, &login_options);
 }
 
-bool arg_list_contains(const struct arg_list *list, const char *arg)
-{
-    for (int i = 0; i < list->n; i++)
-        if (strcmp(list->items[i], arg) == 0) return true;
-    return false;
-}
-
 static const struct subcommand *subcommand_by_name(const struct subcommand_table *table,
                                                    const char *name)
 {
@@ -295,25 +260,6 @@ const struct subcommand *find_subcommand(const struct subcommand_table *table,
         sub = NULL;
     }
     return sub;
-}
-
-bool confirm_action(bool yes, const char *format, ...)
-{
-    char input[16] = "";
-    va_list args;
-
-    if (yes || isatty(STDIN_FILENO) == 0 || isatty(STDERR_FILENO) == 0) return true;
-    va_start(args, format);
-    vfprintf(stderr, format, args);
-    va_end(args);
-    fputs(" Continue? [y/N] ", stderr);
-    if (fgets(input, sizeof input, stdin) == NULL) fputc('\n', stderr);
-    input[strcspn(input, "\r\n")] = 0;
-    if (bytes_equal_nocase(bytes_of_str(input), "y") ||
-        bytes_equal_nocase(bytes_of_str(input), "yes"))
-        return true;
-    print_problem("nothing was changed");
-    return false;
 }
 
 /* ---- connecting, error replies and colour ---- */

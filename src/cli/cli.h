@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The commands of the sennit executable, and the code that they share: argument parsing,
- * help, error reporting and connecting to a server.
+ * help and connecting to a server.
  *
  * Each command_*() function receives the arguments after the command name and returns the
  * exit code: 0 for success, 1 for a failure, 2 for a usage error. */
@@ -8,7 +8,10 @@
 
 #include <stdbool.h>
 
-#include "cli/credentials.h"
+#include "libclient/arg_list.h"
+#include "libclient/cluster_link.h"
+#include "libclient/credentials.h"
+#include "libclient/report.h"
 
 /* Runs the command named by argv[1] and returns its exit code. */
 int cli_main(int argc, const char *const *argv);
@@ -51,19 +54,6 @@ int command_bench(int n, const char *const *args);
 
 /* ---- argument parsing and help ---- */
 
-enum { CLI_ARGS_MAX = 64 };
-
-/* A list of command-line arguments. The strings are borrowed from argv. */
-struct arg_list {
-    const char *items[CLI_ARGS_MAX];
-    int n;
-};
-
-/* The server to connect to, from --server and the options of credentials.h. */
-struct cli_target {
-    struct endpoint server;
-    const struct cli_credentials *credentials; /* Set by cli_parse_args(). */
-};
 /* Returns the default target: 127.0.0.1:6379. */
 struct cli_target cli_target_default(void);
 /* Parses a value of --server: HOST:PORT, or the path of an admin socket if the value has
@@ -96,9 +86,6 @@ struct command_syntax {
 int cli_parse_args(const struct command_syntax *syntax, int n, const char *const *args,
                    struct arg_list *out);
 
-/* Returns whether the list contains `arg`. */
-bool arg_list_contains(const struct arg_list *list, const char *arg);
-
 struct subcommand {
     const char *name;
     int args_min, args_max; /* These limits do not count the subcommand's name. */
@@ -128,30 +115,24 @@ bool print_subcommand_help_if_requested(const struct subcommand_table *table, in
 const struct subcommand *find_subcommand(const struct subcommand_table *table,
                                          const struct arg_list *args);
 
+struct database_rule;
+/* Parses one value of --db and appends it to `rules`. Returns 0, or 2 after printing a
+ * usage error. */
+int database_rule_add(const char *command, const char *text, struct database_rule *rules,
+                      int *n_rules);
+
 /* Returns whether any argument is --help or -h. */
 bool has_help_flag(int n, const char *const *args);
-/* Prints a usage error to stderr and returns exit code 2. */
-PRINTF_LIKE(1, 2) int usage_error(const char *format, ...);
-/* Prints an error or warning to stderr, followed by any hints (hints.h), and returns exit
- * code 1. */
-PRINTF_LIKE(1, 2) int print_problem(const char *format, ...);
 /* Prints the errors and warnings of a server's configuration to stderr. */
 void print_config_problems(const struct config_problems *p);
 /* Reports an unknown argument and returns exit code 2. Suggests the most similar of the n
  * `flags`, if any is similar. */
 int report_unknown_flag(const char *command, const char *flag, const char *const *flags, size_t n);
 
-/* Asks the user to confirm an irreversible action, and returns whether to proceed.
- * Returns true without asking if `yes` is set or if stdin or stderr is not a terminal. If
- * the user declines, prints that nothing was changed. */
-PRINTF_LIKE(2, 3) MUST_USE bool confirm_action(bool yes, const char *format, ...);
 #define HELP_YES "  --yes                    do not ask for confirmation (never asked in scripts)\n"
 
 /* ---- helpers for commands that connect to a server ---- */
 
-enum { CALL_TIMEOUT_MS = 15000 };
-
-#define ADVICE_NO_SERVER "; is a server running there? (use --server HOST:PORT for another address)"
 #define HELP_SERVER                                                                                \
     "  --server HOST:PORT       any server of the cluster (default 127.0.0.1:6379)\n"              \
     "  --server DATA/admin.sock a server on this machine, without a "                              \

@@ -11,11 +11,11 @@
 #include "base/check.h"
 #include "cli/cli.h"
 #include "cli/cluster_init.h"
-#include "cli/cluster_link.h"
 #include "cli/cluster_wait.h"
-#include "cli/json_print.h"
-#include "cli/text_table.h"
-#include "cli/warnings.h"
+#include "libclient/cluster_link.h"
+#include "libclient/output/json_print.h"
+#include "libclient/output/text_table.h"
+#include "libclient/warnings.h"
 
 enum { POLL_MS = 300, STUCK_MS = 5000 };
 

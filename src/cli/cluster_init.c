@@ -6,8 +6,8 @@
 #include <string.h>
 
 #include "base/text.h"
-#include "cli/cluster_link.h"
-#include "cli/json_print.h"
+#include "libclient/cluster_link.h"
+#include "libclient/output/json_print.h"
 
 enum {
     POLL_MS = 100,

@@ -6,9 +6,9 @@
 #include <string.h>
 
 #include "base/text.h"
-#include "cli/json_print.h"
 #include "cli/safe_stop.h"
-#include "cli/units.h"
+#include "libclient/output/json_print.h"
+#include "libclient/output/units.h"
 
 enum { POLL_MS = 200, PROGRESS_MS = 2000, REPLY_TIMEOUT_MS = 3000 };
 enum wait_exit_code { WAIT_SAFE = 0, WAIT_TIMED_OUT = 1, WAIT_NO_REPLY = 3 };

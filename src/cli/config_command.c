@@ -7,12 +7,12 @@
 #include <string.h>
 
 #include "cli/cli.h"
-#include "cli/migrate/convert/convert.h"
 #include "host/config/config_files.h"
 #include "host/config/config_help.h"
 #include "host/os/allocation.h"
 #include "host/os/memory.h"
 #include "host/tls/credentials.h"
+#include "migrate/convert/convert.h"
 
 static const struct subcommand subcommands[] = {
     {"check", 0, 0, "check [--config FILE] [--print] [server options]",

@@ -5,8 +5,8 @@
 #include <stdio.h>
 
 #include "cli/cli.h"
-#include "cli/json_print.h"
-#include "cli/text_table.h"
+#include "libclient/output/json_print.h"
+#include "libclient/output/text_table.h"
 
 enum { COLUMNS = 5 };
 

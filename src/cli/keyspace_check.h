@@ -2,7 +2,7 @@
 /* `sennit keyspace check`, which sends KEYSPACE CHECK and prints one row per replica. */
 #pragma once
 
-#include "cli/resp_client.h"
+#include "libclient/resp_client.h"
 
 /* Checks the keyspace `name`. Returns the exit code: 0 if every replica is healthy or was
  * repaired, and 1 otherwise. */

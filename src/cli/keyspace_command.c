@@ -6,15 +6,15 @@
 #include <string.h>
 
 #include "cli/cli.h"
-#include "cli/cluster_link.h"
-#include "cli/json_print.h"
 #include "cli/keyspace_check.h"
 #include "cli/keyspace_reshard.h"
 #include "cli/status/multi_status.h"
 #include "cli/status/paxos_status.h"
-#include "cli/text_table.h"
-#include "cli/units.h"
-#include "cli/warnings.h"
+#include "libclient/cluster_link.h"
+#include "libclient/output/json_print.h"
+#include "libclient/output/text_table.h"
+#include "libclient/output/units.h"
+#include "libclient/warnings.h"
 #include "meta/option/option.h"
 
 enum { HEALTH_RETRY_MS = 500 };

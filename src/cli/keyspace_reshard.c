@@ -10,11 +10,11 @@
 #include <string.h>
 
 #include "base/text.h"
-#include "cli/json_print.h"
-#include "cli/progress.h"
 #include "cli/status/cluster_snapshot.h"
 #include "cli/status/reshard_status.h"
-#include "cli/warnings.h"
+#include "libclient/output/json_print.h"
+#include "libclient/output/progress.h"
+#include "libclient/warnings.h"
 
 enum {
     POLL_MS = 200,

@@ -3,12 +3,12 @@
  * JSON. */
 #include <stdio.h>
 
+#include "backup/key_loader/load.h"
 #include "cli/cli.h"
-#include "cli/json_print.h"
-#include "cli/load/load.h"
 #include "cli/status/cluster_snapshot.h"
-#include "cli/text_table.h"
-#include "cli/units.h"
+#include "libclient/output/json_print.h"
+#include "libclient/output/text_table.h"
+#include "libclient/output/units.h"
 
 static const struct subcommand subcommands[] = {
     {"list", 0, 1, "list [KEYSPACE] [--json]",

@@ -6,7 +6,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "cli/backup/log_end.h"
+#include "backup/log_end.h"
 #include "cli/status/reshard_status.h"
 #include "meta/meta.h"
 

@@ -21,7 +21,7 @@
  * during an upgrade. */
 #pragma once
 
-#include "cli/cluster_link.h"
+#include "libclient/cluster_link.h"
 
 enum { MESSAGES_MAX = 8, MESSAGE_TEXT_MAX = 1024 };
 

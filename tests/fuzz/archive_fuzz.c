@@ -13,10 +13,10 @@
 #include <stdlib.h>
 #include <unistd.h>
 
+#include "backup/archive/generation.h"
+#include "backup/archive/replay.h"
+#include "backup/archive/timestamp.h"
 #include "base/hash.h"
-#include "cli/archive/generation.h"
-#include "cli/archive/replay.h"
-#include "cli/archive/timestamp.h"
 #include "mem_test_alloc.h"
 #include "store/store.h"
 

@@ -3,18 +3,18 @@
  * input byte selects the parser from the array `parsers`. */
 #include <stdlib.h>
 
+#include "backup/archive/timestamp.h"
 #include "base/hash.h"
 #include "base/prng.h"
-#include "cli/archive/timestamp.h"
 #include "cli/bench/reply_scanner.h"
 #include "cli/feed/cursor_file.h"
-#include "cli/feed/parse.h"
-#include "cli/feed/streams.h"
-#include "cli/mirror/mirror.h"
 #include "data/mirror_cursor.h"
 #include "host/members_file.h"
 #include "mem_test_alloc.h"
 #include "memory_file.h"
+#include "mirror/feed/parse.h"
+#include "mirror/feed/streams.h"
+#include "mirror/mirror.h"
 
 #define STREAM BYTES_OF("__feed__:{k}:1:0123abcd")
 

@@ -4,9 +4,9 @@
  * that the server can parse, or must be empty after an error. */
 #include <stdlib.h>
 
-#include "cli/migrate/convert/convert_state.h"
 #include "host/config/config_parse.h"
 #include "memory_file.h"
+#include "migrate/convert/convert_state.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

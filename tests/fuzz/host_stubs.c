@@ -1,15 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Replaces the functions of src/cli and src/host that print, wait or manage the process's
+/* Replaces the functions of the tools and src/host that print, wait or manage the process's
  * memory. Messages are formatted, so that the sanitizers check their arguments, and are then
  * discarded. The functions that no target may reach abort. */
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "cli/feed/reader.h"
 #include "host/os/log.h"
 #include "host/os/memory.h"
+#include "libclient/report.h"
 #include "mem_test_alloc.h"
+#include "mirror/feed/reader.h"
 
 int print_problem(const char *format, ...)
 {

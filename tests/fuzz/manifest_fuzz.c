@@ -5,7 +5,7 @@
 #include <stdint.h>
 
 #include "base/hash.h"
-#include "cli/backup/manifest.h"
+#include "libclient/manifest.h"
 #include "mem_test_alloc.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

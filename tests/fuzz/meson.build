@@ -46,16 +46,16 @@ fuzz_support = static_library('fuzz_support',
 # The code under test that is not part of the core.
 fuzz_host_sources = []
 foreach name : [
-    'cli/archive/catalog', 'cli/archive/generation', 'cli/archive/record', 'cli/archive/replay',
-    'cli/archive/timestamp', 'cli/backup/manifest', 'cli/bench/reply_scanner',
-    'cli/feed/cursor_file', 'cli/feed/parse', 'cli/feed/streams', 'cli/migrate/convert/convert',
-    'cli/migrate/convert/convert_network', 'cli/migrate/convert/convert_read',
-    'cli/migrate/convert/convert_settings', 'cli/migrate/convert/convert_state',
-    'cli/migrate/convert/convert_users', 'cli/migrate/psync_decoder', 'cli/mirror/cursor',
-    'cli/publish_file', 'cli/resp_client',
-    'host/config/config', 'host/config/config_edit', 'host/config/config_hint',
-    'host/config/config_parse', 'host/config/config_problems', 'host/config/redis_directive',
-    'host/config/text_file', 'host/members_file', 'host/os/clock', 'host/os/entropy',
+    'backup/archive/catalog', 'backup/archive/generation', 'backup/archive/record',
+    'backup/archive/replay', 'backup/archive/timestamp', 'cli/bench/reply_scanner',
+    'cli/feed/cursor_file', 'host/config/config', 'host/config/config_edit',
+    'host/config/config_hint', 'host/config/config_parse', 'host/config/config_problems',
+    'host/config/redis_directive', 'host/config/text_file', 'host/members_file', 'host/os/clock',
+    'host/os/entropy', 'libclient/manifest', 'libclient/publish_file', 'libclient/resp_client',
+    'migrate/convert/convert', 'migrate/convert/convert_network', 'migrate/convert/convert_read',
+    'migrate/convert/convert_settings', 'migrate/convert/convert_state',
+    'migrate/convert/convert_users', 'migrate/psync_decoder', 'mirror/cursor', 'mirror/feed/parse',
+    'mirror/feed/streams',
 ]
     fuzz_host_sources += '../../src/' + name + '.c'
 endforeach

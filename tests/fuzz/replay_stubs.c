@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Replaces the disk for cli/archive/replay.c. The storage engine is in memory, and the shard
+/* Replaces the disk for backup/archive/replay.c. The storage engine is in memory, and the shard
  * files are discarded. */
 #include <string.h>
 #include <sys/mman.h>
 
-#include "cli/archive/replay.h"
+#include "backup/archive/replay.h"
 #include "mem_test_alloc.h"
 #include "store/disk/kv_memory.h"
 

@@ -41,9 +41,9 @@ unit_tests = [
     ['cli/bench/reply_scanner', ['../../src/cli/bench/reply_scanner.c', 'cli/bench/reply_scanner_test.c']],
     ['cli/bench/requests', ['../../src/cli/bench/keys.c', '../../src/cli/bench/requests.c',
                             'cli/bench/requests_test.c']],
-    ['cli/text_table', ['../../src/cli/text_table.c', 'cli/text_table_test.c']],
-    ['cli/backup/manifest', ['../../src/cli/backup/manifest.c', 'cli/backup/manifest_test.c']],
-    ['cli/units', ['../../src/cli/units.c', 'cli/units_test.c']],
+    ['libclient/output/text_table', ['../../src/libclient/output/text_table.c', 'libclient/output/text_table_test.c']],
+    ['libclient/manifest', ['../../src/libclient/manifest.c', 'libclient/manifest_test.c']],
+    ['libclient/output/units', ['../../src/libclient/output/units.c', 'libclient/output/units_test.c']],
     ['crdt/cell', ['crdt/history.c', 'crdt/cell_model.c', 'crdt/cell_test.c']],
     ['crdt/cell_laws', ['crdt/history.c', 'crdt/cell_model.c', 'crdt/cell_laws_test.c']],
     ['crdt/counter', ['crdt/history.c', 'crdt/counter_test.c']],
@@ -227,8 +227,8 @@ engine = ['engine/directory.c', 'engine/fetch_results.c', 'engine/identity_file.
 engine_support = ['host/engine/files.c', 'store/disk/sample_records.c']
 engine_libraries = [rocksdb, threads]
 host_unit_tests = [
-    ['cli/resp_client', ['cli/resp_client_test.c'],
-        ['../cli/transport.c', '../cli/resp_client.c', 'tls/certificate.c'] + config_parser, [libssl, libcrypto]],
+    ['libclient/resp_client', ['libclient/resp_client_test.c'],
+        ['../libclient/transport.c', '../libclient/resp_client.c', 'tls/certificate.c'] + config_parser, [libssl, libcrypto]],
     ['host/io/proxy', ['host/io/proxy_test.c'],
         ['io/proxy.c', 'io/queue.c', 'io/worker.c', 'net/busy_thread.c', 'net/conn.c', 'net/dial.c',
             'net/name_lookup.c', 'net/socket_batch.c',

@@ -15,10 +15,10 @@
 #include <unistd.h>
 
 #include "cli/bench/report.h"
-#include "cli/cluster_link.h"
-#include "cli/units.h"
 #include "host/os/clock.h"
 #include "host/os/memory.h"
+#include "libclient/cluster_link.h"
+#include "libclient/output/units.h"
 
 enum {
     FDS_RESERVED = 32,

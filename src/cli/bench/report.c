@@ -5,9 +5,9 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-#include "cli/json_print.h"
-#include "cli/text_table.h"
-#include "cli/units.h"
+#include "libclient/output/json_print.h"
+#include "libclient/output/text_table.h"
+#include "libclient/output/units.h"
 
 static const double ns_per_s = 1e9, ns_per_ms = 1e6, ns_per_us = 1e3;
 /* A run with --rate counts as having kept its rate if, at the end, it is behind its

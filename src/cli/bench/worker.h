@@ -31,7 +31,7 @@
 #include "cli/bench/histogram.h"
 #include "cli/bench/reply_scanner.h"
 #include "cli/bench/requests.h"
-#include "cli/resp_client.h"
+#include "libclient/resp_client.h"
 
 enum { WORKER_ERROR_MAX = 400 };
 

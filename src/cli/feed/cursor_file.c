@@ -12,9 +12,10 @@
 
 #include "base/buf.h"
 #include "base/hash.h"
-#include "cli/feed/parse.h"
-#include "cli/publish_file.h"
 #include "host/os/memory.h"
+#include "libclient/publish_file.h"
+#include "libclient/report.h"
+#include "mirror/feed/parse.h"
 
 #define MAGIC "sennit-feed-cursor"
 #define ADVICE "; use another file, or remove this file to start again"

@@ -15,7 +15,7 @@
 
 #include <limits.h>
 
-#include "cli/feed/reader.h"
+#include "mirror/feed/reader.h"
 
 struct cursor_file {
     const char *name;    /* As the user gave it. */

@@ -9,11 +9,12 @@
 #include <stdlib.h>
 #include <unistd.h>
 
+#include "cli/cli.h"
 #include "cli/feed/cursor_file.h"
 #include "cli/feed/lines.h"
-#include "cli/feed/parse.h"
-#include "cli/feed/streams.h"
 #include "host/os/memory.h"
+#include "mirror/feed/parse.h"
+#include "mirror/feed/streams.h"
 
 static const char help[] =
     "usage: sennit feed [options] KEYSPACE\n"

@@ -7,6 +7,7 @@
 #include <unistd.h>
 
 #include "base/json.h"
+#include "libclient/report.h"
 
 /* The optional fields of an entry whose text is already JSON, with the brackets that the
  * text needs. */

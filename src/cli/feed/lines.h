@@ -6,7 +6,7 @@
 #include <signal.h>
 
 #include "base/buf.h"
-#include "cli/feed/reader.h"
+#include "mirror/feed/reader.h"
 
 /* Appends the line for one entry of a shard. */
 void feed_lines_format(struct buf *out, uint32_t shard, const struct feed_entry *entry);

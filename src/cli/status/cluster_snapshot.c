@@ -13,8 +13,8 @@
 #include "base/text.h"
 #include "cli/status/region_status.h"
 #include "cli/status/secret_status.h"
-#include "cli/units.h"
 #include "host/tls/certificate.h"
+#include "libclient/output/units.h"
 
 enum { INFO_TIMEOUT_MS = 1000, ALL_SERVERS_TIMEOUT_MS = 2000 };
 

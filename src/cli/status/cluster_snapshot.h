@@ -14,9 +14,9 @@
 #pragma once
 
 #include "admin/health/health_summary.h"
-#include "cli/cluster_link.h"
 #include "cli/status/multi_status.h"
-#include "cli/text_table.h"
+#include "libclient/cluster_link.h"
+#include "libclient/output/text_table.h"
 
 enum { STATUS_TEXT_MAX = HEALTH_SUMMARY_MAX };
 

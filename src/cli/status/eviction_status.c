@@ -2,8 +2,8 @@
 /* Prints the data size, limit and evictions of each keyspace with MAXMEMORY or EVICT. */
 #include "cli/status/eviction_status.h"
 
-#include "cli/text_table.h"
-#include "cli/units.h"
+#include "libclient/output/text_table.h"
+#include "libclient/output/units.h"
 
 /* Adds a cell with a size, which is empty if the size is unknown. */
 static void add_size_cell(struct text_table *table, int64_t bytes, enum text_style style)

@@ -2,8 +2,8 @@
 /* Prints the lag and the last contact of each keyspace that mirrors another cluster. */
 #include "cli/status/mirror_status.h"
 
-#include "cli/text_table.h"
-#include "cli/units.h"
+#include "libclient/output/text_table.h"
+#include "libclient/output/units.h"
 
 /* An idle mirror records its contact every 5 seconds. */
 enum { MIRROR_WARN_MS = 15000 };

@@ -7,9 +7,9 @@
 #include <string.h>
 #include <time.h>
 
-#include "cli/json_print.h"
-#include "cli/units.h"
 #include "host/os/memory.h"
+#include "libclient/output/json_print.h"
+#include "libclient/output/units.h"
 
 enum { PAIRS_SHOWN_MAX = 12, VALUE_SHOWN_BYTES = 40 };
 

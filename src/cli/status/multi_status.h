@@ -10,8 +10,8 @@
 #pragma once
 
 #include "base/buf.h"
-#include "cli/resp_client.h"
-#include "cli/text_table.h"
+#include "libclient/output/text_table.h"
+#include "libclient/resp_client.h"
 
 /* Replication lag of at least this many milliseconds is shown as a problem. */
 enum { SITE_LAG_WARN_MS = 10000 };

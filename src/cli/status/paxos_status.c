@@ -4,7 +4,7 @@
 
 #include <stdlib.h>
 
-#include "cli/units.h"
+#include "libclient/output/units.h"
 
 static const char *const stat_field_names[N_ACCEPTOR_STATS] = {
     [ACCEPTOR_OWNED_SLOTS] = "buckets",

@@ -5,8 +5,8 @@
  * All texts point into the reply, which must outlive the summary. */
 #pragma once
 
-#include "cli/resp_client.h"
-#include "cli/text_table.h"
+#include "libclient/output/text_table.h"
+#include "libclient/resp_client.h"
 
 enum acceptor_stat {
     /* Number of hash slots for which this server is currently the Paxos proposer. */

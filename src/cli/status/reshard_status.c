@@ -2,7 +2,7 @@
 /* Describes the running resharding for `sennit status` and `sennit keyspace`. */
 #include "cli/status/reshard_status.h"
 
-#include "cli/units.h"
+#include "libclient/output/units.h"
 
 bool reshard_format_progress(const struct resp_value *info, char text[RESHARD_TEXT_MAX])
 {

@@ -2,7 +2,7 @@
 /* Compares and prints the fingerprints of the cluster secrets. See secret_status.h. */
 #include "cli/status/secret_status.h"
 
-#include "cli/json_print.h"
+#include "libclient/output/json_print.h"
 
 static struct bytes first_secret_fingerprint(const struct snapshot_server *s)
 {

@@ -12,8 +12,6 @@
 
 #include "base/text.h"
 #include "cli/cli.h"
-#include "cli/hints.h"
-#include "cli/json_print.h"
 #include "cli/status/cluster_snapshot.h"
 #include "cli/status/eviction_status.h"
 #include "cli/status/mirror_status.h"
@@ -22,8 +20,10 @@
 #include "cli/status/reshard_status.h"
 #include "cli/status/secret_status.h"
 #include "cli/status/watch.h"
-#include "cli/text_table.h"
-#include "cli/units.h"
+#include "libclient/hints.h"
+#include "libclient/output/json_print.h"
+#include "libclient/output/text_table.h"
+#include "libclient/output/units.h"
 
 enum {
     WATCH_INTERVAL_DEFAULT_MS = 1000,

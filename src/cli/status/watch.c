@@ -9,7 +9,7 @@
 #include <unistd.h>
 
 #include "base/check.h"
-#include "cli/cluster_link.h"
+#include "libclient/cluster_link.h"
 
 /* Escape sequences. The first hides the cursor, disables line wrapping and clears the
  * screen. The second restores wrapping and the cursor. */

@@ -4,10 +4,10 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "cli/cluster_link.h"
-#include "cli/retry.h"
 #include "cli/up/up.h"
 #include "host/os/clock.h"
+#include "libclient/cluster_link.h"
+#include "libclient/retry.h"
 
 /* The example keyspaces, which cover every replication mode. If a server refuses to
  * create a keyspace, the summary omits that keyspace. */

@@ -5,10 +5,10 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "cli/hints.h"
-#include "cli/text_table.h"
 #include "cli/up/up.h"
 #include "host/os/memory.h"
+#include "libclient/hints.h"
+#include "libclient/output/text_table.h"
 
 /* Returns the connection options of a printed command, which `storage` holds. */
 static const char *format_connection_options(const struct local_cluster *up, bool for_redis_cli,

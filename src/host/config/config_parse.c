@@ -189,7 +189,7 @@ static bool is_kubernetes_service_link(struct bytes name, const char *value)
 }
 
 /* Returns whether the variable, without its prefix, is one that sennit's tests, scripts
- * or other commands (cli/credentials.h) read. Servers often share that environment. */
+ * or other commands (libclient/credentials.h) read. Servers often share that environment. */
 static bool is_tool_variable(struct bytes name)
 {
     static const char *const names[] = {

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Explains why a TLS connection failed. OpenSSL's own texts, such as "wrong version
  * number", rarely name the cause. The command line has its own texts, which name its options
- * (cli/transport.c). */
+ * (libclient/transport.c). */
 #pragma once
 
 #include <openssl/types.h>

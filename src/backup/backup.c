@@ -1,0 +1,710 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements `sennit backup`, which downloads each shard from its leader (BACKUP BEGIN,
+ * BACKUP NEXT), validates the stream and writes it to the backup directory.
+ *
+ * Shards that can share a transaction are backed up as one set. Their snapshots are all
+ * taken before the first is read (see snapshot_set.h), so losing any of their leaders restarts
+ * the whole set. MODE multi and MODE paxos shards are backed up one at a time, and a
+ * failure restarts only that shard.
+ *
+ * The whole backup starts again if a keyspace is created or dropped, because keys may then
+ * be in a shard that the backup does not know. A resharding restarts the backup only if it
+ * replaces a shard whose snapshot has not been taken yet. */
+#include "backup/backup.h"
+
+#include <stdio.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "backup/backup_dir.h"
+#include "backup/metadata.h"
+#include "backup/snapshot_set.h"
+#include "base/text.h"
+#include "host/os/clock.h"
+#include "host/os/memory.h"
+#include "libclient/output/json_print.h"
+#include "libclient/output/progress.h"
+#include "libclient/output/units.h"
+#include "libclient/report.h"
+
+enum {
+    /* The backup stops retrying and fails after this long without receiving any data. */
+    RETRY_TIMEOUT_MS = 20000,
+    RETRY_PAUSE_MS = 300,
+    ATTEMPTS_MAX = 5,   /* The limit for restarts after the keyspaces or shards have changed. */
+    PIPELINE_DEPTH = 2, /* Number of BACKUP NEXT requests in flight. */
+};
+
+struct backup_run {
+    const struct backup_options *opts;
+    struct mem mem;
+    struct cluster_link link;
+    struct cluster_link *download_link;
+    /* The mutually consistent snapshots of the shards that are being backed up together,
+     * or NULL for a shard that is backed up alone. */
+    struct snapshot_set *snapshots;
+    struct backup_dir dir;
+    struct manifest layout;   /* The cluster's keyspaces and shards when the backup started. */
+    struct manifest manifest; /* The manifest of this backup. */
+    struct progress_line progress;
+    bool is_outdated; /* The attempt has failed because `layout` has changed. */
+};
+
+/* ---- printing the result ---- */
+
+static void print_result_json(const struct backup_run *r)
+{
+    const struct manifest *m = &r->manifest;
+    uint64_t keys = 0, bytes = 0;
+    struct buf doc = json_begin();
+    char cluster[17];
+
+    snprintf(cluster, sizeof cluster, "%016llx", (unsigned long long)m->cluster.v);
+    json_open(&doc, NULL, '{');
+    json_add_str(&doc, "cluster", cluster);
+    json_add_int(&doc, "time", m->time_ms);
+    json_open(&doc, "keyspaces", '[');
+    for (uint32_t i = 0; i < m->n_keyspaces; i++)
+        json_add_str(&doc, NULL, m->keyspaces[i].name);
+    json_close(&doc, ']');
+    json_open(&doc, "shards", '[');
+    for (uint32_t i = 0; i < m->n_shards; i++) {
+        const struct manifest_shard *s = &m->shards[i];
+        json_open(&doc, NULL, '{');
+        json_add_uint(&doc, "shard", s->shard);
+        json_add_str(&doc, "keyspace", m->keyspaces[s->keyspace].name);
+        json_add_uint(&doc, "epoch", term_epoch(s->term));
+        json_add_uint(&doc, "term", term_number(s->term));
+        json_add_uint(&doc, "index", s->index.v);
+        json_add_uint(&doc, "keys", s->n_keys);
+        json_add_uint(&doc, "bytes", s->value_bytes);
+        json_close(&doc, '}');
+        keys += s->n_keys;
+        bytes += s->value_bytes;
+    }
+    json_close(&doc, ']');
+    json_add_uint(&doc, "keys", keys);
+    json_add_uint(&doc, "bytes", bytes);
+    json_add_bool(&doc, "has_users", m->users.len > 0);
+    json_add_fixed(&doc, "seconds", 3, progress_elapsed_seconds(&r->progress));
+    json_close(&doc, '}');
+    json_print_line(stdout, &doc);
+}
+
+static void print_summary(const struct backup_run *r, const char *what)
+{
+    const struct manifest *m = &r->manifest;
+    uint64_t keys = 0, bytes = 0;
+    char size[UNIT_TEXT_MAX];
+
+    for (uint32_t i = 0; i < m->n_shards; i++) {
+        keys += m->shards[i].n_keys;
+        bytes += m->shards[i].value_bytes;
+    }
+    printf("%s: %u keyspaces, %u shards, %llu keys with %s of values, in %.1f s\n", what,
+           m->n_keyspaces, m->n_shards, (unsigned long long)keys, format_human_size(bytes, size),
+           progress_elapsed_seconds(&r->progress));
+}
+
+static int print_result(struct backup_run *r, const char *what)
+{
+    progress_hide(&r->progress);
+    if (r->opts->json)
+        print_result_json(r);
+    else
+        print_summary(r, what);
+    return 0;
+}
+
+/* ---- --verify ---- */
+
+static bool verify_shard(struct backup_run *r, const struct manifest_shard *shard)
+{
+    struct shard_reader reader;
+    struct backup_record record;
+    uint64_t reported_offset = 0;
+    bool end = false;
+    bool ok = shard_reader_open(&reader, &r->dir, shard);
+
+    while (ok && !end) {
+        ok = shard_reader_next(&reader, &record, &end);
+        if (!ok || end) break;
+        progress_add(&r->progress, record.kind == BACKUP_KEY,
+                     reader.position.offset - reported_offset);
+        reported_offset = reader.position.offset;
+    }
+    shard_reader_close(&reader);
+    return ok;
+}
+
+static uint64_t total_file_bytes(const struct manifest *m)
+{
+    uint64_t size = 0;
+
+    for (uint32_t i = 0; i < m->n_shards; i++)
+        size += m->shards[i].file_bytes;
+    return size;
+}
+
+static int verify_backup(struct backup_run *r)
+{
+    uint32_t n_corrupt = 0;
+
+    if (!backup_dir_open(&r->dir, &r->mem, r->opts->dir, &r->manifest))
+        return print_problem("%s", r->dir.error);
+    r->progress = progress_begin("verified", 0, total_file_bytes(&r->manifest));
+    for (uint32_t i = 0; i < r->manifest.n_shards; i++) {
+        if (verify_shard(r, &r->manifest.shards[i])) continue;
+        progress_hide(&r->progress);
+        print_problem("%s", r->dir.error);
+        n_corrupt++;
+    }
+    if (n_corrupt == 0) return print_result(r, "verified");
+    return print_problem("%u of %u files in %s failed verification", n_corrupt,
+                         r->manifest.n_shards, r->opts->dir);
+}
+
+/* ---- changes of the layout ---- */
+
+/* Sets r->is_outdated if the server on `l` lists other keyspaces than those with which the
+ * backup started. Returns false if the server has not replied. */
+static bool detect_keyspace_changes(struct backup_run *r, struct cluster_link *l)
+{
+    const struct resp_value *names = link_call_checked(l, 2,
+                                                       (const char *const[]){"KEYSPACE", "LIST"});
+
+    if (names == NULL) return false;
+    r->is_outdated = names->n != r->layout.n_keyspaces;
+    for (uint32_t i = 0; i < names->n; i++)
+        r->is_outdated |= manifest_find_keyspace(&r->layout,
+                                                 value_text(value_array_at(names, i))) ==
+                          r->layout.n_keyspaces;
+    return true;
+}
+
+/* Sets r->is_outdated if the cluster has other shards than when the backup started. Leaves
+ * r->link.error unchanged. */
+static void detect_shard_changes(struct backup_run *r)
+{
+    char error[sizeof r->link.error];
+    struct manifest after;
+
+    memcpy(error, r->link.error, sizeof error);
+    if ((r->link.is_open || link_reconnect(&r->link)) &&
+        link_fetch_layout(&r->link, &r->mem, &after)) {
+        r->is_outdated = after.n_shards != r->layout.n_shards;
+        for (uint32_t i = 0; !r->is_outdated && i < after.n_shards; i++)
+            r->is_outdated = after.shards[i].shard != r->layout.shards[i].shard;
+        manifest_free(&after);
+    }
+    memcpy(r->link.error, error, sizeof error);
+}
+
+/* ---- downloading one shard ---- */
+
+enum step_result {
+    STEP_DONE = 1,
+    STEP_RETRY, /* A temporary failure; the link's `error` has the reason. */
+    STEP_FAILED /* A permanent failure, which was already printed. */
+};
+
+static enum step_result fail_permanently(struct backup_run *r, const char *text)
+{
+    progress_hide(&r->progress);
+    print_problem("%s", text);
+    return STEP_FAILED;
+}
+
+static enum step_result fail_temporarily(struct backup_run *r, const struct resp_value *reply)
+{
+    if (reply != NULL)
+        snprintf(r->download_link->error, sizeof r->download_link->error, "%.*s",
+                 (int)reply->text.len, (const char *)reply->text.at);
+    return STEP_RETRY;
+}
+
+static bool read_number_field(const struct resp_value *map, const char *name, uint64_t *out)
+{
+    const struct resp_value *v = value_map_get(map, name);
+
+    if (v == NULL || v->kind != VALUE_INTEGER || v->integer < 0) return false;
+    *out = (uint64_t)v->integer;
+    return true;
+}
+
+static bool parse_cluster_id(struct bytes hex, uint64_t *out)
+{
+    uint64_t v = 0;
+
+    if (hex.len != 16) return false;
+    for (size_t i = 0; i < hex.len; i++) {
+        const uint8_t c = hex.at[i];
+        if (c >= '0' && c <= '9')
+            v = v << 4 | (uint64_t)(c - '0');
+        else if (c >= 'a' && c <= 'f')
+            v = v << 4 | (uint64_t)(c - 'a' + 10);
+        else
+            return false;
+    }
+    *out = v;
+    return true;
+}
+
+/* Parses the reply to BACKUP BEGIN, which gives the snapshot's log position, time and
+ * cluster id. Fails if the cluster id differs from that of earlier shards. */
+static enum step_result parse_begin_reply(struct backup_run *r, const struct resp_value *map,
+                                          struct manifest_shard *s)
+{
+    const struct bytes version = row_get_text(map, "version");
+    uint64_t time, cluster;
+
+    if (map->kind != VALUE_ARRAY || !read_number_field(map, "term", &s->term.v) ||
+        !read_number_field(map, "index", &s->index.v) || !read_number_field(map, "time", &time) ||
+        !parse_cluster_id(row_get_text(map, "cluster"), &cluster) || version.len == 0 ||
+        version.len > MANIFEST_VERSION_MAX)
+        return fail_permanently(
+            r, "unexpected reply to BACKUP; the server may run an incompatible version");
+    s->time_ms = (int64_t)time;
+    if (r->manifest.cluster.v == 0) {
+        r->manifest.cluster.v = cluster;
+        r->manifest.time_ms = s->time_ms;
+        memcpy(r->manifest.version, version.at, version.len);
+    }
+    if (cluster != r->manifest.cluster.v)
+        return fail_permanently(r, "a server's address now belongs to a different cluster");
+    return STEP_DONE;
+}
+
+/* Sends BACKUP BEGIN for shard `s`, following MOVED redirects to the shard's leader. */
+static enum step_result begin_shard_download(struct backup_run *r, struct manifest_shard *s)
+{
+    enum { REDIRECTS_MAX = 4 };
+    char number[16];
+
+    snprintf(number, sizeof number, "%u", s->shard);
+    const char *const args[] = {"BACKUP", "BEGIN", number};
+    for (int n_redirects = 0; n_redirects < REDIRECTS_MAX; n_redirects++) {
+        const struct resp_value *reply = link_call(r->download_link, 3, args);
+        if (reply == NULL) return STEP_RETRY;
+        if (reply->kind != VALUE_ERROR) return parse_begin_reply(r, reply, s);
+        if (is_transient_or_full_error(reply) || has_error_code(reply, "ERR no such shard;"))
+            return fail_temporarily(r, reply);
+        if (has_error_code(reply, "NOAUTH"))
+            return fail_permanently(r, "a shard's leader requires a password (NOAUTH); pass the "
+                                       "password with --password-file FILE");
+        if (!has_error_code(reply, "MOVED")) {
+            fail_temporarily(r, reply);
+            return fail_permanently(r, r->download_link->error);
+        }
+        const uint8_t *space = memrchr(reply->text.at, ' ', reply->text.len);
+        const struct bytes text = reply->text;
+        const size_t address_offset = (size_t)(space - text.at) + 1;
+        if (!link_connect_by_address(r->download_link, (struct bytes){text.at + address_offset,
+                                                                      text.len - address_offset}))
+            return STEP_RETRY;
+    }
+    snprintf(r->download_link->error, sizeof r->download_link->error,
+             "the servers disagree about the leader");
+    return STEP_RETRY;
+}
+
+/* The progress of one shard's download. */
+struct shard_download {
+    struct manifest_shard *shard;
+    int fd;
+    struct backup_reader reader;
+    struct buf in; /* Received bytes that do not form a complete record yet. */
+};
+
+/* Returns whether `piece` validly continues the shard's backup stream. Checking before
+ * writing keeps corrupt data from a faulty server out of the backup. */
+static bool validate_received_piece(struct backup_run *r, struct shard_download *download,
+                                    struct bytes piece)
+{
+    size_t at = 0, used;
+    uint64_t keys = download->reader.n_keys;
+
+    buf_put(&download->in, piece.at, piece.len);
+    for (;;) {
+        struct backup_record record;
+        const struct bytes rest = {download->in.at + at, download->in.len - at};
+        const enum backup_result result = backup_read_record(&download->reader, rest, &record,
+                                                             &used);
+        if (result == BACKUP_INCOMPLETE || (result == BACKUP_DONE && rest.len == 0)) break;
+        if (result != BACKUP_OK) return false;
+        if (record.kind == BACKUP_HEAD && (record.origin.group.v != download->shard->shard ||
+                                           record.origin.term.v != download->shard->term.v ||
+                                           record.origin.index.v != download->shard->index.v))
+            return false;
+        at += used;
+    }
+    buf_remove_prefix(&download->in, at);
+    progress_add(&r->progress, download->reader.n_keys - keys, piece.len);
+    download->shard->file_bytes += piece.len;
+    return true;
+}
+
+static bool send_backup_next(struct backup_run *r)
+{
+    static const char text[] = "*2\r\n$6\r\nBACKUP\r\n$4\r\nNEXT\r\n";
+
+    if (resp_client_send(&r->download_link->client, BYTES_OF(text))) return true;
+    snprintf(r->download_link->error, sizeof r->download_link->error, "%s",
+             r->download_link->client.error);
+    return false;
+}
+
+static enum step_result receive_shard_data(struct backup_run *r, struct shard_download *download)
+{
+    const struct resp_value *reply;
+
+    for (int i = 0; i < PIPELINE_DEPTH; i++)
+        if (!send_backup_next(r)) return STEP_RETRY;
+    for (;;) {
+        if (!resp_client_receive(&r->download_link->client, &reply)) {
+            snprintf(r->download_link->error, sizeof r->download_link->error, "%s",
+                     r->download_link->client.error);
+            return STEP_RETRY;
+        }
+        if (reply->kind == VALUE_ERROR) return fail_temporarily(r, reply);
+        if (reply->kind == VALUE_NULL) break;
+        if (!validate_received_piece(r, download, reply->text))
+            return fail_permanently(r,
+                                    "the server sent corrupt backup data; please report this bug");
+        if (!shard_file_write(&r->dir, download->fd, reply->text))
+            return fail_permanently(r, r->dir.error);
+        if (!send_backup_next(r)) return STEP_RETRY;
+        if (r->snapshots != NULL) snapshot_set_keep_alive(r->snapshots, r->download_link);
+    }
+    /* Up to PIPELINE_DEPTH BACKUP NEXT requests were pipelined, so some requested data past the end
+     * of the shard. Read and discard their error replies. */
+    for (int i = 1; i < PIPELINE_DEPTH; i++)
+        if (!resp_client_receive(&r->download_link->client, &reply)) return STEP_RETRY;
+    if (!download->reader.has_trailer)
+        return fail_permanently(r,
+                                "the server sent incomplete backup data; please report this bug");
+    download->shard->n_keys = download->reader.n_keys;
+    download->shard->value_bytes = download->reader.bytes;
+    download->shard->checksum = download->reader.prev_checksum;
+    return STEP_DONE;
+}
+
+static enum step_result try_download_shard(struct backup_run *r, struct manifest_shard *shard)
+{
+    struct shard_download download = {.shard = shard, .in = buf_new(&r->mem)};
+
+    shard->file_bytes = 0;
+    if (!r->download_link->is_open &&
+        (r->download_link != &r->link || !link_reconnect(r->download_link)))
+        return STEP_RETRY;
+    enum step_result step = begin_shard_download(r, shard);
+    if (step != STEP_DONE) return step;
+    /* The snapshot of `default` omits the keys that a new keyspace has adopted. The shard's leader
+     * may know that keyspace before the server that has listed the shards. */
+    if (strcmp(r->manifest.keyspaces[shard->keyspace].name, "default") == 0 &&
+        (!detect_keyspace_changes(r, r->download_link) || r->is_outdated))
+        return STEP_RETRY;
+    download.fd = shard_file_create(&r->dir, shard->shard);
+    if (download.fd < 0) return fail_permanently(r, r->dir.error);
+    step = receive_shard_data(r, &download);
+    if (!shard_file_sync_and_close(&r->dir, download.fd) && step == STEP_DONE)
+        step = fail_permanently(r, r->dir.error);
+    buf_free(&download.in);
+    /* Close the connection before a retry, because pipelined replies may still arrive. */
+    if (step == STEP_RETRY) link_close(r->download_link);
+    return step;
+}
+
+/* ---- sets of shards that share transactions ---- */
+
+struct shard_set {
+    struct manifest_shard **shards;
+    uint32_t n;
+};
+
+static enum step_result download_snapshot_set(struct backup_run *r, struct snapshot_set *h,
+                                              const struct shard_set *set)
+{
+    enum step_result step = STEP_DONE;
+
+    r->snapshots = h;
+    for (uint32_t i = 0; i < set->n && step == STEP_DONE; i++) {
+        r->download_link = snapshot_set_shard_link(h, i);
+        step = try_download_shard(r, set->shards[i]);
+        if (step == STEP_RETRY)
+            snprintf(r->link.error, sizeof r->link.error, "%s", r->download_link->error);
+    }
+    r->download_link = &r->link;
+    r->snapshots = NULL;
+    return step;
+}
+
+static enum step_result download_shards_separately(struct backup_run *r,
+                                                   const struct shard_set *set)
+{
+    enum step_result step = STEP_DONE;
+
+    for (uint32_t i = 0; i < set->n && step == STEP_DONE; i++)
+        step = try_download_shard(r, set->shards[i]);
+    return step;
+}
+
+static enum step_result try_download_shard_set(struct backup_run *r, const struct shard_set *set)
+{
+    struct snapshot_set h;
+    enum step_result step = STEP_RETRY;
+
+    if (set->n == 1) return download_shards_separately(r, set);
+    switch (snapshot_set_create(&h, &r->mem, &r->link, set->shards, set->n)) {
+    case SNAPSHOT_SET_CREATED: step = download_snapshot_set(r, &h, set); break;
+    case SNAPSHOT_SET_UNSUPPORTED: step = download_shards_separately(r, set); break;
+    case SNAPSHOT_SET_FAILED: snprintf(r->link.error, sizeof r->link.error, "%s", h.error);
+    }
+    snapshot_set_free(&h);
+    return step;
+}
+
+/* Backs up a set of shards, retrying after temporary failures. Returns false after a
+ * permanent failure, after RETRY_TIMEOUT_MS without any data, or with r->is_outdated. */
+static bool download_shard_set_with_retries(struct backup_run *r, const struct shard_set *set)
+{
+    const struct progress_line before = r->progress;
+    const struct manifest_shard *first = set->shards[0];
+    struct retry retry = retry_begin(RETRY_TIMEOUT_MS, RETRY_PAUSE_MS);
+
+    for (;;) {
+        const enum step_result step = try_download_shard_set(r, set);
+        if (step != STEP_RETRY) return step == STEP_DONE;
+        if (strstr(r->link.error, "CORRUPT ") != NULL) break;
+        if (!r->is_outdated) detect_shard_changes(r);
+        if (r->is_outdated) return false;
+        if (r->progress.bytes > before.bytes) {
+            progress_hide(&r->progress);
+            if (set->n == 1)
+                fprintf(stderr, "sennit: restarting the backup of shard %u: %s\n", first->shard,
+                        r->link.error);
+            else
+                fprintf(stderr, "sennit: restarting the backup of all %u shards: %s\n", set->n,
+                        r->link.error);
+            retry = retry_begin(RETRY_TIMEOUT_MS, RETRY_PAUSE_MS);
+        }
+        r->progress.keys = before.keys;
+        r->progress.bytes = before.bytes;
+        if (strstr(r->link.error, "NOPERM ") != NULL || !retry_wait(&retry)) break;
+        /* Retry through the next server, which may have newer information about the
+         * leader. */
+        if (r->link.is_open) r->link.current = (r->link.current + 1) % r->link.n_servers;
+        link_close(&r->link);
+    }
+    progress_hide(&r->progress);
+    print_problem("cannot back up shard %u of keyspace %s: %s", first->shard,
+                  r->manifest.keyspaces[first->keyspace].name, r->link.error);
+    return false;
+}
+
+/* ---- the whole backup ---- */
+
+static bool is_keyspace_selected(const struct backup_options *opts, const char *name)
+{
+    return opts->keyspaces.n == 0 || arg_list_contains(&opts->keyspaces, name);
+}
+
+/* Returns whether a policy has MODE multi or MODE paxos. */
+static bool is_leaderless_mode(const char *policy)
+{
+    const struct bytes mode = manifest_policy_option(policy, "MODE");
+
+    return bytes_equal(mode, BYTES_OF("multi")) || bytes_equal(mode, BYTES_OF("paxos"));
+}
+
+/* Returns whether shard `s` is backed up on its own, without a snapshot that is
+ * consistent with other shards. That is enough for MODE multi and MODE paxos, which have
+ * no cross-shard transactions. */
+static bool is_backed_up_separately(const struct backup_run *r, const struct manifest_shard *s)
+{
+    return is_leaderless_mode(r->manifest.keyspaces[s->keyspace].policy);
+}
+
+/* Copies the requested keyspaces and their shards from the cluster's layout to the
+ * manifest. Returns false if a requested keyspace does not exist. */
+static bool select_keyspaces(struct backup_run *r)
+{
+    const struct manifest *layout = &r->layout;
+
+    for (int i = 0; i < r->opts->keyspaces.n; i++)
+        if (manifest_find_keyspace(layout, bytes_of_str(r->opts->keyspaces.items[i])) ==
+            layout->n_keyspaces) {
+            print_problem("there is no keyspace '%s'; `sennit keyspace list` shows the "
+                          "existing keyspaces",
+                          r->opts->keyspaces.items[i]);
+            return false;
+        }
+    for (uint32_t k = 0; k < layout->n_keyspaces; k++) {
+        if (!is_keyspace_selected(r->opts, layout->keyspaces[k].name)) continue;
+        if (r->opts->is_base && !is_leaderless_mode(layout->keyspaces[k].policy)) continue;
+        const uint32_t at = r->manifest.n_keyspaces;
+        manifest_add_keyspace(&r->manifest, bytes_of_str(layout->keyspaces[k].name),
+                              bytes_of_str(layout->keyspaces[k].policy));
+        for (uint32_t i = 0; i < layout->n_shards; i++) {
+            if (layout->shards[i].keyspace != k) continue;
+            struct manifest_shard *s = manifest_add_shard(&r->manifest);
+            *s = layout->shards[i];
+            s->keyspace = at;
+            r->progress.total_keys += s->n_keys;
+        }
+    }
+    return true;
+}
+
+static bool download_all_shards(struct backup_run *r)
+{
+    const uint32_t n = r->manifest.n_shards;
+    struct manifest_shard **shards = mem_alloc(&r->mem, n * sizeof *shards);
+    struct shard_set consistent_set = {shards, 0};
+    bool ok = true;
+
+    for (uint32_t i = 0; i < n; i++)
+        if (!is_backed_up_separately(r, &r->manifest.shards[i]))
+            shards[consistent_set.n++] = &r->manifest.shards[i];
+    if (consistent_set.n > 0) ok = download_shard_set_with_retries(r, &consistent_set);
+    for (uint32_t i = 0; i < n && ok; i++) {
+        shards[0] = &r->manifest.shards[i];
+        if (is_backed_up_separately(r, shards[0]))
+            ok = download_shard_set_with_retries(r, &(struct shard_set){shards, 1});
+    }
+    mem_free(&r->mem, shards, n * sizeof *shards);
+    return ok;
+}
+
+/* Adds the users to the backup. A backup job that may not read password hashes still gets
+ * a backup of the data. */
+static bool back_up_users(struct backup_run *r)
+{
+    bool is_denied;
+
+    if (r->opts->keyspaces.n > 0 || r->opts->without_users) return true;
+    if (!metadata_dump_users(&r->link, &r->manifest.users, &is_denied)) {
+        print_problem("cannot back up the users: %s", r->link.error);
+        return false;
+    }
+    if (is_denied)
+        print_problem("warning: the backup has no users, because this user may not run ACL DUMP; "
+                      "grant +acl|dump, or pass --no-users");
+    return true;
+}
+
+static bool try_back_up_cluster(struct backup_run *r)
+{
+    if (!select_keyspaces(r) || !download_all_shards(r)) return false;
+    progress_hide(&r->progress);
+    if ((!r->link.is_open && !link_reconnect(&r->link)) || !detect_keyspace_changes(r, &r->link)) {
+        print_problem("%s", r->link.error);
+        return false;
+    }
+    if (r->is_outdated) return false;
+    if (r->opts->keyspaces.n == 0 && !metadata_dump_functions(&r->link, &r->manifest.functions)) {
+        print_problem("cannot back up the function libraries: %s", r->link.error);
+        return false;
+    }
+    if (!back_up_users(r)) return false;
+    if (r->manifest.n_shards == 0) {
+        r->manifest.time_ms = clock_wall().ms;
+        snprintf(r->manifest.version, sizeof r->manifest.version, "%s", SENNIT_VERSION);
+    }
+    if (backup_dir_write_manifest(&r->dir, &r->manifest)) return true;
+    print_problem("%s", r->dir.error);
+    return false;
+}
+
+/* Discards an outdated attempt, and reads the cluster's layout again. */
+static bool restart_backup(struct backup_run *r)
+{
+    progress_hide(&r->progress);
+    fputs("sennit: restarting the backup: the keyspaces or their shards have changed\n", stderr);
+    shard_files_remove(&r->dir, &r->manifest);
+    manifest_free(&r->manifest);
+    manifest_free(&r->layout);
+    r->layout = r->manifest = manifest_new(&r->mem);
+    r->progress = progress_begin("backed up", 0, 0);
+    r->is_outdated = false;
+    link_close(&r->link);
+    sleep_ms(RETRY_PAUSE_MS);
+    if (link_reconnect(&r->link) && link_fetch_layout(&r->link, &r->mem, &r->layout)) return true;
+    print_problem("%s", r->link.error);
+    return false;
+}
+
+static bool back_up_until_layout_stable(struct backup_run *r)
+{
+    for (int attempt = 1; !try_back_up_cluster(r); attempt++) {
+        if (!r->is_outdated) return false;
+        if (attempt == ATTEMPTS_MAX) {
+            progress_hide(&r->progress);
+            print_problem("a keyspace was created, dropped or resharded during each of %d "
+                          "attempts; run the backup again",
+                          ATTEMPTS_MAX);
+            return false;
+        }
+        if (!restart_backup(r)) return false;
+    }
+    return true;
+}
+
+static int create_backup(struct backup_run *r)
+{
+    if (!link_open(&r->link, &r->opts->target, LINK_TIMEOUT_MS))
+        return print_problem("%s", r->link.error);
+    if (!link_fetch_layout(&r->link, &r->mem, &r->layout))
+        return print_problem("%s", r->link.error);
+    if (!backup_dir_create(&r->dir, &r->mem, r->opts->dir))
+        return print_problem("%s", r->dir.error);
+    r->manifest = manifest_new(&r->mem);
+    r->download_link = &r->link;
+    r->progress = progress_begin("backed up", 0, 0);
+    if (back_up_until_layout_stable(r)) {
+        if (r->opts->is_temporary) return 0;
+        /* The backup is complete even if this fails. Older servers lack the command. */
+        (void)link_call(&r->link, 2, (const char *const[]){"BACKUP", "DONE"});
+        return print_result(r, "backed up");
+    }
+    backup_dir_discard(&r->dir, &r->manifest);
+    if (r->opts->is_temporary) return 1;
+    return print_problem("no backup was made; the partial files were removed");
+}
+
+int create_or_verify_backup(const struct backup_options *opts)
+{
+    static struct backup_run run;
+
+    run.opts = opts;
+    run.mem = memory_new_allocator(0);
+    run.dir.fd = -1;
+    run.layout = run.manifest = manifest_new(&run.mem);
+    const int code = opts->verify ? verify_backup(&run) : create_backup(&run);
+    link_close(&run.link);
+    backup_dir_close(&run.dir);
+    manifest_free(&run.layout);
+    manifest_free(&run.manifest);
+    return code;
+}
+
+bool backup_create(const struct cli_target *target, const char *dir)
+{
+    const struct backup_options opts = {
+        .target = *target, .dir = dir, .without_users = true, .is_temporary = true};
+
+    return create_or_verify_backup(&opts) == 0;
+}
+
+bool backup_create_base(const struct cli_target *target, const char *dir,
+                        const struct arg_list *keyspaces, bool without_users)
+{
+    const struct backup_options opts = {.target = *target,
+                                        .dir = dir,
+                                        .keyspaces = *keyspaces,
+                                        .without_users = without_users,
+                                        .is_temporary = true,
+                                        .is_base = true};
+
+    return create_or_verify_backup(&opts) == 0;
+}

@@ -1,0 +1,116 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Turns the records of a backup's shard file into calls of the loader. */
+#include "backup/load.h"
+
+#include "backup/key_loader/attempt.h"
+
+/* A value that is stored as a series of PIECE records. */
+struct piecewise_value {
+    struct backup_loader *backup;
+    struct shard_file_position start;
+    uint64_t length;
+    struct load_key *key;
+};
+
+bool backup_load_next_record(struct backup_loader *b, enum backup_kind kind,
+                             struct backup_record *out)
+{
+    bool end;
+
+    if (!shard_reader_next(&b->reader, out, &end))
+        return load_report_error(&b->load, b->dir->error);
+    /* The backup file was verified before loading, so the record must be valid. */
+    check(!end && out->kind == kind);
+    return true;
+}
+
+/* Passes the pieces to `on_piece`, unless that is NULL. Always leaves the reader after the last
+ * piece. */
+static bool read_value_pieces(void *source, load_chunk_fn *on_piece, void *context)
+{
+    const struct piecewise_value *p = source;
+    struct backup_loader *b = p->backup;
+    struct backup_record piece;
+
+    if (b->reader.position.offset != p->start.offset && !shard_reader_seek(&b->reader, &p->start))
+        return load_report_error(&b->load, b->dir->error);
+    for (uint64_t at = 0; at < p->length; at += piece.value.len) {
+        if (!backup_load_next_record(b, BACKUP_PIECE, &piece)) return false;
+        if (at == 0 && p->key->type == ITEM_HASH)
+            p->key->has_field_ttls = backup_has_field_ttls(piece.value.at[0]);
+        if (on_piece != NULL && !on_piece(context, piece.value)) on_piece = NULL;
+    }
+    return true;
+}
+
+/* Loads a long string or one part of a collection, unless `should_skip` is set. */
+static bool load_large_record(struct backup_loader *b, struct load_key *key,
+                              const struct backup_record *r, uint64_t n_before, bool should_skip)
+{
+    const bool has_pieces = r->length > BACKUP_PIECE_BYTES;
+    struct piecewise_value pieces = {b, b->reader.position, r->length, key};
+    const struct load_value value = {r->length, r->value, has_pieces ? read_value_pieces : NULL,
+                                     &pieces};
+    struct buf name = buf_new(b->load.mem);
+    bool ok = true;
+
+    /* Reading a piece invalidates the record. */
+    buf_put(&name, key->name.at, key->name.len);
+    key->name = buf_bytes(&name);
+    if (!should_skip)
+        ok = key->type == ITEM_STRING ? load_large_string(&b->load, key, &value)
+                                      : load_collection_part(&b->load, key, n_before, &value);
+    if (ok && has_pieces && b->reader.position.offset == pieces.start.offset)
+        ok = read_value_pieces(&pieces, NULL, NULL);
+    buf_free(&name);
+    return ok;
+}
+
+/* Loads a KEY record, unless the key has expired. `part` is all zero if the record holds the entire
+ * key. */
+static bool load_key_record(struct backup_loader *b, const struct backup_record *r,
+                            struct backup_key_part part)
+{
+    struct key_loader *l = &b->load;
+    const bool is_first = part.n_before == 0;
+    const bool should_skip = is_first ? load_is_expired(l, r->expires_at_ms)
+                                      : l->collection_counter == NULL;
+    struct load_key key = {.name = r->key,
+                           .type = r->type,
+                           .expiry_ms = r->expires_at_ms,
+                           .elements = part.n_total > 0 ? part.n_total : r->length,
+                           .has_field_ttls = r->type == ITEM_HASH && r->value.len > 0 &&
+                                             backup_has_field_ttls(r->value.at[0]),
+                           .is_strict = b->strict};
+
+    if (is_first) l->collection_counter = NULL;
+    l->counts->expired += is_first && should_skip;
+    if (r->length > BACKUP_PIECE_BYTES || part.n_total > 0)
+        return load_large_record(b, &key, r, part.n_before, should_skip);
+    return should_skip || load_small_value(l, &key, r->value);
+}
+
+bool backup_load_shard(struct backup_loader *b, const struct manifest_shard *shard)
+{
+    struct key_loader *l = &b->load;
+    struct backup_key_part part = {0};
+    struct backup_record record;
+    uint64_t reported_offset = 0;
+    bool end = false;
+    bool ok = shard_reader_open(&b->reader, b->dir, shard) || load_report_error(l, b->dir->error);
+
+    while (ok) {
+        ok = shard_reader_next(&b->reader, &record, &end) || load_report_error(l, b->dir->error);
+        if (!ok || end) break;
+        const bool is_key = record.kind == BACKUP_KEY || record.kind == BACKUP_SIBLINGS;
+        if (record.kind == BACKUP_PART) part = record.part;
+        if (record.kind == BACKUP_SIBLINGS) ok = backup_load_siblings(b, record.n_siblings);
+        if (record.kind == BACKUP_KEY) ok = load_key_record(b, &record, part);
+        progress_add(l->progress, is_key && part.n_before == 0,
+                     b->reader.position.offset - reported_offset);
+        if (is_key) part = (struct backup_key_part){0};
+        reported_offset = b->reader.position.offset;
+    }
+    shard_reader_close(&b->reader);
+    return ok && load_flush(l);
+}

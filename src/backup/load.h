@@ -1,0 +1,27 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reads the shard files of a backup and passes their keys to the loader
+ * (backup/key_loader/load.h). */
+#pragma once
+
+#include "backup/backup_dir.h"
+#include "backup/key_loader/load.h"
+
+struct backup_loader {
+    struct key_loader load;
+    struct backup_dir *dir;
+    bool strict; /* The keyspace being loaded has STRICT yes. */
+    /* The warning has been printed that only one of a key's concurrent values (siblings)
+     * is restored. */
+    bool has_warned_of_siblings;
+    struct shard_reader reader; /* The file of the shard being loaded. */
+};
+
+/* Loads all keys in the file of `shard`, and counts them in b->load.tally. Prints an error
+ * and returns false on failure. */
+MUST_USE bool backup_load_shard(struct backup_loader *b, const struct manifest_shard *shard);
+/* Reads the next record, which must be of this kind. Prints an error and returns false on
+ * failure. */
+MUST_USE bool backup_load_next_record(struct backup_loader *b, enum backup_kind kind,
+                                      struct backup_record *out);
+/* Loads the next `n` records, which are the siblings of one key (siblings.c). */
+MUST_USE bool backup_load_siblings(struct backup_loader *b, uint64_t n);

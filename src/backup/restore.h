@@ -1,0 +1,18 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Loads a backup into a running cluster. */
+#pragma once
+
+#include "libclient/arg_list.h"
+#include "libclient/cluster_link.h"
+
+struct restore_options {
+    struct cli_target target;
+    const char *dir;
+    struct arg_list keyspaces;       /* The --keyspace names. Empty means all keyspaces. */
+    const char *new_name, *work_dir; /* --as and --work-dir, or NULL. */
+    int64_t time_ms;                 /* --to, or 0. */
+    bool resume, overwrite, yes, json, without_users, without_regions;
+};
+
+/* Restores the backup and prints the result. Returns the exit code. */
+int restore_backup(const struct restore_options *opts);

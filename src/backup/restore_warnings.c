@@ -1,0 +1,133 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Compares a backup with the cluster that it is restored into. See restore_warnings.h. */
+#include "backup/restore_warnings.h"
+
+#include <string.h>
+
+#include "backup/metadata.h"
+#include "base/text.h"
+#include "libclient/report.h"
+#include "meta/region_option.h"
+#include "meta/users.h"
+#include "store/data_size.h"
+
+/* ---- keyspaces ---- */
+
+/* Returns a policy that has only the REGIONS of the manifest's policy `text`. */
+static struct policy parse_policy_regions(struct mem *mem, const char *text)
+{
+    struct policy p = policy_default(MODE_MULTI); /* This mode allows the most replicas. */
+    struct buf why = buf_new(mem);
+
+    if (!regions_parse(&p, manifest_policy_option(text, "REGIONS"), &why)) p.n_regions = 0;
+    buf_free(&why);
+    return p;
+}
+
+static bool warn_if_regions_widened(struct mem *mem, const struct manifest_keyspace_entry *k,
+                                    const char *policy)
+{
+    const struct policy saved = parse_policy_regions(mem, k->policy),
+                        existing = parse_policy_regions(mem, policy);
+    const struct bytes regions = manifest_policy_option(k->policy, "REGIONS");
+
+    if (!regions_are_widened(&saved, &existing)) return false;
+    print_problem("warning: keyspace %s has REGIONS %.*s in the backup, but the existing keyspace "
+                  "can store the keys in other regions",
+                  k->name, (int)regions.len, (const char *)regions.at);
+    return true;
+}
+
+static bool warn_if_over_maxmemory(const struct manifest *backup, uint32_t keyspace,
+                                   const char *policy)
+{
+    uint64_t bytes = 0, limit;
+
+    for (uint32_t i = 0; i < backup->n_shards; i++)
+        if (backup->shards[i].keyspace == keyspace)
+            bytes += backup->shards[i].value_bytes +
+                     backup->shards[i].n_keys * data_size_of_key(0, 0);
+    if (!parse_size(manifest_policy_option(policy, "MAXMEMORY"), &limit) || limit == 0 ||
+        bytes <= limit)
+        return false;
+    print_problem("warning: keyspace %s has MAXMEMORY %llu, but the backup's keys need about %llu "
+                  "bytes, so keys will be evicted or refused",
+                  backup->keyspaces[keyspace].name, (unsigned long long)limit,
+                  (unsigned long long)bytes);
+    return true;
+}
+
+bool restore_warn_about_policy(const struct manifest *backup, uint32_t keyspace, const char *policy,
+                               bool ignores_regions)
+{
+    const bool leaves_regions = !ignores_regions &&
+                                warn_if_regions_widened(backup->mem, &backup->keyspaces[keyspace],
+                                                        policy);
+
+    return warn_if_over_maxmemory(backup, keyspace, policy) || leaves_regions;
+}
+
+/* ---- users ---- */
+
+/* Returns the encoded user `name` of an ACL DUMP payload, or empty bytes. */
+static struct bytes find_user(const struct buf *dump, const char *name)
+{
+    struct meta_user user;
+
+    for (struct cursor in = meta_users_cursor(buf_bytes(dump)); meta_users_next(&in, &user);)
+        if (bytes_equal(user.name, bytes_of_str(name))) return user.encoded;
+    return BYTES_OF("");
+}
+
+/* Returns whether the cluster lets clients in as `default` without a password. */
+static bool is_default_user_passwordless(struct cluster_link *l)
+{
+    static const char *const args[] = {"ACL", "GETUSER", "default"};
+    const struct resp_value *user = l->is_open ? link_call_checked(l, 3, args) : NULL;
+    const struct resp_value *flags = user != NULL && user->kind == VALUE_ARRAY
+                                         ? value_map_get(user, "flags")
+                                         : NULL;
+
+    if (flags == NULL) return l->target.credentials->password.len == 0;
+    for (uint32_t i = 0; i < flags->n; i++)
+        if (bytes_equal(value_text(value_array_at(flags, i)), BYTES_OF("nopass"))) return true;
+    return false;
+}
+
+/* Warns if the backup's user `name` differs from the existing one. The caller knows that
+ * the restore replaces that user. */
+static bool warn_if_user_changes(const struct buf *users, const struct buf *existing,
+                                 const char *name)
+{
+    const struct bytes encoded = find_user(users, name);
+
+    if (encoded.len == 0 || bytes_equal(encoded, find_user(existing, name))) return false;
+    struct acl_user *user = acl_user_decode(users->mem, bytes_of_str(name), encoded);
+    if (user == NULL) return false;
+    /* A restore never opens `default` to clients without a password. */
+    const bool is_unchanged = user->enabled && user->nopass && strcmp(name, "default") == 0 &&
+                              find_user(existing, name).len > 0;
+    if (!is_unchanged)
+        print_problem("warning: the restore %s the user '%s' as in the backup, which can lock out "
+                      "its clients; --no-users restores only the data",
+                      user->enabled ? "sets the passwords and permissions of" : "disables", name);
+    acl_user_free(user);
+    return !is_unchanged;
+}
+
+bool restore_warn_about_users(struct cluster_link *l, const struct buf *users, bool overwrite)
+{
+    const char *own_user = l->target.credentials->user;
+    struct buf existing = buf_new(users->mem);
+    bool has_warned = false, is_denied;
+
+    /* Without the existing users, each user of the backup counts as different. */
+    if (!metadata_dump_users(l, &existing, &is_denied)) existing.len = 0;
+    /* A user `default` that nobody has configured does not count as an existing user. */
+    if (overwrite || (find_user(&existing, "default").len == 0 && is_default_user_passwordless(l)))
+        has_warned = warn_if_user_changes(users, &existing, "default");
+    if (overwrite && own_user != NULL && strcmp(own_user, "default") != 0)
+        has_warned |= warn_if_user_changes(users, &existing, own_user);
+    buf_free(&existing);
+    return has_warned;
+}

@@ -1,0 +1,198 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Restores a key with siblings, which are the concurrently written values that a MODE multi
+ * keyspace has kept. Each value is added with VSET. */
+#include <stdio.h>
+
+#include "backup/key_loader/attempt.h"
+#include "backup/load.h"
+
+struct key_siblings {
+    struct backup_loader *backup;
+    struct bytes key;
+    int64_t expires_at_ms;
+    uint64_t n;
+    /* The buffer `text` holds the key followed by the values. ends[i] is the offset in
+     * `text` at which value i ends. */
+    size_t *ends;
+    struct buf text;
+};
+
+static struct bytes sibling_value(const struct key_siblings *b, uint64_t i)
+{
+    const size_t from = i == 0 ? b->key.len : b->ends[i - 1];
+
+    return (struct bytes){b->text.at + from, b->ends[i] - from};
+}
+
+static bool read_siblings(struct key_siblings *b)
+{
+    struct backup_record record, piece;
+
+    for (uint64_t i = 0; i < b->n; i++) {
+        if (!backup_load_next_record(b->backup, BACKUP_KEY, &record)) return false;
+        if (i == 0) buf_put(&b->text, record.key.at, record.key.len);
+        b->key.len = record.key.len;
+        b->expires_at_ms = record.expires_at_ms;
+        buf_put(&b->text, record.value.at, record.value.len);
+        for (uint64_t left = record.length - record.value.len; left > 0;) {
+            if (!backup_load_next_record(b->backup, BACKUP_PIECE, &piece)) return false;
+            buf_put(&b->text, piece.value.at, piece.value.len);
+            left -= piece.value.len;
+        }
+        b->ends[i] = b->text.len;
+    }
+    b->key.at = b->text.at;
+    return true;
+}
+
+static bool contains_value(const struct resp_value *existing, struct bytes value)
+{
+    for (uint32_t i = 0; i < existing->n; i++)
+        if (bytes_equal(value_text(value_array_at(existing, i)), value)) return true;
+    return false;
+}
+
+/* Returns how many of the backup's siblings, counted from the first, are already among the key's
+ * current values `existing`. Returns -1 if the key has a value that is not in the backup. */
+static int64_t count_restored_siblings(const struct key_siblings *b,
+                                       const struct resp_value *existing)
+{
+    uint64_t first = 0;
+    uint32_t known = 0;
+
+    for (uint64_t i = 0; i < b->n; i++)
+        known += contains_value(existing, sibling_value(b, i));
+    while (first < b->n && contains_value(existing, sibling_value(b, first)))
+        first++;
+    return known < existing->n ? -1 : (int64_t)first;
+}
+
+/* Handles an error from writing a key's concurrent values (siblings). Clients may create
+ * at most 100 siblings, but a backed-up key can have more after several servers' writes
+ * were merged. The ERR reply for exceeding the limit counts as a conflict and does not
+ * stop the restore. */
+static enum attempt_result handle_sibling_error(struct key_loader *l,
+                                                const struct resp_value *reply,
+                                                const struct key_siblings *b)
+{
+    char text[LOAD_KEY_TEXT_MAX];
+
+    if (!has_error_code(reply, "ERR")) return load_handle_error_reply(l, reply, b->key);
+    progress_hide(l->progress);
+    fprintf(stderr, "sennit: key '%s': not all of its %llu sibling values were restored: %.*s\n",
+            load_format_key(b->key, text), (unsigned long long)b->n, (int)reply->text.len,
+            (const char *)reply->text.at);
+    l->counts->conflicts++;
+    return ATTEMPT_DONE;
+}
+
+/* Writes a key's concurrent values (siblings) from index `first` onwards, then sets the
+ * TTL. The original order is kept, so that the value that was the latest in the backup is
+ * the latest again. */
+static enum attempt_result write_siblings(struct key_loader *l, const struct key_siblings *b,
+                                          uint64_t first)
+{
+    struct reply out = load_reset_commands(l);
+    const struct resp_value *reply;
+    enum attempt_result result = ATTEMPT_DONE;
+    bool all_succeeded = true;
+
+    for (uint64_t i = first; i < b->n; i++) {
+        const bool replaces = i == 0 && l->overwrite;
+        reply_array(&out, replaces ? 3 : 4);
+        reply_bulk(&out, replaces ? BYTES_OF("SET") : BYTES_OF("VSET"));
+        reply_bulk(&out, b->key);
+        /* VSET replaces the values that its context argument names. The context is empty, so the
+         * value becomes a sibling of the existing ones. */
+        if (!replaces) reply_bulk(&out, BYTES_OF(""));
+        reply_bulk(&out, sibling_value(b, i));
+    }
+    reply_array(&out, b->expires_at_ms != 0 ? 3 : 2);
+    reply_bulk(&out, b->expires_at_ms != 0 ? BYTES_OF("PEXPIREAT") : BYTES_OF("PERSIST"));
+    reply_bulk(&out, b->key);
+    if (b->expires_at_ms != 0) reply_bulk_int(&out, b->expires_at_ms);
+    load_send_commands(l);
+    for (uint64_t i = first; i <= b->n; i++) {
+        reply = load_receive(l);
+        if (reply == NULL) return ATTEMPT_RETRY;
+        if (reply->kind != VALUE_ERROR || !all_succeeded) continue;
+        all_succeeded = false;
+        result = handle_sibling_error(l, reply, b);
+    }
+    if (all_succeeded) load_count_key(l, &l->counts->written, b->expires_at_ms != 0);
+    return result;
+}
+
+/* Restores only the latest of a key's concurrent values (siblings), because the target
+ * keyspace keeps one value per key. */
+static enum attempt_result restore_latest_sibling(struct key_loader *l,
+                                                  const struct key_siblings *b)
+{
+    const struct load_key key = {.name = b->key,
+                                 .type = ITEM_STRING,
+                                 .expiry_ms = b->expires_at_ms,
+                                 .is_strict = b->backup->strict};
+    char text[LOAD_KEY_TEXT_MAX];
+
+    if (!b->backup->has_warned_of_siblings) {
+        progress_hide(l->progress);
+        fprintf(stderr,
+                "sennit: key '%s' has %llu sibling values, but its keyspace keeps only "
+                "one; restoring the latest value of this key and of all other keys with "
+                "siblings\n",
+                load_format_key(b->key, text), (unsigned long long)b->n);
+    }
+    b->backup->has_warned_of_siblings = true;
+    return load_small_value(l, &key, sibling_value(b, b->n - 1)) ? ATTEMPT_DONE : ATTEMPT_FAILED;
+}
+
+static enum attempt_result try_restore_siblings(struct key_loader *l, const struct key_siblings *b)
+{
+    struct reply out = load_reset_commands(l);
+    const struct resp_value *reply;
+
+    load_encode_key_command(&out, "PEXPIRETIME", b->key);
+    load_encode_key_command(&out, "VGET", b->key);
+    load_send_commands(l);
+    reply = load_receive(l);
+    if (reply == NULL) return ATTEMPT_RETRY;
+    const bool has_same_expiry = load_reply_matches_expiry(reply, b->expires_at_ms);
+    reply = load_receive(l);
+    if (reply == NULL) return ATTEMPT_RETRY;
+    if (has_error_code(reply, "MODE")) return restore_latest_sibling(l, b);
+    if (reply->kind == VALUE_ERROR) return load_handle_error_reply(l, reply, b->key);
+    const int64_t n_restored = count_restored_siblings(b, value_array_at(reply, 1));
+    if (l->overwrite) return write_siblings(l, b, 0);
+    if (n_restored < 0 || ((uint64_t)n_restored == b->n && !has_same_expiry))
+        load_count_conflict(l, b->key);
+    else if ((uint64_t)n_restored == b->n)
+        load_count_key(l, &l->counts->identical, b->expires_at_ms != 0);
+    else
+        return write_siblings(l, b, (uint64_t)n_restored);
+    return ATTEMPT_DONE;
+}
+
+bool backup_load_siblings(struct backup_loader *backup, uint64_t n)
+{
+    struct key_loader *l = &backup->load;
+    struct key_siblings b = {.backup = backup,
+                             .n = n,
+                             .ends = mem_alloc(l->mem, n * sizeof *b.ends),
+                             .text = buf_new(l->mem)};
+    enum attempt_result result = ATTEMPT_FAILED;
+
+    if (load_flush(l) && read_siblings(&b)) {
+        if (load_is_expired(l, b.expires_at_ms)) {
+            l->counts->expired++;
+            result = ATTEMPT_DONE;
+        }
+        while (result != ATTEMPT_DONE) {
+            result = try_restore_siblings(l, &b);
+            if (result == ATTEMPT_FAILED || (result == ATTEMPT_RETRY && !load_wait_before_retry(l)))
+                break;
+        }
+    }
+    buf_free(&b.text);
+    mem_free(l->mem, b.ends, n * sizeof *b.ends);
+    return result == ATTEMPT_DONE;
+}

@@ -1,0 +1,128 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the help text and the options of `sennit backup`. */
+#include <stdio.h>
+#include <string.h>
+
+#include "backup/archive/archive.h"
+#include "backup/archive/directory.h"
+#include "backup/backup.h"
+#include "base/text.h"
+#include "cli/cli.h"
+#include "host/os/clock.h"
+
+static const char help[] =
+    "usage: sennit backup [options] DIR\n"
+    "       sennit backup --follow [options] DIR\n"
+    "       sennit backup --list DIR\n"
+    "       sennit backup --verify DIR\n"
+    "\n"
+    "  Backs up a running cluster to the new directory DIR. The backup contains every\n"
+    "  write that was acknowledged before it began, and all or none of each\n"
+    "  transaction. DIR/manifest is written last; a backup without it is incomplete.\n"
+    "  Use `sennit restore` to load the backup into a cluster.\n"
+    "\n"
+    "  With --follow, the backup is continuous: it also saves every later change of\n"
+    "  MODE raft and primary keyspaces, about a second behind, until it is stopped.\n"
+    "  `sennit restore --to` then restores any point in time. The same command\n"
+    "  continues a backup that was stopped.\n"
+    "\n"
+    "  --keyspace NAME          back up only this keyspace, and no functions or\n"
+    "                           users; may be repeated\n"
+    "  --no-users               leave out the users and their password hashes\n"
+    "  --follow                 make a continuous backup\n"
+    "  --full-every DURATION    with --follow: interval between full backups\n"
+    "                           (default 24h)\n"
+    "  --keep DURATION          with --follow: delete the backups that only older\n"
+    "                           times need, such as 168h (default: keep all)\n"
+    "  --segment-size SIZE      with --follow: size of each file (default 64mb)\n"
+    "  --list                   print the times that a continuous backup can\n"
+    "                           restore; needs no server\n"
+    "  --verify                 verify the backup in DIR; needs no server\n"
+    "  --json                   print the result as JSON\n" HELP_SERVER "\n"
+    "example: back up all keyspaces, then verify the backup\n"
+    "  sennit backup --server 10.0.0.1:6379 ./monday\n"
+    "  sennit backup --verify ./monday\n";
+
+/* Sets *ms to the value of a duration option, unless `text` is NULL. Returns false after
+ * printing a usage error. */
+static bool parse_duration_option(const char *option, const char *text, uint64_t *ms)
+{
+    uint64_t ns;
+
+    if (text == NULL) return true;
+    if (parse_duration(bytes_of_str(text), &ns) && ns >= 1000 * NS_PER_MS) {
+        *ms = ns / NS_PER_MS;
+        return true;
+    }
+    usage_error("backup: invalid %s '%s': expected at least 1s, such as 30m or 24h", option, text);
+    return false;
+}
+
+static int run_continuous_backup(const struct backup_options *opts)
+{
+    enum { DAY_MS = 24 * 3600 * 1000, SEGMENT_BYTES = 64 << 20, SEGMENT_BYTES_MIN = 4096 };
+    struct archive_options o = {&opts->target,       opts->dir, &opts->keyspaces,
+                                opts->without_users, DAY_MS,    .segment_bytes = SEGMENT_BYTES};
+
+    if (!parse_duration_option("--full-every", opts->full_every, &o.full_every_ms) ||
+        !parse_duration_option("--keep", opts->keep, &o.keep_ms))
+        return 2;
+    if (opts->segment_size != NULL &&
+        (!parse_size(bytes_of_str(opts->segment_size), &o.segment_bytes) ||
+         o.segment_bytes < SEGMENT_BYTES_MIN))
+        return usage_error("backup: invalid --segment-size '%s': expected at least 4kb",
+                           opts->segment_size);
+    return archive_run_continuous_backup(&o);
+}
+
+static int parse_backup_options(struct backup_options *opts, int n, const char *const *args)
+{
+    const struct cli_option options[] = {
+        {"--verify", .flag = &opts->verify},
+        {"--keyspace", .values = &opts->keyspaces, .value_hint = "a name"},
+        {"--no-users", .flag = &opts->without_users},
+        {"--follow", .flag = &opts->follow},
+        {"--full-every", .value = &opts->full_every, .value_hint = "a duration"},
+        {"--keep", .value = &opts->keep, .value_hint = "a duration"},
+        {"--segment-size", .value = &opts->segment_size, .value_hint = "a size"},
+        {"--list", .flag = &opts->list},
+        {"--json", .flag = &opts->json}};
+    const struct command_syntax grammar = {"backup", options, sizeof options / sizeof *options,
+                                           &opts->target};
+    struct arg_list words;
+
+    const int exit_code = cli_parse_args(&grammar, n, args, &words);
+    if (exit_code != 0) return exit_code;
+    if (words.n == 0) return usage_error("backup: missing directory; see `sennit backup --help`");
+    if (words.n > 1) return usage_error("backup: too many arguments: expected one directory");
+    if (opts->verify && opts->keyspaces.n > 0)
+        return usage_error("backup: --verify checks the whole backup; omit --keyspace");
+    if (opts->follow + opts->list + opts->verify > 1)
+        return usage_error("backup: use only one of --follow, --list and --verify");
+    if (opts->list && opts->keyspaces.n > 0)
+        return usage_error("backup: --list covers the whole backup; omit --keyspace");
+    if (opts->follow && opts->json)
+        return usage_error("backup: --follow has no result; omit --json");
+    if (!opts->follow &&
+        (opts->full_every != NULL || opts->keep != NULL || opts->segment_size != NULL))
+        return usage_error("backup: --full-every, --keep and --segment-size need --follow");
+    opts->dir = words.items[0];
+    return 0;
+}
+
+int command_backup(int n, const char *const *args)
+{
+    struct backup_options opts = {.target = cli_target_default()};
+
+    if (has_help_flag(n, args)) {
+        fputs(help, stdout);
+        return 0;
+    }
+    const int exit_code = parse_backup_options(&opts, n, args);
+    if (exit_code != 0) return exit_code;
+
+    if (opts.follow) return run_continuous_backup(&opts);
+    if (opts.list || (opts.verify && archive_dir_exists(opts.dir)))
+        return archive_list_or_verify(opts.dir, opts.verify, opts.json);
+    return create_or_verify_backup(&opts);
+}

@@ -1,0 +1,199 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the help text and the option parser of `sennit import`. */
+#include <stdio.h>
+#include <string.h>
+
+#include "base/text.h"
+#include "cli/cli.h"
+#include "host/tls/client_context.h"
+#include "migrate/import.h"
+
+static const char help[] =
+    "usage: sennit import [options] FILE\n"
+    "       sennit import --from HOST:PORT [--follow] [options]\n"
+    "       sennit import --from HOST:PORT --compare|--switch|--rollback [options]\n"
+    "\n"
+    "  Imports the keys and functions of Redis or Valkey into a running cluster,\n"
+    "  from an RDB file or from a running server. FILE may be - for the standard\n"
+    "  input. The whole file is checked first, and nothing is written if any key\n"
+    "  cannot be stored. Expired keys are skipped. To resume an interrupted import,\n"
+    "  run the same command again.\n"
+    "\n"
+    "  --db N=KEYSPACE          put database N into this keyspace, or into the\n"
+    "                           database with this number; may be repeated\n"
+    "                           (default: database N goes to database N)\n"
+    "  --overwrite              replace existing keys and function libraries\n" HELP_YES
+    "  --dry-run                only check whether the import would succeed\n"
+    "  --spool-dir DIR          directory for a temporary copy of a snapshot or\n"
+    "                           a pipe (default: TMPDIR, or else /var/tmp)\n"
+    "  --json                   print the result as JSON\n" HELP_SERVER "\n"
+    "Import from a running server:\n"
+    "  --from HOST:PORT         the Redis or Valkey server; imports one snapshot\n"
+    "  --follow                 after the snapshot, keep applying the server's writes\n"
+    "  --compare                list the keys that differ between the two sides\n"
+    "  --switch                 stop the server's writes and make sennit writable\n"
+    "  --rollback               undo --switch, until the first write to sennit\n"
+    "  --from-user NAME         user to log in as at the Redis server\n"
+    "  --from-password-file FILE\n"
+    "                           file that contains that user's password; or set\n"
+    "                           SENNIT_FROM_PASSWORD to the password\n"
+    "  --from-tls               connect with TLS; implied by the next four options\n"
+    "  --from-cacert FILE       authorities to trust (default: those of the system)\n"
+    "  --from-cert FILE         client certificate, if the server requires one\n"
+    "  --from-key FILE          its private key, unless the key is in the same file\n"
+    "  --from-sni NAME          name to verify, instead of the host in the address\n"
+    "\n"
+    "example: import a file, and put its database 1 under the prefix cache:\n"
+    "  sennit import --server 10.0.0.9:6379 --db 1=cache dump.rdb\n";
+
+/* The options as they were typed. */
+struct raw_import_options {
+    const char *from;
+    struct credential_options login;
+    struct arg_list databases;
+    bool follow, switch_over, compare, rollback;
+};
+
+int database_rule_add(const char *command, const char *text, struct database_rule *rules,
+                      int *n_rules)
+{
+    const char *equals = strchr(text, '=');
+    int64_t source;
+
+    if (equals == NULL || equals[1] == 0 || strlen(equals + 1) > MANIFEST_NAME_MAX ||
+        !parse_i64((struct bytes){(const uint8_t *)text, (size_t)(equals - text)}, &source) ||
+        source < 0)
+        return usage_error("%s: --db must be a database number, '=' and a keyspace, "
+                           "such as --db 1=cache",
+                           command);
+    for (int i = 0; i < *n_rules; i++)
+        if (rules[i].source_database == (uint64_t)source)
+            return usage_error("%s: --db names database %lld twice", command, (long long)source);
+    struct database_rule *rule = &rules[(*n_rules)++];
+    rule->source_database = (uint64_t)source;
+    snprintf(rule->destination, sizeof rule->destination, "%s", equals + 1);
+    return 0;
+}
+
+static int read_source_password(const char *file, struct secret *out)
+{
+    const char *variable = getenv_trimmed("SENNIT_FROM_PASSWORD");
+    struct config_error why;
+
+    if (file != NULL)
+        return secret_load(file, out, &why) ? 0 : usage_error("--from-password-file: %s", why.text);
+    if (variable == NULL) return 0;
+    if (strlen(variable) > sizeof out->at)
+        return usage_error("SENNIT_FROM_PASSWORD is too long: at most %zu bytes", sizeof out->at);
+    out->len = strlen(variable);
+    memcpy(out->at, variable, out->len);
+    return 0;
+}
+
+static int parse_source_options(const struct raw_import_options *raw, struct cli_target *out)
+{
+    static struct cli_credentials credentials;
+    const struct credential_options *o = &raw->login;
+    char why[1024];
+
+    if (!endpoint_parse(bytes_of_str(raw->from), &out->server))
+        return usage_error("import: --from must be HOST:PORT, such as 127.0.0.1:6379");
+    out->credentials = &credentials;
+    credentials.user = o->user;
+    credentials.sni = o->sni;
+    if (o->sni != NULL && !credentials_is_valid_sni(o->sni))
+        return usage_error("--from-sni must be a host name of at most %d bytes", CONFIG_HOST_MAX);
+    if (credentials_imply_tls(o)) {
+        credentials.tls = tls_client_context_new(o->cacert, o->cert, o->key, why, sizeof why);
+        if (credentials.tls == NULL) return usage_error("%s", why);
+    }
+    return read_source_password(o->password_file, &credentials.password);
+}
+
+static int parse_file_action(const struct raw_import_options *raw, const struct arg_list *files,
+                             struct import_options *out)
+{
+    if (raw->follow || raw->switch_over || raw->compare || raw->rollback ||
+        raw->login.user != NULL || raw->login.password_file != NULL ||
+        credentials_imply_tls(&raw->login))
+        return usage_error("import: missing --from HOST:PORT, the address of the Redis "
+                           "server; see `sennit import --help`");
+    if (files->n == 0)
+        return usage_error("import: missing FILE or --from; see `sennit import --help`");
+    if (files->n > 1) return usage_error("import: too many arguments: expected one file");
+    out->action = IMPORT_FILE;
+    out->file = files->items[0];
+    return 0;
+}
+
+static int parse_server_action(const struct raw_import_options *raw, const struct arg_list *files,
+                               struct import_options *out)
+{
+    if (files->n > 0) return usage_error("import: use either FILE or --from, not both");
+    if (raw->follow + raw->switch_over + raw->compare + raw->rollback > 1)
+        return usage_error("import: use only one of --follow, --compare, --switch and "
+                           "--rollback");
+    out->action = raw->follow        ? IMPORT_FOLLOW
+                  : raw->switch_over ? IMPORT_SWITCH
+                  : raw->compare     ? IMPORT_COMPARE
+                  : raw->rollback    ? IMPORT_ROLLBACK
+                                     : IMPORT_SNAPSHOT;
+    if (out->dry_run && out->action != IMPORT_SNAPSHOT)
+        return usage_error("import: --dry-run works only with FILE, or with --from alone");
+    return parse_source_options(raw, &out->source);
+}
+
+static int import_options_parse(int n, const char *const *args, struct import_options *out)
+{
+    struct raw_import_options raw = {0};
+    const struct cli_option options[] = {
+        {"--db", .values = &raw.databases, .value_hint = "N=KEYSPACE"},
+        {"--overwrite", .flag = &out->overwrite},
+        {"--yes", .flag = &out->yes},
+        {"--dry-run", .flag = &out->dry_run},
+        {"--spool-dir", .value = &out->spool_dir, .value_hint = "a directory"},
+        {"--json", .flag = &out->json},
+        {"--from", .value = &raw.from, .value_hint = "HOST:PORT"},
+        {"--follow", .flag = &raw.follow},
+        {"--switch", .flag = &raw.switch_over},
+        {"--compare", .flag = &raw.compare},
+        {"--rollback", .flag = &raw.rollback},
+        {"--from-user", .value = &raw.login.user, .value_hint = "a name"},
+        {"--from-password-file", .value = &raw.login.password_file, .value_hint = "a file"},
+        {"--from-tls", .flag = &raw.login.tls},
+        {"--from-cacert", .value = &raw.login.cacert, .value_hint = "a file"},
+        {"--from-cert", .value = &raw.login.cert, .value_hint = "a file"},
+        {"--from-key", .value = &raw.login.key, .value_hint = "a file"},
+        {"--from-sni", .value = &raw.login.sni, .value_hint = "a host name"}};
+    const struct command_syntax grammar = {"import", options, sizeof options / sizeof *options,
+                                           &out->target};
+    struct arg_list files;
+
+    *out = (struct import_options){.target = cli_target_default(),
+                                   .spool_dir = getenv_trimmed("TMPDIR")};
+    /* /tmp is often in memory, and a snapshot is as large as the data. */
+    if (out->spool_dir == NULL) out->spool_dir = "/var/tmp";
+    int exit_code = cli_parse_args(&grammar, n, args, &files);
+    for (int i = 0; exit_code == 0 && i < raw.databases.n; i++)
+        exit_code = database_rule_add("import", raw.databases.items[i], out->rules, &out->n_rules);
+    if (exit_code != 0) return exit_code;
+    return raw.from == NULL ? parse_file_action(&raw, &files, out)
+                            : parse_server_action(&raw, &files, out);
+}
+
+int command_import(int n, const char *const *args)
+{
+    static struct import_options options;
+
+    if (has_help_flag(n, args)) {
+        fputs(help, stdout);
+        return 0;
+    }
+    const int exit_code = import_options_parse(n, args, &options);
+    if (exit_code != 0) return exit_code;
+    if (options.action == IMPORT_FILE) return import_file_main(&options);
+    if (options.action == IMPORT_SWITCH) return import_switch_main(&options);
+    if (options.action == IMPORT_ROLLBACK) return import_rollback_main(&options);
+    if (options.action == IMPORT_COMPARE) return import_compare_main(&options);
+    return import_follow_main(&options);
+}

@@ -1,0 +1,99 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the help text and the options of `sennit restore`. */
+#include <stdio.h>
+#include <string.h>
+
+#include "backup/archive/timestamp.h"
+#include "backup/restore.h"
+#include "cli/cli.h"
+
+static const char help[] =
+    "usage: sennit restore [options] DIR\n"
+    "\n"
+    "  Restores a backup from `sennit backup` into a running cluster. Creates the\n"
+    "  keyspaces with their policies, sets the keys with their expiry times, and\n"
+    "  checks the key counts. Expired keys are skipped.\n"
+    "\n"
+    "  An existing keyspace keeps its policy, including its number of shards. The\n"
+    "  exception is `default`, which gets the backup's policy apart from SHARDS and\n"
+    "  DATABASE, and keeps its REGIONS if the backup has none. Existing keyspaces\n"
+    "  must be empty, unless you pass --continue or --overwrite.\n"
+    "\n"
+    "  A continuous backup (`sennit backup --follow`) is restored to a point in time.\n"
+    "  Its MODE multi and paxos keyspaces, functions and users are restored as of the\n"
+    "  last full backup before that time.\n"
+    "\n"
+    "  --to TIME                restore the state at this time, such as\n"
+    "                           2026-01-02T03:04:05Z (default: the latest time)\n"
+    "  --work-dir DIR           where to rebuild that state (default $TMPDIR or\n"
+    "                           /var/tmp); needs three times the size of the data\n"
+    "  --as NAME                restore the one --keyspace under this name, which\n"
+    "                           becomes the prefix of its keys\n"
+    "  --continue               resume an interrupted restore; an existing key that\n"
+    "                           differs from the backup is reported and left unchanged\n"
+    "  --overwrite              replace existing keys and users with those from\n"
+    "                           the backup\n" HELP_YES
+    "  --keyspace NAME          restore only this keyspace, and no functions or\n"
+    "                           users; may be repeated\n"
+    "  --no-users               do not restore the users\n"
+    "  --no-regions             ignore REGIONS and SURVIVE in the backup, so that a\n"
+    "                           cluster without those regions can store the keys\n"
+    "  --json                   print the result as JSON\n" HELP_SERVER "\n"
+    "example: restore Monday's accounts into a new cluster\n"
+    "  sennit restore --server 10.0.0.9:6379 --keyspace bank ./monday\n";
+
+static int check_new_name(const struct restore_options *opts)
+{
+    if (opts->new_name == NULL) return 0;
+    if (opts->keyspaces.n != 1) return usage_error("restore: --as needs exactly one --keyspace");
+    if (!manifest_is_valid_name(bytes_of_str(opts->new_name)) ||
+        strcmp(opts->new_name, "default") == 0)
+        return usage_error("restore: invalid --as '%s': expected the name of a keyspace other "
+                           "than default",
+                           opts->new_name);
+    return 0;
+}
+
+static int parse_restore_options(struct restore_options *opts, int n, const char *const *args)
+{
+    const char *time = NULL;
+    const struct cli_option options[] = {
+        {"--to", .value = &time, .value_hint = "a time"},
+        {"--as", .value = &opts->new_name, .value_hint = "a name"},
+        {"--work-dir", .value = &opts->work_dir, .value_hint = "a directory"},
+        {"--continue", .flag = &opts->resume},
+        {"--overwrite", .flag = &opts->overwrite},
+        {"--keyspace", .values = &opts->keyspaces, .value_hint = "a name"},
+        {"--yes", .flag = &opts->yes},
+        {"--no-users", .flag = &opts->without_users},
+        {"--no-regions", .flag = &opts->without_regions},
+        {"--json", .flag = &opts->json}};
+    const struct command_syntax grammar = {"restore", options, sizeof options / sizeof *options,
+                                           &opts->target};
+    struct arg_list words;
+
+    const int exit_code = cli_parse_args(&grammar, n, args, &words);
+    if (exit_code != 0) return exit_code;
+    if (words.n == 0) return usage_error("restore: missing directory; see `sennit restore --help`");
+    if (words.n > 1) return usage_error("restore: too many arguments: expected one directory");
+    if (opts->resume && opts->overwrite)
+        return usage_error("restore: --continue keeps existing keys and --overwrite "
+                           "replaces them; use only one");
+    const char *why = time != NULL ? timestamp_parse(time, &opts->time_ms) : NULL;
+    if (why != NULL) return usage_error("restore: invalid --to '%s': %s", time, why);
+    opts->dir = words.items[0];
+    return check_new_name(opts);
+}
+
+int command_restore(int n, const char *const *args)
+{
+    struct restore_options opts = {.target = cli_target_default()};
+
+    if (has_help_flag(n, args)) {
+        fputs(help, stdout);
+        return 0;
+    }
+    const int exit_code = parse_restore_options(&opts, n, args);
+    if (exit_code != 0) return exit_code;
+    return restore_backup(&opts);
+}

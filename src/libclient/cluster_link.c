@@ -1,0 +1,367 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the reconnecting cluster connection of cluster_link.h, and reads a cluster's layout
+ * of keyspaces and shards. */
+#include "libclient/cluster_link.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#include "base/hash.h"
+#include "base/hex.h"
+#include "base/text.h"
+#include "meta/option/option.h"
+
+/* ---- connecting ---- */
+
+static void close_connection(struct cluster_link *l)
+{
+    if (l->is_open) resp_client_close(&l->client);
+    l->is_open = false;
+}
+
+/* Identifies this connection as the sennit CLI. A server then accepts CLUSTER commands
+ * even if it presents itself to other clients as a standalone Redis. An error reply is
+ * ignored, because the next command reveals any real problem. */
+static bool send_lib_name(struct cluster_link *l)
+{
+    static const char *const args[] = {"CLIENT", "SETINFO", "LIB-NAME", "sennit"};
+    const struct resp_value *reply;
+
+    return resp_client_call(&l->client, 4, args, &reply);
+}
+
+static bool select_database(struct cluster_link *l)
+{
+    char number[16];
+
+    snprintf(number, sizeof number, "%u", l->database);
+    return link_call_checked(l, 2, (const char *const[]){"SELECT", number}) != NULL;
+}
+
+bool link_connect_by_index(struct cluster_link *l, uint32_t server_index)
+{
+    close_connection(l);
+    if (!resp_client_open(&l->client, &l->servers[server_index], l->timeout_ms,
+                          l->target.credentials) ||
+        !send_lib_name(l)) {
+        snprintf(l->error, sizeof l->error, "%s", l->client.error);
+        l->is_denied = l->client.is_denied;
+        resp_client_close(&l->client);
+        return false;
+    }
+    l->is_open = true;
+    l->is_denied = false;
+    l->current = server_index;
+    if (l->database != 0 && !select_database(l)) close_connection(l);
+    if (l->is_open && l->on_connect != NULL && !l->on_connect(l)) close_connection(l);
+    return l->is_open;
+}
+
+static uint32_t find_or_add_server(struct cluster_link *l, const struct endpoint *e)
+{
+    uint32_t i = 0;
+
+    while (i < l->n_servers &&
+           (l->servers[i].port != e->port || strcmp(l->servers[i].host, e->host) != 0))
+        i++;
+    if (i == LINK_SERVERS_MAX) return 0;
+    if (i == l->n_servers) l->servers[l->n_servers++] = *e;
+    return i;
+}
+
+/* Parses an IPv6 address and port without brackets, such as "::1:6379", which is how
+ * Redis writes them. */
+static bool parse_unbracketed_ipv6(struct bytes address, struct endpoint *out)
+{
+    char text[CONFIG_ENDPOINT_TEXT_MAX];
+    size_t colon = address.len;
+
+    while (colon > 0 && address.at[colon - 1] != ':')
+        colon--;
+    if (colon < 2) return false;
+    const int len = snprintf(text, sizeof text, "[%.*s]%.*s", (int)colon - 1,
+                             (const char *)address.at, (int)(address.len - colon) + 1,
+                             (const char *)address.at + colon - 1);
+    return len > 0 && (size_t)len < sizeof text && endpoint_parse(bytes_of_str(text), out);
+}
+
+/* Adds the server in one line of CLUSTER NODES ("id host:port@...") to the known
+ * servers. */
+static void add_server_from_nodes_line(struct cluster_link *l, struct bytes line)
+{
+    const uint8_t *space = line.len > 0 ? memchr(line.at, ' ', line.len) : NULL;
+    if (space == NULL) return;
+
+    const size_t consumed = (size_t)(space - line.at) + 1;
+    struct bytes address = {line.at + consumed, line.len - consumed};
+    const uint8_t *at_sign = address.len > 0 ? memchr(address.at, '@', address.len) : NULL;
+    struct endpoint e;
+    if (at_sign == NULL) return;
+    address.len = (size_t)(at_sign - address.at);
+    if (endpoint_parse(address, &e) || parse_unbracketed_ipv6(address, &e))
+        find_or_add_server(l, &e);
+}
+
+void link_add_servers(struct cluster_link *l, struct bytes text)
+{
+    while (text.len > 0) {
+        const uint8_t *end = memchr(text.at, '\n', text.len);
+        const size_t len = end == NULL ? text.len : (size_t)(end - text.at);
+        add_server_from_nodes_line(l, (struct bytes){text.at, len});
+        const size_t consumed = end == NULL ? len : len + 1;
+        text = (struct bytes){text.at + consumed, text.len - consumed};
+    }
+}
+
+static bool discover_servers(struct cluster_link *l)
+{
+    static const char *const nodes[] = {"CLUSTER", "NODES"};
+    const struct resp_value *reply = link_call_checked(l, 2, nodes);
+
+    if (reply != NULL) link_add_servers(l, value_text(reply));
+    return reply != NULL;
+}
+
+bool link_open(struct cluster_link *l, const struct cli_target *target, unsigned timeout_ms)
+{
+    *l = (struct cluster_link){
+        .target = *target, .servers = {target->server}, .n_servers = 1, .timeout_ms = timeout_ms};
+    if (link_connect_by_index(l, 0)) return discover_servers(l);
+    if (!l->is_denied) snprintf(l->error, sizeof l->error, "%s" ADVICE_NO_SERVER, l->client.error);
+    return false;
+}
+
+void link_close(struct cluster_link *l)
+{
+    close_connection(l);
+}
+
+bool link_reconnect(struct cluster_link *l)
+{
+    const uint32_t first = l->current;
+
+    for (uint32_t i = 0; i < l->n_servers; i++)
+        if (link_connect_by_index(l, (first + i) % l->n_servers)) return true;
+    return false;
+}
+
+bool link_connect_by_address(struct cluster_link *l, struct bytes address)
+{
+    struct endpoint e;
+
+    if (!endpoint_parse(address, &e)) {
+        snprintf(l->error, sizeof l->error, "a server returned an invalid address");
+        return false;
+    }
+    return link_connect_by_index(l, find_or_add_server(l, &e));
+}
+
+/* ---- sending commands ---- */
+
+const struct resp_value *link_call(struct cluster_link *l, int n, const char *const *args)
+{
+    const struct resp_value *reply;
+
+    if (resp_client_call(&l->client, n, args, &reply)) return reply;
+    snprintf(l->error, sizeof l->error, "%s: %s", args[0], l->client.error);
+    close_connection(l);
+    return NULL;
+}
+
+const struct resp_value *link_call_checked(struct cluster_link *l, int n, const char *const *args)
+{
+    const struct resp_value *reply = link_call(l, n, args);
+
+    if (reply == NULL || reply->kind != VALUE_ERROR) return reply;
+    l->is_denied = has_error_code(reply, "NOAUTH") || has_error_code(reply, "NOPERM");
+    if (has_error_code(reply, "NOAUTH")) {
+        snprintf(l->error, sizeof l->error,
+                 "the server requires a password (NOAUTH); see --password-file and "
+                 "--user");
+        return NULL;
+    }
+    snprintf(l->error, sizeof l->error, "%s: %.*s", args[0], (int)reply->text.len,
+             (const char *)reply->text.at);
+    return NULL;
+}
+
+/* ---- reading the keyspaces and shards ---- */
+
+static bool set_unexpected_reply_error(struct cluster_link *l, const char *what)
+{
+    snprintf(l->error, sizeof l->error,
+             "unexpected reply to %s; the server may run an incompatible version", what);
+    return false;
+}
+
+/* Converts a KEYSPACE INFO reply to the options of KEYSPACE CREATE, such as "MODE raft
+ * REPLICAS 3". A SCRIPT value is hex-encoded. Returns false if the reply is malformed. */
+bool policy_from_keyspace_info(const struct resp_value *info, struct buf *out)
+{
+    const bool has_regions = value_text(value_map_get(info, "regions")).len > 0;
+    const unsigned omitted = OPTION_NOT_IN_BACKUP | (has_regions ? OPTION_IMPLIED_BY_REGIONS : 0);
+
+    out->len = 0;
+    for (const struct policy_option *o = policy_options; o < policy_options + OPTION_END; o++) {
+        const struct bytes v = value_text(value_map_get(info, o->info_name));
+        if (v.len == 0 || o->flags & omitted || o->kind == OPTION_IS_SCRIPT) continue;
+        if (memchr(v.at, ' ', v.len) != NULL) return false;
+        buf_putf(out, "%s%s %.*s", out->len > 0 ? " " : "", o->name, (int)v.len,
+                 (const char *)v.at);
+    }
+    const struct bytes script = value_text(value_map_get(info, "SCRIPT"));
+    if (script.len > 0) {
+        buf_putf(out, " SCRIPT ");
+        hex_encode(out, script);
+    }
+    return out->len > 0 && out->len <= MANIFEST_POLICY_MAX;
+}
+
+/* Records that the layout is changing because of the keyspace `name`. Returns false. */
+static bool set_layout_changing_error(struct cluster_link *l, struct bytes name)
+{
+    snprintf(l->error, sizeof l->error, "keyspace %.*s is being created or dropped; try again",
+             (int)name.len, (const char *)name.at);
+    l->is_layout_changing = true;
+    return false;
+}
+
+/* Returns whether `info`, the result of link_call_checked() for KEYSPACE INFO, describes an active
+ * keyspace. */
+static bool check_keyspace_active(struct cluster_link *l, const struct resp_value *info,
+                                  const char *name)
+{
+    if (info == NULL)
+        return strstr(l->error, "NOKEYSPACE ") != NULL &&
+               set_layout_changing_error(l, bytes_of_str(name));
+    const struct bytes state = row_get_text(info, "state");
+    return state.len == 0 || bytes_equal(state, BYTES_OF("active")) ||
+           set_layout_changing_error(l, bytes_of_str(name));
+}
+
+static bool fetch_keyspaces(struct cluster_link *l, struct manifest *m)
+{
+    static const char *const list[] = {"KEYSPACE", "LIST"};
+    const struct resp_value *names = link_call_checked(l, 2, list);
+    if (names == NULL) return false;
+    if (names->kind != VALUE_ARRAY) return set_unexpected_reply_error(l, "KEYSPACE LIST");
+
+    for (uint32_t i = 0; i < names->n; i++) {
+        const struct bytes name = value_text(value_array_at(names, i));
+        if (name.len == 0 || name.len > MANIFEST_NAME_MAX)
+            return set_unexpected_reply_error(l, "KEYSPACE LIST");
+        manifest_add_keyspace(m, name, (struct bytes){NULL, 0});
+    }
+    struct buf policy = buf_new(m->mem);
+    bool ok = true;
+    for (uint32_t i = 0; ok && i < m->n_keyspaces; i++) {
+        struct manifest_keyspace_entry *k = &m->keyspaces[i];
+        const char *const info[] = {"KEYSPACE", "INFO", k->name};
+        const struct resp_value *reply = link_call_checked(l, 3, info);
+        ok = check_keyspace_active(l, reply, k->name) &&
+             (policy_from_keyspace_info(reply, &policy) ||
+              set_unexpected_reply_error(l, "KEYSPACE INFO"));
+        if (ok) manifest_set_policy(m, k, buf_bytes(&policy));
+    }
+    buf_free(&policy);
+    return ok;
+}
+
+static bool parse_slot_range(struct bytes text, uint32_t *first, uint32_t *last)
+{
+    const uint8_t *dash = text.len > 0 ? memchr(text.at, '-', text.len) : NULL;
+    int64_t a, b;
+
+    if (dash == NULL) return false;
+    const size_t len = (size_t)(dash - text.at);
+    if (!parse_i64((struct bytes){text.at, len}, &a)) return false;
+    if (!parse_i64((struct bytes){dash + 1, text.len - len - 1}, &b)) return false;
+    if (a < 0 || a > b || b >= SLOTS) return false;
+    *first = (uint32_t)a;
+    *last = (uint32_t)b;
+    return true;
+}
+
+bool shard_row_is_authoritative(const struct resp_value *row)
+{
+    const struct bytes role = row_get_text(row, "role");
+
+    return bytes_equal(role, BYTES_OF("leader")) || bytes_equal(role, BYTES_OF("site")) ||
+           bytes_equal(role, BYTES_OF("acceptor"));
+}
+
+/* Adds one SHARD LIST row to the manifest. Relies on the rows of a shard being
+ * consecutive. */
+static bool add_shard_row_to_manifest(struct cluster_link *l, const struct resp_value *row,
+                                      struct manifest *m)
+{
+    const struct bytes keyspace = row_get_text(row, "keyspace");
+    const int64_t shard = row_get_integer(row, "shard"), keys = row_get_integer(row, "keys");
+    const uint32_t at = manifest_find_keyspace(m, keyspace);
+    struct manifest_shard *s = m->n_shards == 0 ? NULL : &m->shards[m->n_shards - 1];
+
+    if (bytes_equal(keyspace, BYTES_OF("(meta)"))) return true;
+    /* Only the staging keyspace of a resharding has a '~' in its name. */
+    if (keyspace.len > 0 && memchr(keyspace.at, '~', keyspace.len) != NULL) return true;
+    if (shard < 0 || shard > UINT32_MAX) return set_unexpected_reply_error(l, "SHARD LIST");
+    if (at == m->n_keyspaces) return set_layout_changing_error(l, keyspace);
+    if (s == NULL || s->shard != (uint32_t)shard) {
+        s = manifest_add_shard(m);
+        s->shard = (uint32_t)shard;
+        s->keyspace = at;
+        if (!parse_slot_range(row_get_text(row, "slots"), &s->slot_first, &s->slot_last))
+            return set_unexpected_reply_error(l, "SHARD LIST");
+    }
+    const int64_t epoch = row_get_integer(row, "epoch"), term = row_get_integer(row, "term");
+    if (shard_row_is_authoritative(row) && epoch >= 0 && term >= 0)
+        s->term.v = term_of_epoch((uint32_t)epoch).v | (uint64_t)term;
+    if (shard_row_is_authoritative(row) && keys > 0 && (uint64_t)keys > s->n_keys)
+        s->n_keys = (uint64_t)keys;
+    return true;
+}
+
+/* Returns whether the shards of each keyspace add up to all hash slots. */
+static bool covers_all_slots(struct cluster_link *l, const struct manifest *m)
+{
+    for (uint32_t k = 0; k < m->n_keyspaces; k++) {
+        uint32_t slots = 0;
+        for (uint32_t i = 0; i < m->n_shards; i++)
+            if (m->shards[i].keyspace == k)
+                slots += m->shards[i].slot_last - m->shards[i].slot_first + 1;
+        if (slots == SLOTS) continue;
+        snprintf(l->error, sizeof l->error,
+                 "the server did not list all shards of keyspace %s; try again",
+                 m->keyspaces[k].name);
+        l->is_layout_changing = true;
+        return false;
+    }
+    return true;
+}
+
+static bool try_fetch_layout(struct cluster_link *l, struct mem *mem, struct manifest *out)
+{
+    static const char *const shards[] = {"SHARD", "LIST"};
+
+    l->is_layout_changing = false;
+    *out = manifest_new(mem);
+    const bool has_keyspaces = fetch_keyspaces(l, out);
+    const struct resp_value *rows = has_keyspaces ? link_call_checked(l, 2, shards) : NULL;
+    bool ok = rows != NULL && rows->kind == VALUE_ARRAY;
+    const struct resp_value *row = ok ? rows + 1 : NULL;
+    for (uint32_t i = 0; ok && i < rows->n; i++, row += row->span)
+        ok = add_shard_row_to_manifest(l, row, out);
+    ok = ok && covers_all_slots(l, out);
+    if (!ok) manifest_free(out);
+    return ok;
+}
+
+bool link_fetch_layout(struct cluster_link *l, struct mem *mem, struct manifest *out)
+{
+    /* KEYSPACE DROP may wait 10 seconds for an unreachable shard. */
+    enum { RETRY_MS = 20000, PAUSE_MS = 100 };
+    const struct retry retry = retry_begin(RETRY_MS, PAUSE_MS);
+
+    while (!try_fetch_layout(l, mem, out))
+        if (!l->is_layout_changing || !retry_wait(&retry)) return false;
+    return true;
+}

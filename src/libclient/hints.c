@@ -1,0 +1,172 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Adds the options of the running command to suggested commands. See hints.h. */
+#include "libclient/hints.h"
+
+#include <string.h>
+
+#include "context/shell_command.h"
+#include "host/os/memory.h"
+
+static const char *current_server;
+static struct credential_options current_options;
+
+void hints_set_options(const char *server, const struct credential_options *options)
+{
+    current_server = server;
+    current_options = *options;
+}
+
+static bool uses_tls_or_user(void)
+{
+    return current_options.tls || current_options.user != NULL;
+}
+
+static void append_shell_value(struct buf *out, const char *value, const char *placeholder)
+{
+    if (!shell_put_word(out, bytes_of_str(value))) buf_putf(out, "%s", placeholder);
+}
+
+static void append_option(struct buf *out, const char *name, const char *value)
+{
+    if (value == NULL) return;
+    buf_putf(out, " %s ", name);
+    append_shell_value(out, value, "VALUE");
+}
+
+void hints_append_options(struct buf *out, const struct credential_options *options,
+                          bool for_redis_cli)
+{
+    if (options->tls) buf_putf(out, " --tls");
+    append_option(out, "--cacert", options->cacert);
+    append_option(out, "--cert", options->cert);
+    append_option(out, "--key", options->key);
+    append_option(out, "--sni", options->sni);
+    append_option(out, "--user", options->user);
+    if (!for_redis_cli)
+        append_option(out, "--password-file", options->password_file);
+    else if (options->user != NULL || options->password_file != NULL)
+        buf_putf(out, " --askpass");
+}
+
+/* ---- commands from a server ---- */
+
+/* Removes the first word and the space after it from *text, and returns the word with its
+ * quotes. Understands the quoting of shell_put_word(). */
+static struct bytes pop_shell_word(struct bytes *text)
+{
+    bool quoted = false;
+    size_t len = 0;
+
+    for (; len < text->len && (quoted || text->at[len] != ' '); len++) {
+        if (text->at[len] == '\'') quoted = !quoted;
+        if (text->at[len] == '\\' && !quoted && len + 1 < text->len) len++;
+    }
+    const struct bytes word = {text->at, len};
+    len += len < text->len;
+    *text = (struct bytes){text->at + len, text->len - len};
+    return word;
+}
+
+static bool word_equals(struct bytes word, const char *text)
+{
+    return bytes_equal(word, bytes_of_str(text));
+}
+
+/* Returns whether `word` is an option that the running command's options replace. If so,
+ * removes the option's value from *rest. */
+static bool skip_replaced_option(struct bytes word, struct bytes *rest)
+{
+    const bool logs_in = current_options.user != NULL || current_options.password_file != NULL;
+
+    if ((current_options.tls && word_equals(word, "--tls")) ||
+        (logs_in && word_equals(word, "--askpass")))
+        return true;
+    if ((current_options.tls && (word_equals(word, "--cacert") || word_equals(word, "--cert") ||
+                                 word_equals(word, "--key"))) ||
+        (logs_in && word_equals(word, "--password-file"))) {
+        pop_shell_word(rest);
+        return true;
+    }
+    return false;
+}
+
+struct bytes hints_adapt_command(struct bytes command)
+{
+    static struct mem mem;
+    static struct buf out;
+    struct bytes rest = command;
+    const struct bytes program = pop_shell_word(&rest);
+    const bool is_redis_cli = word_equals(program, "redis-cli");
+
+    if (!uses_tls_or_user() || (!is_redis_cli && !word_equals(program, "sennit"))) return command;
+    if (out.mem == NULL) {
+        mem = memory_new_allocator(0);
+        out = buf_new(&mem);
+    }
+    out.len = 0;
+    buf_put(&out, program.at, program.len);
+    /* The options follow each address, as in the commands of admin/health/remedy.c. */
+    for (bool is_address = false; rest.len > 0;) {
+        const struct bytes word = pop_shell_word(&rest);
+        if (skip_replaced_option(word, &rest)) continue;
+        buf_put_u8(&out, ' ');
+        buf_put(&out, word.at, word.len);
+        if (is_address) hints_append_options(&out, &current_options, is_redis_cli);
+        is_address = word_equals(word, is_redis_cli ? "-p" : "--server");
+    }
+    return buf_bytes(&out);
+}
+
+/* ---- errors and advice ---- */
+
+/* Appends the ACL rule that the NOPERM error `denial` shows to be missing. */
+static void append_missing_acl_rule(struct buf *out, const char *denial)
+{
+    static const char before[] = "permissions to run the '";
+    const char *command = strstr(denial, before);
+    char rule[64];
+
+    if (command == NULL) {
+        buf_putf(out, "        the user lacks a key pattern, such as ~orders:* for one "
+                      "keyspace or ~* for all keys;\n"
+                      "        add the pattern with ACL SETUSER, or use another --user\n");
+        return;
+    }
+    command += sizeof before - 1;
+    snprintf(rule, sizeof rule, "+%.*s", (int)strcspn(command, "'"), command);
+    buf_putf(out, "        use another --user, or grant the permission: ACL SETUSER ");
+    append_shell_value(out,
+                       current_options.user != NULL   ? current_options.user
+                       : current_options.cert != NULL ? "USER"
+                                                      : "default",
+                       "USER");
+    buf_put_u8(out, ' ');
+    append_shell_value(out, rule, "+COMMAND");
+    buf_put_u8(out, '\n');
+}
+
+static bool mentions_sennit_command(const char *text)
+{
+    static const char *const commands[] = {"sennit status", "sennit cluster ", "sennit keyspace "};
+
+    for (size_t i = 0; i < sizeof commands / sizeof *commands; i++)
+        if (strstr(text, commands[i]) != NULL) return true;
+    return false;
+}
+
+void hints_print(FILE *out, const char *text)
+{
+    const char *denial = strstr(text, "NOPERM ");
+    struct mem mem = memory_new_allocator(0);
+    struct buf lines = buf_new(&mem);
+
+    if (denial != NULL) append_missing_acl_rule(&lines, denial);
+    if (uses_tls_or_user() && mentions_sennit_command(text)) {
+        buf_putf(&lines, "        add to that command:");
+        if (strstr(text, "--server") == NULL) append_option(&lines, "--server", current_server);
+        hints_append_options(&lines, &current_options, false);
+        buf_put_u8(&lines, '\n');
+    }
+    if (lines.len > 0) fwrite(lines.at, 1, lines.len, out);
+    buf_free(&lines);
+}

@@ -1,0 +1,369 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Builds, prints and parses backup manifests; manifest.h defines the format. */
+#include "libclient/manifest.h"
+
+#include "base/hash.h"
+#include "base/hex.h"
+#include "base/text.h"
+
+enum { LINE_WORDS_MAX = 64 };
+
+/* ---- building a manifest ---- */
+
+struct manifest manifest_new(struct mem *mem)
+{
+    return (struct manifest){.mem = mem, .functions = buf_new(mem), .users = buf_new(mem)};
+}
+
+void manifest_free(struct manifest *m)
+{
+    for (uint32_t i = 0; i < m->n_keyspaces; i++)
+        mem_free(m->mem, m->keyspaces[i].policy, strlen(m->keyspaces[i].policy) + 1);
+    mem_free(m->mem, m->keyspaces, m->keyspaces_cap * sizeof *m->keyspaces);
+    mem_free(m->mem, m->shards, m->shards_cap * sizeof *m->shards);
+    buf_free(&m->functions);
+    buf_free(&m->users);
+    *m = manifest_new(m->mem);
+}
+
+static uint32_t next_capacity(uint32_t cap)
+{
+    return cap == 0 ? 8 : cap * 2;
+}
+
+static char *copy_to_c_string(struct manifest *m, struct bytes text)
+{
+    char *copy = mem_alloc_zeroed(m->mem, text.len + 1);
+
+    if (text.len > 0) memcpy(copy, text.at, text.len);
+    return copy;
+}
+
+void manifest_set_policy(struct manifest *m, struct manifest_keyspace_entry *k, struct bytes policy)
+{
+    mem_free(m->mem, k->policy, strlen(k->policy) + 1);
+    k->policy = copy_to_c_string(m, policy);
+}
+
+struct manifest_keyspace_entry *manifest_add_keyspace(struct manifest *m, struct bytes name,
+                                                      struct bytes policy)
+{
+    if (m->n_keyspaces == m->keyspaces_cap) {
+        const uint32_t cap = next_capacity(m->keyspaces_cap);
+        m->keyspaces = mem_resize(m->mem, m->keyspaces, m->keyspaces_cap * sizeof *m->keyspaces,
+                                  cap * sizeof *m->keyspaces);
+        m->keyspaces_cap = cap;
+    }
+    struct manifest_keyspace_entry *k = &m->keyspaces[m->n_keyspaces++];
+    *k = (struct manifest_keyspace_entry){.policy = copy_to_c_string(m, policy)};
+    memcpy(k->name, name.at, name.len);
+    return k;
+}
+
+struct manifest_shard *manifest_add_shard(struct manifest *m)
+{
+    if (m->n_shards == m->shards_cap) {
+        const uint32_t cap = next_capacity(m->shards_cap);
+        m->shards = mem_resize(m->mem, m->shards, m->shards_cap * sizeof *m->shards,
+                               cap * sizeof *m->shards);
+        m->shards_cap = cap;
+    }
+    struct manifest_shard *s = &m->shards[m->n_shards++];
+    *s = (struct manifest_shard){0};
+    return s;
+}
+
+uint32_t manifest_find_keyspace(const struct manifest *m, struct bytes name)
+{
+    uint32_t i = 0;
+
+    while (i < m->n_keyspaces && !bytes_equal(bytes_of_str(m->keyspaces[i].name), name))
+        i++;
+    return i;
+}
+
+struct bytes manifest_policy_option(const char *policy, const char *option)
+{
+    while (*policy != 0) {
+        const size_t name_len = strcspn(policy, " ");
+        const char *value = policy + name_len + (policy[name_len] == ' ');
+        const size_t len = strcspn(value, " ");
+        if (name_len == strlen(option) && memcmp(policy, option, name_len) == 0)
+            return (struct bytes){(const uint8_t *)value, len};
+        policy = value + len + (value[len] == ' ');
+    }
+    return BYTES_OF("");
+}
+
+bool manifest_keyspace_has_prefix(const struct manifest_keyspace_entry *k)
+{
+    return manifest_policy_option(k->policy, "DATABASE").len == 0 &&
+           strcmp(k->name, "default") != 0;
+}
+
+struct bytes manifest_key_prefix(struct bytes key)
+{
+    const size_t brace_len = key.len > 0 && key.at[0] == '{';
+    const size_t rest = key.len - brace_len;
+    const size_t search_len = rest < MANIFEST_NAME_MAX + 1 ? rest : MANIFEST_NAME_MAX + 1;
+    const uint8_t *colon = search_len > 0 ? memchr(key.at + brace_len, ':', search_len) : NULL;
+
+    if (colon == NULL) return BYTES_OF("");
+    return (struct bytes){key.at + brace_len, (size_t)(colon - key.at) - brace_len};
+}
+
+/* ---- writing ---- */
+
+static unsigned long long to_ull(uint64_t v)
+{
+    return v;
+}
+
+static void append_shard_line(const struct manifest *m, const struct manifest_shard *s,
+                              struct buf *out)
+{
+    buf_putf(out, "shard %u keyspace %s slots %u-%u epoch %u term %llu index %llu ", s->shard,
+             m->keyspaces[s->keyspace].name, s->slot_first, s->slot_last, term_epoch(s->term),
+             to_ull(term_number(s->term)), to_ull(s->index.v));
+    buf_putf(out, "time %lld keys %llu bytes %llu size %llu xxh3 %016llx\n", (long long)s->time_ms,
+             to_ull(s->n_keys), to_ull(s->value_bytes), to_ull(s->file_bytes), to_ull(s->checksum));
+}
+
+/* Returns the oldest format that can express the manifest. */
+static uint32_t required_format_version(const struct manifest *m)
+{
+    if (m->users.len > 0) return MANIFEST_FORMAT_USERS;
+    return m->functions.len > 0 ? MANIFEST_FORMAT_FUNCTIONS : MANIFEST_FORMAT;
+}
+
+static void append_payload_line(const char *name, const struct buf *payload, struct buf *out)
+{
+    if (payload->len == 0) return;
+    buf_putf(out, "%s ", name);
+    hex_encode(out, buf_bytes(payload));
+    buf_put_u8(out, '\n');
+}
+
+void manifest_encode(const struct manifest *m, struct buf *out)
+{
+    const size_t begin = out->len;
+
+    buf_putf(out, "sennit-backup %u\n", required_format_version(m));
+    buf_putf(out, "cluster %016llx version %s time %lld\n", to_ull(m->cluster.v), m->version,
+             (long long)m->time_ms);
+    for (uint32_t i = 0; i < m->n_keyspaces; i++)
+        buf_putf(out, "keyspace %s %s\n", m->keyspaces[i].name, m->keyspaces[i].policy);
+    for (uint32_t i = 0; i < m->n_shards; i++)
+        append_shard_line(m, &m->shards[i], out);
+    append_payload_line("functions", &m->functions, out);
+    append_payload_line("users", &m->users, out);
+    const struct bytes all = {out->at + begin, out->len - begin};
+    buf_putf(out, "end xxh3 %016llx\n", to_ull(hash64(all)));
+}
+
+/* ---- reading ---- */
+
+struct manifest_line {
+    struct bytes words[LINE_WORDS_MAX];
+    uint32_t n;
+};
+
+/* Sets *out to the bytes before the next delimiter, and advances *in past the delimiter. Returns
+ * false if there is no delimiter. */
+static bool next_token(struct bytes *in, char delimiter, struct bytes *out)
+{
+    const uint8_t *end = in->len > 0 ? memchr(in->at, delimiter, in->len) : NULL;
+    if (end == NULL) return false;
+
+    const size_t len = (size_t)(end - in->at);
+    *out = (struct bytes){in->at, len};
+    *in = (struct bytes){in->at + len + 1, in->len - len - 1};
+    return true;
+}
+
+/* Splits a line at single spaces. Returns false if a word is empty or there are too many
+ * words. */
+static bool split_words(struct bytes text, struct manifest_line *out)
+{
+    out->n = 0;
+    for (;;) {
+        struct bytes word = text;
+        const bool more = next_token(&text, ' ', &word);
+        if (word.len == 0 || out->n == LINE_WORDS_MAX) return false;
+        out->words[out->n++] = word;
+        if (!more) return true;
+    }
+}
+
+static bool word_equals(const struct manifest_line *l, uint32_t i, const char *word)
+{
+    return i < l->n && bytes_equal(l->words[i], bytes_of_str(word));
+}
+
+static bool parse_nonnegative(struct bytes text, uint64_t *out)
+{
+    int64_t v;
+
+    if (!parse_i64(text, &v) || v < 0) return false;
+    *out = (uint64_t)v;
+    return true;
+}
+
+/* Parses "name <number>" starting at word i. Returns false on a mismatch, or if the number exceeds
+ * `max`. */
+static bool parse_number_field(const struct manifest_line *l, uint32_t i, const char *name,
+                               uint64_t max, uint64_t *out)
+{
+    return word_equals(l, i, name) && i + 1 < l->n && parse_nonnegative(l->words[i + 1], out) &&
+           *out <= max;
+}
+
+static bool parse_hex_field(const struct manifest_line *l, uint32_t i, const char *name,
+                            uint64_t *out)
+{
+    uint64_t v = 0;
+
+    if (!word_equals(l, i, name) || i + 1 >= l->n || l->words[i + 1].len != 16) return false;
+    for (size_t k = 0; k < 16; k++) {
+        const uint8_t c = l->words[i + 1].at[k];
+        if (c >= '0' && c <= '9')
+            v = v << 4 | (uint64_t)(c - '0');
+        else if (c >= 'a' && c <= 'f')
+            v = v << 4 | (uint64_t)(c - 'a' + 10);
+        else
+            return false;
+    }
+    *out = v;
+    return true;
+}
+
+bool manifest_is_valid_name(struct bytes name)
+{
+    if (name.len == 0 || name.len > MANIFEST_NAME_MAX) return false;
+    for (size_t i = 0; i < name.len; i++) {
+        const uint8_t c = name.at[i];
+        const bool is_alpha = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
+        if (!is_alpha && !(c >= '0' && c <= '9') && c != '_' && c != '.' && c != '-' && c != '+')
+            return false;
+    }
+    return true;
+}
+
+static bool parse_cluster_line(const struct manifest_line *l, struct manifest *m)
+{
+    uint64_t time;
+
+    if (l->n != 6 || !parse_hex_field(l, 0, "cluster", &m->cluster.v)) return false;
+    if (!word_equals(l, 2, "version") || l->words[3].len > MANIFEST_VERSION_MAX) return false;
+    if (!manifest_is_valid_name(l->words[3]) || !parse_number_field(l, 4, "time", INT64_MAX, &time))
+        return false;
+    memcpy(m->version, l->words[3].at, l->words[3].len);
+    m->time_ms = (int64_t)time;
+    return true;
+}
+
+static bool parse_keyspace_line(const struct manifest_line *l, struct manifest *m)
+{
+    if (m->n_shards > 0 || l->n < 4 || l->n % 2 != 0 || !manifest_is_valid_name(l->words[1]))
+        return false;
+    if (manifest_find_keyspace(m, l->words[1]) < m->n_keyspaces) return false;
+
+    const struct bytes last = l->words[l->n - 1];
+    const size_t len = (size_t)(last.at + last.len - l->words[2].at);
+    if (len > MANIFEST_POLICY_MAX) return false;
+    for (uint32_t i = 2; i < l->n; i++)
+        for (size_t k = 0; k < l->words[i].len; k++)
+            if (l->words[i].at[k] < ' ' || l->words[i].at[k] >= 0x7f) return false;
+    manifest_add_keyspace(m, l->words[1], (struct bytes){l->words[2].at, len});
+    return true;
+}
+
+static bool parse_slot_range(struct bytes text, struct manifest_shard *s)
+{
+    struct bytes first;
+    uint64_t a, b;
+
+    if (!next_token(&text, '-', &first)) return false;
+    if (!parse_nonnegative(first, &a) || !parse_nonnegative(text, &b) || a > b || b >= SLOTS)
+        return false;
+    s->slot_first = (uint32_t)a;
+    s->slot_last = (uint32_t)b;
+    return true;
+}
+
+static bool parse_shard_line(const struct manifest_line *l, struct manifest *m)
+{
+    const uint64_t term_max = (UINT64_C(1) << TERM_EPOCH_SHIFT) - 1;
+    struct manifest_shard s = {0};
+    uint64_t shard, epoch, term, time;
+
+    if (l->n != 22 || !parse_number_field(l, 0, "shard", UINT32_MAX, &shard)) return false;
+    if (!word_equals(l, 2, "keyspace") || !word_equals(l, 4, "slots")) return false;
+    s.shard = (uint32_t)shard;
+    s.keyspace = manifest_find_keyspace(m, l->words[3]);
+    if (s.keyspace == m->n_keyspaces || !parse_slot_range(l->words[5], &s)) return false;
+    if (!parse_number_field(l, 6, "epoch", (1u << 20) - 1, &epoch)) return false;
+    if (!parse_number_field(l, 8, "term", term_max, &term)) return false;
+    if (!parse_number_field(l, 10, "index", INT64_MAX, &s.index.v)) return false;
+    if (!parse_number_field(l, 12, "time", INT64_MAX, &time)) return false;
+    if (!parse_number_field(l, 14, "keys", INT64_MAX, &s.n_keys)) return false;
+    if (!parse_number_field(l, 16, "bytes", INT64_MAX, &s.value_bytes)) return false;
+    if (!parse_number_field(l, 18, "size", INT64_MAX, &s.file_bytes)) return false;
+    if (!parse_hex_field(l, 20, "xxh3", &s.checksum)) return false;
+    for (uint32_t i = 0; i < m->n_shards; i++)
+        if (m->shards[i].shard == s.shard) return false;
+    s.term.v = term_of_epoch((uint32_t)epoch).v + term;
+    s.time_ms = (int64_t)time;
+    *manifest_add_shard(m) = s;
+    return true;
+}
+
+static bool parse_body_line(const struct manifest_line *l, uint32_t n, struct manifest *m)
+{
+    if (n == 0) return parse_cluster_line(l, m);
+    /* The lines "functions" and "users" come last, in that order. The "end" line is not
+     * parsed here. */
+    if (m->users.len > 0) return false;
+    if (word_equals(l, 0, "users")) return l->n == 2 && hex_decode(l->words[1], &m->users);
+    if (m->functions.len > 0) return false;
+    if (word_equals(l, 0, "functions")) return l->n == 2 && hex_decode(l->words[1], &m->functions);
+    if (word_equals(l, 0, "keyspace")) return parse_keyspace_line(l, m);
+    return parse_shard_line(l, m);
+}
+
+static bool parse_manifest_lines(struct bytes text, struct manifest *m)
+{
+    const uint8_t *begin = text.at;
+    struct bytes rest = text, line_text;
+    uint64_t checksum;
+
+    /* Skip the first line, which manifest_parse() has already checked. */
+    if (!next_token(&rest, '\n', &line_text)) return false;
+    for (uint32_t n = 0;; n++) {
+        const size_t before = (size_t)(rest.at - begin);
+        struct manifest_line l;
+        if (!next_token(&rest, '\n', &line_text) || !split_words(line_text, &l)) return false;
+        if (n > 0 && word_equals(&l, 0, "end"))
+            return l.n == 3 && parse_hex_field(&l, 1, "xxh3", &checksum) && rest.len == 0 &&
+                   checksum == hash64((struct bytes){begin, before});
+        if (!parse_body_line(&l, n, m)) return false;
+    }
+}
+
+enum manifest_result manifest_parse(struct mem *mem, struct bytes text, struct manifest *out)
+{
+    struct bytes rest = text, first;
+    struct manifest_line l;
+    uint64_t format;
+
+    *out = manifest_new(mem);
+    if (text.len > MANIFEST_BYTES_MAX) return MANIFEST_UNRECOGNIZED;
+    if (!next_token(&rest, '\n', &first) || !split_words(first, &l)) return MANIFEST_UNRECOGNIZED;
+    if (l.n != 2 || !parse_number_field(&l, 0, "sennit-backup", INT64_MAX, &format))
+        return MANIFEST_UNRECOGNIZED;
+    if (format > MANIFEST_FORMAT_USERS) return MANIFEST_NEWER_FORMAT;
+    if (parse_manifest_lines(text, out) && format == required_format_version(out))
+        return MANIFEST_OK;
+    manifest_free(out);
+    return MANIFEST_CORRUPT;
+}

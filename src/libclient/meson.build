@@ -1,0 +1,16 @@
+libclient_sources = files(
+    'cluster_link.c',
+    'credentials.c',
+    'hints.c',
+    'manifest.c',
+    'output/json_print.c',
+    'output/progress.c',
+    'output/text_table.c',
+    'output/units.c',
+    'publish_file.c',
+    'report.c',
+    'resp_client.c',
+    'retry.c',
+    'transport.c',
+    'warnings.c',
+)

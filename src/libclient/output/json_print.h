@@ -1,0 +1,45 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Prints the documents of --json, which are built with base/json.h, and adds server replies
+ * to them. A "map" is a RESP2 array of alternating names and values. */
+#pragma once
+
+#include <stdio.h>
+
+#include "base/json.h"
+#include "libclient/resp_client.h"
+
+/* Returns an empty document. */
+struct buf json_begin(void);
+/* Prints and frees a document, or a part of a document. */
+void json_print(FILE *out, struct buf *doc);
+/* Works like json_print(), and ends the line. */
+void json_print_line(FILE *out, struct buf *doc);
+
+/* Appends a number with `decimals` digits after the point. */
+void json_add_fixed(struct buf *doc, const char *name, int decimals, double v);
+/* Appends a value as null, a number, a string or an array. Within an array, nested arrays
+ * are treated as maps and become objects; all other elements become strings. */
+void json_add_value(struct buf *doc, const char *name, const struct resp_value *v);
+/* Appends a map as an object, or null if `map` is NULL. */
+void json_add_map(struct buf *doc, const char *name, const struct resp_value *map);
+/* Appends an array of maps as an array of objects. The array is empty if `rows` is NULL. */
+void json_add_rows(struct buf *doc, const char *name, const struct resp_value *rows);
+/* Starts a member whose name is the text of `name`. Append its value with the name NULL. */
+void json_put_field_name(struct buf *doc, const struct resp_value *name);
+/* Appends the fields of `map` that have an obsolete name again under their documented
+ * name, such as "trouble" as "problem". A name that `map` already has is skipped, so this
+ * function adds names only for older servers. The caller must append the original fields
+ * too, because existing scripts read them. */
+void json_add_aliases(struct buf *doc, const struct resp_value *map);
+
+/* Prints a map as an object. */
+void json_print_map(FILE *out, const struct resp_value *map);
+/* Prints the fields of a map and their aliases, without the enclosing braces. */
+void json_print_map_fields(FILE *out, const struct resp_value *map);
+/* Prints "name":"text" followed by a comma. */
+void json_print_field(FILE *out, const char *name, struct bytes text);
+/* Prints an array of maps as an array of objects. */
+void json_print_rows(FILE *out, const struct resp_value *rows);
+/* Prints the reply to a successful change, either as plain text or, if `json` is set, as
+ * {"ok":true,"text":...}. */
+void print_success_reply(FILE *out, bool json, const struct resp_value *reply);

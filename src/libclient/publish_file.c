@@ -1,0 +1,55 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Writes, syncs and renames files. See publish_file.h. */
+#include "libclient/publish_file.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <libgen.h>
+#include <limits.h>
+#include <stdio.h>
+#include <unistd.h>
+
+bool write_fully(int fd, struct bytes bytes)
+{
+    while (bytes.len > 0) {
+        const ssize_t n = write(fd, bytes.at, bytes.len);
+        if (n < 0 && errno != EINTR) return false;
+        if (n > 0) bytes = (struct bytes){bytes.at + n, bytes.len - (size_t)n};
+    }
+    return true;
+}
+
+bool sync_directory_at(struct path_at dir)
+{
+    const int fd = openat(dir.dir_fd, dir.path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+
+    if (fd < 0) return false;
+    const bool ok = fsync(fd) == 0;
+    const int error = errno;
+    close(fd);
+    errno = error;
+    return ok;
+}
+
+static bool rename_file(struct path_at from, struct path_at to, bool may_replace)
+{
+    if (may_replace) return renameat(from.dir_fd, from.path, to.dir_fd, to.path) == 0;
+    if (renameat2(from.dir_fd, from.path, to.dir_fd, to.path, RENAME_NOREPLACE) == 0) return true;
+    /* Some file systems lack RENAME_NOREPLACE, and others lack hard links. */
+    return (errno == EINVAL || errno == ENOSYS) &&
+           linkat(from.dir_fd, from.path, to.dir_fd, to.path, 0) == 0;
+}
+
+enum publish_result publish_file(int fd, struct path_at from, struct path_at to,
+                                 enum publish_mode mode)
+{
+    char path[PATH_MAX];
+
+    if (fsync(fd) != 0) return PUBLISH_FILE_SYNC_FAILED;
+    if (!rename_file(from, to, mode != PUBLISH_NO_REPLACE)) return PUBLISH_RENAME_FAILED;
+    if (mode == PUBLISH_REPLACE_LAZILY) return PUBLISH_DONE;
+    snprintf(path, sizeof path, "%s", to.path);
+    return sync_directory_at((struct path_at){to.dir_fd, dirname(path)})
+               ? PUBLISH_DONE
+               : PUBLISH_DIRECTORY_SYNC_FAILED;
+}

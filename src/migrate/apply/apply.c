@@ -1,0 +1,308 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Interprets the replication stream. See apply.h.
+ *
+ * FLUSHALL, FLUSHDB, SWAPDB and FUNCTION cannot be part of a batch. Each waits until the
+ * earlier commands are committed, is then executed in a way that can be repeated, and
+ * advances the position afterwards. */
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "backup/load.h"
+#include "base/text.h"
+#include "host/os/memory.h"
+#include "libclient/report.h"
+#include "migrate/apply/apply_state.h"
+
+/* ---- opening and closing ---- */
+
+static bool prepare_connection(struct cluster_link *l)
+{
+    const struct applier *a = l->context;
+
+    return apply_enable_import_mode(l) && (a->loader_id[0] == 0 || apply_set_client_name(l));
+}
+
+static void choose_position_keyspace(struct applier *a, const char *source)
+{
+    const struct import_options *options = a->target.options;
+    const char *prefix = "";
+
+    a->position_keyspace = "default";
+    for (int i = 0; i < options->n_rules; i++) {
+        const char *name = options->rules[i].destination;
+        if (options->rules[i].source_database != 0 ||
+            manifest_find_keyspace(&a->target.layout, bytes_of_str(name)) ==
+                a->target.layout.n_keyspaces)
+            continue;
+        a->position_keyspace = name;
+        prefix = a->target.destinations[i].prefix;
+    }
+    snprintf(a->position_name, sizeof a->position_name, "%simport %s", prefix, source);
+}
+
+struct applier *apply_open(const struct import_options *options, const char *source,
+                           const uint8_t *slots)
+{
+    struct applier *a = calloc(1, sizeof *a);
+
+    check(a != NULL);
+    a->mem = memory_malloc_allocator();
+    a->queue = a->commands = a->request = buf_new(&a->mem);
+    a->translation = (struct translation){
+        .target = &a->target, .out = &a->commands, .args = buf_new(&a->mem)};
+    a->has_slots = slots != NULL;
+    if (slots != NULL) memcpy(a->slots, slots, sizeof a->slots);
+    if (import_target_open(&a->target, options, &a->mem)) {
+        choose_position_keyspace(a, source);
+        apply_queue_clear(a);
+        a->target.link.on_connect = prepare_connection;
+        a->target.link.context = a;
+        if (link_reconnect(&a->target.link)) return a;
+        print_problem("%s", a->target.link.error);
+    }
+    apply_close(a);
+    return NULL;
+}
+
+void apply_close(struct applier *a)
+{
+    import_target_close(&a->target);
+    buf_free(&a->queue);
+    buf_free(&a->commands);
+    buf_free(&a->request);
+    buf_free(&a->translation.args);
+    free(a);
+}
+
+const char *apply_error(const struct applier *a)
+{
+    return a->error;
+}
+
+/* ---- the position ---- */
+
+const struct import_position *apply_last_position(const struct applier *a)
+{
+    return &a->committed;
+}
+
+enum apply_result apply_read_position(struct applier *a, struct import_position *out)
+{
+    char stored[POSITION_TEXT_MAX];
+    bool has_mirror;
+
+    apply_queue_clear(a);
+    if (!apply_fetch_position(a, stored, &has_mirror)) return APPLY_FAILED;
+    if (!has_mirror && stored[0] != 0 && !apply_check_any_mirror(a, &has_mirror))
+        return APPLY_FAILED;
+    apply_cache_position(a, stored);
+    if (!has_mirror && stored[0] != 0) a->committed.phase = APPLY_PHASE_PROMOTED;
+    a->source_database = a->committed.database;
+    *out = a->committed;
+    return APPLY_OK;
+}
+
+static enum apply_result advance_position(struct applier *a, const char *id, uint64_t offset,
+                                          uint32_t database)
+{
+    char next[POSITION_TEXT_MAX];
+
+    apply_format_position(next, id, offset, database);
+    return apply_commit_position(a, next, a->position_database, BYTES_OF(""));
+}
+
+enum apply_result apply_end_snapshot(struct applier *a, const char *id, uint64_t offset,
+                                     uint32_t database)
+{
+    const enum apply_result result = advance_position(a, id, offset, database);
+
+    a->loader_id[0] = 0;
+    link_close(&a->target.link); /* The next connection has no name. */
+    apply_queue_clear(a);
+    return result;
+}
+
+enum apply_result apply_set_replication_id(struct applier *a, const char *id)
+{
+    const enum apply_result result = apply_queue_commit(a, false);
+    char next[POSITION_TEXT_MAX];
+
+    if (result != APPLY_OK) return result;
+    snprintf(next, sizeof next, "%s%s", id, a->position_text + strlen(a->committed.replication_id));
+    return apply_commit_position(a, next, a->position_database, BYTES_OF(""));
+}
+
+/* ---- commands outside of batches ---- */
+
+static bool has_database_rule(const struct applier *a, int64_t database)
+{
+    const struct import_options *options = a->target.options;
+
+    for (int i = 0; i < options->n_rules; i++)
+        if (options->rules[i].source_database == (uint64_t)database ||
+            a->target.destinations[i].database == database)
+            return true;
+    return false;
+}
+
+/* Stores in the position which keyspace is about to move from which of the two databases.
+ * Stores nothing if neither database has a keyspace. */
+static enum apply_result store_swap_intent(struct applier *a, const int64_t databases[2])
+{
+    char next[2 * POSITION_TEXT_MAX];
+
+    for (int i = 0; i < 2; i++) {
+        const struct import_target *t = &a->target;
+        const struct target_keyspace *k = &t->keyspaces[t->keyspace_of_database[databases[i]]];
+        if (!k->exists) continue;
+        snprintf(next, sizeof next, "%s %u %s", a->position_text, k->database, k->name);
+        return apply_commit_position(a, next, a->position_database, BYTES_OF(""));
+    }
+    return APPLY_OK;
+}
+
+/* Parses the part of the position that store_swap_intent() has added. */
+static bool parse_swap_intent(const struct applier *a, char from[4], char name[POSITION_TEXT_MAX])
+{
+    return sscanf(a->position_text, "%*s %*s %*s %3s %255s", from, name) == 2;
+}
+
+static enum apply_result swap_databases(struct applier *a, const struct bytes *args)
+{
+    char from[4], name[POSITION_TEXT_MAX], stored[POSITION_TEXT_MAX];
+    int64_t databases[2];
+    bool is_mirror;
+
+    for (int i = 0; i < 2; i++)
+        if (!parse_i64(args[1 + i], &databases[i]) || databases[i] < 0 ||
+            databases[i] >= N_TARGET_DATABASES || has_database_rule(a, databases[i]))
+            return apply_fail(a, "only databases below 16 that --db does not affect can "
+                                 "be swapped");
+    if (databases[0] == databases[1]) return APPLY_OK;
+    if (!import_target_refresh(&a->target)) return apply_fail(a, "%s", a->target.link.error);
+    const enum apply_result result = parse_swap_intent(a, from, name)
+                                         ? APPLY_OK
+                                         : store_swap_intent(a, databases);
+    if (result != APPLY_OK || !parse_swap_intent(a, from, name)) return result;
+    const struct bytes to = args[bytes_equal(args[1], bytes_of_str(from)) ? 2 : 1];
+    const struct bytes swap[] = {BYTES_OF("MIRROR"), BYTES_OF("SWAPDB"), bytes_of_str(from), to,
+                                 bytes_of_str(name)};
+    if (apply_call(a, 0, swap, 5) == NULL || !apply_fetch_position(a, stored, &is_mirror))
+        return APPLY_FAILED;
+    return import_target_refresh(&a->target) ? APPLY_OK : apply_fail(a, "%s", a->target.link.error);
+}
+
+/* Executes a FUNCTION subcommand. The command may have been executed before, so existing libraries
+ * are replaced, and a missing library is no error. */
+static enum apply_result run_function_command(struct applier *a, const struct command *c,
+                                              const struct bytes *args, uint32_t n_args)
+{
+    struct bytes idempotent_args[4] = {args[0], args[1], BYTES_OF("REPLACE"), args[n_args - 1]};
+
+    if (c->id == COMMAND_FUNCTION_RESTORE) {
+        idempotent_args[2] = args[2];
+        if (!bytes_equal_nocase(args[n_args - 1], "flush"))
+            idempotent_args[3] = BYTES_OF("REPLACE");
+    }
+    const bool loads = c->id == COMMAND_FUNCTION_LOAD || c->id == COMMAND_FUNCTION_RESTORE;
+    if (apply_call(a, 0, loads ? idempotent_args : args, loads ? 4 : n_args) != NULL ||
+        (c->id == COMMAND_FUNCTION_DELETE && strstr(a->error, "not found") != NULL))
+        return APPLY_OK;
+    return APPLY_FAILED;
+}
+
+static bool is_unbatched_command(const struct command *c)
+{
+    switch ((int)c->id) {
+    case COMMAND_FLUSHALL:
+    case COMMAND_FLUSHDB:
+    case COMMAND_SWAPDB:
+    case COMMAND_FUNCTION_LOAD:
+    case COMMAND_FUNCTION_RESTORE:
+    case COMMAND_FUNCTION_DELETE:
+    case COMMAND_FUNCTION_FLUSH: return true;
+    }
+    return false;
+}
+
+static enum apply_result run_unbatched_command(struct applier *a, const struct command *c,
+                                               const struct bytes *args, uint32_t n_args)
+{
+    /* Check first that no other import is ahead, and that there was no promotion. */
+    const enum apply_result result = apply_commit_position(a, a->position_text,
+                                                           a->position_database, BYTES_OF(""));
+
+    if (result != APPLY_OK) return result;
+    switch ((int)c->id) {
+    case COMMAND_FLUSHALL: return apply_delete_source_keys(a, NULL);
+    case COMMAND_FLUSHDB: return apply_delete_source_keys(a, &a->source_database);
+    case COMMAND_SWAPDB: return swap_databases(a, args);
+    }
+    return run_function_command(a, c, args, n_args);
+}
+
+/* ---- the stream ---- */
+
+static enum apply_result fail_command(struct applier *a, struct bytes name, const char *why)
+{
+    char text[LOAD_KEY_TEXT_MAX];
+
+    return apply_fail(a, "can't apply the command '%s' at offset %" PRIu64 ": %s",
+                      load_format_key(name, text), a->committed.offset, why);
+}
+
+/* Translates a command, or notes how it changes the stream's state. Returns NULL or an
+ * error. */
+static const char *interpret_command(struct applier *a, const struct command *c,
+                                     const struct bytes *args, uint32_t n_args)
+{
+    struct translation *t = &a->translation;
+    const enum command_id id = c != NULL ? c->id : COMMAND_NONE;
+    int64_t database;
+
+    t->n_commands = 0;
+    t->is_cross_shard = false;
+    a->translation_start = a->commands.len;
+    if (id == COMMAND_MULTI || id == COMMAND_EXEC) {
+        a->in_multi = id == COMMAND_MULTI;
+        return NULL;
+    }
+    if (id == COMMAND_SELECT) {
+        if (n_args != 2 || !parse_i64(args[1], &database) || database < 0 || database > INT32_MAX)
+            return TRANSLATE_SYNTAX_ERROR;
+        a->source_database = (uint32_t)database;
+        return NULL;
+    }
+    const bool is_mapped = import_target_map_database(&a->target, a->source_database,
+                                                      &t->destination);
+    const char *error = translate_command(t, c, args, n_args);
+    if (error != NULL || is_mapped || t->n_commands == 0) return error;
+    return "sennit has only 16 databases; give its database a keyspace with --db";
+}
+
+enum apply_result apply_add_command(struct applier *a, const struct bytes *args, uint32_t n_args,
+                                    uint64_t offset)
+{
+    const struct command *container, *c = command_find(args, n_args, &container);
+    enum apply_result result;
+
+    if (c != NULL && is_unbatched_command(c) && command_arity_ok(c, n_args)) {
+        if ((result = apply_queue_commit(a, true)) != APPLY_OK) return result;
+        result = run_unbatched_command(a, c, args, n_args);
+        if (result == APPLY_FAILED) return fail_command(a, bytes_of_str(c->name), a->error);
+        return result == APPLY_OK
+                   ? advance_position(a, a->committed.replication_id, offset, a->source_database)
+                   : result;
+    }
+    const char *error = interpret_command(a, c, args, n_args);
+    if (error == NULL) return apply_queue_add(a, args, n_args, offset);
+    a->commands.len = a->translation_start;
+    result = apply_queue_commit(a, false);
+    return result == APPLY_OK ? fail_command(a, args[0], error) : result;
+}
+
+enum apply_result apply_flush(struct applier *a)
+{
+    return apply_queue_commit(a, false);
+}

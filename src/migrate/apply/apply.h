@@ -1,0 +1,103 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Applies the replication stream of a Redis server to sennit, each command exactly once.
+ *
+ * A "source" is one Redis master. Its "position" is a replication id, an offset and the
+ * selected database. sennit stores one position per source, where no client sees it.
+ *
+ * Commands are collected in batches. A batch is one transaction, over as many shards as it
+ * needs, that also replaces the old position with the new one. The server undoes the whole
+ * transaction if the old position differs or if any command fails. A batch can therefore
+ * be sent again after any error, and two imports of one source cannot repeat a command.
+ * One batch is in flight while the next one is collected.
+ *
+ *     struct applier *a = apply_open(options, name, NULL);
+ *     apply_read_position(a, &state);                 to resume, send PSYNC id offset+1
+ *     apply_begin_snapshot(a); load the snapshot; apply_end_snapshot(a, id, offset, database);
+ *     apply_add_command(a, args, n_args, offset);     for every command of the stream
+ *     apply_flush(a);                                 when no more input is waiting
+ *
+ * All functions block, and retry through leader changes and broken connections. They print
+ * nothing. After APPLY_FAILED, apply_error() returns the cause. */
+#pragma once
+
+#include "libclient/cluster_link.h"
+
+struct applier;
+struct import_options;
+
+enum {
+    REPLICATION_ID_TEXT_MAX = 41,
+    APPLY_SOURCE_NAME_MAX = 200,
+    APPLY_SLOT_BITMAP_BYTES = 16384 / 8
+};
+
+enum apply_result {
+    APPLY_OK = 0,
+    /* The stored position is not the expected one: another import of this source has
+     * advanced it, or a failover has lost writes. Uncommitted commands were discarded.
+     * Call apply_read_position(), and continue from that position. */
+    APPLY_POSITION_MOVED,
+    APPLY_PROMOTED, /* A keyspace is no longer a mirror, so the batch was not applied. */
+    APPLY_FAILED,   /* The position stays before the command that failed. */
+};
+
+enum apply_phase {
+    APPLY_PHASE_NONE = 0,  /* sennit has no position for this source. */
+    APPLY_PHASE_LOADING,   /* A snapshot has been begun, and is incomplete. */
+    APPLY_PHASE_FOLLOWING, /* The data is that of the source at the position. */
+    APPLY_PHASE_PROMOTED,  /* There is a position, and no keyspace is a mirror any more. */
+};
+
+struct import_position {
+    enum apply_phase phase;
+    char replication_id[REPLICATION_ID_TEXT_MAX];
+    uint64_t offset;   /* The same in all shards. */
+    uint32_t database; /* The source's database that the stream has selected. */
+};
+
+/* Connects to sennit and changes nothing. `source` names the position, for example
+ * "host:port", in at most APPLY_SOURCE_NAME_MAX bytes. For a master of a Redis Cluster, `slots`
+ * has the bit (1 << slot % 8) of byte slot / 8 set for each of its hash slots, and only
+ * keys in those slots are ever deleted. Otherwise `slots` is NULL. Returns NULL after
+ * printing an error. */
+struct applier *apply_open(const struct import_options *options, const char *source,
+                           const uint8_t *slots);
+void apply_close(struct applier *a);
+const char *apply_error(const struct applier *a);
+
+/* Returns whether `slots`, as for apply_open(), includes the hash slot of `key`. */
+bool apply_slots_contain_key(const uint8_t *slots, struct bytes key);
+/* Marks a connection as an import's, so that it can write to mirrors. For link.on_connect. */
+bool apply_enable_import_mode(struct cluster_link *l);
+
+/* Reads the stored position, from which apply_add_command() then continues. Does not disturb
+ * another import. */
+MUST_USE enum apply_result apply_read_position(struct applier *a, struct import_position *out);
+/* Returns the position that this import has last read or committed. */
+const struct import_position *apply_last_position(const struct applier *a);
+
+/* Prepares for a snapshot: makes the keyspaces mirrors, stores APPLY_PHASE_LOADING, and deletes
+ * the source's keys. Fails if keys exist that no unfinished import of this source has
+ * written, unless options->overwrite is set. */
+MUST_USE enum apply_result apply_begin_snapshot(struct applier *a);
+/* Stores APPLY_PHASE_FOLLOWING with the position of the snapshot. */
+MUST_USE enum apply_result apply_end_snapshot(struct applier *a, const char *id, uint64_t offset,
+                                              uint32_t database);
+/* Stores a new replication id from +CONTINUE. The offsets continue. */
+MUST_USE enum apply_result apply_set_replication_id(struct applier *a, const char *id);
+
+/* Adds a command of the stream, which ends at `offset`. Pass every command, including PING
+ * and REPLCONF. The arguments are copied. A full batch is sent. */
+MUST_USE enum apply_result apply_add_command(struct applier *a, const struct bytes *args,
+                                             uint32_t n_args, uint64_t offset);
+/* Commits all added commands, except those of a MULTI whose EXEC has not arrived. */
+MUST_USE enum apply_result apply_flush(struct applier *a);
+
+/* Sets MIRROR no on the keyspaces. Afterwards every server accepts the writes of clients,
+ * and none of an import. May be repeated. */
+MUST_USE enum apply_result apply_promote_keyspaces(struct applier *a);
+/* Sets MIRROR yes on the keyspaces again, and leaves the position as it is. */
+MUST_USE enum apply_result apply_demote_keyspaces(struct applier *a);
+/* Sets *written if a client has changed a key since apply_begin_snapshot(). The result is final
+ * only after apply_demote_keyspaces(). */
+MUST_USE enum apply_result apply_check_client_writes(struct applier *a, bool *written);

@@ -1,0 +1,367 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Turns the targets of an import (apply_state.h) into mirrors and back, and deletes the
+ * source's keys in them.
+ *
+ * Keys are deleted with SCAN and UNLINK instead of a flush. Each UNLINK is in a transaction
+ * that checks the position, so a delayed one cannot delete later writes. And the keys of
+ * other masters of a Redis Cluster, or of other databases of the source, remain. */
+#include <inttypes.h>
+#include <stdio.h>
+#include <unistd.h>
+
+#include "backup/load.h"
+#include "base/hash.h"
+#include "migrate/apply/apply_state.h"
+
+enum { KEYSPACE_NAME_TEXT_MAX = MANIFEST_NAME_MAX + 1 };
+
+/* ---- the targets ---- */
+
+/* Returns whether the keyspace `name` is a target. `database` is the number of a keyspace that is
+ * selected by its number, or else -1. */
+static bool is_target_keyspace(const struct applier *a, const char *name, int64_t database)
+{
+    const struct import_options *options = a->target.options;
+    char number[24];
+
+    snprintf(number, sizeof number, "%" PRId64, database);
+    for (int i = 0; i < options->n_rules; i++)
+        if (strcmp(options->rules[i].destination, name) == 0 ||
+            strcmp(options->rules[i].destination, number) == 0)
+            return true;
+    return strcmp(a->position_keyspace, "default") == 0;
+}
+
+/* A callback that visit_targets() calls for each target. Returns false after setting the error. */
+typedef bool target_visitor(struct applier *a, const char *name, bool is_mirror, bool *result);
+
+static bool visit_if_target(struct applier *a, const char *name, target_visitor *visit,
+                            bool *result)
+{
+    const struct resp_value *info = APPLY_CALL(a, 0, "KEYSPACE", "INFO", name);
+
+    if (info == NULL) return false;
+    const struct bytes mode = row_get_text(info, "mode");
+    const struct resp_value *database = value_map_get(info, "database");
+    if (!is_target_keyspace(a, name, database != NULL ? database->integer : -1) ||
+        !(bytes_equal(mode, BYTES_OF("raft")) || bytes_equal(mode, BYTES_OF("primary"))))
+        return true;
+    return visit(a, name, value_map_get(info, "mirror") != NULL, result);
+}
+
+/* Calls `visit` for each target. The position keyspace comes first, and the list is read after
+ * that, because a new database gets the options of `default`. */
+static enum apply_result visit_targets(struct applier *a, target_visitor *visit, bool *result)
+{
+    struct owned_reply list = {0};
+
+    if (!visit_if_target(a, a->position_keyspace, visit, result) ||
+        APPLY_CALL(a, 0, "KEYSPACE", "LIST") == NULL)
+        return APPLY_FAILED;
+    resp_client_take_reply(&a->target.link.client, &list);
+    bool ok = true;
+    for (uint32_t i = 0; ok && i < list.reply->n; i++) {
+        const struct bytes text = value_text(value_array_at(list.reply, i));
+        char name[KEYSPACE_NAME_TEXT_MAX];
+        snprintf(name, sizeof name, "%.*s", (int)text.len, (const char *)text.at);
+        if (strcmp(name, a->position_keyspace) != 0) ok = visit_if_target(a, name, visit, result);
+    }
+    owned_reply_free(&list);
+    return ok ? APPLY_OK : APPLY_FAILED;
+}
+
+static bool detect_mirror(struct applier *a, const char *name, bool is_mirror, bool *any)
+{
+    (void)a;
+    (void)name;
+    *any |= is_mirror;
+    return true;
+}
+
+/* Sets a keyspace's MIRROR option to *wanted. The command is sent even if the option has the value
+ * already, because the reply also means that an earlier change is in effect. */
+static bool set_mirror_option(struct applier *a, const char *name, bool is_mirror, bool *wanted)
+{
+    (void)is_mirror;
+    return APPLY_CALL(a, 0, "KEYSPACE", "ALTER", name, "MIRROR", *wanted ? "yes" : "no") != NULL;
+}
+
+static bool detect_client_writes(struct applier *a, const char *name, bool is_mirror, bool *written)
+{
+    const struct resp_value *reply = APPLY_CALL(a, 0, "MIRROR", "WRITTEN", name);
+
+    (void)is_mirror;
+    *written |= reply != NULL && reply->integer > 0;
+    return reply != NULL;
+}
+
+static bool reset_written_flag(struct applier *a, const char *name, bool is_mirror, bool *written)
+{
+    const struct resp_value *reply = APPLY_CALL(a, 0, "MIRROR", "RESET", name);
+
+    (void)is_mirror;
+    *written |= reply != NULL && reply->integer > 0;
+    return reply != NULL;
+}
+
+bool apply_check_any_mirror(struct applier *a, bool *any)
+{
+    *any = false;
+    return visit_targets(a, detect_mirror, any) == APPLY_OK;
+}
+
+/* Sends MIRROR no on a connection of its own, without waiting for the reply. Clears
+ * *is_complete if the command could not be sent. */
+static bool begin_promotion(struct applier *a, const char *name, bool is_mirror, bool *is_complete)
+{
+    const struct cluster_link *l = &a->target.link;
+    char text[KEYSPACE_NAME_TEXT_MAX + 80];
+
+    (void)is_mirror;
+    snprintf(text, sizeof text,
+             "*5\r\n$8\r\nKEYSPACE\r\n$5\r\nALTER\r\n$%zu\r\n%s\r\n"
+             "$6\r\nMIRROR\r\n$2\r\nno\r\n",
+             strlen(name), name);
+    if (a->n_promotions < PROMOTIONS_MAX) {
+        struct resp_client *c = &a->promotion_clients[a->n_promotions];
+        if (resp_client_open(c, &l->servers[l->current], CALL_TIMEOUT_MS, l->target.credentials) &&
+            resp_client_send(c, bytes_of_str(text))) {
+            a->n_promotions++;
+            return true;
+        }
+        resp_client_close(c);
+    }
+    *is_complete = false;
+    return true;
+}
+
+static bool finish_promotion(struct applier *a, const char *name, bool is_mirror, bool *is_complete)
+{
+    return (*is_complete && !is_mirror) || set_mirror_option(a, name, is_mirror, &(bool){false});
+}
+
+/* A change of MIRROR takes about 200 ms, during which the source's writers are paused. So
+ * the keyspaces are changed concurrently. The second pass repeats the changes after a
+ * failure, and finds the databases that were created meanwhile. */
+enum apply_result apply_promote_keyspaces(struct applier *a)
+{
+    bool is_complete = true;
+    const enum apply_result result = visit_targets(a, begin_promotion, &is_complete);
+    const struct resp_value *reply;
+
+    while (a->n_promotions > 0) {
+        struct resp_client *c = &a->promotion_clients[--a->n_promotions];
+        if (!resp_client_receive(c, &reply) || reply->kind == VALUE_ERROR) is_complete = false;
+        resp_client_close(c);
+    }
+    return result == APPLY_OK ? visit_targets(a, finish_promotion, &is_complete) : result;
+}
+
+enum apply_result apply_demote_keyspaces(struct applier *a)
+{
+    return visit_targets(a, set_mirror_option, &(bool){true});
+}
+
+enum apply_result apply_check_client_writes(struct applier *a, bool *written)
+{
+    *written = false;
+    return visit_targets(a, detect_client_writes, written);
+}
+
+/* ---- the source's keys ---- */
+
+/* Selects the keys of the source in one database of sennit. */
+struct key_filter {
+    unsigned database;
+    /* The prefix of one database of the source, or NULL for all of its databases. */
+    const char *prefix;
+    bool should_delete; /* Otherwise the first key that is found is an error. */
+};
+
+static bool has_prefix(struct bytes key, const char *prefix)
+{
+    return key.len >= strlen(prefix) && memcmp(key.at, prefix, strlen(prefix)) == 0;
+}
+
+bool apply_slots_contain_key(const uint8_t *slots, struct bytes key)
+{
+    const uint16_t slot = key_slot(key);
+
+    return (slots[slot / 8] >> slot % 8 & 1) != 0;
+}
+
+static bool key_matches_filter(const struct applier *a, const struct key_filter *f,
+                               struct bytes key)
+{
+    const struct target_keyspace *k = import_target_key_keyspace(&a->target, f->database, key);
+    const char *prefix = import_target_key_prefix(&a->target, f->database, key);
+    const struct bytes original = {key.at + strlen(prefix), key.len - strlen(prefix)};
+
+    return (k->mode == TARGET_RAFT || k->mode == TARGET_PRIMARY) &&
+           is_target_keyspace(a, k->name, k->has_prefix ? -1 : (int64_t)k->database) &&
+           (f->prefix == NULL || strcmp(f->prefix, prefix) == 0) &&
+           (!a->has_slots || apply_slots_contain_key(a->slots, original));
+}
+
+/* Deletes or reports the selected keys in one reply to SCAN. */
+static enum apply_result handle_scanned_keys(struct applier *a, const struct key_filter *f,
+                                             const struct resp_value *keys)
+{
+    struct buf names = buf_new(&a->mem), command = buf_new(&a->mem);
+    enum apply_result result = APPLY_OK;
+    char text[LOAD_KEY_TEXT_MAX];
+    uint32_t n = 0;
+
+    for (const struct resp_value *key = keys + 1; key <= keys + keys->n; key++) {
+        if (!key_matches_filter(a, f, key->text)) continue;
+        if (!f->should_delete)
+            return apply_fail(a,
+                              "sennit already has keys, such as '%s' in database %u; "
+                              "nothing was imported; --overwrite deletes ALL keys of the "
+                              "target keyspaces first",
+                              load_format_key(key->text, text), f->database);
+        reply_bulk(&(struct reply){&names, 2}, key->text);
+        n++;
+    }
+    if (n > 0) {
+        buf_putf(&command, "*%u\r\n$6\r\nUNLINK\r\n", n + 1);
+        buf_put(&command, names.at, names.len);
+        result = apply_commit_position(a, a->position_text, f->database, buf_bytes(&command));
+    }
+    buf_free(&names);
+    buf_free(&command);
+    return result;
+}
+
+static enum apply_result scan_database(struct applier *a, const struct key_filter *f)
+{
+    char cursor[32] = "0", pattern[KEYSPACE_NAME_TEXT_MAX + 2];
+    enum apply_result result;
+
+    snprintf(pattern, sizeof pattern, "%s*", f->prefix != NULL ? f->prefix : "");
+    do {
+        const struct resp_value *reply = APPLY_CALL(a, f->database, "SCAN", cursor, "MATCH",
+                                                    pattern, "COUNT", "1000");
+        if (reply == NULL) return APPLY_FAILED;
+        const struct bytes next = value_text(value_array_at(reply, 0));
+        snprintf(cursor, sizeof cursor, "%.*s", (int)next.len, (const char *)next.at);
+        result = handle_scanned_keys(a, f, value_array_at(reply, 1));
+    } while (result == APPLY_OK && strcmp(cursor, "0") != 0);
+    return result;
+}
+
+static enum apply_result scan_all_databases(struct applier *a, bool should_delete)
+{
+    enum apply_result result = APPLY_OK;
+
+    if (!import_target_refresh(&a->target)) return apply_fail(a, "%s", a->target.link.error);
+    for (unsigned database = 0; result == APPLY_OK && database < N_TARGET_DATABASES; database++)
+        result = scan_database(a, &(struct key_filter){database, NULL, should_delete});
+    return result;
+}
+
+enum apply_result apply_delete_source_keys(struct applier *a, const uint32_t *only_database)
+{
+    struct import_destination to;
+
+    if (only_database == NULL) return scan_all_databases(a, true);
+    if (!import_target_map_database(&a->target, *only_database, &to)) return APPLY_OK;
+    if (import_target_merges_database(&a->target, *only_database))
+        return apply_fail(a, "--db has merged database %u with another database", *only_database);
+    return scan_database(a, &(struct key_filter){to.database, to.prefix, true});
+}
+
+/* ---- beginning a snapshot ---- */
+
+/* Formats the start of a loading import's connection name. The rest is a->loader_id. */
+static void format_client_name_prefix(const struct applier *a, char prefix[KEYSPACE_NAME_TEXT_MAX])
+{
+    snprintf(prefix, KEYSPACE_NAME_TEXT_MAX, "sennit-import-%016" PRIx64 "-",
+             hash64(bytes_of_str(a->position_name)));
+}
+
+bool apply_set_client_name(struct cluster_link *l)
+{
+    const struct applier *a = l->context;
+    char prefix[KEYSPACE_NAME_TEXT_MAX], name[2 * KEYSPACE_NAME_TEXT_MAX];
+
+    format_client_name_prefix(a, prefix);
+    snprintf(name, sizeof name, "%s%s", prefix, a->loader_id);
+    return link_call_checked(l, 3, (const char *const[]){"CLIENT", "SETNAME", name}) != NULL;
+}
+
+static bool client_list_has_other_loader(const struct applier *a, struct bytes clients)
+{
+    char prefix[KEYSPACE_NAME_TEXT_MAX];
+
+    format_client_name_prefix(a, prefix);
+    for (size_t i = 0; i < clients.len; i++) {
+        const struct bytes rest = {clients.at + i, clients.len - i};
+        if (has_prefix(rest, prefix) &&
+            !has_prefix((struct bytes){rest.at + strlen(prefix), rest.len - strlen(prefix)},
+                        a->loader_id))
+            return true;
+    }
+    return false;
+}
+
+/* Fails if another import is loading a snapshot of this source. The writes of a snapshot do not
+ * check the position, so two imports must not load one concurrently. Each names its connection
+ * before it looks for the other's. */
+static enum apply_result become_only_loader(struct applier *a)
+{
+    const struct cluster_link *l = &a->target.link;
+    bool found = false;
+
+    snprintf(a->loader_id, sizeof a->loader_id, "%016" PRIx64,
+             hash64_seed(BYTES_OF(""), (uint64_t)getpid() << 40 ^ clock_ms()));
+    link_close(&a->target.link);
+    if (APPLY_CALL(a, 0, "PING") == NULL) return APPLY_FAILED;
+    for (uint32_t i = 0; !found && i < l->n_servers; i++) {
+        const struct resp_value *reply;
+        struct resp_client c;
+        found = resp_client_open(&c, &l->servers[i], CALL_TIMEOUT_MS, l->target.credentials) &&
+                resp_client_call(&c, 2, (const char *const[]){"CLIENT", "LIST"}, &reply) &&
+                client_list_has_other_loader(a, value_text(reply));
+        resp_client_close(&c);
+    }
+    return !found ? APPLY_OK
+                  : apply_fail(a, "another import is loading a snapshot of this source; stop "
+                                  "it, or close its connection 'sennit-import-...' with "
+                                  "CLIENT KILL");
+}
+
+/* Fails if the targets have keys that a new snapshot must not delete. */
+static enum apply_result check_no_client_keys(struct applier *a, enum apply_phase phase)
+{
+    bool written = phase == APPLY_PHASE_NONE || phase == APPLY_PHASE_PROMOTED;
+
+    if (a->target.options->overwrite) return APPLY_OK;
+    if (!written && apply_check_client_writes(a, &written) != APPLY_OK) return APPLY_FAILED;
+    return written ? scan_all_databases(a, false) : APPLY_OK;
+}
+
+enum apply_result apply_begin_snapshot(struct applier *a)
+{
+    char next[POSITION_TEXT_MAX];
+    struct import_position state;
+    enum apply_result result = become_only_loader(a);
+
+    if (result == APPLY_OK) result = apply_read_position(a, &state);
+    /* The first check avoids making a keyspace read-only that is in use. The second check
+     * finds the keys that were written in between. */
+    if (result == APPLY_OK) result = check_no_client_keys(a, state.phase);
+    if (result == APPLY_OK) result = apply_demote_keyspaces(a);
+    if (result == APPLY_OK) result = check_no_client_keys(a, state.phase);
+    snprintf(next, sizeof next, "loading %s", a->loader_id);
+    if (result == APPLY_OK)
+        result = apply_commit_position(a, next, a->position_database, BYTES_OF(""));
+    if (result == APPLY_PROMOTED)
+        return apply_fail(a,
+                          "keyspace '%s' can't be a mirror: a live import requires MODE "
+                          "raft or primary",
+                          a->position_keyspace);
+    if (result == APPLY_OK) result = apply_delete_source_keys(a, NULL);
+    if (result == APPLY_OK) result = visit_targets(a, reset_written_flag, &(bool){false});
+    return result;
+}

@@ -1,0 +1,262 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Sends an import's commands and transactions to sennit, and reads its position. */
+#include <inttypes.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "backup/load.h"
+#include "migrate/apply/apply_state.h"
+
+enum {
+    RETRY_PAUSE_MS = 20,
+    RETRY_TIMEOUT_MS = 120000,
+    CALL_ARGS_MAX = 8,
+    ERROR_SHOWN_BYTES_MAX = 400
+};
+
+enum apply_result apply_fail(struct applier *a, const char *format, ...)
+{
+    char text[sizeof a->error];
+    va_list args;
+
+    va_start(args, format);
+    vsnprintf(text, sizeof text, format, args);
+    va_end(args);
+    memcpy(a->error, text, sizeof text);
+    return APPLY_FAILED;
+}
+
+/* Copies an error reply to a->error. The reply may quote a key, so unprintable bytes are
+ * replaced. */
+static void set_error_from_reply(struct applier *a, const struct resp_value *reply)
+{
+    const size_t len = reply->text.len < ERROR_SHOWN_BYTES_MAX ? reply->text.len
+                                                               : ERROR_SHOWN_BYTES_MAX;
+
+    for (size_t i = 0; i < len; i++) {
+        const uint8_t byte = reply->text.at[i];
+        a->error[i] = byte >= ' ' && byte < 0x7f ? (char)byte : '?';
+    }
+    a->error[len] = 0;
+}
+
+static bool reply_matches_error(const struct resp_value *reply, enum error_code code)
+{
+    const struct bytes text = bytes_of_str(error_by_code(code)->text);
+
+    return reply->text.len >= text.len && memcmp(reply->text.at, text.at, text.len) == 0;
+}
+
+bool apply_enable_import_mode(struct cluster_link *l)
+{
+    return link_call_checked(l, 3, (const char *const[]){"CLIENT", "IMPORT", "ON"}) != NULL;
+}
+
+bool apply_wait_to_retry(struct applier *a)
+{
+    if (a->retry.deadline_ms == 0) a->retry = retry_begin(RETRY_TIMEOUT_MS, RETRY_PAUSE_MS);
+    return !a->target.link.is_denied && retry_wait(&a->retry);
+}
+
+/* ---- requests ---- */
+
+static void append_command(struct applier *a, const struct bytes *args, uint32_t n_args)
+{
+    struct reply r = {&a->request, 2};
+
+    reply_array(&r, n_args);
+    for (uint32_t i = 0; i < n_args; i++)
+        reply_bulk(&r, args[i]);
+    a->n_replies++;
+}
+
+void apply_txn_select_database(struct applier *a, unsigned database)
+{
+    char number[16];
+
+    snprintf(number, sizeof number, "%u", database);
+    append_command(a, (const struct bytes[]){BYTES_OF("SELECT"), bytes_of_str(number)}, 2);
+}
+
+static void begin_request(struct applier *a, unsigned database)
+{
+    a->request.len = a->n_replies = 0;
+    apply_txn_select_database(a, database);
+}
+
+static void close_failed_connection(struct applier *a)
+{
+    (void)apply_fail(a, "%s", a->target.link.client.error);
+    link_close(&a->target.link);
+}
+
+static void send_request(struct applier *a)
+{
+    struct cluster_link *l = &a->target.link;
+
+    if (!l->is_open && !link_reconnect(l))
+        (void)apply_fail(a, "%s", l->error);
+    else if (!resp_client_send(&l->client, buf_bytes(&a->request)))
+        close_failed_connection(a);
+}
+
+/* Returns the last reply to the request, or NULL if the connection has failed. Sets the
+ * error, and *outcome, according to the first error reply. */
+static const struct resp_value *receive_replies(struct applier *a, enum batch_outcome *outcome)
+{
+    struct cluster_link *l = &a->target.link;
+    const struct resp_value *reply = NULL;
+
+    *outcome = BATCH_COMMITTED;
+    for (uint32_t i = 0; l->is_open && i < a->n_replies; i++) {
+        if (!resp_client_receive(&l->client, &reply)) {
+            close_failed_connection(a);
+        } else if (reply->kind == VALUE_ERROR && *outcome == BATCH_COMMITTED) {
+            set_error_from_reply(a, reply);
+            *outcome = is_transient_error(reply)                          ? BATCH_UNKNOWN
+                       : reply_matches_error(reply, ERROR_POSITION_MOVED) ? BATCH_POSITION_MOVED
+                       : reply_matches_error(reply, ERROR_NOT_MIRROR)     ? BATCH_NOT_MIRROR
+                                                                          : BATCH_REFUSED;
+        }
+    }
+    if (!l->is_open) *outcome = BATCH_UNKNOWN;
+    /* The server may be partitioned from the others, so try the next one. */
+    if (l->is_open && *outcome == BATCH_UNKNOWN && a->retry.deadline_ms != 0) {
+        link_close(l);
+        l->current = (l->current + 1) % l->n_servers;
+    }
+    return l->is_open ? reply : NULL;
+}
+
+const struct resp_value *apply_call(struct applier *a, unsigned database, const struct bytes *args,
+                                    uint32_t n_args)
+{
+    const uint64_t retry_end_ms = a->retry.deadline_ms;
+    const struct resp_value *reply;
+    enum batch_outcome outcome;
+
+    begin_request(a, database);
+    append_command(a, args, n_args);
+    do {
+        send_request(a);
+        reply = receive_replies(a, &outcome);
+    } while (outcome == BATCH_UNKNOWN && apply_wait_to_retry(a));
+    a->retry.deadline_ms = retry_end_ms;
+    return outcome == BATCH_COMMITTED ? reply : NULL;
+}
+
+const struct resp_value *apply_call_strings(struct applier *a, unsigned database,
+                                            const char *const *words)
+{
+    struct bytes args[CALL_ARGS_MAX];
+    uint32_t n = 0;
+
+    for (; words[n] != NULL; n++) {
+        check(n < CALL_ARGS_MAX);
+        args[n] = bytes_of_str(words[n]);
+    }
+    return apply_call(a, database, args, n);
+}
+
+/* ---- transactions ---- */
+
+void apply_txn_begin(struct applier *a, const char *next)
+{
+    begin_request(a, a->position_database);
+    append_command(a, (const struct bytes[]){BYTES_OF("MULTI")}, 1);
+    append_command(a,
+                   (const struct bytes[]){BYTES_OF("MIRROR"), BYTES_OF("ADVANCE"),
+                                          bytes_of_str(a->position_name),
+                                          bytes_of_str(a->position_text), bytes_of_str(next)},
+                   5);
+}
+
+void apply_txn_send(struct applier *a)
+{
+    append_command(a, (const struct bytes[]){BYTES_OF("EXEC")}, 1);
+    send_request(a);
+}
+
+enum batch_outcome apply_txn_receive(struct applier *a)
+{
+    enum batch_outcome outcome;
+
+    (void)receive_replies(a, &outcome);
+    if (outcome == BATCH_COMMITTED) a->retry.deadline_ms = 0;
+    return outcome;
+}
+
+enum apply_result apply_commit_position(struct applier *a, const char *next, unsigned database,
+                                        struct bytes command)
+{
+    char stored[POSITION_TEXT_MAX];
+    enum batch_outcome outcome;
+    bool is_mirror;
+
+    do {
+        apply_txn_begin(a, next);
+        if (database != a->position_database) apply_txn_select_database(a, database);
+        buf_put(&a->request, command.at, command.len);
+        a->n_replies += command.len > 0;
+        apply_txn_send(a);
+        outcome = apply_txn_receive(a);
+        if (outcome == BATCH_POSITION_MOVED) {
+            if (!apply_fetch_position(a, stored, &is_mirror)) return APPLY_FAILED;
+            if (strcmp(stored, a->position_text) == 0)
+                outcome = BATCH_UNKNOWN; /* A SWAPDB has moved the position keyspace. */
+            else if (strcmp(stored, next) == 0)
+                outcome = BATCH_COMMITTED;
+            else
+                return APPLY_POSITION_MOVED;
+        }
+    } while (outcome == BATCH_UNKNOWN && apply_wait_to_retry(a));
+    if (outcome == BATCH_NOT_MIRROR) return APPLY_PROMOTED;
+    if (outcome != BATCH_COMMITTED) return APPLY_FAILED;
+    apply_cache_position(a, next);
+    return APPLY_OK;
+}
+
+/* ---- the position ---- */
+
+void apply_format_position(char text[POSITION_TEXT_MAX], const char *id, uint64_t offset,
+                           uint32_t database)
+{
+    snprintf(text, POSITION_TEXT_MAX, "%s %" PRIu64 " %" PRIu32, id, offset, database);
+}
+
+void apply_cache_position(struct applier *a, const char *text)
+{
+    const char *space = strchr(text, ' ');
+    struct import_position *state = &a->committed;
+    char *rest;
+
+    *state = (struct import_position){.phase = text[0] == 0 ? APPLY_PHASE_NONE
+                                                            : APPLY_PHASE_LOADING};
+    if (space != NULL && space - text == REPLICATION_ID_TEXT_MAX - 1) {
+        state->phase = APPLY_PHASE_FOLLOWING;
+        memcpy(state->replication_id, text, REPLICATION_ID_TEXT_MAX - 1);
+        state->offset = strtoull(space, &rest, 10);
+        state->database = (uint32_t)strtoul(rest, NULL, 10);
+    }
+    memmove(a->position_text, text, strlen(text) + 1);
+}
+
+bool apply_fetch_position(struct applier *a, char text[POSITION_TEXT_MAX], bool *is_mirror)
+{
+    const struct resp_value *reply = APPLY_CALL(a, 0, "KEYSPACE", "INFO", a->position_keyspace);
+
+    if (reply == NULL) return false;
+    *is_mirror = value_map_get(reply, "mirror") != NULL;
+    const struct resp_value *database = value_map_get(reply, "database");
+    /* A keyspace with a prefix is in the database of `default`. */
+    if (database == NULL && strcmp(a->position_keyspace, "default") != 0) {
+        if ((reply = APPLY_CALL(a, 0, "KEYSPACE", "INFO", "default")) == NULL) return false;
+        database = value_map_get(reply, "database");
+    }
+    a->position_database = database != NULL ? (unsigned)database->integer : 0;
+    reply = APPLY_CALL(a, a->position_database, "MIRROR", "POSITION", a->position_name);
+    if (reply == NULL) return false;
+    snprintf(text, POSITION_TEXT_MAX, "%.*s", (int)reply->text.len, (const char *)reply->text.at);
+    return true;
+}

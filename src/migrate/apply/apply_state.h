@@ -1,0 +1,138 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The state and the functions that the files behind apply.h share.
+ *
+ * The "position keyspace" stores the position. It is `default`, or the keyspace that --db names for
+ * database 0. The "targets" are the keyspaces that become mirrors. If the position keyspace is
+ * `default`, those are all keyspaces of MODE raft and primary, because a key's prefix can select
+ * any of them. Otherwise they are the keyspaces that --db names.
+ *
+ * The stored position is one of these texts:
+ *
+ *   loading NUMBER                  NUMBER identifies the process that loads
+ *   ID OFFSET DATABASE
+ *   ID OFFSET DATABASE N KEYSPACE   the next command is a SWAPDB that may have been
+ *                                   executed; before it, KEYSPACE was database N */
+#pragma once
+
+#include "migrate/apply/apply.h"
+#include "migrate/apply/translate.h"
+
+enum { POSITION_TEXT_MAX = 256, APPLY_LABEL_MAX = 48 };
+
+/* One command of the stream that is not committed yet. */
+struct queued_command {
+    size_t translated_bytes;
+    uint32_t n_commands;
+    uint32_t target_database; /* The database in sennit. */
+    uint32_t source_database; /* The source's selected database after the command. */
+    uint64_t end_offset;      /* The replication offset after the command. */
+    bool in_multi;            /* The command is followed by more of the same MULTI. */
+    bool is_cross_shard;      /* See struct translation. */
+    /* The beginning of the command's name and first argument, for an error. */
+    uint8_t label_len;
+    uint8_t label[APPLY_LABEL_MAX];
+};
+
+enum { PROMOTIONS_MAX = 64 };
+
+struct applier {
+    struct mem mem;
+    struct import_target target;
+    const char *position_keyspace;
+    unsigned position_database;
+    char position_name[POSITION_TEXT_MAX];
+    bool has_slots;
+    uint8_t slots[APPLY_SLOT_BITMAP_BYTES];
+    /* Identifies this process between apply_begin_snapshot() and apply_end_snapshot(). Else
+     * empty. */
+    char loader_id[17];
+
+    char position_text[POSITION_TEXT_MAX]; /* The position as last read or committed. */
+    struct import_position committed;      /* The same position, parsed. */
+
+    /* The stream's state after the last added command. */
+    uint32_t source_database;
+    bool in_multi;
+    struct translation translation;
+    size_t translation_start; /* The offset in `commands` of the newest translation. */
+    struct buf queue;         /* An array of struct queued_command. */
+    struct buf commands;      /* Their translations. */
+    uint32_t n_in_flight;     /* The number of queued commands in the current batch. */
+    size_t in_flight_bytes;   /* The size of their translations. */
+    uint32_t batch_max;       /* Halved after a failure, to find the failing command. */
+
+    struct buf request;
+    uint32_t n_replies; /* The number of replies that `request` gets. */
+    struct retry retry; /* The deadline is 0 if the last attempt succeeded. */
+    char error[2 * LINK_ERROR_MAX];
+    /* The connections on which apply_promote_keyspaces() waits for a reply. */
+    struct resp_client promotion_clients[PROMOTIONS_MAX];
+    uint32_t n_promotions;
+};
+
+/* ---- apply_link.c: requests to sennit ---- */
+
+/* Sets the error and returns APPLY_FAILED. */
+PRINTF_LIKE(2, 3) enum apply_result apply_fail(struct applier *a, const char *format, ...);
+/* Executes an idempotent command in a database. Returns NULL and sets the error if the
+ * command fails permanently. */
+const struct resp_value *apply_call(struct applier *a, unsigned database, const struct bytes *args,
+                                    uint32_t n_args);
+/* Works like apply_call(), for a list of strings that ends with NULL. */
+const struct resp_value *apply_call_strings(struct applier *a, unsigned database,
+                                            const char *const *words);
+#define APPLY_CALL(a, database, ...)                                                               \
+    apply_call_strings(a, database, (const char *const[]){__VA_ARGS__, NULL})
+/* Waits before another attempt. Returns false if the attempts have lasted too long. */
+MUST_USE bool apply_wait_to_retry(struct applier *a);
+
+enum batch_outcome {
+    BATCH_COMMITTED,
+    BATCH_UNKNOWN, /* The batch may have been applied, and can be sent again. */
+    BATCH_POSITION_MOVED,
+    BATCH_NOT_MIRROR,
+    BATCH_REFUSED, /* A command has failed, or the batch is too large. */
+};
+/* Begins a transaction in a->request that changes the position to `next`. */
+void apply_txn_begin(struct applier *a, const char *next);
+/* Adds a SELECT to the transaction. */
+void apply_txn_select_database(struct applier *a, unsigned database);
+/* Ends the transaction and sends it. apply_txn_receive() reports any failure. */
+void apply_txn_send(struct applier *a);
+/* Waits for the transaction's result. Sets the error unless it is BATCH_COMMITTED. */
+enum batch_outcome apply_txn_receive(struct applier *a);
+/* Executes `command` in a database and changes the position to `next`, in one transaction.
+ * `command` is encoded as RESP, and may be empty. */
+MUST_USE enum apply_result apply_commit_position(struct applier *a, const char *next,
+                                                 unsigned database, struct bytes command);
+
+/* Formats a position in the phase APPLY_PHASE_FOLLOWING. */
+void apply_format_position(char text[POSITION_TEXT_MAX], const char *id, uint64_t offset,
+                           uint32_t database);
+/* Parses `text` and sets a->position_text and a->committed. Does not contact sennit. */
+void apply_cache_position(struct applier *a, const char *text);
+/* Reads the stored position into `text`. Sets *is_mirror to the MIRROR option of the position
+ * keyspace. */
+MUST_USE bool apply_fetch_position(struct applier *a, char text[POSITION_TEXT_MAX],
+                                   bool *is_mirror);
+
+/* ---- apply_queue.c: batches ---- */
+
+/* Queues the commands that a->translation has produced for the stream's command `args`. */
+MUST_USE enum apply_result apply_queue_add(struct applier *a, const struct bytes *args,
+                                           uint32_t n_args, uint64_t offset);
+/* Commits the queued commands. Commits those of an unfinished MULTI only if `includes_open_multi`
+ * is set. */
+MUST_USE enum apply_result apply_queue_commit(struct applier *a, bool includes_open_multi);
+/* Discards the queued commands. */
+void apply_queue_clear(struct applier *a);
+
+/* ---- apply_keyspaces.c: the targets ---- */
+
+/* Sets *any if at least one target is a mirror. */
+MUST_USE bool apply_check_any_mirror(struct applier *a, bool *any);
+/* Deletes the source's keys in one of its databases, or in all if `only_database` is NULL. */
+MUST_USE enum apply_result apply_delete_source_keys(struct applier *a,
+                                                    const uint32_t *only_database);
+/* Gives the connection the name by which other imports see that this one is loading. */
+bool apply_set_client_name(struct cluster_link *l);

@@ -1,0 +1,392 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements `sennit import --compare`, which lists the keys that differ between Redis and
+ * sennit.
+ *
+ * Each database is scanned on both sides. A key whose fingerprints differ is a "suspect",
+ * because a write may be on its way. Suspects are collected and read again in rounds. In
+ * each round, sennit is read after the import has applied everything that Redis had when it
+ * was read. A key differs if Redis returns the same fingerprint in STABLE_ROUNDS rounds in a
+ * row, and sennit never matches. A key that neither matches nor stays the same in Redis is
+ * counted as changing. */
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "backup/load.h"
+#include "base/hash.h"
+#include "host/os/memory.h"
+#include "libclient/output/json_print.h"
+#include "libclient/report.h"
+#include "migrate/fingerprint.h"
+#include "migrate/import.h"
+#include "migrate/source.h"
+#include "migrate/target.h"
+
+enum {
+    SUSPECTS_MAX = 8192,
+    SUSPECT_BYTES_MAX = 8 << 20,
+    STABLE_ROUNDS = 3,
+    ROUNDS_MAX = 8,
+    ROUND_PAUSE_MS = 30,
+    CATCH_UP_TIMEOUT_MS = 5000, /* How long a round waits for the import. */
+    /* Redis 6.2 replicates relative TTLs, which therefore end later by the import's lag. */
+    ESTIMATED_TTL_TOLERANCE_MS = 10000,
+};
+
+struct suspect_key {
+    size_t key_offset, key_len;  /* In comparison.suspect_keys. */
+    struct key_fingerprint last; /* As Redis returned it in the latest round. */
+    uint32_t stable_rounds;
+};
+
+struct comparison {
+    const struct import_options *options;
+    struct mem mem;
+    struct import_source source;
+    struct source_master master;
+    bool is_cluster;
+    struct import_target target;
+    struct applier *applier; /* Reads the position. NULL if no import is keeping up. */
+    struct import_destination destination; /* Of the database that is being compared. */
+    struct fingerprint_reader redis, sennit;
+    struct suspect_key suspects[SUSPECTS_MAX];
+    uint32_t n_suspects;
+    struct buf suspect_keys;
+    uint64_t n_keys, n_different, n_changing;
+};
+
+/* ---- differences ---- */
+
+struct key_difference {
+    const char *name, *text;
+};
+
+/* Returns how the fingerprints differ. The name is NULL if they are equal. */
+static struct key_difference compare_fingerprints(const struct comparison *c,
+                                                  const struct key_fingerprint *redis,
+                                                  const struct key_fingerprint *sennit)
+{
+    const int64_t tolerance_ms = c->redis.has_pexpiretime ? 0 : ESTIMATED_TTL_TOLERANCE_MS;
+
+    if (strcmp(redis->type, sennit->type) != 0) {
+        if (strcmp(sennit->type, "none") == 0)
+            return (struct key_difference){"only_in_source", "missing in sennit"};
+        if (strcmp(redis->type, "none") == 0)
+            return (struct key_difference){"only_in_sennit", "missing in the source"};
+        return (struct key_difference){"type", "the types differ"};
+    }
+    if (redis->value_hash != sennit->value_hash || redis->has_changed || sennit->has_changed)
+        return (struct key_difference){"value", "the values differ"};
+    if ((redis->expiry_ms < 0) != (sennit->expiry_ms < 0) ||
+        llabs(redis->expiry_ms - sennit->expiry_ms) > tolerance_ms)
+        return (struct key_difference){"ttl", "the TTLs differ"};
+    if (redis->field_ttls_hash != sennit->field_ttls_hash)
+        return (struct key_difference){"field_ttl", "the TTLs of hash fields differ"};
+    return (struct key_difference){NULL, NULL};
+}
+
+static void print_difference(struct comparison *c, struct bytes key, struct key_difference d)
+{
+    char text[LOAD_KEY_TEXT_MAX];
+
+    if (c->options->json) {
+        struct buf doc = json_begin();
+        if (c->n_different > 0) putchar(',');
+        json_open(&doc, NULL, '{');
+        json_add_uint(&doc, "database", c->redis.database);
+        json_add_str(&doc, "difference", d.name);
+        json_add_text(&doc, "key", key);
+        json_close(&doc, '}');
+        json_print(stdout, &doc);
+    } else {
+        printf("database %u, key '%s': %s\n", c->redis.database, load_format_key(key, text),
+               d.text);
+    }
+    c->n_different++;
+}
+
+/* ---- suspects ---- */
+
+/* Prints a client's error and returns false. The hints of print_problem() refer to sennit's
+ * options, so they are left out for the source. */
+static bool report_read_error(struct comparison *c, const struct resp_client *client)
+{
+    if (client != &c->source.client) return !print_problem("%s", client->error);
+    snprintf(c->source.error, sizeof c->source.error, "the source: %s", client->error);
+    return source_print_error(&c->source);
+}
+
+static bool read_fingerprints(struct comparison *c, const struct fingerprint_reader *r,
+                              const struct bytes *keys, uint32_t n, struct key_fingerprint *out)
+{
+    return fingerprint_read_keys(r, keys, n, out) || report_read_error(c, r->client);
+}
+
+/* Waits until the import has applied what Redis has now. */
+static bool wait_for_import(struct comparison *c)
+{
+    const uint64_t deadline_ms = clock_ms() + CATCH_UP_TIMEOUT_MS;
+    struct source_info info;
+    struct import_position state;
+
+    if (!source_read_info(&c->source, &info)) return source_print_error(&c->source);
+    for (sleep_ms(ROUND_PAUSE_MS); c->applier != NULL; sleep_ms(ROUND_PAUSE_MS)) {
+        if (apply_read_position(c->applier, &state) != APPLY_OK)
+            return !print_problem("%s", apply_error(c->applier));
+        if (state.phase != APPLY_PHASE_FOLLOWING || state.offset >= info.offset) break;
+        if (clock_ms() < deadline_ms) continue;
+        print_problem("the import is not running, or is more than %d seconds behind; recent "
+                      "writes count as differences",
+                      CATCH_UP_TIMEOUT_MS / 1000);
+        apply_close(c->applier);
+        c->applier = NULL;
+    }
+    return true;
+}
+
+/* Compares sennit's fingerprint of a suspect with the one that Redis returned afterwards, and
+ * prints a stable difference. Returns whether the key needs another round. */
+static bool update_suspect(struct comparison *c, struct suspect_key *s,
+                           const struct key_fingerprint *sennit,
+                           const struct key_fingerprint *redis, struct bytes key)
+{
+    const struct key_difference d = compare_fingerprints(c, redis, sennit);
+
+    if (d.name == NULL || compare_fingerprints(c, &s->last, sennit).name == NULL) return false;
+    const bool is_stable = compare_fingerprints(c, &s->last, redis).name == NULL;
+    s->stable_rounds = is_stable ? s->stable_rounds + 1 : 0;
+    s->last = *redis;
+    if (s->stable_rounds == STABLE_ROUNDS) print_difference(c, key, d);
+    return s->stable_rounds < STABLE_ROUNDS;
+}
+
+static bool run_recheck_round(struct comparison *c)
+{
+    struct key_fingerprint redis[FINGERPRINT_KEYS_MAX], sennit[FINGERPRINT_KEYS_MAX];
+    struct bytes keys[FINGERPRINT_KEYS_MAX];
+    uint32_t n_remaining = 0;
+
+    for (uint32_t first = 0; first < c->n_suspects; first += FINGERPRINT_KEYS_MAX) {
+        struct suspect_key *s = c->suspects + first;
+        uint32_t n = 0;
+        for (; n < FINGERPRINT_KEYS_MAX && first + n < c->n_suspects; n++)
+            keys[n] = (struct bytes){c->suspect_keys.at + s[n].key_offset, s[n].key_len};
+        if (!read_fingerprints(c, &c->sennit, keys, n, sennit) ||
+            !read_fingerprints(c, &c->redis, keys, n, redis))
+            return false;
+        for (uint32_t i = 0; i < n; i++)
+            if (update_suspect(c, &s[i], &sennit[i], &redis[i], keys[i]))
+                c->suspects[n_remaining++] = s[i];
+    }
+    c->n_suspects = n_remaining;
+    return true;
+}
+
+static bool recheck_suspects(struct comparison *c)
+{
+    for (uint32_t round = 0; round < ROUNDS_MAX && c->n_suspects > 0; round++)
+        if (!wait_for_import(c) || !run_recheck_round(c)) return false;
+    c->n_changing += c->n_suspects;
+    c->suspect_keys.len = c->n_suspects = 0;
+    return true;
+}
+
+/* Reads some keys and adds the suspects among them. If the keys come from sennit's scan,
+ * only their absence in Redis matters, because Redis' scan covers the other keys. */
+static bool compare_keys(struct comparison *c, const struct bytes *keys, uint32_t n,
+                         bool from_sennit)
+{
+    struct key_fingerprint redis[FINGERPRINT_KEYS_MAX], sennit[FINGERPRINT_KEYS_MAX];
+    struct fingerprint_reader reader = c->redis;
+
+    reader.only_type = from_sennit;
+    if (!read_fingerprints(c, &reader, keys, n, redis) ||
+        (!from_sennit && !read_fingerprints(c, &c->sennit, keys, n, sennit)))
+        return false;
+    for (uint32_t i = 0; i < n; i++) {
+        const bool is_suspect = from_sennit
+                                    ? strcmp(redis[i].type, "none") == 0
+                                    : compare_fingerprints(c, &redis[i], &sennit[i]).name != NULL;
+        c->n_keys += is_suspect || !from_sennit;
+        if (!is_suspect) continue;
+        c->suspects[c->n_suspects++] = (struct suspect_key){c->suspect_keys.len, keys[i].len,
+                                                            redis[i], 0};
+        memcpy(buf_extend(&c->suspect_keys, keys[i].len), keys[i].at, keys[i].len);
+    }
+    return (c->n_suspects + FINGERPRINT_KEYS_MAX <= SUSPECTS_MAX &&
+            c->suspect_keys.len < SUSPECT_BYTES_MAX) ||
+           recheck_suspects(c);
+}
+
+/* ---- scanning ---- */
+
+/* Removes the prefix from a key of sennit. Returns false if the key comes from another
+ * database of the source, or from another master. */
+static bool to_source_key(const struct comparison *c, struct bytes *key)
+{
+    const char *prefix = import_target_key_prefix(&c->target, c->destination.database, *key);
+
+    if (strcmp(prefix, c->destination.prefix) != 0) return false;
+    *key = (struct bytes){key->at + strlen(prefix), key->len - strlen(prefix)};
+    return !c->is_cluster || apply_slots_contain_key(c->master.slots, *key);
+}
+
+static bool compare_scan_page(struct comparison *c, const struct resp_value *page, bool from_sennit)
+{
+    struct bytes keys[FINGERPRINT_KEYS_MAX];
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; i < page->n; i++) {
+        keys[n] = value_text(page + 1 + i);
+        n += !from_sennit || to_source_key(c, &keys[n]);
+        if (n < FINGERPRINT_KEYS_MAX && i + 1 < page->n) continue;
+        if (n > 0 && !compare_keys(c, keys, n, from_sennit)) return false;
+        n = 0;
+    }
+    return true;
+}
+
+static bool scan_and_compare(struct comparison *c, const struct fingerprint_reader *side)
+{
+    char cursor[32] = "0", pattern[sizeof c->destination.prefix + 1], text[LOAD_KEY_TEXT_MAX];
+    const char *const args[] = {"SCAN", cursor, "MATCH", pattern, "COUNT", "1000"};
+    const struct resp_value *reply;
+    bool ok = read_fingerprints(c, side, NULL, 0, NULL); /* Selects the database. */
+
+    snprintf(pattern, sizeof pattern, "%s*", side->prefix);
+    while (ok) {
+        struct owned_reply page;
+        if (!resp_client_call(side->client, 6, args, &reply))
+            return report_read_error(c, side->client);
+        if (reply->n != 2) {
+            snprintf(side->client->error, sizeof side->client->error, "SCAN failed: %s",
+                     load_format_key(reply->text, text));
+            return report_read_error(c, side->client);
+        }
+        resp_client_take_reply(side->client, &page);
+        const struct bytes next = value_text(value_array_at(page.reply, 0));
+        snprintf(cursor, sizeof cursor, "%.*s", (int)next.len, (const char *)next.at);
+        ok = compare_scan_page(c, value_array_at(page.reply, 1), side == &c->sennit);
+        owned_reply_free(&page);
+        if (strcmp(cursor, "0") == 0) break;
+    }
+    return ok;
+}
+
+/* Returns whether sennit's keys at the destination must all be in this source database. They
+ * need not if --db sends another database there, or confines database 0 to a prefix and
+ * does not mention this database. */
+static bool is_exclusive_destination(const struct comparison *c, uint32_t database)
+{
+    struct import_destination first;
+    bool has_rule = false;
+
+    for (int i = 0; i < c->options->n_rules; i++)
+        has_rule |= c->options->rules[i].source_database == database;
+    return !import_target_merges_database(&c->target, database) &&
+           (has_rule || !import_target_map_database(&c->target, 0, &first) || first.prefix[0] == 0);
+}
+
+static bool compare_database(struct comparison *c, uint32_t database, bool has_keys)
+{
+    if (!import_target_map_database(&c->target, database, &c->destination))
+        return !has_keys || !print_problem("the source has keys in database %u, but sennit has "
+                                           "only 16 databases; give it a keyspace with --db",
+                                           database);
+    c->redis.database = database;
+    c->sennit.database = c->destination.database;
+    c->sennit.prefix = c->destination.prefix;
+    return (!has_keys || scan_and_compare(c, &c->redis)) &&
+           (!is_exclusive_destination(c, database) || scan_and_compare(c, &c->sennit)) &&
+           recheck_suspects(c);
+}
+
+/* Compares every database that the source can select. */
+static bool compare_databases(struct comparison *c)
+{
+    for (uint32_t database = 0;; database++) {
+        char number[16];
+        snprintf(number, sizeof number, "%u", database);
+        if (SOURCE_CALL(&c->source, "SELECT", number) == NULL && c->source.is_open &&
+            database > 0 && !c->source.is_denied)
+            return true;
+        const struct resp_value *size = c->source.is_open ? SOURCE_CALL(&c->source, "DBSIZE")
+                                                          : NULL;
+        if (size == NULL || c->source.is_denied) return source_print_error(&c->source);
+        if (!compare_database(c, database, size->integer > 0)) return false;
+    }
+}
+
+/* ---- the command ---- */
+
+static bool source_has_command(struct comparison *c, const char *name)
+{
+    const struct resp_value *reply = SOURCE_CALL(&c->source, "COMMAND", "INFO", name);
+
+    return reply != NULL && reply->n == 1 && value_array_at(reply, 0)->kind == VALUE_ARRAY;
+}
+
+static bool open_source(struct comparison *c)
+{
+    struct source_master *masters = NULL;
+    struct source_info info;
+    uint32_t n = 0;
+
+    if (!source_open(&c->source, &c->options->source) || !source_read_info(&c->source, &info) ||
+        (masters = source_list_masters(&c->source, &info, &n)) == NULL)
+        return source_print_error(&c->source);
+    for (uint32_t i = 0; i < n; i++)
+        if (masters[i].is_source) c->master = masters[i];
+    free(masters);
+    c->is_cluster = info.is_cluster;
+    c->redis = (struct fingerprint_reader){
+        .client = &c->source.client,
+        .mem = &c->mem,
+        .prefix = "",
+        .has_pexpiretime = source_has_command(c, "pexpiretime"),
+        .has_hpexpiretime = source_has_command(c, "hpexpiretime"),
+    };
+    return c->source.is_open || source_print_error(&c->source);
+}
+
+static bool run_comparison(struct comparison *c)
+{
+    if (!import_target_open(&c->target, c->options, &c->mem) || !open_source(c)) return false;
+    if ((c->applier = apply_open(c->options, c->master.position_name, NULL)) == NULL) return false;
+    c->sennit = c->redis;
+    c->sennit.client = &c->target.link.client;
+    if (c->options->json) printf("{\"differences\":[");
+    const bool ok = compare_databases(c);
+    if (c->options->json) {
+        struct buf doc = json_begin();
+        json_close(&doc, ']');
+        json_add_bool(&doc, "complete", ok);
+        json_add_uint(&doc, "keys", c->n_keys);
+        json_add_uint(&doc, "different", c->n_different);
+        json_add_uint(&doc, "changing", c->n_changing);
+        json_close(&doc, '}');
+        json_print_line(stdout, &doc);
+    } else if (ok) {
+        printf("keys compared: %" PRIu64 "; different: %" PRIu64 "\n", c->n_keys, c->n_different);
+    }
+    if (ok && !c->options->json && c->n_changing > 0)
+        printf("keys that changed too often to be compared: %" PRIu64 "\n", c->n_changing);
+    return ok;
+}
+
+int import_compare_main(const struct import_options *options)
+{
+    struct comparison *c = calloc(1, sizeof *c);
+
+    check(c != NULL);
+    c->options = options;
+    c->mem = memory_malloc_allocator();
+    c->suspect_keys = buf_new(&c->mem);
+    const int code = run_comparison(c) && c->n_different == 0 ? 0 : 1;
+    if (c->applier != NULL) apply_close(c->applier);
+    import_target_close(&c->target);
+    source_close(&c->source);
+    buf_free(&c->suspect_keys);
+    free(c);
+    return code;
+}

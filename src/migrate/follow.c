@@ -1,0 +1,356 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements `sennit import --from`, with and without --follow. The receiver (receiver.h)
+ * spools what the source sends. This file loads each snapshot (loader.h) and applies the
+ * commands (apply.h). The import keeps no state of its own: after a restart, it continues
+ * from the position that is stored in sennit. */
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <unistd.h>
+
+#include "base/text.h"
+#include "data/rdb/file.h"
+#include "host/os/memory.h"
+#include "libclient/report.h"
+#include "migrate/follow_report.h"
+#include "migrate/import.h"
+#include "migrate/loader.h"
+#include "migrate/psync_decoder.h"
+
+enum { EVENT_WAIT_MS = 100, PHASE_CHECK_MS = 500 };
+
+enum follow_outcome {
+    OUTCOME_CONTINUE = 1,
+    OUTCOME_RESTART, /* Start again from the stored position. */
+    OUTCOME_DONE,
+    OUTCOME_FAILED, /* The error has been printed. */
+};
+
+struct live_import {
+    const struct import_options *options;
+    struct mem mem;
+    struct psync_receiver *receiver;
+    /* Both are NULL without --follow. `observer` only reads the phase, which on `applier` would
+     * discard the commands of an incomplete transaction. */
+    struct applier *applier, *observer;
+    /* The import was started after a switch, and --overwrite allows it to start over. */
+    bool replaces_promoted;
+    /* --overwrite requires a new snapshot, whose loading has not begun yet. */
+    bool ignores_position;
+    enum follow_outcome load_outcome; /* Why a callback has stopped the loader. */
+    struct resp_parser parser;
+    struct buf unparsed;
+    uint64_t offset; /* The offset at which `unparsed` starts. */
+    uint64_t n_commands, phase_checked_ms;
+    bool must_flush;
+    struct follow_report report;
+};
+
+static enum follow_outcome handle_apply_result(const struct applier *a, enum apply_result result)
+{
+    if (result == APPLY_OK) return OUTCOME_CONTINUE;
+    if (result == APPLY_POSITION_MOVED) {
+        follow_log("the position in sennit has changed; continuing from that position");
+        return OUTCOME_RESTART;
+    }
+    if (result == APPLY_PROMOTED) {
+        follow_log("import ended: sennit now accepts the writes of clients");
+        return OUTCOME_DONE;
+    }
+    follow_report_hide();
+    print_problem("%s", apply_error(a));
+    return OUTCOME_FAILED;
+}
+
+/* Reads the stored position into *state, and ends the import if the switch has happened. */
+static enum follow_outcome read_stored_position(struct live_import *f, struct applier *a,
+                                                struct import_position *state)
+{
+    const enum apply_result result = apply_read_position(a, state);
+    const bool has_switched = result == APPLY_OK && state->phase == APPLY_PHASE_PROMOTED &&
+                              !f->replaces_promoted;
+
+    f->phase_checked_ms = clock_ms();
+    return handle_apply_result(a, has_switched ? APPLY_PROMOTED : result);
+}
+
+/* ---- snapshots ---- */
+
+/* Returns the database that the stream has selected at the snapshot. A source that is a
+ * replica does not repeat SELECT after the snapshot. The file must have been validated. */
+static uint32_t read_snapshot_stream_db(struct live_import *f, int fd, size_t size)
+{
+    void *map = mmap(NULL, size, PROT_READ, MAP_PRIVATE, fd, 0);
+    struct rdb_file file;
+    struct rdb_record record;
+    int64_t database = 0;
+
+    check(map != MAP_FAILED);
+    rdb_file_open(&file, (struct bytes){map, size}, &f->mem);
+    file.is_validated = true;
+    while (rdb_file_next(&file, &record) && record.kind == RDB_AUX)
+        if (bytes_equal(record.key, BYTES_OF("repl-stream-db")) &&
+            parse_i64(record.value, &database))
+            break;
+    rdb_file_close(&file);
+    munmap(map, size);
+    return (uint32_t)database;
+}
+
+struct snapshot_load {
+    struct live_import *import;
+    struct import_target target;
+};
+
+/* Stops the loader if the receiver has failed, or has begun a newer snapshot. */
+static bool snapshot_is_current(void *context)
+{
+    struct live_import *f = ((struct snapshot_load *)context)->import;
+    const struct receiver_status status = receiver_status(f->receiver);
+
+    if (!status.has_failed && !status.has_new_snapshot) return true;
+    f->load_outcome = OUTCOME_CONTINUE;
+    return false;
+}
+
+/* Deletes the keys of an earlier snapshot, now that the new one is known to be valid. */
+static bool prepare_for_snapshot(void *context)
+{
+    struct snapshot_load *load = context;
+    struct live_import *f = load->import;
+    struct import_position state;
+    enum follow_outcome outcome = read_stored_position(f, f->applier, &state);
+
+    if (outcome == OUTCOME_CONTINUE)
+        outcome = handle_apply_result(f->applier, apply_begin_snapshot(f->applier));
+    if (outcome != OUTCOME_CONTINUE) {
+        f->load_outcome = outcome;
+        return false;
+    }
+    f->replaces_promoted = f->ignores_position = false;
+    load->target.link.on_connect = apply_enable_import_mode;
+    if (link_reconnect(&load->target.link)) return import_target_refresh(&load->target);
+    print_problem("%s", load->target.link.error);
+    return false;
+}
+
+static void restart_parser(struct live_import *f, uint64_t offset)
+{
+    resp_parser_free(&f->parser);
+    resp_parser_init(&f->parser, &f->mem);
+    buf_free(&f->unparsed);
+    f->offset = offset;
+    f->must_flush = false;
+}
+
+static enum follow_outcome load_snapshot(struct live_import *f,
+                                         const struct receiver_item *snapshot)
+{
+    const bool follows = f->applier != NULL;
+    struct snapshot_load load = {.import = f};
+    const struct import_request request = {.fd = snapshot->snapshot_fd,
+                                           .name = "the source's snapshot",
+                                           .overwrite = follows || f->options->overwrite,
+                                           .dry_run = f->options->dry_run,
+                                           .keep_expired = follows,
+                                           .before_batch = snapshot_is_current,
+                                           .on_validated = follows ? prepare_for_snapshot : NULL,
+                                           .context = &load};
+    struct import_result result;
+
+    follow_report_hide();
+    restart_parser(f, snapshot->offset);
+    f->load_outcome = OUTCOME_FAILED;
+    const bool is_loaded = import_target_open(&load.target, f->options, &f->mem) &&
+                           import_load_rdb(&load.target, &request, &result);
+    import_target_close(&load.target);
+    if (!is_loaded) return f->load_outcome;
+    import_print_result(f->options, &result);
+    fflush(stdout);
+    if (!follows) return OUTCOME_DONE;
+
+    const uint32_t database = read_snapshot_stream_db(f, snapshot->snapshot_fd, result.file_bytes);
+    return handle_apply_result(
+        f->applier, apply_end_snapshot(f->applier, snapshot->id, snapshot->offset, database));
+}
+
+/* ---- commands ---- */
+
+/* Passes the complete commands in `unparsed` to sennit. */
+static enum follow_outcome apply_commands(struct live_import *f)
+{
+    enum apply_result result = APPLY_OK;
+    size_t used = 0;
+
+    while (result == APPLY_OK && used < f->unparsed.len) {
+        const struct bytes in = {f->unparsed.at + used, f->unparsed.len - used};
+        struct resp_parsed parsed;
+        const enum resp_result found = psync_parse_command(&f->parser, in, &parsed);
+        if (found == RESP_INCOMPLETE) break;
+        if (found != RESP_COMMAND) {
+            follow_log("invalid replication stream at offset %llu: %s",
+                       (unsigned long long)f->offset, parsed.error);
+            return OUTCOME_FAILED;
+        }
+        used += parsed.used;
+        f->offset += parsed.used;
+        f->n_commands++;
+        f->must_flush = true;
+        result = apply_add_command(f->applier, parsed.args, parsed.n_args, f->offset);
+    }
+    if (used > 0) buf_remove_prefix(&f->unparsed, used);
+    return handle_apply_result(f->applier, result);
+}
+
+/* Commits the collected commands, or else checks whether the switch has happened. */
+static enum follow_outcome handle_idle(struct live_import *f)
+{
+    struct import_position state;
+
+    if (f->must_flush) {
+        f->must_flush = false;
+        return handle_apply_result(f->applier, apply_flush(f->applier));
+    }
+    if (f->applier == NULL || clock_ms() - f->phase_checked_ms < PHASE_CHECK_MS)
+        return OUTCOME_CONTINUE;
+    return read_stored_position(f, f->observer, &state);
+}
+
+static enum follow_outcome handle_next_receiver_event(struct live_import *f)
+{
+    struct receiver_item item;
+    enum follow_outcome outcome;
+
+    switch (
+        receiver_next_event(f->receiver, f->must_flush ? 0 : EVENT_WAIT_MS, &item, &f->unparsed)) {
+    case RECEIVER_NOTHING: return handle_idle(f);
+    case RECEIVER_COMMANDS: return apply_commands(f);
+    case RECEIVER_NEW_ID:
+        return handle_apply_result(f->applier, apply_set_replication_id(f->applier, item.id));
+    case RECEIVER_SNAPSHOT:
+        outcome = load_snapshot(f, &item);
+        close(item.snapshot_fd);
+        return outcome;
+    case RECEIVER_FAILED: break;
+    }
+    return OUTCOME_FAILED;
+}
+
+static void acknowledge_and_show_progress(struct live_import *f)
+{
+    const struct import_position *state = f->applier != NULL ? apply_last_position(f->applier)
+                                                             : NULL;
+    const bool follows = state != NULL && state->phase == APPLY_PHASE_FOLLOWING &&
+                         !f->ignores_position;
+    const uint64_t committed = follows ? state->offset : 0;
+    const struct receiver_status status = receiver_status(f->receiver);
+
+    receiver_set_ack_offset(f->receiver, committed);
+    /* Without --follow, --json prints only the result. */
+    if (status.has_new_snapshot ? state != NULL || !f->options->json : follows)
+        follow_report_update(&f->report, f->options->json, &status, committed, f->n_commands);
+}
+
+/* Runs one receiver, from the stored position if there is one. */
+static enum follow_outcome follow_source(struct live_import *f)
+{
+    struct import_position state = {.phase = APPLY_PHASE_NONE};
+    enum follow_outcome outcome = f->applier != NULL ? read_stored_position(f, f->applier, &state)
+                                                     : OUTCOME_CONTINUE;
+
+    if (outcome != OUTCOME_CONTINUE) return outcome;
+    restart_parser(f, state.offset);
+    const bool resumes = state.phase == APPLY_PHASE_FOLLOWING && !f->ignores_position;
+    f->receiver = receiver_start(f->options, resumes ? &state : NULL);
+    if (f->receiver == NULL) return OUTCOME_FAILED;
+    while ((outcome = handle_next_receiver_event(f)) == OUTCOME_CONTINUE)
+        acknowledge_and_show_progress(f);
+    receiver_stop(f->receiver);
+    return outcome;
+}
+
+/* ---- starting ---- */
+
+/* Refuses to replace data that does not come from this source, unless --overwrite is set. */
+static bool check_stored_position(struct live_import *f, const struct import_source *s,
+                                  const struct source_info *info)
+{
+    struct import_position state;
+
+    if (handle_apply_result(f->applier, apply_read_position(f->applier, &state)) !=
+        OUTCOME_CONTINUE)
+        return false;
+    f->replaces_promoted = state.phase == APPLY_PHASE_PROMOTED;
+    f->ignores_position = f->options->overwrite;
+    if (f->options->overwrite) return true;
+    if (state.phase == APPLY_PHASE_PROMOTED)
+        print_problem("the switch has already happened; use --rollback to undo the switch, or "
+                      "add --overwrite to delete sennit's keys and start again");
+    else if (state.phase == APPLY_PHASE_FOLLOWING &&
+             !source_has_replication_id(info, state.replication_id))
+        print_problem("sennit holds the data of another replication history than that of %s, "
+                      "which is another server or has been restarted; check --from, or add "
+                      "--overwrite to delete sennit's keys and start again",
+                      s->address);
+    else
+        return true;
+    return false;
+}
+
+static bool open_appliers(struct live_import *f, struct import_source *s,
+                          const struct source_info *info)
+{
+    uint32_t n;
+    struct source_master *masters = source_list_masters(s, info, &n);
+
+    if (masters == NULL) return source_print_error(s);
+    const struct source_master *own = masters;
+    while (!own->is_source)
+        own++;
+    f->applier = apply_open(f->options, own->position_name, info->is_cluster ? own->slots : NULL);
+    if (f->applier != NULL) f->observer = apply_open(f->options, own->position_name, NULL);
+    free(masters);
+    if (f->observer == NULL || !check_stored_position(f, s, info)) return false;
+    /* Sentinel may keep protecting the source until just before the switch. */
+    if (!source_check_no_sentinel(s)) follow_log("warning: %s", s->error);
+    return true;
+}
+
+/* Checks both sides before requesting a snapshot, which is expensive for the source. */
+static bool check_source_and_target(struct live_import *f)
+{
+    struct import_source source;
+    struct source_info info;
+    struct import_target target;
+    bool ok = source_open(&source, &f->options->source) && source_check_importable(&source, &info);
+
+    if (!ok) {
+        source_print_error(&source);
+    } else if (f->options->action == IMPORT_FOLLOW) {
+        ok = open_appliers(f, &source, &info);
+    } else {
+        ok = import_target_open(&target, f->options, &f->mem);
+        import_target_close(&target);
+        if (ok && info.is_cluster)
+            follow_log("%s is a node of a Redis Cluster; run one import for each master",
+                       source.address);
+    }
+    source_close(&source);
+    return ok;
+}
+
+int import_follow_main(const struct import_options *options)
+{
+    struct live_import f = {.options = options, .mem = memory_new_allocator(0)};
+
+    f.unparsed = buf_new(&f.mem);
+    resp_parser_init(&f.parser, &f.mem);
+    enum follow_outcome outcome = check_source_and_target(&f) ? OUTCOME_RESTART : OUTCOME_FAILED;
+    while (outcome == OUTCOME_RESTART)
+        outcome = follow_source(&f);
+    if (f.applier != NULL) apply_close(f.applier);
+    if (f.observer != NULL) apply_close(f.observer);
+    resp_parser_free(&f.parser);
+    buf_free(&f.unparsed);
+    return outcome == OUTCOME_DONE ? 0 : 1;
+}

@@ -1,0 +1,46 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Imports an RDB file. */
+#include "migrate/import.h"
+
+#include <string.h>
+#include <unistd.h>
+
+#include "host/os/memory.h"
+#include "libclient/report.h"
+#include "migrate/input.h"
+#include "migrate/loader.h"
+
+static bool import_file(struct import_target *target)
+{
+    const struct import_options *options = target->options;
+    const char *name = strcmp(options->file, "-") == 0 ? "the standard input" : options->file;
+    const struct import_request request = {
+        .fd = import_open_input(options->file, name, options->spool_dir),
+        .name = name,
+        .overwrite = options->overwrite,
+        .dry_run = options->dry_run};
+    struct import_result result;
+
+    if (request.fd < 0) return false;
+    const bool ok = confirm_action(options->yes || options->dry_run || !options->overwrite,
+                                   "This replaces existing keys and function libraries with "
+                                   "those of the same name in %s.",
+                                   name) &&
+                    import_load_rdb(target, &request, &result);
+    if (ok) import_print_result(options, &result);
+    close(request.fd);
+    return ok;
+}
+
+/* Connects first, so that a wrong address is reported
+ * before a pipe is consumed. */
+int import_file_main(const struct import_options *options)
+{
+    static struct import_target target;
+    static struct mem mem;
+
+    mem = memory_new_allocator(0);
+    const bool ok = import_target_open(&target, options, &mem) && import_file(&target);
+    import_target_close(&target);
+    return ok ? 0 : 1;
+}

@@ -1,0 +1,35 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The parsed options of `sennit import`. */
+#pragma once
+
+#include "libclient/arg_list.h"
+#include "libclient/cluster_link.h"
+#include "libclient/manifest.h"
+
+enum import_action {
+    IMPORT_FILE = 1, /* FILE */
+    IMPORT_SNAPSHOT, /* --from alone */
+    IMPORT_FOLLOW,
+    IMPORT_SWITCH,
+    IMPORT_COMPARE,
+    IMPORT_ROLLBACK,
+};
+
+/* One value of --db. */
+struct database_rule {
+    uint64_t source_database;
+    /* The name of a keyspace, or the number of a database. */
+    char destination[MANIFEST_NAME_MAX + 1];
+};
+
+struct import_options {
+    enum import_action action;
+    struct cli_target target; /* The sennit cluster. */
+    struct cli_target source; /* The Redis server of --from. Not set for IMPORT_FILE. */
+    const char *file;         /* For IMPORT_FILE. "-" is the standard input. */
+    /* The directory for the temporary copy of a snapshot or a pipe. Never NULL. */
+    const char *spool_dir;
+    struct database_rule rules[CLI_ARGS_MAX];
+    int n_rules;
+    bool overwrite, yes, dry_run, json;
+};

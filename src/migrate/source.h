@@ -1,0 +1,75 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The source of an import is the Redis or Valkey server of --from. This file connects to
+ * the source, reads its replication state, and checks that it can be imported.
+ *
+ * On failure, functions return false or NULL and set `error`, in which any text from the
+ * server is escaped. Only source_print_error() prints it. */
+#pragma once
+
+#include "migrate/apply/apply.h"
+
+enum { SOURCE_ERROR_MAX = 1024, SOURCE_MASTERS_MAX = 256 };
+
+struct import_source {
+    struct cli_target target;
+    char address[CONFIG_ENDPOINT_TEXT_MAX];
+    struct resp_client client;
+    bool is_open;
+    bool is_denied; /* The last failure needs other credentials or permissions. */
+    char error[SOURCE_ERROR_MAX];
+};
+
+/* The fields of INFO that an import needs. */
+struct source_info {
+    bool is_cluster, is_replica;
+    bool is_read_only;      /* The server is a replica that refuses writes. */
+    struct endpoint master; /* The master of a replica. */
+    /* The replication id, and the id before the server's last promotion. */
+    char replication_id[REPLICATION_ID_TEXT_MAX], previous_replication_id[REPLICATION_ID_TEXT_MAX];
+    uint64_t offset;
+    /* Why the server cannot be imported, or an empty text. */
+    char unsupported_reason[400];
+    bool has_valkey_format; /* The server is Valkey 9 or later. */
+};
+
+/* One of the masters that together hold the source's data. */
+struct source_master {
+    struct endpoint address;
+    bool is_source; /* This master is the server of --from. */
+    /* Names the master's position in sennit. The name does not depend on the address, so
+     * an import can continue at a replica that has been promoted. */
+    char position_name[32];
+    uint8_t slots[APPLY_SLOT_BITMAP_BYTES]; /* The hash slots, in a Redis Cluster. */
+};
+
+/* Connects and logs in. Call source_close() even after a failure. */
+MUST_USE bool source_open(struct import_source *s, const struct cli_target *target);
+/* Closes the connection, if it is open. */
+void source_close(struct import_source *s);
+/* Sets `error` to the server's address, `what` and the escaped `text`. Returns false. */
+bool source_set_error(struct import_source *s, const char *what, struct bytes text);
+/* Closes the connection after a failed call on `client`, and sets `error`. Returns false. */
+bool source_close_on_error(struct import_source *s);
+/* Prints `error`, without the hints of print_problem(), which refer to sennit. Returns false. */
+bool source_print_error(const struct import_source *s);
+/* Sends a command and returns the reply. An error reply counts as a failure. */
+const struct resp_value *source_call(struct import_source *s, int n, const char *const *args);
+#define SOURCE_CALL(s, ...)                                                                        \
+    source_call(s, (int)(sizeof((const char *[]){__VA_ARGS__}) / sizeof(const char *)),            \
+                (const char *const[]){__VA_ARGS__})
+
+/* Fills *out from INFO. */
+MUST_USE bool source_read_info(struct import_source *s, struct source_info *out);
+/* Works like source_read_info(), but fails if the server cannot be imported. */
+MUST_USE bool source_check_importable(struct import_source *s, struct source_info *out);
+/* Returns whether the server has, or had before its last promotion, the history `id`. */
+bool source_has_replication_id(const struct source_info *info, const char *id);
+/* Returns the masters of a Redis Cluster, or else the source alone, and sets *n to their
+ * number. The caller frees the array. */
+struct source_master *source_list_masters(struct import_source *s, const struct source_info *info,
+                                          uint32_t *n);
+/* Fails if a Sentinel is connected to the server. */
+MUST_USE bool source_check_no_sentinel(struct import_source *s);
+/* Names the connection, and closes all other connections with that name. A command that is
+ * still on its way from an earlier connection can then no longer be executed. */
+MUST_USE bool source_fence_old_connections(struct import_source *s, const char *name);

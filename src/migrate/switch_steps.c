@@ -1,0 +1,194 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the steps of a switch and a rollback. */
+#include "migrate/switch_steps.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "libclient/report.h"
+
+#define CONNECTION_NAME "sennit-switch"
+#define PAUSE_MS "30000"
+#define TEN_YEARS_MS "315360000000"
+
+static bool check_apply_result(const struct switch_master *m, enum apply_result result)
+{
+    if (result != APPLY_OK) print_problem("%s", apply_error(m->applier));
+    return result == APPLY_OK;
+}
+
+/* ---- connecting ---- */
+
+static bool open_master(struct switch_session *s, const struct source_master *found)
+{
+    const struct cli_target target = {found->address, s->options->source.credentials};
+    struct switch_master *m = &s->masters[s->n_masters++];
+
+    if (!source_open(&m->source, &target) ||
+        !source_fence_old_connections(&m->source, CONNECTION_NAME))
+        return source_print_error(&m->source);
+    m->applier = apply_open(s->options, found->position_name, NULL);
+    return m->applier != NULL;
+}
+
+bool switch_open(struct switch_session *s, const struct import_options *options)
+{
+    struct source_master *found = NULL;
+    struct import_source source;
+    struct source_info info;
+    uint32_t n;
+
+    *s = (struct switch_session){.options = options};
+    if (source_open(&source, &options->source) && source_check_importable(&source, &info))
+        found = source_list_masters(&source, &info, &n);
+    source_close(&source);
+    if (found == NULL) return source_print_error(&source);
+    s->is_cluster = info.is_cluster;
+    s->masters = calloc(n, sizeof *s->masters);
+    check(s->masters != NULL);
+
+    bool ok = link_open(&s->link, &options->target, CALL_TIMEOUT_MS);
+    if (!ok) print_problem("%s", s->link.error);
+    link_close(&s->link);
+    for (uint32_t i = 0; ok && i < n; i++)
+        ok = open_master(s, &found[i]);
+    free(found);
+    return ok && switch_read_master_info(s) && switch_read_positions(s);
+}
+
+void switch_close(struct switch_session *s)
+{
+    for (uint32_t i = 0; i < s->n_masters; i++) {
+        source_close(&s->masters[i].source);
+        if (s->masters[i].applier != NULL) apply_close(s->masters[i].applier);
+    }
+    free(s->masters);
+}
+
+/* ---- reading the state ---- */
+
+bool switch_read_master_info(struct switch_session *s)
+{
+    for (struct switch_master *m = s->masters; m < s->masters + s->n_masters; m++)
+        if (!source_read_info(&m->source, &m->info)) return source_print_error(&m->source);
+    return true;
+}
+
+bool switch_read_positions(struct switch_session *s)
+{
+    for (struct switch_master *m = s->masters; m < s->masters + s->n_masters; m++)
+        if (!check_apply_result(m, apply_read_position(m->applier, &m->position))) return false;
+    return true;
+}
+
+const struct switch_master *switch_find_lagging_master(const struct switch_session *s)
+{
+    for (const struct switch_master *m = s->masters; m < s->masters + s->n_masters; m++)
+        if (m->position.phase < APPLY_PHASE_FOLLOWING ||
+            strcmp(m->position.replication_id, m->info.replication_id) != 0 ||
+            m->position.offset < m->info.offset)
+            return m;
+    return NULL;
+}
+
+bool switch_is_replica_of_sennit(const struct switch_session *s, const struct switch_master *m)
+{
+    const struct endpoint *master = &m->info.master;
+
+    if (s->is_cluster || !m->info.is_replica) return false;
+    for (uint32_t i = 0; i < s->link.n_servers; i++)
+        if (master->port == s->link.servers[i].port &&
+            strcmp(master->host, s->link.servers[i].host) == 0)
+            return true;
+    return master->port == 0;
+}
+
+/* ---- changing the source ---- */
+
+/* Returns the address for REPLICAOF. The link lists the address of --server first, so the
+ * search runs backwards, to prefer an address that a server announces. */
+static struct endpoint choose_replicaof_address(const struct switch_session *s)
+{
+    const bool is_local = endpoint_is_loopback(&s->options->source.server);
+
+    for (uint32_t i = s->link.n_servers; i-- > 0;) {
+        const struct endpoint *e = &s->link.servers[i];
+        if (e->port != 0 && (is_local || !endpoint_is_loopback(e))) return *e;
+    }
+    /* On the source's machine, sennit's loopback address could belong to another Redis,
+     * whose data would then replace the source's data. Nothing listens on port 0. */
+    return (struct endpoint){.host = "127.0.0.1", .port = 0};
+}
+
+static bool send_client_pause(struct switch_session *s, const char *ms)
+{
+    for (struct switch_master *m = s->masters; m < s->masters + s->n_masters; m++)
+        if (SOURCE_CALL(&m->source, "CLIENT", "PAUSE", ms, "WRITE") == NULL)
+            return source_print_error(&m->source);
+    return true;
+}
+
+bool switch_pause_writers(struct switch_session *s)
+{
+    return send_client_pause(s, PAUSE_MS);
+}
+
+bool switch_unpause_writers(struct switch_session *s)
+{
+    bool ok = true;
+
+    for (struct switch_master *m = s->masters; m < s->masters + s->n_masters; m++) {
+        if (SOURCE_CALL(&m->source, "CLIENT", "UNPAUSE") != NULL) continue;
+        if (s->is_cluster) {
+            ok = source_print_error(&m->source);
+            continue;
+        }
+        struct import_source reconnected;
+        if (!source_open(&reconnected, &m->source.target) ||
+            SOURCE_CALL(&reconnected, "CLIENT", "UNPAUSE") == NULL)
+            ok = source_print_error(&reconnected);
+        source_close(&reconnected);
+    }
+    return ok;
+}
+
+bool switch_freeze_masters(struct switch_session *s)
+{
+    const struct endpoint address = choose_replicaof_address(s);
+    struct import_source *source = &s->masters->source;
+    char port[8];
+
+    if (s->is_cluster) return send_client_pause(s, TEN_YEARS_MS);
+    snprintf(port, sizeof port, "%u", (unsigned)address.port);
+    return SOURCE_CALL(source, "REPLICAOF", address.host, port) != NULL ||
+           source_print_error(source);
+}
+
+bool switch_unfreeze_masters(struct switch_session *s)
+{
+    struct switch_master *m = s->masters;
+
+    if (s->is_cluster) return switch_unpause_writers(s);
+    const bool ok = m->source.is_open && switch_read_master_info(s) &&
+                    (!m->info.is_replica ||
+                     SOURCE_CALL(&m->source, "REPLICAOF", "NO", "ONE") != NULL ||
+                     source_print_error(&m->source));
+    return switch_unpause_writers(s) && ok;
+}
+
+/* ---- changing sennit; all masters share the same keyspaces ---- */
+
+bool switch_promote_sennit(struct switch_session *s)
+{
+    return check_apply_result(s->masters, apply_promote_keyspaces(s->masters->applier));
+}
+
+bool switch_demote_sennit(struct switch_session *s)
+{
+    return check_apply_result(s->masters, apply_demote_keyspaces(s->masters->applier));
+}
+
+bool switch_check_client_writes(struct switch_session *s, bool *written)
+{
+    return check_apply_result(s->masters, apply_check_client_writes(s->masters->applier, written));
+}

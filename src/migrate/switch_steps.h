@@ -1,0 +1,60 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The steps of `sennit import --switch` and `--rollback`, which switch.c puts in order.
+ * Each step acts on all masters of the source. Only a Redis Cluster has more than one.
+ *
+ * A master is "frozen" if it refuses writes until further notice. A standalone master is
+ * frozen by REPLICAOF. A Redis Cluster does not allow REPLICAOF, so its masters are frozen
+ * by a CLIENT PAUSE that does not end.
+ *
+ * A step that fails prints the error and returns false. */
+#pragma once
+
+#include "migrate/options.h"
+#include "migrate/source.h"
+
+struct switch_master {
+    struct import_source source;
+    struct source_info info; /* As of the last switch_read_master_info(). */
+    struct applier *applier;
+    struct import_position position; /* As of the last switch_read_positions(). */
+};
+
+struct switch_session {
+    const struct import_options *options;
+    struct cluster_link link; /* Knows the addresses of the sennit servers. */
+    bool is_cluster;
+    struct switch_master *masters;
+    uint32_t n_masters;
+};
+
+/* Connects to both sides, disconnects any earlier switch or rollback from the masters, and
+ * reads the state of both sides. Call switch_close() even after a failure. */
+MUST_USE bool switch_open(struct switch_session *s, const struct import_options *options);
+void switch_close(struct switch_session *s);
+
+/* Reads each master's role and offset. */
+MUST_USE bool switch_read_master_info(struct switch_session *s);
+/* Reads each master's position from sennit. */
+MUST_USE bool switch_read_positions(struct switch_session *s);
+/* Returns the first master whose offset is not committed in sennit, or NULL. */
+const struct switch_master *switch_find_lagging_master(const struct switch_session *s);
+/* Returns whether a switch has made the master a replica of sennit. */
+bool switch_is_replica_of_sennit(const struct switch_session *s, const struct switch_master *m);
+
+/* Makes the masters' writers wait, for at most 30 seconds. */
+MUST_USE bool switch_pause_writers(struct switch_session *s);
+/* Ends a pause. That also unfreezes a Redis Cluster. For a standalone master, the step
+ * uses a new connection if the old one is lost. */
+bool switch_unpause_writers(struct switch_session *s);
+/* Freezes the masters. After a failure, a master may be frozen or not. */
+MUST_USE bool switch_freeze_masters(struct switch_session *s);
+/* Makes the masters writable. The caller must know that sennit is read-only. Never
+ * reconnects, because a later switch may have closed the connection to exclude this one. */
+MUST_USE bool switch_unfreeze_masters(struct switch_session *s);
+
+/* Makes sennit writable. */
+MUST_USE bool switch_promote_sennit(struct switch_session *s);
+/* Makes sennit read-only. */
+MUST_USE bool switch_demote_sennit(struct switch_session *s);
+/* Sets *written if sennit has accepted a write from a client. */
+MUST_USE bool switch_check_client_writes(struct switch_session *s, bool *written);

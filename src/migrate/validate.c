@@ -1,0 +1,250 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Checks the keys of an RDB file against the modes and limits of the target's keyspaces. */
+#include "migrate/validate.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+
+#include "base/text.h"
+#include "data/multi/crdt_collection.h"
+#include "data/rdb/key.h"
+#include "libclient/report.h"
+#include "migrate/input.h"
+
+enum {
+    REFUSALS_SHOWN_MAX = 10,
+    /* Older servers cannot decode all payloads, nor store collections in every mode. */
+    FEATURE_LEVEL_NEEDED = 4,
+};
+
+/* Whether a keyspace of the target receives keys from the file, and from which database. */
+struct keyspace_use {
+    bool is_used;
+    uint64_t source_database;
+};
+
+struct record_checker {
+    struct rdb_validation *v;
+    struct keyspace_use *usages; /* One for each keyspace of the target. */
+    struct buf name, cause;
+    uint64_t value_max; /* The cluster's proto-max-bulk-len. */
+    uint64_t n_refused;
+    uint64_t refused_database; /* The last database that was refused as a whole. */
+};
+
+/* Reports a record that cannot be imported. The scan continues, to find the others. */
+static PRINTF_LIKE(3, 4) void refuse_record(struct record_checker *c, const struct rdb_record *r,
+                                            const char *format, ...)
+{
+    char cause[512];
+    va_list args;
+
+    if (c->n_refused++ >= REFUSALS_SHOWN_MAX) return;
+    va_start(args, format);
+    vsnprintf(cause, sizeof cause, format, args);
+    va_end(args);
+    rdb_scan_report_error(c->v->scan, r->offset, r, cause);
+}
+
+/* ---- one key ---- */
+
+/* Returns the size of a collection as MODE paxos limits it (acceptor_collection.c). */
+static uint64_t paxos_collection_size(const struct rdb_record *r, struct bytes name)
+{
+    const uint64_t per_element = 1 + (r->type == ITEM_ZSET || r->has_field_ttls ? 8 : 0);
+
+    return r->decoded_bytes + r->n_elements * (name.len + per_element);
+}
+
+/* Returns what the keyspace's mode does not support about this key, or NULL. */
+static const char *unsupported_by_mode_reason(const struct rdb_record *r,
+                                              const struct mapped_key *key)
+{
+    const enum target_mode mode = key->keyspace->mode;
+
+    if (r->type == ITEM_STRING || mode == TARGET_RAFT || mode == TARGET_PRIMARY) return NULL;
+    if (r->type == ITEM_STREAM) return "streams are not supported";
+    if (mode == TARGET_PAXOS)
+        return r->n_elements > PAXOS_ELEMENTS_MAX ||
+                       paxos_collection_size(r, key->name) > PAXOS_COLLECTION_BYTES_MAX
+                   ? "a collection can have at most 10000 elements and 8 MB"
+                   : NULL;
+    if (r->has_field_ttls) return "TTLs on hash fields are not supported";
+    return r->longest_element_bytes > CRDT_COLLECTION_ELEMENT_MAX
+               ? "an element can have at most 8 MB"
+               : NULL;
+}
+
+/* Returns an upper limit on the longest argument that loading the key takes. */
+static uint64_t max_argument_size(const struct rdb_record *r)
+{
+    if (r->type == ITEM_STRING) return r->decoded_bytes;
+    if (rdb_key_is_small(r)) return r->value.len + RDB_PAYLOAD_OVERHEAD_BYTES;
+    return r->longest_element_bytes + (uint64_t)RDB_PART_BYTES * 2;
+}
+
+static void check_key_limits(struct record_checker *c, const struct rdb_record *r,
+                             const struct mapped_key *key)
+{
+    const char *unsupported = unsupported_by_mode_reason(r, key);
+
+    if (key->name.len > KEY_MAX)
+        refuse_record(c, r, "key too long: %zu bytes with its prefix, at most %d", key->name.len,
+                      KEY_MAX);
+    else if (unsupported != NULL)
+        refuse_record(c, r,
+                      "keyspace %s is MODE %s, where %s; import the key into a MODE raft or "
+                      "primary keyspace",
+                      key->keyspace->name, target_mode_name(key->keyspace->mode), unsupported);
+    else if (max_argument_size(r) > c->value_max)
+        refuse_record(c, r,
+                      "value too large: needs %llu bytes, but proto-max-bulk-len is %llu; raise "
+                      "that setting",
+                      (unsigned long long)max_argument_size(r), (unsigned long long)c->value_max);
+}
+
+static void count_key(struct import_result *result, const struct rdb_record *r)
+{
+    uint32_t i = 0;
+
+    while (i < result->n_databases && result->databases[i].source_database != r->database)
+        i++;
+    check(i < IMPORT_DATABASES_MAX);
+    if (i == result->n_databases)
+        result->databases[result->n_databases++].source_database = r->database;
+    result->databases[i].keys[r->type]++;
+}
+
+/* Returns true if the database of `r` has not been reported yet. */
+static bool should_report_database(struct record_checker *c, const struct rdb_record *r)
+{
+    const bool is_new = c->refused_database != r->database;
+
+    c->refused_database = r->database;
+    c->n_refused += !is_new;
+    return is_new;
+}
+
+static void check_key(struct record_checker *c, const struct rdb_record *r)
+{
+    struct rdb_validation *v = c->v;
+    struct mapped_key key;
+
+    if (load_is_expired(v->load, r->expiry_ms)) {
+        v->result->expired++;
+        return;
+    }
+    if (!import_target_map_key(v->target, r->database, r->key, &c->name, &key)) {
+        if (should_report_database(c, r))
+            refuse_record(c, r, "sennit has the databases 0 to %d; add --db %llu=KEYSPACE",
+                          N_TARGET_DATABASES - 1, (unsigned long long)r->database);
+        return;
+    }
+    struct keyspace_use *usage = &c->usages[key.keyspace - v->target->keyspaces];
+    if (usage->is_used && usage->source_database != r->database) {
+        if (should_report_database(c, r))
+            refuse_record(c, r,
+                          "keyspace %s also receives keys of database %llu, which may have the "
+                          "same names; use --db to give each database its own keyspace",
+                          key.keyspace->name, (unsigned long long)usage->source_database);
+        return;
+    }
+    usage->is_used = true;
+    usage->source_database = r->database;
+    check_key_limits(c, r, &key);
+    capacity_add_key(v->capacity, r, &key);
+    count_key(v->result, r);
+    v->may_have_conflicts |= !key.keyspace->is_empty;
+    v->has_multi_lists |= r->type == ITEM_LIST && key.keyspace->mode == TARGET_MULTI;
+}
+
+static bool check_record(void *checker, const struct rdb_record *r)
+{
+    struct record_checker *c = checker;
+
+    c->cause.len = 0;
+    if (r->kind == RDB_KEY) {
+        check_key(c, r);
+    } else if (r->kind == RDB_FUNCTION) {
+        if (!import_libraries_add(c->v->libraries, r->value, &c->cause))
+            refuse_record(c, r, "cannot load this function library: %.*s", (int)c->cause.len,
+                          (const char *)c->cause.at);
+    } else if (bytes_equal(r->key, BYTES_OF("aof-base")) && bytes_equal(r->value, BYTES_OF("1"))) {
+        print_problem("warning: %s is the base of an append-only file (AOF), and lacks the "
+                      "writes in the .incr.aof files; to import those too, " ADVICE_AOF,
+                      c->v->scan->name);
+    }
+    return true;
+}
+
+/* ---- the cluster and its keyspaces ---- */
+
+/* Returns proto-max-bulk-len, or its default if the user may not read the setting. */
+static uint64_t read_proto_max_bulk_len(struct cluster_link *link)
+{
+    static const char *const args[] = {"CONFIG", "GET", "proto-max-bulk-len"};
+    const struct resp_value *reply = link->is_open ? link_call(link, 3, args) : NULL;
+    uint64_t size;
+
+    return reply != NULL && parse_size(row_get_text(reply, args[2]), &size) ? size : VALUE_MAX;
+}
+
+static bool check_server_feature_levels(struct cluster_link *link)
+{
+    static const char *const args[] = {"SERVER", "LIST"};
+    const struct resp_value *rows = link->is_open ? link_call(link, 2, args) : NULL;
+
+    for (uint32_t i = 0; rows != NULL && i < rows->n; i++) {
+        const struct resp_value *row = value_array_at(rows, i),
+                                *level = value_map_get(row, "level");
+        const struct bytes name = row_get_text(row, "name");
+        if (level == NULL || level->integer <= 0 || level->integer >= FEATURE_LEVEL_NEEDED)
+            continue;
+        print_problem("server %.*s has feature level %lld, but an import needs level %d; "
+                      "upgrade all servers first",
+                      (int)name.len, (const char *)name.at, (long long)level->integer,
+                      FEATURE_LEVEL_NEEDED);
+        return false;
+    }
+    return true;
+}
+
+/* Returns false if a live migration owns the keyspace, and this is another import. */
+static bool check_keyspace_writable(const struct rdb_validation *v, const struct target_keyspace *k)
+{
+    struct cluster_link *link = &v->target->link;
+    const char *const args[] = {"KEYSPACE", "INFO", k->exists ? k->name : "default"};
+    const struct resp_value *info = link->is_open ? link_call(link, 3, args) : NULL;
+
+    if (v->load->keep_expired || info == NULL ||
+        !bytes_equal(row_get_text(info, "mirror"), BYTES_OF("yes")))
+        return true;
+    print_problem("keyspace %s has MIRROR yes, so only `sennit import --follow` may write to it",
+                  args[2]);
+    return false;
+}
+
+bool validate_rdb_file(struct rdb_validation *v)
+{
+    struct import_target *t = v->target;
+    struct record_checker c = {
+        .v = v,
+        .usages = mem_alloc_zeroed(t->mem, t->n_keyspaces * sizeof *c.usages),
+        .name = buf_new(t->mem),
+        .cause = buf_new(t->mem),
+        .value_max = read_proto_max_bulk_len(&t->link),
+        .refused_database = UINT64_MAX};
+    const bool is_complete = check_server_feature_levels(&t->link) &&
+                             rdb_scan_visit_records(v->scan, "validated", check_record, &c);
+    bool ok = is_complete && c.n_refused == 0;
+
+    if (is_complete && c.n_refused > 1)
+        print_problem("%llu keys or libraries cannot be stored", (unsigned long long)c.n_refused);
+    for (uint32_t i = 0; is_complete && i < t->n_keyspaces; i++)
+        if (c.usages[i].is_used) ok = check_keyspace_writable(v, &t->keyspaces[i]) && ok;
+    ok = is_complete && capacity_check_file_fits(v->capacity) && ok;
+    mem_free(t->mem, c.usages, t->n_keyspaces * sizeof *c.usages);
+    buf_free(&c.name);
+    buf_free(&c.cause);
+    return ok;
+}

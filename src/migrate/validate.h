@@ -1,0 +1,28 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reads a whole RDB file and checks, without writing, that the cluster can store it.
+ *
+ * Two databases of the file may not go to the same keyspace. Their keys could have the same
+ * names, and finding that out would take memory for every key. */
+#pragma once
+
+#include "backup/key_loader/load.h"
+#include "migrate/capacity.h"
+#include "migrate/libraries.h"
+#include "migrate/loader.h"
+#include "migrate/rdb_scan.h"
+
+struct rdb_validation {
+    /* The caller sets these fields. */
+    struct import_target *target;
+    struct rdb_scan *scan;
+    const struct key_loader *load; /* Decides which keys have expired. */
+    struct import_libraries *libraries;
+    struct import_capacity *capacity;
+    struct import_result *result; /* Receives the numbers of keys by database and type. */
+
+    bool may_have_conflicts; /* A keyspace that receives keys is not empty. */
+    bool has_multi_lists;    /* A list goes to a MODE multi keyspace. */
+};
+
+/* Returns whether the file can be imported. Otherwise prints the first few causes. */
+MUST_USE bool validate_rdb_file(struct rdb_validation *v);

@@ -1,0 +1,119 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Connects `sennit mirror` to both clusters, and sends the commands that are not
+ * pipelined. See mirror.h. */
+#include <stdarg.h>
+#include <stdio.h>
+
+#include "host/os/memory.h"
+#include "mirror/mirror.h"
+
+/* Connecting blocks the other shards of the keyspace. */
+enum { CONNECT_TIMEOUT_MS = 2000 };
+
+enum mirror_result mirror_set_error(struct mirror *m, enum mirror_result result, const char *format,
+                                    ...)
+{
+    va_list args;
+
+    va_start(args, format);
+    vsnprintf(m->error, sizeof m->error, format, args);
+    va_end(args);
+    return result;
+}
+
+void mirror_print_status(const struct mirror *m, const char *format, ...)
+{
+    char text[LINK_ERROR_MAX];
+    va_list args;
+
+    va_start(args, format);
+    vsnprintf(text, sizeof text, format, args);
+    va_end(args);
+    printf("%s: %s\n", m->keyspace, text);
+    fflush(stdout);
+}
+
+static bool enable_client_import(struct cluster_link *l)
+{
+    return link_call_checked(l, 3, (const char *const[]){"CLIENT", "IMPORT", "ON"}) != NULL;
+}
+
+enum mirror_result mirror_open(struct mirror *m, const struct mirror_options *options,
+                               const char *keyspace)
+{
+    const struct feed_reader_options reading = {
+        .is_raw = true, .block_ms = FEED_BLOCK_MS, .count = FEED_XREAD_COUNT};
+
+    *m = (struct mirror){.options = options,
+                         .keyspace = keyspace,
+                         .mem = memory_malloc_allocator(),
+                         .needs_new_snapshots = options->may_replace};
+    if (!feed_reader_open(&m->source, &options->from, &reading))
+        return mirror_set_error(m, MIRROR_FAILED, "source: %s",
+                                m->source.link.is_denied ? m->source.link.error
+                                                         : m->source.link.client.error);
+    /* A user who may not run CLUSTER NODES can still write through one server. */
+    if (!link_open(&m->target, &options->to, CALL_TIMEOUT_MS) && !m->target.is_open)
+        return mirror_set_error(m, MIRROR_FAILED, "target: %s",
+                                m->target.is_denied ? m->target.error : m->target.client.error);
+    m->target.timeout_ms = CONNECT_TIMEOUT_MS;
+    m->target.on_connect = enable_client_import;
+    if (enable_client_import(&m->target)) return MIRROR_OK;
+    return mirror_set_error(m, MIRROR_FAILED, "target: %s", m->target.error);
+}
+
+void mirror_close(struct mirror *m)
+{
+    feed_reader_close(&m->source);
+    link_close(&m->target);
+    owned_reply_free(&m->target_shards);
+}
+
+bool mirror_reply_is_error(const struct resp_value *reply, enum error_code code)
+{
+    return reply->kind == VALUE_ERROR &&
+           bytes_equal(reply->text, bytes_of_str(error_by_code(code)->text));
+}
+
+bool mirror_has_target_changed(const struct resp_value *reply)
+{
+    return mirror_reply_is_error(reply, ERROR_NOT_MIRROR) || has_error_code(reply, "NOKEYSPACE") ||
+           mirror_reply_is_error(reply, ERROR_CURSOR_NAME) ||
+           mirror_reply_is_error(reply, ERROR_POSITION_MOVED);
+}
+
+void mirror_avoid_server(struct cluster_link *l)
+{
+    link_close(l);
+    l->current = (l->current + 1) % l->n_servers;
+}
+
+enum mirror_result mirror_call(struct mirror *m, struct cluster_link *l, struct owned_reply *out,
+                               const char *const *args)
+{
+    const char *side = l == &m->target ? "target" : "source";
+    int n = 0;
+
+    while (args[n] != NULL)
+        n++;
+    if (out != NULL) owned_reply_free(out);
+    if (!l->is_open && !link_reconnect(l))
+        return mirror_set_error(m, l->is_denied ? MIRROR_FAILED : MIRROR_RETRY, "%s: %s", side,
+                                l->error);
+    const struct resp_value *reply = link_call(l, n, args);
+    enum mirror_result result = MIRROR_OK;
+    if (reply == NULL)
+        result = mirror_set_error(m, MIRROR_RETRY, "%s: %s", side, l->error);
+    else if (reply->kind == VALUE_ERROR)
+        result = mirror_set_error(
+            m, is_transient_or_full_error(reply) ? MIRROR_RETRY : MIRROR_FAILED, "%s: %s %s: %.*s",
+            side, args[0], args[1], (int)reply->text.len, (const char *)reply->text.at);
+    if (reply != NULL && out != NULL) resp_client_take_reply(&l->client, out);
+    if (result == MIRROR_RETRY) mirror_avoid_server(l);
+    return result;
+}
+
+bool mirror_is_read_only(const struct resp_value *info)
+{
+    return row_get_text(info, "mirror").len > 0;
+}

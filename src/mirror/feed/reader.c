@@ -1,0 +1,355 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the connections and the poll loop of the feed reader. See reader.h.
+ *
+ * Each stream has at most one outstanding request. The next XREAD is sent before the
+ * caller receives a reply's entries, so that the server works while the caller does. A
+ * slow caller leaves that one reply in the socket, and so needs no queue. */
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "mirror/feed/parse.h"
+#include "mirror/feed/streams.h"
+
+enum {
+    CONNECT_TIMEOUT_MS = 2000,
+    /* A server is hung if it sends nothing for this long after BLOCK has expired. The time
+     * doubles with each attempt, because a server may need long to encode a large entry. */
+    HANG_TIMEOUT_MS = 6000,
+    HANG_TIMEOUT_DOUBLINGS_MAX = 5,
+    RETRY_STEP_MS = 25,
+    RETRY_MAX_MS = 1000,
+    NODES_INTERVAL_MS = 60000,
+    INPUT_RETAINED_BYTES_MAX = 8 << 20, /* A larger input buffer is freed after its reply. */
+};
+#define REPLY_MAX_BYTES ((size_t)4 << 30)
+
+static const struct feed_event no_event = {.kind = FEED_WOKEN};
+
+bool feed_reader_open(struct feed_reader *r, const struct cli_target *target,
+                      const struct feed_reader_options *options)
+{
+    *r = (struct feed_reader){.options = *options, .nodes_due_ms = clock_ms() + NODES_INTERVAL_MS};
+    /* A user who may not run CLUSTER NODES can still read through one server. */
+    const bool ok = link_open(&r->link, target, CALL_TIMEOUT_MS) || r->link.is_open;
+    r->link.timeout_ms = CONNECT_TIMEOUT_MS;
+    return ok;
+}
+
+void feed_reader_close(struct feed_reader *r)
+{
+    while (r->n_streams > 0)
+        feed_reader_remove_stream(r, r->streams[0]);
+    link_close(&r->link);
+    free(r->streams);
+    free(r->entries);
+    free(r->previous_id);
+    free(r->fds);
+}
+
+/* Makes the next connection go to another server than `server`. */
+static void avoid_server(struct cluster_link *l, uint32_t server)
+{
+    if (l->current != server) return;
+    link_close(l);
+    l->current = (server + 1) % l->n_servers;
+}
+
+const struct resp_value *feed_reader_query(struct feed_reader *r, int n, const char *const *args)
+{
+    struct cluster_link *l = &r->link;
+
+    /* The extra attempt is for a connection that has failed while it was unused. */
+    for (uint32_t i = 0; i <= l->n_servers; i++) {
+        if (l->is_open || link_connect_by_index(l, l->current)) {
+            const struct resp_value *reply = link_call_checked(l, n, args);
+            if (reply != NULL) return reply;
+            if (l->is_open && !is_transient_error(l->client.values)) return NULL;
+        }
+        avoid_server(l, l->current);
+    }
+    return NULL;
+}
+
+/* ---- failures ---- */
+
+/* Stops the stream. `code` precedes `text` in the event's error reply. */
+static struct feed_event fail_stream(struct feed_reader *r, struct feed_stream *s, const char *code,
+                                     struct bytes text)
+{
+    char *error = feed_copy_text(text);
+
+    snprintf(r->link.error, sizeof r->link.error, "%s%s", code, error);
+    free(error);
+    r->failure = (struct resp_value){VALUE_ERROR, bytes_of_str(r->link.error), .span = 1};
+    feed_stream_disconnect(s);
+    s->has_failed = true;
+    return (struct feed_event){FEED_FAILED, s, .reply = &r->failure, .error = r->link.error};
+}
+
+/* Schedules another attempt, on another server. */
+static struct feed_event schedule_stream_retry(struct feed_reader *r, struct feed_stream *s,
+                                               struct bytes why)
+{
+    const uint64_t pause_ms = (uint64_t)s->n_failures++ * RETRY_STEP_MS;
+    char address[CONFIG_ENDPOINT_TEXT_MAX];
+    char *error = feed_copy_text(why);
+
+    endpoint_format(&r->link.servers[s->server_index], address);
+    snprintf(r->link.error, sizeof r->link.error, "%s%s%.600s", s->is_connected ? address : "",
+             s->is_connected ? ": " : "", error);
+    free(error);
+    feed_stream_disconnect(s);
+    avoid_server(&r->link, s->server_index);
+    s->due_ms = clock_ms() + (pause_ms < RETRY_MAX_MS ? pause_ms : RETRY_MAX_MS);
+    return (struct feed_event){FEED_RETRYING, s, .error = r->link.error};
+}
+
+/* ---- requests ---- */
+
+static struct feed_event connect_stream(struct feed_reader *r, struct feed_stream *s)
+{
+    struct cluster_link *l = &r->link;
+
+    s->server_index = l->current;
+    if (!l->is_open && !link_connect_by_index(l, l->current)) {
+        /* The credentials may be wrong for one server only, such as for its name in TLS. */
+        r->n_auth_failures = l->is_denied ? r->n_auth_failures + 1 : 0;
+        return r->n_auth_failures >= l->n_servers
+                   ? fail_stream(r, s, "ERR ", bytes_of_str(l->error))
+                   : schedule_stream_retry(r, s, bytes_of_str(l->error));
+    }
+    r->n_auth_failures = 0;
+    s->client = l->client; /* The stream takes over the link's connection. */
+    l->is_open = false;
+    s->client.reply_max = REPLY_MAX_BYTES;
+    resp_client_set_blocking(&s->client, false);
+    s->is_connected = true;
+    return no_event;
+}
+
+static uint64_t hang_timeout_ms(const struct feed_reader *r, const struct feed_stream *s)
+{
+    const uint32_t doublings = s->n_timeouts < HANG_TIMEOUT_DOUBLINGS_MAX
+                                   ? s->n_timeouts
+                                   : HANG_TIMEOUT_DOUBLINGS_MAX;
+
+    return r->options.block_ms + ((uint64_t)HANG_TIMEOUT_MS << doublings);
+}
+
+static bool send_xread(const struct feed_reader *r, struct feed_stream *s)
+{
+    char count[16], block[16];
+    const char *const blocking[] = {"XREAD", "COUNT",   count,   "BLOCK",
+                                    block,   "STREAMS", s->name, s->id};
+    const char *const plain[] = {"XREAD", "COUNT", count, "STREAMS", s->name, s->id};
+
+    snprintf(count, sizeof count, "%u", r->options.count);
+    snprintf(block, sizeof block, "%u", r->options.block_ms);
+    /* A MODE multi id may be too long for the socket's buffer. */
+    const bool is_long = strlen(s->id) > 4096;
+    if (is_long) resp_client_set_blocking(&s->client, true);
+    const bool sent = r->options.block_ms > 0 ? resp_client_send_command(&s->client, 8, blocking)
+                                              : resp_client_send_command(&s->client, 6, plain);
+    if (is_long) resp_client_set_blocking(&s->client, false);
+    return sent;
+}
+
+/* Sends the stream's next request. A failure sets no request as outstanding. */
+static bool send_next_request(struct feed_reader *r, struct feed_stream *s)
+{
+    const char *const info[] = {"XINFO", "STREAM", s->name};
+    const char *const nodes[] = {"CLUSTER", "NODES"};
+    const uint64_t now = clock_ms();
+    bool sent;
+
+    if (s->wants_info) {
+        s->request = FEED_REQUEST_INFO;
+        sent = resp_client_send_command(&s->client, 3, info);
+    } else if (now >= r->nodes_due_ms) {
+        r->nodes_due_ms = now + NODES_INTERVAL_MS;
+        s->request = FEED_REQUEST_NODES;
+        sent = resp_client_send_command(&s->client, 2, nodes);
+    } else {
+        s->request = FEED_REQUEST_READ;
+        sent = send_xread(r, s);
+    }
+    if (!sent) s->request = FEED_REQUEST_NONE;
+    s->due_ms = now + hang_timeout_ms(r, s);
+    return sent;
+}
+
+/* ---- replies ---- */
+
+static bool is_pair(const struct resp_value *v)
+{
+    return v->kind == VALUE_ARRAY && v->n == 2;
+}
+
+static bool parse_entry(const struct resp_value *v, struct feed_entry *out)
+{
+    if (!is_pair(v)) return false;
+    const struct resp_value *fields = value_array_at(v, 1),
+                            *data = value_map_get(fields, "changes");
+    if (data == NULL) data = value_map_get(fields, "effects");
+    *out = (struct feed_entry){.id = value_text(value_array_at(v, 0)),
+                               .data = value_text(data),
+                               .snapshot = row_get_text(fields, "snapshot"),
+                               .next = row_get_text(fields, "next"),
+                               .fields = fields};
+    return data != NULL && feed_id_is_valid(out->id) &&
+           (out->next.len == 0 || feed_next_field_is_valid(out->next));
+}
+
+/* Fills r->entries from the reply to XREAD. Returns false if the reply is malformed. */
+static bool parse_entries(struct feed_reader *r, const struct resp_value *reply, uint32_t *n)
+{
+    *n = 0;
+    if (reply->kind == VALUE_NULL) return true;
+    if (reply->kind != VALUE_ARRAY || reply->n != 1 || !is_pair(reply + 1)) return false;
+    const struct resp_value *list = value_array_at(reply + 1, 1), *v = list + 1;
+    if (list->kind != VALUE_ARRAY) return false;
+    if (list->n > r->entries_cap) {
+        r->entries_cap = list->n;
+        r->entries = realloc(r->entries, list->n * sizeof *r->entries);
+        check(r->entries != NULL);
+    }
+    for (; *n < list->n; ++*n, v += v->span)
+        if (!parse_entry(v, &r->entries[*n])) return false;
+    return true;
+}
+
+static struct feed_event handle_xread_reply(struct feed_reader *r, struct feed_stream *s,
+                                            const struct resp_value *reply)
+{
+    uint32_t n;
+
+    if (!parse_entries(r, reply, &n))
+        return fail_stream(r, s, "ERR ",
+                           BYTES_OF("unexpected reply to XREAD; the server may run an "
+                                    "incompatible version"));
+    s->n_failures = s->n_timeouts = 0;
+    if (n == 0) return (struct feed_event){.kind = FEED_IDLE, .stream = s};
+
+    const struct feed_entry *last = &r->entries[n - 1];
+    free(r->previous_id);
+    r->previous_id = s->id;
+    s->id = feed_copy_text(last->id);
+    if (last->next.len > 0)
+        feed_stream_finish(r, s, last->next);
+    else
+        send_next_request(r, s); /* After a failure, serve_stream() sends the request again. */
+    return (struct feed_event){FEED_ENTRIES, s, r->entries, n, .previous_id = r->previous_id};
+}
+
+static struct feed_event handle_stream_reply(struct feed_reader *r, struct feed_stream *s,
+                                             const struct resp_value *reply)
+{
+    const enum feed_request request = s->request;
+
+    s->request = FEED_REQUEST_NONE;
+    if (request == FEED_REQUEST_NODES) {
+        if (reply->kind == VALUE_BULK) link_add_servers(&r->link, reply->text);
+        return no_event;
+    }
+    if (is_transient_or_full_error(reply)) return schedule_stream_retry(r, s, reply->text);
+    if (reply->kind == VALUE_ERROR) return fail_stream(r, s, "", reply->text);
+    if (request == FEED_REQUEST_READ) return handle_xread_reply(r, s, reply);
+    s->wants_info = false;
+    return (struct feed_event){FEED_INFO, s, .reply = reply};
+}
+
+static struct feed_event receive_stream_reply(struct feed_reader *r, struct feed_stream *s)
+{
+    struct resp_client *c = &s->client;
+    const struct resp_value *reply;
+
+    if (c->consumed == c->len && c->cap > INPUT_RETAINED_BYTES_MAX) {
+        struct owned_reply large;
+        resp_client_take_reply(c, &large);
+        owned_reply_free(&large);
+    }
+    const size_t pending = c->len - c->consumed;
+    s->is_readable = false;
+    if (!resp_client_try_receive(c, &reply))
+        return schedule_stream_retry(r, s, bytes_of_str(c->error));
+    if (reply != NULL) return handle_stream_reply(r, s, reply);
+
+    const uint64_t now = clock_ms();
+    if (c->len - c->consumed > pending) s->due_ms = now + hang_timeout_ms(r, s);
+    if (now < s->due_ms) return no_event;
+    s->n_timeouts++;
+    return schedule_stream_retry(r, s, BYTES_OF("timed out waiting for a reply"));
+}
+
+/* ---- the poll loop ---- */
+
+static bool is_stream_active(const struct feed_stream *s)
+{
+    return !s->is_paused && !s->is_finished && !s->has_failed && s->pending_sources[0] == 0;
+}
+
+/* Returns whether serve_stream() has something to do for an active stream. */
+static bool has_stream_work(const struct feed_stream *s, uint64_t now)
+{
+    return s->is_readable || s->is_outdated || now >= s->due_ms ||
+           (s->is_connected && s->request == FEED_REQUEST_NONE);
+}
+
+static struct feed_event serve_stream(struct feed_reader *r, struct feed_stream *s)
+{
+    if (!s->has_started) {
+        s->has_started = true;
+        return (struct feed_event){.kind = FEED_STARTING, .stream = s};
+    }
+    if (s->is_outdated) feed_stream_disconnect(s);
+    if (s->request != FEED_REQUEST_NONE) return receive_stream_reply(r, s);
+    if (!s->is_connected) {
+        const struct feed_event failure = connect_stream(r, s);
+        if (!s->is_connected) return failure;
+    }
+    return send_next_request(r, s) ? no_event
+                                   : schedule_stream_retry(r, s, bytes_of_str(s->client.error));
+}
+
+/* Waits until a stream is due, one of the caller's descriptors is ready, or the timeout
+ * expires. */
+static void poll_streams_and_caller_fds(struct feed_reader *r, struct pollfd *caller_fds,
+                                        size_t n_caller_fds, int timeout_ms)
+{
+    const uint64_t now = clock_ms();
+    const size_t n = r->n_streams + n_caller_fds;
+
+    if (n > r->fds_cap) {
+        r->fds_cap = n;
+        r->fds = realloc(r->fds, n * sizeof *r->fds);
+        check(r->fds != NULL);
+    }
+    for (uint32_t i = 0; i < r->n_streams; i++) {
+        struct feed_stream *s = r->streams[i];
+        if (s->is_finished) feed_stream_disconnect(s);
+        r->fds[i] = (struct pollfd){.fd = -1, .events = POLLIN};
+        if (!is_stream_active(s)) continue;
+        if (s->is_connected) r->fds[i].fd = s->client.transport.fd;
+        const int left_ms = has_stream_work(s, now) ? 0 : (int)(s->due_ms - now);
+        if (timeout_ms < 0 || left_ms < timeout_ms) timeout_ms = left_ms;
+    }
+    for (size_t i = 0; i < n_caller_fds; i++)
+        r->fds[r->n_streams + i] = (struct pollfd){caller_fds[i].fd, caller_fds[i].events, 0};
+    poll(r->fds, n, timeout_ms);
+    for (uint32_t i = 0; i < r->n_streams; i++)
+        if (r->fds[i].revents != 0) r->streams[i]->is_readable = true;
+    for (size_t i = 0; i < n_caller_fds; i++)
+        caller_fds[i].revents = r->fds[r->n_streams + i].revents;
+}
+
+struct feed_event feed_reader_wait(struct feed_reader *r, struct pollfd *caller_fds,
+                                   size_t n_caller_fds, int timeout_ms)
+{
+    poll_streams_and_caller_fds(r, caller_fds, n_caller_fds, timeout_ms);
+    const uint64_t now = clock_ms();
+    for (uint32_t i = 0; i < r->n_streams; i++) {
+        struct feed_stream *s = r->streams[r->next_stream++ % r->n_streams];
+        if (is_stream_active(s) && has_stream_work(s, now)) return serve_stream(r, s);
+    }
+    return no_event;
+}

@@ -145,11 +145,11 @@ static uint64_t apply_effects(struct shard *s, const struct raft_entry *entry, s
 static uint64_t apply_payload(struct shard *s, const struct raft_entry *entry, bool staged)
 {
     store_release_records(s->store);
-    if (s->site == NULL && s->acceptor == NULL) {
+    if (mode_has(s, CAPABILITY_LEADER)) {
         struct cursor in = entry_effects_cursor(entry->payload, NULL);
         return apply_effects(s, entry, &in, staged, (struct apply_budget){UINT64_MAX, UINT64_MAX});
     }
-    if (!staged) (s->site != NULL ? site_replay_entry : acceptor_replay_entry)(s, entry);
+    if (!staged) s->mode->hooks.replay_entry(s, entry);
     return entry_weight(entry->payload);
 }
 
@@ -216,7 +216,7 @@ static uint64_t commit_staged(struct shard *s, struct log_index upto)
 static bool can_apply_in_steps(const struct shard *s, const struct raft_entry *e, bool staged)
 {
     return apply_is_large_entry(s, e) && e->kind == RAFT_COMMAND && s->config.on_effect == NULL &&
-           (staged || (s->site == NULL && s->acceptor == NULL));
+           (staged || mode_has(s, CAPABILITY_LEADER));
 }
 
 static void begin_partial_entry(struct shard *s, const struct raft_entry *e, bool staged)
@@ -255,7 +255,7 @@ static uint64_t apply_partial_entry(struct shard *s, uint64_t work_max)
 static uint64_t apply_small_entry(struct shard *s, const struct raft_entry *e, bool staged,
                                   uint64_t work_max)
 {
-    if (staged || s->config.on_effect != NULL || s->site != NULL || s->acceptor != NULL)
+    if (staged || s->config.on_effect != NULL || !mode_has(s, CAPABILITY_LEADER))
         return apply_payload(s, e, staged);
     struct cursor in = entry_effects_cursor(e->payload, NULL);
     const uint64_t work = apply_effects(s, e, &in, false,
@@ -355,5 +355,5 @@ void shard_replay_entire_log(struct shard *s)
         const struct raft_entry entry = next_entry_to_apply(s);
         if (entry.kind == RAFT_COMMAND) (void)apply_payload(s, &entry, false);
     }
-    if (s->site != NULL) site_on_log_discarded(s);
+    if (HAS_HOOK(s, on_log_discarded)) s->mode->hooks.on_log_discarded(s);
 }

@@ -59,11 +59,7 @@ struct store_export *shard_open_export(struct shard *s)
     struct store_export *x = store_export_open(c->mem, c->kv, c->group);
 
     if (x != NULL) seal_filter_export(s, x);
-    if (x == NULL || s->site == NULL) return x;
-    const struct store_base base = store_export_base(x);
-    struct cell_decoder *cells = site_cell_decoder_new(s, &base);
-    cells->expiry_cutoff_ms = s->wall.ms;
-    store_export_set_cell_decoder(x, &cells);
+    if (x != NULL && HAS_HOOK(s, prepare_export)) s->mode->hooks.prepare_export(s, x);
     return x;
 }
 
@@ -144,8 +140,7 @@ void shard_encode_checkpoint_extra(struct shard *s, const struct raft_config *co
                                    struct buf *out)
 {
     raft_config_encode(out, config);
-    if (s->site != NULL) site_save(s, out);
-    if (s->acceptor != NULL) acceptor_save(s, out);
+    if (HAS_HOOK(s, save)) s->mode->hooks.save(s, out);
 }
 
 void checkpoint_freeze_memtable(struct shard *s)
@@ -176,7 +171,7 @@ static void start_checkpoint(struct shard *s, const struct wal *wal, struct shar
         return;
     }
     if (!store_has_frozen_memtable(s->store)) {
-        if (s->site != NULL && !site_can_freeze_memtable(s)) return;
+        if (HAS_HOOK(s, can_freeze_memtable) && !s->mode->hooks.can_freeze_memtable(s)) return;
         checkpoint_freeze_memtable(s);
     }
     if (store_checkpoint_needs_parts(s->store) && wal_durable_lsn(wal).v < s->frozen_lsn.v) {
@@ -207,9 +202,7 @@ void checkpoint_on_iteration(struct shard *s, const struct wal *wal, struct shar
     if (needs_checkpoint(s) && !repair_delays_checkpoint(s)) start_checkpoint(s, wal, out);
     if (s->job != NULL) return;
     if (s->want_digest && !s->digest_needs_checkpoint) {
-        struct kv_job *job = s->site != NULL
-                                 ? site_create_digest_job(s)
-                                 : store_digest_job(s->store, NULL, s->acceptor != NULL);
+        struct kv_job *job = s->mode->create_digest_job(s);
         if (job != NULL) start_storage_job(s, job, SHARD_JOB_DIGEST, out);
         return;
     }
@@ -237,8 +230,7 @@ struct log_index shard_log_truncation_limit(const struct shard *s)
     struct log_index base = store_checkpoint_base(s->store).index;
 
     if (UNLIKELY(s->feed_floor.v != 0) && s->feed_floor.v < base.v) base = s->feed_floor;
-    return s->site == NULL ? source_log_truncation_limit(s, base)
-                           : site_log_truncation_limit(s, base);
+    return s->mode->log_truncation_limit(s, base);
 }
 
 static void on_checkpoint_complete(struct shard *s)
@@ -295,7 +287,7 @@ void shard_on_job_done(struct shard *s, struct kv_job *job, int error, struct in
     }
     if (kind == SHARD_JOB_DIGEST) {
         s->want_digest = false;
-        if (s->site != NULL) site_on_digest_done(s);
+        if (HAS_HOOK(s, on_digest_done)) s->mode->hooks.on_digest_done(s);
     }
     if (kind == SHARD_JOB_SWEEP && error != 0) s->retry_at.ns = now.ns + JOB_RETRY_MS * NS_PER_MS;
 }

@@ -104,7 +104,7 @@ static bool view_find(void *ctx, struct bytes key, struct item *out)
     count_hit_or_miss(s, found, out);
     if (found && out->expires_at_ms != 0 && notifications_is_tracking(s))
         notifications_track_expiry(s, key, out->expires_at_ms);
-    if (UNLIKELY(s->acceptor != NULL)) acceptor_record_lookup(s, key, found, out);
+    if (HAS_HOOK(s, record_lookup)) s->mode->hooks.record_lookup(s, key, found, out);
     return found;
 }
 
@@ -202,7 +202,7 @@ void shard_append_effect(struct shard *s, const struct effect *e)
 
 void shard_append_and_stage(struct shard *s, const struct effect *e, const struct effect *staged)
 {
-    if (s->site != NULL) stop_if_corrupt(s);
+    if (mode_has(s, CAPABILITY_MERGES_WRITES)) stop_if_corrupt(s);
     closed_prefix_on_effect(s, staged);
     if (UNLIKELY(s->absent_keys.count > 0)) {
         absent_keys_on_write(s, staged->key);
@@ -232,12 +232,10 @@ void shard_emit_effect(struct shard *s, const struct effect *e)
 {
     if (s->config.work != NULL) s->config.work->emitted++;
     if (s->entry.len == 0 && s->entry_block == NULL) entry_time_encode(s, &s->entry, NULL);
-    if (s->acceptor != NULL)
-        acceptor_emit_effect(s, e);
-    else if (s->site == NULL)
-        shard_append_and_stage(s, e, e);
+    if (HAS_HOOK(s, emit_effect))
+        s->mode->hooks.emit_effect(s, e);
     else
-        site_emit_effect(s, e);
+        shard_append_and_stage(s, e, e);
 }
 
 static void view_emit(void *ctx, const struct effect *e)
@@ -248,7 +246,8 @@ static void view_emit(void *ctx, const struct effect *e)
     store_allow_page_fetch(s->store, false);
     /* In MODE multi the `expired` event is sent when the key is removed, not each time
      * that the expired key is read. */
-    if (UNLIKELY(s->events != NULL) && (s->site == NULL || (e->flags & EFFECT_EXPIRED) == 0))
+    if (UNLIKELY(s->events != NULL) &&
+        (mode_has(s, CAPABILITY_LOGS_EXPIRY) || (e->flags & EFFECT_EXPIRED) == 0))
         event_record_effect(s->events, e);
     shard_emit_effect(s, e);
 }
@@ -259,7 +258,7 @@ static bool view_walk(void *ctx, struct key_position from, uint32_t skip,
     struct shard *s = ctx;
     const bool found = store_next_key(s->store, from, skip, place, key, out);
     evaluation_record_read(s, false, NULL);
-    if (UNLIKELY(s->acceptor != NULL)) acceptor_record_scan(s, from, found ? place : NULL);
+    if (HAS_HOOK(s, record_scan)) s->mode->hooks.record_scan(s, from, found ? place : NULL);
     return found && (s->site == NULL || store_try_read(s->store, run_site_show,
                                                        &(struct site_lookup){s, *key, out, NULL}));
 }
@@ -268,7 +267,7 @@ static uint64_t view_count(void *ctx)
 {
     struct shard *s = ctx;
     evaluation_record_read(s, false, NULL);
-    if (s->acceptor != NULL) acceptor_record_scan(s, (struct key_position){0}, NULL);
+    if (HAS_HOOK(s, record_scan)) s->mode->hooks.record_scan(s, (struct key_position){0}, NULL);
     return store_key_count(s->store);
 }
 
@@ -319,7 +318,8 @@ static bool supports_hash_order(const struct shard *s)
 {
     const struct meta *m = s->config.meta;
 
-    return s->site == NULL && (m == NULL || m->cluster.feature_level >= META_FEATURE_HASH_ORDER);
+    return mode_has(s, CAPABILITY_HASH_ORDER) &&
+           (m == NULL || m->cluster.feature_level >= META_FEATURE_HASH_ORDER);
 }
 
 /* Returns whether commands may log batch effects. MODE multi and MODE paxos replicate
@@ -328,7 +328,7 @@ static bool supports_batch_effects(const struct shard *s)
 {
     const struct meta *m = s->config.meta;
 
-    return s->site == NULL && s->acceptor == NULL &&
+    return mode_has(s, CAPABILITY_LEADER) &&
            (m == NULL || m->cluster.feature_level >= META_FEATURE_BATCHES);
 }
 
@@ -417,7 +417,8 @@ static enum error_code view_check_script_key(void *ctx, struct bytes key, bool w
     }
     if (txn_delays_script_key(s, key, writes))
         s->refusal = SHARD_KEYS_LOCKED;
-    else if (q->read != READ_ANY && s->site == NULL && evaluation_is_key_expired(s, key, q->now))
+    else if (q->read != READ_ANY && mode_has(s, CAPABILITY_LOGS_EXPIRY) &&
+             evaluation_is_key_expired(s, key, q->now))
         /* The key has expired. Its removal must be logged before the script may see it as
          * absent, so the shard must accept writes (see shard_request_has_expired_key()). */
         s->refusal = shard_check_can_write(s, q);
@@ -481,7 +482,7 @@ void evaluation_init_view(struct shard *s)
 void evaluation_refresh_view(struct shard *s)
 {
     s->view.get_page = supports_collections(s) ? view_page : NULL;
-    s->view.in_paxos = s->acceptor != NULL;
+    s->view.in_paxos = mode_has(s, CAPABILITY_SLOT_OWNERS);
     s->view.orders_hashes = supports_hash_order(s);
     s->view.allows_batches = supports_batch_effects(s);
     s->view.scratch = mem_temporary(s->config.mem);
@@ -497,5 +498,5 @@ struct log_index evaluation_key_change_index(struct shard *s, struct bytes key,
     evaluation_record_read(s, found, &item);
     const bool exists = found && !item_is_fully_expired(&item, now);
     const struct log_index change = {exists ? item.changed_at_index.v : 0};
-    return s->site == NULL && s->acceptor == NULL ? change : site_tag_change_index(s, change);
+    return mode_has(s, CAPABILITY_LEADER) ? change : site_tag_change_index(s, change);
 }

@@ -112,7 +112,9 @@ void corruption_remove_site_keys(struct shard *s, const struct shard_request *q)
 
 void corruption_replace_keys(struct shard *s, const struct shard_request *q)
 {
-    if (s->site != NULL || !corruption_is_blind_write(q) || corruption_was_encountered(s)) return;
+    if (HAS_HOOK(s, remove_corrupt_keys) || !corruption_is_blind_write(q) ||
+        corruption_was_encountered(s))
+        return;
     for (uint32_t at = 0; next_corrupt_key(s, q, &at);) {
         emit_key_delete(s, q->args[0][at]);
         emit_placeholder(s, q, q->args[0][at]);
@@ -227,8 +229,9 @@ static void end_acceptor_iteration(const void *arg)
     acceptor_on_iteration(a->s, a->out);
 }
 
-void corruption_acceptor_on_iteration(struct shard *s, struct shard_out *out)
+void corruption_acceptor_on_iteration(struct shard *s, struct wal *wal, struct shard_out *out)
 {
+    (void)wal;
     if (!corruption_run_or_halt(s, end_acceptor_iteration, &(struct acceptor_iteration){s, out}))
         out->n_leaderless_msgs = 0;
 }

@@ -56,5 +56,5 @@ bool corruption_site_expire(struct shard *s, struct wall_time now);
  * corruption_run_or_halt(). The last returns false if the replica is halted. */
 bool corruption_acceptor_receive(struct shard *s, struct server_id from, struct bytes body,
                                  struct block *block, bool has_space);
-void corruption_acceptor_on_iteration(struct shard *s, struct shard_out *out);
+void corruption_acceptor_on_iteration(struct shard *s, struct wal *wal, struct shard_out *out);
 bool corruption_site_state_step(struct shard *s);

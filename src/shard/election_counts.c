@@ -13,7 +13,7 @@ void counts_on_role_change(struct shard *s, const struct raft_info *info)
 {
     struct shard_counts *counts = s->config.counts;
 
-    if (counts == NULL || s->site != NULL || s->acceptor != NULL) return;
+    if (counts == NULL || !mode_has(s, CAPABILITY_LEADER)) return;
     counts->elections += (uint32_t)info->elections - s->counted_elections;
     s->counted_elections = (uint32_t)info->elections;
     if (info->leader.v == 0 || info->term.v == s->counted_term.v) return;

@@ -37,19 +37,14 @@ struct entry_time entry_time_decode(struct bytes payload)
     return t;
 }
 
-/* MODE multi and MODE paxos have their own entry metadata. */
-static bool uses_replicated_log(const struct shard *s)
-{
-    return s->site == NULL && s->acceptor == NULL;
-}
-
 void entry_time_encode(const struct shard *s, struct buf *out, const struct entry_time *prepare)
 {
     const struct meta *m = s->config.meta;
     uint8_t meta[RESOLVING_BYTES];
 
     if (m == NULL || m->cluster.feature_level < META_FEATURE_ENTRY_TIME ||
-        s->config.group.v == META_GROUP || s->config.without_entry_times || !uses_replicated_log(s))
+        s->config.group.v == META_GROUP || s->config.without_entry_times ||
+        !mode_has(s, CAPABILITY_LEADER))
         return;
     store_time(meta, s->entry_time.ms);
     if (prepare != NULL) {
@@ -63,14 +58,14 @@ void entry_time_overwrite(const struct shard *s, struct bytes payload)
 {
     struct bytes meta;
 
-    if (!uses_replicated_log(s)) return;
+    if (!mode_has(s, CAPABILITY_LEADER)) return;
     (void)entry_effects_cursor(payload, &meta);
     if (meta.len >= TIME_BYTES) store_time((uint8_t *)(uintptr_t)meta.at, s->entry_time.ms);
 }
 
 void entry_time_on_applied(struct shard *s, struct bytes payload)
 {
-    if (uses_replicated_log(s))
+    if (mode_has(s, CAPABILITY_LEADER))
         entry_time_advance(s, (struct wall_time){entry_time_decode(payload).time_ms});
 }
 

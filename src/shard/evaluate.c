@@ -33,10 +33,9 @@ enum {
 
 static enum shard_refusal check_can_serve(const struct shard *s)
 {
-    if (s->site != NULL) {
-        if (s->site->is_switching_store) return SHARD_NOT_READY;
-        if (site_has_partial_entry(s) && !MUTATED(s->config.site_bugs.finishes_partial_entry))
-            return SHARD_BUSY;
+    if (HAS_HOOK(s, check_can_serve)) {
+        const enum shard_refusal refusal = s->mode->hooks.check_can_serve(s);
+        if (refusal != SHARD_ACCEPTED) return refusal;
     }
     if (s->is_ready) return UNLIKELY(s->is_withheld) ? SHARD_BUSY : SHARD_ACCEPTED;
 
@@ -164,9 +163,8 @@ bool shard_request_has_expired_key(struct shard *s, const struct shard_request *
 {
     enum { KEYS_MAX = 256 };
     struct wall_time first;
-    /* In MODE multi each replica treats a key as absent once its expiry time has passed,
-     * without first logging a removal. */
-    if (s->site != NULL || s->evict_options.is_mirror) return false;
+
+    if (!mode_has(s, CAPABILITY_LOGS_EXPIRY) || s->evict_options.is_mirror) return false;
     if (!store_next_expiry_time(s->store, &first) || first.ms >= q->now.ms) return false;
 
     for (uint32_t i = 0; i < q->n_commands; i++) {
@@ -194,7 +192,7 @@ static void rollback_request(struct shard *s, const struct shard_request *q, str
         block_unref(s->entry_block);
         s->entry_block = NULL;
     }
-    if (s->site != NULL) site_begin_entry(s, q->now);
+    if (HAS_HOOK(s, on_rollback)) s->mode->hooks.on_rollback(s, q->now);
     lock_on_rollback(s, q);
     notifications_begin(s);
     /* The reply may depend on data that the undone commands had read, so make the reply
@@ -225,8 +223,8 @@ static NOT_INLINED void refuse_corrupt_request(struct shard *s, const struct sha
 
     reply->out->len = start;
     if (q->external != NULL) external_section_release(q->external);
-    if (s->is_sharing_entry && wrote && s->site != NULL) {
-        /* MODE multi has merged the earlier effects, which cannot be undone. */
+    if (s->is_sharing_entry && wrote && mode_has(s, CAPABILITY_MERGES_WRITES)) {
+        /* The earlier effects are merged, and cannot be undone. */
         shard_reply_error(s, reply, ERROR_CORRUPT_PARTLY, NULL);
         return;
     }
@@ -240,28 +238,15 @@ static NOT_INLINED void refuse_corrupt_request(struct shard *s, const struct sha
     notifications_begin(s);
 }
 
-struct limits_call {
-    struct shard *s;
-    bool *exceeds;
-};
-
-static void check_paxos_limits(const void *arg)
-{
-    const struct limits_call *c = arg;
-
-    *c->exceeds = acceptor_exceeds_limits(c->s);
-}
-
-/* Undoes the request and returns true if it has made a MODE paxos collection too large. */
-static bool refuse_large_collection(struct shard *s, const struct shard_request *q,
-                                    struct reply *reply, size_t start)
+/* Undoes the request and returns true if its changes exceed a limit of the mode. */
+static bool refuse_if_over_limit(struct shard *s, const struct shard_request *q,
+                                 struct reply *reply, size_t start)
 {
     const size_t at = reply->out->len;
-    bool exceeds = false;
+    const enum error_code error = s->mode->hooks.check_limits(s);
 
-    (void)store_try_read(s->store, check_paxos_limits, &(struct limits_call){s, &exceeds});
-    if (!exceeds) return false;
-    shard_reply_error(s, reply, ERROR_PAXOS_LARGE, NULL);
+    if (error == ERROR_NONE) return false;
+    shard_reply_error(s, reply, error, NULL);
     rollback_request(s, q, reply->out, start, at);
     return true;
 }
@@ -333,8 +318,8 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
             rollback_request(s, q, reply->out, start, at);
     }
     const bool awaits_page = fetch_end_pages(s, q);
-    if (UNLIKELY(s->acceptor != NULL) && !stopped && !corruption_was_encountered(s))
-        stopped = refuse_large_collection(s, q, reply, start);
+    if (HAS_HOOK(s, check_limits) && !stopped && !corruption_was_encountered(s))
+        stopped = refuse_if_over_limit(s, q, reply, start);
     if (corruption_was_encountered(s)) {
         refuse_corrupt_request(s, q, reply, start, entry_len);
         stopped = true;
@@ -415,12 +400,11 @@ static void propose_entry(struct shard *s)
         s->entry_block = block_from_buf(&s->entry);
     if (s->entry_block != NULL && s->entry_in_place.len == 0) block_shrink_to_fit(s->entry_block);
     const struct bytes payload = entry_payload(s);
-    if (s->site != NULL) site_set_entry_effect_count(s, payload);
+    if (HAS_HOOK(s, complete_header)) s->mode->hooks.complete_header(s, payload);
     entry_time_overwrite(s, payload);
     const struct log_index at = raft_propose(s->raft, payload, s->entry_block);
     check(at.v == s->next_index.v);
-    if (s->site != NULL) site_on_entry_logged(s, at);
-    if (UNLIKELY(s->acceptor != NULL)) acceptor_on_entry_logged(s, at, payload, s->entry_block);
+    if (HAS_HOOK(s, on_entry_logged)) s->mode->hooks.on_entry_logged(s, at, payload);
     reset_entry(s);
 }
 
@@ -432,7 +416,7 @@ void evaluation_flush_shared_entry(struct shard *s)
 void evaluation_begin_entry(struct shard *s, struct wall_time now)
 {
     evaluation_flush_shared_entry(s);
-    if (s->site != NULL) site_finish_entry(s);
+    if (HAS_HOOK(s, finish_entry)) s->mode->hooks.finish_entry(s);
     s->next_index.v = raft_last_index(s->raft).v + 1;
     s->read_dependency.v = s->reply_index.v = 0;
     s->must_confirm_leader = false;
@@ -442,8 +426,7 @@ void evaluation_begin_entry(struct shard *s, struct wall_time now)
     s->entry.len = 0;
     entry_time_advance(s, now);
     evaluation_refresh_view(s);
-    if (s->site != NULL) site_begin_entry(s, now);
-    if (UNLIKELY(s->acceptor != NULL)) acceptor_begin_entry(s);
+    if (HAS_HOOK(s, begin_entry)) s->mode->hooks.begin_entry(s, now);
 }
 
 /* Sets the reply condition for a write: the reply waits for the commit of the current log
@@ -518,7 +501,7 @@ static void set_watch_condition(const struct shard *s, const struct shard_reques
     if (is_watch_position_lost(s, q)) condition->reply_index.v = 0;
 }
 
-static bool may_use_undeclared_keys(const struct shard_request *q)
+bool evaluation_may_use_undeclared_keys(const struct shard_request *q)
 {
     for (uint32_t i = 0; i < q->n_commands; i++)
         if (command_uses_undeclared_keys(q->commands[i])) return true;
@@ -545,46 +528,16 @@ static bool is_simple_command(const struct shard_request *q)
     }
 }
 
-static bool may_return_string(const struct command *c, uint32_t n_args)
-{
-    return c->id == COMMAND_GET || c->id == COMMAND_MGET || c->id == COMMAND_GETEX ||
-           c->id == COMMAND_GETDEL || c->id == COMMAND_GETSET ||
-           (c->id == COMMAND_SET && n_args > 3);
-}
-
-/* Returns whether the reply may contain a value that has to be loaded in pieces. */
-static bool may_return_unloaded_value(struct shard *s, const struct shard_request *q)
-{
-    struct item item;
-
-    for (uint32_t i = 0; i < q->n_commands; i++) {
-        const struct bytes *args = q->args[i];
-        if (!may_return_string(q->commands[i], q->n_args[i])) continue;
-        for (uint32_t at = 0; (at = command_next_key(q->commands[i], at, args, q->n_args[i])) != 0;)
-            if (args[at].len <= KEY_MAX && store_find(s->store, args[at], &item) &&
-                item.value.at == NULL && item.value.len > 0)
-                return true;
-    }
-    return false;
-}
-
 /* Returns whether the request may share a log entry with other requests of this event
  * loop iteration. A shared entry needs only one WAL record and copies each collection
  * page only once. A request with watched keys cannot share, because WATCH detects changes
- * by entry index. A script cannot share, because it may have to be undone alone.
- *
- * In MODE multi most requests can share. VSET and VDEL cannot, because all writes of one
- * entry get the same version id (dot), and clients identify concurrent versions by that
- * id. */
+ * by entry index. A script cannot share, because it may have to be undone alone. */
 static bool can_share_entry(struct shard *s, const struct shard_request *q)
 {
     if (q->borrowed_block != NULL || q->n_watches > 0 || UNLIKELY(shard_is_corrupt(s)))
         return false;
-    if (s->site == NULL) return is_simple_command(q);
-    /* An EXEC may be undone to await memory, or the verification of a value. */
-    if (q->is_exec && (q->pressure != 0 || may_return_unloaded_value(s, q))) return false;
-    return !may_use_undeclared_keys(q) && lock_check_fences(s, q) == ERROR_NONE &&
-           (!site_request_has_vset_or_vdel(q) || MUTATED(s->config.site_bugs.shares_dot));
+    return HAS_HOOK(s, can_share_entry) ? s->mode->hooks.can_share_entry(s, q)
+                                        : is_simple_command(q);
 }
 
 static void run_in_shared_entry(struct shard *s, const struct shard_request *q, struct reply *reply,
@@ -599,11 +552,9 @@ static void run_in_shared_entry(struct shard *s, const struct shard_request *q, 
     entry_time_advance(s, q->now);
     s->failures_before = store_read_failure_count(s->store);
     notifications_begin(s);
-    if (s->site != NULL) s->site->is_irrevocable = true;
     s->is_sharing_entry = true;
     (void)evaluation_run_commands(s, q, reply, may_write_now);
     s->is_sharing_entry = false;
-    if (s->site != NULL) s->site->is_irrevocable = false;
     *condition = (struct shard_reply_condition){.term = s->leader_term};
     const bool wrote = s->entry.len != before || s->entry_block != NULL;
     if (UNLIKELY(s->events != NULL)) notifications_queue_events(s, wrote);
@@ -804,8 +755,9 @@ static enum shard_refusal run_request(struct shard *s, const struct shard_reques
     enum shard_refusal refusal = check_can_run(s, q);
     if (refusal != SHARD_ACCEPTED) return refusal;
     if (evaluation_must_yield(s, q)) return SHARD_BUSY;
-    if (UNLIKELY(s->acceptor != NULL)) return acceptor_run_request(s, q, reply, condition);
-    if (s->site != NULL && site_is_missing_context_version(s, q)) return SHARD_BEHIND;
+    if (HAS_HOOK(s, run_request)) return s->mode->hooks.run_request(s, q, reply, condition);
+    if (HAS_HOOK(s, is_behind_request) && s->mode->hooks.is_behind_request(s, q))
+        return SHARD_BEHIND;
     bool may_write_now = true;
     refusal = check_can_write(s, q);
     if (refusal != SHARD_ACCEPTED) {
@@ -813,8 +765,8 @@ static enum shard_refusal run_request(struct shard *s, const struct shard_reques
         if (is_too_late_to_read(s, q->read)) return SHARD_BUSY;
         may_write_now = false; /* A read can proceed even though writes are refused. */
     }
-    if (s->site != NULL && may_write_now && UNLIKELY(shard_is_corrupt(s)))
-        corruption_remove_site_keys(s, q);
+    if (HAS_HOOK(s, remove_corrupt_keys) && may_write_now && UNLIKELY(shard_is_corrupt(s)))
+        s->mode->hooks.remove_corrupt_keys(s, q);
     if (q->request_id.len > 0 && has_write_command(q))
         return run_deduplicated(s, q, reply, condition);
     if (lock_acquire_must_wait(s, q)) return SHARD_AWAITS_LOCK;
@@ -828,8 +780,9 @@ static enum shard_refusal run_request(struct shard *s, const struct shard_reques
     /* A large write may overwrite the request's receive buffer to build its log entry
      * there. Forbid that for a script, which may have to be evaluated again from the same
      * buffer. */
-    s->borrowed_block = q->borrowed_block != NULL && may_use_undeclared_keys(q) ? NULL
-                                                                                : q->borrowed_block;
+    s->borrowed_block = q->borrowed_block != NULL && evaluation_may_use_undeclared_keys(q)
+                            ? NULL
+                            : q->borrowed_block;
     s->borrowed_offset = q->borrowed_offset;
     const bool has_run = evaluation_run_checked(s, q, reply, may_write_now);
     s->borrowed_block = NULL;
@@ -863,7 +816,7 @@ enum shard_refusal shard_check_can_run(struct shard *s, const struct shard_reque
 
 const struct view *shard_uncommitted_view(struct shard *s, struct wall_time now)
 {
-    if (!s->is_entry_open || s->site != NULL) evaluation_begin_entry(s, now);
+    if (!s->is_entry_open || mode_has(s, CAPABILITY_MERGES_WRITES)) evaluation_begin_entry(s, now);
     return &s->view;
 }
 
@@ -878,7 +831,7 @@ void shard_set_staged_callback(struct shard *s, shard_staged_fn *staged, void *c
  * expired value again, and EXEC would not notice a change. */
 static enum shard_refusal check_watched_keys_expiry(struct shard *s, const struct shard_request *q)
 {
-    for (uint32_t i = 0; s->site == NULL && i < q->n_watches; i++)
+    for (uint32_t i = 0; mode_has(s, CAPABILITY_LOGS_EXPIRY) && i < q->n_watches; i++)
         if (evaluation_is_key_expired(s, q->watches[i].key, q->now))
             return shard_check_can_write(s, q);
     return SHARD_ACCEPTED;
@@ -889,12 +842,14 @@ enum shard_refusal shard_watch(struct shard *s, const struct shard_request *q,
 {
     const enum shard_refusal refusal = check_can_run(s, q);
     if (refusal != SHARD_ACCEPTED) return refusal;
-    if (s->acceptor != NULL) return acceptor_watch(s, q, changes, condition);
+    if (HAS_HOOK(s, watch)) return s->mode->hooks.watch(s, q, changes, condition);
     if (is_too_late_to_read(s, READ_LINEARIZABLE)) return SHARD_BUSY;
     const enum shard_refusal expiry_refusal = check_watched_keys_expiry(s, q);
     if (expiry_refusal != SHARD_ACCEPTED) return expiry_refusal;
     evaluation_begin_entry(s, q->now);
-    for (uint32_t i = 0; s->site == NULL && !s->evict_options.is_mirror && i < q->n_watches; i++)
+    for (uint32_t i = 0;
+         mode_has(s, CAPABILITY_LOGS_EXPIRY) && !s->evict_options.is_mirror && i < q->n_watches;
+         i++)
         (void)command_delete_if_expired(&s->view, q->watches[i].key, q->now);
     const bool lost = is_watch_position_lost(s, q);
     for (uint32_t i = 0; i < q->n_watches; i++)

@@ -2,12 +2,8 @@
 /* Background cleanup on the leader. This file logs the removal of expired keys, of the
  * pages of deleted collections, and of old request ids, a limited amount per entry. */
 #include "data/collection/field_ttl.h"
-#include "shard/corruption.h"
 #include "shard/mirror.h"
 #include "shard/reshard/hooks.h"
-
-/* The number of changed items at which an entry is complete. */
-enum { STAGED_PER_ENTRY_MAX = 200 };
 
 static bool has_expired_keys(struct shard *s, struct wall_time now)
 {
@@ -33,21 +29,6 @@ void expiry_sweep_dead_pages(struct shard *s, uint64_t staged_max)
     }
 }
 
-/* Logs an entry that removes pages of deleted collections from a MODE paxos replica.
- * Pages are local to a replica, so the entry is not replicated. */
-static bool sweep_dead_pages_locally(struct shard *s, struct wall_time now)
-{
-    const uint64_t staged_max = store_staged_count(s->store) + STAGED_PER_ENTRY_MAX;
-    struct shard_reply_condition condition;
-
-    if (shard_has_cleanup_backlog(s) || shard_count_dedup_items(s) == 0) return false;
-    evaluation_begin_entry(s, now);
-    expiry_sweep_dead_pages(s, staged_max);
-    if (store_staged_count(s->store) >= staged_max) s->cleanup_index = s->next_index;
-    evaluation_end_entry(s, READ_ANY, &condition);
-    return condition.wrote;
-}
-
 bool shard_has_cleanup_backlog(const struct shard *s)
 {
     return s->cleanup_index.v != 0;
@@ -55,19 +36,19 @@ bool shard_has_cleanup_backlog(const struct shard *s)
 
 bool shard_remove_expired(struct shard *s, struct wall_time now, struct instant at)
 {
-    enum { KEYS_PER_ENTRY = 128, STEPS = 512 };
-    const uint64_t staged_max = store_staged_count(s->store) + STAGED_PER_ENTRY_MAX;
-    uint32_t steps = STEPS;
-    struct bytes key;
     dedup_sample_applied(s, at);
     if (s->cleanup_index.v <= s->applied.v) s->cleanup_index.v = 0;
     if (!s->is_ready || raft_may_propose(s->raft) != RAFT_PROPOSED) return false;
     if (reshard_is_key_frozen(s, BYTES_OF(""))) return false;
-    if (s->site != NULL) return corruption_site_expire(s, now);
-    if (s->acceptor != NULL) {
-        const bool swept = sweep_dead_pages_locally(s, now);
-        return acceptor_remove_expired(s, now) || swept;
-    }
+    return s->mode->remove_expired(s, now);
+}
+
+bool log_mode_remove_expired(struct shard *s, struct wall_time now)
+{
+    enum { KEYS_PER_ENTRY = 128, STEPS = 512 };
+    const uint64_t staged_max = store_staged_count(s->store) + EXPIRY_STAGED_PER_ENTRY_MAX;
+    uint32_t steps = STEPS;
+    struct bytes key;
     /* A key expires only when `now` is after its expiry time, so look for expiry times up
      * to 1 ms before `now`. */
     const struct wall_time cutoff = {mirror_keeps_expired_keys(s) ? 0 : now.ms - 1};
@@ -84,7 +65,7 @@ bool shard_remove_expired(struct shard *s, struct wall_time now, struct instant 
         if (n_removed == 0) break;
     }
     if (!shard_has_cleanup_backlog(s)) {
-        expiry_sweep_dead_pages(s, store_staged_count(s->store) + STAGED_PER_ENTRY_MAX);
+        expiry_sweep_dead_pages(s, store_staged_count(s->store) + EXPIRY_STAGED_PER_ENTRY_MAX);
         if (store_staged_count(s->store) >= staged_max) s->cleanup_index = s->next_index;
     }
     /* The last key was a hash that may have more expired fields. Those are found only

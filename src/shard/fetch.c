@@ -77,7 +77,8 @@ static uint64_t fetch_entry(struct shard *s, struct bytes payload, uint32_t *lef
 
     for (struct cursor in = entry_effects_cursor(payload, NULL);
          *left > 0 && effect_decode(&in, &e) == EFFECT_OK; --*left) {
-        const uint64_t tag = store_fetch_effect(s->store, &e, s->site != NULL);
+        const uint64_t tag = store_fetch_effect(s->store, &e,
+                                                mode_has(s, CAPABILITY_MERGES_WRITES));
         if (tag != 0) last = tag;
     }
     return last;

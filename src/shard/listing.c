@@ -57,9 +57,10 @@ enum error_code listing_check_allowed(void *ctx, const struct bytes *glob,
     key_pattern_parse(&pattern, glob != NULL ? *glob : BYTES_OF("*"));
     begin->v = pattern.has_slot ? (uint64_t)pattern.slot << SLOT_SHIFT : 0;
     end->v = (uint64_t)(pattern.has_slot ? pattern.slot + 1u : SLOTS) << SLOT_SHIFT;
-    if (glob == NULL && s->acceptor == NULL && s->request->is_cross_shard) return ERROR_NONE;
-    if ((glob != NULL || s->acceptor != NULL) && may_match_elsewhere(s, &pattern))
-        return s->acceptor != NULL ? ERROR_LUA_LIST_SLOT : ERROR_LUA_LIST_APART;
+    if (glob == NULL && !mode_has(s, CAPABILITY_SLOT_OWNERS) && s->request->is_cross_shard)
+        return ERROR_NONE;
+    if ((glob != NULL || mode_has(s, CAPABILITY_SLOT_OWNERS)) && may_match_elsewhere(s, &pattern))
+        return mode_has(s, CAPABILITY_SLOT_OWNERS) ? ERROR_LUA_LIST_SLOT : ERROR_LUA_LIST_APART;
     if (s->request->is_cross_shard) return ERROR_LUA_KEY_TXN;
     if (closed_prefix_refuses_key(s, (struct bytes){pattern.prefix, pattern.prefix_len}, false))
         return ERROR_CLOSED;

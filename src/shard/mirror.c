@@ -62,7 +62,7 @@ bool mirror_tracks_writes(struct shard *s)
 {
     struct item item;
 
-    if (!s->is_ready || s->site != NULL || s->acceptor != NULL) return false;
+    if (!s->is_ready || !mode_has(s, CAPABILITY_MIRROR)) return false;
     const enum write_record record = find_write_record(s, &item);
     if (is_write_record_final(s, record, &item)) s->untracked_term = s->leader_term;
     return record == RECORD_UNWRITTEN;
@@ -72,8 +72,7 @@ bool mirror_awaits_commit(struct shard *s)
 {
     struct item item;
 
-    if (s->site != NULL || s->acceptor != NULL || MUTATED(s->config.mirror_bugs.acks_early))
-        return false;
+    if (!mode_has(s, CAPABILITY_MIRROR) || MUTATED(s->config.mirror_bugs.acks_early)) return false;
     if (s->evict_options.is_mirror) return true;
     return s->untracked_term.v != s->leader_term.v &&
            !is_write_record_final(s, find_write_record(s, &item), &item);
@@ -136,8 +135,7 @@ enum shard_refusal mirror_check_request(struct shard *s, const struct shard_requ
 {
     struct item item;
 
-    if (s->site != NULL || s->acceptor != NULL || !has_write_command(q, true))
-        return SHARD_ACCEPTED;
+    if (!mode_has(s, CAPABILITY_MIRROR) || !has_write_command(q, true)) return SHARD_ACCEPTED;
     if (has_old_metadata(s)) return SHARD_BEHIND;
     if (q->is_import && s->evict_options.is_mirror && find_write_record(s, &item) == RECORD_ABSENT)
         return create_write_record(s);

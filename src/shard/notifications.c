@@ -57,7 +57,7 @@ static void append_change(struct notifications *n, const struct notifications_ch
 
 static struct group_id site_group(const struct shard *s)
 {
-    return s->site != NULL ? s->config.group : (struct group_id){0};
+    return mode_has(s, CAPABILITY_MERGES_WRITES) ? s->config.group : (struct group_id){0};
 }
 
 void notifications_record_change(struct shard *s, const struct effect *e)
@@ -106,7 +106,7 @@ void notifications_track_expiry(struct shard *s, struct bytes key, int64_t expir
 {
     struct notifications *n = s->config.notifications;
 
-    if (s->site == NULL && s->acceptor == NULL) return;
+    if (mode_has(s, CAPABILITY_LEADER)) return;
     if (s->request == NULL || expires_at_ms < s->request->now.ms) return;
     const uint64_t hash = hash64_seed(key, site_group(s).v);
     struct expiry_timer *l = hmap_find(&n->expiry_timers, hash);
@@ -187,7 +187,8 @@ static enum shard_condition_state pending_events_state(const struct shard *s,
                                               &(struct shard_reply_condition){.round = h->ticket});
     if (h->entry.index.v > s->applied.v)
         return s->applied_term.v > h->entry.term.v ? CONDITION_LOST : CONDITION_PENDING;
-    return s->site != NULL || shard_check_position(s, &h->entry) == POSITION_REACHED
+    return mode_has(s, CAPABILITY_MERGES_WRITES) ||
+                   shard_check_position(s, &h->entry) == POSITION_REACHED
                ? CONDITION_MET
                : CONDITION_LOST;
 }

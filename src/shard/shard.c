@@ -9,9 +9,6 @@
 #include "shard/evict/limit.h"
 #include "shard/fetch.h"
 #include "shard/mirror.h"
-#include "shard/multi/site.h"
-#include "shard/multi/site_recovery.h"
-#include "shard/multi/site_replicated.h"
 #include "shard/repair.h"
 #include "shard/reshard/hooks.h"
 #include "shard/term_history.h"
@@ -28,6 +25,7 @@ struct shard *shard_new(const struct shard_config *config, struct instant now)
 {
     struct shard *s = mem_alloc_zeroed(config->mem, sizeof *s);
     s->config = *config;
+    mode_select(s, &shard_log_mode);
     s->now = now;
     s->prng = prng_seed(config->raft.seed ^ 0x73686172);
     s->scratch = buf_new(config->mem);
@@ -87,8 +85,7 @@ void shard_free(struct shard *s)
     reshard_free(s);
     backup_hold_end(s);
     repair_free(s);
-    site_free(s);
-    acceptor_free(s);
+    if (HAS_HOOK(s, free)) s->mode->hooks.free(s);
     raft_free(s->raft);
     store_free(s->store);
     hmap_free(&s->maybe_closed);
@@ -137,7 +134,7 @@ void shard_bootstrap(struct shard *s, const struct raft_config *config, uint32_t
     s->applied = start.base;
     s->applied_term = start.base_term;
     s->is_bootstrapping = true;
-    if (s->site != NULL) s->site->ready = first || MUTATED(s->config.site_bugs.joins_early);
+    if (HAS_HOOK(s, on_bootstrap)) s->mode->hooks.on_bootstrap(s, first);
     s->want_checkpoint = true;
 }
 
@@ -157,10 +154,7 @@ bool shard_decode_wal_entry(const struct wal_record *r, struct raft_entry *out)
 static void restore_entry(struct shard *s, const struct raft_entry *e)
 {
     raft_restore_entry(s->raft, e);
-    /* An entry of a term before the checkpoint's belongs to a recovery that is over. */
-    if (s->site != NULL && e->kind == RAFT_COMMAND && e->index.v > raft_last_index(s->raft).v &&
-        e->term.v >= s->applied_term.v)
-        site_recovery_add_orphan(s, e);
+    if (HAS_HOOK(s, on_entry_restored)) s->mode->hooks.on_entry_restored(s, e);
 }
 
 void shard_restore_wal_record(struct shard *s, const struct wal_record *r)
@@ -192,7 +186,7 @@ void shard_restore_wal_record(struct shard *s, const struct wal_record *r)
     case WAL_BASE: {
         const bool clears = r->body.len == 0 || r->body.at[0] != 0;
         raft_restore_snapshot_record(s->raft, r->index, r->term, clears);
-        if (s->site != NULL) site_replicated_restore(s, r->body);
+        if (HAS_HOOK(s, on_base_restored)) s->mode->hooks.on_base_restored(s, r->body);
         return;
     }
     case WAL_REMOVE_GROUP:
@@ -203,10 +197,7 @@ void shard_restore_wal_record(struct shard *s, const struct wal_record *r)
 
 void shard_mark_needs_repair(struct shard *s)
 {
-    if (s->site != NULL)
-        site_recovery_begin(s);
-    else
-        raft_mark_needs_repair(s->raft);
+    s->mode->mark_needs_repair(s);
 }
 
 void shard_save_hard_state(const struct shard *s, struct buf *out)
@@ -249,12 +240,12 @@ static void complete_partial_checkpoint(struct shard *s)
     if (upto.v == 0) return;
     if (!raft_restore_commit(s->raft, upto, term)) {
         /* The log has lost those entries, and no leader will send them again. */
-        if (shard_is_leaderless(s)) store_halt(s->store);
+        if (!mode_has(s, CAPABILITY_LEADER)) store_halt(s->store);
         return;
     }
-    for (uint64_t i = s->applied.v + 1; s->site != NULL && i <= upto.v; i++) {
+    for (uint64_t i = s->applied.v + 1; HAS_HOOK(s, prepare_replay) && i <= upto.v; i++) {
         struct raft_entry e;
-        if (raft_entry_at(s->raft, (struct log_index){i}, &e)) site_register_writer(s, &e);
+        if (raft_entry_at(s->raft, (struct log_index){i}, &e)) s->mode->hooks.prepare_replay(s, &e);
     }
     while (s->applied.v < upto.v && !shard_is_halted(s))
         apply_committed(s, upto);
@@ -283,9 +274,9 @@ static struct raft_event prepare_raft_event(struct shard *s, enum raft_event_kin
      * it first, because the event may append to the log. */
     evaluation_flush_shared_entry(s);
     /* A partly applied MODE multi entry has reserved the next log index. */
-    if (s->site != NULL &&
+    if (HAS_HOOK(s, finish_entry) &&
         (kind == RAFT_CONFIG_CHANGE || kind == RAFT_NEW_EPOCH || kind == RAFT_FORCED_FAILOVER))
-        site_finish_entry(s);
+        s->mode->hooks.finish_entry(s);
     return (struct raft_event){.kind = kind, .now = s->now};
 }
 
@@ -309,14 +300,10 @@ static bool on_peer_event(struct shard *s, enum raft_event_kind kind, struct ser
                           struct instant now)
 {
     s->now = now;
-    if (s->site != NULL) {
-        site_on_peer_change(s, peer, kind == RAFT_PEER_LOST || kind == RAFT_MESSAGES_DROPPED,
-                            kind == RAFT_PEER_UP || kind == RAFT_MESSAGES_DROPPED);
-        return true;
-    }
-    if (s->acceptor != NULL) {
-        acceptor_on_peer_change(s, peer, kind == RAFT_PEER_LOST || kind == RAFT_MESSAGES_DROPPED,
-                                kind == RAFT_PEER_UP || kind == RAFT_MESSAGES_DROPPED);
+    if (HAS_HOOK(s, on_peer_change)) {
+        s->mode->hooks.on_peer_change(s, peer,
+                                      kind == RAFT_PEER_LOST || kind == RAFT_MESSAGES_DROPPED,
+                                      kind == RAFT_PEER_UP || kind == RAFT_MESSAGES_DROPPED);
         return true;
     }
     struct raft_info info;
@@ -394,10 +381,11 @@ void shard_on_entries_loaded(struct shard *s, const struct wal_read_result *done
                              struct instant now)
 {
     s->now = now;
-    if (s->site != NULL) {
-        site_on_entries_loaded(s, done);
-        return;
-    }
+    s->mode->on_entries_loaded(s, done);
+}
+
+void log_mode_on_entries_loaded(struct shard *s, const struct wal_read_result *done)
+{
     struct raft_entry entries[256];
     uint32_t n = 0;
     while (!done->failed && n < done->n_records && n < 256 &&
@@ -765,7 +753,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     s->may_lose_commits = info.config.rules.skips_fsync ||
                           (info.config.n_old > 0 && info.config.old_rules.skips_fsync);
     s->is_ready = s->leader_term.v != 0 && info.ready && info.applied.v == s->applied.v;
-    if ((s->site != NULL || s->acceptor != NULL) && wall.ms == 0) s->is_ready = false;
+    if (!mode_has(s, CAPABILITY_LEADER) && wall.ms == 0) s->is_ready = false;
     if (UNLIKELY(shard_is_halted(s))) s->is_ready = false;
     if (s->is_ready && !ready_before) evict_on_become_leader(s);
     out->progressed |= r.role_changed || confirmed || r.n_reads > 0 ||
@@ -795,9 +783,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
             out->wake,
             (struct instant){now.ns + (is_role_stable ? APPLIED_DELAY_MS * NS_PER_MS : 0)});
     out->wake = earlier_wake(out->wake, earlier_wake(lock_wake_time(s), lock_handoff_wake_time(s)));
-    if (s->site != NULL) site_on_iteration(s, out);
-    if (s->site != NULL) site_replicated_save(s, wal, out);
-    if (s->acceptor != NULL) corruption_acceptor_on_iteration(s, out);
+    if (HAS_HOOK(s, on_iteration)) s->mode->hooks.on_iteration(s, wal, out);
     store_release_records(s->store);
 }
 
@@ -806,6 +792,11 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
 struct group_id shard_group(const struct shard *s)
 {
     return s->config.group;
+}
+
+bool shard_is_leaderless(const struct shard *s)
+{
+    return !mode_has(s, CAPABILITY_LEADER);
 }
 
 struct raft_info shard_raft_status(const struct shard *s)

@@ -33,6 +33,7 @@
 #include "replication/paxos/paxos.h"
 #include "replication/raft/raft.h"
 #include "shard/bugs.h"
+#include "shard/capability.h"
 #include "shard/notifications.h"
 #include "store/store.h"
 #include "wal/wal.h"

@@ -2,7 +2,7 @@
 /* Functions that the files of src/shard share, grouped by the file that defines them. */
 #pragma once
 
-#include "shard/shard_state.h"
+#include "shard/mode.h"
 #include "shard/txn/txn.h"
 
 /* ---- closed_prefix.c ---- */
@@ -75,6 +75,8 @@ static inline void entry_time_advance(struct shard *s, struct wall_time now)
 }
 
 /* ---- expiry.c ---- */
+/* The number of changed items at which an entry of background cleanup is complete. */
+enum { EXPIRY_STAGED_PER_ENTRY_MAX = 200 };
 /* Logs the removal of the B+tree pages that deleted collections (hashes, lists, ...) have
  * left behind. Stops once the store has `staged_max` items with uncommitted changes. */
 void expiry_sweep_dead_pages(struct shard *s, uint64_t staged_max);
@@ -202,6 +204,8 @@ void shard_append_and_stage(struct shard *s, const struct effect *e, const struc
 void shard_append_effect(struct shard *s, const struct effect *e);
 
 /* ---- evaluate.c ---- */
+/* Returns whether a command of the request may use keys that are not among its arguments. */
+bool evaluation_may_use_undeclared_keys(const struct shard_request *q);
 /* Returns whether the request has a script that must wait for the next event loop
  * iteration, because scripts have used up their share of this iteration. */
 bool evaluation_must_yield(const struct shard *s, const struct shard_request *q);
@@ -260,20 +264,20 @@ bool evaluation_run_and_record_id(struct shard *s, const struct shard_request *q
 /* ---- paxos/ ----
  *
  * These functions require s->acceptor, the state of a MODE paxos replica, except those
- * that create or free that state. */
-void acceptor_free(struct shard *s); /* Frees the MODE paxos state, if there is any. */
+ * that create that state. */
+void acceptor_free(struct shard *s); /* Frees the MODE paxos state. */
 /* Creates s->acceptor, which makes this a MODE paxos replica. */
 void acceptor_new(struct shard *s);
 /* Restores a MODE paxos replica from a checkpoint. `saved` is the output of
  * acceptor_save(). Returns false if the checkpoint belongs to a shard of another mode. */
 bool acceptor_load_checkpoint(struct shard *s, struct cursor saved);
 /* Appends the byte that marks a checkpoint as belonging to a MODE paxos replica. */
-void acceptor_save(const struct shard *s, struct buf *out);
+void acceptor_save(struct shard *s, struct buf *out);
 /* Reports to the Paxos state machine that the connection to a peer was lost (`lost`),
  * established (`up`), or lost and established again. */
 void acceptor_on_peer_change(struct shard *s, struct server_id peer, bool lost, bool up);
 /* Resets the MODE paxos state that describes the current log entry, for a new entry. */
-void acceptor_begin_entry(struct shard *s);
+void acceptor_begin_entry(struct shard *s, struct wall_time now);
 /* Returns whether the key is in the hash slot of the current request. */
 bool acceptor_is_in_request_slot(const struct shard *s, struct bytes key);
 /* Adds an effect to the current log entry, and applies it to the uncommitted state. The
@@ -286,14 +290,9 @@ void acceptor_record_lookup(struct shard *s, struct bytes key, bool found, const
  * `to`, or to the end if `to` is NULL. Before the reply is sent, a majority must confirm
  * that this replica has missed no write in that range. */
 void acceptor_record_scan(struct shard *s, struct key_position from, const struct key_position *to);
-/* Returns the position by which a client identifies a MODE paxos write: the hash slot and its last
- * accepted ballot. `reply_index` comes from the reply condition, and in this mode holds the hash
- * slot plus 1. */
-struct shard_position acceptor_position(const struct shard *s, struct log_index reply_index);
 /* Reports a newly logged entry to the Paxos core, which replicates the entry if this
  * server wrote it. */
-void acceptor_on_entry_logged(struct shard *s, struct log_index at, struct bytes payload,
-                              struct block *block);
+void acceptor_on_entry_logged(struct shard *s, struct log_index at, struct bytes payload);
 /* Applies an entry during log replay. */
 void acceptor_replay_entry(struct shard *s, const struct raft_entry *entry);
 /* Returns whether all servers support collections in MODE paxos. */
@@ -323,11 +322,11 @@ void acceptor_on_iteration(struct shard *s, struct shard_out *out);
 /* ---- multi/ ----
  *
  * These functions require s->site, the state of a MODE multi replica, except those that
- * create or free that state. */
+ * create that state. */
 /* Restores a MODE multi replica from the data of site_save(). Returns false if the format
  * is unknown. */
 MUST_USE bool site_load_checkpoint(struct shard *s, struct cursor saved, struct log_index base);
-void site_free(struct shard *s); /* Frees the MODE multi state, if there is any. */
+void site_free(struct shard *s); /* Frees the MODE multi state. */
 /* Appends the MODE multi replication state for a checkpoint. */
 void site_save(struct shard *s, struct buf *out);
 /* Prepares a MODE multi replica to build a new log entry at time `now`. Clears the flags
@@ -348,7 +347,7 @@ void site_emit_effect(struct shard *s, const struct effect *e);
 void site_set_entry_effect_count(struct shard *s, struct bytes payload);
 /* Reports a newly logged entry to the replication core and moves its effects to the
  * memtable. */
-void site_on_entry_logged(struct shard *s, struct log_index at);
+void site_on_entry_logged(struct shard *s, struct log_index at, struct bytes payload);
 /* Adds the replica incarnation that wrote `entry` to the table of known writers, which is
  * needed to decode stored values (W2 in multi/site.h). */
 void site_register_writer(struct shard *s, const struct raft_entry *entry);
@@ -371,8 +370,9 @@ struct log_index site_log_truncation_limit(const struct shard *s, struct log_ind
  * the server. WATCH needs this in MODE multi and MODE paxos, where each replica has its
  * own log. */
 struct log_index site_tag_change_index(const struct shard *s, struct log_index change);
-/* Returns the position of this MODE multi replica's own last durable write. */
-struct shard_position site_durable_position(const struct shard *s);
+/* Returns the position of this MODE multi replica's own last durable write, whatever
+ * `reply_index` is. */
+struct shard_position site_durable_position(const struct shard *s, struct log_index reply_index);
 /* Implements shard_check_position() for MODE multi. */
 enum shard_position_state site_check_position(const struct shard *s,
                                               const struct shard_position *p);

@@ -213,8 +213,9 @@ struct shard {
     struct shard_config config;
     struct raft *raft;
     struct store *store;
-    struct site *site;         /* Non-NULL only in MODE multi (multi/site.h). */
-    struct acceptor *acceptor; /* Non-NULL only in MODE paxos (paxos/acceptor.h). */
+    const struct shard_mode *mode; /* Set by mode_select() (mode.h). */
+    struct site *site;             /* Non-NULL only in MODE multi (multi/site.h). */
+    struct acceptor *acceptor;     /* Non-NULL only in MODE paxos (paxos/acceptor.h). */
     struct instant now;
     struct wall_time wall;
     struct wall_time entry_time; /* The time for the next log entry (entry_time.h). */
@@ -231,12 +232,13 @@ struct shard {
     /* Term in which this replica leads; 0 if it is not the leader. */
     struct term leader_term;
     bool is_ready; /* This replica leads and can evaluate requests. */
+    /* DURABILITY memory is in effect, so a power failure may lose committed entries. */
+    bool may_lose_commits;
+    uint8_t mode_column; /* A copy of mode->column, for the tests on the path of a request. */
     /* The low bits of raft_info.elections, and the last term with a known leader, as of the
      * last counts_on_role_change(). */
     uint32_t counted_elections;
     struct term counted_term;
-    /* DURABILITY memory is in effect, so a power failure may lose committed entries. */
-    bool may_lose_commits;
     struct prng prng;
 
     /* ---- durability ---- */

@@ -103,7 +103,6 @@ void site_free(struct shard *s)
 {
     struct site *site = s->site;
 
-    if (site == NULL) return;
     site_budget_dequeue(s);
     s->config.budget->n_links -= count_peers(s);
     s->config.budget->buffered_bytes -= site->remote.buffered_bytes;
@@ -214,13 +213,9 @@ bool site_load_checkpoint(struct shard *s, struct cursor saved, struct log_index
     if (!get_u8(&saved, &format) || format != SAVED_FORMAT) return false;
     if (!get_u8(&saved, &flags) || flags > 3) return false;
     s->site = site_new(s, flags & 1, (struct bytes){saved.at, cursor_remaining(&saved)}, base);
+    mode_select(s, &shard_multi_mode);
     s->site->ready = flags >> 1;
     return true;
-}
-
-bool shard_is_leaderless(const struct shard *s)
-{
-    return s->site != NULL || s->acceptor != NULL;
 }
 
 void shard_set_policy(struct shard *s, const struct policy *p)
@@ -232,6 +227,7 @@ void shard_set_policy(struct shard *s, const struct policy *p)
     if (s->site == NULL)
         s->site = site_new(s, p->conflict == CONFLICT_LWW, (struct bytes){NULL, 0},
                            (struct log_index){0});
+    mode_select(s, &shard_multi_mode);
     check(s->site->is_lww == (p->conflict == CONFLICT_LWW));
     s->site->conflict_policy = p->conflict;
     s->site->strict = p->strict;
@@ -395,8 +391,9 @@ struct log_index site_tag_change_index(const struct shard *s, struct log_index c
  * the id (dot) of this replica's last durable write: the writer is stored in the `term`
  * field and the sequence number in `index`. A replica that has this write also has
  * everything that the writer had seen before. */
-struct shard_position site_durable_position(const struct shard *s)
+struct shard_position site_durable_position(const struct shard *s, struct log_index reply_index)
 {
+    (void)reply_index;
     const uint64_t writer = causal_last_own_dot(s->site->causal).writer;
     const struct version_vector *durable = causal_durable_vector(s->site->causal);
 

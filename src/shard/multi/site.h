@@ -219,9 +219,6 @@ struct site {
     struct wall_time now;
     struct stamp stamp;
     bool is_stamped, is_local_entry;
-    /* The current request will never be undone, so its changes may go directly to the
-     * memtable instead of the store's overlay of uncommitted changes. */
-    bool is_irrevocable;
     uint32_t n_changes; /* Number of this replica's writes in the entry so far. */
     /* Number of elements that the entry has removed one by one to clear collections. */
     uint64_t n_removed;

@@ -49,17 +49,19 @@ bool site_try_apply_to_memtable(struct shard *s, const struct effect *e)
     struct site *site = s->site;
 
     site->has_found = false;
-    if (!site->is_irrevocable || site->memtable_is_paused || store_has_staged(s->store))
+    /* A request that shares its entry is never undone, so its changes may bypass the overlay. */
+    if (!s->is_sharing_entry || site->memtable_is_paused || store_has_staged(s->store))
         return false;
     store_apply(s->store, s->next_index, e);
     site->memtable_index = s->next_index;
     return true;
 }
 
-void site_on_entry_logged(struct shard *s, struct log_index at)
+void site_on_entry_logged(struct shard *s, struct log_index at, struct bytes payload)
 {
     struct site *site = s->site;
 
+    (void)payload;
     if (site->is_stamped) causal_on_logged(site->causal, at, &site->stamp);
     if (site->memtable_is_paused) return;
     store_commit(s->store, at);

@@ -39,13 +39,13 @@ void acceptor_new(struct shard *s)
     a->lookups = buf_new(mem);
     a->scratch = buf_new(mem);
     s->acceptor = a;
+    mode_select(s, &shard_paxos_mode);
 }
 
 void acceptor_free(struct shard *s)
 {
     struct acceptor *a = s->acceptor;
 
-    if (a == NULL) return;
     acceptor_sweep_cancel(s);
     paxos_free(a->core);
     buf_free(&a->encoded_ballot);
@@ -58,7 +58,7 @@ void acceptor_free(struct shard *s)
     s->acceptor = NULL;
 }
 
-void acceptor_save(const struct shard *s, struct buf *out)
+void acceptor_save(struct shard *s, struct buf *out)
 {
     (void)s;
     buf_put_u8(out, SAVED_ACCEPTOR);

@@ -22,8 +22,9 @@ enum { WORK_MAX = 2048, SLOT_WORK = 16, BYTES_PER_WORK = 1024 };
 
 /* ---- building an entry ---- */
 
-void acceptor_begin_entry(struct shard *s)
+void acceptor_begin_entry(struct shard *s, struct wall_time now)
 {
+    (void)now;
     s->acceptor->has_stamp = s->acceptor->has_deletes = s->acceptor->has_effects = false;
     s->acceptor->grown_keys.len = 0;
 }
@@ -100,8 +101,7 @@ static void update_slot_state(struct shard *s, struct log_index at, uint8_t key[
                               .value = buf_bytes(&a->scratch)};
 }
 
-void acceptor_on_entry_logged(struct shard *s, struct log_index at, struct bytes payload,
-                              struct block *block)
+void acceptor_on_entry_logged(struct shard *s, struct log_index at, struct bytes payload)
 {
     struct acceptor *a = s->acceptor;
     struct effect record;
@@ -110,7 +110,8 @@ void acceptor_on_entry_logged(struct shard *s, struct log_index at, struct bytes
     if (!a->has_stamp) return;
     update_slot_state(s, at, key, &record);
     store_stage(s->store, at, &record);
-    if (a->is_proposer) a->ticket = paxos_propose_write(a->core, &a->stamp, payload, block);
+    if (a->is_proposer)
+        a->ticket = paxos_propose_write(a->core, &a->stamp, payload, s->entry_block);
     a->has_stamp = false;
 }
 
@@ -123,7 +124,7 @@ void acceptor_replay_entry(struct shard *s, const struct raft_entry *entry)
     struct effect e;
     uint8_t key[3];
 
-    acceptor_begin_entry(s);
+    acceptor_begin_entry(s, s->wall);
     if (meta.len > 0) {
         const bool ok = paxos_stamp_decode(meta, &stamp);
         check(ok);

@@ -3,6 +3,7 @@
 #include "base/mutation.h"
 #include "meta/reshard.h"
 #include "shard/corruption.h"
+#include "shard/mode.h"
 #include "shard/reshard/hooks.h"
 
 enum { UNSEAL_RETRY_MS = 10, IMPORTED_PAGES_BYTES = 4 << 20 };
@@ -105,7 +106,7 @@ bool reshard_needs_sync(const struct shard *s, struct log_index from, struct log
 {
     struct raft_entry entry;
 
-    if (from.v == 0 || s->site != NULL || s->acceptor != NULL ||
+    if (from.v == 0 || !mode_has(s, CAPABILITY_LEADER) ||
         MUTATED(s->config.reshard_bugs.seal_unsynced))
         return false;
     for (; from.v <= upto.v; from.v++)

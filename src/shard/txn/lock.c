@@ -334,7 +334,7 @@ void lock_on_iteration(struct shard *s)
 {
     struct shard_locks *l = &s->locks;
 
-    if (!s->is_ready || s->site != NULL) return;
+    if (!s->is_ready || !mode_has(s, CAPABILITY_LOCK_TIMERS)) return;
     if (l->token_wait_until.ns != 0 && l->token_wait_until.ns <= s->now.ns) {
         l->token_wait_until.ns = 0;
         shard_queue_wakeup(s, TOKEN_WAKEUP_ID);
@@ -345,7 +345,8 @@ void lock_on_iteration(struct shard *s)
 struct instant lock_wake_time(struct shard *s)
 {
     /* A destination of a resharding starts the leases when it begins to serve. */
-    if (!s->is_ready || s->site != NULL || s->reshard.importing) return (struct instant){0};
+    if (!s->is_ready || !mode_has(s, CAPABILITY_LOCK_TIMERS) || s->reshard.importing)
+        return (struct instant){0};
     if (s->locks.term.v != s->leader_term.v) start_all_leases(s);
 
     const struct heap_node *node = heap_min(&s->locks.leases_by_end);

@@ -1,0 +1,34 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What each replication mode can do. Code outside a mode's folder asks for a capability, and
+ * not for the name of the mode. A new mode adds a column, and every row must then fill it. */
+#pragma once
+
+#include "meta/policy.h"
+
+/* MODE raft and MODE primary share a column, because a running replica can change between
+ * them. They differ only in the rules of their Raft group. */
+enum mode_column { COLUMN_LOG = 1, COLUMN_MULTI = 2, COLUMN_PAXOS = 4 };
+
+#define IN_MODES(log, multi, paxos) ((log)*COLUMN_LOG | (multi)*COLUMN_MULTI | (paxos)*COLUMN_PAXOS)
+
+/* The value of a capability is the set of the columns that have it. */
+enum capability {
+    /* All replicas share one Raft log of effects. Otherwise each replica is the only voter of a
+     * local group, and its entries have the mode's own format. */
+    CAPABILITY_LEADER = IN_MODES(1, 0, 0),
+    /* Each replica accepts writes without a quorum, and merges concurrent writes. A stored value
+     * then has several versions, and a merged write cannot be undone. */
+    CAPABILITY_MERGES_WRITES = IN_MODES(0, 1, 0),
+    /* The replicas agree on each hash slot separately. A request uses one hash slot, and a write
+     * first makes its server the owner of that slot. */
+    CAPABILITY_SLOT_OWNERS = IN_MODES(0, 0, 1),
+    /* An expired key counts as absent only after its removal is logged. Otherwise each replica
+     * decides by its own clock. */
+    CAPABILITY_LOGS_EXPIRY = IN_MODES(1, 0, 1),
+    /* Hashes keep their fields in insertion order, which concurrent writers do not have. */
+    CAPABILITY_HASH_ORDER = IN_MODES(1, 0, 1),
+    /* The replica runs the timers of stored locks (txn/lock.c). */
+    CAPABILITY_LOCK_TIMERS = IN_MODES(1, 0, 1),
+    /* The keyspace can be the target of a mirror or an import (mirror.h). */
+    CAPABILITY_MIRROR = IN_MODES(1, 0, 0),
+};

@@ -1,0 +1,124 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The interface between the code that all replicas share and a replication mode. A replica
+ * starts with shard_log_mode. Its checkpoint or shard_set_policy() may then select another mode.
+ *
+ * The tables use positional initializers, so that the compiler rejects a table that lacks an
+ * entry. capability.h lists the properties of the modes that need no code. */
+#pragma once
+
+#include "shard/shard_state.h"
+
+/* The steps that a mode adds to the shared code, or replaces in it. NULL keeps the shared code,
+ * which is the behaviour of MODE raft and MODE primary. Test a hook with HAS_HOOK(). */
+struct shard_hooks {
+    /* ---- life cycle ---- */
+    void (*free)(struct shard *s);
+    /* `first` means that the replica belongs to a new shard, and so lacks no data. */
+    void (*on_bootstrap)(struct shard *s, bool first);
+    /* Reports a change of the connection to `peer`, instead of reporting it to Raft. */
+    void (*on_peer_change)(struct shard *s, struct server_id peer, bool lost, bool up);
+    /* Advances the mode's replication, as the last step of shard_end_iteration(). */
+    void (*on_iteration)(struct shard *s, struct wal *wal, struct shard_out *out);
+
+    /* ---- restart ---- */
+    /* Called after Raft has received an entry from the WAL. */
+    void (*on_entry_restored)(struct shard *s, const struct raft_entry *entry);
+    /* Receives the body of a WAL_BASE record. */
+    void (*on_base_restored)(struct shard *s, struct bytes body);
+    /* Called for each entry of an interrupted checkpoint, before any of them is applied. */
+    void (*prepare_replay)(struct shard *s, const struct raft_entry *entry);
+    /* Applies an entry that is not staged. A mode without a leader must provide this. */
+    void (*replay_entry)(struct shard *s, const struct raft_entry *entry);
+    /* Called after shard_replay_entire_log(). */
+    void (*on_log_discarded)(struct shard *s);
+
+    /* ---- checkpoints ---- */
+    bool (*can_freeze_memtable)(struct shard *s);
+    /* Appends the mode's state to a checkpoint. */
+    void (*save)(struct shard *s, struct buf *out);
+    /* Makes an export of the checkpoint return the values that commands see. */
+    void (*prepare_export)(struct shard *s, struct store_export *x);
+    void (*on_digest_done)(struct shard *s);
+
+    /* ---- requests ---- */
+    /* Returns a reason of the mode to refuse all requests now, or SHARD_ACCEPTED. */
+    enum shard_refusal (*check_can_serve)(const struct shard *s);
+    /* Returns whether the request names data that this replica has not received yet. */
+    bool (*is_behind_request)(const struct shard *s, const struct shard_request *q);
+    /* These replace shard_run_request() and shard_watch(), after their common checks. */
+    enum shard_refusal (*run_request)(struct shard *s, const struct shard_request *q,
+                                      struct reply *reply, struct shard_reply_condition *condition);
+    enum shard_refusal (*watch)(struct shard *s, const struct shard_request *q,
+                                struct log_index *changes, struct shard_reply_condition *condition);
+    /* Logs the removal of the request's corrupt keys, instead of corruption_replace_keys(). */
+    void (*remove_corrupt_keys)(struct shard *s, const struct shard_request *q);
+    /* Returns whether the request may share a log entry with other requests. */
+    bool (*can_share_entry)(struct shard *s, const struct shard_request *q);
+    /* Returns the error for a request whose changes exceed a limit of the mode, or ERROR_NONE. */
+    enum error_code (*check_limits)(struct shard *s);
+    /* Called after the changes of a request were undone. */
+    void (*on_rollback)(struct shard *s, struct wall_time now);
+
+    /* ---- reads ---- */
+    /* These report the keys and the key ranges that a reply depends on. */
+    void (*record_lookup)(struct shard *s, struct bytes key, bool found, const struct item *item);
+    void (*record_scan)(struct shard *s, struct key_position from, const struct key_position *to);
+    /* These replace shard_position_at() and shard_check_position(). */
+    struct shard_position (*position_at)(const struct shard *s, struct log_index index);
+    enum shard_position_state (*check_position)(const struct shard *s,
+                                                const struct shard_position *p);
+
+    /* ---- building a log entry, in the order of the calls ---- */
+    /* Completes other work that has reserved the next log index. */
+    void (*finish_entry)(struct shard *s);
+    void (*begin_entry)(struct shard *s, struct wall_time now);
+    /* Logs and stages an effect, instead of shard_append_and_stage(). */
+    void (*emit_effect)(struct shard *s, const struct effect *e);
+    /* Completes the entry's header in place, just before the entry is proposed. */
+    void (*complete_header)(struct shard *s, struct bytes payload);
+    void (*on_entry_logged)(struct shard *s, struct log_index at, struct bytes payload);
+};
+
+/* No operation may be NULL. A mode that needs nothing of its own names the log_mode_ function. */
+struct shard_mode {
+    enum mode_column column; /* The mode's column in capability.h. */
+    /* Starts the repair of a log that has lost entries. */
+    void (*mark_needs_repair)(struct shard *s);
+    /* Receives the entries that the replica has asked the server to read from the WAL. */
+    void (*on_entries_loaded)(struct shard *s, const struct wal_read_result *done);
+    /* Logs some background cleanup. Returns whether the caller should call again. */
+    bool (*remove_expired)(struct shard *s, struct wall_time now);
+    /* Returns a job that hashes the last checkpoint, or NULL if no job can start now. */
+    struct kv_job *(*create_digest_job)(struct shard *s);
+    /* Returns the index, at most `base`, up to which the log may be truncated. */
+    struct log_index (*log_truncation_limit)(const struct shard *s, struct log_index base);
+    /* Returns POSITION_REACHED if the write at `p` is in this replica's WAL. */
+    enum shard_position_state (*position_in_wal)(const struct shard *s,
+                                                 const struct shard_position *p);
+    /* Returns how many other replicas have acknowledged the write at `p`. */
+    uint32_t (*count_acked_replicas)(const struct shard *s, const struct shard_position *p);
+    struct shard_hooks hooks;
+};
+
+extern const struct shard_mode shard_log_mode, shard_multi_mode, shard_paxos_mode;
+
+/* The operations of shard_log_mode. */
+void log_mode_mark_needs_repair(struct shard *s);
+void log_mode_on_entries_loaded(struct shard *s, const struct wal_read_result *done);
+bool log_mode_remove_expired(struct shard *s, struct wall_time now);
+uint32_t log_mode_count_acked_replicas(const struct shard *s, const struct shard_position *p);
+
+static inline void mode_select(struct shard *s, const struct shard_mode *mode)
+{
+    s->mode = mode;
+    s->mode_column = (uint8_t)mode->column;
+}
+
+static inline bool mode_has(const struct shard *s, enum capability capability)
+{
+    return (s->mode_column & capability) != 0;
+}
+
+/* The first test keeps the requests of MODE raft and MODE primary from reading the table. */
+#define HAS_HOOK(s, hook)                                                                          \
+    (UNLIKELY((s)->mode_column != COLUMN_LOG) && (s)->mode->hooks.hook != NULL)

@@ -1,0 +1,181 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The table of MODE multi (shard/mode.h), and the entries that belong to no other file. */
+#include "base/mutation.h"
+#include "meta/meta.h"
+#include "shard/corruption.h"
+#include "shard/multi/site.h"
+#include "shard/multi/site_recovery.h"
+#include "shard/multi/site_replicated.h"
+#include "shard/position.h"
+#include "store/disk/export.h"
+
+/* ---- life cycle ---- */
+
+static void on_bootstrap(struct shard *s, bool first)
+{
+    s->site->ready = first || MUTATED(s->config.site_bugs.joins_early);
+}
+
+static void on_iteration(struct shard *s, struct wal *wal, struct shard_out *out)
+{
+    site_on_iteration(s, out);
+    site_replicated_save(s, wal, out);
+}
+
+static void on_entry_restored(struct shard *s, const struct raft_entry *e)
+{
+    /* An entry of a term before the checkpoint's belongs to a recovery that is over. */
+    if (e->kind == RAFT_COMMAND && e->index.v > raft_last_index(s->raft).v &&
+        e->term.v >= s->applied_term.v)
+        site_recovery_add_orphan(s, e);
+}
+
+static void prepare_export(struct shard *s, struct store_export *x)
+{
+    const struct store_base base = store_export_base(x);
+    struct cell_decoder *cells = site_cell_decoder_new(s, &base);
+    cells->expiry_cutoff_ms = s->wall.ms;
+    store_export_set_cell_decoder(x, &cells);
+}
+
+/* ---- requests ---- */
+
+static enum shard_refusal check_can_serve(const struct shard *s)
+{
+    if (s->site->is_switching_store) return SHARD_NOT_READY;
+    if (site_has_partial_entry(s) && !MUTATED(s->config.site_bugs.finishes_partial_entry))
+        return SHARD_BUSY;
+    return SHARD_ACCEPTED;
+}
+
+static bool may_return_string(const struct command *c, uint32_t n_args)
+{
+    return c->id == COMMAND_GET || c->id == COMMAND_MGET || c->id == COMMAND_GETEX ||
+           c->id == COMMAND_GETDEL || c->id == COMMAND_GETSET ||
+           (c->id == COMMAND_SET && n_args > 3);
+}
+
+/* Returns whether the reply may contain a value that has to be loaded in pieces. */
+static bool may_return_unloaded_value(struct shard *s, const struct shard_request *q)
+{
+    struct item item;
+
+    for (uint32_t i = 0; i < q->n_commands; i++) {
+        const struct bytes *args = q->args[i];
+        if (!may_return_string(q->commands[i], q->n_args[i])) continue;
+        for (uint32_t at = 0; (at = command_next_key(q->commands[i], at, args, q->n_args[i])) != 0;)
+            if (args[at].len <= KEY_MAX && store_find(s->store, args[at], &item) &&
+                item.value.at == NULL && item.value.len > 0)
+                return true;
+    }
+    return false;
+}
+
+/* Most requests can share a log entry. VSET and VDEL cannot, because all writes of one entry get
+ * the same version id (dot), and clients identify concurrent versions by that id. */
+static bool can_share_entry(struct shard *s, const struct shard_request *q)
+{
+    /* An EXEC may be undone to await memory, or the verification of a value. */
+    if (q->is_exec && (q->pressure != 0 || may_return_unloaded_value(s, q))) return false;
+    return !evaluation_may_use_undeclared_keys(q) && lock_check_fences(s, q) == ERROR_NONE &&
+           (!site_request_has_vset_or_vdel(q) || MUTATED(s->config.site_bugs.shares_dot));
+}
+
+/* ---- positions ---- */
+
+/* Returns whether the write at `p`, which this MODE multi replica lacks, can never
+ * arrive. Two things must hold. The server that made the write was removed, or is this
+ * server and has lost the write. And every other replica is reachable and lacks the write
+ * too; an unreachable one may still return with it. */
+static bool is_write_lost(const struct shard *s, const struct shard_position *p)
+{
+    const struct server_id writer = position_origin_server(p);
+    const struct meta *m = s->config.meta;
+    struct causal_peer_status other;
+
+    if (writer.v != s->config.self.v && (m == NULL || !meta_server_was_removed(m, writer)))
+        return false;
+    for (uint32_t i = 0; causal_get_peer_status(s->site->causal, i, s->now, &other); i++)
+        if (!other.is_connected || !other.has_same_members) return false;
+    return site_count_acked_replicas(s, p) == 0;
+}
+
+enum shard_position_state site_check_position(const struct shard *s, const struct shard_position *p)
+{
+    const struct dot dot = {p->term.v, p->index.v};
+
+    if (version_vector_includes(causal_logged_vector(s->site->causal), dot))
+        return POSITION_REACHED;
+    return !p->is_committed && is_write_lost(s, p) ? POSITION_LOST : POSITION_NOT_REACHED;
+}
+
+void shard_cover_reply_position(struct shard *s, const struct shard_position *seen, bool log_full,
+                                struct shard_reply_condition *condition)
+{
+    if (s->site == NULL || condition->reply_index.v == 0 ||
+        (condition->wrote && condition->index.v != 0))
+        return;
+
+    /* By default the position sent with the reply names this replica's own last durable
+     * write. Log an empty entry, whose position covers all of this replica's data, only
+     * if the default position does not cover the data in the reply, or if the client's
+     * last position came from another replica. */
+    const struct causal *core = s->site->causal;
+    const bool moved = seen->index.v != 0 && seen->term.v != causal_last_own_dot(core).writer;
+    if (!moved && condition->reply_index.v <= causal_own_durable_index(core).v) return;
+    if (log_full || shard_session_position(s).index.v == 0)
+        condition->reply_index.v = 0;
+    else
+        condition->index = raft_last_index(s->raft);
+}
+
+static enum shard_position_state position_in_wal(const struct shard *s,
+                                                 const struct shard_position *p)
+{
+    const uint64_t durable = version_vector_get(causal_durable_vector(s->site->causal), p->term.v);
+
+    return durable >= p->index.v ? POSITION_REACHED : POSITION_NOT_REACHED;
+}
+
+const struct shard_mode shard_multi_mode = {
+    COLUMN_MULTI,              /* column */
+    site_recovery_begin,       /* mark_needs_repair */
+    site_on_entries_loaded,    /* on_entries_loaded */
+    corruption_site_expire,    /* remove_expired */
+    site_create_digest_job,    /* create_digest_job */
+    site_log_truncation_limit, /* log_truncation_limit */
+    position_in_wal,           /* position_in_wal */
+    site_count_acked_replicas, /* count_acked_replicas */
+    {
+        site_free,                       /* free */
+        on_bootstrap,                    /* on_bootstrap */
+        site_on_peer_change,             /* on_peer_change */
+        on_iteration,                    /* on_iteration */
+        on_entry_restored,               /* on_entry_restored */
+        site_replicated_restore,         /* on_base_restored */
+        site_register_writer,            /* prepare_replay */
+        site_replay_entry,               /* replay_entry */
+        site_on_log_discarded,           /* on_log_discarded */
+        site_can_freeze_memtable,        /* can_freeze_memtable */
+        site_save,                       /* save */
+        prepare_export,                  /* prepare_export */
+        site_on_digest_done,             /* on_digest_done */
+        check_can_serve,                 /* check_can_serve */
+        site_is_missing_context_version, /* is_behind_request */
+        NULL,                            /* run_request */
+        NULL,                            /* watch */
+        corruption_remove_site_keys,     /* remove_corrupt_keys */
+        can_share_entry,                 /* can_share_entry */
+        NULL,                            /* check_limits */
+        site_begin_entry,                /* on_rollback */
+        NULL,                            /* record_lookup */
+        NULL,                            /* record_scan */
+        site_durable_position,           /* position_at */
+        site_check_position,             /* check_position */
+        site_finish_entry,               /* finish_entry */
+        site_begin_entry,                /* begin_entry */
+        site_emit_effect,                /* emit_effect */
+        site_set_entry_effect_count,     /* complete_header */
+        site_on_entry_logged,            /* on_entry_logged */
+    },
+};

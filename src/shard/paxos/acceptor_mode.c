@@ -1,0 +1,118 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The table of MODE paxos (shard/mode.h), and the entries that belong to no other file. */
+#include "shard/corruption.h"
+#include "shard/paxos/acceptor.h"
+#include "shard/reshard/hooks.h"
+
+/* Logs an entry that removes pages of deleted collections from a MODE paxos replica.
+ * Pages are local to a replica, so the entry is not replicated. */
+static bool sweep_dead_pages_locally(struct shard *s, struct wall_time now)
+{
+    const uint64_t staged_max = store_staged_count(s->store) + EXPIRY_STAGED_PER_ENTRY_MAX;
+    struct shard_reply_condition condition;
+
+    if (shard_has_cleanup_backlog(s) || shard_count_dedup_items(s) == 0) return false;
+    evaluation_begin_entry(s, now);
+    expiry_sweep_dead_pages(s, staged_max);
+    if (store_staged_count(s->store) >= staged_max) s->cleanup_index = s->next_index;
+    evaluation_end_entry(s, READ_ANY, &condition);
+    return condition.wrote;
+}
+
+static bool remove_expired(struct shard *s, struct wall_time now)
+{
+    const bool swept = sweep_dead_pages_locally(s, now);
+
+    return acceptor_remove_expired(s, now) || swept;
+}
+
+static struct kv_job *create_digest_job(struct shard *s)
+{
+    return store_digest_job(s->store, NULL, true);
+}
+
+struct limits_call {
+    struct shard *s;
+    bool *exceeds;
+};
+
+static void run_limits_check(const void *arg)
+{
+    const struct limits_call *c = arg;
+
+    *c->exceeds = acceptor_exceeds_limits(c->s);
+}
+
+static enum error_code check_limits(struct shard *s)
+{
+    bool exceeds = false;
+
+    (void)store_try_read(s->store, run_limits_check, &(struct limits_call){s, &exceeds});
+    return exceeds ? ERROR_PAXOS_LARGE : ERROR_NONE;
+}
+
+/* Returns the position by which a client identifies a write: the hash slot and its last accepted
+ * ballot. `reply_index` comes from the reply condition, and holds the hash slot plus 1. */
+static struct shard_position acceptor_position(const struct shard *s, struct log_index reply_index)
+{
+    const uint32_t slot = (uint32_t)((reply_index.v - 1) % PAXOS_SLOTS);
+    const struct ballot ballot = paxos_accepted_ballot(s->acceptor->core, slot);
+
+    return (struct shard_position){.index = {ballot.number * PAXOS_SLOTS + slot},
+                                   .term = {ballot.round}};
+}
+
+/* A higher ballot for the same hash slot counts too, because its state includes the acknowledged
+ * write at `p`. */
+static enum shard_position_state position_in_wal(const struct shard *s,
+                                                 const struct shard_position *p)
+{
+    const struct ballot write = {p->term.v, p->index.v / PAXOS_SLOTS};
+    const uint32_t slot = (uint32_t)(p->index.v % PAXOS_SLOTS);
+    const struct ballot durable = paxos_durable_ballot(s->acceptor->core, slot);
+
+    return ballot_compare(durable, write) >= 0 ? POSITION_REACHED : POSITION_NOT_REACHED;
+}
+
+const struct shard_mode shard_paxos_mode = {
+    COLUMN_PAXOS,                  /* column */
+    log_mode_mark_needs_repair,    /* mark_needs_repair */
+    log_mode_on_entries_loaded,    /* on_entries_loaded */
+    remove_expired,                /* remove_expired */
+    create_digest_job,             /* create_digest_job */
+    source_log_truncation_limit,   /* log_truncation_limit */
+    position_in_wal,               /* position_in_wal */
+    log_mode_count_acked_replicas, /* count_acked_replicas */
+    {
+        acceptor_free,                    /* free */
+        NULL,                             /* on_bootstrap */
+        acceptor_on_peer_change,          /* on_peer_change */
+        corruption_acceptor_on_iteration, /* on_iteration */
+        NULL,                             /* on_entry_restored */
+        NULL,                             /* on_base_restored */
+        NULL,                             /* prepare_replay */
+        acceptor_replay_entry,            /* replay_entry */
+        NULL,                             /* on_log_discarded */
+        NULL,                             /* can_freeze_memtable */
+        acceptor_save,                    /* save */
+        NULL,                             /* prepare_export */
+        NULL,                             /* on_digest_done */
+        NULL,                             /* check_can_serve */
+        NULL,                             /* is_behind_request */
+        acceptor_run_request,             /* run_request */
+        acceptor_watch,                   /* watch */
+        NULL,                             /* remove_corrupt_keys */
+        NULL,                             /* can_share_entry */
+        check_limits,                     /* check_limits */
+        NULL,                             /* on_rollback */
+        acceptor_record_lookup,           /* record_lookup */
+        acceptor_record_scan,             /* record_scan */
+        acceptor_position,                /* position_at */
+        NULL,                             /* check_position */
+        NULL,                             /* finish_entry */
+        acceptor_begin_entry,             /* begin_entry */
+        acceptor_emit_effect,             /* emit_effect */
+        NULL,                             /* complete_header */
+        acceptor_on_entry_logged,         /* on_entry_logged */
+    },
+};

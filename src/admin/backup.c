@@ -218,7 +218,7 @@ static bool is_replica_complete(struct server *s, struct backup_begin_task *begi
     struct group_state *gs = server_group_state_find(s, begin->group);
 
     if (begin->catch_up_to.ns == 0 || group_state_replica(gs) == NULL ||
-        !shard_is_acceptor(gs->shard))
+        !shard_has_capability(gs->shard, CAPABILITY_MAJORITY_CATCH_UP))
         return true;
     if (!shard_has_caught_up(gs->shard, begin->catch_up_to)) return false;
     begin->catch_up_to.ns = 0;
@@ -240,7 +240,8 @@ static bool backup_begin_step(struct server *s, struct task *t)
         t->deadline.ns = s->now.ns + CHECKPOINT_WAIT_MS * NS_PER_MS;
         begin->catch_up_to = s->now;
         /* Let the replica start to catch up in this event loop iteration. */
-        if (shard_is_acceptor(gs->shard)) group_state_mark_dirty(s, gs);
+        if (shard_has_capability(gs->shard, CAPABILITY_MAJORITY_CATCH_UP))
+            group_state_mark_dirty(s, gs);
     }
     return is_replica_complete(s, begin) && open_export_if_checkpointed(s, begin);
 }

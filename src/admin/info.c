@@ -192,7 +192,7 @@ static void collect_multi_stats(struct info_values *i)
     for (uint32_t at = 0; at < s->n_groups; at++) {
         struct shard *shard = s->all_groups[at]->shard;
         struct causal_peer_status other;
-        if (shard == NULL || !shard_is_leaderless(shard) || shard_is_acceptor(shard)) continue;
+        if (shard == NULL || !shard_has_capability(shard, CAPABILITY_MERGES_WRITES)) continue;
         i->n_sites++;
         for (uint32_t n = 0; shard_get_site_status(shard, n, s->now, s->wall, &other); n++)
             add_site_stats(i, &other);

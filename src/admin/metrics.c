@@ -144,7 +144,7 @@ static void collect_shards(const struct scrape *m, struct keyspace_series *serie
                            const struct meta_keyspace *k)
 {
     const struct server *s = m->s;
-    const bool has_leader = k->policy.mode != MODE_MULTI && k->policy.mode != MODE_PAXOS;
+    const bool has_leader = policy_has_capability(&k->policy, CAPABILITY_LEADER);
     const struct meta_shard *shard;
 
     series->limits_data |= policy_has_memory_options(&k->policy);
@@ -157,7 +157,8 @@ static void collect_shards(const struct scrape *m, struct keyspace_series *serie
         if (reports && k->policy.mirror)
             mirror_summary_add(&series->mirror, shard->group,
                                shard_mirror_progress(replica, s->wall));
-        if (k->policy.mode == MODE_MULTI) collect_multi_lag(m, series, replica);
+        if (policy_has_capability(&k->policy, CAPABILITY_MERGES_WRITES))
+            collect_multi_lag(m, series, replica);
     }
 }
 

@@ -18,7 +18,7 @@ bool steer_should_redirect_keyspace(const struct server *s, const struct meta_ke
      * probably on the minority side of a partition. Then one shard without a quorum is
      * enough, because the majority side probably serves more of the keyspace. MODE multi
      * is exempt, because its clients may be unable to reach the majority side. */
-    const bool any_shard_suffices = k->policy.mode != MODE_MULTI &&
+    const bool any_shard_suffices = !policy_has_capability(&k->policy, CAPABILITY_MERGES_WRITES) &&
                                     outage_is_partitioned(s, (struct group_id){META_GROUP});
     const struct meta_shard *shard;
     uint32_t i = 0;

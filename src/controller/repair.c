@@ -186,7 +186,8 @@ static bool choose_repair_source(struct server *s, struct group_state *gs,
     }
     if (source.v != tracker->repair_source.v) tracker->probe = (struct integrity_scrub_probe){0};
     tracker->repair_source = source;
-    if (!shard_is_acceptor(gs->shard) || partner.v != 0) return healthy > 0;
+    if (!shard_has_capability(gs->shard, CAPABILITY_MAJORITY_CATCH_UP) || partner.v != 0)
+        return healthy > 0;
     return 2 * healthy > staying && has_old_majority(s, gs, record);
 }
 
@@ -285,7 +286,7 @@ static void continue_rebuild(struct server *s, struct group_state *gs)
             send_repair_command(s, record, META_COMMAND_READMIT);
         }
     } else if (record->settled && group_state_is_leader(gs)) {
-        tracker->is_rebuilding = shard_is_acceptor(gs->shard) &&
+        tracker->is_rebuilding = shard_has_capability(gs->shard, CAPABILITY_MAJORITY_CATCH_UP) &&
                                  !shard_has_caught_up(gs->shard, tracker->had_quorum_at);
         if (s->now.ns >= tracker->next_query_at.ns) group_state_mark_dirty(s, gs);
     }

@@ -27,7 +27,7 @@ void feed_list_streams(struct server *s, struct client_ctx *c, struct bytes keys
         client_reply_error_code(s, c, k == NULL ? ERROR_NOKEYSPACE : ERROR_FEED_VERSION);
         return;
     }
-    if (k->policy.mode == MODE_PAXOS) {
+    if (!policy_has_capability(&k->policy, CAPABILITY_FEED)) {
         reply_mode_error(s, c, keyspace);
         return;
     }
@@ -72,8 +72,9 @@ enum error_code feed_resolve_stream(const struct server *s, const struct client_
     if (*shard == NULL)
         return feed_name_is_resharded(&s->meta, name) ? ERROR_FEED_RESHARDED : ERROR_FEED_UNKNOWN;
     const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, name->keyspace);
-    if (k->policy.mode == MODE_PAXOS) return ERROR_FEED_MODE;
-    if (name->is_raw && k->policy.mode == MODE_MULTI) return ERROR_FEED_RAW_MODE;
+    if (!policy_has_capability(&k->policy, CAPABILITY_FEED)) return ERROR_FEED_MODE;
+    if (name->is_raw && !policy_has_capability(&k->policy, CAPABILITY_RAW_FEED))
+        return ERROR_FEED_RAW_MODE;
     return name->is_raw && !may_read_keyspace(c, command, k) ? ERROR_FEED_RAW_DENIED : ERROR_NONE;
 }
 

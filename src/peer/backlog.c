@@ -57,7 +57,7 @@ static bool queue_delays_requests(const struct server *s, const struct send_queu
 
     if (q->kind != MESSAGE_RAFT) return q->kind == MESSAGE_FORWARD;
     if (shard == NULL) return false;
-    if (shard_is_leaderless(shard)) return shard_is_acceptor(shard);
+    if (shard_is_leaderless(shard)) return !shard_has_capability(shard, CAPABILITY_MERGES_WRITES);
     const struct raft *raft = shard_raft(shard);
     return raft_find_peer_status(raft, to, &follower) &&
            (follower.voter || (raft_replies_before_commit(raft) && !raft_is_ack_async(raft)));

@@ -31,4 +31,24 @@ enum capability {
     CAPABILITY_LOCK_TIMERS = IN_MODES(1, 0, 1),
     /* The keyspace can be the target of a mirror or an import (mirror.h). */
     CAPABILITY_MIRROR = IN_MODES(1, 0, 0),
+    /* Commands such as BLPOP can wait for a key. */
+    CAPABILITY_BLOCKING = IN_MODES(1, 0, 1),
+    /* The keyspace has a change feed, and that feed also has a raw form. */
+    CAPABILITY_FEED = IN_MODES(1, 1, 0),
+    CAPABILITY_RAW_FEED = IN_MODES(1, 0, 0),
+    /* A replica gets all acknowledged writes only by asking a majority (shard_has_caught_up()). */
+    CAPABILITY_MAJORITY_CATCH_UP = IN_MODES(0, 0, 1),
 };
+
+/* Returns whether the mode of a keyspace has the capability. */
+static inline bool policy_has_capability(const struct policy *p, enum capability capability)
+{
+    switch (p->mode) {
+    case MODE_MULTI: return (capability & COLUMN_MULTI) != 0;
+    case MODE_PAXOS: return (capability & COLUMN_PAXOS) != 0;
+    case MODE_PRIMARY:
+    case MODE_RAFT:
+    case MODE_END: break;
+    }
+    return (capability & COLUMN_LOG) != 0;
+}

@@ -794,6 +794,11 @@ struct group_id shard_group(const struct shard *s)
     return s->config.group;
 }
 
+bool shard_has_capability(const struct shard *s, enum capability capability)
+{
+    return mode_has(s, capability);
+}
+
 bool shard_is_leaderless(const struct shard *s)
 {
     return !mode_has(s, CAPABILITY_LEADER);

@@ -641,8 +641,10 @@ void shard_request_immediate_acks(struct shard *s);
  * Each replica is the only member of a local Raft group. These functions connect a
  * replica to the other replicas of the shard. */
 
-/* Returns true for a replica in MODE multi or MODE paxos. Such a replica is the only
- * voter of a local Raft group, which serves as its log. */
+/* Returns whether the mode of the replica has the capability. */
+bool shard_has_capability(const struct shard *s, enum capability capability);
+/* Returns whether the mode lacks CAPABILITY_LEADER. Such a replica is the only voter of a local
+ * Raft group, which serves as its log. */
 bool shard_is_leaderless(const struct shard *s);
 /* Sets the options of a MODE multi or MODE paxos keyspace. The first call, made before
  * shard_bootstrap(), puts a new replica into that mode. */

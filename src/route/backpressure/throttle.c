@@ -141,8 +141,7 @@ static struct instant leader_last_throttled_at(const struct server *s, const str
     /* A waiting request may be queued after a request that was forwarded. */
     const struct request *sent = r->state == REQUEST_WAITING ? r->queue->first : r;
     const bool deposed = gs->shard != NULL && sent->term.v != 0 &&
-                         sent->term.v < shard_term(gs->shard).v &&
-                         !shard_is_leaderless(gs->shard) && !shard_is_acceptor(gs->shard);
+                         sent->term.v < shard_term(gs->shard).v && !shard_is_leaderless(gs->shard);
 
     if (sent->state != REQUEST_SENT || deposed ||
         !is_within_last_ms(s, sent->created_at, FORWARDED_MS_MAX))

@@ -423,11 +423,11 @@ static struct blocked_subrequest *next_subrequest_to_try(struct blocked_command 
     return NULL;
 }
 
-static bool is_paxos_shard(const struct server *s, struct group_id group)
+static bool has_slot_owners(const struct server *s, struct group_id group)
 {
     const struct policy *policy = policy_of_group(s, group);
 
-    return policy != NULL && policy->mode == MODE_PAXOS;
+    return policy != NULL && policy_has_capability(policy, CAPABILITY_SLOT_OWNERS);
 }
 
 static bool split_if_cross_shard(struct server *s, struct blocked_command *b);
@@ -456,7 +456,7 @@ static bool advance_blocked_command(struct server *s, struct blocked_command *b)
      * pipelined pops share one log write. MODE paxos may still discard the pop, and the
      * command must then be able to continue waiting. */
     if (b->in_flight != NULL && b->in_flight->state == REQUEST_AWAITING_CONDITION &&
-        b->parsed.is_pop && !is_paxos_shard(s, b->in_flight->group))
+        b->parsed.is_pop && !has_slot_owners(s, b->in_flight->group))
         resume_client(s, b);
     return true;
 }
@@ -633,7 +633,7 @@ static void on_lease_renewed(struct server *s, struct request *r, const struct f
     if (!parse_queued_reply(reply, error, &p) && cluster_error_of(reply, error) != ERROR_NONE)
         return;
     /* A MODE paxos replica can miss a push whose writer fails, so check every command. */
-    const bool checks_all = is_paxos_shard(s, r->group);
+    const bool checks_all = has_slot_owners(s, r->group);
     if (p.lease_id == shard->lease_id && !shard->needs_recheck && !checks_all) return;
     shard->lease_id = p.lease_id;
     shard->needs_recheck = false;

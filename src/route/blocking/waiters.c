@@ -422,8 +422,7 @@ bool waiters_allow_immediate_pop(const struct server *s, const struct group_stat
 {
     const struct shard_waiters *owner = gs->route->waiter_queues;
 
-    if (b->type == ITEM_STREAM || shard_is_leaderless(gs->shard) || shard_is_acceptor(gs->shard))
-        return false;
+    if (b->type == ITEM_STREAM || shard_is_leaderless(gs->shard)) return false;
     const struct blocking_context context = make_blocking_context(s, gs, false);
     for (uint32_t i = 0; i < b->n_keys; i++) {
         const struct wait_condition d = blocking_wait_condition(b, i);
@@ -582,7 +581,7 @@ static enum shard_refusal evaluate_try(struct server *s, struct try_context *t)
 {
     struct shard *shard = t->gs->shard;
     const enum shard_refusal refusal = shard_check_can_run(shard, &t->request);
-    const bool in_paxos = shard_is_acceptor(shard);
+    const bool in_paxos = shard_has_capability(shard, CAPABILITY_SLOT_OWNERS);
     uint32_t nth;
 
     if (refusal != SHARD_ACCEPTED) return refusal;
@@ -643,7 +642,7 @@ enum shard_refusal evaluate_blocking_request(struct server *s, struct group_stat
 
     if (!request_decode(s, f, &d) || !parse_try(s, &d, &t)) {
         reply_error(&t.reply, error_by_code(ERROR_SYNTAX)->text);
-    } else if (shard_is_leaderless(gs->shard) && !shard_is_acceptor(gs->shard)) {
+    } else if (!shard_has_capability(gs->shard, CAPABILITY_BLOCKING)) {
         shard_reply_error(gs->shard, &t.reply, ERROR_WAIT_MODE, NULL);
     } else if (d.n_commands == 0) {
         t.lease = lease_renew(s, gs, r);

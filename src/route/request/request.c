@@ -37,7 +37,7 @@ static bool may_be_evaluated_again(const struct server *s, const struct request 
 {
     const struct policy *policy = policy_of_group(s, r->group);
 
-    return policy != NULL && policy->mode == MODE_PAXOS;
+    return policy != NULL && policy_has_capability(policy, CAPABILITY_SLOT_OWNERS);
 }
 
 static struct pending_reply *pending_reply_for_evaluation(struct server *s, struct request *r)

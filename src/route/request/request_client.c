@@ -197,11 +197,12 @@ bool request_start_command(struct server *s, struct client_ctx *c, const struct 
         cross_slot_record_command(s, c->database, command, args, n_args);
     struct pending_reply *a = NULL;
     uint64_t withheld_bytes = 0;
-    const bool is_paxos_read = keyspace->policy.mode == MODE_PAXOS && !(command->flags & CF_WRITE);
+    const bool has_slot_owners = policy_has_capability(&keyspace->policy, CAPABILITY_SLOT_OWNERS);
+    const bool is_paxos_read = has_slot_owners && !(command->flags & CF_WRITE);
     /* A MODE paxos write that is not pipelined or large becomes a request, so that it can
      * be executed again (paxos_wait.h). */
-    const bool repeatable = keyspace->policy.mode == MODE_PAXOS && !is_paxos_read &&
-                            c->n_unready_replies == 0 && s->route->borrowed_block == NULL;
+    const bool repeatable = has_slot_owners && !is_paxos_read && c->n_unready_replies == 0 &&
+                            s->route->borrowed_block == NULL;
     if (!is_paxos_read && !repeatable && may_run_locally(s, c, gs)) {
         const struct local_command call = {c,    gs,     &keyspace->policy, command,
                                            args, n_args, &withheld_bytes};

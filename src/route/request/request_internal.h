@@ -16,7 +16,7 @@ static inline struct request_path request_local_path(const struct server *s,
 {
     const bool is_paxos_read = (reads_only ||
                                 MUTATED(s->config.mutant == MUTANT_paxos_write_passes_read)) &&
-                               shard_is_acceptor(gs->shard);
+                               shard_has_capability(gs->shard, CAPABILITY_SLOT_OWNERS);
 
     return (struct request_path){
         s->identity.server, shard_term(gs->shard), {is_paxos_read ? PAXOS_READ_CONN_ID : 0}};

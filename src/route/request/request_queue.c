@@ -356,7 +356,7 @@ void request_queues_retry(struct server *s, struct group_state *gs)
             request_has_outdated_route(s, queue->first_waiting))
             reroute_queue(s, queue);
         if (queue->first_waiting != NULL && group_state_is_leader(gs) &&
-            shard_is_acceptor(gs->shard))
+            shard_has_capability(gs->shard, CAPABILITY_SLOT_OWNERS))
             paxos_prefetch_lost_slots(s, gs, queue);
         queue->is_being_retried = false;
         if (queue->first == NULL) request_queue_free(s, queue);

@@ -210,7 +210,7 @@ void request_enter_state(struct server *s, struct request *r, enum request_state
         if (fails_early_in_outage(s, r) && outage_is_ongoing(s, gs)) set_outage_deadline(s, r);
         request_queue_mark_waiting(s, r);
         fetch_wait_prefetch_keys(s, gs, r);
-        if (group_state_is_leader(gs) && shard_is_acceptor(gs->shard))
+        if (group_state_is_leader(gs) && shard_has_capability(gs->shard, CAPABILITY_SLOT_OWNERS))
             paxos_prefetch_slots(s, gs, r);
         return;
     case REQUEST_AWAITING_CONDITION:

@@ -219,7 +219,7 @@ static bool parse_conflicts_args(struct server *s, struct client_ctx *client,
             client_reply_error_code(s, client, ERROR_NOKEYSPACE);
             return false;
         }
-        if ((*only)->policy.mode != MODE_MULTI) {
+        if (!policy_has_capability(&(*only)->policy, CAPABILITY_MERGES_WRITES)) {
             char text[ERROR_FORMAT_MAX];
             client_reply_error(s, client,
                                keyspace_error_format(ERROR_NEEDS_MULTI, "conflicts", *only, text));
@@ -255,7 +255,9 @@ void conflicts_command_start(struct server *s, struct client_ctx *client, const 
     for (uint32_t i = 0; i < s->meta.n_shards; i++) {
         const struct meta_shard *shard = s->meta.shards[i];
         const struct meta_keyspace *k = meta_keyspace(&s->meta, shard->keyspace);
-        if (k == NULL || k->policy.mode != MODE_MULTI || (only != NULL && only != k)) continue;
+        if (k == NULL || !policy_has_capability(&k->policy, CAPABILITY_MERGES_WRITES) ||
+            (only != NULL && only != k))
+            continue;
         c->groups[c->n_groups++] = shard->group;
     }
     task_start(s, &c->task);

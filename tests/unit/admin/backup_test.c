@@ -213,9 +213,10 @@ struct raft_info shard_raft_status(const struct shard *s)
     return (struct raft_info){.term = fixture->term, .last = fixture->last_index};
 }
 
-bool shard_is_acceptor(const struct shard *s)
+bool shard_has_capability(const struct shard *s, enum capability capability)
 {
     (void)s;
+    (void)capability;
     return false;
 }
 

@@ -858,6 +858,92 @@ static void resume_postponed_scripts(struct server *s)
     scripts->spent_ns = 0;
 }
 
+/* ---- the phases of an iteration ----
+ *
+ * A phase that returns true needs another iteration immediately. */
+
+/* Runs timers, retries and blocked commands. They come before the groups are stepped, so that their
+ * entries join the log write of this iteration. */
+static void run_due_work(struct server *s)
+{
+    notify_syncing_groups(s);
+    idle_heartbeat_check_timeouts(s);
+    run_due_timers(s);
+    retry_requests_after_backoff(s);
+    work_off_expiry_backlog(s);
+    reconcile_on_iteration(s);
+    /* Run the blocked commands (such as BLPOP) that now have data, and the commands
+     * pipelined after them. Running them now lets them share one log write with the
+     * commands (such as LPUSH) that supplied the data in this iteration. */
+    if (blocked_on_iteration(s)) clients_resume_parsing(s);
+    multi_budget_on_iteration(s);
+}
+
+/* Runs the work that depends on the entries which the groups have just committed and applied. */
+static bool act_on_group_progress(struct server *s)
+{
+    /* Stepping the groups may have made the writes of blocked commands (such as
+     * BLPOP) ready to be acknowledged. Reply to those clients. */
+    (void)blocked_on_iteration(s);
+    /* Apply changes of the cluster metadata before any new command is routed. If keys
+     * have moved to another shard, the requests that are already waiting then reach
+     * that shard before newer requests do. */
+    reconcile_apply_meta_changes(s);
+    identity_upgrade_format(s);
+    if (s->removed) retire_all_replicas(s);
+    feed_on_iteration(s);
+    reshard_cleanups_on_iteration(s);
+    reshard_senders_on_iteration(s);
+    reshard_reports_on_iteration(s);
+    return keyspace_close_on_iteration(s) || s->n_dirty > 0;
+}
+
+/* Requests checkpoints, and runs the periodic cleanup of the groups and the read cache. */
+static bool maintain_storage(struct server *s)
+{
+    request_checkpoints_if_due(s);
+    run_periodic_sweep(s);
+    update_read_cache_limit(s);
+    return trim_read_cache(s);
+}
+
+/* Submits the WAL records of all earlier phases together, and then updates the write throttle. */
+static bool submit_log_writes(struct server *s)
+{
+    struct wal_out wal;
+
+    wal_end_iteration(s->wal, s->now, &wal);
+    server_process_wal_output(s, &wal);
+    throttle_on_iteration(s);
+    return multi_budget_end_iteration(s) || s->n_dirty > 0 || s->route->throttle.should_retry;
+}
+
+/* Continues the startup or the shutdown. This also runs while the WAL is closed. */
+static void advance_life_cycle(struct server *s)
+{
+    if (s->phase != PHASE_ENDED && s->config.recover == RECOVER_NONE) startup_on_iteration(s);
+    if (s->client->stop_cause == STOP_COMMAND) shutdown_begin(s);
+    if (s->phase == PHASE_STOPPING) shutdown_on_iteration(s);
+    if (s->phase == PHASE_RUNNING) shutdown_drain_before_removal(s);
+}
+
+/* Sends replies and messages. This comes last, because any other phase may produce them. */
+static bool send_output(struct server *s)
+{
+    if (UNLIKELY(s->route->awaits_subscriptions)) pubsub_sync_on_startup(s);
+    bool has_more_work = s->wal_open && s->lifecycle->recover == NULL && s->n_dirty > 0;
+    has_more_work = status_on_iteration(s) || has_more_work;
+    has_more_work = clients_end_iteration(s) || has_more_work;
+    http_end_iteration(s);
+    has_more_work = match_queue_end_iteration(s) || has_more_work;
+    pubsub_end_iteration(s);
+    /* Run another iteration if a client has new output, which pubsub_end_iteration()
+     * may have just produced for MONITOR clients. */
+    has_more_work = s->route->clients_to_flush != NULL || has_more_work;
+    peers_end_iteration(s);
+    return has_more_work;
+}
+
 void server_end_iteration(struct server *s, struct server_actions *out)
 {
     s->stats.iterations++;
@@ -866,61 +952,14 @@ void server_end_iteration(struct server *s, struct server_actions *out)
     if (s->phase != PHASE_ENDED) peers_receive_deferred(s);
     bool has_more_work = false;
     if (s->phase != PHASE_ENDED && s->wal_open && s->lifecycle->recover == NULL) {
-        notify_syncing_groups(s);
-        idle_heartbeat_check_timeouts(s);
-        run_due_timers(s);
-        retry_requests_after_backoff(s);
-        work_off_expiry_backlog(s);
-        reconcile_on_iteration(s);
-        /* Run the blocked commands (such as BLPOP) that now have data, and the commands
-         * pipelined after them. Running them now lets them share one log write with the
-         * commands (such as LPUSH) that supplied the data in this iteration. */
-        if (blocked_on_iteration(s)) clients_resume_parsing(s);
-        multi_budget_on_iteration(s);
+        run_due_work(s);
         has_more_work = step_dirty_groups(s);
-        /* Stepping the groups may have made the writes of blocked commands (such as
-         * BLPOP) ready to be acknowledged. Reply to those clients. */
-        (void)blocked_on_iteration(s);
-        /* Apply changes of the cluster metadata before any new command is routed. If keys
-         * have moved to another shard, the requests that are already waiting then reach
-         * that shard before newer requests do. */
-        reconcile_apply_meta_changes(s);
-        identity_upgrade_format(s);
-        if (s->removed) retire_all_replicas(s);
-        feed_on_iteration(s);
-        reshard_cleanups_on_iteration(s);
-        reshard_senders_on_iteration(s);
-        reshard_reports_on_iteration(s);
-        has_more_work = keyspace_close_on_iteration(s) || s->n_dirty > 0 || has_more_work;
-        request_checkpoints_if_due(s);
-        run_periodic_sweep(s);
-        update_read_cache_limit(s);
-        has_more_work = trim_read_cache(s) || has_more_work;
-        struct wal_out wal;
-        wal_end_iteration(s->wal, s->now, &wal);
-        server_process_wal_output(s, &wal);
-        throttle_on_iteration(s);
-        has_more_work = multi_budget_end_iteration(s) || has_more_work;
-        has_more_work = has_more_work || s->n_dirty > 0 || s->route->throttle.should_retry;
+        has_more_work |= act_on_group_progress(s);
+        has_more_work |= maintain_storage(s);
+        has_more_work |= submit_log_writes(s);
     }
-    if (s->phase != PHASE_ENDED && s->config.recover == RECOVER_NONE) startup_on_iteration(s);
-    if (s->client->stop_cause == STOP_COMMAND) shutdown_begin(s);
-    if (s->phase == PHASE_STOPPING) shutdown_on_iteration(s);
-    if (s->phase == PHASE_RUNNING) shutdown_drain_before_removal(s);
-    if (s->phase != PHASE_ENDED) {
-        if (UNLIKELY(s->route->awaits_subscriptions)) pubsub_sync_on_startup(s);
-        has_more_work = has_more_work ||
-                        (s->wal_open && s->lifecycle->recover == NULL && s->n_dirty > 0);
-        has_more_work = status_on_iteration(s) || has_more_work;
-        has_more_work = clients_end_iteration(s) || has_more_work;
-        http_end_iteration(s);
-        has_more_work = match_queue_end_iteration(s) || has_more_work;
-        pubsub_end_iteration(s);
-        /* Run another iteration if a client has new output, which pubsub_end_iteration()
-         * may have just produced for MONITOR clients. */
-        has_more_work = s->route->clients_to_flush != NULL || has_more_work;
-        peers_end_iteration(s);
-    }
+    advance_life_cycle(s);
+    if (s->phase != PHASE_ENDED) has_more_work |= send_output(s);
     s->scripts->has_yielded = scripts_must_yield(s->scripts);
     const struct instant wake = next_wakeup_time(s, has_more_work || s->scripts->has_yielded);
     if (s->phase != PHASE_ENDED) engine_maintenance_submit_fetches(s);

@@ -688,6 +688,98 @@ void shard_take_discarded(struct shard *s, struct shard_out *out)
     report_discarded_entries(&r, out);
 }
 
+/* ---- the phases of an iteration ---- */
+
+/* Logs the leader's own work. This comes first, so that Raft sends these entries in this
+ * iteration. */
+static void propose_background_entries(struct shard *s, struct wal *wal, struct shard_out *out)
+{
+    lock_on_iteration(s);
+    lock_handoff_on_iteration(s);
+    evict_on_iteration(s, wal, out);
+    reshard_before_output(s, out);
+    evaluation_flush_shared_entry(s);
+}
+
+/* Appends Raft's output to the WAL, queues its messages and reports its events. A role change is
+ * handled before any entry is applied, because a former leader must drop its staged effects. */
+static void handle_raft_output(struct shard *s, const struct raft_out *r, struct wal *wal,
+                               struct shard_out *out)
+{
+    on_role_change(s);
+    append_to_wal(s, r, wal);
+    for (uint32_t i = 0; i < r->n_msgs; i++)
+        shard_queue_message(s, &r->msgs[i]);
+    save_read_index_replies(s, r);
+    for (uint32_t i = 0; i < r->n_snapshots_wanted; i++)
+        if (raft_digest_result(s->raft) != RAFT_DIGEST_DIVERGED)
+            transfer_start_sending(s, r->snapshots_wanted[i]);
+    out->load_wanted = r->load_wanted;
+    out->load = r->load;
+    out->role_changed = r->role_changed;
+    out->is_idle = r->is_idle;
+    out->peer_with_lost_log = r->peer_with_data_loss;
+    out->is_diverged = r->is_diverged;
+    out->diverged_from = r->diverged_from;
+    out->diverged_upto = r->diverged_upto;
+    report_discarded_entries(r, out);
+}
+
+static void apply_and_acknowledge(struct shard *s, const struct raft_out *r, struct instant now)
+{
+    dedup_sample_applied(s, now);
+    const struct log_index applicable = repair_apply_limit(s, r->commit);
+    transfer_abort_if_log_suffices(s, applicable);
+    if (!s->install.active) apply_committed(s, fetch_apply_limit(s, applicable));
+    /* A reply that requires a commit also waits until the entry is applied, so that later
+     * reads see the write. */
+    s->acked = r->acked.v <= r->commit.v && s->applied.v < r->acked.v ? s->applied : r->acked;
+    if (s->acked.v > s->applied.v && mirror_awaits_commit(s)) s->acked = s->applied;
+}
+
+/* Continues the work that reads the applied state. A replica runs one storage job at a time, so
+ * an earlier step here has priority over a later one. */
+static void advance_transfers_and_jobs(struct shard *s, const struct raft_out *r, struct wal *wal,
+                                       struct shard_out *out)
+{
+    reshard_after_apply(s, out);
+    transfer_on_iteration(s);
+    transfer_install_on_iteration(s, out);
+    if (r->is_idle) checkpoint_on_idle(s);
+    repair_on_iteration(s, out);
+    checkpoint_on_iteration(s, wal, out);
+}
+
+/* Decides whether the replica can evaluate requests, which depends on the applied index. */
+static void update_readiness(struct shard *s, const struct raft_out *r, struct wall_time wall)
+{
+    struct raft_info info;
+    raft_info(s->raft, &info);
+    if (r->role_changed) counts_on_role_change(s, &info);
+    s->may_lose_commits = info.config.rules.skips_fsync ||
+                          (info.config.n_old > 0 && info.config.old_rules.skips_fsync);
+    s->is_ready = s->leader_term.v != 0 && info.ready && info.applied.v == s->applied.v;
+    if (!mode_has(s, CAPABILITY_LEADER) && wall.ms == 0) s->is_ready = false;
+    if (UNLIKELY(shard_is_halted(s))) s->is_ready = false;
+}
+
+/* Continues the store's loads, and sets the wake-up time for timers and for unfinished work. */
+static void schedule_remaining_work(struct shard *s, const struct raft_out *r, bool is_memory_freed,
+                                    struct instant now, struct shard_out *out)
+{
+    out->wake = earlier_wake(out->wake, earlier_wake(r->wake_at, transfer_wake_time(s)));
+    out->wake = earlier_wake(out->wake, job_retry_time(s));
+    if (!is_memory_freed) out->wake = earlier_wake(out->wake, (struct instant){now.ns + NS_PER_MS});
+    if (s->applied.v < repair_apply_limit(s, r->commit).v && !s->install.active &&
+        !shard_is_halted(s) && !fetch_delays_entries(s))
+        out->wake = now;
+    if (store_continue_value_loads(s->store)) out->wake = now;
+    if (store_resume_verifications(s->store)) {
+        out->progressed = true;
+        out->wake = now;
+    }
+}
+
 void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
                          struct wall_time wall, struct shard_out *out)
 {
@@ -699,62 +791,22 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
         out->wake = job_retry_time(s);
         return;
     }
-    lock_on_iteration(s);
-    lock_handoff_on_iteration(s);
-    evict_on_iteration(s, wal, out);
-    reshard_before_output(s, out);
-    evaluation_flush_shared_entry(s);
+    propose_background_entries(s, wal, out);
     const struct log_index applied_before = s->applied, acked_before = s->acked;
     const bool ready_before = s->is_ready;
     struct raft_out r;
     evaluation_sample_applied(s, s->applied);
     raft_end_iteration(s->raft, now, &r);
-    on_role_change(s);
-    append_to_wal(s, &r, wal);
-    for (uint32_t i = 0; i < r.n_msgs; i++)
-        shard_queue_message(s, &r.msgs[i]);
-    save_read_index_replies(s, &r);
-    for (uint32_t i = 0; i < r.n_snapshots_wanted; i++)
-        if (raft_digest_result(s->raft) != RAFT_DIGEST_DIVERGED)
-            transfer_start_sending(s, r.snapshots_wanted[i]);
-    out->load_wanted = r.load_wanted;
-    out->load = r.load;
-    out->role_changed = r.role_changed;
-    out->is_idle = r.is_idle;
-    out->peer_with_lost_log = r.peer_with_data_loss;
-    out->is_diverged = r.is_diverged;
-    out->diverged_from = r.diverged_from;
-    out->diverged_upto = r.diverged_upto;
-    report_discarded_entries(&r, out);
+    handle_raft_output(s, &r, wal, out);
 
     const bool confirmed = s->leader_term.v != 0 && r.confirmed_round > s->confirmed_round;
     if (confirmed) s->confirmed_round = r.confirmed_round;
-    dedup_sample_applied(s, now);
-    const struct log_index applicable = repair_apply_limit(s, r.commit);
-    transfer_abort_if_log_suffices(s, applicable);
-    if (!s->install.active) apply_committed(s, fetch_apply_limit(s, applicable));
-    /* A reply that requires a commit also waits until the entry is applied, so that later
-     * reads see the write. */
-    s->acked = r.acked.v <= r.commit.v && s->applied.v < r.acked.v ? s->applied : r.acked;
-    if (s->acked.v > s->applied.v && mirror_awaits_commit(s)) s->acked = s->applied;
-
-    reshard_after_apply(s, out);
-    transfer_on_iteration(s);
-    transfer_install_on_iteration(s, out);
-    if (r.is_idle) checkpoint_on_idle(s);
-    repair_on_iteration(s, out);
-    checkpoint_on_iteration(s, wal, out);
+    apply_and_acknowledge(s, &r, now);
+    advance_transfers_and_jobs(s, &r, wal, out);
     release_durable_messages(s, out);
     const bool is_memory_freed = !r.is_idle || free_idle_memory(s);
 
-    struct raft_info info;
-    raft_info(s->raft, &info);
-    if (r.role_changed) counts_on_role_change(s, &info);
-    s->may_lose_commits = info.config.rules.skips_fsync ||
-                          (info.config.n_old > 0 && info.config.old_rules.skips_fsync);
-    s->is_ready = s->leader_term.v != 0 && info.ready && info.applied.v == s->applied.v;
-    if (!mode_has(s, CAPABILITY_LEADER) && wall.ms == 0) s->is_ready = false;
-    if (UNLIKELY(shard_is_halted(s))) s->is_ready = false;
+    update_readiness(s, &r, wall);
     if (s->is_ready && !ready_before) evict_on_become_leader(s);
     out->progressed |= r.role_changed || confirmed || r.n_reads > 0 ||
                        s->applied.v != applied_before.v || s->is_ready != ready_before ||
@@ -763,17 +815,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
      * some of them for lagging followers, up to its own size limit. */
     const struct log_index floor = shard_log_truncation_limit(s);
     if (floor.v > s->released_index.v) out->released_index = s->released_index = floor;
-    out->wake = earlier_wake(out->wake, earlier_wake(r.wake_at, transfer_wake_time(s)));
-    out->wake = earlier_wake(out->wake, job_retry_time(s));
-    if (!is_memory_freed) out->wake = earlier_wake(out->wake, (struct instant){now.ns + NS_PER_MS});
-    if (s->applied.v < repair_apply_limit(s, r.commit).v && !s->install.active &&
-        !shard_is_halted(s) && !fetch_delays_entries(s))
-        out->wake = now;
-    if (store_continue_value_loads(s->store)) out->wake = now;
-    if (store_resume_verifications(s->store)) {
-        out->progressed = true;
-        out->wake = now;
-    }
+    schedule_remaining_work(s, &r, is_memory_freed, now, out);
     /* Applying entries sent an event to the Raft core, which needs another event loop
      * iteration to act on it. That iteration is urgent only for a leader that cannot
      * serve yet or has just begun to serve. */

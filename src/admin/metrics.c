@@ -19,7 +19,7 @@
 #include "admin/status/reshard_status.h"
 #include "base/counters.h"
 #include "shard/evict/limit.h"
-#include "shard/mirror_apply.h"
+#include "shard/mirror/mirror_apply.h"
 
 /* One step ends when it has visited this many shards or written this many bytes. A step
  * does not divide a keyspace, which has at most POLICY_SHARDS_MAX shards. */

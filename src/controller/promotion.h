@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Refuses KEYSPACE ALTER ... MIRROR no while a shard of the mirror is receiving a snapshot,
- * because that shard lacks keys (M9 in shard/mirror_apply.h).
+ * because that shard lacks keys (M9 in shard/mirror/mirror_apply.h).
  *
  * The client's server asks each shard's leader for its MIRROR STATUS, and then sends the
  * command to the meta leader. A first snapshot cannot be missed, because `sennit mirror`

@@ -84,7 +84,7 @@ enum system_kind {
     /* Marks a deleted collection whose storage pages are not all freed yet. */
     SYSTEM_DELETED_TREE = 8,
     SYSTEM_SIZE = 9,    /* The shard's data size (src/shard/evict/size.h). */
-    SYSTEM_MIRROR = 10, /* The position of an import (src/shard/mirror.h). */
+    SYSTEM_MIRROR = 10, /* The position of an import (src/shard/mirror/mirror.h). */
     /* The seal of a source, or what a destination has received from one source
      * (src/shard/reshard). */
     SYSTEM_RESHARD = 11,

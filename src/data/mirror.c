@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Forwards the MIRROR commands to the view. The shard implements them
- * (src/shard/mirror.c), because their state is in system items. */
+ * (src/shard/mirror/mirror.c), because their state is in system items. */
 #include "data/eval.h"
 
 void eval_mirror(const struct command_call *call)

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The name and the text of a mirror's cursor, for the server and for `sennit mirror`.
  *
- * Each shard of a mirror stores its cursor as a named position (shard/mirror.h). The name
+ * Each shard of a mirror stores its cursor as a named position (shard/mirror/mirror.h). The name
  * is "KEYSPACE:{TAG}feed/SHARDS", and is routed to that shard like a key. The name includes
  * the number of shards, and positions move by name in a resharding. A client can therefore
  * store the cursors of future shards before the client reshards the mirror. */

@@ -14,7 +14,7 @@ void keyspace_shards_delete(const struct meta *m, uint32_t keyspace, struct meta
 /* Returns whether changing a keyspace's options from `a` to `b` affects the Raft
  * membership or quorum rules of its shards. Such a change takes effect only after each
  * shard has changed its Raft configuration. MIRROR counts too, because the new
- * configuration makes every later leader follow the new value (shard/mirror.h). */
+ * configuration makes every later leader follow the new value (shard/mirror/mirror.h). */
 bool keyspace_shards_need_reconfig(const struct policy *a, const struct policy *b);
 /* Gives the shards of the keyspace record `old` to the record `updated`, which may be the same
  * keyspace with other options. If keyspace_shards_need_reconfig() is true, each shard gets a

@@ -3,7 +3,7 @@
  *
  * The process has no state of its own. Each shard of the target stores a *cursor*, which is
  * the name of a raw feed stream, a space, and the id of the last applied entry. MIRROR APPLY
- * replaces the cursor together with the data (shard/mirror_apply.h).
+ * replaces the cursor together with the data (shard/mirror/mirror_apply.h).
  *
  * Each keyspace has a thread, which alternates between two steps:
  *

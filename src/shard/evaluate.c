@@ -12,7 +12,7 @@
 #include "shard/evict/admit.h"
 #include "shard/evict/size.h"
 #include "shard/fetch.h"
-#include "shard/mirror.h"
+#include "shard/mirror/mirror.h"
 #include "shard/multi/site.h"
 #include "shard/repair.h"
 #include "shard/reshard/hooks.h"

@@ -2,7 +2,7 @@
 /* Background cleanup on the leader. This file logs the removal of expired keys, of the
  * pages of deleted collections, and of old request ids, a limited amount per entry. */
 #include "data/collection/field_ttl.h"
-#include "shard/mirror.h"
+#include "shard/mirror/mirror.h"
 #include "shard/reshard/hooks.h"
 
 static bool has_expired_keys(struct shard *s, struct wall_time now)

@@ -8,7 +8,7 @@
 #include "shard/evict/evict.h"
 #include "shard/evict/limit.h"
 #include "shard/fetch.h"
-#include "shard/mirror.h"
+#include "shard/mirror/mirror.h"
 #include "shard/repair.h"
 #include "shard/reshard/hooks.h"
 #include "shard/term_history.h"

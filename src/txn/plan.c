@@ -354,7 +354,7 @@ static void run_planner(struct txn_plan *p, enum join_method how, txn_planner_fn
     planner(p, call, &(struct reply){&client_reply, p->resp});
     store_u32le(p->joins.at + start - sizeof(uint32_t),
                 (uint32_t)((p->joins.len - start) / sizeof(uint32_t)));
-    /* An import's transaction must not commit with a failed command (shard/mirror.h). */
+    /* An import's transaction must not commit with a failed command (shard/mirror/mirror.h). */
     if (p->imports && p->is_exec && !p->has_unknown_reply && client_reply.len > 0 &&
         client_reply.at[0] == '-')
         p->failure = ERROR_IMPORT_FAILED;

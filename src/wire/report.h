@@ -108,7 +108,7 @@ struct report {
 
 enum mirror_state { MIRROR_NONE = 0, MIRROR_SNAPSHOT, MIRROR_FOLLOWING, MIRROR_STATE_END };
 
-/* The progress of a shard that mirrors another cluster (shard/mirror_apply.h). */
+/* The progress of a shard that mirrors another cluster (shard/mirror/mirror_apply.h). */
 struct mirror_progress {
     enum mirror_state state;
     /* The age of the last applied change when it was applied, and the time since the last

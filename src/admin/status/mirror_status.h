@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Reports how well a keyspace follows another cluster (shard/mirror_apply.h), for KEYSPACE
+/* Reports how well a keyspace follows another cluster (shard/mirror/mirror_apply.h), for KEYSPACE
  * INFO, /api/status and /metrics. */
 #pragma once
 

@@ -12,7 +12,7 @@
 #include "route/request/request_eval.h"
 #include "route/route.h"
 #include "shard/evict/limit.h"
-#include "shard/mirror_apply.h"
+#include "shard/mirror/mirror_apply.h"
 #include "shard/repair.h"
 
 enum {

@@ -29,7 +29,7 @@
 
 enum stream_flag {
     STREAM_IS_END = 1,           /* This batch is the END of `round`. */
-    STREAM_HAS_WRITE_RECORD = 2, /* The source has a write record (shard/mirror.h). */
+    STREAM_HAS_WRITE_RECORD = 2, /* The source has a write record (shard/mirror/mirror.h). */
     STREAM_CLIENT_WROTE = 4,     /* MIRROR WRITTEN would return 1 in the source. */
     STREAM_IS_TAKEOVER = 8,      /* This first batch has replaced an earlier stream. */
     STREAM_FLAGS_ALL = 15,

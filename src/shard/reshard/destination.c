@@ -5,7 +5,7 @@
 #include "base/mutation.h"
 #include "meta/reshard.h"
 #include "shard/evict/access.h"
-#include "shard/mirror.h"
+#include "shard/mirror/mirror.h"
 #include "shard/reshard/former_log.h"
 #include "shard/reshard/hooks.h"
 #include "shard/txn/lock_move.h"

@@ -3,7 +3,7 @@
 #include "base/mutation.h"
 #include "meta/reshard.h"
 #include "shard/corruption.h"
-#include "shard/mirror.h"
+#include "shard/mirror/mirror.h"
 #include "shard/reshard/former_log.h"
 #include "shard/reshard/hooks.h"
 #include "shard/reshard/resume.h"

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests how a mirror behaves in a failover. M numbers are those of shard/mirror.h. */
+/* Tests how a mirror behaves in a failover. M numbers are those of shard/mirror/mirror.h. */
 #include "meta/meta.h"
 #include "shard/shard_world.h"
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A workload (workload.h) for MIRROR APPLY (shard/mirror_apply.h). Two clients compete to copy
+/* A workload (workload.h) for MIRROR APPLY (shard/mirror/mirror_apply.h). Two clients compete to copy
  * the raw change feed of the keyspace "source" into the keyspace "target". The keyspaces are
  * two databases, so that they can hold the same keys.
  *

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A workload (workload.h) for a keyspace with MIRROR yes (shard/mirror.h). Two imports apply
+/* A workload (workload.h) for a keyspace with MIRROR yes (shard/mirror/mirror.h). Two imports apply
  * the same stream concurrently, and repeat a batch whose outcome is unknown. Batch n
  * increments three counters, and gives one of them an expiry time in the past. The other two
  * are in different shards. Another client tries to write, and an operator promotes the

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Executes MIRROR APPLY and MIRROR STATUS on one shard. See mirror_apply.h. */
-#include "shard/mirror_apply.h"
+#include "shard/mirror/mirror_apply.h"
 
 #include "base/mutation.h"
 #include "base/text.h"
@@ -8,7 +8,7 @@
 #include "data/mirror_effects.h"
 #include "meta/meta.h"
 #include "shard/keyspace_error.h"
-#include "shard/mirror.h"
+#include "shard/mirror/mirror.h"
 #include "shard/reshard/hooks.h"
 
 enum { CONTACT_BYTES = 2 * sizeof(uint64_t) };

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Enforces the rules of a mirror, and stores the positions of imports. See mirror.h. */
-#include "shard/mirror.h"
+#include "shard/mirror/mirror.h"
 
 #include "base/mutation.h"
 #include "meta/meta.h"
-#include "shard/mirror_apply.h"
+#include "shard/mirror/mirror_apply.h"
 
 enum write_record { RECORD_ABSENT, RECORD_UNWRITTEN, RECORD_WRITTEN };
 

@@ -72,8 +72,8 @@ static inline bool type_has_flag(enum item_type type, enum type_flag flag)
     return (data_type_of(type)->flags & flag) != 0;
 }
 
-/* The following functions implement `copy`, `dump`, `decode` and `has_element` for each type whose elements
- * enum type_flag fully describes. */
+/* The following functions implement `copy`, `dump`, `decode` and `has_element` for each type whose
+ * elements enum type_flag fully describes. */
 bool bulk_gather_elements(struct result_set *g, struct bytes key, enum item_type type);
 bool dump_elements_payload(struct elements *e, uint64_t max_bytes, struct buf *out,
                            enum rdb_kind *footer_kind);

@@ -136,7 +136,8 @@ static bool permits_channel(const struct acl_selector *s, struct bytes channel, 
     if (s->channels.matches_all) return true;
     if (!is_pattern) return pattern_set_matches(&s->channels, channel, 0);
 
-    /* A pattern begins with its own prefix, so an equal pattern is a candidate. */
+    /* Every pattern begins with its own literal prefix, so a stored pattern that equals `channel`
+     * is among the candidates that the index returns. */
     const struct acl_pattern *p = pattern_set_first_candidate(&s->channels, channel);
     while (p != NULL && !bytes_equal(p->text, channel))
         p = p->next_candidate;

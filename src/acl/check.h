@@ -42,7 +42,8 @@ bool acl_check_feed(const struct acl_user *user, const struct command *c, const 
  * result of SCAN. Unless `c` is NULL, the same selector must permit the command `c`. */
 bool acl_key_allowed(const struct acl_user *user, const struct command *c, struct bytes key,
                      uint32_t access);
-/* Returns the work (base/glob/glob.h) that all checks for this user have spent on glob patterns. */
+/* Returns the number of steps (base/glob/glob.h) that all checks for this user have spent on
+ * matching glob patterns. */
 uint64_t acl_glob_match_steps(const struct acl_user *user);
 /* Works like acl_key_allowed(), but checks access to every possible key. */
 bool acl_all_keys_allowed(const struct acl_user *user, const struct command *c, uint32_t access);

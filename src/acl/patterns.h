@@ -18,7 +18,7 @@
 
 #include "base/buf.h"
 
-/* The pattern ends in a "*" wildcard, so it matches every continuation of a text that it matches.
+/* The pattern ends in a "*" wildcard, so a matching text still matches if bytes are appended.
  * pattern_set_add() sets this bit in addition to ACL_READ and ACL_WRITE. */
 enum { PATTERN_OPEN_ENDED = 4 };
 
@@ -45,10 +45,10 @@ struct pattern_node {
     const struct acl_pattern *longest; /* The first candidate, or NULL. */
 };
 
-/* The part of the index that a match changes. */
+/* The part of the index that is modified during matching. */
 struct pattern_globs {
     struct glob_set *all; /* The patterns with REST_GLOB, or NULL if there is only one. */
-    uint64_t steps;       /* The work (base/glob/glob.h) of all matches so far. */
+    uint64_t steps;       /* Total steps (base/glob/glob.h) of all matches so far. */
 };
 
 struct pattern_set {

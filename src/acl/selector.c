@@ -62,7 +62,8 @@ const char *selector_key_rule_prefix(const struct acl_selector *s, const struct 
 {
     if (!(p->access & ACL_WRITE)) return "%R~";
     if (!(p->access & ACL_READ)) return "%W~";
-    /* The rule "~*" would also remove the other patterns and refuse later ones. */
+    /* Write a plain "*" pattern as "%RW~*", because "~*" would also remove the selector's other
+     * patterns and refuse later ones. */
     return !s->keys.matches_all && bytes_equal(p->text, BYTES_OF("*")) ? "%RW~" : "~";
 }
 

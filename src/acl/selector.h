@@ -28,13 +28,13 @@ enum rule_error {
 
 struct command_rule {
     struct buf text; /* In lower case, with the leading "+" or "-". */
-    /* If the rule permits a command only with one first argument, as "+select|0" does,
-     * and no later rule overrides the rule: that command. Otherwise COMMAND_NONE. */
+    /* For a rule such as "+select|0", which permits a command only with one first argument, this is
+     * the command. COMMAND_NONE for other rules, or if a later rule overrides this rule. */
     enum command_id first_argument_of;
 };
 
-/* An entry of the command table of a selector. The two lowest bits of an entry with
- * GRANT_ONE_KEY are the most access that the command can need. */
+/* The flags in an entry of a selector's command table. With GRANT_ONE_KEY, the entry's two lowest
+ * bits hold all access (ACL_READ, ACL_WRITE) that the command may need to its key. */
 enum {
     GRANT_COMMAND = 4, /* The command is permitted, whatever its first argument is. */
     GRANT_ONE_KEY = 8, /* Also, args[1] is a key, and no other argument needs a check. */

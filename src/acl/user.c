@@ -230,8 +230,8 @@ static enum rule_error apply_user_rule(struct acl_user *user, struct bytes rule,
 
 /* ---- Errors ---- */
 
-/* Appends a rule for an error text. The text ends where a word begins that may be a
- * password, also if that word is in the wrong place. */
+/* Appends a rule to an error message. The rule is redacted from the first word that looks like a
+ * password rule, even if such a word is not valid at that position. */
 static void append_redacted_rule(struct buf *out, struct bytes rule)
 {
     bool word_begins = true;
@@ -310,8 +310,8 @@ static bool looks_like_password(struct bytes rule)
     return has_lower && has_upper;
 }
 
-/* Appends the error text for `rule`. If `previous` set a password, then a rule that is
- * not understood may be the rest of that password, which lacked quotes around a space. */
+/* Appends the error text for `rule`. If the `previous` rule set a password, an unknown rule may be
+ * the rest of that password, typed with a space and without quotes. */
 static void append_rule_error(struct buf *out, enum rule_error error, struct bytes rule,
                               struct bytes previous)
 {

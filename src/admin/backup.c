@@ -210,9 +210,8 @@ static bool open_export_if_checkpointed(struct server *s, struct backup_begin_ta
     return false;
 }
 
-/* Returns whether the local replica is complete enough for a backup. A MODE paxos replica
- * may lack writes that a majority of the other replicas has accepted, and must fetch them
- * first. */
+/* Returns whether the local replica has all writes that the backup needs. A MODE paxos replica may
+ * lack writes that a majority of the other replicas has accepted, and must fetch them first. */
 static bool is_replica_complete(struct server *s, struct backup_begin_task *begin)
 {
     struct group_state *gs = server_group_state_find(s, begin->group);

@@ -21,7 +21,8 @@
 
 struct backup_shard_export {
     struct group_id group;
-    /* A resharding may replace the shard before BACKUP BEGIN, so these are copies. */
+    /* These fields are copied from the metadata, because a resharding may replace the shard before
+     * BACKUP BEGIN. */
     struct meta_text keyspace;
     uint32_t slot_first, slot_last;
     /* The reader of the shard's checkpoint (export) that BACKUP FIX opened. NULL before

@@ -168,8 +168,8 @@ static bool validate_setting(const struct server *s, const struct setting *setti
     return false;
 }
 
-/* Returns whether a path or passphrase is a value for the config file, rather than the text
- * with which CONFIG GET stands in for one. */
+/* Returns whether a path or passphrase may be saved to the config file. Returns false for the
+ * placeholder that CONFIG GET shows instead of a real value. */
 static bool is_savable_value(const struct setting *setting, struct bytes value)
 {
     if (setting->kind == SETTING_IS_PASSPHRASE)
@@ -321,7 +321,8 @@ static bool eviction_policy_step(struct server *s, struct task *t)
     return true;
 }
 
-/* What a CONFIG SET needs besides changes to this server's memory. */
+/* The extra work that a CONFIG SET requires: reloading files, or changing maxmemory-policy in the
+ * cluster. */
 struct config_set_needs {
     bool reload, new_policy;
     enum evict_policy policy;

@@ -7,7 +7,8 @@
 #include "meta/record.h"
 #include "route/task.h"
 
-/* Returns the row of the shard's newest leader, or else of any replica that has a usage. */
+/* Returns the report of the shard's leader with the highest term, or else of any replica. Skips
+ * reports without usage figures. */
 static const struct report_row *best_usage_row(const struct gather *g, struct group_id group)
 {
     const struct report_row *best = NULL;
@@ -20,7 +21,8 @@ static const struct report_row *best_usage_row(const struct gather *g, struct gr
     return best;
 }
 
-/* Returns the keys that one server has evicted. Each row of the keyspace has that number. */
+/* Returns how many keys of a keyspace one server has evicted. The server repeats that total in its
+ * report on each of the keyspace's shards. */
 static uint64_t keys_evicted_by_server(const struct server *s, const struct gather_part *part,
                                        uint32_t keyspace)
 {

@@ -291,8 +291,8 @@ static bool put_fragmentation_ratio(const struct info_values *i, struct buf *out
     return known && put_decimal(out, 2, (double)rss / (double)i->used_bytes);
 }
 
-/* Returns whether the offsets of the clock are reported. They are unknown until the clocks
- * have been compared. The INFO command prints 0 then, because programs expect the fields. */
+/* Returns whether INFO reports the clock offsets, which are unknown until the servers have compared
+ * their clocks. Until then the INFO command prints 0, because programs expect the fields. */
 static bool has_clock_offset(const struct info_values *i)
 {
     return i->format == FORMAT_INFO || clock_sync_local_clock(i->s)->state != CLOCK_UNKNOWN;
@@ -370,7 +370,7 @@ static const char *tombstone_blocker_name(const struct info_values *i)
     return server == NULL ? "" : server->name.at;
 }
 
-/* Returns the average remaining time of some keys, or 0 if there are none. */
+/* Returns the average remaining TTL of the keys in `ttls`, or 0 if there are none. */
 static uint64_t average_ttl_ms(const struct store_ttl_totals *ttls, struct wall_time now)
 {
     const double longest_ms = 0x1p62;

@@ -25,13 +25,15 @@
  * does not divide a keyspace, which has at most POLICY_SHARDS_MAX shards. */
 enum { STEP_SHARDS = 500, STEP_BYTES = 128 << 10 };
 
-/* MODE multi: for how long a write that server `from` has is missing here. */
+/* MODE multi replication lag: how long this server has been missing a write that server `from`
+ * has. */
 struct multi_lag {
     struct server_id from;
     uint64_t ns;
 };
 
-/* The worst values of a series' keyspaces for one region. */
+/* The metrics of one region. Each is the worst value among the keyspaces that share a keyspace
+ * label. */
 struct region_sample {
     char name[META_ADDRESS_MAX + 1];
     uint32_t missing;
@@ -58,7 +60,7 @@ struct keyspace_visit {
     uint32_t keyspace, series;
 };
 
-/* The labels that a metric has samples for. */
+/* The values of the label `keyspace` for which a metric has samples. */
 enum metric_scope { KEYSPACES, WITH_META, WITH_NONE };
 
 struct scrape {
@@ -395,7 +397,8 @@ static void put_labelled_host_value(const struct scrape *m, const char *label, c
     prometheus_pop_labels(m->p, mark);
 }
 
-/* Writes the host's value PREFIX + TEXT for each of the space-separated `texts`. */
+/* Writes one sample for each space-separated word in `texts`. The sample is the value that the host
+ * reports under the name `prefix` followed by the word. */
 static void put_host_values(const struct scrape *m, const char *label, const char *prefix,
                             const char *texts)
 {
@@ -428,7 +431,8 @@ static void put_thread_times(const struct scrape *m)
     buf_free(&value);
 }
 
-/* Writes the host's value FILE_reload_SUFFIX for each kind of file that is reloaded. */
+/* Writes one sample for each kind of reloadable file, from a value that the host reports under a
+ * name such as tls_reload_<suffix>. */
 static void put_reloads(const struct scrape *m, const char *suffix)
 {
     static const char *const files[] = {"tls", "password", "cluster_secret"};

@@ -90,7 +90,8 @@ static struct bytes seconds_text(char text[SECONDS_TEXT_MAX], uint64_t ns)
     size_t len = format_i64(text, (int64_t)(ns / NS_PER_SEC));
 
     if (ns % NS_PER_SEC != 0) {
-        /* The added second keeps the leading zeros. The point replaces its digit. */
+        /* Add one second to the fraction, so that its leading zeros are printed. Then overwrite the
+         * extra digit 1 with the decimal point. */
         const size_t point = len;
         len += format_i64(text + point, (int64_t)(NS_PER_SEC + ns % NS_PER_SEC));
         text[point] = '.';

@@ -75,7 +75,8 @@ void scrub_report_corrupt_record(struct server *s, struct bytes engine_key)
         group_state_mark_dirty(s, gs);
         return;
     }
-    /* Items and pieces without an owner are obsolete, and wait for the sweep. */
+    /* Items, value pieces and quarantine lists that belong to no replica are obsolete and will be
+     * deleted, so their corruption is not logged. */
     if (engine_key.at[0] != 'D' && engine_key.at[0] != 'P' && engine_key.at[0] != 'Q')
         server_log(s, LOG_ERROR,
                    "corrupt record in the store: an internal record of kind 0x%02x "
@@ -87,7 +88,8 @@ static void log_corruption_finding(struct server *s, unsigned shard, struct corr
 {
     char key[LOGGED_KEY_BYTES];
 
-    /* Clients cannot write the keys of the meta shard. */
+    /* Report a corrupt key of the meta shard as an internal record, because clients cannot
+     * overwrite or delete that key. */
     if (shard == META_GROUP && f.kind == CORRUPTION_KEY) f.kind = CORRUPTION_SYSTEM_ITEM;
     switch (f.kind) {
     case CORRUPTION_KEY: {
@@ -269,7 +271,7 @@ void scrub_on_tick(struct server *s)
     start_scrub_job(s, false);
 }
 
-/* Takes over the results of a step. Returns true if a job must write afterwards. */
+/* Processes the results of a scrub step. Returns true if a storage job must write afterwards. */
 static bool finish_scrub_step(struct server *s)
 {
     struct scrub *scrub = s->scrub;
@@ -278,7 +280,8 @@ static bool finish_scrub_step(struct server *s)
     struct bytes key;
 
     scrub_step_close(step, s->config.kv);
-    /* The repair of a corrupt file determines which records are affected. */
+    /* If an entire file is corrupt, report no individual records. The repair of that file
+     * determines which records are affected. */
     if (s->config.kv.ops->status(s->config.kv.engine).has_corrupt_file) step->corrupt.len = 0;
     for (struct cursor in = cursor_of(buf_bytes(&step->corrupt)); get_blob(&in, &key);)
         scrub_report_corrupt_record(s, key);

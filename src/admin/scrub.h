@@ -12,7 +12,7 @@
 
 struct scrub_status {
     bool is_running;
-    uint64_t percent;          /* Of the running pass, or 0. */
+    uint64_t percent;          /* The progress of the running pass, or 0. */
     uint64_t completed_ms;     /* The Unix time at which the last pass ended, or 0. */
     uint64_t without_checksum; /* Records that the last pass has left without checksums. */
     /* Totals since the server started. */

@@ -399,8 +399,9 @@ static enum step_result try_download_shard(struct backup_run *r, struct manifest
         return STEP_RETRY;
     enum step_result step = begin_shard_download(r, shard);
     if (step != STEP_DONE) return step;
-    /* The snapshot of `default` omits the keys that a new keyspace has adopted. The shard's leader
-     * may know that keyspace before the server that has listed the shards. */
+    /* Check for new keyspaces at the shard's leader, which may know of one before the server that
+     * listed the shards does. The snapshot of `default` omits the keys that a new keyspace has
+     * adopted. */
     if (strcmp(r->manifest.keyspaces[shard->keyspace].name, "default") == 0 &&
         (!detect_keyspace_changes(r, r->download_link) || r->is_outdated))
         return STEP_RETRY;

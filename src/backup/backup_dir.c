@@ -310,7 +310,8 @@ static bool matches_manifest(struct shard_reader *s, const struct backup_record 
     return true;
 }
 
-/* Gives a key the directory's new prefix. A brace before the old prefix stays in front. */
+/* Replaces the keyspace prefix of a key with the directory's `new_prefix`. A "{" before the old
+ * prefix stays in front. */
 static bool replace_key_prefix(struct shard_reader *s, struct bytes *key)
 {
     const struct bytes old = manifest_key_prefix(*key);

@@ -54,7 +54,8 @@ static bool load_large_record(struct backup_loader *b, struct load_key *key,
     struct buf name = buf_new(b->load.mem);
     bool ok = true;
 
-    /* Reading a piece invalidates the record. */
+    /* Copy the key's name, because reading a piece of the value invalidates the record that holds
+     * the name. */
     buf_put(&name, key->name.at, key->name.len);
     key->name = buf_bytes(&name);
     if (!should_skip)

@@ -16,8 +16,8 @@ struct backup_loader {
     struct shard_reader reader; /* The file of the shard being loaded. */
 };
 
-/* Loads all keys in the file of `shard`, and counts them in b->load.tally. Prints an error
- * and returns false on failure. */
+/* Loads all keys in the file of `shard`, and counts them in b->load.counts. Prints an error and
+ * returns false on failure. */
 MUST_USE bool backup_load_shard(struct backup_loader *b, const struct manifest_shard *shard);
 /* Reads the next record, which must be of this kind. Prints an error and returns false on
  * failure. */

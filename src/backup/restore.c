@@ -373,7 +373,8 @@ static bool is_option_omitted(const struct restore_run *r, const struct manifest
     if (strcmp(option, "REGIONS") == 0 || strcmp(option, "SURVIVE") == 0)
         return r->opts->without_regions;
     if (at == r->initial_layout.n_keyspaces) return false;
-    /* A restore must not lift the limit on where an existing keyspace stores its keys. */
+    /* If the existing keyspace has REGIONS, omit these options, because a restore must not remove
+     * the restriction on where the keys are stored. */
     if (strcmp(option, "REPLICAS") == 0 || strcmp(option, "LEARNERS") == 0)
         return strstr(r->initial_layout.keyspaces[at].policy, " REGIONS ") != NULL;
     return strcmp(option, "SHARDS") == 0 || strcmp(option, "DATABASE") == 0;
@@ -600,7 +601,8 @@ static bool should_restore_users(const struct restore_run *r)
     return r->manifest.users.len > 0 && r->opts->keyspaces.n == 0 && !r->opts->without_users;
 }
 
-/* Checks that the last step can succeed, before the restore changes anything. */
+/* Checks that the users can be restored, which is the last step, before the restore changes
+ * anything. */
 static bool check_can_restore_users(struct restore_run *r)
 {
     const struct buf no_users = buf_new(&r->mem);

@@ -16,7 +16,8 @@
 /* Returns a policy that has only the REGIONS of the manifest's policy `text`. */
 static struct policy parse_policy_regions(struct mem *mem, const char *text)
 {
-    struct policy p = policy_default(MODE_MULTI); /* This mode allows the most replicas. */
+    /* Parse with MODE multi, which allows the most replicas. */
+    struct policy p = policy_default(MODE_MULTI);
     struct buf why = buf_new(mem);
 
     if (!regions_parse(&p, manifest_policy_option(text, "REGIONS"), &why)) p.n_regions = 0;
@@ -104,7 +105,8 @@ static bool warn_if_user_changes(const struct buf *users, const struct buf *exis
     if (encoded.len == 0 || bytes_equal(encoded, find_user(existing, name))) return false;
     struct acl_user *user = acl_user_decode(users->mem, bytes_of_str(name), encoded);
     if (user == NULL) return false;
-    /* A restore never opens `default` to clients without a password. */
+    /* A restore never makes an existing user `default` passwordless, so that case needs no
+     * warning. */
     const bool is_unchanged = user->enabled && user->nopass && strcmp(name, "default") == 0 &&
                               find_user(existing, name).len > 0;
     if (!is_unchanged)

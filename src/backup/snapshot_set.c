@@ -65,7 +65,8 @@ static void set_missing_leader_error(struct snapshot_set *h, uint32_t shard)
 {
     snprintf(h->error, sizeof h->error, "shard %u has no leader, or another backup holds it",
              shard);
-    /* The leader may be a server with which the connection failed. */
+    /* If a server denied access, report that error instead, because that server may be the
+     * leader. */
     for (uint32_t i = 0; i < h->n_links; i++)
         if (h->links[i].is_denied) snprintf(h->error, sizeof h->error, "%s", h->links[i].error);
 }

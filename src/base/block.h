@@ -23,7 +23,8 @@ enum { BLOCK_BYTES_MIN = 256 * 1024 };
 struct block {
     struct buf bytes;
     uint32_t refs;
-    /* The block will never be filled completely. */
+    /* The value that is being read into the block is corrupt on disk, so the block will never be
+     * filled completely. */
     bool is_source_corrupt;
 };
 

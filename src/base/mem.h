@@ -34,8 +34,8 @@ struct mem {
     struct mem *parent;    /* Set only in a temporary allocator, which has no own limit. */
 };
 
-/* Returns the allocator for buffers that are freed within the event loop iteration, and
- * whose function may be skipped by a read of a corrupt page (temporary.h). */
+/* Returns the allocator for buffers that are freed within the event loop iteration. Such buffers do
+ * not leak if a read of a corrupt page jumps out of the function that owns them (temporary.h). */
 static inline struct mem *mem_temporary(struct mem *mem)
 {
     return mem->temporary != NULL ? mem->temporary : mem;

@@ -85,7 +85,8 @@ void rtt_add_sample(struct rtt_table *t, struct server_id id, uint32_t path, uin
     /* An estimate of 0 would mean that the round-trip time is unknown. */
     add_sample(s, ns == 0 ? 1 : ns < RTT_MAX_NS ? ns : RTT_MAX_NS);
     const uint64_t after_ns = estimate_ns(s);
-    /* All servers must be examined only if the highest estimate has decreased. */
+    /* Recomputing the maximum over all servers is needed only if the highest estimate has
+     * decreased. */
     if (after_ns >= t->max_ns)
         t->max_ns = after_ns;
     else if (before_ns == t->max_ns)

@@ -9,7 +9,7 @@
 
 struct trailer {
     struct trailer *prev, *next;
-    size_t offset; /* The distance from the start of the allocation. */
+    size_t offset; /* The offset of this trailer from the start of the allocation. */
 };
 
 struct temporary {

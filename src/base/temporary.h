@@ -24,7 +24,8 @@ void temporary_mem_free(struct mem *temporary);
 
 /* Records that a non-local exit may leave allocations behind. */
 void temporary_mark_abandoned(struct mem *mem);
-/* Frees all allocations if temporary_mark_abandoned() was called since the last collection. */
+/* Frees all allocations if temporary_mark_abandoned() was called since the previous call of this
+ * function. */
 void temporary_free_abandoned(struct mem *mem);
 /* Moves the buffer to the parent allocator without copying it, so that the buffer may
  * outlive the event loop iteration. */

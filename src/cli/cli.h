@@ -76,8 +76,8 @@ struct command_syntax {
     const char *command;
     const struct cli_option *options;
     size_t n_options;
-    /* Receives --server and the options of credentials.h. NULL if the command does not
-     * use these shared options. An option in `options` hides a shared one. */
+    /* Receives --server and the options of credentials.h. NULL if the command does not use these
+     * shared options. An entry of `options` overrides a shared option of the same name. */
     struct cli_target *target;
 };
 

@@ -143,9 +143,9 @@ static bool query_server_list(struct resp_client *c, const struct resp_value **r
     return (*reply)->kind == VALUE_ARRAY;
 }
 
-/* Returns how many data shards server `name` currently leads, according to SHARD LIST.
- * The `n_led_shards` field of SERVER LIST is different: that field counts the shards for which
- * the server is the preferred leader. */
+/* Returns how many data shards server `name` currently leads, according to SHARD LIST. The `leads`
+ * field of SERVER LIST is different: that field counts the shards for which the server is the
+ * preferred leader. */
 static int64_t count_led_shards(const struct resp_value *shards, struct bytes name)
 {
     const struct resp_value *row = shards + 1;
@@ -195,8 +195,8 @@ static void print_server_table(const struct resp_value *servers, const struct re
     text_table_free(&g);
 }
 
-/* Prints the rows of SERVER LIST as JSON, with `n_led_shards` replaced by the number of shards
- * that each server currently leads. */
+/* Prints the rows of SERVER LIST as JSON, with `leads` replaced by the number of shards that each
+ * server currently leads. */
 static void print_servers_json(const struct resp_value *servers, const struct resp_value *shards)
 {
     const struct resp_value *row = servers + 1;

@@ -51,7 +51,8 @@ static enum init_status send_server_init(struct init_state *state, uint32_t serv
         if (has_error_code(reply, "NOAUTH"))
             set_problem(state, BYTES_OF("the server requires a password: use "
                                         "--password-file FILE"));
-        /* An older version accepts clients only when it is a member of a cluster. */
+        /* An older version does not know SERVER INIT, but accepts clients only once it is a member
+         * of a cluster. So that error means that the cluster is ready. */
         return strncmp(state->problem, unknown, sizeof unknown - 1) == 0 ? INIT_READY : INIT_FAILED;
     }
     const struct bytes cluster_state = row_get_text(reply, "state");

@@ -231,7 +231,8 @@ static int run_conflicts_subcommand(struct resp_client *c, const struct options 
 
 /* ---- list ---- */
 
-/* The columns of `sennit keyspace list`. The options fill the positions between the others. */
+/* The fixed columns of `sennit keyspace list`. The keyspace options fill the columns between
+ * them. */
 enum { NAME_COLUMN = 0, STATE_COLUMN = 2, PENDING_COLUMN = 11 };
 struct list_layout {
     uint32_t n_columns;

@@ -131,7 +131,8 @@ static int start_reshard_and_wait(struct reshard_watcher *w, struct resp_client 
     if (!confirm_if_warned(print_dry_run_warnings(c, words->n + 1, args), yes)) return 1;
     if (!resp_client_send_command(c, words->n + 1, args)) return print_problem("%s", c->error);
     const struct resp_value *reply = wait_for_reply(w, c);
-    /* UNCERTAIN without a resharding refers to the other options of the command. */
+    /* If the reply is UNCERTAIN but no resharding is running, the error concerns the command's
+     * other options, so there is nothing to wait for. */
     const bool continues = reply == NULL || (has_error_code(reply, "UNCERTAIN") &&
                                              poll_reshard_state(w) == STATE_RUNNING);
 
@@ -151,8 +152,8 @@ int run_reshard_command(const struct cli_target *target, const struct arg_list *
     struct resp_client client;
 
     if (!cli_target_connect(target, &client)) return 1;
-    /* A link that cannot list the servers, for example for lack of permission, still knows
-     * the target. */
+    /* If the link cannot list the servers, for example for lack of permission, it can still poll
+     * the target server. */
     if (!link_open(&w.link, target, CALL_TIMEOUT_MS)) link_close(&w.link);
     const int code = start_reshard_and_wait(&w, &client, words, yes, json);
     link_close(&w.link);

@@ -54,7 +54,8 @@ static const char help[] =
 
 /* ---- options ---- */
 
-/* The options of one side as they were typed, and the credentials that they name. */
+/* The options for the source or the destination cluster as they were typed, and the credentials
+ * that they name. */
 struct side_options {
     const char *address;
     struct credential_options login;
@@ -113,7 +114,8 @@ static int parse_mirror_options(int n, const char *const *args, struct side_opti
 
 /* ---- one keyspace ---- */
 
-/* Repeats the setup until it succeeds or cannot succeed. Prints the first reason to wait. */
+/* Retries the setup until it succeeds or fails permanently. Prints the reason for the first
+ * retry. */
 static enum mirror_result set_up_with_retries(struct mirror *m)
 {
     enum mirror_result result;
@@ -175,7 +177,8 @@ static int run_all_mirrors(struct mirror *mirrors, uint32_t n)
             code = print_problem("cannot start a thread; mirror fewer keyspaces in one process");
     if (code != 0 || mirrors[0].options->is_switchover) {
         if (code == 0) code = mirror_run_switchover(mirrors, n);
-        /* The threads may be waiting for a server, and have nothing to save. */
+        /* Exit without joining the threads, which may be waiting for a server and have nothing to
+         * save. */
         for (uint32_t i = 0; i < n; i++)
             if (threads[i] != 0) pthread_detach(threads[i]);
         fflush(NULL);

@@ -151,7 +151,8 @@ int command_probe(int n, const char *const *args)
         return usage_error("probe: the check must be either live or ready");
     code = find_http_address(http, &address);
     if (code != 0) return code;
-    /* No certificate lists a wildcard address. */
+    /* No certificate lists a wildcard address such as 0.0.0.0, so expect the loopback address
+     * instead. */
     if (endpoint_is_wildcard(&address) && tls_options.sni == NULL &&
         credentials_imply_tls(&tls_options))
         tls_options.sni = strchr(address.host, ':') != NULL ? "::1" : "127.0.0.1";

@@ -12,9 +12,8 @@
 
 enum {
     DIRECT_TIMEOUT_MS = 2000, /* Timeout for querying one specific server. */
-    /* A MODE multi replica's number of unsent writes must not exceed the number of log
-     * entries that it added since the catch-up round began, plus this allowance (see
-     * check_site_lag()). */
+    /* A MODE multi replica counts as caught up only if its unsent writes are at most this number
+     * plus the log entries that it added since the catch-up round began (see check_site_lag()). */
     SITE_IN_FLIGHT_ALLOWANCE = 1000,
 };
 

@@ -108,8 +108,8 @@ int command_store(int n, const char *const *args)
                              : usage_error("store downgrade: --shard does not apply");
     if (words.n != 1 || strcmp(words.items[0], "accept-loss") != 0)
         return usage_error("store: expected downgrade or accept-loss");
-    /* Acting on incomplete cluster metadata could delete replicas, or admit clients without a
-     * password. */
+    /* Refuse shard 0, the meta shard. Running with incomplete cluster metadata could delete
+     * replicas, or admit clients without a password. */
     if (shard == NULL || !parse_i64(bytes_of_str(shard), &number) || number < 1 ||
         number > INT32_MAX)
         return usage_error("store accept-loss: --shard needs a number from 1; if the cluster "

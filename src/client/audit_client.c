@@ -138,7 +138,8 @@ static void describe_multi_queue(struct server *s, const struct client *c,
         if (command->id == COMMAND_SELECT &&
             database_parse_number(args[1], &database) == ERROR_NONE)
             d->database = database;
-        /* A subscription command has one reply for each channel, or one error. */
+        /* A subscription command has one reply for each channel, or one error. So unless it names
+         * exactly one channel, the positions of later replies in the reply to EXEC are unknown. */
         if ((command->flags & CF_SUBSCRIPTION) && n != 2) d->element = AUDIT_UNKNOWN_ELEMENT;
         if (d->element >= 0) d->element++;
     }
@@ -166,7 +167,8 @@ void audit_client_dispatch_command(struct server *s, struct client *c,
     if (d.lines.len > 0) ctx->discarded_reply = &discarded;
     session_dispatch_command(s, c, command, args, n_args);
     ctx->discarded_reply = NULL;
-    /* After a metadata lookup, the command is parsed again. */
+    /* Do not record a command that waits for a metadata lookup, because the command is parsed again
+     * afterwards. */
     if (d.lines.len > 0 && c->lookup_state != LOOKUP_RUNNING && c->n_queued <= n_queued)
         audit_results_write_or_defer(s, ctx, buf_bytes(&d.lines), buf_bytes(&discarded));
     buf_free(&discarded);

@@ -52,7 +52,7 @@ void auth_set_initial_user(struct server *s, struct client *c)
                !users_require_login(s) && may_skip_password(s, c) ? LOGIN_NOPASS : LOGIN_NONE);
 }
 
-/* Checks a login again that was accepted before this server had received the users. */
+/* Rechecks a login that this server accepted before it had received the cluster's ACL users. */
 static void recheck_login(struct server *s, struct client *c, const struct user_entry *entry)
 {
     if (c->login.method == LOGIN_PASSWORD && entry != NULL && entry->user->enabled &&

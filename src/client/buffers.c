@@ -3,9 +3,9 @@
 #include "client/client.h"
 
 enum {
-    /* A client is evicted after it was stalled in this many periodic checks, which are
-     * 100 ms apart. The number depends on the harm that the client does: the usage is
-     * twice the limit, other clients wait for memory, or the total is above the limit. */
+    /* A client is evicted after it was stalled in this many periodic checks, which are 100 ms
+     * apart. The three values apply, in order, when the usage is twice the limit, when other
+     * clients wait for memory, and when the total is above the limit. */
     EVICT_CHECKS_OVERFULL = 2,
     EVICT_CHECKS_MEMORY_NEEDED = 10,
     EVICT_CHECKS_OVER_LIMIT = 50,
@@ -109,8 +109,8 @@ static bool has_large_multi(const struct client_memory *m, const struct client *
     return c->in_multi && c->multi_queue.len > m->share_bytes;
 }
 
-/* Returns whether a client must stop queueing commands. A paused MULTI releases no
- * memory, so one client at a time continues. */
+/* Returns whether a client must stop queueing commands in MULTI. A paused MULTI releases no memory,
+ * so one client at a time is allowed to continue. */
 static bool multi_must_wait(struct server *s, struct client *c)
 {
     const struct client_memory *m = &s->route->memory;
@@ -144,7 +144,8 @@ bool buffers_may_read_input(const struct server *s, const struct client *c)
 
 /* ---- eviction ---- */
 
-/* Returns whether only the client can end the wait, by reading or by sending. */
+/* Returns whether the client is stalled: the server waits for the client to read its replies or to
+ * send more input. */
 static bool is_client_stalled(const struct server *s, const struct client *c)
 {
     return c->client_ctx.send_blocked ||
@@ -192,14 +193,15 @@ static bool is_evictable(const struct server *s, const struct client *c, struct 
     if (checks >= EVICT_CHECKS_MEMORY_NEEDED && need.input && m->input_bytes > m->limit_bytes / 2 &&
         c->buffers.input_bytes > m->share_bytes)
         return true;
-    /* A client that is still sending may read its replies afterwards. */
+    /* Also require the client to be idle, because a client that is still sending may read its
+     * replies afterwards. */
     return checks >= EVICT_CHECKS_OVER_LIMIT && m->total_bytes > m->limit_bytes &&
            s->now.ns >= c->last_active_at.ns + EVICT_IDLE_MS * NS_PER_MS;
 }
 
-/* Evicts clients in order of size, where sizes within a factor of two count as equal.
- * Each client is closed immediately, because only that shows how much of its memory other
- * clients share. `largest_bytes` is the size of the largest stalled client. */
+/* Evicts stalled clients, largest first. Sizes within a factor of two count as equal. Each client
+ * is closed immediately: clients share some buffers, so only closing a client shows how much memory
+ * is freed. `largest_bytes` is the size of the largest stalled client. */
 static void evict_stalled_clients(struct server *s, struct memory_need need, uint64_t largest_bytes)
 {
     const uint64_t share = s->route->memory.share_bytes;

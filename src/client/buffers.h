@@ -15,9 +15,10 @@
 struct client;
 struct server;
 
-/* The state of one client. */
+/* One client's state for enforcing the buffer limits. */
 struct client_buffers {
-    uint64_t input_bytes; /* The input with which the client is counted in the total. */
+    /* The bytes of this client's input that are counted in the total of all clients. */
+    uint64_t input_bytes;
     /* The number of consecutive periodic checks that found the client stalled. Counting
      * checks instead of time keeps a long event loop iteration from evicting anybody. */
     uint32_t stalled_checks;
@@ -25,7 +26,7 @@ struct client_buffers {
     struct instant above_soft_since;
 };
 
-/* The state of the server. */
+/* The server-wide state for enforcing the client buffer limits. */
 struct all_client_buffers {
     struct instant checked_at; /* The time of the last check of all clients. */
     /* While input is at its limit, the one client that may continue a large MULTI. */

@@ -36,8 +36,8 @@
 enum {
     RECEIVE_BYTES = 64 * 1024,
     READ_MIN_BYTES = 16 * 1024,
-    /* The host reads several times before it learns of a pause. It gets this much space
-     * for each of those reads. */
+    /* The buffer size for a read from a paused client. The host may read several more times before
+     * it learns of the pause. */
     READ_PAUSED_BYTES = 256,
     /* If at most this many bytes of a large argument are still to arrive, the input
      * buffer reserves space for all of them immediately. */
@@ -237,7 +237,8 @@ void clients_free(struct server *s)
     while (hmap_next(&s->client->by_conn, &at, &key, &value)) {
         struct client *c = value;
         c->is_sending = c->client_ctx.needs_flush = c->client_ctx.needs_parse = false;
-        /* The waiting requests must not be finished, because their replies are freed. */
+        /* Clear the flag so that the client's waiting requests are not completed, because their
+         * replies are freed here. */
         c->client_ctx.has_rerouted_transaction = false;
         free_client_replies(s, c);
         if (c->client_ctx.is_disconnected)
@@ -570,12 +571,13 @@ void server_prefetch_client_keys(const struct server *s, const struct bytes *inp
     }
 }
 
-/* Returns whether the command must wait while this server does not serve keys. */
+/* Returns whether the command must wait until this server starts to serve keys. */
 static bool must_await_key_service(const struct server *s, const struct command *command)
 {
     if (command == NULL || command_accesses_keys(command)) return command != NULL;
     if (s->bootstrap_wait_reason != NULL) return false;
-    /* A subscription is confirmed without the servers that are not connected yet. */
+    /* Delay subscribing just after startup, because the subscription would be confirmed without the
+     * servers that are not connected yet. */
     if (s->route->awaits_subscriptions &&
         (command->id == COMMAND_SUBSCRIBE || command->id == COMMAND_PSUBSCRIBE ||
          command->id == COMMAND_SSUBSCRIBE))
@@ -649,7 +651,8 @@ static size_t parse_and_run_commands(struct server *s, struct client *c, struct 
         if (delay_command_if_needed(s, c, command, parsed.args, parsed.n_args) ||
             (UNLIKELY(s->client->wide_reads.is_limited) &&
              wide_read_must_wait(s, c, command, parsed.args, parsed.n_args))) {
-            /* The command keeps its grant (input_grant.h, I5). */
+            /* The delayed command keeps the memory that was granted for its input (input_grant.h,
+             * I5). */
             c->next_command_bytes = parsed.used;
             return at;
         }
@@ -786,7 +789,8 @@ void client_close_now(struct server *s, struct client *c, const char *why)
 
     close->conn = c->client_ctx.conn;
     close->text = why;
-    /* The host has finished with a blocked send, and will not report on it again. */
+    /* A send that blocked on a full socket is no longer in progress: the host will report no
+     * further result for it. */
     if (c->client_ctx.send_blocked) c->is_sending = false;
     client_remove(s, c);
 }

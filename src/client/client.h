@@ -41,7 +41,7 @@ enum login_method {
 struct client_login {
     enum login_method method;
     bool is_tls;
-    /* The connection waits for the reply to its own change of the users. */
+    /* The connection has sent a command that changes the ACL users, and waits for the reply. */
     bool changes_users;
     uint8_t password_hash[32]; /* Valid with LOGIN_PASSWORD. */
     /* Distinguishes the user from an earlier or later user of the same name. */
@@ -173,7 +173,8 @@ struct clients {
     /* The connections that exceed maxclients. See client.c. */
     struct client *over_maxclients[CLIENTS_OVER_LIMIT_MAX];
     uint32_t n_over_maxclients;
-    uint32_t n_unauthenticated; /* As of the last sweep (unauthenticated.h). */
+    /* The number of unauthenticated connections at the last periodic check (unauthenticated.h). */
+    uint32_t n_unauthenticated;
     uint64_t next_client_id;
     /* When this server last considered disconnecting its subscribers because it cannot
      * reach a majority (subscriber_partition.c). 0 while it can. */
@@ -182,7 +183,8 @@ struct clients {
      * again periodically. */
     bool any_paused_for_memory;
     struct input_grants input_grants;
-    /* Some client is `is_throttled`, and was last checked at this throttle.changes. */
+    /* Some client has `is_throttled` set. `throttle_changes` is the value of throttle.changes when
+     * those clients were last checked. */
     bool any_throttled;
     uint64_t throttle_changes;
     /* The receive buffer that all clients without unparsed input share. */
@@ -209,9 +211,9 @@ void client_close_now(struct server *s, struct client *c, const char *why);
 bool client_awaits_input(const struct client *c);
 /* Starts sending the client's replies that are ready, unless a send is in progress. */
 void client_send_replies(struct server *s, struct client *c);
-/* Returns whether the client's oldest unsent reply is an outage error for which
- * --disconnect-on-outage closes the connection instead. All earlier replies have been
- * sent by then, so the client retries as few commands as possible. */
+/* Returns whether the client's oldest unsent reply is an outage error, and --disconnect-on-outage
+ * requires closing the connection instead of sending that error. All earlier replies have been sent
+ * by then, so the client retries as few commands as possible. */
 bool client_must_close_on_outage(const struct client *c);
 /* Returns the client of a connection, or NULL if there is none or it has disconnected. */
 struct client *client_find(const struct server *s, struct conn_id conn);
@@ -358,6 +360,6 @@ void clients_init(struct server *s);
 client_connection_stats_fn clients_compute_stats;
 
 /* ---- awaiting_cluster.c ---- */
-/* Replies with an error and returns true if the command needs a cluster. Call this only
- * while the server waits for its cluster (s->waits_for). */
+/* Replies with an error and returns true if the command needs a cluster. Call this only while the
+ * server waits for its cluster (s->bootstrap_wait_reason). */
 bool refuse_if_awaiting_cluster(struct server *s, struct client *c, const struct command *command);

@@ -119,7 +119,8 @@ static void append_client_line(const struct server *s, const struct client *c,
 
 void session_describe_client(const struct server *s, const struct client_ctx *c, struct buf *out)
 {
-    /* Client libraries parse the line, so it needs all fields even without a client. */
+    /* If `c` is NULL, describe a dummy client, because client libraries parse the line and expect
+     * all fields. */
     const struct acl_user no_user = {.name = BYTES_OF("")};
     const struct client none = {
         .client_ctx.user = &no_user, .created_at = s->now, .last_active_at = s->now};

@@ -4,8 +4,9 @@
  * shards would delay other clients' reads and deletes. */
 #include "client/multi.h"
 
-/* Returns whether `since`, the start of a hold or 0, is before the client began to wait. Later
- * holds do not count, or busy servers could alternate in holding the client. */
+/* Returns whether a server began to throttle writes (at `since`, or 0 for never) before the client
+ * began to wait. Later throttling does not count, because busy servers could otherwise delay the
+ * client one after another. */
 static bool hold_predates_wait(const struct server *s, const struct client *c, struct instant since)
 {
     const struct instant began = c->throttled_at.ns != 0 ? c->throttled_at : s->now;

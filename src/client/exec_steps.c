@@ -158,9 +158,9 @@ static void start_single_command(struct server *s, struct client *c, const struc
         session_execute_keyless(s, c, e->command, args, n_args);
 }
 
-/* Chooses the commands that the transaction executes next (the next step). If the check
- * of the watched keys is due and no command can carry it, the step has no commands and
- * only checks WATCH. Returns false if no step is left. */
+/* Chooses the commands that the transaction executes next (the next step). If the watched keys must
+ * be checked now and no batch of commands can include that check, the step only checks WATCH.
+ * Returns false if no step is left. */
 static bool choose_next_step(struct exec_steps *x)
 {
     const struct exec_order *o = &x->order;
@@ -264,7 +264,8 @@ static void authorize_step(struct server *s, struct client *c)
         if (e->command->id == COMMAND_FENCE) fail_step(s, x, buf_bytes(&error));
         store_command_reply(s, x, e, buf_bytes(&error));
         e->command = command_by_id(COMMAND_PING);
-        e->encoded = BYTES_OF("\1\4PING"); /* As forward_put_command() encodes it. */
+        /* A PING command, in the encoding of forward_put_command(). */
+        e->encoded = BYTES_OF("\1\4PING");
     }
     buf_free(&why);
     buf_free(&error);
@@ -310,7 +311,8 @@ static void collect_batch_replies(struct server *s, struct client *c, struct byt
     }
     if (error_matches_reply(ERROR_CLOSED, replies) &&
         x->order_meta_version < s->meta.version_keyspaces) {
-        /* A command such as DBSIZE may now have to visit other shards too. */
+        /* The keyspaces have changed, so plan the steps again. A command such as DBSIZE may now
+         * have to visit other shards too. */
         compute_step_order(s, c);
         return;
     }

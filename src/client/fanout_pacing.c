@@ -4,14 +4,15 @@
 
 enum {
     SEND_BUDGET_BYTES = 8 << 20,
-    /* A send costs as much as copying this many bytes, whatever its size. */
+    /* The fixed cost of one send, as the number of bytes that could be copied in that time. */
     SEND_OVERHEAD_BYTES = 8 << 10,
     /* A socket accepts at most about this much at once. */
     SOCKET_BUFFER_BYTES = 4 << 20,
-    /* Publishers stay paused while more output than this awaits the host. */
+    /* Publishers stay paused while more than this many bytes are in sends whose result the host has
+     * not reported. */
     AWAITING_MAX_BYTES = SEND_BUDGET_BYTES / 8,
-    /* Publishers continue after this time even if the subscribers still have output,
-     * because messages from other servers may never let the output end. */
+    /* Publishers resume after this time even if the subscribers still have unsent output, because
+     * messages from other servers may keep adding output forever. */
     PAUSE_MAX_MS = 5000,
 };
 
@@ -63,7 +64,8 @@ void pacing_on_send_result(struct server *s, struct client *c)
 
     pacing->awaiting_bytes -= c->pacing.awaiting_bytes;
     c->pacing.awaiting_bytes = 0;
-    /* Scheduling a publisher causes another iteration, which may resume the publishers. */
+    /* Schedule a flush of a paused publisher to force another event loop iteration, which may
+     * resume the publishers. */
     if (pacing->publishers.first != NULL)
         client_schedule_flush(
             s, &CONTAINER_OF(pacing->publishers.first, struct client, pacing.publisher_link)
@@ -80,7 +82,8 @@ void pacing_begin_sends(struct server *s)
         struct client *c = CONTAINER_OF(pacing->subscribers.first, struct client,
                                         pacing.subscriber_link);
         dlist_remove(&pacing->subscribers, &c->pacing.subscriber_link);
-        /* A client that is about to be closed must not begin a send. */
+        /* Check the buffer limits first, because a client that is about to be closed must not begin
+         * a send. */
         if (c->exec_steps == NULL) buffers_check_client_limits(s, c);
         if (!c->close_asap && !c->disconnected_during_exec) client_send_replies(s, c);
     }

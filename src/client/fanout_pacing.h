@@ -18,7 +18,7 @@
 struct client;
 struct server;
 
-/* The state of one client. */
+/* One client's state for pacing pub/sub delivery. */
 struct client_pacing {
     struct dlist_link subscriber_link; /* Link in pacing.subscribers. */
     struct dlist_link publisher_link;  /* Link in pacing.publishers. */
@@ -27,17 +27,19 @@ struct client_pacing {
     uint64_t awaiting_bytes; /* The subscriber's part of pacing.awaiting_bytes. */
 };
 
-/* The state of the server. */
+/* The server-wide state for pacing pub/sub delivery. */
 struct pubsub_pacing {
     struct dlist subscribers; /* The subscribers that wait for their turn to send. */
     struct dlist publishers;  /* The paused publishers. */
-    struct instant paused_at; /* When the first of these publishers was paused. */
+    struct instant paused_at; /* When the first publisher in `publishers` was paused. */
     uint64_t spent_bytes;     /* The part of this iteration's budget that is used. */
-    uint64_t awaiting_bytes;  /* The output of all subscribers that awaits the host. */
-    bool has_more;            /* A send of this iteration leaves a subscriber with more output. */
+    /* The bytes of subscriber output in sends whose result the host has not reported yet. */
+    uint64_t awaiting_bytes;
+    bool has_more; /* Some subscriber still has output after its send in this iteration. */
 };
 
-/* Adds the push messages that the client's last command has produced to its account. */
+/* Adds the size of the push messages that the client's last command has produced to the client's
+ * `pushed_bytes`. */
 void pacing_charge_publisher(struct server *s, struct client *c);
 /* Returns whether the client's next command must wait for the delivery of its
  * messages. */

@@ -10,7 +10,8 @@
 
 struct feed_lookup {
     struct task task;
-    /* The key whose existence decides, or empty if the name cannot be an ordinary key. */
+    /* The key to look up: if this key exists, the name is not a feed. Empty if the name cannot be
+     * an ordinary key. */
     struct buf key;
 };
 
@@ -105,7 +106,7 @@ static enum feed_access classify_keyspace_feed_command(struct server *s, struct 
     return start_feed_lookup(s, c, BYTES_OF(""));
 }
 
-/* Returns whether the client's user may not run the command with any keys. */
+/* Returns whether the client's user is denied the command itself, regardless of its keys. */
 static bool is_command_denied(const struct client *c, const struct command *command,
                               const struct bytes *args, uint32_t n_args)
 {

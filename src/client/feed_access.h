@@ -17,7 +17,7 @@ enum feed_access {
     FEED_ACCESS_INVALID,    /* The command names a feed stream, but cannot read it. */
 };
 
-/* Works like feed_access_of_command() for a command that has passed its quick test. */
+/* The slow path of feed_access_of_command(), for a command that may use the change feed. */
 enum feed_access feed_access_classify(struct server *s, struct client *c,
                                       const struct command *command, const struct bytes *args,
                                       uint32_t n_args);

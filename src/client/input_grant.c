@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Admits large input in turn. input_grant.h defines the terms and the rules I1 to I5. */
+/* Grants memory for large client input, oldest client first. input_grant.h defines the terms and
+ * the rules I1 to I5. */
 #include "client/input_grant.h"
 
 #include "client/client.h"
 
 enum {
-    STALLED_MS = 1000, /* A client that sends nothing for this long loses the turn. */
+    /* A client that sends nothing for this long loses its priority (its turn) for memory grants. */
+    STALLED_MS = 1000,
     DISCONNECT_AFTER_MS = 10000,
     /* A command is copied once before its input buffer is freed, to be logged or
      * forwarded. */
@@ -57,8 +59,9 @@ static void grant_input_memory(struct server *s, struct client *c, uint64_t shar
     set_waiting_for_grant(s, c, false);
 }
 
-/* Gives the client a shared grant (I1) and returns true if memory allows that. Reads and
- * deletes may exceed the limit of shared grants, so that writers cannot delay them. */
+/* Grants the client memory from the budget that all clients share (I1 in input_grant.h), and
+ * returns true if memory allows that. Reads and deletes may exceed that budget, so that writers
+ * cannot delay them. */
 static bool try_shared_grant(struct server *s, struct client *c)
 {
     const uint64_t bytes = next_grant_bytes(&c->input_grant);
@@ -80,9 +83,9 @@ static bool has_complete_command(const struct client *c)
     return c->next_command_bytes > 0 && c->input.len - c->input_offset >= c->next_command_bytes;
 }
 
-/* Gives a grant to the client that has the turn (I2), if memory allows that. `stalled` is
- * an older client that has stopped sending, or NULL. `after_complete` is true if an older
- * client's complete command is waiting to start (I5). */
+/* Grants memory to the oldest client, which has priority (I2 in input_grant.h), if memory allows
+ * that. `stalled` is an older client that has stopped sending, or NULL. `after_complete` is true if
+ * an older client's complete command is waiting to start (I5). */
 static void try_grant_to_oldest(struct server *s, struct client *c, struct client *stalled,
                                 bool after_complete)
 {
@@ -117,7 +120,7 @@ void input_grants_on_iteration(struct server *s)
         }
         if (!c->input_grant.is_waiting &&
             s->now.ns > c->input_grant.last_progress_at.ns + STALLED_MS * NS_PER_MS) {
-            /* A client that the server has paused is not at fault. */
+            /* A client does not count as stalled if the server has stopped reading from it. */
             if (client_awaits_input(c) &&
                 (stalled == NULL ||
                  c->input_grant.granted_bytes > stalled->input_grant.granted_bytes))

@@ -24,7 +24,7 @@ struct client;
 
 enum { INPUT_LARGE_BYTES = 16 << 10 };
 
-/* The state of one client. */
+/* One client's memory grant for large input. */
 struct input_grant {
     struct dlist_link link; /* In input_grants.clients, if `input_bytes` is not 0. */
     uint64_t input_bytes;   /* The known size of the large input, or 0. */
@@ -36,17 +36,18 @@ struct input_grant {
     struct instant last_progress_at; /* When the client last sent bytes or received a grant. */
 };
 
-/* The state of all clients. */
+/* The memory grants of all clients with large input. */
 struct input_grants {
     struct dlist clients;
     uint64_t shared_bytes;
     uint32_t n_waiting;
 };
 
-/* Requests, extends or returns the client's grant after its input has been parsed.
- * Returns false if the incomplete command was refused, and must now be skipped. */
+/* Requests, extends or releases the client's memory grant after its input has been parsed. Returns
+ * false if the incomplete command was refused, and must now be skipped. */
 bool input_grant_update(struct server *s, struct client *c);
-/* Returns the client's grant, and removes the client from the list. */
+/* Releases the client's memory grant, and removes the client from the list of clients with large
+ * input. */
 void input_grant_release(struct server *s, struct client *c);
 /* Gives grants to the waiting clients, as far as memory allows. */
 void input_grants_on_iteration(struct server *s);

@@ -88,7 +88,8 @@ static enum error_code route_queued_command(struct server *s, struct client *c,
         *group = gs->group;
         return ERROR_NONE;
     }
-    /* The earlier keys may have moved to this shard since. EXEC routes all keys again. */
+    /* The keyspaces have changed since the earlier keys were queued, so those keys may now be in
+     * this command's shard. Accept the command, because EXEC routes all keys again. */
     if (in_one_shard && c->queue_meta_version < s->meta.version_keyspaces) {
         *group = c->client_ctx.multi_group;
         return ERROR_NONE;
@@ -298,7 +299,8 @@ void multi_submit(struct server *s, struct client *c)
         submit_single_shard_exec(s, c);
 }
 
-/* Names the keyspace in whose statistics EXEC counts: that of the last queued key. */
+/* Sets the keyspace whose statistics count this EXEC, which is the keyspace of the last queued
+ * key. */
 static void set_exec_stats_keyspace(struct server *s, const struct client *c)
 {
     if (c->n_queued == c->n_unrouted && c->client_ctx.n_watches == 0) return;

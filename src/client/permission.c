@@ -70,8 +70,8 @@ void permission_on_user_change(struct server *s, struct client *c)
         client_close_async(s, c, "its login is no longer valid");
     feed_recheck_permissions(s, ctx);
     if (!ctx->is_restricted) return;
-    /* An EXEC in steps checks each queued command again. Other transactions need no second
-     * check, because their user is unchanged. */
+    /* Make an open transaction run in steps (exec_steps.c), which checks the permissions of each
+     * queued command again. Transactions whose user is unchanged need no second check. */
     if (c->in_multi) c->queue_has_steps = true;
     /* The client may have cached keys whose changes are now hidden from it. */
     if (ctx->tracker != NULL && !client_may_see_all_keys(ctx, COMMAND_NONE))
@@ -87,9 +87,9 @@ void permission_on_user_change(struct server *s, struct client *c)
 
 /* ---- request ids ---- */
 
-/* The stored id is a marker and the SHA-256 of the user's name and the client's id. The
- * ids of the user `default` are stored unchanged, as servers without users store them,
- * unless they begin with the marker. */
+/* Stores the request id as a marker followed by the SHA-256 of the user's name and the id. The ids
+ * of the user `default` are stored unchanged, as on servers without ACL users, unless they begin
+ * with the marker. */
 void permission_set_request_id(struct server *s, struct client_ctx *c, struct bytes id)
 {
     const struct bytes marker = BYTES_OF("\377user\377");

@@ -29,8 +29,8 @@ bool client_must_close_on_outage(const struct client *c)
     return c->client_ctx.first_reply != NULL && c->client_ctx.first_reply->closes_connection;
 }
 
-/* Copies the part of a short reply that is sent by reference into the reply's own buffer,
- * unless the reply can be sent in one piece as it is. */
+/* If a short reply refers to a value outside its own buffer, copies the value into that buffer,
+ * unless the reply can already be sent in one piece. */
 static void inline_external_value(struct server *s, struct pending_reply *a)
 {
     struct buf flat = buf_new(s->mem);

@@ -122,7 +122,8 @@ static void execute_keyless_command(struct server *s, struct client *c,
         reply_subscriber_pong(s, c, n_args == 2 ? args[1] : BYTES_OF(""));
         return;
     }
-    /* A removed server reaches no subscriber of the cluster. */
+    /* Refuse to publish on a server that was removed from the cluster, because the message would
+     * not reach the cluster's subscribers. */
     if (UNLIKELY(s->removed) &&
         (command->id == COMMAND_PUBLISH || command->id == COMMAND_SPUBLISH)) {
         client_reply_error_code(s, &c->client_ctx, ERROR_REMOVED);

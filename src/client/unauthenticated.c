@@ -43,7 +43,8 @@ bool unauthenticated_evict_one(struct server *s)
 {
     struct client *c = s->client->first;
 
-    /* With the count, a full server need not search for each connection that it refuses. */
+    /* This count saves a server at maxclients from searching all clients for each connection that
+     * it refuses. */
     if (s->client->n_unauthenticated == 0) return false;
     while (c != NULL && !may_evict(s, c))
         c = c->next;

@@ -226,8 +226,8 @@ bool users_set_requirepass(struct server *s, struct client *c, const struct byte
                            "set it in a command of its own");
         return true;
     }
-    /* Tools write back the values of CONFIG GET. That must neither fail nor make the
-     * placeholder a password. */
+    /* Some tools write back the values of CONFIG GET, which shows a placeholder for the password.
+     * That must neither fail nor make the placeholder the password. */
     const bool is_placeholder = bytes_equal(args[3], BYTES_OF(USERS_HIDDEN_PASSWORD));
     if (is_placeholder && !users_default(s)->nopass) {
         client_reply_simple(s, &c->client_ctx, "OK");

@@ -36,10 +36,10 @@ struct wait_task {
     /* A request was sent to the shard's leader, and its result has not been processed
      * yet. */
     bool awaits_result;
-    /* The shard being checked was replaced, and the next position request goes to the new shard for
-     * this hash slot. */
+    /* If a resharding has replaced the shard being checked, the next request for a log position
+     * goes to the new shard that has this hash slot. */
     uint32_t next_slot;
-    bool requests_position; /* The request in flight is for such a position. */
+    bool requests_position; /* The request in flight asks a new shard for its log position. */
     struct replica_poll *poll;
     /* Time at which WAIT or WAITAOF stops waiting for replicas that have not replied
      * whether they have the write. */
@@ -103,8 +103,8 @@ static void submit_wait_to_leader(struct server *s, struct wait_task *w,
     task_submit_request(s, &w->task, r);
 }
 
-/* Requests the position of the next shard that replaces `source`. Returns false if there is no
- * further such shard. */
+/* Requests the log position of the next shard that replaces `source` after a resharding. Returns
+ * false if there is no further such shard. */
 static bool request_successor_position(struct server *s, struct wait_task *w,
                                        struct group_id source)
 {
@@ -228,8 +228,8 @@ static bool continue_replica_poll(struct server *s, struct wait_task *w,
 
 /* ---- the task ---- */
 
-/* Replaces the client's writes in the sources of a resharding with positions in the new
- * shards. Returns false while a request is in flight. */
+/* For each shard that a resharding has replaced, converts the position of the client's last write
+ * into positions in the new shards. Returns false while a request is in flight. */
 static bool map_writes_to_new_shards(struct server *s, struct wait_task *w, struct client_ctx *c)
 {
     for (uint32_t i = 0; w->position_index < c->n_positions && i < c->n_positions; i++) {

@@ -75,7 +75,7 @@ static enum error_code set_required_positions(const struct server *s, const stru
     return ERROR_NONE;
 }
 
-/* Assigns the keys that are not watched yet to their new shards. */
+/* Routes the keys that are not watched yet again, because they may have moved to other shards. */
 static enum error_code replan_remaining_keys(struct server *s, const struct client *c,
                                              struct watch_task *w)
 {

@@ -4,7 +4,7 @@
 
 enum {
     CHARGE_MIN_BYTES = 1 << 20,
-    /* While a reply is collected, it is in memory about this many times. */
+    /* While a multi-shard reply is collected, memory holds about this many copies of the reply. */
     REPLY_COPIES = 3,
     CHECKS_PER_PERIOD = 10,
 };

@@ -13,27 +13,29 @@
 struct client;
 struct server;
 
-/* The state of one client. */
+/* One client's state for limiting the memory of multi-shard reads. */
 struct client_wide_reads {
     struct dlist_link link;       /* Link in wide_reads.queue. */
     bool is_waiting;              /* The client's next command is a wide read that must wait. */
     bool is_dequeued;             /* The client has left the queue, and need not enter it again. */
     struct instant waiting_since; /* When the command began to wait, or 0. */
-    /* The charge of the running read or 0, and the wide_reads.period in which it
-     * began. */
+    /* The bytes that the running read counts against the budget, or 0, and the wide_reads.period in
+     * which the read began. */
     uint64_t charge_bytes, period;
     uint64_t reply_bytes; /* The size of the client's last reply, or 0 if unknown. */
 };
 
-/* The state of the server. */
+/* The server-wide state for limiting the memory of multi-shard reads. */
 struct wide_reads {
     bool is_limited;    /* If false, no wide read has to wait. */
     struct dlist queue; /* The clients that wait for the budget. */
     uint64_t charged_bytes;
-    /* The size of the last reply of any client, for clients that have had none. */
+    /* The size of any client's last multi-shard reply. Used as the estimate for clients that have
+     * had no such reply. */
     uint64_t reply_bytes;
-    /* Charges lapse after a second or less, at the end of a period, so that reads which
-     * wait for an unavailable shard do not stop the others. */
+    /* The number of the current period, which lasts at most a second. Reads from earlier periods no
+     * longer count against the budget, so that reads which wait for an unavailable shard do not
+     * block other reads. */
     uint64_t period;
     uint32_t n_checks; /* The number of periodic checks in this period. */
 };
@@ -42,9 +44,10 @@ struct wide_reads {
  * later. */
 bool wide_read_must_wait(struct server *s, struct client *c, const struct command *command,
                          const struct bytes *args, uint32_t n_args);
-/* Charges the command that has just paused its client, if it is a wide read. */
+/* Counts the command that has just paused its client against the memory budget, if the command is a
+ * multi-shard (wide) read. */
 void wide_read_on_start(struct server *s, struct client *c);
-/* Releases the charge of a client whose wide read has ended. */
+/* Releases the part of the memory budget that the client's finished multi-shard read has used. */
 void wide_read_on_end(struct server *s, struct client *c);
 /* Removes a disconnected client. */
 void wide_reads_on_disconnect(struct server *s, struct client *c);

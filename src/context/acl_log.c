@@ -4,8 +4,8 @@
 
 #include "context/context.h"
 
-/* A denial joins an equal entry if that entry is among the newest GROUP_ENTRIES and was
- * updated within GROUP_MS. The values are those of Redis. */
+/* A denial increments the count of an equal log entry if that entry is among the newest
+ * GROUP_ENTRIES and was updated within GROUP_MS. The values are those of Redis. */
 enum { GROUP_ENTRIES = 10, GROUP_MS = 60000 };
 
 static struct bytes truncate_text(struct bytes text)
@@ -43,8 +43,8 @@ void acl_log_trim(struct server *s, uint32_t entries_max)
     }
 }
 
-/* Returns the entry for a denial, which is not linked into the log. That is a recent
- * equal entry, or else a new entry. */
+/* Unlinks and returns a recent log entry that equals this denial. If there is none, returns a new
+ * entry, which is not linked into the log either. */
 static struct acl_log_entry *unlink_or_create_entry(struct server *s, enum acl_log_reason reason,
                                                     enum acl_log_context context,
                                                     struct bytes object, struct bytes username)

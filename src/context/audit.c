@@ -12,7 +12,7 @@ void audit_put_name(struct buf *fields, const char *field, struct bytes name)
     json_add_text(fields, field,
                   (struct bytes){name.at, name.len < NAME_BYTES_MAX ? name.len : NAME_BYTES_MAX});
     if (name.len <= NAME_BYTES_MAX) return;
-    fields->len--; /* Continue the string before its closing quote. */
+    fields->len--; /* Remove the closing quote, to append to the JSON string. */
     buf_putf(fields, "... (%zu more bytes)\"", name.len - NAME_BYTES_MAX);
 }
 

@@ -83,8 +83,8 @@ struct server_limits {
     uint64_t clock_drift_ns;
     uint64_t log_cache_bytes; /* Bytes of Raft log entries cached in memory per group. */
     uint64_t uncommitted_bytes_max;
-    /* The budget for applying committed entries in one event loop iteration, in units of
-     * about one small effect (shard/apply.c). */
+    /* The budget for applying committed entries in one event loop iteration. One unit is about one
+     * small change to a key (shard/apply.c). */
     uint64_t apply_work_max;
     uint64_t wal_segment_bytes, wal_keep_bytes;
     uint64_t replace_after_ns;
@@ -179,10 +179,11 @@ struct server_config {
      * partitions. */
     bool without_relay;
     /* Disables the health checks and event messages of admin/status/status.h. The simulator sets
-     * this field in most plans, so that their recorded seeds keep their meaning. */
+     * this field in most plans, so that recorded seeds still reproduce the same runs. */
     bool without_timeline;
-    /* Log entries get no times (shard/entry_time.h). The simulator sets this field, for the
-     * same reason, in runs that do not read the change feed. */
+    /* Disables the timestamps in log entries (shard/entry_time.h). The simulator sets this field in
+     * runs that do not read the change feed, so that recorded seeds still reproduce the same
+     * runs. */
     bool without_entry_times;
     /* Called with `host_ctx` when a replica of MODE multi has built a feed entry, so that the
      * simulator can record the replica's state. May be NULL. */
@@ -221,9 +222,9 @@ struct server_config {
      * change by CONFIG SET, with a valid value in the syntax of the config file. */
     bool (*config_get)(void *ctx, const char *name, char *out, size_t out_bytes);
     void (*config_set)(void *ctx, const char *name, const char *value);
-    /* Starts or continues saving those changes to the config file, without blocking.
-     * *request is 0 in the first call. Returns NULL until the save has ended, and then
-     * the reply, which starts with "OK" or "ERR". NULL if there is no config file. */
+    /* Starts or continues saving the changes of CONFIG SET to the config file, without blocking.
+     * *request is 0 in the first call. Returns NULL until the save has ended, and then the reply,
+     * which starts with "OK" or "ERR". The callback is NULL if there is no config file. */
     const char *(*config_rewrite)(void *ctx, uint64_t *request);
     /* Starts or continues loading the files that depend on the settings in `pairs`
      * (name, value, name, ...), without blocking. Works like config_rewrite(). After

@@ -49,8 +49,8 @@ struct group_state {
     struct shard *shard; /* The local replica, or NULL if there is none. */
     /* The replica must not serve requests, because it is being removed or lacks data. */
     bool withheld;
-    /* The replica is the learner of a MODE paxos shard with an even number of replicas. It
-     * has no data and is withheld, but status reports it as healthy. */
+    /* The replica is the learner of a MODE paxos shard with an even number of replicas. This
+     * learner has no data and serves no requests, but status reports it as healthy. */
     bool is_site_learner;
     /* Timer that fires when the local replica next has work to do, such as an election
      * timeout. */
@@ -155,11 +155,11 @@ struct server_stats {
     uint64_t peer_refused;
     uint64_t idle_heartbeat_mismatches, idle_heartbeat_timeouts;
     uint64_t discarded_entries;
-    /* Number of times that this server discarded writes but may not have saved all of
-     * them in the rollback/ directory (controller/retire.c). */
+    /* Number of times that this server discarded writes and may have failed to save some of them in
+     * the rollback/ directory (controller/retire.c). */
     uint64_t discarded_unknown;
-    /* Digest comparisons that this server completed as leader, and local replicas that
-     * were found to have diverged and that were repaired (controller/integrity.h). */
+    /* Counts of the digest comparisons that this server completed as leader, of the local replicas
+     * found to have diverged, and of those repaired (controller/integrity.h). */
     uint64_t digest_comparisons, replicas_diverged, replicas_repaired;
 };
 
@@ -176,7 +176,8 @@ enum {
 struct action_list {
     struct server_action *at;
     uint32_t n, cap;
-    struct action_buffer *buffers; /* Copies of the texts and bytes that the actions point to. */
+    /* Copies of the strings and bytes that the queued I/O actions point to. */
+    struct action_buffer *buffers;
 };
 
 struct server {
@@ -194,8 +195,8 @@ struct server {
     /* The server executes no commands on keys before this time. The field is set to 0
      * once the server has started to serve keys. */
     struct instant serve_keys_at;
-    /* NULL unless this server waits for its cluster to be found, created or completed.
-     * Then a sentence that says why (controller/bootstrap.h). */
+    /* A sentence that says why this server is waiting for its cluster to be found, created or
+     * completed (controller/bootstrap.h). NULL if the server is not waiting. */
     const char *bootstrap_wait_reason;
     /* Like group_state.timeouts_postponed_until, for work that may depend on any server. */
     struct instant timeouts_postponed_until;
@@ -224,11 +225,12 @@ struct server {
      * priority over the WAL for free space until this time. 0 if no job has failed
      * recently. */
     struct instant store_priority_until;
-    /* Growing writes are refused, so that the storage engine keeps space for compactions. */
+    /* Writes that add data are refused, so that the storage engine keeps disk space for
+     * compactions. */
     bool is_low_on_space;
-    struct kv_status engine; /* As of the last periodic check. */
+    struct kv_status engine; /* The storage engine's status at the last periodic check. */
     struct kv_reader *kv_reader;
-    uint32_t n_backups; /* The running backups and snapshots of the change feed. */
+    uint32_t n_backups; /* Number of running backups and change feed snapshots. */
     struct store_read_cache read_cache;
     struct store_shared stores;
     struct shard_rate_limit transfer_rate;
@@ -296,8 +298,8 @@ struct server {
 /* Appends an action of the given kind and returns it for the caller to fill in. The
  * pointer is valid until the next action is appended. */
 struct server_action *server_add_action(struct server *s, enum server_action_kind kind);
-/* Returns a copy of `b` for an action to point to. The copy is valid as long as the
- * actions of this iteration. */
+/* Returns a copy of `b` for a queued I/O action to point to. The copy stays valid as long as the
+ * actions of this event loop iteration do. */
 struct bytes server_copy_for_action(struct server *s, struct bytes b);
 /* Queues a line for the server log. The line is truncated to 511 bytes. */
 void server_log(struct server *s, enum server_log_level level, const char *format, ...)
@@ -355,10 +357,10 @@ enum { SERVER_NS_PER_BYTE = 64 };
  * allows request-timeout plus a transfer time of SERVER_NS_PER_BYTE per byte. If the
  * WAL's backlog is larger than `bytes`, the size of the backlog is used instead. */
 struct instant server_request_deadline(const struct server *s, uint64_t bytes);
-/* Returns whether a request with this deadline has timed out. A deadline moves to
+/* Returns whether a request has timed out. The timeout is postponed from `deadline` to
  * `postponed_until`, but by at most twice busy-timeout: once for a long command, and once for
- * replicating its result. While data is crossing a slow link, the limit is at least
- * BACKLOG_WAIT_MAX_S. */
+ * replicating its result. While data is crossing a slow link, the timeout can instead be postponed
+ * by up to BACKLOG_WAIT_MAX_S. */
 static inline bool server_request_timed_out(const struct server *s, struct instant deadline,
                                             struct instant postponed_until)
 {

@@ -85,7 +85,8 @@ static bool is_similar(const struct cluster_event *a, const struct cluster_event
            b->until.ms + SIMILAR_WITHIN_MS > a->time.ms && bytes_equal(a->server, b->server);
 }
 
-/* Merges the two oldest events that are similar to `next`, if the log has too many. */
+/* If the log has too many events with the same kind and server as `next`, merges the two oldest of
+ * them. */
 static void merge_similar(struct server *s, const struct cluster_event *next)
 {
     struct event_log *log = s->event_log;

@@ -23,7 +23,8 @@ enum { EVENT_LOG_MAX = 1000, EVENT_LOG_SIMILAR_MAX = 16, EVENT_LOG_TEXT_MAX = 12
 /* The values are sent to other servers, so new kinds must be added at the end. */
 enum cluster_event_kind {
     CLUSTER_EVENT_ELECTED = 1,
-    /* An election won by a server whose version does not share events. */
+    /* An election whose winner runs an older version that does not send its events to other
+     * servers. */
     CLUSTER_EVENT_ELECTION_SEEN,
     CLUSTER_EVENT_SERVER_DOWN,
     CLUSTER_EVENT_SERVER_UP,
@@ -59,7 +60,7 @@ const struct cluster_event_type *cluster_event_type(enum cluster_event_kind kind
 
 struct cluster_event {
     enum cluster_event_kind kind;
-    uint64_t id; /* Counts the events that were added on this server, from 1. */
+    uint64_t id; /* The event's sequence number on this server, starting at 1. */
     /* The server process that first logged the event, and the event's id there. */
     struct incarnation origin;
     uint64_t origin_id;
@@ -68,7 +69,8 @@ struct cluster_event {
      * last one. `until` equals `time` if there are none. */
     uint64_t merged;
     struct wall_time until;
-    struct bytes server, keyspace; /* Names; empty if the event concerns none. */
+    /* The server and keyspace that the event concerns. Each name may be empty. */
+    struct bytes server, keyspace;
     struct bytes text;
 };
 

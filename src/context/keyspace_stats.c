@@ -84,8 +84,8 @@ struct shard_counts keyspace_stats_shard_total(const struct server *s)
     return total;
 }
 
-/* Keeps the counts of the keyspaces that leave the label "(other)", and updates the range
- * of keyspaces that have this label. */
+/* Updates which keyspaces share the metrics label "(other)". If a keyspace leaves that label, its
+ * counts so far stay in the label's sum. */
 static void update_other_label(struct server *s)
 {
     struct keyspace_stats_table *t = &s->keyspace_stats;

@@ -29,9 +29,10 @@ extern const char *const error_labels[ERROR_LABELS];
 struct keyspace_stats {
     struct duration_histogram reads, writes;
     uint64_t errors[ERROR_LABELS];
-    uint64_t discarded_writes; /* Changes of keys that a failover rolled back here. */
-    /* Requests that would fail if their keys were in different shards, and whose keys are
-     * in different hash slots (route/stats/cross_slot.h). */
+    /* Number of writes to keys that a failover rolled back on this server. */
+    uint64_t discarded_writes;
+    /* Number of requests that have keys in different hash slots, and that would fail if those slots
+     * were in different shards (route/stats/cross_slot.h). */
     uint64_t cross_slot_requests;
     uint64_t feed_requests; /* Requests on the streams of the change feed. */
     struct shard_counts shards;
@@ -48,9 +49,11 @@ struct keyspace_stats_table {
     /* The counts that belong to no existing keyspace: the errors of commands without
      * keys, and the shard counts of dropped keyspaces. */
     struct keyspace_stats unattributed;
-    /* The counts that the former members of "(other)" had when they left. */
+    /* The counts of the keyspaces that used to have the metrics label "(other)", as of the time
+     * when they left that label. */
     struct keyspace_stats former_other;
-    /* Keyspaces with a higher id belong to "(other)". 0 if no keyspace does. */
+    /* Keyspaces with a higher id than this share the metrics label "(other)". 0 if no keyspace has
+     * that label. */
     uint32_t last_labelled;
     /* meta.version_non_shard and meta.n_shards at the last keyspace_stats_on_meta_change(). */
     uint64_t version;

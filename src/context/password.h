@@ -5,9 +5,9 @@
 #include "acl/user.h"
 #include "context/users.h"
 
-/* Returns the user that `name` and `password` log in, or NULL. Sets `hash` to the hash of
- * the password. A nopass user accepts any password, but only from a client that
- * `is_trusted`. An unknown user costs the same hash and comparison as a wrong password. */
+/* Returns the user with this `name` if `password` is correct, or else NULL. Sets `hash` to the hash
+ * of the password. A nopass user accepts any password, but only if `is_trusted` is set. The check
+ * does the same hashing and comparison for an unknown user as for a wrong password. */
 const struct user_entry *password_check(const struct server *s, struct bytes name,
                                         struct bytes password, bool is_trusted,
                                         uint8_t hash[ACL_HASH_BYTES]);

@@ -6,8 +6,8 @@
 
 enum { PEER_SCAN_MS_PER_SERVER = 1 };
 
-/* Returns the time between two runs of such a check: `base_ms`, or longer in a large
- * cluster. A check then examines at most 1,000 servers per second in any cluster. */
+/* Returns the interval for a periodic check that examines every other server: `base_ms`, or longer
+ * in a large cluster, so that the check examines at most 1,000 servers per second. */
 static inline uint64_t peer_scan_interval_ms(const struct server *s, uint64_t base_ms)
 {
     const uint64_t ms = (uint64_t)s->meta.n_servers * PEER_SCAN_MS_PER_SERVER;

@@ -77,14 +77,15 @@ static bool is_secret_in_acl(const struct bytes *args, uint32_t i)
 {
     if (i == 1 || !bytes_equal_nocase(args[1], "setuser")) return is_password_rule(args[i]);
     if (i == 2) return is_password_rule(args[2]) || contains_byte(args[2], ' ');
-    /* One argument may hold a whole selector. */
+    /* One argument may hold a whole ACL selector, which has several rules. */
     for (struct bytes rest = args[i]; rest.len > 0;)
         if (!is_permission_rule(next_word(&rest))) return true;
     return false;
 }
 
-/* Redis tools set passwords under many names that sennit does not know or cannot change,
- * so only the values of the other settings are shown. */
+/* Returns whether the value of the setting `name` may be shown. Redis tools set passwords under
+ * many names that sennit does not know or cannot change, so the values of all such settings are
+ * hidden. */
 static bool has_public_value(struct bytes name)
 {
     const struct setting *setting = setting_find(name);
@@ -98,7 +99,8 @@ static bool is_secret_in_config_set(const struct bytes *args, uint32_t i)
     if (i < 2) return false;
     if (i % 2 == 1) return !has_public_value(args[i - 1]);
     if (setting_find(args[i]) != NULL) return false;
-    /* An unknown name may be the rest of a password with spaces, or include its value. */
+    /* Hide an unknown setting name if it may be the rest of a password that has spaces, or may be a
+     * name and a value in one argument. */
     return (i > 2 && !has_public_value(args[i - 2])) || contains_byte(args[i], ' ') ||
            contains_byte(args[i], '=');
 }
@@ -133,8 +135,9 @@ static bool may_precede_password(struct bytes word)
     return false;
 }
 
-/* An unknown command is hidden from the first word that may announce a password. That word
- * can be inside an argument, if the client has quoted the whole command. */
+/* Returns whether args[i] of an unknown command must be hidden. Hiding starts at the first word
+ * that a password may follow. That word can be inside an argument, if the client has quoted the
+ * whole command. */
 static bool is_secret_in_unknown(const struct bytes *args, uint32_t i)
 {
     enum { ARGS_EXAMINED = 64, BYTES_EXAMINED = 256 };

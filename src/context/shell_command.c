@@ -63,7 +63,8 @@ void shell_put_tls_options(const struct server *s, struct buf *out)
         if (!get_host_setting(s, files[i].setting, path, sizeof path) || path[0] == 0) continue;
         const size_t start = out->len;
         buf_putf(out, " %s", files[i].option);
-        /* Without the option, the command fails with an error that names the option. */
+        /* Omit the option if its path cannot be quoted safely. The printed command then fails with
+         * an error that names the missing option. */
         if (!shell_put_operand(out, bytes_of_str(path))) out->len = start;
     }
 }

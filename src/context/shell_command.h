@@ -15,6 +15,7 @@ MUST_USE bool shell_put_operand(struct buf *out, struct bytes word);
 /* Appends the TLS options that sennit and redis-cli need on this server's machine, each
  * after a space. Appends nothing unless clients must use TLS. */
 void shell_put_tls_options(const struct server *s, struct buf *out);
-/* Logs those options, if there are any. Call after a log line that suggests a command.
- * The options are not part of that line, whose text may also be shown by /readyz. */
+/* Logs the TLS options that sennit and redis-cli need, if any. Call this after logging a line that
+ * suggests a command. The options get a separate line, because /readyz may also show the text of
+ * the first line. */
 void shell_log_tls_options(struct server *s);

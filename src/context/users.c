@@ -79,8 +79,8 @@ static bool users_are_equal(struct mem *mem, const struct acl_user *a, const str
     return equal;
 }
 
-/* Returns the user `default` of `record` with the passwords of this server's files. Returns
- * the current user if that is the same, and NULL if the record is unreadable. */
+/* Builds the user `default` from `record`, with the passwords from this server's password files.
+ * Returns the existing user if nothing has changed, and NULL if the record is unreadable. */
 static struct acl_user *build_default_user(const struct server *s, struct bytes record)
 {
     const struct user_entry *current = users_find_entry(s, META_USER_DEFAULT);
@@ -137,7 +137,8 @@ static bool build_user_entries(const struct server *s, struct users *next)
     return ok;
 }
 
-/* Frees the entries and the record of `set`, and the users that `retained` does not share. */
+/* Frees the entries, the record and the users of `set`, except the users that are also in
+ * `retained`. */
 static void free_user_set(struct mem *mem, struct users *set, const struct users *retained)
 {
     for (uint32_t i = 0; i < set->n; i++) {

@@ -34,10 +34,11 @@ struct users {
 
     /* The remaining fields belong to controller/users.c. */
     struct buf committed; /* The newest record that this server has applied. */
-    /* A record that takes effect once `saving_index` is saved, or empty. */
+    /* A record of the users that takes effect once the log index `saving_index` is saved on disk.
+     * Empty if no record is waiting. */
     struct buf saving;
     struct log_index saving_index;
-    /* Every change of the users up to this index of the meta shard is enforced. */
+    /* All changes to ACL users up to this log index of the meta shard are in effect. */
     struct log_index enforced_index;
     /* At startup, the index of the meta shard that this server must reach. */
     enum { CATCH_UP_NEW = 0, CATCH_UP_REQUESTED, CATCH_UP_INDEX_KNOWN } catch_up;

@@ -9,8 +9,8 @@
 
 enum { BLOCKED_MS = 1000, REPEAT_MS = 200 };
 
-/* Returns whether the replica has refused transfers over a period of BLOCKED_MS during the
- * present change. */
+/* Returns whether the local replica has kept refusing to send its data, because of a corrupt
+ * record, for BLOCKED_MS during the current membership change. */
 static bool keeps_refusing_transfers(const struct server *s, const struct group_state *gs,
                                      const struct meta_shard *record)
 {
@@ -33,7 +33,8 @@ static bool are_other_replicas_empty(const struct server *s, const struct group_
 {
     struct causal_peer_status site;
 
-    /* A replica that recovers from a corrupt log is not ready either, but may have writes. */
+    /* A replica that is recovering from a corrupt log is not ready, just like a new replica, but
+     * may already have writes. */
     for (uint32_t i = 0; shard_get_site_status(gs->shard, i, s->now, s->wall, &site); i++)
         if (site.n_to_receive > 0) return false;
     for (uint8_t i = 0; i < record->n_voters; i++)
@@ -82,7 +83,7 @@ void blocked_change_step(struct server *s, struct group_state *gs, const struct 
     if (!is_change_blocked(s, gs, record) ||
         !send_postponement_command(s, gs, record, META_COMMAND_POSTPONE))
         return;
-    /* The operator needs all corrupt keys in the log. */
+    /* Start a scrub, so that the server log lists all corrupt keys for the operator. */
     if (!shard_is_scrubbing(gs->shard)) shard_scrub_start(gs->shard);
     group_state_mark_dirty(s, gs);
 }

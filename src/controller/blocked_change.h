@@ -10,5 +10,6 @@
 
 #include "controller/controller.h"
 
-/* Sends POSTPONE or RESUME if that is due. Call this periodically while the group is watched. */
+/* Asks the meta leader to postpone or resume the shard's membership change, if either is due. Call
+ * this periodically while the group is active (gs->watched). */
 void blocked_change_step(struct server *s, struct group_state *gs, const struct meta_shard *record);

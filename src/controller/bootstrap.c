@@ -47,9 +47,11 @@ struct bootstrap {
     bool round_is_open;
     struct instant round_started_at, next_round_at;
     bool init_requested;
-    bool round_has_init; /* Init was requested before the current round began. */
-    /* The first of the consecutive rounds that found all servers empty: a hash of the
-     * processes that replied (0 if there is no such round), and when the round ended. */
+    /* Cluster creation was requested before the current round of probes began. */
+    bool round_has_init;
+    /* These fields describe the first of the consecutive probe rounds in which no server had data:
+     * a hash of the processes that replied (0 if there is no such round), and the time at which
+     * that round ended. */
     uint64_t empty_processes_hash;
     struct instant empty_since;
     /* Selects the member to join through, so that each is tried in turn. */
@@ -138,8 +140,8 @@ static bool is_founder(const struct server *s, const struct probes *probes)
            MUTATED(s->config.mutant == MUTANT_init_any_founder);
 }
 
-/* Records a round that found all servers empty. Returns whether an earlier round found
- * the same processes empty, long enough before this round began. */
+/* Records a round of probes in which no server had data. Returns whether an earlier round had the
+ * same result from the same processes, and ended long enough before this round began. */
 static bool confirm_all_empty(const struct server *s, struct bootstrap *b,
                               const struct probes *probes)
 {
@@ -182,7 +184,8 @@ static bool evaluate_round(struct server *s, struct bootstrap *b, struct probes 
     return false;
 }
 
-/* Starts and ends rounds. Returns whether this server must create the cluster. */
+/* Starts and ends the rounds of probes to the --join addresses. Returns whether this server must
+ * create the cluster. */
 static bool run_probe_rounds(struct server *s, struct bootstrap *b, struct probes *probes)
 {
     if (probes->received_init) b->init_requested = true;

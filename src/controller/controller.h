@@ -35,7 +35,8 @@ struct controller_group { /* The controller's state for one Raft group. */
      * replica serves no requests. */
     enum {
         RETIRE_NONE = 0,
-        RETIRE_QUERY_HOLDINGS, /* Waits for the holdings of the members (holdings.h). */
+        /* Waits for the shard's members to report which writes they have (holdings.h). */
+        RETIRE_QUERY_HOLDINGS,
         RETIRE_WAIT_FOR_IO,
         RETIRE_SAVE_ROLLBACK,
         RETIRE_WRITE_TOMBSTONE,
@@ -69,8 +70,9 @@ struct controller_group { /* The controller's state for one Raft group. */
      * to the new members (sites.c). These fields identify the last sweep and the version of the
      * membership that it was started for. */
     uint64_t sweep_id, sweep_version;
-    struct paxos_change {        /* See paxos_change.c. */
-        uint64_t epoch;          /* The member list for which the replica has paused, or 0. */
+    struct paxos_change { /* See paxos_change.c. */
+        /* Version of the member list for which the replica has paused writes, or 0. */
+        uint64_t epoch;
         uint32_t paused_members; /* A bit for each member that has paused too. */
         struct instant resend_at, deadline;
     } paxos_change;
@@ -100,15 +102,17 @@ struct controller {
     struct buf changed_shards;
     /* meta.version_non_shard when the peers were last compared with the metadata. */
     uint64_t peers_reconciled_version;
-    /* On the meta leader: maps the group id of each shard that was reported as settled to
-     * 1 + the reported version. The reports are due at `settled_flush_at` (settled_reports.h). */
+    /* On the meta leader: the collected reports that a shard's membership has reached its target.
+     * Maps a group id to the reported version plus 1. The reports are proposed as a log entry at
+     * `settled_flush_at` (settled_reports.h). */
     struct hmap settled_reports;
     struct instant settled_flush_at;
     /* The cluster's feature level when this server last disconnected the peers that do
      * not support that level. */
     uint32_t enforced_feature;
     struct instant next_plan_at, next_retire_check_at;
-    /* When the replicas in RETIRE_QUERY_HOLDINGS next ask, and when they stop waiting. */
+    /* When the replicas that are being removed next ask the members which writes they have
+     * (RETIRE_QUERY_HOLDINGS), and when they stop waiting for the replies. */
     struct instant holdings_query_at, holdings_deadline;
     /* When disk_failover.c next examines the shards, or 0 while all disks work. */
     struct instant disk_failover_at;
@@ -147,8 +151,8 @@ struct controller {
      * keyspace is being created or dropped. */
     uint64_t close_checked_version;
     struct instant next_close_check_at;
-    /* Receives the replies to KEYSPACE CHECK (admin/health/keyspace_check.c). NULL before the
-     * first. */
+    /* Callback for the replies to KEYSPACE CHECK (admin/health/keyspace_check.c). NULL until the
+     * first such command runs. */
     void (*on_check_status)(struct server *s, struct server_id from,
                             const struct integrity_message *m);
 };
@@ -280,7 +284,8 @@ void functions_resume_if_current(struct server *s);
  * the replica's writes. */
 void paxos_change_apply_members(struct server *s, struct group_state *gs,
                                 const struct meta_shard *record);
-/* Continues the pause that precedes a new member list, if there is such a pause. */
+/* If the local MODE paxos replica has paused its writes before switching to a new member list,
+ * takes the next step of that switch. */
 void paxos_change_continue_pause(struct server *s, struct group_state *gs);
 /* Handles MESSAGE_PAUSED. */
 peer_message_fn paxos_change_handle_paused;
@@ -312,10 +317,11 @@ void retire_replica(struct server *s, struct group_state *gs);
 /* Starts removing a replica after this server was removed from the cluster. `epoch` is the shard's
  * current epoch. */
 void retire_replica_in_epoch(struct server *s, struct group_state *gs, uint32_t epoch);
-/* Continues removing the replica if the members have reported enough about which writes they have
- * (holdings.h). */
+/* Continues removing the local replica, if enough is known about which writes the shard's members
+ * have (holdings.h). */
 void retire_on_holdings(struct server *s, struct group_state *gs);
-/* Returns whether the local replica is a site that the shard's record no longer lists. */
+/* Returns whether the local replica belongs to a MODE multi or MODE paxos shard whose metadata
+ * record no longer lists this server. */
 bool retire_is_unlisted_site(const struct server *s, const struct group_state *gs);
 /* Saves the unreplicated entries of all local replicas in rollback/, then exits the
  * server. Called in every event loop iteration after this server was removed from the

@@ -167,8 +167,8 @@ static bool poll_members(struct server *s, struct group_state *gs, struct digest
         } else if (c->request.outcome == OUTCOME_PENDING) {
             record_member_digest(s, c, member, execute_compare_request(s, gs, c->id, &c->request));
         } else {
-            /* A diverged leader loses its leadership, so the leader applies the outcome to itself
-             * last. */
+            /* Send the outcome to the other members first, because a leader that has diverged loses
+             * its leadership when it applies the outcome. */
             continue;
         }
         is_waiting |= is_waiting_for_member(s, c, member);
@@ -207,7 +207,8 @@ static void decide_outcome(const struct server *s, struct digest_comparison *c)
     c->poll_at = s->now;
 }
 
-/* Returns whether a healthy member has missed the log index. */
+/* Returns whether to repeat the digest comparison, because a healthy member could not compute its
+ * digest at the chosen log index. */
 static bool should_retry_comparison(const struct server *s, const struct group_state *gs,
                                     const struct digest_comparison *c)
 {
@@ -227,16 +228,18 @@ static void finish_comparison(struct server *s, struct integrity_tracker *integr
     digest_comparison_free(s, integrity);
 }
 
-/* Returns whether the leader can choose a log index now. With a frozen memtable it would
- * have to stop applying entries at that index until the checkpoint is written. */
+/* Returns whether the leader can choose the log index for a digest comparison now. While a memtable
+ * is frozen for a checkpoint, the leader would have to stop applying entries at that index until
+ * the checkpoint is written. */
 static bool can_start_comparison(struct group_state *gs)
 {
     return group_state_is_leader(gs) && !store_has_frozen_memtable(shard_store(gs->shard)) &&
            !shard_raft_status(gs->shard).joint;
 }
 
-/* Returns whether records are missing on this leader and no replica can repair it. All replicas may
- * then have the same wrong key count, which a comparison with equal digests corrects. */
+/* Returns whether this leader has missing records that no replica can repair. All replicas may then
+ * have the same wrong key count. A digest comparison corrects the count if the digests are
+ * equal. */
 static bool needs_key_recount(const struct server *s, struct group_state *gs)
 {
     const struct integrity_tracker *integrity = gs->controller->integrity;

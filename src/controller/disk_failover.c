@@ -65,8 +65,8 @@ bool disk_failover_is_disk_failing(const void *server, struct server_id id)
     return disk_state_of(server, id) != DISK_OK;
 }
 
-/* Returns whether the voters with free space are too few for a write, and the voters with a
- * full disk would complete the quorum (D4). */
+/* Returns whether a write can reach a quorum only with the help of voters whose disks are full
+ * (rule D4 in disk_failover.h). */
 static bool quorum_needs_full_disk(const struct server *s, const struct meta_shard *record)
 {
     const struct raft_rules rules = meta_raft_rules(reconcile_shard_policy(s, record),
@@ -86,8 +86,8 @@ static bool quorum_needs_full_disk(const struct server *s, const struct meta_sha
 
 /* ---- MODE raft, MODE primary and the meta shard ---- */
 
-/* Returns a lower number for a better leader. The order is that of leader balancing, so that
- * no second transfer follows. */
+/* Returns a lower number for a better leader. Leader balancing ranks servers in the same way, so it
+ * will not move leadership again afterwards. */
 static uint32_t leader_cost(const struct server *s, const struct meta_shard *record,
                             struct server_id id)
 {
@@ -100,8 +100,9 @@ static uint32_t leader_cost(const struct server *s, const struct meta_shard *rec
            (id.v != record->preferred_leader.v);
 }
 
-/* Transfers leadership if this server has it and a successor is ready (D1). The search starts
- * at a different voter in each shard, which spreads the leaders. */
+/* If this server is the leader, transfers leadership to a ready voter with a healthier disk (rule
+ * D1 in disk_failover.h). The search starts at a different voter in each shard, which spreads the
+ * leaders. */
 static void transfer_to_better_disk(struct server *s, struct group_state *gs,
                                     const struct meta_shard *record)
 {
@@ -148,9 +149,9 @@ static bool has_working_replica(const struct server *s, const struct group_state
     return false;
 }
 
-/* Returns whether the working MODE multi replicas have all writes that the local replica has
- * received. The local clients may have read those writes. A replica that leaves for another
- * reason logs an entry that covers them, which a failed disk cannot do. */
+/* Returns whether the MODE multi replicas with working disks have all writes that the local replica
+ * has received. This matters because local clients may have read those writes. A replica that stops
+ * serving normally logs an entry that covers those writes, but cannot do so with a failed disk. */
 static bool others_have_received_all(struct server *s, struct group_state *gs)
 {
     struct causal_peer_status site;
@@ -160,8 +161,9 @@ static bool others_have_received_all(struct server *s, struct group_state *gs)
     return true;
 }
 
-/* Returns whether a withheld MODE multi replica lacks writes that its clients have seen at
- * another replica. Only a replica with more writes counts, so one replica always serves. */
+/* Returns whether this MODE multi replica, which has stopped serving requests, lacks writes that
+ * its clients have since seen at another replica. Only replicas with more writes than this one are
+ * considered, so that some replica always serves. */
 static bool is_missing_peer_writes(struct server *s, struct group_state *gs,
                                    const struct meta_shard *record)
 {
@@ -184,7 +186,8 @@ bool disk_failover_accepts_writes(const struct group_state *gs)
 {
     const struct shard_disks *d = &gs->route->disks;
 
-    /* Otherwise others_have_received_all() would never hold while writes keep arriving. */
+    /* Refuse the other replicas' writes while this replica is waiting to stop serving. Otherwise
+     * new writes could keep others_have_received_all() false forever. */
     return !d->has_better_replicas || d->is_withheld;
 }
 

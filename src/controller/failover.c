@@ -23,7 +23,8 @@
 #include "meta/region_option.h"
 #include "shard/keyspace_error.h"
 
-/* TO REGION waits for the votes to move for this many times the request timeout. */
+/* FAILOVER ... TO REGION waits at most this many request timeouts for the shards to get their
+ * voters in the new home region. */
 enum { WAIT_TIMEOUTS = 4 };
 
 const struct meta_server *failover_find_server(const struct server *s, struct bytes text)
@@ -124,8 +125,8 @@ struct failover_task {
     /* True if this task's last request asked the meta leader to record the shard's new leader as
      * the preferred leader. False if the last request was the leadership transfer itself. */
     bool is_pinning_leader;
-    /* For TO REGION: the log index of META_COMMAND_HOME in the meta shard, and whether the
-     * votes have moved since. */
+    /* For TO REGION: the log index of META_COMMAND_HOME in the meta shard, and whether the shards
+     * have since got their voters in the new home region. */
     struct log_index command_index;
     bool have_votes_moved;
 };
@@ -243,7 +244,7 @@ static bool region_failover_step(struct server *s, struct task *t)
 
     if (f->have_votes_moved) {
         if (!reply_read_int(t->last_result.bytes, &leader) || leader <= 0) {
-            /* Leader balancing repeats the transfer. */
+            /* Reply as for a timeout. Leader balancing will retry the transfer. */
             on_region_failover_timeout(s, t);
             return true;
         }

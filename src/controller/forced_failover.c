@@ -158,8 +158,9 @@ void forced_failover_evaluate(struct server *s, const struct meta_command *comma
     if (command->kind == META_COMMAND_FORCE
             ? meta_begin_forced_failover(&s->meta, command->keyspace, command->server, change)
             : meta_move_single_voter(&s->meta, command->keyspace, command->server, change)) {
-        /* A forced leader may lack the seal, or writes that the destinations have. The
-         * restart is in the same log entry, so that no cutover can come between. */
+        /* Restart the resharding, because the new leader of a source shard may lack the record that
+         * stops writes (the seal), or writes that the destination shards have. The restart is in
+         * the same log entry as the failover, so no cutover can happen in between. */
         if (command->kind == META_COMMAND_FORCE && meta_reshard_is_copying(&s->meta) &&
             s->meta.reshard.source == command->keyspace)
             meta_reshard_restart(&s->meta, &callbacks, RESHARD_FAILURE_FORCE, change);

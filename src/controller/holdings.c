@@ -5,10 +5,11 @@
 #include "shard/multi/site_holdings.h"
 #include "shard/term_history.h"
 
-/* The connection closes after a refusal, so the frame must fit into TCP's initial window. */
+/* Size limit for the frame that refuses a removed server. The connection closes right after that
+ * frame, so the frame must fit into TCP's initial window. */
 enum { REFUSAL_BYTES_MAX = 12000 };
 
-/* Appends the holdings of the local replica, if the replica knows them. */
+/* Appends a summary of the writes that the local replica has (its holdings), if that is known. */
 static void encode_holdings(const struct group_state *gs, struct server_id to, struct buf *out)
 {
     if (gs == NULL || gs->shard == NULL || gs->controller->retire_phase != RETIRE_NONE ||
@@ -20,7 +21,8 @@ static void encode_holdings(const struct group_state *gs, struct server_id to, s
         shard_encode_term_history(gs->shard, out);
 }
 
-/* Returns false if `holdings` is malformed. */
+/* Records which writes another member has, as reported in `holdings`. Returns false if the report
+ * is malformed. */
 static bool record_peer_holdings(struct server *s, struct group_state *gs, struct server_id from,
                                  struct bytes holdings)
 {
@@ -77,7 +79,8 @@ bool holdings_handle_message(struct server *s, const struct peer_message *messag
 
 /* ---- for a removed server ---- */
 
-/* Returns whether a former replica of the shard can have acknowledged writes that are lost. */
+/* Returns whether a removed replica of the shard may have acknowledged writes that the shard has
+ * lost. */
 static bool may_lose_writes(const struct server *s, const struct meta_shard *shard)
 {
     const struct meta_keyspace *k = meta_keyspace(&s->meta, shard->keyspace);
@@ -87,7 +90,8 @@ static bool may_lose_writes(const struct server *s, const struct meta_shard *sha
            k->policy.mode == MODE_MULTI;
 }
 
-/* If not all shards fit, the removed server receives other shards when it connects again. */
+/* If the output has no space for all shards, the removed server gets the data of other shards when
+ * it connects again. */
 void holdings_encode_for_removed_server(struct server *s, struct server_id to, struct buf *out)
 {
     const uint32_t n = s->meta.n_shards;
@@ -108,7 +112,8 @@ void holdings_encode_for_removed_server(struct server *s, struct server_id to, s
     buf_free(&holdings);
 }
 
-/* The metadata of a removed server may lack a forced failover, so the refusal has the epoch. */
+/* The refusal includes each shard's epoch, because a removed server's metadata may have missed a
+ * forced failover. */
 void holdings_on_connection_refused(struct server *s, struct server_id from, struct bytes holdings)
 {
     struct cursor in = cursor_of(holdings);

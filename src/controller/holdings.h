@@ -19,8 +19,9 @@ enum { STATUS_QUERY_HOLDINGS = 3, STATUS_HOLDINGS };
 void holdings_query_voters(struct server *s, const struct meta_shard *target);
 /* Handles a STATUS message of kind 3 or 4. Returns false if the message is malformed. */
 peer_message_fn holdings_handle_message;
-/* Appends the holdings of the local replicas to `out`, for the server `to` that was removed from
- * the cluster. */
+/* Appends to `out` a summary of the writes that each local replica has (its holdings). The
+ * recipient `to` is a server that was removed from the cluster. */
 void holdings_encode_for_removed_server(struct server *s, struct server_id to, struct buf *out);
-/* Handles the holdings that `from` sent when it refused the connection of this removed server. */
+/* Runs on a removed server when server `from` refuses its connection. Processes the refusal's
+ * summary of the writes that `from` has (its holdings). */
 void holdings_on_connection_refused(struct server *s, struct server_id from, struct bytes holdings);

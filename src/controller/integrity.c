@@ -196,8 +196,8 @@ static void send_query_to_each(struct server *s, const struct group_state *gs,
     }
 }
 
-/* Announces the local state to the other replicas. A Raft group uses its own member list,
- * because the cluster metadata may be what is corrupt. */
+/* Sends the local replica's health to the other replicas, and asks for theirs. A Raft group takes
+ * the recipients from its own member list, because the cluster metadata itself may be corrupt. */
 static void query_other_replicas(struct server *s, const struct group_state *gs)
 {
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
@@ -274,7 +274,8 @@ static void handle_integrity_status(struct server *s, struct group_state *gs, st
 
 bool integrity_handle_message(struct server *s, const struct peer_message *message)
 {
-    /* A server without a replica replies too, so it may have to create the state. */
+    /* A server must reply even if it has no replica of the shard, so create the group state if
+     * necessary. */
     struct group_state *gs = meta_shard(&s->meta, message->group) != NULL
                                  ? server_group_state_ensure(s, message->group)
                                  : server_group_state_find(s, message->group);

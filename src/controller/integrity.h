@@ -31,14 +31,16 @@ struct integrity_peer_state {
     struct instant received_at;
 };
 
-/* The scrub by which a server makes sure that another replica is healthy. */
+/* Tracks a scrub (checksum scan) that this server has requested on another replica, to confirm that
+ * the replica is healthy. */
 struct integrity_scrub_probe {
-    uint64_t incarnation;  /* The other server's process, or 0 before its first reply. */
+    uint64_t incarnation;  /* Id of the other server's process, or 0 before its first reply. */
     uint64_t scrub_number; /* The number of the scrub that is needed. */
     bool has_ended;
 };
 
-/* The transfers that the local replica has refused during one membership change. */
+/* Tracks how often, during one membership change, the local replica has refused to send its data
+ * because of a corrupt record. */
 struct refused_transfers {
     uint64_t version; /* The version of the shard's record. */
     uint64_t count;   /* The last value of shard_count_refused_transfers(). */
@@ -55,13 +57,15 @@ struct integrity_tracker {
     bool wants_comparison;
     struct digest_comparison *comparison; /* The comparison that this server runs, or NULL. */
     uint64_t comparison_id;               /* The comparison that the local digest belongs to. */
-    struct instant recount_at; /* The earliest time to compare in order to recount keys. */
+    /* Earliest time for the next digest comparison that serves to correct the key count. */
+    struct instant recount_at;
 
     struct survivor_verification *verification; /* The state of survivors.c, or NULL. */
 
     /* ---- blocked_change.c ---- */
     struct refused_transfers refused;
-    struct instant postponement_at; /* The earliest time for the next POSTPONE or RESUME. */
+    /* Earliest time to next ask the meta leader to postpone or resume a membership change. */
+    struct instant postponement_at;
 
     /* ---- repair.c, in MODE multi and MODE paxos ---- */
     struct server_id repair_source; /* The healthy replica that `probe` verifies, or 0. */
@@ -72,8 +76,8 @@ struct integrity_tracker {
 
 /* ---- integrity.c ---- */
 peer_message_fn integrity_handle_message; /* Handles MESSAGE_INTEGRITY. */
-/* Continues the checks and the repair of the group's local replica. Call this before and
- * after the group is stepped, and periodically while the group is watched. */
+/* Continues the checks and the repair of the group's local replica. Call this before and after the
+ * group sends its pending messages, and periodically while the group is active (gs->watched). */
 void integrity_advance_checks(struct server *s, struct group_state *gs);
 /* Compares the replicas of all shards that this server leads. */
 void integrity_compare_all_shards(struct server *s);
@@ -112,7 +116,8 @@ uint64_t integrity_reply_timeout_ns(const struct server *s);
 uint32_t integrity_count_unhealthy(const struct server *s);
 
 /* ---- digest_comparison.c ---- */
-/* Starts, continues or ends the comparison that this server runs as the leader. */
+/* Starts, continues or ends the comparison of replica digests that this server runs as the
+ * leader. */
 void digest_comparison_advance(struct server *s, struct group_state *gs);
 /* Handles a COMPARE or DIGEST message. */
 void digest_comparison_handle_message(struct server *s, struct group_state *gs,

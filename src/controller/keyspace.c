@@ -43,7 +43,8 @@ struct keyspace_change_task {
     enum { CREATE = 1, ALTER, DROP, SWAP, CANCEL } kind;
     /* The id of the resharding that the command started, until it has ended. Else 0. */
     uint32_t reshard_id;
-    /* The check that precedes a resharding, until the command is sent. Else NULL. */
+    /* The disk space check that precedes a resharding. NULL if there is none, or once the command
+     * has been sent. */
     struct space_check *space;
     struct promotion_check promotion;
     struct warning_check warnings;

@@ -27,10 +27,10 @@ enum {
 
 /* ---- reporting settled shards ---- */
 
-/* Returns whether all learners have received the shard's data. A learner is a member
- * before it has received anything, so membership alone does not show that. An unreachable
- * learner is waited for only if it is new. The learners of the meta shard, which are all
- * non-voting servers, are never waited for. */
+/* Returns whether all learners have received the shard's data. Being a member does not imply that,
+ * because a learner is added before it receives anything. Two kinds of learner are ignored:
+ * unreachable ones that are not new, and those of the meta shard, where every non-voting server is
+ * a learner. */
 static bool do_learners_have_data(const struct server *s, const struct group_state *gs,
                                   const struct raft_info *info)
 {
@@ -98,9 +98,10 @@ struct follower_check {
     const struct group_state *gs;
 };
 
-/* Returns whether a follower whose log matches up to `match` has an entry of the leader's
- * epoch. Until then, a forced failover may still make the follower discard its replica. As
- * a voter it could then neither vote nor be repaired, if it is needed for a quorum. */
+/* Returns whether a follower whose log matches up to `match` has an entry from the leader's epoch.
+ * A follower without one must not become a voter, because an earlier forced failover may still make
+ * it discard its replica. If a quorum then needed that voter, the voter could neither vote nor be
+ * repaired. */
 static bool has_entry_of_leader_epoch(const struct follower_check *c, struct log_index match)
 {
     const struct shard *shard = c->gs->shard;
@@ -221,8 +222,9 @@ static bool is_ready_to_lead(const struct server *s, const struct group_state *g
            raft_members_has_voter(&info->config, id) && is_follower_caught_up(&c, id);
 }
 
-/* Returns the voter that is ready to lead and is in the earliest region of REGIONS, if that
- * region comes before this server's. Otherwise returns 0. This needs no meta leader. */
+/* Returns a voter that is ready to lead and whose region comes before this server's in the REGIONS
+ * list, preferring the first such region. Returns 0 if there is none. This works without a meta
+ * leader. */
 static struct server_id find_leader_in_earlier_region(const struct server *s,
                                                       const struct group_state *gs,
                                                       const struct raft_info *info,
@@ -254,7 +256,8 @@ static struct server_id find_better_leader(const struct server *s, const struct 
         return none;
     const struct raft_info info = shard_raft_status(gs->shard);
     if (info.joint || info.transferring) return none;
-    /* A new leader of a source would restart the resharding. */
+    /* Keep the leader of a shard that a resharding is copying from, because a leader change would
+     * restart the resharding. */
     if (meta_reshard_role(&s->meta, gs->group) == RESHARD_ROLE_SOURCE &&
         !clock_sync_is_skewed(s, self))
         return none;

@@ -4,7 +4,7 @@
 
 #include <stddef.h>
 
-/* The row does not compile unless `field` is a bool in struct shard_config. */
+/* A table row that uses this macro compiles only if `field` is a bool in struct shard_config. */
 #define SETS(name, field)                                                                          \
     [MUTANT_##name] = _Generic((struct shard_config){0}.field, bool                                \
                                : offsetof(struct shard_config, field))

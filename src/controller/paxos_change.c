@@ -42,7 +42,8 @@ static struct server_id member_at(const struct meta_shard *record, uint32_t i)
     return i < record->n_voters ? record->voters[i] : record->old[i - record->n_voters];
 }
 
-/* Returns whether all reachable members have paused, and asks the others if that is due. */
+/* Returns whether all reachable members have paused their writes. Also sends them MESSAGE_PAUSED at
+ * regular intervals. */
 static bool have_members_paused(struct server *s, struct group_state *gs,
                                 const struct meta_shard *record)
 {
@@ -54,7 +55,8 @@ static bool have_members_paused(struct server *s, struct group_state *gs,
     for (uint32_t i = 0; i < record->n_voters + count_old_voters(record); i++) {
         const struct server_id id = member_at(record, i);
         if (!outage_may_send_request(s, id)) continue;
-        /* A member that has paused is still waiting for this replica's message. */
+        /* Send even to a member that has already paused, because that member is still waiting for
+         * this replica's message. */
         if (must_send) send_paused(s, id, gs->group, change->epoch, true);
         all = all && (change->paused_members & 1u << i) != 0;
     }

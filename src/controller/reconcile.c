@@ -27,7 +27,8 @@
 enum {
     PLAN_INTERVAL_MS = 200,
     ALIVE_TIMEOUT_MS = 3000,
-    CHANGED_SHARDS_MAX = 4096, /* After more changes, all shards are examined. */
+    /* If more shard records than this have changed, all shards are examined. */
+    CHANGED_SHARDS_MAX = 4096,
 };
 
 /* ---- the in-memory metadata ---- */
@@ -133,8 +134,8 @@ struct log_index reconcile_meta_applied_index(const struct server *s)
 static struct causal_config make_causal_config(const struct server *s)
 {
     return (struct causal_config){
-        /* A replica that is created again has lost its predecessor's data. Its id must
-         * differ, or it would give new writes the dots of old ones. */
+        /* A replica that is removed and created again has lost its data. It needs a new id, or its
+         * new writes would reuse the ids (dots) of its old writes. */
         .incarnation = s->incarnation.v + s->controller->n_retired,
         .status_interval_ns = NS_PER_SEC,
         .missing_timeout_ns = 100 * NS_PER_MS,
@@ -276,7 +277,8 @@ static void create_replica(struct server *s, struct group_id group, const struct
     gs->shard = shard_new(&config, s->now);
     const bool is_initial = !retire_restore_from_tombstone(s, gs) && is_initial_voter(s, target);
     const bool is_site = target != NULL && meta_shard_is_leaderless(&s->meta, target);
-    /* A lost store may have had a tombstone with this replica's last vote. */
+    /* If the storage engine's data was lost, this server may have forgotten the last Raft vote of a
+     * removed replica (kept in its tombstone). */
     if (!is_initial && !is_site && engine_was_replaced(s->config.kv.ops, s->kv_reader))
         shard_mark_needs_repair(gs->shard);
     if (is_site) shard_set_policy(gs->shard, reconcile_shard_policy(s, target));
@@ -343,8 +345,9 @@ static void reconcile_peers(struct server *s, uint64_t since_version)
     peers_remove_non_members(s);
 }
 
-/* Acts on the record of a shard. A shard that does not concern this server gets no group
- * state, so that the periodic work does not grow with the shards of the whole cluster. */
+/* Updates the local replica to match the shard's metadata record. No group state is allocated for a
+ * shard that does not concern this server, so that periodic work does not grow with the number of
+ * shards in the cluster. */
 static void reconcile_shard(struct server *s, const struct meta_shard *target)
 {
     if (target == NULL) return;
@@ -359,8 +362,9 @@ static void reconcile_shard(struct server *s, const struct meta_shard *target)
     group_state_schedule_retry(s, gs);
 }
 
-/* Acts on the shards that the changes since metadata version `since_version` may affect. Each
- * change adds 1 to the version, which shows whether `changed_shards` lists them all. */
+/* Reconciles the shards that may have changed since metadata version `since_version`. Each change
+ * adds 1 to the version, so the difference in versions shows whether `changed_shards` is
+ * complete. */
 static void reconcile_changed_shards(struct server *s, uint64_t since_version)
 {
     struct buf *changed = &s->controller->changed_shards;
@@ -499,7 +503,8 @@ static bool should_delay_server_removal(void *ctx, struct server_id id)
     struct group_state *gs = server_group_state_ensure(s, (struct group_id){META_GROUP});
     const struct raft_info info = shard_raft_status(gs->shard);
 
-    /* A repair makes a learner the voter without a change of the shard's record (repair.c). */
+    /* Check the actual Raft membership, because a repair can promote a learner to voter without
+     * changing the shard's metadata record (repair.c). */
     if (info.joint || !info.config_committed || raft_members_has_voter(&info.config, id))
         return true;
     return !survivors_are_verified(s, gs, meta_shard(&s->meta, gs->group)) ||

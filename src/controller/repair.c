@@ -20,7 +20,7 @@
 enum {
     /* Leadership goes only to a replica that lacks at most this many entries. */
     CAUGHT_UP_ENTRIES = 1000,
-    /* A MODE multi replica takes over only if it has the writes that are this old. */
+    /* A MODE multi replica may take over clients only if it lags by less than this. */
     BEHIND_MAX_MS = 5000,
 };
 
@@ -104,7 +104,8 @@ static bool transfer_to_healthier_replica(struct server *s, struct group_state *
     const struct server_id voter = find_successor(s, gs, state, m->voters, m->n_voters);
     const struct server_id learner = find_successor(s, gs, state, m->learners, m->n_learners);
     if (voter.v == 0 && learner.v == 0) return false;
-    /* Act at the pace of the announcements, so that the successor knows this state. */
+    /* Transfer leadership only when this replica's health report is due, so that the new leader
+     * knows this replica's state. */
     if (info->transferring || s->now.ns < tracker->next_query_at.ns) return true;
     if (voter.v != 0)
         shard_transfer_leadership(gs->shard, voter, s->now);
@@ -124,7 +125,8 @@ static bool repair_raft_replica(struct server *s, struct group_state *gs,
                             usable_peer_state(s, gs, info.leader) == INTEGRITY_HEALTHY;
 
     shard_await_snapshot(gs->shard, has_source ? info.leader : (struct server_id){0});
-    /* No other data is left, for example after `sennit recover`. */
+    /* This is the only replica, for example after `sennit recover`, so accept its data although it
+     * had diverged. */
     if (state == INTEGRITY_DIVERGED && info.config.n_voters + info.config.n_learners == 1)
         shard_set_comparison_result(gs->shard, RAFT_DIGEST_NONE);
     return has_source ||
@@ -142,15 +144,16 @@ static bool can_replica_take_over(struct server *s, struct group_state *gs, stru
         return outage_may_send_request(s, id);
     if (usable_peer_state(s, gs, id) != INTEGRITY_HEALTHY) return false;
     if (shard_is_acceptor(gs->shard)) return true;
-    /* A withdrawal could never end, and would hide the writes that only this replica has. */
+    /* This corrupt replica cannot send some writes that no other replica has. Withdrawing it from
+     * the shard could never finish, and would hide those writes. */
     if (shard_is_stranded(gs->shard)) return false;
     for (uint32_t i = 0; shard_get_site_status(gs->shard, i, s->now, s->wall, &site); i++)
         if (site.id.v == id.v) return site.lag_ns < BEHIND_MAX_MS * NS_PER_MS;
     return false;
 }
 
-/* Returns whether a majority of the members that a MODE paxos withdrawal starts from can
- * take part in that change. */
+/* Withdrawing a MODE paxos replica is a membership change. Returns whether a majority of the old
+ * members can take part in that change. */
 static bool has_old_majority(const struct server *s, const struct group_state *gs,
                              const struct meta_shard *record)
 {
@@ -216,9 +219,10 @@ static bool is_site_joining(const struct server *s, const struct group_state *gs
     return !shard_are_sites_ready(gs->shard, &s->identity.server, 1);
 }
 
-/* Deletes a joining replica, which this server then creates again. A withdrawal is not
- * possible, because it must wait for the membership change that waits for this replica. A
- * withdrawal is also not needed, because the replica has accepted no write from a client. */
+/* Repairs a replica that is still joining its shard by deleting it; this server then creates it
+ * again. The usual repair, a withdrawal from the shard, would wait for the membership change, which
+ * in turn waits for this replica. Deleting is safe, because the replica has accepted no write from
+ * a client. */
 static void restart_site_join(struct server *s, struct group_state *gs)
 {
     gs->controller->integrity->is_rebuilding = true;
@@ -254,8 +258,9 @@ static bool repair_leaderless_replica(struct server *s, struct group_state *gs)
     return has_quorum;
 }
 
-/* Ends the repair of a replica's orphan pages if no absent server can make that repair
- * possible. The pages only waste space, and other replicas may need this one as a source. */
+/* Stops trying to repair the replica's orphan pages, unless an unreachable server might still make
+ * the repair possible. Such pages only waste space, and other replicas may need to repair
+ * themselves from this one. */
 static void accept_orphan_pages(struct server *s, struct group_state *gs)
 {
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
@@ -265,7 +270,8 @@ static void accept_orphan_pages(struct server *s, struct group_state *gs)
         const struct server_id id = record->voters[i];
         if (id.v == s->identity.server.v) continue;
         if (!outage_may_send_request(s, id)) return;
-        /* A healthy Raft replica becomes a source as soon as it is the leader. */
+        /* Keep waiting: a healthy Raft replica can repair this one as soon as it becomes the
+         * leader. */
         if (!shard_is_leaderless(gs->shard) && usable_peer_state(s, gs, id) == INTEGRITY_HEALTHY)
             return;
     }
@@ -292,9 +298,8 @@ static void continue_rebuild(struct server *s, struct group_state *gs)
     }
 }
 
-/* Returns whether other replicas serve the clients of a MODE multi replica that is fetching
- * the writes that its log has lost. Directly after a start, their servers get some time to
- * connect. */
+/* Returns whether other replicas can serve the clients while this MODE multi replica fetches the
+ * writes that its log has lost. Right after startup, the other servers get some time to connect. */
 static bool is_replaced_during_recovery(struct server *s, struct group_state *gs)
 {
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);

@@ -41,8 +41,8 @@ enum {
     RETIRE_CHECK_INTERVAL_MS = 2000,
     ROLLBACK_READ_BYTES = 1 << 20,
     HOLDINGS_QUERY_INTERVAL_MS = 250,
-    /* The replicas wait this long for holdings, from the time at which the last of them began
-     * or finished waiting. */
+    /* Replicas that are being removed wait this long for the members to report which writes they
+     * have. The time restarts whenever one of those replicas begins or finishes waiting. */
     HOLDINGS_WAIT_MS = 10000,
 };
 
@@ -229,8 +229,8 @@ static void save_unreplicated_entries(struct server *s, struct group_state *gs)
     if (n_orphans > 0) rollback_save_entries(s, gs, orphans, n_orphans, (struct log_index){0});
 }
 
-/* Returns whether a forced failover (a new epoch) may have discarded even committed entries of
- * the replica, and the Raft core has not found out which. */
+/* Returns whether a forced failover (a new epoch) may have discarded even committed entries of the
+ * replica, without Raft knowing which entries those are. */
 static bool may_have_lost_committed_entries(const struct group_state *gs,
                                             const struct raft_info *info)
 {
@@ -275,8 +275,9 @@ static void save_possibly_lost_writes(struct server *s, struct group_state *gs)
 
 static bool must_wait_for_holdings(const struct server *s, struct group_state *gs)
 {
-    /* The members have acknowledged the writes of a site that has left its shard. But the
-     * site that acknowledged a removed server's write may have been removed too. */
+    /* A leaderless replica leaves its shard only after the members have acknowledged its writes.
+     * But if this whole server was removed, the member that acknowledged a write may have been
+     * removed too. */
     if (shard_is_leaderless(gs->shard))
         return (s->removed || shard_may_have_unreplicated(gs->shard)) &&
                shard_awaits_site_holdings(gs->shard) &&
@@ -307,8 +308,8 @@ static void stop_replica(struct server *s, struct group_state *gs)
     group_state_schedule_retry(s, gs);
 }
 
-/* Stops the replica, and saves its writes that a shard in `epoch` may not have. If `may_query` is
- * set, first waits for the members to report which writes they have. */
+/* Stops the replica, and saves in rollback/ its writes that the shard may lack as of `epoch`. If
+ * `may_query` is set, first waits for the members to report which writes they have. */
 static void stop_replica_and_save_writes(struct server *s, struct group_state *gs, uint32_t epoch,
                                          bool may_query)
 {
@@ -329,8 +330,9 @@ static void stop_replica_and_save_writes(struct server *s, struct group_state *g
     s->controller->holdings_deadline.ns = s->now.ns + HOLDINGS_WAIT_MS * NS_PER_MS;
 }
 
-/* Returns whether the metadata shows that the shard no longer exists. After a kill, a removed
- * server's metadata may end before the shard's creation. */
+/* Returns whether the metadata shows that the shard no longer exists. A missing record is not
+ * enough on a removed server: after the process was killed, its metadata may be older than the
+ * shard. */
 static bool is_shard_dropped(const struct server *s, const struct group_state *gs)
 {
     return meta_shard(&s->meta, gs->group) == NULL &&
@@ -367,7 +369,8 @@ void retire_replica_in_epoch(struct server *s, struct group_state *gs, uint32_t 
     start_replica_removal(s, gs, true);
 }
 
-/* Repeats the requests for holdings, and ends the wait for them when the time is up. */
+/* Asks the members again which writes they have, and stops waiting for their replies after the
+ * timeout. */
 static void poll_member_holdings(struct server *s)
 {
     struct controller *c = s->controller;
@@ -548,8 +551,8 @@ static void send_membership_query(struct server *s, struct group_state *gs,
         send_retire_status(s, target->voters[v], gs->group, &query);
 }
 
-/* Removes a site that the shard's record no longer lists. A site whose writes may be lost
- * stays until a member has replied, however long that takes. */
+/* Removes a MODE multi or MODE paxos replica that the shard's record no longer lists. If its writes
+ * may be lost, the replica stays until a member has replied, however long that takes. */
 static void retire_unlisted_site(struct server *s, struct group_state *gs,
                                  const struct meta_shard *target)
 {

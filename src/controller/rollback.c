@@ -192,7 +192,8 @@ static void add_writes_discarded_event(struct server *s, struct group_id group, 
                                        const char *file)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, group);
-    /* A shard that a resharding has replaced no longer names its keyspace. */
+    /* If a resharding has replaced the shard, only the cutover record still names the shard's
+     * keyspace. */
     const struct meta_cutover *cutover = meta_reshard_cutover_of_source(&s->meta, group);
     const struct meta_keyspace *k = NULL;
 

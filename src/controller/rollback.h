@@ -16,7 +16,7 @@ void rollback_on_file_written(struct server *s, struct group_id group);
 struct rollback_entry {
     struct term term;
     struct log_index index;
-    bool is_lost; /* If false, the shard may have the entry. */
+    bool is_lost; /* True if the entry is certainly lost. If false, the shard may still have it. */
     struct bytes payload;
 };
 

@@ -46,7 +46,8 @@ void settled_reports_on_iteration(struct server *s)
         hmap_free(&s->controller->settled_reports);
         return;
     }
-    /* A change is evaluated only against committed metadata. */
+    /* Wait while an earlier metadata change is uncommitted, because changes are evaluated only
+     * against committed metadata. */
     if (store_has_staged(shard_store(gs->shard))) return;
     struct buf effects = buf_new(s->mem);
     struct shard_reply_condition condition;

@@ -11,7 +11,8 @@
 #include "context/context.h"
 #include "wire/meta_command.h"
 
-/* Accepts a SETTLED command. Writes all collected reports to `change` if they are due. */
+/* Records a report that a shard's membership has reached its target (SETTLED). Writes all collected
+ * reports to `change` if they are due. */
 void settled_reports_receive(struct server *s, const struct meta_command *report,
                              struct meta_change *change);
 /* Proposes a log entry with the collected reports if they are due. */

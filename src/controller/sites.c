@@ -33,9 +33,9 @@ static void record_last_served_position(struct server *s, struct group_state *gs
     group_state_mark_dirty(s, gs);
 }
 
-/* Like record_last_served_position(), for a replica that cannot log. Its last durable write is
- * enough, because the other replicas have everything that it has received (disk_failover.c). That
- * position advances if the disk completes earlier writes. */
+/* Like record_last_served_position(), for a replica that cannot write to its log. Recording its
+ * last durable write is enough, because the other replicas have everything that this replica has
+ * received (disk_failover.c). The position advances if the disk later completes pending writes. */
 static void record_last_durable_write(struct server *s, struct group_state *gs)
 {
     if (shard_is_acceptor(gs->shard)) return;
@@ -81,7 +81,8 @@ void sites_apply_shard_record(struct server *s, struct group_state *gs,
     struct server_id ids[2 * META_REPLICAS_MAX];
     uint32_t n = 0;
 
-    /* A withdrawn server must act even if it has no replica (repair.c). */
+    /* A server that has withdrawn from the shard for a repair must continue that repair even while
+     * it has no replica (repair.c). */
     if (record->n_withdrawn > 0) group_state_mark_active(s, gs);
     if (gs->shard == NULL) return;
     shard_set_policy(gs->shard, reconcile_shard_policy(s, record));

@@ -10,9 +10,10 @@
 enum {
     SURVIVORS_MAX = 2,
     POLL_MS = 50,
-    REPORT_AFTER_MS = 1000, /* A shorter wait is not reported as a problem. */
-    /* A leaving replica with a hung disk never computes its digest. The comparison is
-     * therefore given up after COMPARE_MS plus COMPARE_SCRUB_FACTOR the duration of the scrubs. */
+    /* A verification is reported as a problem only after it has taken this long. */
+    REPORT_AFTER_MS = 1000,
+    /* A leaving replica with a hung disk never computes its digest. The comparison is therefore
+     * abandoned after COMPARE_MS plus COMPARE_SCRUB_FACTOR times the duration of the scrubs. */
     COMPARE_MS = 20000,
     COMPARE_SCRUB_FACTOR = 10,
 };
@@ -29,7 +30,7 @@ struct survivor_verification {
     struct instant started_at, poll_at, compare_deadline;
     uint64_t comparison_number; /* The number of the requested comparison, or 0. */
     bool has_compared;
-    bool has_ended; /* The meta shard's survivors were found healthy. */
+    bool has_ended; /* The meta shard's remaining replicas were found healthy. */
     uint32_t n_replicas;
     struct verified_replica replicas[1 + META_REPLICAS_MAX];
 };
@@ -45,9 +46,9 @@ void survivors_free(struct server *s, struct group_state *gs)
 
 /* ---- the leaving replicas ---- */
 
-/* Returns whether server `id` is leaving the shard and may have data that a survivor needs. A
- * corrupt MODE multi replica does not count, because removing it is the only way to replace
- * a key that is corrupt everywhere. */
+/* Returns whether server `id` is leaving the shard and may have data that a remaining replica
+ * needs. A corrupt MODE multi replica does not count, because removing it is the only way to
+ * replace a key that is corrupt everywhere. */
 static bool is_usable_leaving_replica(const struct server *s, const struct group_state *gs,
                                       const struct meta_shard *record, struct server_id id)
 {
@@ -59,8 +60,8 @@ static bool is_usable_leaving_replica(const struct server *s, const struct group
            !integrity_needs_repair(integrity_peer_replica_state(s, gs, id));
 }
 
-/* Returns whether at most SURVIVORS_MAX servers stay in the cluster, and a reachable server that
- * does not stay has given up all its other replicas. */
+/* Returns whether at most SURVIVORS_MAX servers stay in the cluster, and some reachable server that
+ * is leaving has only its replica of the meta shard left. */
 static bool has_leaving_meta_replica(const struct server *s)
 {
     const struct meta *m = &s->meta;
@@ -132,8 +133,8 @@ static struct survivor_verification *get_verification(struct server *s, struct g
         tracker->verification->version = version;
         tracker->verification->term = shard_term(gs->shard);
         tracker->verification->started_at = s->now;
-        /* A scrub does not read the write-ahead log, so write that data again. In a Raft
-         * group, the comparison does so. */
+        /* A scrub does not read the write-ahead log, so request a checkpoint to write the log's
+         * data to the store. In a Raft group, the digest comparison does that. */
         if (shard_is_leaderless(gs->shard)) shard_request_checkpoint(gs->shard);
     }
     if (!tracker->verification->has_ended) group_state_mark_active(s, gs);
@@ -183,7 +184,8 @@ static void schedule_next_poll(const struct server *s, struct survivor_verificat
 
 /* ---- MODE raft, MODE primary and the meta shard ---- */
 
-/* Sets `ids` to the survivors of a change that must be verified, and returns their number. */
+/* Sets `ids` to the replicas that remain after the membership change and must be verified. Returns
+ * their number. */
 static uint32_t list_survivors(const struct meta *m, const struct meta_shard *record,
                                struct server_id ids[SURVIVORS_MAX])
 {
@@ -223,8 +225,8 @@ static enum integrity_state worst_survivor_state(struct server *s, struct group_
     return any ? worst : INTEGRITY_ABSENT;
 }
 
-/* Starts or continues the comparison. At its end, discards the survivors' states, because the
- * outcome may have changed them. */
+/* Starts or continues the digest comparison. When it ends, discards the cached health of the
+ * remaining replicas, because the comparison may have changed that health. */
 static void compare_survivor_digests(struct server *s, struct group_state *gs,
                                      struct survivor_verification *v)
 {
@@ -260,8 +262,8 @@ static enum integrity_state verify_raft_survivors(struct server *s, struct group
 
 /* ---- MODE multi and MODE paxos ---- */
 
-/* Withdraws the corrupt local survivor once a scrub has shown a leaving replica to be
- * healthy. */
+/* The local replica is corrupt, but is meant to remain after the membership change. Withdraws it
+ * from the shard once a scrub has shown that a leaving replica is healthy. */
 static void withdraw_corrupt_survivor(struct server *s, struct group_state *gs,
                                       const struct meta_shard *record)
 {
@@ -295,10 +297,12 @@ bool survivors_are_verified(struct server *s, struct group_state *gs,
                                      ? poll_scrubbed_state(s, gs, v, s->identity.server)
                                      : verify_raft_survivors(s, gs, v, record);
 
-    /* A rebuild ends only after this change, although the replica already has all data. */
+    /* Treat a rebuilt replica that already has all data as healthy, because its rebuild formally
+     * ends only after this membership change. */
     if (state == INTEGRITY_REBUILDING && shard_integrity(gs->shard) == INTEGRITY_HEALTHY)
         state = INTEGRITY_HEALTHY;
-    /* An older server would take the report for a refusal of writes. */
+    /* Report the verification's state only if all servers support that. An older server would
+     * misread the report as a refusal of writes. */
     if (s->meta.cluster.feature_level >= META_FEATURE_SURVIVORS &&
         s->now.ns >= v->started_at.ns + REPORT_AFTER_MS * NS_PER_MS)
         shard_set_survivor_state(gs->shard, state);

@@ -25,12 +25,13 @@
  * continues the verification. The local replica must be the leader of its Raft group. */
 bool survivors_are_verified(struct server *s, struct group_state *gs,
                             const struct meta_shard *record);
-/* Ends an outdated verification, and continues the work of a corrupt MODE multi or MODE
- * paxos survivor. `record` may be NULL. Call this periodically while the group is watched. */
+/* Cancels an outdated verification of the replicas that remain after a membership change. In MODE
+ * multi and MODE paxos, also continues the repair if the local replica is one of them and is
+ * corrupt. `record` may be NULL. Call this periodically while the group is active (gs->watched). */
 void survivors_advance_verification(struct server *s, struct group_state *gs,
                                     const struct meta_shard *record);
-/* Returns whether the local MODE multi or MODE paxos replica is a survivor, and a leaving
- * replica is reachable and may be healthy. */
+/* Returns whether the local MODE multi or MODE paxos replica remains after the membership change,
+ * and some leaving replica is reachable and may be healthy. */
 bool survivors_have_leaving_source(const struct server *s, const struct group_state *gs);
 /* Handles another replica's reply to an integrity query. */
 void survivors_on_integrity_status(struct group_state *gs, struct server_id from,

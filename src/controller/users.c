@@ -26,7 +26,7 @@ bool users_apply_effect(struct server *s, const struct effect *e)
 
 /* ---- enforcing changes ---- */
 
-/* Returns whether a restart would find the record that is being saved. */
+/* Returns whether the pending record of the ACL users (users->saving) would survive a restart. */
 static bool is_users_record_saved(struct server *s, struct group_state *meta)
 {
     const struct users *u = s->users;
@@ -58,8 +58,8 @@ static void enforce_users_if_saved(struct server *s, struct group_state *meta)
     buf_free(&u->saving);
 }
 
-/* Starts to save the newest record. A record that is being saved is not replaced, so that
- * a stream of changes cannot postpone all of them. */
+/* Starts saving the newest record of the ACL users. An earlier save is allowed to finish first.
+ * Otherwise frequent changes could keep any of them from taking effect. */
 static void save_users_if_changed(struct server *s, struct group_state *meta)
 {
     struct users *u = s->users;
@@ -117,7 +117,8 @@ void users_enforce_saved_changes(struct server *s)
     struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
 
     if (meta == NULL || meta->shard == NULL || s->controller->needs_meta_rebuild) return;
-    /* After a restart, the log may have newer users than the checkpoint. */
+    /* After a restart, first apply the committed log, which may have newer ACL users than the
+     * checkpoint. */
     if (u->enforced_index.v == 0 &&
         shard_applied_index(meta->shard).v < shard_raft_status(meta->shard).commit.v)
         return;

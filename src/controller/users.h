@@ -24,8 +24,8 @@
 
 #include "context/users.h"
 
-/* Keeps the record of the users if the committed effect `e` of the meta shard stores that
- * record. Returns false if the effect concerns another record. */
+/* If the meta shard's committed effect `e` stores the record of the ACL users, keeps a copy of that
+ * record. Returns false for any other effect. */
 bool users_apply_effect(struct server *s, const struct effect *e);
 /* Enforces the changes that have been saved, and sets s->users->are_known when the server
  * may accept clients. Called in every event loop iteration. */

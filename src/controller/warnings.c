@@ -12,8 +12,8 @@
 
 /* ---- on each server: measuring ---- */
 
-/* Returns this server's part of the activity of a keyspace. A `prefix` that is not empty
- * restricts the locks and requests to that key prefix. */
+/* Returns the locks and requests of a keyspace that this server knows of. If `prefix` is not empty,
+ * only keys with that prefix count. */
 static struct status_activity measure_keyspace_activity(struct server *s, uint32_t keyspace,
                                                         struct bytes prefix)
 {

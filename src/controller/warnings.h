@@ -17,8 +17,9 @@
 struct warning_check {
     struct buf text; /* The warnings that have been found. */
     struct keyspace_transition transition;
-    struct gather *gather; /* The outstanding request for the activity, or NULL. */
-    /* This server's part of the activity, measured when the check started. */
+    /* The pending query for the other servers' locks and requests, or NULL. */
+    struct gather *gather;
+    /* The keyspace's locks and requests on this server when the check started. */
     struct keyspace_activity activity;
 };
 

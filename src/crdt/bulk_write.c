@@ -79,8 +79,9 @@ static struct part_expiry replace_seen_expiries(const struct bulk_write *w, stru
     return (struct part_expiry){part, w->dot, w->time, w->expires_at_ms};
 }
 
-/* A row gets the expiry time even if it is reset completely. On another replica the same
- * row may already have a concurrent increment, and both must reach the same state. */
+/* Set the expiry time even on a counter row (one writer's sum of increments) that was reset
+ * completely. On another replica that row may already have a concurrent increment, and both
+ * replicas must reach the same state. */
 static bool expire_covered_parts(const struct bulk_write *w, struct cell *c)
 {
     bool changed = false;

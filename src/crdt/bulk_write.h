@@ -18,10 +18,12 @@
 struct bulk_write {
     struct dot dot; /* The id and timestamp of the write's log entry. */
     int64_t time;
-    /* The expiry time that the parts get, or 0 if the write removes the parts. */
+    /* The expiry time to set on the affected values and counter sums, or 0 if the write removes
+     * them. */
     int64_t expires_at_ms;
-    /* The write affects the changes that `upto` includes and `after` does not. `after`
-     * excludes the elements that were already hidden. */
+    /* The bulk write affects the changes that are in the version vector `upto` but not in `after`.
+     * `after` covers the elements that had already expired with their collection (hidden
+     * elements). */
     struct version_vector after, upto;
 };
 

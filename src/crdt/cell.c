@@ -94,7 +94,7 @@ struct seen_element {
     /* The encoded rule for combining the written value with concurrent values (rule.h). A WRITE_PUT
      * tags its rule as SEEN_EXPIRY, a kind that WRITE_PUT has no other use for. */
     struct bytes rule;
-    int64_t ttl_extended_at_ms; /* From struct cell_write; tagged like a rule. */
+    int64_t ttl_extended_at_ms; /* See struct cell_write. Encoded with the same tag as `rule`. */
 };
 
 static void encode_seen_dot(struct buf *out, const struct cell_write *w, enum seen_kind kind,

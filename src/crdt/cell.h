@@ -157,11 +157,11 @@ void cell_prepare_write(struct buf *seen, const struct cell *c, struct cell_writ
                         struct amount increment, const struct version_context *context,
                         int64_t now_ms);
 
-/* Returns the number of counter rows in `c` that are partly reset, which means that
- * increments followed those that a delete had seen. */
+/* Returns the number of per-writer counter sums (rows) in `c` that are partly reset. Such a row has
+ * further increments after those that a delete had seen. */
 uint32_t cell_count_partial_resets(const struct cell *c);
-/* Like cell_prepare_write() for the WRITE_REMOVE `w`, but lists only the portions of such rows that
- * are already reset. The write repeats those resets (bulk_write.h). */
+/* Like cell_prepare_write() for the WRITE_REMOVE `w`, but lists only the already reset increments
+ * of partly reset counter rows. The write then replicates those resets (bulk_write.h). */
 void cell_list_partial_resets(struct buf *seen, const struct cell *c, const struct cell_write *w);
 
 /* Describes the conflict that cell_apply_write() found between a write and concurrent writes.

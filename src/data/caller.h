@@ -24,7 +24,8 @@ struct caller_permissions {
     /* Returns whether the call may read `key` in addition to the keys in its arguments. */
     bool (*may_also_read)(const struct caller_permissions *caller, const struct command_call *call,
                           struct bytes key);
-    /* Returns a counter of the work (base/glob/glob.h) that the checks have spent on patterns. */
+    /* Returns the number of glob matching steps (base/glob/glob.h) that the permission checks have
+     * taken so far. */
     uint64_t (*match_steps)(const struct caller_permissions *caller);
 };
 

@@ -6,7 +6,8 @@
 
 static const struct {
     const char *name;
-    const char *group; /* The group whose commands are all in the category, or NULL. */
+    /* The command group, such as "string", whose commands are all in this ACL category, or NULL. */
+    const char *group;
 } categories[CATEGORY_END] = {
     [CATEGORY_KEYSPACE] = {"@keyspace", "generic"},
     [CATEGORY_READ] = {"@read", NULL},
@@ -59,8 +60,8 @@ static const struct {
     [COMMAND_COMMAND_DOCS] = {.added = IN(CONNECTION)},
     [COMMAND_COMMAND_GETKEYS] = {.added = IN(CONNECTION)},
 
-    /* These are sennit's own commands. Applications need none of those in @admin. They
-     * lack CF_ADMIN because that flag also hides a command from MONITOR. */
+    /* These are sennit's own commands. Applications need none of those that are put in @admin here.
+     * They do not use the flag CF_ADMIN, because that flag also hides a command from MONITOR. */
     [COMMAND_CONFLICTS] = {.added = IN(KEYSPACE)},
     [COMMAND_LOCK_ACQUIRE] = {.added = IN(BLOCKING)},
     [COMMAND_KEYSPACE_FLUSH] = {.added = IN(KEYSPACE) | IN(ADMIN)},

@@ -252,7 +252,7 @@ struct command_call {
     /* Whether the command may emit effects. If false, as on a follower, an expired key
      * reads as absent but is not deleted. */
     bool may_write;
-    /* An import sent the command (CLIENT IMPORT), so no key or hash field is expired. */
+    /* An import sent the command (CLIENT IMPORT), so no key or hash field counts as expired. */
     bool is_import;
     /* Maximum number of keys that one SCAN or RANDOMKEY call examines. The limit for KEYS
      * is a multiple of this. */
@@ -283,8 +283,8 @@ struct command_call {
      * charged to the script's limit. The unit is bytes (see eval_charge_script_work()). NULL for a
      * client's call. */
     uint64_t *work_bytes;
-    /* If a script made this call, points to a counter of the elements that the command
-     * removes in large numbers, which raises the script's limit. Otherwise NULL. */
+    /* If a script made this call, points to a counter of the elements that the command removes in
+     * bulk. Those removals raise the script's work limit. NULL for a client's call. */
     uint64_t *n_removed;
     /* A command sets `*aborted` to make the caller roll back the whole request, including a
      * surrounding EXEC. This happens, for example, when sennit aborts a script. */

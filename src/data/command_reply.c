@@ -147,7 +147,7 @@ static void reply_key_specs(struct reply *r, const struct command *c)
     }
     const bool has_target = (c->flags & CF_KEY_TARGET) && c->next_key == NULL;
     const bool has_sources = (c->flags & CF_KEY_SOURCES) && c->next_key == NULL;
-    /* A last key that is not negative counts from the first key of its specification. */
+    /* In a key specification, a non-negative last key is relative to the first key. */
     const int last = c->last_key < 0 ? c->last_key : c->last_key - c->first_key;
     const struct key_spec first = {
         .flags = key_flag_names(c->flags, !has_target),

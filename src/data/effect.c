@@ -40,7 +40,8 @@ static bool is_valid_system_effect(const struct effect *e)
            e->expires_at_ms == 0 && (e->flags & EFFECT_EXPIRED) == 0;
 }
 
-/* The value is not examined, because effect_encode_header() may not have its bytes. */
+/* Validates an EFFECT_IMPORT. The bytes of the value are not read, because effect_encode_header()
+ * may not have them. */
 static bool is_valid_import(const struct effect *e)
 {
     if (e->field.len > 0 || e->meta.len > 0 || e->value.len == 0) return false;

@@ -101,7 +101,7 @@ uint32_t command_delete_if_expired(const struct view *view, struct bytes key, st
         return 1;
     }
     const uint64_t before = count_fields_with_ttl(&item);
-    /* Either call fails only if a page of the hash is corrupt. */
+    /* The two calls below can fail only if a page of the hash is corrupt. */
     if (!view_run_guarded(view, remove_expired_fields,
                           &(struct field_expiry_args){view, key, now}) ||
         !view->find(view->ctx, key, &item))
@@ -170,7 +170,8 @@ bool eval_retry_when_memory_frees(const struct command_call *call, bool throttle
 enum error_code eval_check_reply_capacity(const struct command_call *call, uint64_t bytes)
 {
     if (would_exceed_reply_limit(call, bytes)) return ERROR_REPLY_LONG;
-    /* In a script, reply_len() starts above 0 in order to lower the length limit. */
+    /* For a script, use the buffer's real length. reply_len() includes an offset there, which
+     * serves to lower the limit on the reply size. */
     const uint64_t len = call->work_bytes != NULL ? call->reply->out->len : reply_len(call);
     if (len + bytes <= REPLY_UNCHECKED_BYTES || mem_has_space(call->reply->out->mem, bytes))
         return ERROR_NONE;
@@ -224,7 +225,7 @@ enum error_code eval_try_reply_string(const struct command_call *call, struct by
     if (reply_by_reference(call, key, item, &waits)) return ERROR_NONE;
     if (UNLIKELY(waits)) {
         *call->aborted = true;
-        return ERROR_REPLY_MEMORY; /* Any error ends the command. No client receives it. */
+        return ERROR_REPLY_MEMORY; /* This error only ends the command. No client receives it. */
     }
     buf_reserve(call->reply->out, len + 32);
     reply_bulk_begin(call->reply, len);
@@ -439,7 +440,8 @@ bool eval_require_memory(const struct command_call *call, uint64_t bytes)
 {
     const struct mem *mem = call->reply->out->mem;
 
-    /* The write throttle has already allowed for a small amount. */
+    /* A small allocation is always allowed, because the write throttle has already accounted for
+     * it. */
     if (mem_has_space(mem, bytes) ||
         (bytes <= REPLY_UNCHECKED_BYTES && bytes < mem_limit(mem) / 16))
         return true;

@@ -123,8 +123,8 @@ enum error_code eval_parse_mpop_args(const struct bytes *args, uint32_t n_args, 
 /* Returns true if the server can allocate `bytes` more within its memory limit. Otherwise
  * replies with a FULL error and returns false. */
 bool eval_require_memory(const struct command_call *call, uint64_t bytes);
-/* Stops the request and returns true if the request can wait for memory and be retried.
- * `throttled` is passed to view.await_memory. */
+/* If the request can wait for memory, stops it for a later retry and returns true. `throttled` is
+ * passed to view.await_memory. */
 bool eval_retry_when_memory_frees(const struct command_call *call, bool throttled);
 
 enum {

@@ -14,14 +14,15 @@ enum {
     /* The range of exponents of numbers that neither overflow nor round to zero. */
     EXPONENT_MAX = 16384 - 64,
     EXPONENT_MIN = -16446 - 63,
-    /* A text has fewer than 5,120 digits and a value above 10^-4967, so parsing divides by
-     * less than 10^10100, which has 33,552 bits. */
+    /* Size of a big number. The input has fewer than 5,120 digits and a value above 10^-4967, so
+     * the divisor during parsing is below 10^10100, which has 33,552 bits. */
     LIMBS_MAX = 1100,
     /* A quotient of this size has two more bits than a significand, for the rounding. */
     QUOTIENT_BITS = 66,
 };
 
-/* Rounds v * 2^exponent. If bits below v were lost, the caller has set the lowest bit of v. */
+/* Rounds v * 2^exponent to a 64-bit significand. If the caller has dropped non-zero low bits, it
+ * must set the lowest bit of v (the sticky bit). */
 static struct float80 round_to_64_bits(bool is_negative, wide_t v, int32_t exponent)
 {
     if (v == 0) return (struct float80){0};
@@ -150,7 +151,8 @@ static void read_number(struct cursor in, struct bignum *v)
     *scale += is_negative ? -exponent : exponent;
 }
 
-/* Makes v->exp10 zero. The number must not be zero. */
+/* Multiplies or divides the limbs by a power of ten, so that v->exp10 becomes 0. The number must
+ * not be zero. */
 static void apply_decimal_exponent(struct bignum *v)
 {
     /* A factor of ten has less than 3.33 bits. */

@@ -85,10 +85,10 @@ enum system_kind {
     SYSTEM_DELETED_TREE = 8,
     SYSTEM_SIZE = 9,    /* The shard's data size (src/shard/evict/size.h). */
     SYSTEM_MIRROR = 10, /* The position of an import (src/shard/mirror/mirror.h). */
-    /* The seal of a source, or what a destination has received from one source
-     * (src/shard/reshard). */
+    /* Resharding state: the marker (seal) that closes a source shard, or what a destination shard
+     * has received from one source (src/shard/reshard). */
     SYSTEM_RESHARD = 11,
-    /* The term history of a shard whose keys this shard has received
+    /* The Raft term history of a shard whose keys a resharding has moved to this shard
      * (src/shard/reshard/former_log.h). */
     SYSTEM_FORMER_LOG = 12,
     SYSTEM_KIND_END,
@@ -249,8 +249,8 @@ struct view {
     /* Called when a script or SORT accesses a key that is not among the request's
      * arguments. Returns ERROR_NONE, or the reason why the command must stop. */
     enum error_code (*check_undeclared_key)(void *ctx, struct bytes key, bool writes);
-    /* Called when a command lacks memory, or with `throttled` when a script would add
-     * data. Returns true if the request will be undone and retried. May be NULL. */
+    /* Called when a command lacks memory. Also called, with `throttled` set, when a script is about
+     * to add data. Returns true if the request will be undone and retried. May be NULL. */
     bool (*await_memory)(void *ctx, bool throttled);
     /* Called before a script lists the keys that match a glob pattern, or any keys if
      * `glob` is NULL. Returns ERROR_NONE, or the reason for refusing. Sets [*begin, *end)
@@ -273,8 +273,9 @@ struct view {
     /* Records an access to a key, for eviction. This callback and access_stats() are NULL unless
      * the keyspace has an lru or lfu policy. */
     void (*record_access)(void *ctx, struct bytes key, bool despite_no_touch);
-    /* Gets a key's access frequency or idle time in seconds, or with `sets` replaces it.
-     * Returns false if the keyspace's policy does not record that value. */
+    /* Reads a key's access frequency (if `frequency` is set) or its idle time in seconds. If `sets`
+     * is true, overwrites that value instead. Returns false if the keyspace's eviction policy does
+     * not record the value. */
     bool (*access_stats)(void *ctx, struct bytes key, bool frequency, bool sets, uint64_t *value);
     /* The shard is in MODE paxos, which limits the size of collections, and has no
      * streams and no strings in chunks. */

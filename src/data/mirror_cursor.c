@@ -10,8 +10,9 @@
 
 #define NAME_MIDDLE "}feed/"
 
-/* Every hash slot is the slot of some number below 110,000, so the search ends. It takes
- * about as many steps as the keyspace has shards. */
+/* Returns a number that, used as a hash tag, maps to a slot in the given range. The search ends,
+ * because every slot has such a number below 110,000. It takes about as many steps as the keyspace
+ * has shards. */
 static uint32_t find_hash_tag_in_slots(uint32_t first_slot, uint32_t last_slot)
 {
     char text[I64_TEXT_MAX];

@@ -17,6 +17,6 @@ struct bytes mirror_cursor_name(char out[MIRROR_NAME_MAX], struct bytes keyspace
                                 uint32_t first_slot, uint32_t last_slot);
 /* Returns the number of shards in a cursor name, or 0 if `name` is not a cursor name. */
 uint32_t mirror_cursor_name_shard_count(struct bytes name);
-/* Returns whether the cursor is inside a snapshot, so that the shard may lack keys. The last
- * word of such a cursor is the feed id "0" or "0-n". */
+/* Returns whether the cursor points into an unfinished snapshot, in which case the shard may lack
+ * keys. The last word of such a cursor is the feed id "0" or "0-n". */
 bool mirror_cursor_is_partial(struct bytes cursor);

@@ -17,8 +17,9 @@ struct effect_validator {
     const struct view *view;
     bool in_run;
     struct bytes run_key;
-    /* A sum of hashes over the members that the run's batch effects have changed. The two
-     * indexes count with opposite signs, so the sum is 0 when they agree. */
+    /* A sum of hashes of the sorted set members that batch effects have changed in the current
+     * collection. The set's two indexes count with opposite signs, so the sum is 0 when they
+     * agree. */
     uint64_t index_checksum, seed;
     /* The collection of the current effect, which is empty if the key is absent. */
     enum item_type type;
@@ -71,7 +72,8 @@ static uint64_t index_checksum_delta(const struct effect_validator *k, struct by
     return is_in_tree_part(key, PART_SCORES) ? hash : 0 - hash;
 }
 
-/* `index_checksum` proves that the indexes agree only if no element replaces another one. */
+/* Validates a batch effect on a sorted set. No element may replace another, because
+ * `index_checksum` could then not prove that the set's two indexes agree. */
 static bool check_zset_batch(struct effect_validator *k, const struct effect *batch)
 {
     struct cursor in = cursor_of(batch->value);
@@ -197,7 +199,8 @@ static enum error_code emit_element_effect(struct effect_validator *k, const str
     return ERROR_NONE;
 }
 
-/* Returns whether the run has left a collection that commands can use. */
+/* Called after a sequence of effects on one collection. Returns whether the collection is now in a
+ * state that commands can use. */
 static bool finish_collection_run(struct effect_validator *k)
 {
     struct item item;
@@ -266,7 +269,8 @@ static enum error_code check_and_emit_effect(struct effect_validator *k, const s
     return ERROR_NONE;
 }
 
-/* Emits the conflicting effect `e` with the result that a follower's store would give. */
+/* The effect `e` does not fit the key's current state. Emits it so that the result is the same as
+ * if a follower had applied it. */
 static enum error_code resolve_conflict(struct effect_validator *k, struct effect e)
 {
     const struct view *view = k->view;

@@ -15,9 +15,9 @@ struct mirror_effects {
     /* Returns the reason why the effect may not change its key in this shard, or
      * ERROR_NONE. The argument is call->view->ctx. */
     enum error_code (*check_key)(void *ctx, const struct effect *e);
-    /* An effect "conflicts" if its key is missing, has another type, or exists although the
-     * effect creates it. A leader logs such effects after its storage engine has lost a key.
-     * They are refused, unless this flag is set: they then change the key as in a follower. */
+    /* An effect "conflicts" if its key is missing, has another type, or exists although the effect
+     * creates it. A leader logs such effects after its storage engine has lost a key. If this flag
+     * is set, they are applied as a follower would apply them. Otherwise they are refused. */
     bool resolves_conflicts;
     uint64_t n_conflicts; /* The number of conflicts that were resolved. */
     bool has_flushed;     /* Set if the effects have deleted all earlier keys. */

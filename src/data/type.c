@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Lists the data types. The compiler reports an item type that the list lacks. */
+/* Lists the data types. The compiler reports any item type that is missing from the list. */
 #include "data/type.h"
 
 extern const struct data_type string_type, chunked_string_type, hash_type, set_type, zset_type,

@@ -63,8 +63,8 @@ struct data_type {
     struct tree_type tree; /* All zero unless item_is_tree_type(). */
 };
 
-/* Returns the table of a type. For an item that is not a user's value, such as a tombstone, the
- * table has only the name "none". */
+/* Returns the properties and operations of a type. For an item that is not a user's value, such as
+ * a tombstone, only the name is set, to "none". */
 const struct data_type *data_type_of(enum item_type type);
 
 static inline bool type_has_flag(enum item_type type, enum type_flag flag)
@@ -72,8 +72,8 @@ static inline bool type_has_flag(enum item_type type, enum type_flag flag)
     return (data_type_of(type)->flags & flag) != 0;
 }
 
-/* The following functions implement `copy`, `dump`, `decode` and `has_element` for each type whose
- * elements enum type_flag fully describes. */
+/* Generic implementations of `copy`, `dump`, `decode` and `has_element`. They work for any type
+ * whose elements are fully described by enum type_flag. */
 bool bulk_gather_elements(struct result_set *g, struct bytes key, enum item_type type);
 bool dump_elements_payload(struct elements *e, uint64_t max_bytes, struct buf *out,
                            enum rdb_kind *footer_kind);

@@ -6,7 +6,8 @@
 #include "meta/record.h"
 #include "route/authorize.h"
 
-enum { ID_BYTES_MAX = 256 << 10 }; /* An id of MODE multi contains a version vector. */
+/* In MODE multi, a feed entry's id contains a version vector and can therefore be long. */
+enum { ID_BYTES_MAX = 256 << 10 };
 
 static void reply_mode_error(struct server *s, struct client_ctx *c, struct bytes keyspace)
 {
@@ -31,8 +32,8 @@ void feed_list_streams(struct server *s, struct client_ctx *c, struct bytes keys
         reply_mode_error(s, c, keyspace);
         return;
     }
-    /* A keyspace that is being created has no shards yet. After an empty list, the client
-     * would read nothing forever. */
+    /* A keyspace that is being created has no shards yet. Reply with an error, because a client
+     * that got an empty list of streams would never read any changes. */
     if (meta_keyspace_shard_at(&s->meta, k->id, 0) == NULL) {
         client_reply_error_code(s, c, ERROR_CLOSED);
         return;

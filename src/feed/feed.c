@@ -64,7 +64,8 @@ void feed_init(struct server *s)
     f->jobs = hmap_new(s->mem);
     f->jobs_by_group = hmap_new(s->mem);
     f->timers = heap_new(s->mem);
-    /* The incarnation is random, so a result for an earlier run matches no query. */
+    /* Start the serial numbers at a random value, so that a late reply to a query from before a
+     * restart matches no new query. */
     f->last_serial = s->incarnation.v >> 2;
     peers_register_handler(s, MESSAGE_FEED, on_feed_message);
 }

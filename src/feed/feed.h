@@ -6,7 +6,7 @@
 #include "meta/feed_name.h"
 #include "route/route.h"
 
-/* The tag of the feed's calls of wal_read(). */
+/* Marks the feed's calls of wal_read(), so that their results are passed back to the feed. */
 #define FEED_READ_TAG (UINT64_C(1) << 63)
 
 /* ---- feed.c ---- */
@@ -30,7 +30,8 @@ struct instant feed_wake_at(const struct server *s);
 /* ---- command.c ---- */
 /* Executes KEYSPACE FEED. */
 void feed_list_streams(struct server *s, struct client_ctx *c, struct bytes keyspace);
-/* Executes XREAD or XINFO STREAM, of whose keys at least one is a well-formed feed name. */
+/* Executes an XREAD or XINFO STREAM in which at least one key has the syntax of a feed stream's
+ * name. */
 void feed_execute_command(struct server *s, struct client_ctx *c, const struct command *command,
                           const struct bytes *args, uint32_t n_args);
 

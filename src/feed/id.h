@@ -9,7 +9,7 @@ enum { FEED_ID_MAX = 2 * 20 + 2 };
 
 struct feed_id {
     struct term term;
-    struct log_index index; /* If the term is 0: the number n. */
+    struct log_index index; /* For a snapshot chunk (term 0), the n of the id `0-n`. */
 };
 
 /* Parses "0" or two decimal numbers with a dash. Returns false for any other text. */

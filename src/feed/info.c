@@ -20,7 +20,8 @@ static void put_number_field(struct feed_job *job, const char *name, uint64_t va
     job->n_entries++;
 }
 
-/* The client's server adds `keyspace` and the null fields. */
+/* The server that the client is connected to adds the field `keyspace` and the fields that are
+ * always null. */
 void feed_info_put_common(struct server *s, struct feed_job *job, struct bytes first_id,
                           struct bytes last_id)
 {
@@ -40,13 +41,15 @@ enum feed_step feed_info_step(struct server *s, struct feed_job *job)
     const bool is_first_step = job->barrier_at.ns == 0;
     const bool is_confirmed = feed_job_confirm_leadership(s, job);
 
-    /* The confirmation covers the log as of the first step, and so the watermark. */
+    /* The leadership check confirms the log only as of the job's first step, so read the watermark
+     * in that step too. */
     if (is_first_step) job->watermark = shard_watermark(job->shard, s->wall);
     if (!is_confirmed) return FEED_STEP_WAIT;
     struct log_index start = feed_reshard_start_index(job, shard_log_start(job->shard, s->wal));
     const struct log_index end = feed_reshard_last_index(job);
     if (start.v > end.v) return feed_job_fail(job, ERROR_FEED_RESHARDED);
-    /* The start of a new shard's log has no term, and the next entry has no changes. */
+    /* The start of a new shard's log has no term, and so no valid id. Use the next entry, which
+     * contains no changes. */
     if (feed_id_at(job->shard, start).term.v == 0) start.v++;
     feed_info_put_common(s, job, feed_id_format(feed_id_at(job->shard, start), first),
                          feed_id_format(feed_id_at(job->shard, end), last));

@@ -12,7 +12,7 @@
 enum {
     /* The work of all jobs in one event loop iteration, in bytes read and written. */
     BUDGET_BYTES = 512 << 10,
-    STEP_COST_BYTES = 1024, /* The least that a step is charged. */
+    STEP_COST_BYTES = 1024, /* The minimum that each step of a job subtracts from the budget. */
     RETRY_MS = 100,
     SYNC_RETRY_MS = 2,
     WORKING_MS = 1000,
@@ -170,8 +170,8 @@ static uint64_t wait_end_ns(const struct feed_job *job)
     return job->started_at.ns + job->query.wait_ms * NS_PER_MS;
 }
 
-/* Only a confirmed leader reports that there are no changes. Otherwise a client could mistake
- * an outage for an idle shard. */
+/* Runs one step of the job. A leader reports "no changes" only after a majority has confirmed its
+ * leadership. Otherwise a client could mistake an outage for an idle shard. */
 static enum feed_step step_job(struct server *s, struct feed_job *job)
 {
     if (!bind_job_to_replica(s, job)) return feed_job_defer_to_other_replica(job, FEED_REFUSED);

@@ -11,15 +11,16 @@
 #include "feed/state.h"
 #include "shard/entry_time.h"
 
-enum { FEED_REPLY_BYTES = 1 << 20 }; /* Only a reply with one entry may be longer. */
+/* Size limit of a feed reply. A reply with a single entry may exceed it. */
+enum { FEED_REPLY_BYTES = 1 << 20 };
 
 enum feed_step {
     FEED_STEP_MORE = 1, /* The budget is used up. Continue in the next iteration. */
     /* Continue when the replica has made progress or a read from the write-ahead log has
      * ended, and after 100 ms at the latest. */
     FEED_STEP_WAIT,
-    /* No entry follows the id. Continue when the replica has made progress, or end with
-     * FEED_EMPTY when the query's time is up. */
+    /* There is no entry after the reader's cursor yet. Continue when the replica has made progress,
+     * or end with FEED_EMPTY when the query times out. */
     FEED_STEP_IDLE,
     FEED_STEP_DONE, /* The outcome is complete. */
 };
@@ -53,8 +54,8 @@ struct feed_job {
     struct shard_watermark watermark; /* For XINFO STREAM. */
     struct feed_multi *multi;         /* The state of multi.c, or NULL. */
     struct feed_log_state *tail;      /* The state of log.c, or NULL. */
-    /* For a snapshot: the second number of the id after which the job continues, and when
-     * the job last requested a checkpoint. */
+    /* For a snapshot: `chunk_id` is the n of the chunk id `0-n` after which the job continues. The
+     * next field is when the job last requested a checkpoint. */
     uint64_t chunk_id;
     struct instant checkpoint_at;
 
@@ -79,7 +80,8 @@ struct feed_entry_fields {
  * delivered in a later call of feed_on_iteration(). */
 void feed_job_start(struct server *s, struct server_id client_server, uint64_t serial,
                     struct group_id group, const struct feed_query *query);
-/* Ends that job without an outcome, if it is still running. */
+/* Cancels the job for query `serial` of server `client_server`, if the job is still running. No
+ * outcome is delivered. */
 void feed_job_cancel(struct server *s, struct server_id client_server, uint64_t serial,
                      struct group_id group);
 /* Frees all jobs at shutdown. */
@@ -112,11 +114,11 @@ void feed_job_put_entry(struct feed_job *job, struct bytes id, struct bytes chan
 /* Appends a stream entry without changes. */
 void feed_job_put_empty(struct feed_job *job, struct bytes id,
                         const struct feed_entry_fields *fields);
-/* Returns the error for an entry whose changes have grown to the size of `changes` and may grow
- * for another step, or ERROR_NONE if the entry is within the limits. */
+/* Checks the size of a stream entry whose encoded `changes` may still grow by one more step.
+ * Returns an error if the entry is too long or memory is short, and otherwise ERROR_NONE. */
 enum error_code feed_size_error(const struct server *s, const struct buf *changes);
-/* Ends the job with the error `o`. If the job already has entries, it ends with those instead,
- * and the client's next request meets the error. Returns FEED_STEP_DONE. */
+/* Ends the job with the error `o`. If the job has already collected entries, those are delivered
+ * instead, and the client gets the error on its next request. Returns FEED_STEP_DONE. */
 enum feed_step feed_job_fail(struct feed_job *job, enum error_code o);
 /* Works like feed_job_fail(), but ends the job with FEED_REFUSED or FEED_LOG_SHORT. */
 enum feed_step feed_job_defer_to_other_replica(struct feed_job *job, enum feed_status status);

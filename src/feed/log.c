@@ -28,10 +28,12 @@ struct feed_log_state {
     struct feed_id cursor;
     struct log_reader reader;
     struct log_index last_index; /* The last entry to read. */
-    struct log_index final;      /* The final entry of a resharded source, or 0. */
+    /* The last log entry of a shard that a resharding has replaced, or 0. */
+    struct log_index final;
     uint64_t read_bytes;
 
-    /* The entry reader.next, while it is being encoded. */
+    /* True while the log entry at reader.next is being encoded. The next fields describe that
+     * entry. */
     bool is_encoding;
     struct feed_id id;
     struct bytes payload;
@@ -171,7 +173,8 @@ static bool end_entry(struct server *s, struct feed_job *job)
 
 /* ---- the entries after a cursor ---- */
 
-/* Requests the next entries from the write-ahead log, unless the job can reply without them. */
+/* Requests the next log entries from the write-ahead log, unless the job already has entries to
+ * reply with or an earlier read failed. */
 static enum feed_step request_wal_read(struct server *s, struct feed_job *job)
 {
     struct feed_log_state *t = job->tail;
@@ -239,8 +242,8 @@ static bool may_be_forced_epoch(const struct server *s, struct group_id group, u
            (meta != NULL && meta->shard != NULL && shard_leader(meta->shard).v == 0);
 }
 
-/* Handles a cursor that names no applied entry of this leader. The cursor was either rolled
- * back, or never issued. */
+/* Rejects a reader's cursor that matches no log entry applied by this leader. Either the entry was
+ * rolled back, or no server ever returned that cursor. */
 static enum feed_step reject_cursor(struct server *s, struct feed_job *job, struct feed_id cursor)
 {
     const uint32_t epoch = term_epoch(job->term), cursor_epoch = term_epoch(cursor.term);
@@ -270,7 +273,8 @@ static enum feed_step read_after_cursor(struct server *s, struct feed_job *job,
     if (is_valid) return FEED_STEP_IDLE;
     if (cursor.index.v <= applied.v && term.v == 0 && cursor.term.v <= job->term.v)
         return feed_job_defer_to_other_replica(job, FEED_LOG_SHORT);
-    /* A newer leader may have issued the cursor. */
+    /* The cursor may come from a newer leader, so confirm this server's leadership before rejecting
+     * the cursor. */
     return feed_job_confirm_leadership(s, job) ? reject_cursor(s, job, cursor) : FEED_STEP_WAIT;
 }
 

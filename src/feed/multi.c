@@ -70,7 +70,8 @@ static enum feed_step on_entry_built(struct server *s, struct feed_job *job)
     s->feed->budget_bytes -= cost < s->feed->budget_bytes ? cost : s->feed->budget_bytes;
     job->multi->has_entry = true;
     job->multi->waits_since.ns = 0;
-    /* The replica may have closed a log entry, which it must now write. */
+    /* Building the feed entry may have completed a log entry, so schedule the replica to write
+     * it. */
     group_state_mark_dirty(s, job->gs);
     if (s->config.on_multi_feed != NULL)
         s->config.on_multi_feed(s->config.host_ctx, job->shard, entry, s->wall);

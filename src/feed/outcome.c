@@ -52,7 +52,8 @@ void feed_job_put_empty(struct feed_job *job, struct bytes id,
 enum error_code feed_size_error(const struct server *s, const struct buf *changes)
 {
     if (changes->len > REPLY_BYTES_MAX) return ERROR_FEED_LONG;
-    /* A large buffer grows by a quarter, or by the output of one step. */
+    /* Check that there is memory for the buffer's next growth, which is a quarter of its capacity
+     * or the output of one encoding step. */
     if (changes->len >= FEED_REPLY_BYTES &&
         !mem_has_space(s->mem, changes->cap / 4 + 4 * FEED_REPLY_BYTES))
         return ERROR_FEED_MEMORY;

@@ -10,9 +10,10 @@
 
 enum {
     RETRY_MS = 20,
-    /* The longest wait of one query. The limit ends the job of a server that has failed. */
+    /* Maximum time for which one query waits for new entries. This limit also ends a job whose
+     * requesting server has failed. */
     WAIT_MS_MAX = 10000,
-    /* A server that has not refused a query within this time is serving it. */
+    /* If a server has not refused a query within this time, the query counts as accepted. */
     ACCEPTED_MS = 1000,
     /* A reply that has reached this size omits the remaining streams. */
     STREAMS_BYTES_MAX = 8 << 20,
@@ -35,7 +36,7 @@ struct feed_read {
     struct server_id leader_hint; /* The leader according to the last refusal. */
     uint32_t n_tries;
     struct instant retry_at, retry_until;
-    /* The replicas whose log is too short. The leader is the first. */
+    /* The replicas whose log lacks the entries that this read needs. The leader comes first. */
     struct server_id short_logs[2 * META_REPLICAS_MAX + 1];
     uint32_t n_short;
 
@@ -97,8 +98,8 @@ static struct server_id choose_leader(struct server *s, struct feed_read *r,
     return (struct server_id){0};
 }
 
-/* Returns a reachable replica whose log is not known to be too short, or 0. Sets *any to
- * whether there is such a replica at all, reachable or not. */
+/* Returns a reachable replica whose log may have the requested entries, or 0. Sets *any to whether
+ * such a replica exists, counting unreachable ones too. */
 static struct server_id choose_replica(const struct server *s, const struct feed_read *r,
                                        const struct meta_shard *shard, bool *any)
 {

@@ -25,7 +25,7 @@ void feed_read_on_outcome(struct server *s, uint64_t serial, const struct feed_o
                           const struct external_section *external);
 /* Extends the timeout of the query `serial`. */
 void feed_read_on_working(struct server *s, uint64_t serial);
-/* Schedules the reads whose query will get no outcome. */
+/* Finds the reads whose query was lost or has timed out, and schedules them to run again. */
 void feed_reads_sweep(struct server *s);
 
 /* ---- command.c ---- */

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Ends the streams of sources, and starts those of destinations. See reshard.h. */
+/* Handles the change feed at a resharding: ends the streams of the old shards (sources), and starts
+ * those of the new shards (destinations). See reshard.h. */
 #include "feed/reshard.h"
 
 #include "base/hash.h"
@@ -33,8 +34,9 @@ struct log_index feed_reshard_last_index(const struct feed_job *job)
     return final.v != 0 && final.v < applied.v ? final : applied;
 }
 
-/* Replaces the cursor 1-0. Returns false after setting `step` if the job ends instead. If no
- * entry follows the start, the reader gets the start's own id, as for the id $. */
+/* Replaces the placeholder cursor 1-0 with the position at which the stream of a shard created by a
+ * resharding starts. If no entry follows that position, the reader gets only the position's id, as
+ * for the id $. Returns false and sets `step` if the job ends here. */
 static bool resolve_start_cursor(const struct server *s, struct feed_job *job,
                                  struct feed_id *cursor, enum feed_step *step)
 {
@@ -94,7 +96,8 @@ static void put_stream_name(struct buf *out, struct feed_name name, struct group
     buf_putf(out, "\"%s\"", (const char *)feed_name_format(&name, text).at);
 }
 
-/* Appends the JSON object for the stream `name`, a destination of the cutover `c`. */
+/* Appends the JSON object that describes the stream `name`, whose shard was created by the
+ * resharding `c`. */
 static void put_destination(struct buf *out, const struct meta *m, const struct meta_cutover *c,
                             const struct feed_name *name)
 {
@@ -119,7 +122,8 @@ enum feed_step feed_reshard_put_next_streams(struct server *s, struct feed_job *
     const struct meta_cutover *c = meta_reshard_cutover_of_source(&s->meta, job->group);
     const struct meta_keyspace *k = c != NULL ? meta_keyspace(&s->meta, c->keyspace) : NULL;
 
-    /* This server's metadata may be older than the final entry. */
+    /* This server's metadata may not include the resharding yet, so let another replica serve the
+     * query. */
     if (k == NULL) return feed_job_defer_to_other_replica(job, FEED_REFUSED);
 
     const struct group_range successors = meta_reshard_successor_shards(&s->meta, job->group);

@@ -10,18 +10,20 @@
 #include "feed/id.h"
 #include "feed/job.h"
 
-/* Returns whether the job's replica is a source whose data is deleted, or about to be. Such a
- * shard starts no snapshot, and accepts no reader with the id $. */
+/* Returns whether a resharding has replaced the job's shard, so that its data is deleted or about
+ * to be. Such a shard starts no snapshot, and accepts no reader with the id $. */
 bool feed_reshard_has_ended(const struct feed_job *job);
-/* Returns the index before the first entry that the stream may report, which is 0 unless the
- * shard is a destination. `from` is returned instead if it is higher. */
+/* Returns the log index after which the shard's stream starts, but at least `from`. The stream
+ * starts after index 0 unless a resharding created the shard. */
 struct log_index feed_reshard_start_index(const struct feed_job *job, struct log_index from);
 /* Returns the index of the last committed entry that belongs to the stream. */
 struct log_index feed_reshard_last_index(const struct feed_job *job);
-/* Handles a cursor at either end of the stream. Replaces the id 1-0 with the start of a
- * destination. Returns false after setting `step` if the log need not be read. */
+/* Handles a cursor at the start or end of a resharded shard's stream. The placeholder id 1-0 is
+ * replaced with the actual start of a new shard's stream. Returns false and sets `step` if the log
+ * need not be read. */
 MUST_USE bool feed_reshard_check_cursor(struct server *s, struct feed_job *job,
                                         struct feed_id *cursor, enum feed_step *step);
-/* Ends the job with the entry `id`, which has the field `next`. */
+/* Ends the job with the stream's final entry `id`, whose field `next` lists the streams in which
+ * the reader continues. */
 enum feed_step feed_reshard_put_next_streams(struct server *s, struct feed_job *job,
                                              struct feed_id id);

@@ -15,7 +15,8 @@ enum {
     EPOCH_2020_S = 1577836800,
     DAY_S = 86400,
     PIECES_PER_CHUNK = 20,
-    /* A chunk also ends after this many pieces, which a user's rules may have left empty. */
+    /* Maximum number of pieces that are read for one chunk. The user's ACL rules may filter out all
+     * of their data, so a size limit is not enough. */
     PIECES_MAX = 128,
     /* The snapshots that a server remembers, including those that are completely read. */
     SNAPSHOTS_MAX = 64,
@@ -26,14 +27,16 @@ struct feed_snapshot {
     struct feed_snapshot *next;
     struct group_id group;
     struct term term;
-    uint64_t base_id; /* The number n of the ids, without the chunk's number. */
+    /* The n in this snapshot's chunk ids `0-n`, with the chunk number set to 0. */
+    uint64_t base_id;
     enum feed_form form;
     struct buf caller;
     struct feed_id position;     /* The last log entry that the checkpoint includes. */
     struct store_export *source; /* NULL once the last chunk is encoded. */
 
-    uint32_t n_chunks;        /* The number of encoded chunks. */
-    struct block *last_chunk; /* The last of them, or NULL once the reader is past it. */
+    uint32_t n_chunks; /* The number of encoded chunks. */
+    /* The latest encoded chunk, kept for a repeated request. NULL once the reader is past it. */
+    struct block *last_chunk;
 
     /* The next chunk. It is encoded from several pieces of effects. */
     enum { CHUNK_NEW = 0, CHUNK_READING, CHUNK_ENCODING } phase;
@@ -130,8 +133,8 @@ static struct feed_snapshot *find_snapshot(const struct server *s, const struct 
     return p;
 }
 
-/* Returns a new base for ids above `requested`. A requested id that is far ahead of the clock
- * does not affect later snapshots. */
+/* Returns the base for a new snapshot's chunk ids, which is greater than the id `requested`. If
+ * `requested` is far ahead of the clock, it does not raise the ids of later snapshots. */
 static uint64_t next_base_id(struct server *s, const struct feed_job *job, uint64_t requested)
 {
     const int64_t clock = s->wall.ms / 1000 - EPOCH_2020_S;
@@ -254,7 +257,7 @@ static enum error_code encode_piece(struct server *s, struct feed_snapshot *p)
     if (result != FEED_DONE && result != FEED_MORE) return ERROR_FEED_CORRUPT;
     p->emitted_bytes += p->changes.len - before;
     if (result == FEED_MORE) return feed_size_error(s, &p->changes);
-    /* The pieces that a user's rules have emptied also count as progress. */
+    /* Count a piece as progress even if the user's ACL rules filtered out all of its data. */
     if (p->changes.len == before) p->emitted_bytes += p->piece.len;
     p->piece.len = 0;
     p->phase = CHUNK_READING;
@@ -311,7 +314,8 @@ static void put_snapshot_end(struct server *s, struct feed_job *job, const struc
     buf_free(&changes);
 }
 
-/* Returns whether the snapshot can supply what follows its chunk number `after`. */
+/* Returns whether snapshot `p` can serve a reader that has received the chunks up to number
+ * `after`. */
 static bool can_continue(const struct feed_snapshot *p, const struct feed_job *job, uint32_t after)
 {
     return p != NULL && p->form == feed_job_form(job) &&
@@ -359,8 +363,9 @@ enum feed_step feed_snapshot_step(struct server *s, struct feed_job *job, uint64
 
 /* ---- retention of the log ---- */
 
-/* Readers are anonymous, so a cursor may belong to the reader of another snapshot of the same
- * checkpoint. To be safe, a cursor advances the retention of only one snapshot. */
+/* A cursor does not identify its reader, and may match several snapshots of the same checkpoint.
+ * Release log entries for only one of those snapshots, because the other readers may still need the
+ * entries. */
 void feed_snapshots_advance_retention(struct server *s, const struct feed_job *job,
                                       struct log_index cursor, struct log_index delivered)
 {
@@ -400,7 +405,7 @@ void feed_snapshots_sweep(struct server *s)
 
     for (struct feed_snapshot *p = s->feed->snapshots; p != NULL; p = next) {
         next = p->next;
-        /* On a full disk, a snapshot ends as soon as it keeps the log from shrinking. */
+        /* If the disk is full, abort any snapshot that prevents the log from being truncated. */
         struct shard *leader = snapshot_leader(s, p);
         const bool blocks_log = is_disk_full && leader != NULL && !p->has_caught_up &&
                                 store_checkpoint_base(shard_store(leader)).index.v >

@@ -22,8 +22,9 @@ void feed_transaction_begin(struct feed_transaction *t, struct bytes payload)
     t->is_found = false;
 }
 
-/* An entry stores the parts of a record from the last to the first. A record that is longer
- * than any DONE record is PREPARED, and need not be collected. */
+/* Prepends one part of a transaction record to t->record, because a log entry stores the parts in
+ * reverse order. Parts beyond the maximum size of a DONE record are skipped: they belong to a
+ * PREPARED record, which is not needed. */
 static void collect_record_part(struct feed_transaction *t, struct bytes value, uint32_t part)
 {
     struct bytes groups;
@@ -51,7 +52,8 @@ bool feed_transaction_step(struct feed_transaction *t, size_t *budget)
     return *budget > 0;
 }
 
-/* Appends the listed shards and `self`, which a record that names only the hub omits. */
+/* Appends the ids of the shards in `groups`. Also appends `self` if it is missing, as it is from a
+ * record that lists only the transaction's hub shard. */
 static void put_shards(struct buf *out, struct bytes groups, struct group_id self)
 {
     bool has_self = false;

@@ -11,7 +11,7 @@ struct feed_transaction {
     struct txn_id id;
     struct buf record; /* The parts of the DONE record that were found. */
     bool is_found;
-    struct buf texts; /* The values of the fields. */
+    struct buf texts; /* The text of the fields `txn` and `shards`. */
 };
 
 /* Returns the state for searching any number of entries. */
@@ -28,7 +28,7 @@ static inline bool feed_transaction_is_found(const struct feed_transaction *t)
 {
     return t->is_found;
 }
-/* Adds the fields if the entry, which belongs to the shard `self`, commits a transaction. The
- * values are valid until the next search. */
+/* Adds the fields `txn` and `shards` if the log entry commits a transaction. `self` is the entry's
+ * shard. The values are valid until the next search. */
 void feed_transaction_add_fields(struct feed_transaction *t, struct group_id self,
                                  struct feed_entry_fields *fields);

@@ -80,9 +80,9 @@ bool loop_begin_event(struct loop *loop, const char *what, uint64_t a, uint64_t 
     if (loop->is_exiting) return false;
     trace_record_event(&loop->trace, what, a, b);
     const uint64_t coarse_ns = clock_coarse_ns();
-    /* The loop may have slept long before the iteration's first event. A later event may
-     * have arrived during a long command, and must not see the time before that command:
-     * a lease would look valid after its end. */
+    /* Update the core's time at an iteration's first event, because the loop may have slept. Update
+     * it again after a long command. Otherwise a later event would see the time from before that
+     * command, and an expired lease would look valid. */
     if (!loop->is_in_iteration || coarse_ns - loop->time_set_at_ns >= TIME_REFRESH_MS * NS_PER_MS)
         update_server_time(loop, coarse_ns);
     loop->is_in_iteration = loop->has_pending_work = true;

@@ -41,14 +41,15 @@ enum {
     /* How many of the FDS_RESERVED descriptors may be used for client connections beyond
      * --maxclients, so that an operator can still connect. */
     FDS_OPERATORS = 128,
-    /* How many more of them may be used only for the admin socket. */
+    /* Further reserved descriptors that only the admin socket may use. */
     FDS_ADMIN = 16,
-    /* How many more of them may be used for clients in the TLS handshake. */
+    /* Further reserved descriptors for clients in the TLS handshake. */
     FDS_HANDSHAKES = 32,
     FDS_PER_IO_THREAD = 10, /* Reserved in addition to FDS_RESERVED. */
     SEND_COPY_MAX = 256 << 10,
-    /* The same limit for a client. It is small because clients are many, and the core
-     * cannot count or share the copies. With TLS, the limit is one record. */
+    /* Replaces SEND_COPY_MAX for client connections. The limit is small because there are many
+     * clients, and the core cannot count or share the copied bytes. With TLS, the limit is one
+     * record. */
     CLIENT_SEND_COPY_MAX = 512,
     DIAL_TIMEOUT_MS = 2000,
     /* How long a closing connection may take to write its remaining output. */

@@ -33,7 +33,8 @@ struct listeners {
     uint32_t n;
     struct endpoint endpoint;
     const char *flag;
-    /* The server can run without this port, and does not request it (port_offer.h). */
+    /* The server can run without this port. If the port is in use, the server does not ask another
+     * server to release it (port_offer.h). */
     bool is_optional;
 };
 
@@ -46,7 +47,8 @@ struct http_listener {
     uv_timer_t batch_timer;
     uint32_t n_accepted;
     bool is_waiting[LISTENERS_MAX];
-    /* The offer of a default port to other servers (port_offer.h). */
+    /* True while this server offers to release its default HTTP port to another server on this
+     * machine (port_offer.h). */
     bool has_offer;
     int offer_fd;
     uv_poll_t offer;
@@ -61,7 +63,7 @@ struct admin_socket {
 /* The TLS counters of all threads' connections. */
 struct tls_counts {
     uint64_t n_completed, n_failed[TLS_CAUSES], n_plain_text;
-    uint32_t n_open[2][2]; /* The indexes are: is a peer, uses TLS. */
+    uint32_t n_open[2][2]; /* Open connections, indexed by [is a peer][uses TLS]. */
 };
 
 struct loop {
@@ -117,7 +119,8 @@ struct loop {
     /* True if an event loop iteration has begun, which means that server_set_time() has
      * passed the current time to the server core. */
     bool is_in_iteration;
-    uint64_t time_set_at_ns; /* When that last happened, by clock_coarse_ns(). */
+    /* The time of the last server_set_time() call, by clock_coarse_ns(). */
+    uint64_t time_set_at_ns;
     /* True if the server core has work pending, so the loop must call
      * server_end_iteration() without sleeping first. */
     bool has_pending_work;
@@ -183,5 +186,5 @@ extern const struct net_events core_events;
 /* Counts a failure of the connection with `address`, and logs it at a limited rate. */
 void tls_report_failure(struct loop *loop, struct conn_id id, enum conn_kind kind,
                         const char *address, const struct tls_error *error);
-/* Counts a connection that has opened or, without `is_open`, has closed again. */
+/* Updates the number of open connections when one opens (`is_open`) or closes. */
 void tls_count_open_conn(struct loop *loop, enum conn_kind kind, bool uses_tls, bool is_open);

@@ -11,7 +11,7 @@
 #include "host/os/allocation.h"
 #include "peer/secrets.h"
 
-/* The content of a first and a second file. */
+/* The secrets from the main file and from the second file, which is used during a rotation. */
 struct loaded_secrets {
     struct secret secrets[2];
     char paths[2][CONFIG_PATH_MAX + 1];
@@ -133,8 +133,8 @@ struct secret_files *secret_files_new(struct reload *reload, struct server *serv
          log},
     };
     register_secret_reloader(&files->passwords, &secrets->password, reload, "the password files");
-    /* Servers with and without a secret refuse each other, so a first secret cannot be
-     * introduced one server at a time. */
+    /* A cluster secret can be reloaded only if the server started with one. Servers with and
+     * without a secret refuse each other, so a secret cannot be introduced one server at a time. */
     if (secrets->cluster.first.len > 0)
         register_secret_reloader(&files->cluster, &secrets->cluster, reload,
                                  "the cluster secret files");

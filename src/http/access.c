@@ -33,10 +33,11 @@ static bool address_has_host(struct bytes address, const char *name)
     return bytes_equal_nocase(http_split_at(&address, ':'), name);
 }
 
-/* Returns whether a Host field is one that a web page cannot point at this server. */
+/* Returns whether the Host header is safe from DNS rebinding, in which a web page points its own
+ * host name at this server. */
 static bool is_safe_host(const struct server *s, struct bytes field)
 {
-    /* Browsers always send the field. */
+    /* An empty Host header is safe, because browsers always send one. So is an IPv6 address. */
     if (field.len == 0 || field.at[0] == '[') return true;
 
     const struct bytes host = http_split_at(&field, ':');

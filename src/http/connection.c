@@ -24,8 +24,8 @@ enum {
     READ_BYTES = 1024,
     COST_FACTOR = 10,
     BURST_NS = 10 * 1000 * 1000,
-    /* A measured cost includes any time for which the process was not running, so one
-     * request delays the next by at most this long. */
+    /* Maximum delay that one request can impose on the next. The limit is needed because a
+     * request's measured duration includes any time for which the process was not running. */
     CHARGE_NS_MAX = 1000 * 1000 * 1000,
     /* Estimates of the host's work for a response, which the core cannot measure. */
     SEND_NS = 20 * 1000,

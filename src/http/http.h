@@ -12,7 +12,8 @@
 struct server;
 
 enum {
-    /* A further connection replaces the one that has made no progress for longest. */
+    /* At this limit, a new connection replaces the one that has made no progress for the longest
+     * time. */
     HTTP_CONNECTIONS_MAX = 128,
     /* Maximum size of a request line and its header fields together. */
     HTTP_HEAD_BYTES_MAX = 16 << 10,

@@ -104,7 +104,7 @@ bool http_reader_parse(struct http_reader *r, struct bytes input)
     };
     const size_t end = input.len < HTTP_HEAD_BYTES_MAX ? input.len : HTTP_HEAD_BYTES_MAX;
 
-    /* The library would take a call without bytes for the end of the stream. */
+    /* Do not call the parser with zero bytes, which it would treat as the end of the stream. */
     if (r->parsed == end) return false;
     r->input = input.at;
     r->parsed += http_parser_execute(&r->parser, &callbacks, (const char *)input.at + r->parsed,

@@ -301,7 +301,8 @@ static bool add_shard_row_to_manifest(struct cluster_link *l, const struct resp_
     struct manifest_shard *s = m->n_shards == 0 ? NULL : &m->shards[m->n_shards - 1];
 
     if (bytes_equal(keyspace, BYTES_OF("(meta)"))) return true;
-    /* Only the staging keyspace of a resharding has a '~' in its name. */
+    /* Skip the temporary keyspace of a running resharding, which is the only kind with a '~' in its
+     * name. */
     if (keyspace.len > 0 && memchr(keyspace.at, '~', keyspace.len) != NULL) return true;
     if (shard < 0 || shard > UINT32_MAX) return set_unexpected_reply_error(l, "SHARD LIST");
     if (at == m->n_keyspaces) return set_layout_changing_error(l, keyspace);

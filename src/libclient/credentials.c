@@ -21,7 +21,7 @@ const char *getenv_trimmed(const char *name)
         len--;
     if (len == 0) return NULL;
     if (value[len] == 0) return value;
-    /* Let the environment own the trimmed copy. */
+    /* Store the trimmed copy in the environment, so that the caller need not free it. */
     char *trimmed = strndup(value, len);
     check(trimmed != NULL);
     setenv(name, trimmed, 1);
@@ -90,7 +90,8 @@ static int load_user_and_password(struct credential_options *o, struct cli_crede
     o->password_file = flag_or_env(o->password_file, "SENNIT_PASSWORD_FILE");
     if (o->password_file == NULL || secret_load(o->password_file, &out->password, &why)) return 0;
     if (has_file_flag) return usage_error("--password-file: %s", why.text);
-    /* The admin socket must stay usable in a container whose password file is lost. */
+    /* Only warn, so that the admin socket stays usable in a container whose password file is
+     * missing. */
     print_problem("ignoring SENNIT_PASSWORD_FILE: %s", why.text);
     o->password_file = NULL;
     return 0;

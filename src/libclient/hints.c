@@ -105,7 +105,8 @@ struct bytes hints_adapt_command(struct bytes command)
     }
     out.len = 0;
     buf_put(&out, program.at, program.len);
-    /* The options follow each address, as in the commands of admin/health/remedy.c. */
+    /* Insert the current connection options after each server address, where admin/health/remedy.c
+     * puts them too. */
     for (bool is_address = false; rest.len > 0;) {
         const struct bytes word = pop_shell_word(&rest);
         if (skip_replaced_option(word, &rest)) continue;

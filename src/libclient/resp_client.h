@@ -49,8 +49,8 @@ struct resp_value {
 struct cli_credentials {
     const char *user; /* NULL for the default user. */
     struct secret password;
-    /* The user and the password come from the environment, where they may be meant for a
-     * server. They are then not needed on a Unix socket, or if the server has no
+    /* True if the user and password came from environment variables, which may have been set for a
+     * server process. The login is then optional on a Unix socket, and if the server has no
      * password. */
     bool is_login_from_env;
     SSL_CTX *tls;    /* NULL for plain text. A Unix socket never uses TLS. */

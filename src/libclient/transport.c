@@ -171,7 +171,7 @@ static void explain_verify_failure(const struct transport *c, char text[TRANSPOR
     case X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT:
     case X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY:
     case X509_V_ERR_UNABLE_TO_VERIFY_LEAF_SIGNATURE:
-    case X509_V_ERR_CERT_SIGNATURE_FAILURE: /* Another authority has the same name. */
+    case X509_V_ERR_CERT_SIGNATURE_FAILURE: /* A different CA has the issuer's name. */
     case X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT:
     case X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN:
         snprintf(text, TRANSPORT_ERROR_MAX,
@@ -199,13 +199,14 @@ static const char *explain_ssl_reason(const struct transport *c, int reason)
                "--cert, and unset their variables";
     case SSL_R_TLSV13_ALERT_CERTIFICATE_REQUIRED: return needs_certificate;
     case SSL_R_SSLV3_ALERT_HANDSHAKE_FAILURE:
-        /* TLS 1.2 has no alert for a missing certificate. A client that has already
-         * received the server's certificate has agreed on all other parameters. */
+        /* TLS 1.2 has no alert for a missing client certificate. If the server's certificate has
+         * arrived, all other parameters were agreed on, so a missing client certificate is the
+         * likely cause. */
         return SSL_get_certificate(c->tls) == NULL && SSL_get0_peer_certificate(c->tls) != NULL
                    ? needs_certificate
                    : NULL;
     case SSL_R_TLSV1_ALERT_UNKNOWN_CA:
-    case SSL_R_TLSV1_ALERT_DECRYPT_ERROR: /* Another authority has the same name. */
+    case SSL_R_TLSV1_ALERT_DECRYPT_ERROR: /* A different CA has the issuer's name. */
         return "the server does not trust the authority of the client certificate; give "
                "--cert a certificate from an authority in the server's tls-ca-cert-file";
     case SSL_R_SSLV3_ALERT_CERTIFICATE_EXPIRED:

@@ -92,9 +92,9 @@ static const char *missing_feature_error(const struct meta *m, const struct poli
     return missing != NULL ? missing->feature_error : NULL;
 }
 
-/* Returns whether each region that `p` lists has an active server, and writes an error
- * reply if not. A region that `old` lists too may have lost its servers, unless it becomes
- * the home region. `old` is NULL for a new keyspace. */
+/* Returns whether each region in the new options `p` has an active server, and writes an error
+ * reply if not. A region that is already in the previous options `old` is not checked, unless it
+ * becomes the home region. `old` is NULL for a new keyspace. */
 static bool check_regions_have_servers(const struct meta *m, const struct policy *old,
                                        const struct policy *p, struct reply *reply)
 {
@@ -486,7 +486,8 @@ static void handle_keyspace_info(const struct meta *m, const struct meta_observe
     const struct policy *p = &k->policy;
     const uint8_t database = meta_keyspace_database(m, k);
     const bool shows_database = p->is_numbered_db || (k->id == KEYSPACE_DEFAULT && database != 0);
-    uint64_t n_pairs = shows_database ? 4 : 3; /* With name, state and unsettled. */
+    /* The reply also has the fields name, state and unsettled. */
+    uint64_t n_pairs = shows_database ? 4 : 3;
     for (enum policy_option_id id = 0; id < OPTION_END; id++)
         n_pairs += id != OPTION_DATABASE && policy_option_is_shown(p, id);
 
@@ -571,7 +572,7 @@ void meta_create_database(const struct meta *m, const struct meta_observer *obse
                      database, k.policy.regions[0].name);
         return;
     }
-    /* With more shards, scripts and BLMOVE would need hash tags in this database too. */
+    /* Use one shard, so that scripts and BLMOVE work in this database without hash tags. */
     k.policy.shards = 1;
     k.policy.is_numbered_db = true;
     k.policy.database = (uint8_t)database;

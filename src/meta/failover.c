@@ -235,8 +235,8 @@ static bool set_home_region(struct meta_keyspace *k, struct bytes region, struct
     return policy_is_consistent(&k->policy, error_text);
 }
 
-/* Releases the leaders that an operator chose for the shards of a keyspace. With `force`,
- * also starts a forced failover. */
+/* Clears the operator's choice of leader for each shard of a keyspace. With `force`, also starts a
+ * forced failover. */
 static void unpin_leaders(const struct meta *m, uint32_t keyspace, bool force,
                           struct meta_change *out)
 {
@@ -277,7 +277,8 @@ void meta_move_home_region(const struct meta *m, const struct meta_observer *obs
         /* After a forced failover, meta_plan_placement() moves the votes to the home region. */
         record_put_keyspace(out->effects, &k, false);
         unpin_leaders(m, keyspace, force, out);
-        /* The destinations of a resharding would have the old home region. */
+        /* Cancel a running resharding of this keyspace, because its new shards would keep the old
+         * home region. */
         if (meta_reshard_is_copying(m) && m->reshard.source == keyspace)
             meta_reshard_cancel(m, RESHARD_FAILURE_FORCE, out);
     }

@@ -34,10 +34,10 @@ struct feed_name feed_name_for_shard(const struct meta *m, struct bytes keyspace
 struct bytes feed_name_format(const struct feed_name *name, char out[FEED_NAME_MAX]);
 /* Returns whether the name belongs to another cluster. */
 bool feed_name_is_foreign(const struct meta *m, const struct feed_name *name);
-/* Returns the shard of a live name, and NULL for any other name. */
+/* Returns the shard of this cluster that the stream name refers to, or NULL if there is none. */
 const struct meta_shard *feed_name_find_shard(const struct meta *m, const struct feed_name *name);
-/* Returns whether a resharding has replaced the named shard. The name is live for as long as
+/* Returns whether a resharding has replaced the named shard. The name remains valid for as long as
  * that shard keeps its log (former_shard.h). */
 bool feed_name_is_resharded(const struct meta *m, const struct feed_name *name);
-/* Returns whether `text` is a live name. */
+/* Returns whether `text` is the name of the feed stream of a shard of this cluster. */
 bool feed_name_is_live(const struct meta *m, struct bytes text);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Adds and drops former shards. See former_shard.h. */
+/* Tracks the shards that a resharding has replaced, which are kept until change feed readers can no
+ * longer need their logs. See former_shard.h. */
 #include "meta/former_shard.h"
 
 #include "meta/record.h"
@@ -13,7 +14,8 @@ struct meta_keyspace meta_former_keyspace(void)
     return k;
 }
 
-/* The record gets a new version, because the hidden keyspace may have other quorum rules. */
+/* Moves the shard to the hidden keyspace of replaced shards. That keyspace may have other quorum
+ * rules, so the shard's membership gets a new version. */
 void meta_add_former_shard(const struct meta_shard *shard, struct meta_change *out)
 {
     struct meta_shard next = *shard;
@@ -49,7 +51,8 @@ bool meta_prune_former_shards(const struct meta *m, const struct meta_observer *
     const size_t before = out->effects->len;
     uint32_t n_shards = 0, n_reshardings = 0;
 
-    /* The loop visits the newest cutover first, and ends after the last former shard. */
+    /* Visit the reshardings from newest to oldest, and stop once every replaced shard has been
+     * seen. */
     for (uint32_t i = m->n_cutovers;
          i > 0 && meta_keyspace_shard_at(m, KEYSPACE_FORMER, n_shards) != NULL; i--) {
         const struct meta_cutover *c = &m->cutovers[i - 1];

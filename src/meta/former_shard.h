@@ -21,7 +21,8 @@
 
 enum {
     FORMER_SHARDS_MAX = POLICY_SHARDS_MAX,
-    FORMER_RESHARDINGS_MAX = 16, /* The number of reshardings whose sources are kept. */
+    /* The replaced shards of at most this many reshardings are kept. */
+    FORMER_RESHARDINGS_MAX = 16,
 };
 
 static inline bool meta_is_former_shard(const struct meta_shard *shard)
@@ -29,13 +30,14 @@ static inline bool meta_is_former_shard(const struct meta_shard *shard)
     return shard->keyspace == KEYSPACE_FORMER;
 }
 
-/* Returns the record of the hidden keyspace. */
+/* Returns the record of the hidden keyspace that holds the shards replaced by reshardings. */
 struct meta_keyspace meta_former_keyspace(void);
 /* Appends the update that records `shard` as replaced by a resharding. */
 void meta_add_former_shard(const struct meta_shard *shard, struct meta_change *out);
-/* Appends the update that drops the shard `group`, if it is a former shard. */
+/* Appends the metadata update that deletes the shard `group`, if a resharding has replaced that
+ * shard. */
 void meta_drop_former_shard(const struct meta *m, struct group_id group, struct meta_change *out);
-/* Drops the former shards that have lost their keyspace or their servers, or that exceed a
- * limit. Returns true if updates were appended to `out`. */
+/* Deletes the shards that a resharding has replaced, if their keyspace or servers are gone or a
+ * limit is exceeded. Returns true if updates were appended to `out`. */
 bool meta_prune_former_shards(const struct meta *m, const struct meta_observer *observer,
                               struct meta_change *out);

@@ -29,8 +29,8 @@
 #include "meta/placement.h"
 #include "meta/record.h"
 
-/* Longer than a restart takes, so that a second server with the same name does not
- * replace a member that is only restarting. */
+/* How long a member must be unreachable before a server with the same name can replace it. This is
+ * longer than a restart takes, so that a restarting member is not replaced. */
 enum { REPLACE_ABSENT_MS = 3000 };
 
 static bool is_reachable(const struct meta_observer *observer, struct server_id id)
@@ -190,7 +190,8 @@ static bool check_member_replacement(const struct meta *m, const struct meta_obs
                      name);
         return false;
     }
-    /* A forming cluster has no data that an operator would have to give up. */
+    /* A cluster that is still forming has no data to lose, so a replacement needs no SERVER REPLACE
+     * from the operator. */
     if (is_open_for_replacement(old) || !any_shard_relies_on(m, old->id) ||
         m->cluster.forming_size != 0)
         return true;

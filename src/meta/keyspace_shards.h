@@ -16,10 +16,10 @@ void keyspace_shards_delete(const struct meta *m, uint32_t keyspace, struct meta
  * shard has changed its Raft configuration. MIRROR counts too, because the new
  * configuration makes every later leader follow the new value (shard/mirror/mirror.h). */
 bool keyspace_shards_need_reconfig(const struct policy *a, const struct policy *b);
-/* Gives the shards of the keyspace record `old` to the record `updated`, which may be the same
- * keyspace with other options. If keyspace_shards_need_reconfig() is true, each shard gets a
- * new version of its target. The shard's `settled` flag is set again once its leader has
- * applied that version, which shows that the change is complete. */
+/* Moves the shards of the keyspace record `old` to the record `updated`, which may be the same
+ * keyspace with other options. If keyspace_shards_need_reconfig() is true, each shard's desired
+ * membership gets a new version. The change is complete for a shard once its leader has applied
+ * that version, which sets the shard's `settled` flag again. */
 void keyspace_shards_reassign(const struct meta *m, const struct meta_observer *observer,
                               const struct meta_keyspace *old, const struct meta_keyspace *updated,
                               struct meta_change *out);

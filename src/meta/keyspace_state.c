@@ -101,8 +101,8 @@ bool meta_complete_create_or_drop(const struct meta *m, const struct meta_observ
 
     for (uint32_t i = 0; i < m->n_keyspaces; i++) {
         const struct meta_keyspace *k = m->keyspaces[i];
-        /* The prefix of an adopting keyspace must not return to `default` while `default`
-         * still has old copies of the keys. */
+        /* Wait while a resharding moves keys into this keyspace (ADOPT). Its prefix must not be
+         * routed to `default` again while `default` still has old copies of the keys. */
         if (m->reshard.phase != RESHARD_IDLE && m->reshard.keyspace == k->id) continue;
         if (meta_keyspace_to_close(k) == 0 || !have_all_shards_closed(m, k, closed, ctx, &keys))
             continue;
@@ -112,7 +112,7 @@ bool meta_complete_create_or_drop(const struct meta *m, const struct meta_observ
             reject_keyspace_creation(k, keys, out);
         else if (placement_has_home_server(m, &k->policy))
             meta_activate_keyspace(m, observer, k, out);
-        else /* The home region lost its last server after KEYSPACE CREATE. */
+        else /* Wait: the home region lost its last server after KEYSPACE CREATE. */
             continue;
         return true;
     }

@@ -240,7 +240,8 @@ static bool apply_keyspace_record(struct meta *m, struct bytes name, struct byte
     return true;
 }
 
-/* Adds a shard to its keyspace and, unless it is a former shard, to m->shards. */
+/* Adds a shard to its keyspace's list. Also adds it to m->shards, unless a resharding has replaced
+ * the shard. */
 static void index_shard(struct meta *m, struct meta_shard *s)
 {
     add_to_keyspace_shards(m, s);
@@ -398,7 +399,7 @@ void meta_free(struct meta *m)
 
 uint32_t meta_server_index(const struct meta *m, struct server_id id)
 {
-    /* The ids have no gaps until a server is removed. */
+    /* Fast path: until a server is removed, ids are consecutive and the index is the id minus 1. */
     if (id.v - 1 < m->n_servers && m->servers[id.v - 1]->id.v == id.v) return id.v - 1;
     const uint32_t at = lower_bound_by_id(m->servers, m->n_servers, id.v);
 

@@ -77,8 +77,10 @@ enum {
     META_FEATURE_MERGE_COST = 4,
     /* MONITOR also shows the commands of scripts that run on other servers. */
     META_FEATURE_MONITOR = 4,
-    META_FEATURE_THROTTLE = 4,   /* Servers report that they are short of memory. */
-    META_FEATURE_DISK_STATE = 5, /* Servers report their disk (route/backpressure/disk_state.h). */
+    META_FEATURE_THROTTLE = 4, /* Servers report that they are short of memory. */
+    /* Feature level for reporting the state of a server's disk
+     * (route/backpressure/disk_state.h). */
+    META_FEATURE_DISK_STATE = 5,
     /* Feature level for two additions to MODE multi: rules that combine concurrent values
      * (crdt/rule.h), and keeping recently expired data, because another replica may have
      * extended the TTL. */
@@ -107,33 +109,48 @@ enum {
     META_FEATURE_NEARBY = 4,   /* Requests for a nearby replica (route/nearby.h). */
     META_FEATURE_PING = 4,     /* Pings carry their send time (peer/ping.c). */
     META_FEATURE_CATCH_UP = 4, /* Differential snapshots (shard/catch_up). */
-    /* Marks, compressed frames, concurrent streams of pieces and backlog notices. */
+    /* Feature level for additions to the peer protocol for slow links: marks, compressed frames,
+     * concurrent streams of pieces and backlog notices. */
     META_FEATURE_SLOW_LINK = 4,
     /* The INTEGRITY message, and the meta commands WITHDRAW and READMIT. */
     META_FEATURE_REPAIR = 4,
     META_FEATURE_POSTPONEMENT = 5, /* The meta commands POSTPONE and RESUME. */
-    META_FEATURE_SURVIVORS = 5,    /* A replica reports why a removal waits (shard/repair.h). */
-    META_FEATURE_ENTRY_TIME = 4,   /* Log entries have times (shard/entry_time.h). */
-    META_FEATURE_CHECKSUMS = 4,    /* Stored records have checksums. */
-    META_FEATURE_USERS = 4,        /* The record of the ACL users. */
+    /* Feature level for a replica's report of why the removal of a server must wait
+     * (shard/repair.h). */
+    META_FEATURE_SURVIVORS = 5,
+    /* Feature level for timestamps in log entries (shard/entry_time.h). */
+    META_FEATURE_ENTRY_TIME = 4,
+    META_FEATURE_CHECKSUMS = 4, /* Stored records have checksums. */
+    META_FEATURE_USERS = 4,     /* The record of the ACL users. */
     /* The region of a server, the REGIONS option, and more than
      * META_REPLICAS_LEVEL_3_MAX servers in a list of a shard's record. */
     META_FEATURE_REGIONS = 4,
-    META_FEATURE_EVICT = 4,          /* The keyspace options MAXMEMORY and EVICT. */
-    META_FEATURE_MIRROR = 4,         /* The keyspace option MIRROR. */
-    META_FEATURE_FEED = 4,           /* The change feed and MESSAGE_FEED. */
-    META_FEATURE_RESHARD = 4,        /* Online resharding (reshard_record.h). */
-    META_FEATURE_CUTOVER_EPOCH = 5,  /* A cutover records the epoch of its sources. */
-    META_FEATURE_RESHARD_RESUME = 5, /* Stream positions (shard/reshard/resume.h). */
-    META_FEATURE_FORMER_LOG = 5,     /* See shard/reshard/former_log.h. */
-    /* MODE multi replicas save, and ask for, the writes that other replicas have. */
+    META_FEATURE_EVICT = 4,   /* The keyspace options MAXMEMORY and EVICT. */
+    META_FEATURE_MIRROR = 4,  /* The keyspace option MIRROR. */
+    META_FEATURE_FEED = 4,    /* The change feed and MESSAGE_FEED. */
+    META_FEATURE_RESHARD = 4, /* Online resharding (reshard_record.h). */
+    /* Feature level for recording the epoch of the old shards when a resharding completes. */
+    META_FEATURE_CUTOVER_EPOCH = 5,
+    /* Feature level for resuming a resharding's data copy after a leader change
+     * (shard/reshard/resume.h). */
+    META_FEATURE_RESHARD_RESUME = 5,
+    /* Feature level for passing a replaced shard's term history to its successors
+     * (shard/reshard/former_log.h). */
+    META_FEATURE_FORMER_LOG = 5,
+    /* Feature level at which a MODE multi replica asks which writes the other replicas have, and
+     * stores the result. */
     META_FEATURE_REPLICATED = 5,
-    META_FEATURE_HOLDINGS = 5, /* Term histories, and controller/holdings.h. */
-    /* REPORT_GET_ACTIVITY, and the event about a side effect (controller/warnings.h). */
+    /* Feature level for term histories, and for asking which writes a shard's members have before a
+     * replica is removed (controller/holdings.h). */
+    META_FEATURE_HOLDINGS = 5,
+    /* Feature level for REPORT_GET_ACTIVITY, and for the event that records an admin command's side
+     * effect (controller/warnings.h). */
     META_FEATURE_WARNINGS = 5,
     /* MESSAGE_DEPARTURE, MESSAGE_PAUSED, and the pub/sub messages SYNC and SYNCED. */
     META_FEATURE_DEPARTURE = 5,
-    META_FEATURE_VOTE_HELD = 5, /* The vote TXN_VOTE_BACKUP_HOLD. */
+    /* Feature level for TXN_VOTE_BACKUP_HOLD, the transaction vote of a shard that is held for a
+     * backup. */
+    META_FEATURE_VOTE_HELD = 5,
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */
     META_SERVERS_MAX = RAFT_PEERS_MAX,
@@ -284,7 +301,8 @@ struct meta_shard {
      * replica is corrupt, and that will return with a new replica (withdrawal.h). */
     uint8_t n_withdrawn;
     struct server_id withdrawn[META_WITHDRAWN_MAX];
-    /* The planner leaves the shard alone until its only replica is repaired (postponement.h). */
+    /* If set, the shard's membership changes are postponed until its only replica is repaired
+     * (postponement.h). */
     bool is_postponed;
     /* The value of meta.version at the last change of this record. Not stored on disk. */
     uint64_t changed_at_version;
@@ -301,13 +319,16 @@ struct meta {
     uint32_t n_servers;
     struct meta_keyspace **keyspaces; /* Sorted by id. */
     uint32_t n_keyspaces;
-    struct meta_shard **shards; /* Sorted by group id. Former shards are not listed. */
+    /* Sorted by group id. Shards that a resharding has replaced are not listed. */
+    struct meta_shard **shards;
     uint32_t n_shards;
     struct meta_reshard reshard;
-    /* Two keyspaces that are part of the resharding's record: the staging keyspace, and
-     * the record that the cutover gives to reshard.keyspace. An unused one has id 0. */
+    /* Two keyspace records that are stored in the resharding's record. `staging` holds the new
+     * shards while data is copied. `planned` becomes the record of reshard.keyspace at the cutover.
+     * An unused record has id 0. */
     struct meta_keyspace staging, planned;
-    struct meta_keyspace former;   /* The hidden keyspace of former shards (former_shard.h). */
+    /* The hidden keyspace of the shards that reshardings have replaced (former_shard.h). */
+    struct meta_keyspace former;
     struct meta_cutover *cutovers; /* The history of reshardings, oldest first. */
     uint32_t n_cutovers;
     /* Incremented by every change. Routing caches compare this value. */
@@ -458,8 +479,9 @@ struct meta_observer {
     struct meta_region_bugs {
         bool uses_unlisted_regions, all_vote, ignores_region_spread, keeps_old_home;
     } bugs;
-    /* Returns whether the removal of a server without replicas must wait, for its requests or
-     * for the verification of the remaining metadata. This callback may be NULL. */
+    /* Returns whether a server that has no replicas left must not be removed yet, because it still
+     * has requests in progress or the remaining metadata is still being verified. This callback may
+     * be NULL. */
     bool (*delays_removal)(void *ctx, struct server_id id);
 };
 /* The output of a metadata change. `effects` collects the encoded record updates, which
@@ -529,8 +551,8 @@ bool meta_complete_create_or_drop(const struct meta *m, const struct meta_observ
 bool meta_eval_join(const struct meta *m, const struct meta_observer *observer,
                     const struct meta_join_request *joiner, struct meta_change *out,
                     struct server_id *id, struct buf *error_text);
-/* Ends the forming of a new cluster once it has all its servers, and its shards have
- * their replicas. Returns true if an update was appended to `out`. */
+/* Marks a new cluster as formed once all expected servers have joined and its shards have their
+ * replicas. Returns true if an update was appended to `out`. */
 bool meta_finish_forming(const struct meta *m, const struct meta_observer *observer,
                          struct meta_change *out);
 /* Evaluates SERVER REPLACE with a single name: allows the next server that joins under
@@ -566,8 +588,8 @@ struct meta_planner {
     /* The metadata version (meta.version) when the planner began its current round over
      * all shards. */
     uint64_t version;
-    /* `pass` is required membership changes, balancing moves or preferred leaders. `next_shard` is
-     * the index of the next shard to examine in that pass. */
+    /* `pass` selects what the planner is working on: required membership changes, balancing moves
+     * or preferred leaders. `next_shard` is the index of the next shard to examine in that pass. */
     uint32_t pass, next_shard, shards_left;
     uint32_t n_examined; /* Number of shards that the last meta_plan_placement() call examined. */
     /* True if the planner's last round over all shards found no replica or leader to

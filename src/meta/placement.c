@@ -330,7 +330,8 @@ static void choose_roles(struct placement *p, const struct placement_options *op
     const uint32_t voters = count_wanted_voters(p, options);
     uint32_t learners = options->is_multi ? 0 : options->replicas - voters + options->learners;
 
-    /* The quotas limit the learners. A stand-in does not count towards the number of learners. */
+    /* With REGIONS, only the regions' quotas limit the number of learners. A voter that stays
+     * temporarily in the wrong region (a stand-in) does not count towards that number. */
     if (p->has_quotas && !options->is_multi) learners = p->replicas_max;
     p->majority = voters / 2 + 1;
     for (uint32_t i = 0; i < p->n_servers; i++)
@@ -456,9 +457,9 @@ static bool has_staying_site(const struct placement *p, const struct placement_s
     return false;
 }
 
-/* Adds the present sites of a MODE multi shard to the planned ones. If the record cannot
- * list them all, a settled shard keeps only one reachable site, which is enough to fill
- * the new ones. */
+/* Keeps the current replicas (sites) of a MODE multi shard in addition to the planned ones. If the
+ * shard's record cannot list that many and no membership change is in progress, keeps only one
+ * reachable current replica, from which the new replicas can copy the data. */
 static void retain_current_sites(struct placement *p, bool settled)
 {
     struct placement_server *retained = NULL, *added = NULL;

@@ -98,9 +98,11 @@ struct placement {
     /* The main region of a cluster with two regions, or NULL. `favored` is the same region
      * if it should have the majority of the shard that is being placed, or else NULL. */
     const struct placement_region *main_region, *favored;
-    uint32_t majority; /* The size of that majority. */
-    bool has_quotas;   /* True if the shard that is being placed has REGIONS. */
-    /* The maximum number of servers in a list of a shard's record at this feature level. */
+    /* The number of voters that form a majority of the shard that is being placed. */
+    uint32_t majority;
+    bool has_quotas; /* True if the shard that is being placed has REGIONS. */
+    /* The maximum length of each server list in a shard's record, which depends on the cluster's
+     * feature level (protocol version). */
     uint32_t replicas_max;
     struct meta_region_bugs bugs;
     /* The previous and planned number of zones with voters of the shard that is being

@@ -142,7 +142,8 @@ uint32_t placement_voters_within_quotas(const struct placement *p, uint32_t *ali
 
 /* ---- the skew ---- */
 
-/* Returns how much the n-th voter in region `r` adds to the skew. */
+/* Returns how much the n-th voter in region `r` adds to the skew, which measures how unevenly the
+ * voters are spread over regions. */
 static uint32_t nth_voter_skew(const struct placement *p, const struct placement_region *r,
                                uint32_t n)
 {

@@ -35,20 +35,24 @@ void placement_set_region_quotas(struct placement *p, const struct placement_opt
 /* Returns whether the quota of the region of `s` allows one more voter, or learner. */
 bool placement_region_has_quota(const struct placement *p, const struct placement_server *s,
                                 bool voter);
-/* Returns whether an optional move may give the role of `from` to `to`. `to_is_member`
- * says whether `to` is a learner, so that the two servers only exchange their roles. */
+/* Returns whether the region rules allow a rebalancing move from server `from` to server `to`.
+ * `to_is_member` is true if `to` is already a learner, in which case the two servers only exchange
+ * their roles. */
 bool placement_regions_allow_move(const struct placement *p, const struct placement_server *from,
                                   const struct placement_server *to, bool moves_voter,
                                   bool to_is_member);
-/* Returns how many voters the quotas allow, including stand-ins. Sets `alive` to the
- * number of those voters that can be reachable servers. The caller must have counted the
- * candidates in p->regions. */
+/* Returns how many voters the regions' quotas allow, including voters that stay temporarily in the
+ * wrong region (stand-ins). Sets `alive` to how many of those voters can be on reachable servers.
+ * The caller must have counted the candidates in p->regions. */
 uint32_t placement_voters_within_quotas(const struct placement *p, uint32_t *alive);
-/* Returns how much one more voter in the region of `s` would add to the skew. */
+/* Returns how much one more voter in the region of `s` would add to the skew, which measures how
+ * unevenly the voters are spread over regions. */
 uint32_t placement_skew_cost(const struct placement *p, const struct placement_server *s);
-/* Returns the skew of the shard's previous voters, or of its planned voters. */
+/* Returns how unevenly the shard's voters are spread over regions (the skew). `previous` selects
+ * the previous voters instead of the planned ones. */
 uint32_t placement_region_skew(const struct placement *p, bool previous);
-/* Returns by how much moving a vote from `from` to `to` would reduce the skew. */
+/* Returns by how much replacing voter `from` with `to` would reduce the skew, which measures how
+ * unevenly the voters are spread over regions. */
 int32_t placement_skew_reduction(const struct placement *p, const struct placement_server *from,
                                  const struct placement_server *to);
 /* Returns the number of voters of the meta shard. That is 5 if the active servers allow

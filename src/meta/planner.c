@@ -122,9 +122,10 @@ static bool plan_required_changes(const struct meta *m, struct placement *p, str
     return get_placement_options(m, p, s, &options) && placement_choose_members(p, &options, s);
 }
 
-/* Returns whether the planner may move the shard's replicas or leader only to improve the
- * balance. A new leader of a source restarts a resharding, a moving destination delays the
- * cutover, and a former source is about to be dropped. */
+/* Returns whether the planner may move the shard's replicas or leader only to improve the balance.
+ * Shards in a resharding must not move: a new leader of a source shard restarts the resharding,
+ * moving a destination shard delays the cutover, and a source shard is about to be dropped after
+ * the cutover. */
 static bool can_rebalance_shard(const struct meta *m, const struct meta_shard *s)
 {
     return !meta_reshard_is_staged(m, s) && meta_reshard_role(m, s->group) == RESHARD_ROLE_NONE;
@@ -171,7 +172,7 @@ static uint32_t max_changes_for_pass(const struct meta *m, uint32_t pass, uint32
     return 0;
 }
 
-/* Returns whether the pass certainly leaves the shard's record unchanged. */
+/* Returns true if this planner pass is certain to leave the shard's record unchanged. */
 static bool can_skip_shard(const struct meta *m, const struct placement *p, uint32_t pass,
                            const struct meta_shard *s)
 {

@@ -395,7 +395,8 @@ void policy_encode(struct buf *out, const struct policy *p)
     struct policy stored = *p;
 
     check(are_policy_fields_valid(p));
-    if (p->n_regions > 0) { /* regions_decode() derives these two counts. */
+    /* With REGIONS, store placeholders. regions_decode() recomputes both counts. */
+    if (p->n_regions > 0) {
         stored.replicas = 1;
         stored.learners = 0;
     }

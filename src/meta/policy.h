@@ -4,7 +4,7 @@
  * option/option.def lists and explains the options.
  *
  *      struct policy p = policy_default(MODE_RAFT);
- *      if (!policy_parse(&p, true, args, n_args, &why)) ... `error_text` holds the error text */
+ *      if (!policy_parse(&p, true, args, n_args, &error_text)) ... `error_text` holds the error text */
 #pragma once
 
 #include "base/buf.h"
@@ -69,7 +69,7 @@ enum {
     POLICY_SITES_MAX = 32, /* The most replicas that REGIONS may ask for in MODE multi. */
 };
 
-/* One row of the REGIONS option. */
+/* One entry (row) of the REGIONS option, such as "eu:3". */
 struct policy_region {
     char name[POLICY_REGION_NAME_MAX + 1]; /* NUL-terminated. */
     uint8_t count;                         /* The number of replicas in the region. */
@@ -93,7 +93,9 @@ struct policy {
     uint64_t maxlag_ms;
     uint64_t maxmemory_bytes; /* The limit on one replica's data size; 0 means none. */
     enum evict_policy evict;
-    bool mirror; /* The keyspace follows another database, which is its only writer. */
+    /* The keyspace is a mirror: it replicates an external database, and clients cannot write to
+     * it. */
+    bool mirror;
     enum policy_conflict conflict;
     bool strict;
     /* The DATABASE option was given: the keyspace holds all keys of that database, and

@@ -17,17 +17,19 @@
 
 #include "meta/meta.h"
 
-/* Returns whether the shard is in a change that may be postponed for the replica on server `id`. */
+/* Returns whether the shard has a membership change in progress that may be postponed because the
+ * replica on server `id` is corrupt. */
 bool meta_can_postpone_change(const struct meta *m, const struct meta_shard *s,
                               struct server_id id);
 /* Cancels the shard's membership change, and makes server `id` the only member. */
 bool meta_postpone_membership_change(const struct meta *m, struct group_id group,
                                      struct server_id id, uint64_t version,
                                      struct meta_change *out);
-/* Ends the postponement. */
+/* Lets the planner start the shard's postponed membership change again. */
 bool meta_end_postponement(const struct meta *m, struct group_id group, uint64_t version,
                            struct meta_change *out);
-/* Ends the postponement in `s` if the only member cannot send RESUME, because its server is lost,
- * or is unreachable and being removed. */
+/* Allows membership changes of shard `s` again if its only member can no longer request that with
+ * RESUME. That is so if the member's server is lost (long unreachable), or is unreachable and being
+ * removed. */
 bool meta_end_postponement_if_lost(const struct meta *m, const struct meta_observer *observer,
                                    struct meta_shard *s);

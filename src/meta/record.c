@@ -377,8 +377,8 @@ static bool are_members_valid(const struct meta_shard *s)
            are_ids_distinct(s->old, s->n_old);
 }
 
-/* Reads the optional list of withdrawn servers and the postponement at the end of a shard's
- * record. */
+/* Reads the optional end of a shard's record: the servers that have left the shard to rebuild a
+ * corrupt replica, and whether membership changes are postponed. */
 static bool decode_withdrawn_servers(struct cursor *c, struct meta_shard *s)
 {
     struct server_id ids[META_REPLICAS_MAX];

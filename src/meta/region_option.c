@@ -49,7 +49,7 @@ void regions_derive_replica_counts(struct policy *p)
     if (p->n_regions == 0) return;
     uint32_t voting = regions_row_can_vote(p, 1) ? total : p->regions[0].count;
     if (p->mode != MODE_MULTI) voting = min_u32(voting, POLICY_REPLICAS_MAX);
-    /* regions_are_consistent() refuses the totals that do not fit here. */
+    /* A total above UINT8_MAX is capped here, and regions_are_consistent() rejects it. */
     p->replicas = (uint8_t)min_u32(voting, UINT8_MAX);
     p->learners = (uint8_t)min_u32(total - voting, UINT8_MAX);
 }
@@ -144,7 +144,8 @@ bool regions_parse(struct policy *p, struct bytes text, struct buf *error_text)
 
     next.n_regions = 0;
     if (bytes_equal_nocase(text, "none")) {
-        /* Keep as many replicas as REPLICAS and LEARNERS can express. */
+        /* Without REGIONS, keep the replica counts, capped at the maximums of REPLICAS and
+         * LEARNERS. */
         next.replicas = (uint8_t)min_u32(p->replicas, POLICY_REPLICAS_MAX);
         next.learners = (uint8_t)min_u32(p->learners, POLICY_LEARNERS_MAX);
         next.survive = SURVIVE_ZONE;

@@ -14,19 +14,21 @@
 /* Sets the rows of `p` from the value of REGIONS, where "none" removes them. On failure,
  * writes the error to `error_text` and leaves `p` unchanged. */
 MUST_USE bool regions_parse(struct policy *p, struct bytes text, struct buf *error_text);
-/* Derives p->replicas and p->learners from the rows, if there are any. */
+/* Computes p->replicas and p->learners from the REGIONS option, if it is set. */
 void regions_derive_replica_counts(struct policy *p);
-/* Returns whether the rows suit the mode and can survive what SURVIVE region promises. If
- * not, writes the error to `error_text`. */
+/* Returns whether REGIONS is valid for the keyspace's mode and, with SURVIVE region, tolerates the
+ * loss of any one region. If not, writes the error to `error_text`. */
 MUST_USE bool regions_are_consistent(const struct policy *p, struct buf *error_text);
 /* Returns whether the replica counts allow writes to continue after the loss of any one
  * server. */
 bool regions_can_survive_zone(const struct policy *p);
-/* Returns "region" or "zone", or "none" if there are too few voters for either. */
+/* Returns the largest failure that the keyspace survives: "region" or "zone", or "none" if there
+ * are too few voters for either. */
 const char *regions_survive_name(const struct policy *p);
 /* Returns the index of the row of `region`, or p->n_regions if it is not listed. */
 uint32_t regions_find_row(const struct policy *p, struct bytes region);
-/* Returns whether the replicas of a row may be voters. `row` may be p->n_regions. */
+/* Returns whether the replicas in region p->regions[row] may be voters. `row` may be p->n_regions,
+ * which stands for a region that is not listed. */
 bool regions_row_can_vote(const struct policy *p, uint32_t row);
 /* Moves a row to the front, so that its region becomes the home region. */
 void regions_set_home(struct policy *p, uint32_t row);

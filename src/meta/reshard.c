@@ -14,8 +14,9 @@ uint32_t meta_shard_index_for_slot(uint32_t slot, uint32_t n)
     return ((slot + 1) * n - 1) / SLOTS;
 }
 
-/* Returns which of `n_others` shards share hash slots with shard `i` of `n`. The result
- * counts from the group id `base`. */
+/* Given two divisions of the hash slots, into `n` and into `n_others` shards, returns the shards of
+ * the second that overlap shard `i` of the first. The group ids of the second division start at
+ * `base`. */
 static struct group_range overlapping_shards(uint32_t i, uint32_t n, uint32_t base,
                                              uint32_t n_others)
 {
@@ -88,8 +89,9 @@ struct group_range meta_reshard_source_destinations(const struct meta *m, struct
         r->destinations.first.v, r->destinations.n);
 }
 
-/* Returns whether the cutover has moved the keys of a seal. A lagging replica may have the
- * seal of a round before the final one, or the seal of a cancelled resharding. */
+/* Returns whether cutover `c` has moved the keys that a source shard stopped serving (sealed) in
+ * `round`. The rounds need not be equal: a lagging replica may still be sealed for an earlier
+ * round, or for a cancelled resharding. */
 static bool has_moved_sealed_keys(const struct meta *m, const struct meta_cutover *c,
                                   uint64_t round, struct bytes prefix)
 {

@@ -16,7 +16,8 @@ enum reshard_role {
     RESHARD_ROLE_DESTINATION,
 };
 
-/* What the metadata says about the round for which a source is sealed. */
+/* The outcome of a sealing round, according to the cluster metadata. During such a round, the
+ * source shards of a resharding are sealed: they hold the requests for the moving keys. */
 enum reshard_round_state {
     /* The round is in progress, or this server's metadata is older than the round. The
      * source must stay sealed. */
@@ -33,8 +34,8 @@ static inline bool meta_reshard_is_copying(const struct meta *m)
 
 /* Returns which of the `n` shards of a keyspace holds the hash slot, counting from 0. */
 uint32_t meta_shard_index_for_slot(uint32_t slot, uint32_t n);
-/* Returns the shard's role in the current attempt. From the cutover on, every shard has
- * RESHARD_ROLE_NONE. */
+/* Returns the shard's role in the current attempt of the running resharding. From the cutover on,
+ * every shard has RESHARD_ROLE_NONE. */
 enum reshard_role meta_reshard_role(const struct meta *m, struct group_id group);
 /* Returns whether the shard belongs to a hidden keyspace, so that no key is routed to
  * it. Such a shard is a destination before the cutover, or a source after it. */
@@ -42,14 +43,15 @@ bool meta_reshard_is_staged(const struct meta *m, const struct meta_shard *shard
 /* Returns the key prefix that the running ADOPT moves, also during the cleanup. The
  * result is empty in all other cases, and is valid until the next meta_apply(). */
 struct bytes meta_reshard_adopted_prefix(const struct meta *m);
-/* Returns the destination of a key of a source. Returns NULL if the key stays in its
- * source, or if meta_reshard_is_copying() is false. */
+/* Returns the shard to which the running resharding moves a key of a source shard. Returns NULL if
+ * the key does not move, or if meta_reshard_is_copying() is false. */
 const struct meta_shard *meta_reshard_key_destination(const struct meta *m, struct bytes key);
 /* Returns the destinations whose hash slots overlap those of `source`, in slot order. The
  * range is empty unless the shard has RESHARD_ROLE_SOURCE. */
 struct group_range meta_reshard_source_destinations(const struct meta *m, struct group_id source);
-/* Returns the state of the round for which the shard `source` is sealed. `prefix` is the
- * seal's prefix, which is empty unless the round belongs to an ADOPT. */
+/* Returns the outcome of the sealing round in which the shard `source` stopped serving the keys
+ * that a resharding moves. `prefix` is the prefix of those keys for an ADOPT, and is otherwise
+ * empty. */
 enum reshard_round_state meta_reshard_round_state(const struct meta *m, struct group_id source,
                                                   uint64_t round, struct bytes prefix);
 
@@ -61,7 +63,8 @@ const struct meta_cutover *meta_reshard_next_adoption(const struct meta *m, stru
 /* The resharding that filled, or is filling, one destination. */
 struct reshard_origin {
     enum reshard_kind kind;
-    /* The sources whose hash slots overlap those of the destination. Each sends an END. */
+    /* The source shards whose hash slots overlap those of the destination. Each sends END after its
+     * last data. */
     struct group_list sources;
     uint64_t round; /* The round of the cutover, or 0 before the cutover. */
 };
@@ -72,17 +75,16 @@ bool meta_reshard_find_origin(const struct meta *m, struct group_id group,
 /* Returns the cutover of the ALTER ... SHARDS that replaced the shard `group`, or NULL. */
 const struct meta_cutover *meta_reshard_cutover_of_source(const struct meta *m,
                                                           struct group_id group);
-/* Returns the id of the keyspace whose shards now hold the keys of `old_group`, a source
- * of a finished KEYSPACE ALTER ... SHARDS. That keyspace may have been resharded again or
- * dropped since. Returns 0 if the group is no former source, or if the history no longer
- * has its resharding. */
+/* Returns the id of the keyspace that received the keys of shard `old_group` in a finished KEYSPACE
+ * ALTER ... SHARDS. That keyspace may have been resharded again or dropped since. Returns 0 if no
+ * resharding has replaced the shard, or if that resharding is no longer in the history. */
 uint32_t meta_reshard_successor_keyspace(const struct meta *m, struct group_id old_group);
-/* Returns the destinations that received the keys of the former source `old_group`, or an
- * empty range in the cases in which meta_reshard_successor_keyspace() returns 0. The destinations
- * may be former sources themselves. */
+/* Returns the shards that received the keys of `old_group` when a resharding replaced that shard. A
+ * later resharding may have replaced those shards too. The range is empty if
+ * meta_reshard_successor_keyspace() returns 0. */
 struct group_range meta_reshard_successor_shards(const struct meta *m, struct group_id old_group);
-/* Returns whether the shard `group` has some hash slots of the former source `old_group`,
- * after one or more reshardings that the history still has. */
+/* Returns whether shard `group` has inherited hash slots from shard `old_group` through one or more
+ * reshardings. Only reshardings that are still in the history count. */
 bool meta_reshard_is_ancestor(const struct meta *m, struct group_id old_group,
                               struct group_id group);
 

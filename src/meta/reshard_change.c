@@ -9,8 +9,8 @@
 #include "meta/reshard.h"
 #include "meta/reshard_codec.h"
 
-/* `sennit recover` skips this many rounds. The surviving server may have a source that is
- * sealed for a round that the server's metadata does not show yet. */
+/* `sennit recover` advances the number of the sealing round by this much. A shard on the surviving
+ * server may already be sealed for a round that is newer than the server's metadata. */
 #define RECOVER_SKIPPED_ROUNDS (UINT64_C(1) << 32)
 
 /* ---- starting ---- */
@@ -194,7 +194,7 @@ void meta_reshard_recover(const struct meta *m, struct meta_change *out)
 
 /* ---- the cutover ---- */
 
-/* Returns whether a destination or a former shard of the cutover still exists. */
+/* Returns whether any shard that cutover `c` filled or replaced still exists. */
 static bool is_cutover_in_use(const struct meta *m, const struct meta_cutover *c)
 {
     for (uint32_t i = 0; c->kind == RESHARD_SHARDS && i < c->sources.n; i++)
@@ -204,7 +204,7 @@ static bool is_cutover_in_use(const struct meta *m, const struct meta_cutover *c
     return false;
 }
 
-/* Returns the value for the field `epoch` of the running resharding's cutover. */
+/* Returns the highest epoch of the running resharding's source shards, for meta_cutover.epoch. */
 static uint32_t max_source_epoch(const struct meta *m)
 {
     const struct meta_shard *source;
@@ -255,7 +255,7 @@ void meta_reshard_cut_over(const struct meta *m, const struct meta_observer *obs
     record.planned.state = KEYSPACE_ACTIVE;
     record.source_policy = source->policy;
     if (!adopts) {
-        /* SWAPDB may have changed the number since the resharding began. */
+        /* SWAPDB may have changed the keyspace's database number since the resharding began. */
         record.planned.policy.database = source->policy.database;
         move_sources_to_staging(m, out);
     }
@@ -275,7 +275,8 @@ void meta_reshard_finish(const struct meta *m, struct meta_change *out)
     for (uint32_t i = 0;
          m->staging.id != 0 && (source = meta_keyspace_shard_at(m, m->staging.id, i)) != NULL;
          i++) {
-        /* `sennit recover` replaces a lost source with a shard that has no history. */
+        /* A shard that `sennit recover` created in place of a lost source is not in the resharding
+         * history, so delete its record. */
         if (meta_reshard_successor_keyspace(m, source->group) == 0)
             record_delete_shard(out->effects, source);
         else

@@ -9,10 +9,10 @@
 enum {
     /* A resharding that needs more attempts than this is cancelled. */
     RESHARD_ATTEMPTS_MAX = 32,
-    /* The number of cutovers that the history keeps although their shards have been deleted. */
+    /* The history keeps at most this many cutovers whose shards have all been deleted. */
     RESHARD_HISTORY_MAX = 256,
-    /* The meta leader replies to a command that starts a resharding with the keyspace id
-     * plus meta_reshard.id, shifted left by this number of bits. */
+    /* The meta leader's reply to a command that starts a resharding is keyspace id +
+     * (meta_reshard.id << RESHARD_REPLY_SHIFT). */
     RESHARD_REPLY_SHIFT = 32,
 };
 
@@ -32,9 +32,11 @@ void meta_reshard_begin(const struct meta *m, const struct meta_observer *observ
                         struct meta_change *out, struct reply *reply);
 
 /* ---- before the cutover ---- */
-/* Starts the next round. */
+/* Starts the next sealing round, in which the source shards hold requests for the moving keys and
+ * send the rest of their logs. */
 void meta_reshard_begin_seal_round(const struct meta *m, struct meta_change *out);
-/* Ends the running round without a cutover, which lets the sources reopen. */
+/* Ends the running sealing round without a cutover, so that the source shards serve the moving keys
+ * again. */
 void meta_reshard_abandon_round(const struct meta *m, struct meta_change *out);
 /* Replaces the destinations with new, empty ones. Cancels the resharding instead if it has
  * used all its attempts, or if its home region has no active server. */
@@ -42,8 +44,9 @@ void meta_reshard_restart(const struct meta *m, const struct meta_observer *obse
                           enum reshard_failure cause, struct meta_change *out);
 /* Drops the destinations and ends the resharding. */
 void meta_reshard_cancel(const struct meta *m, enum reshard_failure cause, struct meta_change *out);
-/* Gives the destinations to the keyspace. Every source must have reported the END of the
- * running round, and every destination must have started (meta_shard_is_unstarted()). */
+/* Performs the cutover: the destination shards become the keyspace's shards. Every source shard
+ * must have reported sending END in the running round, and every destination must have started
+ * (meta_shard_is_unstarted()). */
 void meta_reshard_cut_over(const struct meta *m, const struct meta_observer *observer,
                            struct meta_change *out);
 

@@ -8,7 +8,8 @@
 
 enum {
     CUTOVER_KEY_MAX = 16,
-    /* The part of a keyspace's name that leaves space for "~" and a 32-bit id. */
+    /* A staging keyspace is named NAME~ID. NAME is cut to this length, to leave space for "~" and a
+     * 32-bit id. */
     STAGING_STEM_MAX = META_NAME_MAX - 11,
 };
 
@@ -173,7 +174,7 @@ static bool decode_keyspace_blob(struct cursor *in, struct meta_keyspace *out)
     struct bytes value;
 
     if (!get_blob(in, &value) || !record_keyspace_decode(value, out)) return false;
-    /* The script points into `value`. Only MODE multi has a script. */
+    /* Clear the merge script, which would point into `value`. Only MODE multi has a script. */
     out->policy.script = (struct bytes){NULL, 0};
     return out->policy.mode == MODE_RAFT || out->policy.mode == MODE_PRIMARY;
 }

@@ -5,13 +5,13 @@
 
 #include "meta/meta.h"
 
-/* The contents of the record "r". */
+/* The metadata record of the running or last resharding, which is stored under the key "r". */
 struct reshard_record {
     struct meta_reshard reshard;
     struct meta_keyspace planned;
-    /* The options of the staging keyspace after the cutover of ALTER ... SHARDS, which are
-     * the former options of the sources. All other staging keyspaces follow from
-     * `planned`. */
+    /* After the cutover of ALTER ... SHARDS, the staging keyspace holds the source shards, and
+     * these are their options from before the ALTER. In all other cases, the staging keyspace's
+     * options are derived from `planned`. */
     struct policy source_policy;
 };
 

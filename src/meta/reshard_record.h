@@ -88,7 +88,7 @@ struct meta_reshard {
     struct group_range destinations;
     enum reshard_failure failure; /* The cause of the last restart or the cancellation. */
     bool cancelled;
-    /* The staging keyspace of the first attempt, which identifies the resharding. */
+    /* Identifies the resharding. The value is the id of the first attempt's staging keyspace. */
     uint32_t id;
 };
 
@@ -99,7 +99,7 @@ struct meta_cutover {
     struct group_list sources;
     struct group_range destinations;
     uint64_t round;
-    /* The highest epoch of the sources. A replica that returns after its shard has been
-     * dropped learns from this whether it has missed a forced failover. */
+    /* The highest epoch of the source shards. A replica that comes back after its shard was dropped
+     * uses this value to detect that it has missed a forced failover. */
     uint32_t epoch;
 };

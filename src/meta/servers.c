@@ -75,8 +75,9 @@ static uint32_t count_remaining_region_voters(const struct server_command *l,
     return n;
 }
 
-/* Returns the number of voters that shard `s` of keyspace `k` keeps if the server stays. A
- * forced failover leaves one voter for a moment, and the reachable servers then vote again. */
+/* Returns the number of voters that shard `s` of keyspace `k` keeps if the server is not removed.
+ * Just after a forced failover the shard has one voter, so the result includes the reachable
+ * servers that are about to become voters again. */
 static uint32_t count_voters_if_server_stays(const struct server_command *l,
                                              const struct meta_keyspace *k,
                                              const struct meta_shard *s)
@@ -101,7 +102,8 @@ static bool check_regions_allow_leaving(const struct server_command *l,
     const bool sites = k->policy.mode == MODE_MULTI;
     const char *name = l->server.name.at;
     const uint32_t current_voters = count_voters_if_server_stays(l, k, s);
-    bool is_voter = current_voters > s->n_voters; /* The server may be about to vote again. */
+    /* After a forced failover, the server may be about to become a voter again. */
+    bool is_voter = current_voters > s->n_voters;
     uint32_t alive;
 
     for (uint8_t i = 0; i < s->n_voters; i++)

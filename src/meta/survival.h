@@ -37,7 +37,8 @@ uint32_t meta_list_regions(const struct meta *m, struct bytes out[META_SERVERS_M
  * `k`. A NULL `k` means the meta shard. */
 enum region_loss meta_region_loss_impact(const struct meta *m, const struct meta_keyspace *k,
                                          struct bytes region);
-/* Returns how many replicas the worst shard of `k` lacks in k->policy.regions[row]. */
+/* Returns the largest number of replicas that any shard of `k` is missing in the region
+ * k->policy.regions[row]. */
 uint32_t meta_count_missing_in_region(const struct meta *m, const struct meta_keyspace *k,
                                       uint32_t row);
 /* Returns the number of shards of `k` that may still have a replica in a region that

@@ -86,7 +86,8 @@ struct users_change {
     bool has_password_file;
     struct buf new_record;
     uint32_t n_users;
-    /* The reply, if the change succeeds. For ACL RESTORE, only the `n_retained` elements. */
+    /* The reply to send if the change succeeds. For ACL RESTORE, this holds the `n_retained`
+     * elements of the reply without the array header. */
     struct buf result;
     uint32_t n_retained;
     struct reply *reply; /* Receives an error. */
@@ -211,8 +212,8 @@ static bool inspect_stored_user(struct mem *mem, struct meta_user stored, bool *
     return true;
 }
 
-/* Returns whether `user` would change a user `default` that only password-file configures.
- * Such a user exists, although the record does not have it. */
+/* Returns whether storing `user` would change the user `default` while that user is configured only
+ * by password-file. That user exists even though it is not in the stored record. */
 static bool changes_password_file_default(const struct users_change *c, struct meta_user user)
 {
     if (!c->has_password_file || !bytes_equal(user.name, META_USER_DEFAULT)) return false;
@@ -232,9 +233,9 @@ static void report_retained_user(struct users_change *c, struct bytes name)
     c->n_retained++;
 }
 
-/* Adds the users of `dump`. An existing user that differs is kept unless `replace` is set.
- * A dump never opens `default` to clients without a password: the dumped cluster may have
- * protected that user with password-file, which this cluster may lack. */
+/* Adds the users of `dump`. An existing user that differs is kept unless `replace` is set. A
+ * restore never lets `default` log in without a password, because the dumped cluster may have
+ * relied on password-file, which this cluster may lack. */
 static bool eval_acl_restore(struct users_change *c, struct bytes dump, bool replace)
 {
     static const char invalid[] = "ERR the payload is not an ACL DUMP that this version "

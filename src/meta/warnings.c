@@ -22,7 +22,7 @@ static const char *plural(uint64_t n)
     return n == 1 ? "" : "s";
 }
 
-/* Returns whether the existing keys get the new options. */
+/* Returns whether the command's new keyspace options also apply to keys that already exist. */
 static bool affects_existing_keys(const struct keyspace_transition *t)
 {
     return t->kind == TRANSITION_ADOPT || t->kind == TRANSITION_ALTER;
@@ -176,7 +176,8 @@ static void warn_about_leaving_server(const struct meta *m, struct bytes server,
     for (uint32_t i = 0; leaving != NULL && i < m->n_keyspaces; i++) {
         const struct meta_keyspace *k = m->keyspaces[i];
         if (!has_too_few_followers(m, &k->policy, leaving->id)) continue;
-        /* A server that is already draining may still hold the last follower. */
+        /* Skip a keyspace that already has too few followers, unless the server is already
+         * draining. A draining server may still hold the keyspace's last follower. */
         if (leaving->state == SERVER_ACTIVE &&
             has_too_few_followers(m, &k->policy, (struct server_id){0}))
             continue;
@@ -192,7 +193,7 @@ static bool disables_locks(const struct keyspace_transition *t)
            (t->kind == TRANSITION_DROP || t->after.mode != MODE_RAFT);
 }
 
-/* Returns whether the existing keys may exceed a MAXMEMORY that did not affect them. */
+/* Returns whether the command puts existing keys under a new or lower MAXMEMORY limit. */
 static bool lowers_maxmemory(const struct keyspace_transition *t)
 {
     const struct policy *before = &t->before, *after = &t->after;
@@ -234,7 +235,8 @@ static void warn_about_maxmemory(const struct keyspace_transition *t,
     const unsigned long long limit = t->after.maxmemory_bytes;
 
     if (a->keys == 0 || (a->is_size_known && a->data_bytes <= limit)) return;
-    /* The size of `default` includes the keys that an ADOPT leaves there. */
+    /* Report the size only for ALTER. For ADOPT, the known size is that of `default`, which
+     * includes keys that do not move. */
     if (a->is_size_known && t->kind == TRANSITION_ALTER)
         buf_putf(out, "keyspace %s holds %llu bytes, which exceeds MAXMEMORY %llu, so ", t->name.at,
                  (unsigned long long)a->data_bytes, limit);

@@ -82,9 +82,9 @@ bool meta_is_shrinking_below_three(const struct meta *m, const struct meta_shard
     return false;
 }
 
-/* Returns the record `s` with the leaving replicas as members again. Every Paxos quorum
- * during the change included a majority of the old members, so a MODE paxos shard can return
- * to exactly those members. */
+/* Returns a copy of the shard record `s` with its membership change cancelled, so that the leaving
+ * replicas are members again. That is safe in MODE paxos, because every quorum during the change
+ * included a majority of the old members. */
 static struct meta_shard with_change_cancelled(const struct meta *m, const struct meta_shard *s)
 {
     struct meta_shard before = *s;
@@ -106,8 +106,8 @@ bool meta_withdraw_replica(const struct meta *m, struct group_id group, struct s
         return false;
     if (!meta_shard_has_member(current, id) || current->n_withdrawn == META_WITHDRAWN_MAX)
         return false;
-    /* An older meta leader may have listed MODE paxos learners, which have no data, as old
-     * members. */
+    /* Cancel the change only if server `id` will have data. A meta leader of an older release may
+     * have listed MODE paxos learners, which have no data, as old members. */
     const bool cancels = meta_is_shrinking_below_three(m, current) &&
                          meta_server_will_have_data(m, current, id) &&
                          m->cluster.feature_level >= META_FEATURE_SURVIVORS;

@@ -32,18 +32,20 @@ bool meta_is_replica_withdrawn(const struct meta_shard *s, struct server_id id);
  * majority of a MODE paxos shard. Otherwise returns 0. */
 struct server_id meta_withdrawal_partner(const struct meta *m, const struct meta_shard *s,
                                          struct server_id id);
-/* Returns whether server `id` is to have the shard's data after the current membership change.
- * A MODE paxos learner receives no writes. */
+/* Returns whether server `id` will store the shard's data once the current membership change ends.
+ * A MODE paxos learner does not, because it receives no writes. */
 bool meta_server_will_have_data(const struct meta *m, const struct meta_shard *s,
                                 struct server_id id);
 /* Returns whether the shard is in a membership change that removes a replica and leaves at
  * most two, and that is not part of a rebuild. */
 bool meta_is_shrinking_below_three(const struct meta *m, const struct meta_shard *s);
-/* Starts to drain the replica on server `id`. Returns true if an update was appended to
- * `out`. The last member cannot withdraw. A membership change for which
- * meta_is_shrinking_below_three() is true is cancelled, from feature level 5. Any other must end
- * first, unless the server has a partner. `bug_no_partner` is a deliberate bug for the simulator,
- * which ignores the partner. */
+/* Starts to remove the replica on server `id` from the shard, for a rebuild. Returns true if an
+ * update was appended to `out`. The last member cannot withdraw.
+ *
+ * From feature level 5, a membership change in progress is cancelled if
+ * meta_is_shrinking_below_three() is true. Any other change must end first, unless
+ * meta_withdrawal_partner() returns a server. `bug_no_partner` is a deliberate bug for the
+ * simulator, which ignores that partner. */
 bool meta_withdraw_replica(const struct meta *m, struct group_id group, struct server_id id,
                            uint64_t version, bool bug_no_partner, struct meta_change *out);
 /* Adds the withdrawn server `id` as a new member. If the server is still leaving, cancels

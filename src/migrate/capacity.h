@@ -14,8 +14,9 @@ struct keyspace_capacity {
     bool evicts;
     /* From KEYSPACE INFO, before the import. */
     uint64_t limit_bytes, existing_bytes, evicted_keys;
-    uint64_t file_bytes;    /* The size of the file's keys. */
-    uint64_t missing_bytes; /* The size of those that are not in the cluster. Set by the loader. */
+    uint64_t file_bytes; /* The size of the file's keys. */
+    /* The size of the file's keys that are not in the cluster yet. Set by the loader. */
+    uint64_t missing_bytes;
 };
 
 struct import_capacity {
@@ -40,10 +41,10 @@ void capacity_add_key(struct import_capacity *c, const struct rdb_record *r,
 
 /* Checks that the file's keys would fit into empty keyspaces. */
 MUST_USE bool capacity_check_file_fits(const struct import_capacity *c);
-/* Returns whether the file's keys and the existing keys together exceed a limit. They then fit only
- * if some of them are the same keys. */
+/* Returns whether the file's keys and the existing keys together exceed a size limit. The import
+ * can then fit only if some of the file's keys already exist. */
 bool capacity_may_be_exceeded(const struct import_capacity *c);
-/* Checks that the missing keys fit together with the existing keys. */
+/* Checks that the file's keys that are not in the cluster yet fit alongside the existing keys. */
 MUST_USE bool capacity_check_missing_keys_fit(const struct import_capacity *c);
 /* Warns about the keyspaces that have evicted keys since capacity_new(). */
 void capacity_report_evictions(const struct import_capacity *c);

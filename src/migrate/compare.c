@@ -34,8 +34,8 @@ enum {
 };
 
 struct suspect_key {
-    size_t key_offset, key_len;  /* In comparison.suspect_keys. */
-    struct key_fingerprint last; /* As Redis returned it in the latest round. */
+    size_t key_offset, key_len;  /* The location of the key's name in comparison.suspect_keys. */
+    struct key_fingerprint last; /* The key's fingerprint in Redis, as of the latest round. */
     uint32_t stable_rounds;
 };
 
@@ -46,8 +46,11 @@ struct comparison {
     struct source_master master;
     bool is_cluster;
     struct import_target target;
-    struct applier *applier; /* Reads the position. NULL if no import is keeping up. */
-    struct import_destination destination; /* Of the database that is being compared. */
+    /* Used to read the import's replication position. NULL if no import is keeping up with the
+     * source. */
+    struct applier *applier;
+    /* Where the keys of the source database that is being compared are stored in sennit. */
+    struct import_destination destination;
     struct fingerprint_reader redis, sennit;
     struct suspect_key suspects[SUSPECTS_MAX];
     uint32_t n_suspects;
@@ -144,8 +147,9 @@ static bool wait_for_import(struct comparison *c)
     return true;
 }
 
-/* Compares sennit's fingerprint of a suspect with the one that Redis returned afterwards, and
- * prints a stable difference. Returns whether the key needs another round. */
+/* Rechecks a key that differed earlier, by comparing its fingerprint in sennit with the one that
+ * Redis returned afterwards. Prints a difference that has persisted. Returns whether the key needs
+ * another round. */
 static bool update_suspect(struct comparison *c, struct suspect_key *s,
                            const struct key_fingerprint *sennit,
                            const struct key_fingerprint *redis, struct bytes key)
@@ -191,8 +195,8 @@ static bool recheck_suspects(struct comparison *c)
     return true;
 }
 
-/* Reads some keys and adds the suspects among them. If the keys come from sennit's scan,
- * only their absence in Redis matters, because Redis' scan covers the other keys. */
+/* Compares some keys, and records those that differ for a later recheck. For keys from sennit's
+ * scan, only absence in Redis counts, because the scan of Redis covers the other keys. */
 static bool compare_keys(struct comparison *c, const struct bytes *keys, uint32_t n,
                          bool from_sennit)
 {
@@ -273,9 +277,9 @@ static bool scan_and_compare(struct comparison *c, const struct fingerprint_read
     return ok;
 }
 
-/* Returns whether sennit's keys at the destination must all be in this source database. They
- * need not if --db sends another database there, or confines database 0 to a prefix and
- * does not mention this database. */
+/* Returns whether every sennit key at this database's destination is expected to exist in this
+ * source database. That is not so if --db sends another database to the same destination. Nor is it
+ * so if --db maps database 0 to a prefix and has no rule for this database. */
 static bool is_exclusive_destination(const struct comparison *c, uint32_t database)
 {
     struct import_destination first;

@@ -31,8 +31,9 @@ struct key_probe {
     void (*on_reply)(struct key_probe *p, const struct resp_value *reply);
     struct buf command;
     uint64_t n_read;            /* The number of bytes or elements that have been read. */
-    char cursor[WORD_TEXT_MAX]; /* Of a scan, or the first stream id to read. */
-    /* The hashes of a page's fields, or the names of the remaining consumer groups. */
+    char cursor[WORD_TEXT_MAX]; /* The cursor of a scan or, for a stream, the next id to read. */
+    /* The hash values of the fields in the current page or, for a stream, the names of the
+     * remaining consumer groups. */
     struct buf names;
 };
 

@@ -30,12 +30,14 @@ struct live_import {
     const struct import_options *options;
     struct mem mem;
     struct psync_receiver *receiver;
-    /* Both are NULL without --follow. `observer` only reads the phase, which on `applier` would
-     * discard the commands of an incomplete transaction. */
+    /* Both are NULL without --follow. `observer` is used only to read the stored phase, because
+     * reading that through `applier` would discard the commands of an incomplete transaction. */
     struct applier *applier, *observer;
-    /* The import was started after a switch, and --overwrite allows it to start over. */
+    /* The import was started after `sennit import --switch`, and --overwrite allows it to start
+     * over. */
     bool replaces_promoted;
-    /* --overwrite requires a new snapshot, whose loading has not begun yet. */
+    /* The stored position is ignored, because --overwrite requires a new snapshot and loading has
+     * not begun yet. */
     bool ignores_position;
     enum follow_outcome load_outcome; /* Why a callback has stopped the loader. */
     struct resp_parser parser;
@@ -62,7 +64,8 @@ static enum follow_outcome handle_apply_result(const struct applier *a, enum app
     return OUTCOME_FAILED;
 }
 
-/* Reads the stored position into *state, and ends the import if the switch has happened. */
+/* Reads the stored replication position into *state, and ends the import if `sennit import
+ * --switch` has made sennit writable. */
 static enum follow_outcome read_stored_position(struct live_import *f, struct applier *a,
                                                 struct import_position *state)
 {
@@ -202,7 +205,8 @@ static enum follow_outcome apply_commands(struct live_import *f)
     return handle_apply_result(f->applier, result);
 }
 
-/* Commits the collected commands, or else checks whether the switch has happened. */
+/* Commits the queued commands or, if there are none, checks whether `sennit import --switch` has
+ * made sennit writable. */
 static enum follow_outcome handle_idle(struct live_import *f)
 {
     struct import_position state;
@@ -311,7 +315,8 @@ static bool open_appliers(struct live_import *f, struct import_source *s,
     if (f->applier != NULL) f->observer = apply_open(f->options, own->position_name, NULL);
     free(masters);
     if (f->observer == NULL || !check_stored_position(f, s, info)) return false;
-    /* Sentinel may keep protecting the source until just before the switch. */
+    /* Only warn, because the operator may keep Sentinel running until just before `sennit import
+     * --switch`. */
     if (!source_check_no_sentinel(s)) follow_log("warning: %s", s->error);
     return true;
 }

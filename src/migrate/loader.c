@@ -80,7 +80,7 @@ static bool load_rdb_record(void *run, const struct rdb_record *record)
         r->tally.expired++;
         return true;
     }
-    /* The key was validated, so only a change of the file can make this fail. */
+    /* The key has already been validated, so this can fail only if the file has changed since. */
     if (!import_target_map_key(r->target, record->database, record->key, &r->name, &key))
         return rdb_scan_check_unchanged(&r->scan);
     if (r->load.compare_only && key.keyspace->is_empty) {
@@ -154,7 +154,8 @@ static bool validate_and_compare(struct import_run *r, struct import_result *out
     r->load.same_server_only = v.has_multi_lists;
     out->libraries = r->libraries.n_libraries;
     out->imported = r->scan.progress.keys - out->expired;
-    /* A live migration deletes the existing keys before it loads a snapshot. */
+    /* A live migration (`keep_expired`) deletes the existing keys before it loads a snapshot, so
+     * those keys do not count towards the limit. */
     const bool may_exceed_limit = !r->request->keep_expired &&
                                   capacity_may_be_exceeded(&r->capacity);
     if (!v.may_have_conflicts || (overwrite && !may_exceed_limit)) return true;
@@ -201,7 +202,8 @@ static bool run_import_steps(struct import_run *r, struct import_result *out)
         return false;
     }
     capacity_report_evictions(&r->capacity);
-    /* A key whose write was repeated after an unknown result counts as already present. */
+    /* A write that was retried after an unknown result finds its own key, so tally.identical can
+     * overstate the keys that were already present. */
     if (r->tally.identical < out->already_present) out->already_present = r->tally.identical;
     out->imported = r->tally.written + r->tally.identical - out->already_present;
     out->expired = r->tally.expired;

@@ -26,7 +26,7 @@ struct import_options {
     enum import_action action;
     struct cli_target target; /* The sennit cluster. */
     struct cli_target source; /* The Redis server of --from. Not set for IMPORT_FILE. */
-    const char *file;         /* For IMPORT_FILE. "-" is the standard input. */
+    const char *file; /* The path of the RDB file for IMPORT_FILE. "-" means the standard input. */
     /* The directory for the temporary copy of a snapshot or a pipe. Never NULL. */
     const char *spool_dir;
     struct database_rule rules[CLI_ARGS_MAX];

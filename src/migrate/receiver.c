@@ -23,7 +23,9 @@ enum {
     ACK_INTERVAL_MS = 100,
     IDLE_TIMEOUT_MS = 60000, /* Redis' default for repl-timeout. */
     RETRY_DELAY_MAX_MS = 1000,
-    SNAPSHOT_ATTEMPTS_MAX = 3, /* Without --follow. With --follow, there is no limit. */
+    /* Without --follow, a snapshot is requested at most this many times. With --follow, there is no
+     * limit. */
+    SNAPSHOT_ATTEMPTS_MAX = 3,
     RECEIVE_BYTES = 256 << 10,
     READ_BYTES = 1 << 20,
 };
@@ -311,7 +313,8 @@ static enum receiver_event poll_event(struct psync_receiver *r, struct receiver_
         r->status.has_new_snapshot = false;
         return RECEIVER_SNAPSHOT;
     }
-    /* The new history contains all spooled commands, so its id may overtake them. */
+    /* The new replication id is also valid for all spooled commands, so it may be reported before
+     * them. */
     if (r->has_new_id) {
         memcpy(item->id, r->id, REPLICATION_ID_TEXT_MAX);
         r->has_new_id = false;
@@ -342,7 +345,8 @@ enum receiver_event receiver_next_event(struct psync_receiver *r, unsigned wait_
 void receiver_set_ack_offset(struct psync_receiver *r, uint64_t offset)
 {
     pthread_mutex_lock(&r->lock);
-    /* An offset from before a full resynchronization may belong to another history. */
+    /* Ignore an offset from before a full resynchronization, because it may belong to another
+     * replication id. */
     if (!r->status.has_new_snapshot) r->committed_offset = offset;
     pthread_mutex_unlock(&r->lock);
 }

@@ -17,7 +17,8 @@ enum receiver_event {
     RECEIVER_NOTHING = 1,
     /* A snapshot replaces everything before it. The caller closes `snapshot_fd`. */
     RECEIVER_SNAPSHOT,
-    RECEIVER_NEW_ID,   /* The history continues under the replication id `id`. */
+    /* The source has changed its replication id to `id`, and the command stream continues. */
+    RECEIVER_NEW_ID,
     RECEIVER_COMMANDS, /* Bytes of the command stream were appended to the buffer. */
     RECEIVER_FAILED,   /* The receiver has printed an error and has stopped. */
 };

@@ -125,8 +125,9 @@ static void check_redis_version(struct bytes version, struct source_info *out)
              (int)version.len, (const char *)version.at);
 }
 
-/* Reads a value such as "name=search,ver=20811". Redis 8 lists vectorset, and Valkey 9.1
- * lists lua, although both are built in. A vector set is refused when it appears. */
+/* Checks a module entry of INFO, such as "name=search,ver=20811". Redis 8 lists vectorset, and
+ * Valkey 9.1 lists lua, although both are built in. A vector set is refused only when the import
+ * finds one in the data. */
 static void check_loaded_module(struct bytes value, struct source_info *out)
 {
     next_token(&value, '=');

@@ -15,7 +15,7 @@ struct import_source {
     char address[CONFIG_ENDPOINT_TEXT_MAX];
     struct resp_client client;
     bool is_open;
-    bool is_denied; /* The last failure needs other credentials or permissions. */
+    bool is_denied; /* The last call failed because of wrong credentials or missing permissions. */
     char error[SOURCE_ERROR_MAX];
 };
 
@@ -27,7 +27,7 @@ struct source_info {
     /* The replication id, and the id before the server's last promotion. */
     char replication_id[REPLICATION_ID_TEXT_MAX], previous_replication_id[REPLICATION_ID_TEXT_MAX];
     uint64_t offset;
-    /* Why the server cannot be imported, or an empty text. */
+    /* The reason why the server cannot be imported. Empty if it can be imported. */
     char unsupported_reason[400];
     bool has_valkey_format; /* The server is Valkey 9 or later. */
 };
@@ -36,8 +36,8 @@ struct source_info {
 struct source_master {
     struct endpoint address;
     bool is_source; /* This master is the server of --from. */
-    /* Names the master's position in sennit. The name does not depend on the address, so
-     * an import can continue at a replica that has been promoted. */
+    /* The name under which sennit stores this master's replication position. The name does not
+     * depend on the address, so an import can continue from a promoted replica. */
     char position_name[32];
     uint8_t slots[APPLY_SLOT_BITMAP_BYTES]; /* The hash slots, in a Redis Cluster. */
 };
@@ -62,7 +62,8 @@ const struct resp_value *source_call(struct import_source *s, int n, const char 
 MUST_USE bool source_read_info(struct import_source *s, struct source_info *out);
 /* Works like source_read_info(), but fails if the server cannot be imported. */
 MUST_USE bool source_check_importable(struct import_source *s, struct source_info *out);
-/* Returns whether the server has, or had before its last promotion, the history `id`. */
+/* Returns whether `id` is the server's current replication id, or its id from before its last
+ * promotion. */
 bool source_has_replication_id(const struct source_info *info, const char *id);
 /* Returns the masters of a Redis Cluster, or else the source alone, and sets *n to their
  * number. The caller frees the array. */

@@ -69,7 +69,8 @@ static bool roll_back_switch(struct switch_session *s)
 {
     bool written;
 
-    /* The first check avoids needless READONLY errors for the clients of sennit. */
+    /* Check for client writes before making sennit read-only, so that a refused rollback causes no
+     * READONLY errors for sennit's clients. */
     if (!switch_check_client_writes(s, &written)) return false;
     if (written) return refuse_rollback(s);
     if (switch_demote_sennit(s) && switch_check_client_writes(s, &written)) {
@@ -224,7 +225,8 @@ static enum attempt_result attempt_switch(struct switch_session *s, uint64_t *pa
     const bool was_frozen = s->masters->info.is_replica;
     bool written = false;
 
-    /* A write to sennit proves that an earlier run has passed step 3. */
+    /* If a client has written to sennit, an earlier --switch has already verified the source's
+     * final offset (step 3). */
     if ((was_frozen || s->is_cluster) && !switch_check_client_writes(s, &written))
         return ATTEMPT_FAILED;
     if (written)
@@ -268,7 +270,8 @@ static bool run_switch(struct switch_session *s, uint64_t *paused_ms)
     if (!source_check_no_sentinel(&s->masters->source))
         return source_print_error(&s->masters->source);
     catch_signals();
-    /* A PING of the source can arrive too late for step 3, so one attempt is not enough. */
+    /* Retry, because a replication PING can advance the source's offset too late for sennit to
+     * reach that offset in step 3. */
     for (int i = 0; i < ATTEMPTS_MAX; i++) {
         const enum attempt_result result = attempt_switch(s, paused_ms);
         if (result != ATTEMPT_UNDONE) return result == ATTEMPT_DONE;

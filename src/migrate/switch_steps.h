@@ -46,10 +46,11 @@ MUST_USE bool switch_pause_writers(struct switch_session *s);
 /* Ends a pause. That also unfreezes a Redis Cluster. For a standalone master, the step
  * uses a new connection if the old one is lost. */
 bool switch_unpause_writers(struct switch_session *s);
-/* Freezes the masters. After a failure, a master may be frozen or not. */
+/* Makes the masters refuse writes until further notice (freezes them). After a failure, each master
+ * may or may not be frozen. */
 MUST_USE bool switch_freeze_masters(struct switch_session *s);
-/* Makes the masters writable. The caller must know that sennit is read-only. Never
- * reconnects, because a later switch may have closed the connection to exclude this one. */
+/* Makes the masters writable. The caller must know that sennit is read-only. Never reconnects,
+ * because a newer --switch may have closed the connection in order to stop this process. */
 MUST_USE bool switch_unfreeze_masters(struct switch_session *s);
 
 /* Makes sennit writable. */

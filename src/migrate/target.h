@@ -27,7 +27,7 @@ struct target_keyspace {
     bool strict, evicts;
     uint64_t max_memory; /* 0 means unlimited. */
     uint64_t n_keys;     /* Number of keys at the last refresh. */
-    bool is_empty;       /* `n_keys` is 0, and no shard's count is missing. */
+    bool is_empty;       /* True if `n_keys` is 0 and every shard has reported its key count. */
     uint32_t n_shards;
 };
 
@@ -79,15 +79,16 @@ MUST_USE bool import_target_map_key(const struct import_target *t, uint64_t sour
 
 /* Returns the highest shard number in the layout. */
 uint32_t import_target_newest_shard(const struct import_target *t);
-/* Returns a number that differs between two refreshes if a MODE primary shard has had an
- * election, other than its first. The number also differs if a resharding has replaced such
- * a shard whose number is at most `newest`, because its elections are then unknown. */
+/* Returns a hash for detecting leader changes of MODE primary shards between two refreshes. The
+ * hash changes after any election but a shard's first. It also changes if a resharding has replaced
+ * a MODE primary shard with a number of at most `newest`, because that shard's elections are then
+ * unknown. */
 uint64_t import_target_hash_primary_terms(const struct import_target *t, uint32_t newest);
 /* Returns the prefix that --db has put before a key of the target, or an empty text. */
 const char *import_target_key_prefix(const struct import_target *t, unsigned database,
                                      struct bytes key);
-/* Returns whether --db sends the keys of another database to the destination of `source`,
- * or sends the keys of `source` to those of database 0. */
+/* Returns whether --db merges the source database `source` with another: either another database
+ * has the same destination, or `source` goes to the destination of database 0. */
 bool import_target_merges_database(const struct import_target *t, uint64_t source);
 /* Returns the mode's name, such as "raft". */
 const char *target_mode_name(enum target_mode mode);

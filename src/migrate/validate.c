@@ -29,7 +29,9 @@ struct record_checker {
     struct buf name, cause;
     uint64_t value_max; /* The cluster's proto-max-bulk-len. */
     uint64_t n_refused;
-    uint64_t refused_database; /* The last database that was refused as a whole. */
+    /* The last database that was reported as impossible to import, so that it is not reported for
+     * each key. */
+    uint64_t refused_database;
 };
 
 /* Reports a record that cannot be imported. The scan continues, to find the others. */
@@ -75,7 +77,7 @@ static const char *unsupported_by_mode_reason(const struct rdb_record *r,
                : NULL;
 }
 
-/* Returns an upper limit on the longest argument that loading the key takes. */
+/* Returns an upper limit on the size of any command argument that is needed to load the key. */
 static uint64_t max_argument_size(const struct rdb_record *r)
 {
     if (r->type == ITEM_STRING) return r->decoded_bytes;
@@ -209,7 +211,8 @@ static bool check_server_feature_levels(struct cluster_link *link)
     return true;
 }
 
-/* Returns false if a live migration owns the keyspace, and this is another import. */
+/* Returns false if the keyspace has MIRROR yes and this import is not a live migration (--follow).
+ * Only a live migration may write to such a keyspace. */
 static bool check_keyspace_writable(const struct rdb_validation *v, const struct target_keyspace *k)
 {
     struct cluster_link *link = &v->target->link;

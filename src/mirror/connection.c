@@ -7,7 +7,8 @@
 #include "host/os/memory.h"
 #include "mirror/mirror.h"
 
-/* Connecting blocks the other shards of the keyspace. */
+/* The timeout is short, because the keyspace's other shards are not mirrored while a connection is
+ * being opened. */
 enum { CONNECT_TIMEOUT_MS = 2000 };
 
 enum mirror_result mirror_set_error(struct mirror *m, enum mirror_result result, const char *format,

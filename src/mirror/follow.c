@@ -48,7 +48,8 @@ static enum mirror_result handle_source_failure(struct mirror *m, const struct f
     const bool is_gap = has_error_code(e->reply, "GONE") || has_error_code(e->reply, "LOST");
     const struct mirror_writer *w = e->stream->context;
 
-    /* A new snapshot destroys nothing usable if the shard is incomplete anyway. */
+    /* A shard whose snapshot is incomplete has no usable data, so a new snapshot may always replace
+     * it. */
     if (is_gap &&
         (m->options->may_resnapshot || mirror_cursor_is_partial(bytes_of_str(w->stored_cursor)))) {
         mirror_print_status(m, "starting a new snapshot, because shard %u replied %s",
@@ -80,8 +81,8 @@ static int compare_streams_by_shard(const void *a, const void *b)
     return (x > y) - (x < y);
 }
 
-/* The reader has added the successors after the writers' streams. The shards of one
- * resharding are numbered in slot order. */
+/* Reshards the target after the source was resharded. The streams of the new shards follow the
+ * writers' streams in r->streams. Sorting them by shard number puts them in slot order. */
 static enum mirror_result follow_resharding(struct mirror_follower *f)
 {
     const struct feed_reader *r = &f->m->source;
@@ -104,7 +105,9 @@ static enum mirror_result handle_feed_event(struct mirror *m, const struct feed_
     if (e->stream == NULL) return MIRROR_OK;
     struct mirror_writer *w = e->stream->context;
     if (w == NULL) {
-        e->stream->is_paused = true; /* The target has no shard for a successor yet. */
+        /* Pause a stream that a resharding of the source created, because the target has no shard
+         * for it yet. */
+        e->stream->is_paused = true;
         return MIRROR_OK;
     }
     if (e->kind == FEED_ENTRIES) mirror_writer_add_entries(w, e->entries, e->n_entries);
@@ -114,7 +117,8 @@ static enum mirror_result handle_feed_event(struct mirror *m, const struct feed_
     return e->kind == FEED_FAILED ? handle_source_failure(m, e) : MIRROR_OK;
 }
 
-/* Reports when the last snapshot ends, and when the first one begins. */
+/* Prints a status line on the first call, and whenever the mirror changes between copying snapshots
+ * and following the source. */
 static void report_snapshot_progress(struct mirror_follower *f, bool is_first)
 {
     bool is_complete = true;

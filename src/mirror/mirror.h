@@ -41,7 +41,8 @@ struct mirror {
     const char *keyspace;
     struct mem mem;
     struct feed_reader source;
-    struct cluster_link target;       /* Its connections have sent CLIENT IMPORT ON. */
+    /* The link to the target cluster. Its connections have sent CLIENT IMPORT ON. */
+    struct cluster_link target;
     bool has_started;                 /* The setup has succeeded at least once. */
     bool made_read_only;              /* The setup has set MIRROR yes on an existing keyspace. */
     bool needs_new_snapshots;         /* The next setup starts a new snapshot of every shard. */
@@ -65,8 +66,8 @@ enum mirror_result mirror_set_error(struct mirror *m, enum mirror_result result,
 PRINTF_LIKE(2, 3) void mirror_print_status(const struct mirror *m, const char *format, ...);
 /* Returns whether `reply` is exactly the error `code`. */
 bool mirror_reply_is_error(const struct resp_value *reply, enum error_code code);
-/* Returns whether the error reply means that the target's options, shards or cursors are not
- * those that the setup has found. */
+/* Returns whether the error reply means that the target's options, shards or cursors have changed
+ * since mirror_set_up(). */
 bool mirror_has_target_changed(const struct resp_value *reply);
 /* Closes the link's connection, so that the next connection goes to another server. */
 void mirror_avoid_server(struct cluster_link *l);
@@ -93,8 +94,9 @@ MUST_USE bool mirror_cursor_parse(struct bytes text, struct mirror_cursor *out);
 
 /* Prepares the target and fills m->target_shards, in which every shard then has a cursor. */
 enum mirror_result mirror_set_up(struct mirror *m);
-/* Gives the target one shard for each of the `n` successors of a resharded source, which
- * are in slot order. The target must have applied all entries of the former streams. */
+/* Reshards the target to match a resharded source. The `n` successors are the streams of the
+ * source's new shards, in slot order. The target must have applied all entries of the old
+ * streams. */
 enum mirror_result mirror_follow_resharding(struct mirror *m, struct feed_stream *const *successors,
                                             uint32_t n);
 

@@ -114,8 +114,9 @@ static enum mirror_result fetch_target_shards(struct mirror *m)
 
 struct target_contents {
     bool has_keys, has_cursor, has_missing_cursor;
-    bool has_other_data;   /* Some keys have not come from a source. */
-    bool has_other_source; /* A cursor is not from the source cluster. */
+    bool has_other_data; /* The target has keys that were not copied by a mirror. */
+    /* A shard of the target has been mirroring a cluster other than this source. */
+    bool has_other_source;
 };
 
 static struct target_contents inspect_target_contents(const struct resp_value *shards,
@@ -165,7 +166,8 @@ static enum mirror_result check_target_contents(struct mirror *m, struct target_
     const bool may_replace = m->options->may_replace && !m->has_started;
 
     if (may_replace || !(c.has_other_data || c.has_other_source)) return MIRROR_OK;
-    /* A client has written just before the keyspace became read-only. */
+    /* If this run made the target read-only, a client wrote to it just before that. Make the target
+     * writable again. */
     if (m->made_read_only && !c.has_cursor && !m->has_started &&
         set_target_option(m, "MIRROR", "no") != MIRROR_OK)
         print_problem("%s: the target still has MIRROR yes: %s", m->keyspace, m->error);
@@ -178,8 +180,10 @@ static enum mirror_result check_target_contents(struct mirror *m, struct target_
 
 enum overwrite_rule {
     OVERWRITE_ALWAYS = 1,
-    OVERWRITE_OTHER_STREAM, /* Keep a cursor in the same stream. */
-    OVERWRITE_OLDER_STREAM, /* Keep a cursor in the same stream or in a later shard's stream. */
+    OVERWRITE_OTHER_STREAM, /* Overwrite the stored cursor unless it belongs to the same stream. */
+    /* Overwrite the stored cursor unless it belongs to the same stream, or to the stream of a shard
+     * with a higher number. */
+    OVERWRITE_OLDER_STREAM,
 };
 
 static bool should_keep_stored_cursor(const char *stored, const char *cursor,

@@ -20,12 +20,14 @@
 
 enum {
     POLL_MS = 20,
-    /* A source whose own source had contact this recently is a running mirror. */
+    /* The source counts as a running mirror of a third cluster if it had contact with that cluster
+     * within this time. */
     RECENT_CONTACT_MS = 3 * FEED_BLOCK_MS,
 };
 
 struct keyspace_switchover {
-    struct mirror control; /* Separate connections, because `follower` has a thread. */
+    /* The switchover's own connections. Those of `follower` are in use by another thread. */
+    struct mirror control;
     struct mirror *follower;
     bool is_promoted;
     bool was_writable; /* The source had MIRROR no at the start. */
@@ -78,7 +80,8 @@ static enum mirror_result fetch_goal_cursors(struct keyspace_switchover *k, bool
     return result;
 }
 
-/* Compares the target's cursors with the goal. Discards a goal for other streams. */
+/* Returns whether the target's cursors have reached `goal_cursors`. Discards `goal_cursors` if they
+ * name other streams than the target's cursors. */
 static bool has_reached_goal(struct keyspace_switchover *k, const struct resp_value *shards)
 {
     struct bytes rest = buf_bytes(&k->goal_cursors);

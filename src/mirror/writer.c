@@ -11,13 +11,15 @@
 enum {
     /* The target applies a batch in one event loop iteration. An entry is never split. */
     BATCH_BYTES_MAX = 128 << 10,
-    /* At these limits the stream pauses, so that its next reply has more entries. */
+    /* The stream pauses when this many batches or bytes are queued. Its next reply then carries
+     * more entries. */
     BATCHES_MAX = 64,
     SHARD_BYTES_MAX = 8 << 20,
     KEYSPACE_BYTES_MAX = 64 << 20,
     RETRY_STEP_MS = 50,
     RETRY_MAX_MS = 1000,
-    /* A writer stops standing by when the cursor has not changed for this long. */
+    /* A writer that waits for another process to copy the shard takes over when the stored cursor
+     * has not changed for this long. */
     STANDBY_MS = 1000,
     SNAPSHOT_STANDBY_MS = 5000,
 };
@@ -131,7 +133,8 @@ void mirror_writer_add_heartbeat(struct mirror_writer *w)
 {
     struct mirror_cursor cursor;
 
-    /* The ids differ while the stream waits for a new snapshot. */
+    /* Send no heartbeat while the stream waits for a new snapshot. The stream's id then differs
+     * from the stored cursor's. */
     if (w->first == NULL && mirror_cursor_parse(bytes_of_str(w->stored_cursor), &cursor) &&
         bytes_equal(cursor.id, bytes_of_str(w->stream->id)))
         add_batch(w, NULL, 0, 0);
@@ -186,7 +189,8 @@ static enum mirror_result connect_target(struct mirror_writer *w)
 
     w->server_index = l->current;
     if (!l->is_open && !link_connect_by_index(l, l->current))
-        /* The setup finds out whether every server refuses the credentials. */
+        /* If the credentials are refused, run mirror_set_up() again, which finds out whether every
+         * server refuses them. */
         return l->is_denied ? mirror_set_error(w->m, MIRROR_RETRY, "target: %s", l->error)
                             : schedule_reconnect(w, bytes_of_str(l->error));
     w->client = l->client; /* The writer takes over the link's connection. */
@@ -237,7 +241,8 @@ static enum mirror_result handle_target_reply(struct mirror_writer *w,
                                               const struct resp_value *reply)
 {
     if (mirror_reply_is_error(reply, ERROR_POSITION_MOVED)) {
-        disconnect_writer(w); /* This discards the replies to the later batches. */
+        /* Disconnecting discards the replies to the batches that were sent after this one. */
+        disconnect_writer(w);
         w->due_ms = 0;
         return MIRROR_OK;
     }

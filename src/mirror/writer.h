@@ -22,7 +22,8 @@ struct mirror_writer {
     enum mirror_writer_state {
         WRITER_DISCONNECTED = 1,
         WRITER_FETCHING_CURSOR, /* Awaits the reply to MIRROR POSITION. */
-        WRITER_STANDBY,         /* Stands by until `due_ms`. */
+        /* Another process is copying the shard, so the writer waits until `due_ms`. */
+        WRITER_STANDBY,
         WRITER_WRITING,
     } state;
     bool is_standing_by;
@@ -46,7 +47,8 @@ void mirror_writer_close(struct mirror_writer *w);
 /* Queues the stream's next entries. */
 void mirror_writer_add_entries(struct mirror_writer *w, const struct feed_entry *entries,
                                uint32_t n);
-/* Queues a batch that only records the contact with the source, if no batch is queued. */
+/* If no batch is queued, queues an empty one, which informs the target that the source is still
+ * reachable. */
 void mirror_writer_add_heartbeat(struct mirror_writer *w);
 /* Connects, receives and sends as far as possible without waiting. `fd` has the events since the
  * last call, and receives the events to wait for. */

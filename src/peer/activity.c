@@ -11,7 +11,8 @@
 enum {
     CHECK_MS = 100,
     TRIM_MS = 1000,
-    /* A connection is quiet if it has carried less than this since the last trim. */
+    /* A connection's buffers are freed if it has carried fewer bytes than this since the last
+     * trim. */
     QUIET_BYTES = 2048,
 };
 

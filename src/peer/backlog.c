@@ -15,8 +15,9 @@
 
 enum {
     CHECK_MS = 250,
-    /* A backlog counts for this long after it was last seen, so that its last bytes can
-     * arrive and be acknowledged. The same time without progress ends it. */
+    /* A group still counts as having a backlog for this long after its messages were last seen
+     * waiting, so that the last bytes can arrive and be acknowledged. A backlog also stops counting
+     * after this long without progress. */
     BACKLOG_VALID_MS = 2000,
     BACKLOG_VALID_ROUND_TRIPS = 6,
     GROUPS_MAX = 4096,
@@ -96,7 +97,8 @@ void backlog_on_iteration(struct server *s)
 
     if (s->now.ns < s->peer->backlog_at.ns) return;
     s->peer->backlog_at.ns = s->now.ns + CHECK_MS * NS_PER_MS;
-    /* A connection with waiting messages is always active. */
+    /* Only the active connections need checking, because a connection with waiting messages is
+     * always active. */
     for (const struct peer_conn *c = s->peer->active_first; c != NULL; c = c->active_next)
         collect_backlogged_groups(s, c, &groups);
     if (groups.len > 0) {

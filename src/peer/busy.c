@@ -7,8 +7,8 @@
 #include "peer/events.h"
 #include "peer/peer_state.h"
 
-/* After a server was busy, requests wait for as long again, because the result of a long
- * command must still be replicated. They wait for this much longer in any case. */
+/* After a server was busy, request timeouts are extended by the busy time once more, because the
+ * result of a long command must still be replicated. This constant is always added too. */
 enum { REQUEST_GRACE_MS = 1000 };
 
 /* ---- moving timeouts ---- */
@@ -49,8 +49,8 @@ static bool group_depends_on_server(const struct server *s, struct group_id grou
            contains_server(shard->old, shard->n_old, id);
 }
 
-/* Moves the Raft timers that wait for server `id` by `ns`, and postpones the timeouts of
- * requests. `total_ns` is the duration of that server's long iteration so far. */
+/* Postpones by `ns` the Raft timers that wait for the busy server `id`, and also postpones request
+ * timeouts. `total_ns` is how long that server's event loop has been busy so far. */
 static void postpone_group_timers(struct server *s, struct server_id id, uint64_t ns,
                                   uint64_t total_ns)
 {
@@ -70,7 +70,7 @@ static void postpone_peer_timers(struct server *s, struct peer *p, uint64_t tota
 {
     const uint64_t ns = s->now.ns - p->last_contact.ns;
 
-    /* A notice arrives on both connections of a pair of servers. */
+    /* Skip the duplicate: each busy notice arrives on both connections between two servers. */
     if (ns < BUSY_NOTICE_MS * NS_PER_MS / 2) return;
     postpone_connection_timers(s, p, ns);
     postpone_group_timers(s, p->id, ns, total_ns);
@@ -121,9 +121,9 @@ void busy_prepare_notices(struct server *s)
     }
 }
 
-/* Handles the broken links that involve the busy server. The timeouts for a peer that this server
- * reaches through the busy server are postponed too. A peer that reaches the busy server through
- * this server gets the notice. */
+/* Applies a busy notice to connections through a relay (tunnels). If the busy server is this
+ * server's relay to a peer, the timeouts for that peer are postponed too. If this server is a
+ * peer's relay to the busy server, the notice is forwarded to that peer. */
 static void apply_notice_to_tunnels(struct server *s, struct server_id busy, uint64_t total_ns)
 {
     uint64_t at = 0, key;

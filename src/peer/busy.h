@@ -27,8 +27,9 @@
 
 struct peer_conn;
 
-/* Gives the host the busy notice of each connection that has none yet. Does nothing below
- * the feature level that introduced the notice. */
+/* Gives the host a prepared busy notice for each connection that has none yet. The host sends the
+ * notice while the event loop is blocked. Does nothing if the feature level is too low for busy
+ * notices. */
 void busy_prepare_notices(struct server *s);
 /* Handles the body of a FRAME_BUSY that arrived on `c`. Returns false if the body is
  * malformed. */

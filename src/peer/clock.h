@@ -86,7 +86,9 @@ struct clock_samples {
 };
 
 enum clock_state {
-    CLOCK_UNKNOWN = 0, /* No cluster time has been agreed yet, or C7 applies. */
+    /* No cluster time has been agreed yet, or the local clock's apparent skew may only be the delay
+     * of the first readings (C7 at the top of this file). */
+    CLOCK_UNKNOWN = 0,
     CLOCK_GOOD,
     /* The local wall clock differs from the median by more than --max-clock-skew. */
     CLOCK_SKEWED,
@@ -109,7 +111,9 @@ struct clock {
      * first cluster time, or to classify the local clock. */
     struct instant wait_until;
     struct instant started_at;
-    int64_t first_delay_ms; /* The longest possible delay of the first readings (C7). */
+    /* The longest possible network delay of the first clock readings, which can make the local
+     * clock appear to be ahead (C7 at the top of this file). */
+    int64_t first_delay_ms;
     /* Until this time, the newly agreed cluster time may still jump forward, because the
      * first clock readings may have been delayed (C6 at the top of this file). 0 before
      * the first agreement. */

@@ -27,7 +27,9 @@ enum {
     STARTUP_SEND_INTERVAL_MS = 100,
     READING_VALID_MS = 10000,
     SAVE_INTERVAL_MS = 300000,
-    UPDATE_PAUSE_US_PER_SERVER = 500, /* See update_time_unless_recent(). */
+    /* The minimum time between updates of the cluster time, per server in the cluster. See
+     * update_time_unless_recent(). */
+    UPDATE_PAUSE_US_PER_SERVER = 500,
     UNTHROTTLED_SERVERS_MAX = 16,
     BIT_AGREED = 1,
     BIT_SKEWED = 2,
@@ -160,8 +162,9 @@ static void update_cluster_time(struct server *s)
     if (!known) s->wall.ms = clock_read(&s->peer->clock, s->now).cluster_time_ms;
 }
 
-/* Updates the cluster time, unless a large cluster has just done so. An update sorts the
- * readings of all servers, which is too slow to do for the reading of each server. */
+/* Updates the cluster time, unless the last update was very recent. The pause grows with the
+ * cluster's size, because an update sorts the readings of all servers and is too slow to run for
+ * every reading. */
 static void update_time_unless_recent(struct server *s)
 {
     const uint64_t n = s->meta.n_servers;

@@ -24,7 +24,7 @@ struct decompressor {
     bool has_started;
 };
 
-/* Changes the part of mem->used that stands for one stream from *charged to `bytes`. */
+/* Updates the memory that mem->used counts for one zstd stream, from *charged to `bytes`. */
 static void charge_memory(struct mem *mem, size_t *charged, size_t bytes)
 {
     mem->used += bytes - *charged;
@@ -117,7 +117,8 @@ const char *decompressor_decompress(struct decompressor *z, struct frame *f, str
         (kind != FRAME_BATCH && kind != FRAME_PIECE))
         return "malformed compressed frame";
     if (len > COMPRESSION_BODY_MAX) return "the compressed frame is too large";
-    /* zstd would also decode its obsolete formats, and not limit their window. */
+    /* Require the current zstd format. zstd would also decode its obsolete formats, for which it
+     * does not limit the window size. */
     if (!z->has_started && (cursor_remaining(&body) < 4 || load_u32le(body.at) != ZSTD_MAGICNUMBER))
         return "the compressed stream is corrupt";
     z->has_started = true;

@@ -212,7 +212,7 @@ static struct peer_conn *newest_inbound_conn(const struct server *s, struct serv
     return best;
 }
 
-/* Returns a connection that this server has dialed to the peer of `c` after `c`, or NULL. */
+/* Returns a connection to the same peer that this server opened later than `c`, or NULL. */
 static struct peer_conn *find_newer_dial(const struct server *s, const struct peer_conn *c)
 {
     for (struct peer_conn *other = peer_first_conn(s, c->id); other != NULL;
@@ -228,7 +228,8 @@ bool peer_conn_drop_duplicate_dials(struct server *s, struct peer_conn *c)
     if (!c->dialed || peer_conn_is_tunnel(c)) return true;
     while ((newer = find_newer_dial(s, c)) != NULL && newer->state == PEER_DIALING)
         peer_conn_close(s, newer, "an earlier attempt has succeeded");
-    /* A handshake with another address may never complete. */
+    /* Keep `c` if the newer attempt uses another address, because that handshake may never
+     * complete. */
     if (newer == NULL || strcmp(newer->address, c->address) != 0) return true;
     peer_conn_close(s, c, "a later attempt replaces this one");
     return false;
@@ -259,12 +260,12 @@ static void on_conn_lost(struct server *s, struct peer_conn *c)
         const uint64_t wait_ms = p->n_dial_attempts > 4
                                      ? DIAL_BACKOFF_MAX_MS
                                      : (uint64_t)DIAL_BACKOFF_MIN_MS << p->n_dial_attempts;
-        /* The pause counts from the start of a failed attempt. An attempt that times out
-         * has sent its last SYN a second ago, and a member that has lost its disk must get
-         * a SYN every second (server/lost_disk.c). */
+        /* The retry delay counts from the start of a failed attempt, not from its end. A member
+         * that has lost its disk must get a SYN every second (server/lost_disk.c), and an attempt
+         * that times out sent its last SYN a second ago. */
         const struct instant since = c->state == PEER_DIALING ? c->opened_at : s->now;
-        /* A third attempt would replace the second connection, and the requests on the second
-         * connection would end as UNCERTAIN. */
+        /* Schedule no retry if a newer connection already exists. The retry would replace that
+         * connection, whose requests would then end as UNCERTAIN. */
         if (find_newer_dial(s, c) == NULL) p->dial_at.ns = since.ns + wait_ms * NS_PER_MS;
         if (p->n_dial_attempts < 16) p->n_dial_attempts++;
         /* Use the peer's address from the cluster metadata for the next attempt. If the

@@ -41,7 +41,8 @@ static const char *peer_label(const struct server *s, const struct peer_conn *c,
     return out;
 }
 
-/* The data follows a zero byte, which ends the text of the refusal. */
+/* Appends the data for a removed server to its refusal frame. A zero byte separates the data from
+ * the refusal's text. */
 static void append_removal_data(struct server *s, struct peer_conn *c)
 {
     struct buf data = buf_new(s->mem);
@@ -109,7 +110,8 @@ bool peer_adjust_announced_level(struct server *s, const struct peer_conn *c,
     }
     if (what != REFUSED_OTHER || c->announced_feature < 2 || why.len < len) return false;
     if (memcmp(why.at, too_new_text, len) != 0) return false;
-    /* The refusal is not authenticated, and a lower level would weaken the proofs. */
+    /* Never announce less than the cluster's feature level. The refusal is not authenticated, and a
+     * lower level would weaken the proofs of the cluster secret. */
     if (s->meta.has_cluster && c->announced_feature <= s->meta.cluster.feature_level) return false;
     s->peer->lowered_feature = c->announced_feature - 1;
     return true;
@@ -118,8 +120,9 @@ bool peer_adjust_announced_level(struct server *s, const struct peer_conn *c,
 void peer_send_hello(struct server *s, struct peer_conn *c)
 {
     c->announced_feature = announced_level(s);
-    /* An outdated server must accept this HELLO in order to receive the refusal that makes it
-     * exit. The connection is refused in any case, so the lower level weakens nothing. */
+    /* Announce a lower feature level to an outdated server. That server must accept this HELLO in
+     * order to receive the refusal that makes it exit. The connection is refused in any case, so
+     * security is not weakened. */
     if (c->has_hello && peer_conn_is_outdated(s, c) && c->feature + 1 < c->announced_feature)
         c->announced_feature = c->feature + 1;
     const struct meta_server *to = meta_server(&s->meta, c->id);
@@ -418,7 +421,8 @@ bool peer_on_proof(struct server *s, struct peer_conn *c, const struct frame *f)
     } else if (c->has_hello) {
         if (proof_accept(s, c, f->body)) return complete_handshake(s, c);
     } else if (c->dialed && proof_of_refusal_is_valid(s, c, f->body)) {
-        /* An acceptor that refuses the connection sends a PROOF without a HELLO. */
+        /* A server that refuses this server's connection sends a PROOF without a HELLO, to
+         * authenticate the refusal. */
         c->refusal_is_proved = true;
         return true;
     }
@@ -437,7 +441,8 @@ void peers_refuse_outdated(struct server *s)
     while (hmap_next(&s->peer->conns, &at, &key, &value)) {
         struct peer_conn *c = value;
         if (c->state != PEER_UP || c->id.v == 0) continue;
-        /* The new level may allow busy notices. */
+        /* Activate the connection, because the new feature level may allow busy notices (busy.h) on
+         * it. */
         peer_conn_activate(s, c);
         if (peer_conn_is_outdated(s, c))
             refuse_outdated(s, c);

@@ -356,8 +356,8 @@ void idle_heartbeat_send_due(struct server *s)
     }
 }
 
-/* Checks that only the connections on which this server sends have idle groups to
- * confirm. */
+/* Checks that idle heartbeats are sent only on the connections that this server uses for
+ * sending. */
 static void verify_leader(const struct server *s)
 {
     uint64_t at = 0, key;

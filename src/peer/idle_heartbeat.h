@@ -35,9 +35,9 @@ MUST_USE bool idle_heartbeat_on_message(struct server *s, struct peer_conn *c,
 /* Wakes all idle groups that the heartbeats on a lost connection covered, in either
  * direction. */
 void idle_heartbeat_on_conn_lost(struct server *s, struct peer_conn *c);
-/* Wakes the idle groups that this server confirms on `c`. Call this before messages start
- * to take another connection. The followers would otherwise wait for idle heartbeats on
- * `c`, and then start elections. */
+/* Wakes the idle groups that this server's heartbeats on `c` cover. Call this before switching to
+ * another connection for sending. The followers would otherwise wait for idle heartbeats on `c`,
+ * and then start elections. */
 void idle_heartbeat_on_conn_replaced(struct server *s, struct peer_conn *c);
 /* Wakes the groups whose idle heartbeats have timed out. Call this before the shards
  * produce their output for the event loop iteration. */

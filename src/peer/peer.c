@@ -95,7 +95,8 @@ void peer_set_meta_address(struct server *s, struct server_id id, const char *ad
     meta_text_set(&p->meta_address, to);
     if (bytes_equal(meta_text_bytes(&p->address), to)) return;
     peer_set_address(s, p, to);
-    if (peer_is_dialed_directly(p)) { /* The connection leads to the old address. */
+    /* Any direct connection that this server opened to the peer still uses the old address. */
+    if (peer_is_dialed_directly(p)) {
         peer_conn_close(s, p->send_conn, "the server's address has changed");
     }
 }
@@ -126,7 +127,8 @@ void peers_end_iteration(struct server *s)
     if (s->peer->n_tunnels > 0) peers_flush(s, true);
     peers_flush(s, false);
     receive_end_iteration(s);
-    /* A send queue that has become empty has scheduled its group. */
+    /* A send queue that has become empty has scheduled its group to send more, so run another event
+     * loop iteration immediately. */
     if (s->n_dirty > was_dirty) peers_request_wake(s, s->now);
 }
 

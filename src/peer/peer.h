@@ -77,13 +77,16 @@ struct peer { /* Another server of the cluster. */
     struct instant broken_links_at;
 
     struct peer_departure { /* See route/departure.h. */
-        /* The run of the peer that has announced its departure, and when the notice expires. */
+        /* The incarnation of the peer that has announced its departure, and when that announcement
+         * expires. */
         struct incarnation incarnation;
         struct instant until;
         bool is_finished;
-        /* The latest time at which this meta leader removes the peer, or 0. */
+        /* The deadline by which this server, as meta leader, removes the departing peer from the
+         * cluster, or 0. */
         struct instant removal_at;
-        /* The number of this server's departure to which the peer has replied DRAINED. */
+        /* This server numbers its own departure announcements. This is the one to which the peer
+         * has replied DRAINED. */
         uint64_t drained_departure;
     } departure;
 };
@@ -200,9 +203,11 @@ struct peers_events {
      * different cluster, has sent that cluster's join address. `join` is empty if no
      * address was sent. */
     void (*on_foreign_join_address)(struct server *s, const char *by, struct bytes join);
-    /* Appends to `out` the data for the frame that refuses the removed server `to`. */
+    /* Appends to `out` the extra data for the REFUSED frame that is sent to server `to`, which was
+     * removed from the cluster. */
     void (*encode_removal_data)(struct server *s, struct server_id to, struct buf *out);
-    /* Server `from` has refused this server as removed, and has sent that `data`. */
+    /* Server `from` has refused this server's connection because this server was removed from the
+     * cluster. `data` comes from encode_removal_data() on that server. */
     void (*on_removed)(struct server *s, struct server_id from, struct bytes data);
 };
 /* Sends the reply to a join request. Does nothing if the connection has closed. */

@@ -45,14 +45,14 @@ struct peer_conn {
     /* The other server's id. 0 while unknown, and for a server that is asking to join. */
     struct server_id id;
     struct instant opened_at, last_contact, ping_at;
-    /* The replicas consider the other server lost, because its own connection has ended.
-     * That server may still continue on this connection. */
+    /* The local replicas consider the other server lost, because the connection that it opened has
+     * closed. That server may still fall back to sending on this connection. */
     bool awaits_fallback;
     /* The connection is in the list of active connections (activity.c). */
     bool is_active;
     struct peer_conn *active_prev, *active_next;
-    /* The server under which peers.conns_by_server lists this connection, and the next
-     * connection with that server. */
+    /* The key of this connection in peers.conns_by_server, and the next connection with the same
+     * server. */
     struct server_id listed_under;
     struct peer_conn *next_of_server;
     uint32_t read_bytes;    /* The free space that `in` must have for the next read. */
@@ -61,7 +61,8 @@ struct peer_conn {
     uint32_t feature;           /* The feature level in the other server's HELLO. */
     uint32_t announced_feature; /* The feature level in this server's HELLO. */
     struct proofs proofs;
-    /* The other server has proved the cluster secret for a refusal that follows. */
+    /* The other server has sent a valid proof of the cluster secret, which authenticates the
+     * REFUSED frame that follows. */
     bool refusal_is_proved;
     bool has_hello, has_join_request;
     bool has_no_cluster; /* The other server is not yet a member of any cluster. */
@@ -102,7 +103,8 @@ struct peer_conn {
 enum {
     PEER_DISCARD_BYTES = 64 * 1024,
     PEER_PING_MS = 1000,
-    /* The size of a connection's reads grows from the first value to the second. */
+    /* A connection's read size starts at PEER_READ_MIN_BYTES and grows up to
+     * PEER_READ_MAX_BYTES. */
     PEER_READ_MIN_BYTES = 512,
     PEER_READ_MAX_BYTES = 256 * 1024,
 };
@@ -121,9 +123,11 @@ struct peers {
      * attempt, can be due. 0 if there is none. */
     struct instant idle_heartbeat_at, dial_at;
     struct instant last_dial_scan_at; /* When the peers were last examined for due attempts. */
-    /* This is never less than the number of unidentified connections. */
+    /* An upper limit on the number of accepted connections that are not known to be from
+     * members. */
     uint32_t n_unidentified_estimate;
-    /* How often the iterations have examined a connection. The simulator limits this. */
+    /* The total number of times that the event loop has examined a connection. The simulator checks
+     * that this stays low. */
     uint64_t n_conn_visits;
     struct peer_conn *join_conn;
     struct probes *probes; /* NULL unless --join has several addresses. */
@@ -150,7 +154,7 @@ struct peers {
     struct instant compressed_until; /* See should_compress() in transmit.c. */
     uint32_t n_compressors;
     struct buf decompressed;     /* The body of the frame that is being handled. */
-    uint64_t decompressed_bytes; /* The total in this event loop iteration. */
+    uint64_t decompressed_bytes; /* The bytes decompressed in this event loop iteration. */
     bool any_deferred;           /* Some connection has `is_deferred` set. */
     struct instant backlog_at;   /* Time of the next check in backlog.c. */
 
@@ -165,7 +169,8 @@ struct peers {
      * (links.c). */
     struct instant links_sent_at;
     size_t links_len;
-    bool had_broken_link; /* A link broke, and may not have been logged as restored. */
+    /* A direct link has broken, and its recovery may not have been logged yet. */
+    bool had_broken_link;
 
     struct clock clock;
     /* When to send this server's next clock reading to the other servers. */
@@ -178,9 +183,10 @@ struct peers {
     struct clock_job *clock_job;
 };
 
-/* Keeps only one of `c`, whose handshake is complete, and this server's later attempts to reach
- * the same server. That server closes an older connection when a newer one arrives, which would
- * lose the requests on `c`. Returns false if `c` was closed and freed. */
+/* Resolves duplicate connections to one server. Keeps either `c`, whose handshake is complete, or a
+ * later attempt by this server, but not both. The other server closes an older connection when a
+ * newer one arrives, which would lose the requests on `c`. Returns false if `c` was closed and
+ * freed. */
 MUST_USE bool peer_conn_drop_duplicate_dials(struct server *s, struct peer_conn *c);
 /* Opens a connection to an address at which no particular server is expected. */
 struct peer_conn *peer_dial_address(struct server *s, struct bytes address);
@@ -243,8 +249,8 @@ void peer_conn_free(struct server *s, struct peer_conn *c);
 void peer_notify_lost(struct server *s, struct server_id id);
 /* Informs all local replicas and waiting requests that server `id` is reachable. */
 void peer_notify_up(struct server *s, struct server_id id);
-/* Informs the MODE multi and paxos replicas that the lost server now sends on `c`. Unlike
- * Raft replicas, they send nothing to a server that they consider lost. */
+/* Informs the MODE multi and paxos replicas that a server which they consider lost is now sending
+ * on `c`. Unlike Raft replicas, they send nothing to a server that they consider lost. */
 void peer_notify_fallback(struct server *s, struct peer_conn *c);
 /* Connects to each peer to which this server has not opened a direct connection, if that
  * peer's retry time has come. */
@@ -271,7 +277,8 @@ void peer_flush_batch(struct server *s, struct peer *p);
 void peers_flush(struct server *s, bool tunnels);
 
 /* ---- receive.c ---- */
-/* Renews the limit on decompression, and asks for an iteration if frames were deferred. */
+/* Resets the per-iteration limit on decompressed bytes, and requests another event loop iteration
+ * if frames were deferred. */
 void receive_end_iteration(struct server *s);
 
 /* ---- backlog.c ---- */

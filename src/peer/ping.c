@@ -38,7 +38,8 @@ static void send_ping(struct server *s, struct peer_conn *c, uint8_t kind, uint6
     frame_end(&c->out, at);
 }
 
-/* Records a round trip on `c` that began at `sent`, if messages take that connection. */
+/* Records the round-trip time of an exchange on `c` that began at `sent`, if `c` is the connection
+ * used for sending to that server. */
 static void add_rtt_sample(struct server *s, const struct peer_conn *c, struct instant sent)
 {
     if (!is_send_conn(s, c)) return;
@@ -50,7 +51,8 @@ static void add_rtt_sample(struct server *s, const struct peer_conn *c, struct i
 
 void ping_on_handshake(struct server *s, struct peer_conn *c)
 {
-    /* A handshake is slow if a server is starting, so a ping follows immediately. */
+    /* Ping immediately to get a better round-trip sample, because a handshake is slow while a
+     * server is starting. */
     c->ping_at.ns = s->now.ns + (has_timed_pings(c) ? 0 : PEER_PING_MS * NS_PER_MS);
     if (c->dialed) add_rtt_sample(s, c, c->opened_at);
 }

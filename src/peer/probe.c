@@ -5,8 +5,8 @@
 #include "base/hash.h"
 #include "peer/peer_state.h"
 
-/* Members connect to an unreachable member at least every 5 s. A cluster that has not
- * connected for twice that time no longer counts as an objection. */
+/* A cluster that has connected to this server as one of its members prevents the creation of a new
+ * cluster for this long. That is twice the 5 s within which members retry an unreachable member. */
 enum { CLAIM_VALID_MS = 10000 };
 
 /* ---- the list ---- */
@@ -170,8 +170,8 @@ void probes_on_member_hello(struct server *s, const struct peer_conn *c, const s
     probe_copy_text(probes->claimed_by, sizeof probes->claimed_by, h->name);
 }
 
-/* Returns whether this server knows that a cluster exists, and if so writes how. An
- * unanswered join request counts, because its reply may make this server a member. */
+/* Returns whether this server knows that a cluster exists, and if so writes the evidence to `out`.
+ * A pending join request counts, because its reply may make this server a member. */
 static bool knows_cluster(const struct server *s, char out[PROBE_TEXT_MAX])
 {
     const struct probes *probes = s->peer->probes;
@@ -207,7 +207,7 @@ bool probe_on_request(struct server *s, struct peer_conn *c, const struct frame 
             f->incarnation.v != s->incarnation.v)
             probes->received_init = true;
     }
-    /* A connection carries one request, so that unread replies cannot pile up. */
+    /* Allow only one request per connection, so that unread replies cannot pile up. */
     c->has_join_request = true;
     send_probe(s, c, &reply);
     return true;

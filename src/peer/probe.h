@@ -43,20 +43,24 @@ struct probes {
     struct probe at[SERVER_JOIN_MAX];
     uint32_t n, n_open;
     uint64_t list_hash;
-    bool sends_init;    /* This round passes an init request to the first address. */
-    bool received_init; /* Another server has passed on an init request. */
+    /* The probes of this round forward a request to create the cluster (init) to the first
+     * address. */
+    bool sends_init;
+    /* Another server has forwarded a request to create the cluster (init) to this server. */
+    bool received_init;
     /* The problems that the last round found, which this server reports when probed. */
     char problem[PROBE_TEXT_MAX];
     /* The member through which to join the cluster, or empty if none is known. */
     struct bytes member_address;
-    /* When and from where a cluster last connected to this server as to its member. */
+    /* When and from which address a cluster last connected to this server and addressed it as a
+     * member. */
     struct instant claimed_at;
     char claimed_by[META_ADDRESS_MAX + 1];
 };
 
 /* Returns the state of the probes, or NULL unless --join has several addresses. */
 struct probes *probes_get(const struct server *s);
-/* Starts a round. The round has ended when `n_open` is 0. */
+/* Starts to probe every address of the --join list. That round has ended when `n_open` is 0. */
 void probes_start_round(struct server *s, bool sends_init);
 /* Copies a text from another server to `out`, truncated to fit and with a question mark
  * for each byte that is not printable. */

@@ -92,8 +92,8 @@ void proof_record_own_hello(struct server *s, struct peer_conn *c, const struct 
     store_u64le(h->nonce, prng_next(&s->prng));
     store_u64le(h->nonce + 8, prng_next(&s->prng));
     if (s->config.secret.len == 0) return;
-    /* A few outputs of the generator reveal all later ones. A predictable nonce would let
-     * an attacker obtain a proof in advance. */
+    /* Derive the nonce with the secret, because a few outputs of the random number generator reveal
+     * all later ones. A predictable nonce would let an attacker obtain a proof in advance. */
     const struct signed_message m = signed_message_new(NONCE, h->nonce, sizeof h->nonce);
     sign_message(s, s->config.secret, &m, hidden);
     memcpy(h->nonce, hidden, sizeof h->nonce);
@@ -129,7 +129,8 @@ static bool uses_bound_proofs(const struct peer_conn *c)
                                  c->feature >= META_FEATURE_BOUND_PROOF);
 }
 
-/* Returns the message that this server signs, or with `own` false the other server. */
+/* Returns the message that this server signs if `own` is true, or else the message that the other
+ * server signs. */
 static struct signed_message proof_message(const struct peer_conn *c, bool own)
 {
     const struct proofs *p = &c->proofs;
@@ -160,7 +161,8 @@ static void send_proof_with_secret(struct server *s, struct peer_conn *c, struct
 {
     const struct signed_message m = proof_message(c, true);
 
-    /* The other server is about to be refused, and could misuse a simple proof. */
+    /* Send no proof to an outdated server, which is about to be refused. A proof in the simple
+     * format could be reused on another connection. */
     if (c->dialed && !uses_bound_proofs(c) && peer_conn_is_outdated(s, c)) return;
     send_signed(s, c, secret, &m);
     c->proofs.is_sent = true;
@@ -168,7 +170,8 @@ static void send_proof_with_secret(struct server *s, struct peer_conn *c, struct
 
 void proof_send(struct server *s, struct peer_conn *c)
 {
-    /* At most one end waits, because the other end has announced a lower level. */
+    /* With two secrets, wait for an older server's proof, and reply with the same secret. Both ends
+     * cannot wait, because only the end with the higher feature level does. */
     const bool waits = s->config.secret_second.len > 0 && c->has_hello && !uses_bound_proofs(c) &&
                        c->announced_feature >= META_FEATURE_BOUND_PROOF;
 
@@ -251,7 +254,8 @@ bool proof_of_refusal_is_valid(const struct server *s, const struct peer_conn *c
                                 simple = refusal_message(c, false);
 
     if (match_secret(s, &bound, proof) != MATCHES_NONE) return true;
-    /* Every server gives a simple proof in the acceptor's role to anybody. */
+    /* Accept a proof in the simple format only where older servers need it, because anybody can
+     * obtain one by connecting to a server. */
     return !c->proofs.has_tls && s->meta.cluster.feature_level < META_FEATURE_BOUND_PROOF &&
            match_secret(s, &simple, proof) != MATCHES_NONE;
 }

@@ -41,8 +41,8 @@ struct proofs {
     bool has_tls;
     bool is_sent;     /* This server has sent its proof. */
     bool is_accepted; /* The other server has sent a valid proof. */
-    /* The other server's last valid proof, and its last proof. They differ if that server
-     * has changed to a secret that this server does not accept yet. */
+    /* The other server's last valid proof, and its most recent proof, valid or not. They differ if
+     * that server has switched to a secret that this server does not accept yet. */
     uint8_t valid[PROOF_BYTES], latest[PROOF_BYTES];
 };
 
@@ -58,8 +58,9 @@ void proof_send(struct server *s, struct peer_conn *c);
 /* Returns whether `proof` is the other server's proof of an accepted secret. If so, queues
  * this server's proof if that has been waiting. */
 MUST_USE bool proof_accept(struct server *s, struct peer_conn *c, struct bytes proof);
-/* Records a further proof on an authenticated connection. Returns false if the proof is
- * malformed, or the connection's format allows no renewal. */
+/* Records a new proof on an already authenticated connection, which the other server sends after
+ * changing its secret. Returns false if the proof is malformed, or the connection's proof format
+ * allows no renewal. */
 MUST_USE bool proof_accept_renewal(struct server *s, struct peer_conn *c, struct bytes proof);
 /* Queues the proof that authenticates a refusal, which is sent instead of a HELLO. */
 void proof_send_for_refusal(struct server *s, struct peer_conn *c);

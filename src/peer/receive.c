@@ -190,7 +190,8 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
         peer_refuse(s, c, "the frame is not from the other end of the tunnel");
         return false;
     }
-    /* A busy notice is a sign of life only for a limited time, which busy.c decides. */
+    /* A busy notice counts as contact with the sender only for a limited time, which busy.c
+     * decides. */
     const bool is_notice = f->kind == FRAME_BUSY;
     if (!is_notice) c->last_contact = s->now;
     if (c->has_hello) {

@@ -321,7 +321,8 @@ void relay_on_iteration(struct server *s)
 {
     if (!has_elapsed(s, s->peer->relay_checked_at, peer_scan_interval_ms(s, CHECK_MS))) return;
     s->peer->relay_checked_at = s->now;
-    /* Tunnels are always active, and closing one closes no other connection. */
+    /* Every tunnel is in the list of active connections. Closing a tunnel closes no other
+     * connection, so `next` stays valid. */
     for (struct peer_conn *c = s->peer->active_first, *next; c != NULL; c = next) {
         const char *why = peer_conn_is_tunnel(c) ? reason_to_close(s, c) : NULL;
         next = c->active_next;

@@ -10,7 +10,7 @@ enum { FINGERPRINT_TEXT_MAX = 9 };
  * that is no longer accepted. `second` may be empty. The server must have been started
  * with a secret. The bytes must stay valid until the next call has returned. */
 void server_set_cluster_secrets(struct server *s, struct bytes first, struct bytes second);
-/* Returns the number of open connections whose other end last proved the second secret.
+/* Returns the number of open connections whose other end last authenticated with the second secret.
  * Removing that secret would close them. */
 uint32_t peers_count_using_second_secret(const struct server *s);
 /* Writes 8 hexadecimal digits that identify `secret` within this cluster. Returns false

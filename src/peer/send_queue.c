@@ -5,7 +5,8 @@
 
 enum { SMALL_BYTES = 16 << 10 };
 
-/* One message, or several short ones that fit into any slice. */
+/* One queued message, or several short messages that are small enough to be sent together in one
+ * turn of the queue. */
 struct queued_peer_message {
     struct buf bytes;
     uint64_t start_offset; /* Offset in `bytes` at which the message starts. */
@@ -70,9 +71,9 @@ void send_queues_free(struct server *s, struct send_queues *queues)
 
 /* ---- finding a message's queue ---- */
 
-/* Returns the kind of queue for a message. MESSAGE_KIND_END means that the message is
- * urgent. Among those are scripts, which must arrive before the requests that use them,
- * and the data of tunnels, which have send queues of their own. */
+/* Returns the kind of send queue for a message, or MESSAGE_KIND_END for an urgent message, which
+ * bypasses the queues. Scripts are urgent because they must arrive before the requests that use
+ * them. Tunnel data is urgent because tunnels have their own send queues. */
 static enum message_kind queue_kind(enum message_kind kind)
 {
     if (kind == MESSAGE_RAFT || kind == MESSAGE_CAUSAL) return MESSAGE_RAFT;
@@ -240,8 +241,8 @@ static struct bytes next_unsent_bytes(const struct queued_peer_message *m)
     return (struct bytes){m->bytes.at + at, m->bytes.len - at};
 }
 
-/* Sends the next piece of `m`, and returns its size. The stream of a large message has an
- * even number, so that it can be in progress together with that of a smaller one. */
+/* Sends the next piece of `m`, and returns its size. Large messages use even stream numbers and
+ * other messages odd ones, so that one of each can be in transit concurrently. */
 static uint64_t send_piece(struct server *s, struct peer_conn *c, struct queued_peer_message *m)
 {
     const uint64_t slice = transmit_slice_bytes(c);
@@ -292,8 +293,8 @@ static void send_large_piece(struct server *s, struct peer_conn *c)
     free_queue_if_empty(s, queues, q);
 }
 
-/* Sends up to a slice of the queue's messages. Returns false if the first message must be
- * split while another queue's message is. */
+/* Sends the queue's messages, up to the byte limit for one turn (a slice). Returns false if the
+ * first message needs splitting but another queue's message is already partly sent. */
 static bool serve_queue(struct server *s, struct peer_conn *c, struct send_queue *q)
 {
     struct send_queues *queues = &c->queues;
@@ -317,7 +318,8 @@ static bool serve_queue(struct server *s, struct peer_conn *c, struct send_queue
     return sent > 0;
 }
 
-/* Gives a turn to the next queue that can send. Returns false if there is none. */
+/* Sends from the next queue, in round-robin order, that can send. Returns false if there is
+ * none. */
 static bool serve_next_queue(struct server *s, struct peer_conn *c)
 {
     struct send_queues *queues = &c->queues;

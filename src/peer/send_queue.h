@@ -35,19 +35,21 @@ struct send_queue {
      * MESSAGE_FORWARD for all requests and replies. */
     enum message_kind kind;
     struct queued_message_list messages;
-    uint32_t n_large; /* Messages of this queue in the list of large messages. */
+    /* The number of this queue's messages that have moved to the connection's list of large
+     * messages. */
+    uint32_t n_large;
     struct send_queue *next;
 };
 
 struct send_queues {
     struct hmap by_key;              /* Maps a key to its struct send_queue. */
-    struct send_queue *first, *last; /* The queues with messages, in turn order. */
+    struct send_queue *first, *last; /* The queues that have messages, in round-robin order. */
     struct queued_message_list large;
     /* The message of a queue that is partly sent, or NULL. */
     const struct queued_peer_message *partly_sent;
     bool is_large_next;
     struct peer_unsent unsent;
-    struct instant last_progress_at; /* When the last turn was taken. */
+    struct instant last_progress_at; /* When a queue last sent data. */
 };
 
 /* Frees the queues of a connection and their messages. */
@@ -61,13 +63,12 @@ static inline bool send_queues_have_messages(const struct send_queues *queues)
 bool send_queue_has_messages(const struct send_queues *queues, struct group_id group,
                              enum message_kind kind);
 
-/* Decides about the last message in p->batch, which begins at offset `start`. The message
- * stays there if it may be sent now, and otherwise moves to its queue. `external` is a value
- * that belongs to the message, or NULL. */
+/* Moves the last message in p->batch, which begins at offset `start`, to its send queue unless the
+ * message may be sent now. `external` is a value that belongs to the message, or NULL. */
 void send_queues_enqueue_if_blocked(struct server *s, struct peer *p, size_t start,
                                     const struct external_section *external);
-/* Gives turns to the queues while the connection has space. Schedules each group whose
- * replication queue has become empty. Returns true if more can be sent as soon as the host
+/* Sends from the queues in round-robin order while the connection has space. Schedules each group
+ * whose replication queue has become empty. Returns true if more can be sent as soon as the host
  * has written the output. */
 bool send_queues_serve(struct server *s, struct peer_conn *c);
 /* Returns true if the next large message can never be completed, because its value is

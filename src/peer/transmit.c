@@ -7,9 +7,9 @@
 enum {
     CLASSIFY_MS = 100,
     LONG_RTT_MS = 5,
-    /* The most bulk data that a connection takes in one event loop iteration, or holds
-     * while its socket is full. The second limit is for a long link to an older server,
-     * which sends no receipts. Small messages may exceed the limits by an eighth. */
+    /* Two limits on a connection's bulk data per event loop iteration, or buffered while its socket
+     * is full. The second applies to a long-distance link to an older server, which sends no
+     * flow-control receipts. Small messages may exceed the limits by an eighth. */
     OUTPUT_BYTES_MAX = 1 << 20,
     WINDOWLESS_OUTPUT_BYTES_MAX = 128 << 10,
     /* A link with a round trip of at least COMBINE_RTT_MS gets at most one small batch per
@@ -21,7 +21,8 @@ enum {
     /* With --compress auto, a server compresses at most this much for links that could
      * carry the data uncompressed. That is about 5 % of the event loop's time. */
     COMPRESS_BYTES_PER_S = 16 << 20,
-    /* The compressors of all connections take at most this part of the memory limit. */
+    /* The compressors of all connections use at most 1/COMPRESSORS_MEMORY_DIVISOR of the memory
+     * limit. */
     COMPRESSORS_MEMORY_DIVISOR = 16,
 };
 
@@ -72,7 +73,7 @@ static uint64_t output_bytes_max(const struct transmit *t)
     return t->is_long_link && !t->has_window ? WINDOWLESS_OUTPUT_BYTES_MAX : OUTPUT_BYTES_MAX;
 }
 
-/* Returns the lower of `space` and what is left of the output's limit `output_max`. */
+/* Returns `space`, capped so that the connection's output stays within `output_max` bytes. */
 static uint64_t limit_space(const struct server *s, const struct peer_conn *c, uint64_t space,
                             uint64_t output_max)
 {
@@ -180,9 +181,9 @@ static bool may_add_compressor(const struct server *s)
                                      s->mem->limit / COMPRESSORS_MEMORY_DIVISOR;
 }
 
-/* Returns whether to compress a frame, and charges the frame to the server's allowance.
- * s->peer->compressed_until is the time at which the allowance has paid for all frames so
- * far, and may be up to a second ahead. */
+/* Returns whether to compress a frame, and counts the frame against the server's compression rate
+ * limit. s->peer->compressed_until is when all frames so far would be finished at that rate. That
+ * time may be up to a second ahead, which allows bursts. */
 static bool should_compress(struct server *s, const struct transmit *t, size_t bytes)
 {
     struct instant *until = &s->peer->compressed_until;

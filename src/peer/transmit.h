@@ -23,11 +23,13 @@ struct transmit {
     /* The next four fields describe the link. They are updated at `classify_at`. */
     bool is_long_link, has_window, compresses, combines_batches;
     struct instant classify_at;
-    /* A short round trip has been measured. A longer one is then due to overload. */
+    /* A short round trip has been measured on this link, so a longer one indicates overload and not
+     * distance. */
     bool has_seen_short_rtt;
     struct send_window *window; /* NULL if the connection has never had a window. */
     struct instant receipt_at;  /* When the last receipt arrived. */
-    uint64_t mark_to_confirm;   /* The number of the mark to reply to, or 0. */
+    /* The number of the received MARK frame that still needs a RECEIPT, or 0. */
+    uint64_t mark_to_confirm;
     struct compressor *compressor;
     /* Bytes before compression that were written in this event loop iteration. */
     uint64_t iteration_bytes;
@@ -39,7 +41,7 @@ struct transmit {
 void transmit_free(struct server *s, struct transmit *t);
 /* Updates what is known about the link. Call this before sending in each iteration. */
 void transmit_begin_flush(struct server *s, struct peer_conn *c);
-/* Writes the receipt and the mark that are due. */
+/* Writes the flow-control frames (RECEIPT and MARK) that are due. */
 void transmit_end_flush(struct server *s, struct peer_conn *c);
 
 /* Returns how many bytes of bulk data the connection takes now. */
@@ -48,8 +50,8 @@ uint64_t transmit_bulk_space(const struct server *s, const struct peer_conn *c);
 uint64_t transmit_small_space(const struct server *s, const struct peer_conn *c);
 /* Returns whether the connection has no send window, or one with space. */
 bool transmit_window_is_open(const struct server *s, const struct peer_conn *c);
-/* Returns whether the link works, but urgent messages have kept its window full for long.
- * `last_progress_at` is the last time that a send queue took a turn. */
+/* Returns whether the send queues are starved: the link works, but urgent messages have kept its
+ * send window full for a long time. `last_progress_at` is when a send queue last sent data. */
 bool transmit_is_starved(const struct server *s, const struct peer_conn *c,
                          struct instant last_progress_at);
 /* Returns the number of bytes that a send queue may send in one turn. */

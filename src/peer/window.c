@@ -10,18 +10,19 @@ enum {
     SIZE_MIN_BYTES = 2 * WINDOW_SLICE_MIN_BYTES,
     SIZE_INITIAL_BYTES = 64 << 10,
     SIZE_MAX_BYTES = 64 << 20,
-    /* Every window aims this much too high. That favors the smaller windows, so that
-     * connections on one link end up with equal shares. */
+    /* Each connection adds this much to its target window size. That helps small windows relatively
+     * more, so connections on one link converge to equal shares. */
     FAIRNESS_BYTES = 4 << 10,
-    SLICES = 8, /* Number of slices, and so of marks, in a window. */
-    /* Small messages may exceed the window by RESERVE_BYTES. A link without a queue is also
-     * trusted with RESERVE_BYTES_PER_MS, so that a steady stream of small writes does not
-     * wait for the window to grow. */
+    SLICES = 8, /* A window is divided into this many slices, and one mark is sent per slice. */
+    /* Small messages may exceed the window by RESERVE_BYTES. On a link without queueing delay they
+     * may also use RESERVE_BYTES_PER_MS, so that a steady stream of small writes does not wait for
+     * the window to grow. */
     RESERVE_BYTES = 32 << 10,
     RESERVE_BYTES_PER_MS = 2 << 10,
     PERIOD_MS = 5000,
     PAUSE_MS = 2 * WINDOW_QUEUE_MS,
-    /* Intervals between marks during a pause, and on an idle connection. */
+    /* The intervals between marks while bulk data is paused to measure the base delay, and on an
+     * idle connection. */
     PAUSE_MARK_MS = WINDOW_QUEUE_MS / 4,
     IDLE_MARK_MS = 1000,
     GROWTH_MAX = 4,
@@ -143,7 +144,8 @@ static bool is_lower_delay(uint64_t a_ns, uint64_t b_ns)
     return a_ns - b_ns > INT64_MAX;
 }
 
-/* Updates the base with a one-way delay, and returns the excess over the base. */
+/* Updates the lowest recent one-way delay (the base) with `delay_ns`, and returns the queueing
+ * delay, which is the excess over the base. */
 static uint64_t queueing_delay_ns(struct send_window *w, uint64_t delay_ns)
 {
     if (!w->has_base[0] || is_lower_delay(delay_ns, w->base_ns[0])) w->base_ns[0] = delay_ns;
@@ -151,8 +153,8 @@ static uint64_t queueing_delay_ns(struct send_window *w, uint64_t delay_ns)
     return delay_ns - w->base_ns[w->has_base[1] && is_lower_delay(w->base_ns[1], w->base_ns[0])];
 }
 
-/* A link that is nearly full can still show no queue, so the window grows fast only if no
- * recent mark has met one. */
+/* Returns the new window size after a receipt. A nearly full link can still show no queueing delay,
+ * so the window grows fast only if no recent mark was delayed. */
 static uint64_t next_window_size(const struct send_window *w, const struct window_mark *m,
                                  struct instant now)
 {
@@ -178,7 +180,8 @@ bool window_on_receipt(struct send_window *w, uint64_t number, uint64_t their_ns
     w->confirmed = m->offset;
     w->rtt_ns = now.ns - m->sent_at.ns;
     w->rtt_min_ns = min_u64(w->rtt_min_ns, w->rtt_ns);
-    /* The second limit holds even if the receiver's clock runs at another speed. */
+    /* Cap the queueing delay at the increase in round-trip time, which is correct even if the
+     * receiver's clock runs at another speed. */
     w->queue_ns = min_u64(queueing_delay_ns(w, their_ns - m->sent_at.ns),
                           w->rtt_ns - w->rtt_min_ns);
     const struct instant until = {now.ns + PAUSE_MS * NS_PER_MS + 2 * w->rtt_ns};

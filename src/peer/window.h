@@ -37,7 +37,7 @@ struct window_mark {
     uint64_t offset;          /* The value of send_window.sent at the mark. */
     uint64_t in_flight_bytes; /* The bytes in flight at the mark. */
     struct instant sent_at;
-    bool was_full; /* Data was waiting for the window. */
+    bool was_full; /* When the mark was sent, data was waiting because the window was full. */
     bool was_paused;
 };
 
@@ -49,9 +49,10 @@ struct send_window {
     struct window_mark marks[WINDOW_MARKS_MAX];
     struct instant mark_at; /* When a mark is due even if nothing is sent. */
 
-    /* The last receipt's round trip and time in queues, and the fastest round trip. */
+    /* The last receipt's round-trip time and queueing delay, and the shortest round-trip time. */
     uint64_t rtt_ns, queue_ns, rtt_min_ns;
-    /* Until these times, the last short and the last long queue limit the growth. */
+    /* The window's growth is limited until these times, after a short and after a long queueing
+     * delay respectively. */
     struct instant slow_growth_until, no_growth_until;
     /* The lowest one-way delay of this period and of the previous one, modulo 2^64. */
     uint64_t base_ns[2];
@@ -65,7 +66,8 @@ struct send_window {
 
 /* Initializes the window of a link whose round trip is about `rtt_ns`. */
 void window_init(struct send_window *w, uint64_t rtt_ns);
-/* Starts the pause of step 3, and shrinks an unused window, when those are due. */
+/* When due, pauses bulk data so that the link's queue drains (step 3 at the top of this file), and
+ * shrinks an unused window. */
 void window_tick(struct send_window *w, struct instant now, struct wall_time wall);
 /* Returns the time by which the caller must check window_mark_is_due() again, or 0 if
  * any later event loop iteration will do. */

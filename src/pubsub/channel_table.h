@@ -60,7 +60,7 @@ struct channel_table channel_table_new(struct mem *mem);
 struct pubsub_channel *channel_table_find(const struct channel_table *r,
                                           enum subscription_kind kind, struct bytes name);
 /* Returns the number of subscribers that would receive a message, by name or by pattern. Adds the
- * work (base/glob/glob.h) to *spent. */
+ * number of pattern matching steps (base/glob/glob.h) to *spent. */
 uint64_t channel_table_count_subscribers(const struct channel_table *r, enum subscription_kind kind,
                                          struct bytes name, uint64_t *spent);
 /* Returns roughly the most work that it takes to match all patterns against a name. */

@@ -16,9 +16,9 @@ enum {
     LARGE_BYTES = 8 << 10,
     /* The most bytes that the encoding adds to the names and the payload. */
     FRAME_OVERHEAD_MAX = 128,
-    /* Output below this size is cheaper to copy than to give a reference of its own. */
+    /* Output below this size is copied, which is cheaper than referencing the shared block. */
     REFERENCE_BYTES_MIN = 1 << 10,
-    /* The cost of one delivery apart from the message's bytes, as a number of bytes. */
+    /* The fixed overhead of one delivery, expressed in bytes and added to the message's size. */
     DELIVERY_BYTES = 64,
 };
 
@@ -88,8 +88,9 @@ static struct block *block_new(struct mem *mem, size_t cap)
     return block_from_buf(&bytes);
 }
 
-/* Encodes a small message into the frame block of this RESP version, and returns its
- * place. The block never grows, because the host may be sending from it. */
+/* Encodes a small message into the shared buffer (frame block) for this RESP version, and returns
+ * the message's location. The block is never reallocated, because the host may be sending from
+ * it. */
 static struct external_section encode_into_frame_block(struct server *s, uint8_t resp,
                                                        const struct pubsub_channel *channel,
                                                        const struct pubsub_delivery *d, size_t len)

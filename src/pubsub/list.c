@@ -12,7 +12,9 @@ struct channel_listing {
     enum subscription_kind kind;
     struct buf pattern;
     struct glob glob;
-    uint64_t spent;   /* The steps (base/glob/glob.h) since the last pause. */
+    /* The pattern matching steps (base/glob/glob.h) spent since the command last yielded to the
+     * event loop. */
+    uint64_t spent;
     struct buf found; /* The elements of the reply. */
     uint64_t n_found;
     /* The names that are not matched yet, as blobs from offset `next` on. */
@@ -49,7 +51,7 @@ static bool any_table_has_subscribers(const struct channel_table *const *sets, u
     return false;
 }
 
-/* Visits the channels of sets[i] that no earlier set has. */
+/* Visits each channel in sets[i] that is not also in sets[0] to sets[i - 1]. */
 static void list_table_channels(struct channel_listing *l, const struct channel_table *const *sets,
                                 uint32_t i, uint64_t budget)
 {

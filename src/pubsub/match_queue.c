@@ -3,8 +3,8 @@
 #include "base/mutation.h"
 #include "pubsub/pubsub.h"
 
-/* If more than this waits after the first message, the budget is ignored. That slows the
- * publishers down, and loses no message. */
+/* If more than this many bytes are queued after the first message, pattern matching ignores its
+ * per-iteration budget. That slows the publishers down, and loses no message. */
 enum { QUEUE_BYTES_MAX = 64 << 20 };
 
 struct publish_task {
@@ -22,7 +22,8 @@ struct queued_message {
     /* The other servers whose patterns are not matched yet, as an array of struct server_id. */
     struct buf servers;
     bool is_delivered_here;
-    /* The subscribers on the finished servers, and on the current one so far. */
+    /* The number of matching subscribers on the servers already checked, and so far on the server
+     * being checked. */
     uint64_t subscribers, current_subscribers;
     uint8_t bytes[]; /* The channel's name, followed by the payload. */
 };
@@ -100,7 +101,8 @@ static void begin_message(struct server *s, struct queued_message *m)
         buf_put(&m->servers, &((struct pubsub_peer *)value)->id, sizeof(struct server_id));
 }
 
-/* Continues with the subscriptions `r` of one server. Returns false if the budget is used up. */
+/* Continues to match the message against `r`, the subscriptions of one server. Returns false if
+ * this iteration's budget is used up. */
 static bool match_server_patterns(struct server *s, struct queued_message *m,
                                   struct channel_table *r)
 {
@@ -123,7 +125,8 @@ static bool match_server_patterns(struct server *s, struct queued_message *m,
     }
 }
 
-/* Continues with a message. Returns false if the budget is used up before the end. */
+/* Continues to match a queued message against the patterns. Returns false if this iteration's
+ * budget is used up before the end. */
 static bool match_message(struct server *s, struct queued_message *m)
 {
     struct server_id id;
@@ -213,7 +216,8 @@ static bool publish_step(struct server *s, struct task *task)
     return true;
 }
 
-/* A sleeping task does not end when its client disconnects, so the message may refer to it. */
+/* The queued message may keep a pointer to the task, because a sleeping task is not freed when its
+ * client disconnects. */
 void match_queue_execute_publish(struct server *s, struct client_ctx *c,
                                  const struct command *command, const struct bytes *args)
 {

@@ -18,8 +18,9 @@ struct server;
 
 struct match_queue {
     struct queued_message *first, *last;
-    uint64_t bytes;        /* The size of all queued messages. */
-    uint64_t budget_steps; /* The steps (base/glob/glob.h) that one iteration may spend. */
+    uint64_t bytes; /* The size of all queued messages. */
+    /* The pattern matching steps (base/glob/glob.h) that one event loop iteration may spend. */
+    uint64_t budget_steps;
     uint64_t spent_steps;
     struct glob_search search; /* The match in progress. */
 };
@@ -31,7 +32,8 @@ void match_queue_publish(struct server *s, enum subscription_kind kind, struct b
 /* Returns whether the command is a PUBLISH or SPUBLISH whose message must wait in the queue. */
 bool match_queue_is_needed(const struct server *s, const struct command *command,
                            const struct bytes *args, uint32_t n_args);
-/* Executes such a command. The client's earlier commands must have finished. */
+/* Executes a PUBLISH or SPUBLISH for which match_queue_is_needed() is true. The client's earlier
+ * commands must have finished. */
 void match_queue_execute_publish(struct server *s, struct client_ctx *c,
                                  const struct command *command, const struct bytes *args);
 /* Renews the budget and continues with the queued messages. Returns whether the event loop must

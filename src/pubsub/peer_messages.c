@@ -39,7 +39,7 @@ enum {
     PART_BYTES = 128 << 10,
     CLEARED_PER_SWEEP = 4096,
     ACK_TIMEOUT_MS = 300,
-    /* Limits for the parts that wait for an earlier one. */
+    /* Limits on buffering the parts of published messages that arrive out of order. */
     REORDER_WAIT_MS = 200,
     REORDER_BYTES_MAX = 4 << 20,
 };
@@ -487,7 +487,8 @@ static bool handle_message_part(struct server *s, struct pubsub_peer *o, struct 
     return is_valid;
 }
 
-/* Handles the parts in o->out_of_order, up to the first gap unless `skips_gaps` is set. */
+/* Handles the buffered message parts that arrived out of order. Stops at the first missing part,
+ * unless `skips_gaps` is set. */
 static bool deliver_out_of_order_parts(struct server *s, struct pubsub_peer *o, bool skips_gaps)
 {
     struct cursor parts = cursor_of(buf_bytes(&o->out_of_order));

@@ -74,10 +74,12 @@ struct pubsub_peer {
      * or when the clients' caches were last invalidated because no such list arrived. */
     struct instant changed_keys_at;
     struct pubsub_peer_sync { /* See sync.c. */
-        /* The rounds of the last SYNC and the last SYNCED. */
+        /* The round numbers of the last SYNC sent to the other server, and of the last SYNCED
+         * received from it. */
         uint64_t requested_round, replied_round;
         struct instant repeat_at;
-        /* The other fields of the last SYNCED. */
+        /* The other server's last subscription change and next server id, as reported in its last
+         * SYNCED. */
         uint64_t changes;
         uint32_t next_server;
     } sync;
@@ -107,7 +109,8 @@ struct pubsub {
      * requests (`interests`). Such changes are numbered in one sequence with the
      * subscription changes. */
     uint64_t interests_change;
-    /* The current frame blocks for RESP2 and RESP3 (deliver.c), or NULL. */
+    /* The shared buffers into which small messages are encoded for RESP2 and RESP3 (deliver.c), or
+     * NULL. */
     struct block *frame_blocks[2];
     struct match_queue match_queue;
     struct tracking tracking;
@@ -194,7 +197,8 @@ void subscription_free(struct server *s, struct subscription *l);
 /* ---- sync.c ---- */
 /* Begins to check that the other servers have received all earlier pub/sub messages. */
 void pubsub_sync_begin(struct server *s);
-/* Continues that check, and returns whether all reachable servers have confirmed. */
+/* Continues the check that pubsub_sync_begin() started, and returns whether all reachable servers
+ * have confirmed. */
 bool pubsub_sync_is_done(struct server *s);
 /* Asks the other servers for their subscriptions, and clears route.awaits_subscriptions once
  * they are known. */

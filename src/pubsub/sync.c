@@ -72,9 +72,11 @@ bool pubsub_sync_on_request(struct server *s, struct pubsub_peer *o, struct curs
     size_t start;
 
     if (!get_u64(in, &round) || !get_u8(in, &has_none)) return false;
-    /* SUBSCRIBE does not wait for a server that is not a member here yet. */
+    /* Do not reply until the sender is in this server's metadata, because SUBSCRIBE here does not
+     * wait for the sender before then. */
     if (meta_server(&s->meta, o->id) == NULL) return true;
-    /* A server drops the messages that arrive before its log is open. */
+    /* Resend all subscriptions if the sender has none. It drops messages that arrive before its log
+     * is open. */
     if (has_none != 0 && o->acked_change == 0) o->sent_change = 0;
     o->is_ack_late = false;
     s->channel->has_unsent |= s->channel->last_change > 0;
@@ -102,12 +104,14 @@ static bool has_member_subscriptions(struct server *s, const struct meta_server 
 
     if (member->id.v == s->identity.server.v || member->peer_address.len == 0) return true;
     if (p == NULL) return false;
-    /* A member that has replied may refuse this server until it notices that the previous
-     * process has ended. */
+    /* Allow more connection attempts to a member that has replied before. After this server
+     * restarts, the member may refuse it until the member notices that the old process has
+     * ended. */
     if (!peer_is_reachable(s, member->id))
         return p->n_dial_attempts > (p->last_contact.ns != 0 ? 2 : 0);
     struct pubsub_peer *o = pubsub_get_peer(s, member->id);
-    /* Requests on a connection that a newer one replaces would end as UNCERTAIN. */
+    /* Also wait for any connection that is still being opened. It would replace the current
+     * connection, whose requests would then end as UNCERTAIN. */
     return poll_sync_reply(s, o) && !links_is_connecting(s, member->id) &&
            o->received_change >= o->sync.changes &&
            o->sync.next_server <= s->meta.cluster.next_server_id;

@@ -55,8 +55,9 @@ static void push_invalidation(struct server *s, const struct tracker *t, const s
         return;
     }
     if (c->resp == 2 && (t->redirect == 0 || c->subscriptions == NULL)) return;
-    /* The receiver may belong to another user, or the user may have lost the key. Every
-     * selector counts, because the client may have read and cached the key through any. */
+    /* Invalidate all keys instead of naming a key that the ACL hides. The REDIRECT target may be
+     * another user, or the user may have lost access to the key. Any ACL selector suffices, because
+     * the client may have read the key through any of them. */
     if (key != NULL && (!client_may_see_key(c, COMMAND_NONE, *key, EXPOSES_NAME) ||
                         !client_may_see_key(t->client_ctx, COMMAND_NONE, *key, EXPOSES_NAME)))
         key = NULL;

@@ -15,7 +15,8 @@ enum {
     ARGS_CAP_RETAINED = 1024,
     /* An inline command buffer with more bytes than this is freed after the command. */
     LINE_CAP_RETAINED = 16 * 1024,
-    SHORT_DIGITS_MAX = 6, /* A short length line has at most this many digits. */
+    /* The fast path parses length lines, such as "$5", with at most this many digits. */
+    SHORT_DIGITS_MAX = 6,
 };
 
 void resp_parser_init(struct resp_parser *p, struct mem *mem)
@@ -116,7 +117,8 @@ static inline const uint8_t *parse_short_length_line(const uint8_t *at, const ui
     return cr[1] == '\n' ? cr + 2 : NULL;
 }
 
-/* Parses a complete bulk string with a short length line. Returns as parse_short_length_line(). */
+/* Parses a complete bulk string whose length has at most SHORT_DIGITS_MAX digits. Returns the end
+ * of the bulk string, or NULL if the input does not begin with such a string. */
 static inline const uint8_t *parse_short_bulk(const uint8_t *at, const uint8_t *end,
                                               struct bytes *out)
 {
@@ -247,8 +249,9 @@ static enum resp_result parse_bulk_args(struct resp_parser *p, const struct resp
     return finish_command(p, out, p->parsed_bytes);
 }
 
-/* Parses the usual command, which is complete and has few, short arguments, without saving
- * any progress. Returns the command's size, or 0 if the incremental parser has to decide. */
+/* The fast path: parses a command that has arrived completely and has few, short arguments. Saves
+ * no partial progress. Returns the command's size, or 0 if the incremental parser must handle the
+ * input. */
 static size_t parse_short_command(struct resp_parser *p, const struct resp_limits *limits,
                                   struct bytes in)
 {
@@ -260,7 +263,7 @@ static size_t parse_short_command(struct resp_parser *p, const struct resp_limit
     if (at == NULL || n > p->args_cap || n > limits->args_max) return 0;
     for (uint32_t i = 0; i < n; i++)
         if ((at = parse_short_bulk(at, end, &args[i])) == NULL) return 0;
-    /* No argument or line is longer than the whole command. */
+    /* Checking the whole command's size against the limits also covers each argument and line. */
     const size_t used = (size_t)(at - in.at);
     if (used > limits->bulk_max || used > limits->inline_max) return 0;
     p->n_args = n;
@@ -287,8 +290,8 @@ size_t resp_skip_command(struct resp_parser *p)
     return used;
 }
 
-/* Consumes a length line or a part of an argument. While a command is skipped, `bulk_len`
- * counts the missing bytes of the argument and its CRLF. */
+/* Discards a length line or a part of an argument of a command that is being skipped. During the
+ * skip, `bulk_len` counts the bytes of the argument and its CRLF that are still to come. */
 static enum resp_result discard_skipped_input(struct resp_parser *p,
                                               const struct resp_limits *limits, struct bytes in,
                                               struct resp_parsed *out)

@@ -19,9 +19,8 @@
 
 #include "base/buf.h"
 
-/* Limits for a client that has not authenticated, as in Redis. If a command exceeds a
- * limit that is at most this large, the error text says "unauthenticated" to show the
- * reason. */
+/* Limits for a client that has not authenticated, as in Redis. If a command exceeds a limit and
+ * that limit is at most the value given here, the error text says "unauthenticated". */
 enum { RESP_UNAUTH_ARGS_MAX = 10, RESP_UNAUTH_BULK_MAX = 16384 };
 
 struct resp_limits {
@@ -81,9 +80,9 @@ size_t resp_peek_command(struct bytes in, struct resp_peeked *out);
 /* Returns the name of the incomplete command at the start of `in`, or empty bytes if the
  * name has not been parsed yet. */
 struct bytes resp_partial_command_name(const struct resp_parser *p, struct bytes in);
-/* Discards the incomplete command, which must be an array with arguments left. Returns
- * the number of input bytes to drop. resp_parse() returns RESP_EMPTY for the rest of
- * the command, and needs no buffer for it. */
+/* Discards the incomplete command, which must be a RESP array with arguments still to come. Returns
+ * the number of input bytes to drop. resp_parse() then consumes the rest of the command without
+ * buffering it, and returns RESP_EMPTY for those bytes. */
 size_t resp_skip_command(struct resp_parser *p);
 
 /* Initializes a parser that allocates from `mem`. */

@@ -6,8 +6,8 @@
 
 enum { ERROR_CODE_BYTES_MAX = 23 };
 
-/* One or more commands that share a pending reply. Each has a varint with the offset of its
- * reply, and a blob with its lines. */
+/* The unfinished audit log lines of the commands that share one pending reply. Each command is
+ * stored as a varint with the offset of its reply, followed by a blob with its lines. */
 struct pending_audit_lines {
     struct buf commands;
 };
@@ -45,7 +45,7 @@ static void write_audit_line(struct server *s, struct bytes fields, struct bytes
     audit_write(s, fields, result, code);
 }
 
-/* Writes the lines of one command. `reply` starts with the command's reply, or is NULL if
+/* Writes the audit log lines of one command. `reply` starts with the command's reply, or is NULL if
  * there is none. */
 static void write_audit_lines(struct server *s, struct bytes lines, const struct bytes *reply)
 {
@@ -70,7 +70,7 @@ static void write_audit_lines(struct server *s, struct bytes lines, const struct
     }
 }
 
-/* Writes the lines of the command whose reply starts at `offset` in a->bytes. */
+/* Writes the audit log lines of the command whose reply starts at `offset` in a->bytes. */
 static void write_audit_lines_at(struct server *s, const struct pending_reply *a, uint64_t offset,
                                  struct bytes lines)
 {
@@ -78,8 +78,9 @@ static void write_audit_lines_at(struct server *s, const struct pending_reply *a
     struct buf full_reply = buf_new(s->mem);
     struct bytes reply = buf_bytes(&a->bytes);
 
-    /* The reply to EXEC has a pending reply of its own if it has a large part. Any other
-     * reply with a large part is not an error. */
+    /* The reply may include a large value that is stored outside a->bytes. A reply to EXEC with
+     * such a value has a pending reply of its own, and is copied in full. Any other reply with such
+     * a value is not an error, so its content is not needed. */
     if (a->external.block != NULL && is_exec && offset == 0) {
         pending_reply_copy(a, &full_reply);
         reply = buf_bytes(&full_reply);

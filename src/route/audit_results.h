@@ -10,14 +10,15 @@
 
 #include "route/pending_reply.h"
 
-/* Values for `element` besides the positions in the reply to EXEC. */
+/* Special values for `element`, which is otherwise a command's position in the reply to EXEC. */
 enum { AUDIT_ENTIRE_REPLY = -1, AUDIT_UNKNOWN_ELEMENT = -2 };
 
-/* Appends an unfinished line to `lines`. The lines of one command must be in the order of
- * their elements. */
+/* Appends an audit log line that still lacks its result to `lines`. The lines of one command must
+ * be added in ascending order of `element`. */
 void audit_results_add_line(struct buf *lines, int64_t element, struct bytes fields);
-/* Writes the lines of the command that the client has just started, or attaches them to
- * the command's pending reply. `discarded` is the content of c->discarded_reply. */
+/* Writes the audit log lines of the command that the client has just started. If the reply is not
+ * final yet, attaches the lines to the pending reply instead. `discarded` is the content of
+ * c->discarded_reply. */
 void audit_results_write_or_defer(struct server *s, struct client_ctx *c, struct bytes lines,
                                   struct bytes discarded);
 /* Copies the client's latest reply to client_ctx.discarded_reply, before CLIENT REPLY

@@ -18,7 +18,7 @@ static_assert((int)ACL_DENIED_COMMAND == (int)ACL_LOG_COMMAND &&
                   (int)ACL_DENIED_CHANNEL == (int)ACL_LOG_CHANNEL,
               "a denial's reason is logged unchanged");
 
-/* A user together with the client that acts for it. */
+/* An ACL user, and the client that is logged in as that user. */
 struct principal {
     struct caller_permissions caller; /* Must be first, because principal_of() casts a pointer. */
     struct server *server;
@@ -32,9 +32,10 @@ struct cached_user {
 };
 
 struct caller_cache {
-    struct principal current; /* Of the request that is being evaluated. */
+    struct principal current; /* The user and client of the request that is being evaluated. */
     struct buf outgoing;      /* The result of caller_encode_permissions(). */
-    /* Decoding rules costs more than most commands do. The index is a hash of the encoding. */
+    /* A cache of decoded ACL users, indexed by a hash of their encoding. Decoding the rules costs
+     * more than most commands do. */
     struct cached_user users[CACHED_USERS];
 };
 
@@ -106,7 +107,7 @@ bool authorize_encoded_commands(struct server *s, const struct client_ctx *c, st
 
 /* ---- requests that wait while the user changes ---- */
 
-/* Replaces the rules that the request carries with the client's current rules. */
+/* Replaces the copy of the ACL rules in the request with the current rules of the client's user. */
 static void refresh_request_permissions(struct server *s, const struct client_ctx *c,
                                         struct request *r, struct forward f)
 {
@@ -130,7 +131,8 @@ static void refresh_request_permissions(struct server *s, const struct client_ct
     r->body = body;
 }
 
-/* Checks one request for authorize_pending_requests(), and returns the same result. */
+/* Checks one request after the client's ACL user has changed. The result means the same as that of
+ * authorize_pending_requests(). */
 static bool authorize_request(struct server *s, const struct client_ctx *c, struct request *r)
 {
     const bool is_waiting = r->state == REQUEST_WAITING;
@@ -189,7 +191,7 @@ bool client_may_see_command(const struct client_ctx *c, enum command_id via,
     if (client_may_see_all_keys(c, via)) return true;
     const struct command *container, *command = command_find(args, n_args, &container);
 
-    /* TXRESULT has a complete command among its arguments. */
+    /* Hide TXRESULT too: its arguments contain another command, whose keys are not checked here. */
     if (command == NULL || !command_arity_ok(command, n_args) ||
         command_uses_undeclared_keys(command) || command->id == COMMAND_TXRESULT)
         return false;

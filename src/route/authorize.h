@@ -33,41 +33,43 @@ MUST_USE bool authorize_feed_read(struct server *s, const struct client_ctx *c,
  * to `reply` and returns false. */
 MUST_USE bool authorize_encoded_commands(struct server *s, const struct client_ctx *c,
                                          struct forward f, struct reply *reply);
-/* Checks the client's unfinished requests after its user has changed. A waiting request
- * fails or gets the new rules. Returns false if a LOCK ACQUIRE that is no longer permitted
- * waits on another server; only closing the connection ends that wait. */
+/* Checks the client's unfinished requests after its ACL user has changed. Each waiting request
+ * either fails or continues under the new rules. Returns false if the connection must be closed,
+ * which is the only way to end a LOCK ACQUIRE that waits on another server and is no longer
+ * permitted. */
 MUST_USE bool authorize_pending_requests(struct server *s, struct client_ctx *c);
 
 /* ---- what a client may see of other clients' keys ---- */
 
-/* In these functions, `via` is the command whose output the client receives. Only the
- * selectors that permit `via` count. With COMMAND_NONE, every selector counts. */
+/* In these functions, `via` is the command whose output the client receives. Only the ACL selectors
+ * that permit `via` are considered. With COMMAND_NONE, all selectors are considered. */
 
 /* Returns whether a reply or message to the client may reveal the name or value of `key`. */
 bool client_may_see_key(const struct client_ctx *c, enum command_id via, struct bytes key,
                         enum key_exposure exposure);
 /* Returns whether the client may read every key. */
 bool client_may_see_all_keys(const struct client_ctx *c, enum command_id via);
-/* Returns whether MONITOR and SLOWLOG may show this command to the client. Any argument
- * may be a key name or a value. So a client with limited keys sees a command only if the
- * command has keys, uses no others, and the client may read all of them. */
+/* Returns whether MONITOR and SLOWLOG may show this command to the client. Any argument may be a
+ * key name or a value. So a client that may not read all keys sees only commands that have keys,
+ * access no undeclared keys, and whose keys the client may all read. */
 bool client_may_see_command(const struct client_ctx *c, enum command_id via,
                             const struct bytes *args, uint32_t n_args);
 
 /* ---- permissions for an evaluation ---- */
 
-/* Returns the value of forward.caller for a request of the client, which is empty if the
- * user is unrestricted. The bytes are valid until the next call. */
+/* Returns the client's encoded ACL permissions, to be sent with a request (forward.caller). The
+ * result is empty if the user is unrestricted, and is valid until the next call. */
 struct bytes caller_encode_permissions(struct server *s, const struct client_ctx *c);
-/* Works like caller_encode_permissions() for a request that only lists keys for the client's
- * `command`, as SCAN does for KEYS. The request gets the keys of acl_user_encode_keys(). */
+/* Works like caller_encode_permissions() for an internal request that only lists keys for the
+ * client's `command`, such as the SCAN that implements KEYS. acl_user_encode_keys() determines
+ * which keys the request may see. */
 struct bytes caller_encode_key_permissions(struct server *s, const struct client_ctx *c,
                                            const struct command *command,
                                            const struct command *also);
-/* These two functions return the permissions for shard_request.caller: those of a
- * restricted client, or those that a request carries. `c` only names the client in the
- * ACL log, and may be NULL for caller_decode_permissions(). The result is valid until the next call
- * of either function. */
+/* These two functions return the ACL permissions for shard_request.caller, taken from a restricted
+ * client or decoded from a request. `c` is used only to name the client in the ACL log, and may be
+ * NULL for caller_decode_permissions(). The result is valid until the next call of either
+ * function. */
 const struct caller_permissions *caller_of_client(struct server *s, const struct client_ctx *c);
 const struct caller_permissions *caller_decode_permissions(struct server *s,
                                                            const struct client_ctx *c,

@@ -61,8 +61,8 @@ static bool is_paxos_shard(const struct client_ctx *c, struct group_id group)
 }
 
 /* Clears c->last_uncertain_command if the write that is being acknowledged was sent after the
- * client's last UNCERTAIN error. Pipelined writes finish in any order, so that is certain
- * only if every unfinished command arrived after the error. */
+ * client's last UNCERTAIN error. Pipelined writes finish in any order, so the field is cleared only
+ * if every unfinished command arrived after the error. */
 static void on_write_acknowledged(struct client_ctx *c)
 {
     if (UNLIKELY(c->last_uncertain_command != 0) &&

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Announces this server's departure, and tracks those of other servers. See departure.h. */
+/* Notifies the other servers that this server is about to stop or be removed (its departure), and
+ * tracks their notifications. See departure.h. */
 #include "route/departure.h"
 
 #include "base/mutation.h"
@@ -11,7 +12,8 @@ enum {
     NOTICE_RETRY_MS = 10,
     NOTICE_RENEW_MS = 250,
     NOTICE_TTL_MS = 1500,
-    /* The longest time for which a departure delays a removal or the server's clients. */
+    /* A server that is stopping or being removed delays its removal, or its clients' commands, for
+     * at most this long. */
     DELAY_MS_MAX = 6000,
     DELAY_ROUND_TRIPS = 32,
 };
@@ -48,7 +50,8 @@ void departure_begin(struct server *s)
         .number = ++s->route->next_serial,
         .holds_commands_until = {s->now.ns + departure_delay_ns_max(s)}};
     if (s->serve_keys_at.ns == 0) s->serve_keys_at.ns = 1;
-    /* A shard that has no other replica keeps this leader, so its waiters are still here. */
+    /* Retry the requests that wait for locks. They are still on this server if their shard has no
+     * other replica to take over leadership. */
     for (uint32_t i = 0; i < s->n_groups; i++)
         wait_lists_retry_all(s, s->all_groups[i]);
 }
@@ -95,8 +98,9 @@ bool departure_is_drained(const struct server *s)
     return true;
 }
 
-/* Returns whether exiting now would leave the request's outcome open. A prepared transaction
- * without its decision would also keep keys locked for the clients of other servers. */
+/* Returns whether exiting now would leave the request's outcome unknown. A prepared transaction
+ * without a commit or abort decision would also keep keys locked for the clients of other
+ * servers. */
 static bool must_finish_before_exit(const struct server *s, const struct request *r)
 {
     if (r->group.v == META_GROUP || r->has_lock_wait || r->awaited_resource != 0) return false;
@@ -122,7 +126,8 @@ bool departure_has_unfinished_requests(const struct server *s)
 
 /* ---- at the other servers ---- */
 
-/* WAIT does not count, because it can take long and is repeated at another replica. */
+/* Returns whether a request that was forwarded to server `to` still awaits its reply. WAIT does not
+ * count, because it can take long and can be repeated at another replica. */
 static bool has_request_in_flight(const struct server *s, struct server_id to)
 {
     uint64_t at = 0, id;
@@ -167,7 +172,8 @@ bool departure_delays_removal(struct server *s, struct server_id id)
         !outage_has_recent_contact(s, id))
         return false;
     if (departure_is_announced(s, id) && p->departure.is_finished) return false;
-    /* A time that is long past belongs to a removal that was cancelled. */
+    /* Start a new wait if `removal_at` is unset or long past. A time that is long past is left over
+     * from a cancelled removal. */
     struct instant *removal_at = &p->departure.removal_at;
     if (removal_at->ns == 0 || s->now.ns > removal_at->ns + departure_delay_ns_max(s))
         removal_at->ns = s->now.ns + departure_delay_ns_max(s);

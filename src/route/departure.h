@@ -21,26 +21,31 @@
 #include "peer/peer.h"
 
 struct departure {
-    uint64_t number; /* 0 while this server is not departing. */
+    /* Identifies this departure in messages. 0 unless this server is stopping or being removed. */
+    uint64_t number;
     bool is_finished;
     /* Until this time, the server starts no commands of its own clients. */
     struct instant holds_commands_until;
-    /* When the notice is next sent to the peers that have not replied, and to all peers. */
+    /* When the departure notice is next resent to the peers that have not replied, and when it is
+     * next resent to all peers. */
     struct instant retry_notice_at, renew_notice_at;
 };
 
 /* ---- at the departing server ---- */
 
-/* Begins this server's departure, unless it has begun. */
+/* Starts notifying the other servers that this server is about to stop or be removed (its
+ * departure). Does nothing if that has already started. */
 void departure_begin(struct server *s);
 /* Cancels this server's departure, if it has begun. */
 void departure_cancel(struct server *s);
 /* Reports to the peers that this server may now be disconnected. */
 void departure_finish(struct server *s);
-/* Sends the notices that are due. Call this in each iteration of a departure. */
+/* Sends the departure notices that are due. Call this in each event loop iteration while this
+ * server is stopping or being removed. */
 void departure_on_iteration(struct server *s);
-/* Returns whether no reachable peer has a request in flight to this server. Below
- * META_FEATURE_DEPARTURE that is unknown, and the result is true. */
+/* Returns whether no reachable peer has a request in flight to this server. Always returns true if
+ * the cluster's feature level is below META_FEATURE_DEPARTURE, because the peers then do not report
+ * this. */
 bool departure_is_drained(const struct server *s);
 /* Returns whether this server has a write, a reply to a peer or a transaction's decision
  * that is still in progress. */
@@ -50,7 +55,7 @@ bool departure_has_unfinished_requests(const struct server *s);
 
 /* Handles MESSAGE_DEPARTURE. */
 peer_message_fn departure_on_message;
-/* Returns whether server `id` has announced its departure. */
+/* Returns whether server `id` has announced that it is about to stop or be removed. */
 static inline bool departure_is_announced(const struct server *s, struct server_id id)
 {
     const struct peer *p = peer_find(s, id);

@@ -574,7 +574,8 @@ static bool continue_randomkey(struct server *s, struct fanout *f)
         return false;
     }
     if (!client_may_see_all_keys(f->task.reply->client_ctx, COMMAND_RANDOMKEY)) {
-        /* Each shard has examined only a sample, which may have had no permitted key. */
+        /* No shard returned a key, but each has examined only a sample, which may have had no key
+         * that the user may access. Fall back to a scan. */
         f->is_scanning = true;
         f->shard_index = 0;
         submit_next_shard_request(s, f);
@@ -694,7 +695,8 @@ static bool prepare_flush(struct server *s, struct fanout *f)
             return task_fail(&f->task, named ? ERROR_NOKEYSPACE : ERROR_NOLEADER);
     }
     list_shards_to_visit(s, f, 0, only);
-    /* The shards check this too, but by then the earlier shards would be empty. */
+    /* Check the mirror setting of every shard first. Each shard checks it too, but by then the
+     * earlier shards would already have been flushed. */
     for (uint32_t i = 0; i < f->n_shards; i++)
         if (keyspace_of_group(&s->meta, f->shards[i].group)->policy.mirror != f->is_import)
             return task_fail(&f->task, f->is_import ? ERROR_NOT_MIRROR : ERROR_MIRROR);
@@ -740,7 +742,8 @@ static bool prepare_lock_list(struct server *s, struct fanout *f)
     return true;
 }
 
-/* Replies to SCAN, KEYS or DBSIZE on a server that appears as a master without slots. */
+/* Replies to SCAN, KEYS or DBSIZE with an empty result, on a server that presents itself as a Redis
+ * Cluster master without hash slots. */
 static bool reply_no_keys(struct fanout *f)
 {
     struct reply r = fanout_reply_writer(f);
@@ -846,8 +849,8 @@ static bool shards_contain_group(const struct fanout_shard *shards, uint32_t n,
     return false;
 }
 
-/* Continues a flush with the new shards, and skips those that it has emptied. A second flush
- * of such a shard would delete keys that were written in between. */
+/* Continues a flush after the list of shards has changed, and skips the shards that are already
+ * flushed. Flushing such a shard again would delete keys that were written in between. */
 static bool resume_flush_in_new_shards(struct server *s, struct fanout *f)
 {
     struct fanout_shard *old = f->shards;
@@ -857,7 +860,7 @@ static bool resume_flush_in_new_shards(struct server *s, struct fanout *f)
     f->shards = NULL;
     f->n_shards = f->shard_index = 0;
     f->scan_position = 0;
-    /* A SWAPDB may have given the database of a FLUSHDB another keyspace. */
+    /* SWAPDB may have assigned a different keyspace to the database that FLUSHDB is flushing. */
     const bool failed = prepare_flush(s, f) || (f->command != COMMAND_FLUSHALL && f->n_shards > 0 &&
                                                 f->shards[0].keyspace != keyspace);
     for (uint32_t i = 0; i < f->n_shards; i++)

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Makes requests wait for fetches, and starts the fetches of a pipeline. See fetch_wait.h. */
+/* Makes requests wait for background disk reads (fetches), and starts such reads early for
+ * pipelined requests. See fetch_wait.h. */
 #include "route/fetch_wait.h"
 
 #include "route/request/request_eval.h"

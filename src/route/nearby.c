@@ -11,12 +11,12 @@
 enum {
     /* Round trips that differ by less than this count as equal. */
     RTT_MARGIN_MS = 5,
-    /* The interval between attempts to return from a distant target. Each attempt can
-     * delay the client's requests by a round trip. */
+    /* How often a client whose requests go to a distant server tries to switch to a closer replica.
+     * Each attempt can delay the client's requests by a round trip. */
     RETARGET_INTERVAL_MS = 1000,
     RETARGET_ROUND_TRIPS = 8,
-    /* How long a MODE multi replica waits for writes that the client has seen elsewhere.
-     * Those writes normally arrive at about the same time as the request. */
+    /* How long a MODE multi replica waits to receive writes that the client has seen on another
+     * replica. Those writes normally arrive at about the same time as the request. */
     REPLICATION_WAIT_MS = 50,
 };
 
@@ -88,7 +88,8 @@ static struct server_id find_closer_replica(const struct server *s, const struct
     if (shard == NULL || s->meta.cluster.feature_level < META_FEATURE_NEARBY) return none;
     if (!outage_may_send_request(s, usual)) usual = none;
     if (meta_shard_is_leaderless(&s->meta, shard)) {
-        /* The other kinds of request refer to state at one replica, such as a WATCH. */
+        /* Only plain commands and an EXEC without watched keys may go to any replica. Other
+         * requests depend on state at one replica, such as a WATCH. */
         const bool any_replica_may_run = r->kind == FORWARD_COMMANDS ||
                                          (r->kind == FORWARD_EXEC && r->position.index.v == 0);
         if (!any_replica_may_run || usual.v == 0 || s->now.ns < gs->route->nearby_retry_at.ns)
@@ -123,12 +124,14 @@ bool nearby_redirect(const struct server *s, const struct group_state *gs, struc
     else
         return s->now.ns < queue->usual_target_since.ns + retarget_interval_ns(s) ||
                find_closer_replica(s, gs, r, path->target).v == 0;
-    /* A read is forwarded from a server with a replica only if that replica lags. */
+    /* Keep the usual target if no replica is closer, or if the closest replica is the local one.
+     * The read is being forwarded only because the local replica lags. */
     if (replica.v == 0 || replica.v == s->identity.server.v) return true;
 
     r->nearby_state = NEARBY_SENT;
-    /* Without a term, no request follows this one until the replica has replied. A MODE
-     * multi replica needs that, because it ends no run when it refuses a request. */
+    /* In MODE multi, use term 0, which holds back the client's later requests until the replica has
+     * replied. A MODE multi replica that refuses this request would otherwise still execute the
+     * later ones, out of order. */
     *path = (struct request_path){replica,
                                   {is_leaderless_shard(s, r->group) ? 0 : NEARBY_TERM},
                                   peer_send_conn_id(s, replica)};
@@ -138,7 +141,9 @@ bool nearby_redirect(const struct server *s, const struct group_state *gs, struc
 void nearby_on_forwarded(const struct server *s, const struct request *r)
 {
     if (LIKELY(is_on_one_lan(s))) return;
-    /* A client that keeps writing to a leader gains nothing from a nearby replica. */
+    /* Restart the timer for switching to a closer replica if this is the only request in flight or
+     * a write to a leader. A client that keeps writing to a leader gains nothing from a nearby
+     * replica. */
     if (r->queue->n_in_flight == 1 || (!r->reads_only && !is_leaderless_shard(s, r->group)))
         r->queue->usual_target_since = s->now;
 }
@@ -161,8 +166,8 @@ bool nearby_accepts_leader_hint(const struct server *s, const struct group_state
 
     if (!is_leaderless_shard(s, gs->group))
         return reply->leader.v != 0 ? is_newer : reply->term.v > gs->route->leader_hint_term.v;
-    /* Each replica in MODE multi and MODE paxos leads its own group, so their terms cannot
-     * be compared. The hint is the closest replica that has executed a request. */
+    /* Each replica in MODE multi and MODE paxos leads its own Raft group, so their terms cannot be
+     * compared. Instead, leader_hint is set to the closest replica that has executed a request. */
     if (reply->leader.v != from.v) return false;
     if (from.v == hint.v) return true;
     return reply->status == FORWARD_DONE &&
@@ -184,8 +189,9 @@ static bool only_reads_shard_keys(struct server *s, const struct request *r, str
     return ok && !request_database_was_swapped(s, r);
 }
 
-/* Serves a read from the local follower (N1). Returns false if `r` must be refused. A
- * leader refuses too, and the sender learns from the refusal that it leads. */
+/* Serves another server's read from the local follower, with the same checks as for a local read
+ * (N1). Returns false if `r` must be refused. A leader also refuses, and the refusal shows the
+ * sender that this server is the leader. */
 static bool serve_follower_read(struct server *s, struct group_state *gs, struct request *r,
                                 const struct forward *f)
 {

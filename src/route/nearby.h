@@ -21,7 +21,8 @@
 
 #include "route/request/request_queue.h"
 
-/* The term in a request for a nearby replica. No leader has this term. */
+/* A special Raft term that marks a request as meant for a nearby replica rather than for the
+ * leader. No leader has this term. */
 #define NEARBY_TERM UINT64_MAX
 
 /* ---- at the client's server ---- */
@@ -38,7 +39,8 @@ MUST_USE bool nearby_redirect(const struct server *s, const struct group_state *
                               struct request_path *path);
 /* Records that `r` has been forwarded, to any target. */
 void nearby_on_forwarded(const struct server *s, const struct request *r);
-/* Makes `r` wait for the usual target, because the nearby replica has refused it. */
+/* Handles a nearby replica's refusal of `r`. The request waits to be sent to the usual target, such
+ * as the leader. */
 void nearby_on_refused(struct server *s, struct group_state *gs, struct request *r);
 /* Returns whether the leader that server `from` names in `reply` replaces
  * route_group.leader_hint. */
@@ -51,6 +53,6 @@ bool nearby_accepts_leader_hint(const struct server *s, const struct group_state
  * caller must not use `r` again. Otherwise the caller continues as for a request without a term. */
 MUST_USE bool nearby_handle_request(struct server *s, struct group_state *gs, struct request *r,
                                     const struct forward *f);
-/* Tries again a read that has waited at this follower (value_wait.h). Returns false if `r`
- * must be refused. */
+/* Retries a read that has waited at this follower (value_wait.h). Returns false if `r` must be
+ * refused. */
 MUST_USE bool nearby_retry_read(struct server *s, struct group_state *gs, struct request *r);

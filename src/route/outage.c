@@ -131,8 +131,8 @@ static bool is_leaderless_past_timeout(const struct server *s, const struct grou
 
 /* Time without a leader counts only while a majority of the voters is reachable and could elect
  * one. A server without a replica of the shard learns about the leader only from replies. So
- * `leaderless_since` also restarts while no replica has replied, and after a period in which this
- * server did not check. */
+ * `leaderless_since` is also reset while no replica has replied, and after a period in which this
+ * function was not called. */
 void outage_check_leader(struct server *s, struct group_state *gs)
 {
     const uint64_t gap_ns = server_request_timeout_ns(s);
@@ -177,9 +177,8 @@ void outage_on_leader_timeout(const struct server *s, struct group_state *gs)
         gs->route->leaderless_since.ns = s->now.ns - timeout_ns;
 }
 
-/* Records since when the majority has been unreachable. Followers send several messages
- * per election timeout, so a voter that sent none in the last half of a timeout counts as
- * unreachable. */
+/* Records the time since which most voters have been unreachable. Followers send several messages
+ * per election timeout, so a voter counts as unreachable if it has sent none for half a timeout. */
 void outage_on_step_down(struct server *s, struct group_state *gs)
 {
     gs->route->majority_lost_at.ns = s->now.ns - s->config.limits.election_ns / 2;

@@ -24,7 +24,7 @@
  * will need, so that `r` waits less when it is executed. `r` has just been queued for a
  * MODE paxos replica on this server. */
 void paxos_prefetch_slots(struct server *s, struct group_state *gs, struct request *r);
-/* Acquires the hash slots again that the waiting requests of `queue` need and this server
- * has lost. Does nothing if the slots were requested recently. */
+/* Reacquires the hash slots that the waiting requests of `queue` need and that another server has
+ * taken over. Does nothing if the slots were requested recently. */
 void paxos_prefetch_lost_slots(struct server *s, struct group_state *gs,
                                struct request_queue *queue);

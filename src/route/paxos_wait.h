@@ -13,16 +13,18 @@
 
 #include "route/request/request.h"
 
-/* Returns the time to add to a timeout for the turns of the other replicas. */
+/* Returns the extra timeout for a MODE paxos request, which may have to wait while each other
+ * replica owns the hash slot in turn. */
 static inline uint64_t paxos_wait_extra_timeout_ns(const struct server *s)
 {
-    enum { ROUND_TRIPS = 16 }; /* Four other replicas with up to four round trips each. */
+    /* Allows for four other replicas that each keep the hash slot for up to four round trips. */
+    enum { ROUND_TRIPS = 16 };
 
     return ROUND_TRIPS * s->rtts.max_ns;
 }
 
-/* Postpones r->deadline and returns true if `r` has reached that deadline, but may just be
- * waiting for a turn in a MODE paxos shard. */
+/* Postpones r->deadline and returns true if `r` has timed out, but may just be waiting for this
+ * server's turn to own a MODE paxos hash slot. */
 bool paxos_wait_extend_deadline(struct server *s, struct request *r);
 /* Returns true if `r` must be executed again instead of finishing with this result. */
 bool paxos_wait_should_retry(struct server *s, struct request *r, const struct forward_reply *reply,

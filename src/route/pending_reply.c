@@ -19,8 +19,8 @@ enum {
     /* One pending reply can hold the replies to several commands. Once it has reached
      * this size, further replies go into a new pending reply. */
     REPLY_APPEND_BYTES_MAX = 256 * 1024,
-    /* A buffer is trimmed only after it has grown by this much at once. Otherwise small
-     * replies would make it grow and shrink again and again. */
+    /* A reply buffer's unused capacity is freed only after the buffer has grown by this much in one
+     * step. Otherwise small replies would make the buffer grow and shrink repeatedly. */
     TRIM_AFTER_BYTES = 16 * 1024,
 };
 
@@ -134,8 +134,8 @@ void pending_reply_trim(struct pending_reply *a)
     b->cap = b->len;
 }
 
-/* Counts a reply whose buffers have changed in the total of all client buffers. A buffer
- * can be twice as large as its content, which matters once memory gets short. */
+/* Updates the total of all client buffers after the buffers of `a` have changed. A buffer's
+ * capacity can be twice its content, which matters when memory is short. */
 static void charge_reply_memory(struct pending_reply *a, bool grew_much)
 {
     struct server *s = a->client_ctx->server;
@@ -382,7 +382,8 @@ static enum shard_condition_state check_reply_condition(
     return gs->shard == NULL ? CONDITION_LOST : shard_check_reply_condition(gs->shard, condition);
 }
 
-/* Fails a pending reply whose condition will not be met. */
+/* Replaces a pending reply with an error because the event that it waits for, such as a commit,
+ * will not happen. */
 static void fail_unmet_condition(struct server *s, struct pending_reply *a,
                                  enum error_code write_error, enum error_code read_error)
 {

@@ -61,8 +61,8 @@ struct pending_reply {
     uint64_t submitted_bytes;
     /* This reply's part of client_ctx.pending_reply_bytes. */
     uint64_t counted_bytes;
-    /* The memory and the block with which this reply is counted in the total of all
-     * client buffers (client_memory.h). */
+    /* The size and the shared buffer (block) that were last recorded for this reply in the total of
+     * all client buffers (client_memory.h). */
     uint64_t charged_bytes;
     const struct block *charged_block;
     /* Size of the command that this reply belongs to. The size counts toward
@@ -123,8 +123,8 @@ enum { CLIENT_NAME_MAX = 64, CLIENTS_OVER_LIMIT_MAX = 16 };
 /* The log positions that a client has observed in one group. */
 struct client_position {
     struct group_id group;
-    /* The shard is a destination, and has reported that data which the client saw in a
-     * source was lost (source_positions.h). */
+    /* This shard received keys in a resharding, and has reported that data which the client saw in
+     * one of the old shards was lost (source_positions.h). */
     bool lost_in_source;
     /* Newest log position that the client has written or read. The index is 0 if there is
      * none. */
@@ -189,27 +189,33 @@ struct client_ctx {
     /* Total size of the commands whose replies have no content yet. */
     uint64_t pending_command_bytes;
     uint64_t pending_reply_bytes; /* Total size of all pending replies. */
-    /* The space that is reserved for the replies to forwarded requests, and the size that
-     * the next such reply is expected to have (reply_flow.h). */
+    /* The memory reserved for the replies to forwarded requests, and the expected size of the next
+     * such reply (reply_flow.h). */
     uint64_t reserved_bytes, recent_reply_bytes;
-    uint64_t task_reply_bytes; /* The size of the reply to the last task (task.h). */
-    bool awaits_space;         /* A request waits until its reply fits (reply_flow.h). */
-    bool has_input;            /* Further commands have arrived and await parsing. */
-    bool send_blocked;         /* The socket accepts no more bytes until the client reads. */
-    bool no_touch;             /* CLIENT NO-TOUCH is on. */
-    bool is_importing;         /* CLIENT IMPORT is on. */
-    bool no_evict;             /* CLIENT NO-EVICT is on. */
+    /* The size of the reply to the client's last command that ran as a task, such as SCAN
+     * (task.h). */
+    uint64_t task_reply_bytes;
+    /* One of the client's requests waits for memory for its reply (reply_flow.h). */
+    bool awaits_space;
+    bool has_input;    /* Further commands have arrived and await parsing. */
+    bool send_blocked; /* The socket accepts no more bytes until the client reads. */
+    bool no_touch;     /* CLIENT NO-TOUCH is on. */
+    bool is_importing; /* CLIENT IMPORT is on. */
+    bool no_evict;     /* CLIENT NO-EVICT is on. */
 
     /* The next fields track the client's unfinished requests, and the log positions that
      * the client has observed. */
     /* The client's unfinished commands were routed with at least this version of the
      * cluster metadata (reroute.h). */
     uint64_t routed_meta_version;
-    /* A rerouted request is running as a cross-shard transaction (M3 in reroute.h). */
+    /* One of the client's requests is running as a cross-shard transaction, because its keys moved
+     * to several shards while it waited (M3 in reroute.h). */
     bool has_rerouted_transaction;
     /* SESSION RESUME may have named shards that this server does not know yet. */
     bool has_unknown_shards;
-    struct request *position_check_request; /* The request of source_positions.h, or NULL. */
+    /* The pending request that checks the client's log positions after a resharding
+     * (source_positions.h), or NULL. */
+    struct request *position_check_request;
     /* One request queue for each group with unfinished requests. */
     struct request_queue *request_queues;
     struct client_position *positions;
@@ -232,8 +238,8 @@ struct client_ctx {
     uint8_t request_id[FORWARD_DEDUP_MAX];
     uint8_t request_id_len;
 
-    /* While an audited command starts: receives its reply if CLIENT REPLY discards it.
-     * NULL at other times. */
+    /* While an audited command is being started: a buffer that receives the command's reply if
+     * CLIENT REPLY discards it. NULL at other times. */
     struct buf *discarded_reply;
 
     const struct command *last_command;
@@ -267,8 +273,8 @@ struct client_ctx {
      * for all clients, so the client will be disconnected. */
     enum { OVERRUN_NONE = 0, OVERRUN_OWN_LIMIT, OVERRUN_TOTAL } overrun;
 
-    bool needs_flush; /* The client is in the route.needs_flush list. */
-    /* The client is in the route.needs_parse list, to be parsed in the next event loop
+    bool needs_flush; /* The client is in the route.clients_to_flush list. */
+    /* The client is in the route.clients_to_parse list, to be parsed in the next event loop
      * iteration. */
     bool needs_parse;
     struct client_ctx *flush_next, *parse_next;
@@ -367,8 +373,8 @@ void client_schedule_parse(struct server *s, struct client_ctx *c);
  * command may have written. */
 void client_record_position(struct client_ctx *c, struct group_id group,
                             const struct shard_position *seen, bool wrote);
-/* Records that `group` has reported the loss of data that the client saw in a source shard of a
- * resharding (client_position.lost_in_source). */
+/* Records that `group`, which received keys in a resharding, has reported the loss of data that the
+ * client saw in one of the old shards (client_position.lost_in_source). */
 void client_record_lost_in_source(struct client_ctx *c, struct group_id group);
 /* Records that a write ended UNCERTAIN. WAIT replies 0 until a later write is
  * acknowledged. */

@@ -1,13 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Defers the messages of PUBLISH and SPUBLISH until the client's earlier commands have
- * finished.
+/* Defers the messages of PUBLISH and SPUBLISH until the client's earlier commands have finished.
  *
- * A subscriber that receives a message must find the writes that the publisher sent
- * before it. If the server stopped reading the connection until those writes are
- * committed, a client that alternates SET and PUBLISH could send only one pair for each
- * round trip. So the server executes PUBLISH immediately, keeps the message in
- * client_ctx.deferred, and continues with the next command. The reply to PUBLISH is never
- * sent before its message. */
+ * A subscriber that receives a message must find the writes that the publisher sent before it. If
+ * the server stopped reading the connection until those writes are committed, a client that
+ * alternates SET and PUBLISH could send only one pair for each round trip. So the server executes
+ * PUBLISH immediately, keeps the message in client_ctx.deferred_publishes, and continues with the
+ * next command. The reply to PUBLISH is never sent before its message. */
 #pragma once
 
 #include "route/pending_reply.h"

@@ -99,7 +99,8 @@ typedef void start_transaction_fn(struct server *s, const struct request *r, str
 struct route {
     evaluate_meta_command_fn *evaluate_meta_command;
     start_transaction_fn *start_transaction;
-    uint64_t seen_keyspaces_version; /* meta.version_keyspaces at reroute_on_metadata_change(). */
+    /* The value of meta.version_keyspaces when reroute_on_metadata_change() last ran. */
+    uint64_t seen_keyspaces_version;
     /* Clients whose output is flushed at the end of this event loop iteration. */
     struct client_ctx *clients_to_flush, **clients_to_flush_end;
     /* Clients that have more input to parse. */
@@ -108,7 +109,7 @@ struct route {
     struct hmap sent_requests; /* Forwarded requests, by request id. */
     /* Maps a poll id to its struct replica_poll, for WAIT or WAITAOF. */
     struct hmap replica_polls;
-    /* Request queues of other servers' clients, by request_queue.key. */
+    /* Request queues of other servers' clients, by request_queue.peer_key. */
     struct hmap peer_request_queues;
     uint32_t n_lock_waiters; /* Number of request queues whose next request waits for a lock. */
     uint64_t next_request_id, next_serial;
@@ -122,15 +123,16 @@ struct route {
     struct pending_reply *reply_pool;
     uint32_t n_pooled_replies;
     struct client_memory memory;
-    /* The open runs of other servers' clients (reply_flow.h), as the keys of their
-     * request queues. */
+    /* For each active run (a sequence of pipelined requests from another server's client; see
+     * reply_flow.h), the key of the client's request queue. */
     uint64_t reply_runs[REPLY_RUN_TABLE_SIZE];
     struct throttle throttle;
     struct disk_states disks;
     struct tasks tasks;
     struct blocked_commands blocked;
     struct waiters waiters;
-    /* Running collections of server reports (stats/report.h), oldest first. */
+    /* Unfinished operations that collect a report from every server (stats/report.h), oldest
+     * first. */
     struct gather *gathers;
     /* Running computations of replica checksums (KEYSPACE DIGEST) that other servers have
      * requested. */
@@ -138,11 +140,11 @@ struct route {
     /* When another server last forwarded a request to this server. */
     struct instant last_peer_request_at;
     struct departure departure;
-    /* This server has just started, and does not know yet which messages and events the
-     * other servers need (pubsub/sync.c). */
+    /* This server has just started, and does not know yet which pub/sub messages and events the
+     * other servers' clients subscribe to (pubsub/sync.c). */
     bool awaits_subscriptions;
-    /* Earliest time at which a request that found no leader ends its backoff and tries a
-     * replica again (route_group.retry_at), or 0. */
+    /* Earliest time at which a request that found no leader ends its backoff and tries a replica
+     * again (route_group.backoff_until), or 0. */
     struct instant retry_at;
     /* The last periodic check in outage_on_iteration(), and the time since which the process has
      * run without being suspended. */
@@ -155,7 +157,7 @@ struct route {
     /* Records which Lua scripts were already sent on which peer connections, so that a
      * forwarded EVALSHA need not send its script again (script_cache.c). */
     struct hmap sent_scripts;
-    /* The users that requests have recently carried (authorize.c), or NULL. */
+    /* A cache of the ACL users that were decoded from recent requests (authorize.c), or NULL. */
     struct caller_cache *callers;
 
     /* Pub/sub messages that the request being evaluated has produced. */
@@ -189,8 +191,8 @@ static inline bool throttle_is_backed_up(const struct server *s, uint32_t halves
     return t->wanted_bytes > 0 || t->queued_bytes > throttle_limit_fraction(s, 32) * halves;
 }
 
-/* Returns whether this server postpones its clients' commands and the expiry of keys, because
- * their messages and events might not reach the subscribers on other servers. */
+/* Returns whether this server postpones its clients' commands and the expiry of keys, because the
+ * resulting pub/sub messages and events might not reach the subscribers on other servers. */
 static inline bool route_postpones_commands(const struct server *s)
 {
     return s->route->awaits_subscriptions ||

@@ -12,7 +12,8 @@ void slot_set_add_range(struct slot_set *set, struct slot_range range)
     }
 }
 
-/* Returns the first slot of `within` whose membership equals `member`, or within.end. */
+/* Returns the first slot of `within` that is in `set` (if `member` is true) or not in `set` (if
+ * false). Returns within.end if there is no such slot. */
 static uint32_t find_first_slot(const struct slot_set *set, struct slot_range within, bool member)
 {
     for (uint32_t slot = within.first; slot < within.end; slot += 64 - slot % 64) {

@@ -82,7 +82,8 @@ struct task {
     /* The command's reply. reply->client_ctx is NULL once the client has disconnected. */
     struct pending_reply *reply;
     uint8_t resp;
-    /* The task replaces a rerouted request, and so has not paused its client. */
+    /* The task replaces a request whose keys have moved to several shards. Unlike other tasks, it
+     * has not paused its client. */
     bool is_rerouted;
     /* Time at which a task that waits without a request in flight gives up
      * (task_kind.on_timeout), or 0 for no limit. */
@@ -114,8 +115,8 @@ struct tasks {
 /* Returns a new zeroed task of `kind`. Reserves the place of the reply and pauses the
  * client until the task ends. */
 void *task_new(struct server *s, struct client_ctx *c, const struct task_kind *kind);
-/* Returns a new zeroed task of `kind` that supplies the reply of the client's request `r`
- * (M3 in reroute.h). */
+/* Returns a new zeroed task of `kind` that takes over the reply of the client's request `r`, whose
+ * keys have moved to several shards (M3 in reroute.h). */
 void *task_new_for_request(struct server *s, const struct request *r, const struct task_kind *kind);
 /* Runs the task's first steps now. The caller may already have submitted the task's first
  * request with task_submit_request(). */

@@ -11,12 +11,13 @@
 #include "route/request/request.h"
 #include "store/disk/verification.h"
 
-/* Returns whether the request has a verification that has not ended. */
+/* Returns whether the verification of a large value for the request's reply is still running. */
 static inline bool value_wait_is_pending(const struct request *r)
 {
     return UNLIKELY(r->verification != NULL) && !r->verification->has_ended;
 }
 /* Continues the pending verification of `r`. Returns whether `r` must keep waiting. */
 bool value_wait_continue(struct server *s, struct group_state *gs, struct request *r);
-/* Makes a read wait at a follower, whose evaluation has started a verification or a fetch. */
+/* Makes a follower read wait, because evaluating the read has started the verification of a large
+ * value or a background disk read. */
 void value_wait_begin_read(struct server *s, struct request *r);

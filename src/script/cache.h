@@ -104,11 +104,14 @@ static inline bool scripts_must_yield(const struct script_cache *s)
     return s->spent_ns >= 50 * NS_PER_MS;
 }
 
-/* Counts the steps of glob matching (base/glob/glob.h) as run time, so that a pipeline with expensive
- * patterns yields as a pipeline of slow scripts does. Accepts NULL. */
+/* Counts the steps of glob matching (base/glob/glob.h) as script run time. A pipeline with
+ * expensive patterns then yields to the event loop, like a pipeline of slow scripts. `s` may be
+ * NULL. */
 static inline void scripts_charge_glob_time(struct script_cache *s, uint64_t steps)
 {
-    enum { STEP_NS = 8 }; /* A high estimate, so that matching yields sooner than scripts. */
+    /* The time per glob step is overestimated, so that matching yields to the event loop sooner
+     * than scripts do. */
+    enum { STEP_NS = 8 };
 
     if (s != NULL) s->spent_ns += steps * STEP_NS;
 }

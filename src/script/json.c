@@ -89,10 +89,9 @@ static void push_setting_value(lua_State *L, enum cjson_setting which)
         lua_pushboolean(L, value);
 }
 
-/* Implements the settings functions, such as cjson.encode_max_depth(). Changes each
- * setting whose argument is not nil, and returns the current values. One function can
- * control several consecutive settings, and its second upvalue identifies the first of
- * them (enum setting). */
+/* Implements the settings functions, such as cjson.encode_max_depth(). Changes each setting whose
+ * argument is not nil, and returns the current values. One function can control several consecutive
+ * settings, and its second upvalue identifies the first of them (enum cjson_setting). */
 static int cjson_configure(lua_State *L)
 {
     const enum cjson_setting first = (enum cjson_setting)lua_tointeger(L, lua_upvalueindex(2));

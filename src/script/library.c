@@ -18,7 +18,7 @@ enum {
     MOVES_MAX = 1 << 23,
     /* This many arguments or results of a call count as one Lua instruction (step). */
     VALUES_PER_STEP = 8,
-    UNPACKED_MAX = 8000, /* Lua's own limit on the results of wrap_unpack(). */
+    UNPACKED_MAX = 8000, /* Lua's own limit on the number of results of unpack(). */
 };
 
 #define SORT_REGISTRY_KEY "table.sort" /* The Lua registry key of the original table.sort(). */

@@ -4,8 +4,8 @@
 
 #include "shard/evict/access.h"
 
-/* A report of this size is sent without waiting for the sweep. A busy cache may replace
- * many of its keys within 100 ms. */
+/* A follower sends its report of read keys as soon as the report has this size, without waiting for
+ * the periodic sweep. A busy cache may replace many of its keys within those 100 ms. */
 enum { SEND_EARLY_BYTES = 4 << 10 };
 
 void access_reports_send(struct server *s, struct group_state *gs, bool is_sweep)

@@ -6,7 +6,8 @@
 
 #include "peer/peer.h"
 
-/* Sends the local replica's report if that is large, or if `is_sweep` is set. Otherwise
- * schedules the group for the next sweep, which is at most 100 ms away. */
+/* Sends this follower's report of read keys to the leader if the report is large, or if `is_sweep`
+ * is set. Otherwise schedules the group for the next periodic sweep, which is at most 100 ms
+ * away. */
 void access_reports_send(struct server *s, struct group_state *gs, bool is_sweep);
 peer_message_fn access_reports_receive; /* Handles MESSAGE_ACCESSES. */

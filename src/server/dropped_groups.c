@@ -17,7 +17,8 @@ static bool has_waiting_requests(const struct route_group *r)
 
 static bool is_group_unused(const struct server *s, const struct group_state *gs)
 {
-    /* Group ids are never reused, so a lower id without a record was dropped. */
+    /* Group ids are never reused. So a group was dropped if its id is below next_group_id and the
+     * cluster metadata has no such shard. */
     return gs->shard == NULL && gs->group.v != META_GROUP &&
            gs->group.v < s->meta.cluster.next_group_id && meta_shard(&s->meta, gs->group) == NULL &&
            !gs->dirty && !gs->watched && !gs->syncing && !gs->loading && gs->deferred_job == NULL &&

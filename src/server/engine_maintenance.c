@@ -14,7 +14,7 @@ enum {
     /* One sweep examines at most this many groups, and starts at most this many checkpoints. */
     SEARCH_GROUPS_MAX = 256,
     CHECKPOINTS_MAX = 4,
-    /* The space of a smaller store is not worth a checkpoint. */
+    /* Below this store size, reclaiming deleted data is not worth an extra checkpoint. */
     SEARCH_BYTES_MIN = 4 << 20,
 };
 
@@ -44,7 +44,8 @@ static void checkpoint_deletions(struct server *s, struct engine_maintenance *m)
     }
 }
 
-/* Any shard can delete the data of a dropped shard, but all of them may be idle. */
+/* Wakes the meta shard to delete any data that dropped shards have left behind. Any shard could do
+ * that, but all shards may be idle. */
 static void schedule_garbage_removal(struct server *s)
 {
     struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});

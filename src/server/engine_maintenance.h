@@ -13,20 +13,20 @@
 
 struct engine_maintenance {
     uint32_t renew_index; /* The index of the next group whose reader is renewed. */
-    /* The number of groups that the current search for unwritten deletions has yet to examine,
-     * and the start of the next search. */
+    /* The number of groups still to be checked for deletes that no checkpoint has written, and the
+     * time at which the next such search starts. */
     uint32_t n_groups_left;
     struct instant next_search_at;
     /* The engine may delete the corrupt files of earlier repairs. */
     bool has_discarded_corrupt_files;
 };
 
-/* Renews readers, checkpoints deletions, and starts a restart if the engine needs one. Call this
- * about every 100 ms. */
+/* Moves storage engine readers to the latest commit, requests checkpoints that write deletes, and
+ * restarts the server if the engine needs repair. Call this about every 100 ms. */
 void engine_maintenance_on_sweep(struct server *s, struct engine_maintenance *m);
 /* Moves the readers of the next few shards to the engine's latest commit. */
 void engine_maintenance_renew_readers(struct server *s, struct engine_maintenance *m);
 /* Returns why the server must restart, or NULL. */
 const char *engine_maintenance_restart_reason(const struct server *s);
-/* Passes the fetches that were started in this iteration to the host. */
+/* Passes the background disk reads (fetches) of this event loop iteration to the host. */
 void engine_maintenance_submit_fetches(struct server *s);

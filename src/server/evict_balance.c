@@ -9,15 +9,17 @@
 enum {
     IDLE_SAMPLE_INTERVAL_MS =
         1000, /* While no size changes, the other servers are queried at this interval. */
-    /* After this many equal samples above the margin, the largest shards evidently cannot
-     * evict, for example because their keys have no TTL. The other shards then evict too. */
+    /* If a keyspace's size stays the same for this many samples and is above the 5 % margin over
+     * MAXMEMORY, its largest shards cannot evict, for example because their keys have no TTL. The
+     * other shards then evict too. */
     STALLED_SAMPLES = 10,
 };
 
 struct balanced_keyspace {
     uint32_t id;
     struct gather *gather; /* The outstanding request for the sizes, or NULL. */
-    /* When the last sample began, and the total size of the local leaders at that time. */
+    /* When the last sample began, and the total data size of the shards that this server led
+     * then. */
     struct instant sampled_at;
     uint64_t led_bytes;
     uint64_t total_bytes; /* The keyspace's size in the last sample. */
@@ -48,7 +50,7 @@ static struct local_replicas inspect_local_replicas(struct server *s, uint32_t k
     return v;
 }
 
-/* Returns the size that the most recent replica of a shard has reported, or 0. */
+/* Returns the shard's data size as reported by its most up-to-date replica, or 0. */
 static uint64_t reported_shard_bytes(const struct gather *g, struct group_id group)
 {
     const struct report_row *best = NULL;
@@ -69,8 +71,9 @@ static bool exceeds_margin(uint64_t total, const struct policy *p)
            total - p->maxmemory_bytes >= p->maxmemory_bytes / EVICT_MARGIN_DIVISOR;
 }
 
-/* Half of the remaining space goes to the shards equally. The rest follows their sizes,
- * because a large shard probably receives many of the writes. */
+/* Returns the size up to which a shard may grow before the next sample. Half of the keyspace's
+ * remaining space is divided equally among the shards. The rest is divided in proportion to their
+ * sizes, because a large shard probably receives many of the writes. */
 static uint64_t compute_allowance(uint64_t bytes, uint64_t total, const struct policy *p)
 {
     const double maxmemory = (double)p->maxmemory_bytes;
@@ -82,7 +85,8 @@ static uint64_t compute_allowance(uint64_t bytes, uint64_t total, const struct p
     return bytes + (remaining > 0 ? (uint64_t)(remaining * weight) : 0) + 1;
 }
 
-/* Completes a sample from k->gather, or else from the local replicas. */
+/* Sets the eviction budgets of the keyspace's shards from their data sizes. The sizes come from the
+ * servers' reports in k->gather or, if that is NULL, from the local replicas. */
 static void set_shard_budgets(struct server *s, struct balanced_keyspace *k, const struct policy *p)
 {
     uint64_t sizes[POLICY_SHARDS_MAX], total = 0;

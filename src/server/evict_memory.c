@@ -19,7 +19,8 @@ enum {
 struct evicting_replica {
     struct group_state *gs;
     bool in_pool;
-    uint32_t n_local_replicas; /* Of the same keyspace, including this replica. */
+    /* The number of local replicas of the same keyspace, including this replica. */
+    uint32_t n_local_replicas;
     uint64_t data_bytes;
 };
 
@@ -80,8 +81,8 @@ static void set_data_limits(struct server *s, struct evicting_list all)
     }
 }
 
-/* Limits each history in proportion to its replica's keys, and shrinks the histories that
- * are too large. Returns true if a history has shrunk. */
+/* Limits each replica's LRU/LFU access history in proportion to the replica's number of keys, and
+ * shrinks the histories that are too large. Returns true if a history has shrunk. */
 static bool limit_access_histories(const struct server *s, struct evicting_list all)
 {
     const uint64_t keys_max = s->mem->limit / 4 / HISTORY_BYTES_PER_KEY;

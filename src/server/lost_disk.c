@@ -36,7 +36,8 @@ void server_format_member_addresses(const struct server *s, char *out, size_t ou
     for (uint32_t i = 0, n = 0; i < s->meta.n_servers && n < SERVER_JOIN_MAX; i++) {
         const struct meta_server *server = s->meta.servers[i];
         const struct bytes address = meta_text_bytes(&server->peer_address);
-        /* A member that this server replaces may have this server's address. */
+        /* Skip this server, and any member with the same address, such as one that this server
+         * replaces. */
         if (server->id.v == s->identity.server.v || address.len == 0 ||
             bytes_equal(address, s->config.advertise_peer))
             continue;

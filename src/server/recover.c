@@ -49,8 +49,9 @@ static void apply_effects(struct store *store, struct log_index index, struct by
 
 /* ---- a cutover that is missing from the local metadata ---- */
 
-/* Returns the round of the cutover after which the local replica has deleted all its keys,
- * if the metadata still routes keys to that replica. Otherwise returns 0. */
+/* Detects a resharding cutover that the metadata lacks: the local replica has already deleted all
+ * its keys, but the metadata still routes keys to it. Returns the round number of that cutover, or
+ * 0 if there is none. */
 static uint64_t missed_cutover_round(const struct server *s, const struct meta_shard *shard)
 {
     const struct group_state *gs = server_group_state_find(s, shard->group);
@@ -62,8 +63,8 @@ static uint64_t missed_cutover_round(const struct server *s, const struct meta_s
     return shard_reshard_final_index(gs->shard).v > seal.index.v ? seal.round : 0;
 }
 
-/* Returns the round of the running ADOPT if the local replica has begun the cleanup, which
- * first closes the prefix. Otherwise returns 0. */
+/* Returns the round number of the running ADOPT if the local replica has begun to clean up the
+ * moved keys. That cleanup starts by refusing their key prefix. Otherwise returns 0. */
 static uint64_t adopt_cleanup_round(const struct server *s, const struct meta_shard *shard)
 {
     const struct group_state *gs = server_group_state_find(s, shard->group);
@@ -77,7 +78,7 @@ static uint64_t adopt_cleanup_round(const struct server *s, const struct meta_sh
     return shard_reshard_last_end_round(gs->shard, shard->group);
 }
 
-/* Returns whether the round belongs to the attempt that the metadata describes. */
+/* Returns whether `round` belongs to the resharding attempt that the cluster metadata describes. */
 static bool is_round_of_current_reshard(const struct server *s, struct group_id source,
                                         uint64_t round)
 {
@@ -95,8 +96,9 @@ static bool is_round_of_current_reshard(const struct server *s, struct group_id 
     return false;
 }
 
-/* Adds the cutover to the metadata if a source has already deleted its keys. Cancelling
- * that resharding would drop the destinations, which have the only copy. */
+/* Adds a missing resharding cutover to the metadata if a source shard has already deleted its keys.
+ * Cancelling that resharding would drop the destination shards, which have the only copy of the
+ * keys. */
 static void redo_missed_cutover(struct server *s, struct shard *meta_replica)
 {
     for (uint32_t i = 0; i < s->meta.n_shards; i++) {
@@ -243,9 +245,9 @@ static void start_recovery_checkpoint(struct server *s, struct group_state *gs,
     buf_free(&extra);
 }
 
-/* Starts a new epoch in the replicas of former shards, and of dropped shards that this server
- * has not removed yet. The next start would otherwise miss their log, and treat the whole log as
- * lost. */
+/* Starts a new epoch in the replicas of shards that a resharding has replaced (former shards), and
+ * of dropped shards that this server has not removed yet. The next start would otherwise find no
+ * log for these replicas, and treat the whole write-ahead log as lost. */
 static void checkpoint_dropped_shards(struct server *s)
 {
     for (uint32_t i = 0; i < s->n_groups; i++) {
@@ -260,8 +262,9 @@ static void checkpoint_dropped_shards(struct server *s)
     }
 }
 
-/* Skips the ids of the keyspaces whose creation is missing from the metadata, but for which a local
- * replica has closed a prefix. Such a keyspace then counts as dropped, so the prefix reopens. */
+/* A local replica may refuse a key prefix on behalf of a new keyspace that the recovered metadata
+ * lacks. This function marks the ids of such keyspaces as used. The keyspaces then count as
+ * dropped, so the replica serves their prefixes again. */
 static void skip_lost_keyspace_ids(struct server *s)
 {
     for (uint32_t i = 0; i < s->n_groups; i++) {

@@ -59,7 +59,8 @@ enum {
     /* Between two checkpoints, the write-ahead log may grow by at most (free memory /
      * MEMTABLE_MEMORY_DIVISOR) bytes, because the memtables hold the same changes in memory. */
     MEMTABLE_MEMORY_DIVISOR = 4,
-    /* Each sweep examines and keeps at most this many groups, and frees at most this many. */
+    /* Each periodic sweep frees at most this many states of dropped groups, and passes over at most
+     * this many states that must be kept. */
     DROPPED_PER_SWEEP = 256,
 };
 
@@ -410,7 +411,7 @@ static void run_due_timers(struct server *s)
     }
 }
 
-/* Returns whether the message may overtake its group's bulk data. */
+/* Returns whether the Raft message may be sent ahead of its group's queued bulk data. */
 static bool is_urgent_raft_message(const struct server *s, const struct raft_msg *m)
 {
     return m->n_entries == 0 && m->data.len == 0 && m->kind != RAFT_SNAPSHOT &&

@@ -68,7 +68,7 @@ void server_on_writable(struct server *s, struct conn_id conn);
 void server_on_wal_done(struct server *s, uint64_t op, int error, uint64_t n_read);
 /* Reports that a storage job has finished. `error` is 0 or an errno value. */
 void server_on_job_done(struct server *s, struct kv_job *job, int error);
-/* Reports that a fetch of SERVER_FETCH has finished, with any result. */
+/* Reports that a disk read requested by SERVER_FETCH has finished, successfully or not. */
 void server_on_fetch_done(struct server *s, uint64_t tag);
 /* Starts a graceful shutdown, as on SIGTERM: transfers leadership, syncs the log, and
  * exits with code 0. */

@@ -15,7 +15,8 @@
 
 enum { STOP_MS = 3000, STOP_ROUND_TRIPS = 16 };
 
-/* Ends the process, or restarts it if only the storage engine has caused the stop. */
+/* Exits the process. Restarts instead if the storage engine needs a restart, unless a signal or a
+ * command has also requested the shutdown. */
 static void exit_or_restart(struct server *s, const char *text)
 {
     const char *reason = engine_maintenance_restart_reason(s);
@@ -120,8 +121,8 @@ void shutdown_drain_before_removal(struct server *s)
 
     if (UNLIKELY(lifecycle->removal_meta_version != s->meta.version)) {
         const struct meta_server *self = meta_server(&s->meta, s->identity.server);
-        /* A completed removal must not cancel the departure. That would execute the postponed
-         * commands, whose messages the other servers no longer accept. */
+        /* Keep draining after this server's removal is complete. Cancelling would execute the
+         * postponed commands, whose messages the other servers no longer accept. */
         if (meta_server_was_removed(&s->meta, s->identity.server)) return;
         lifecycle->removal_meta_version = s->meta.version;
         lifecycle->awaits_removal = self != NULL && self->state == SERVER_LEAVING &&
@@ -155,10 +156,10 @@ static bool has_pending_peer_reply(const struct group_state *gs)
     return false;
 }
 
-/* Returns whether other servers may still forward requests to this server or wait for its
- * replies, in a cluster whose servers do not all understand a departure. The quiet period must
- * cover the time in which they learn of the new leaders. That time depends on the network and the
- * load, as the duration of the leadership transfers does, so the period includes that duration. */
+/* Returns whether other servers may still forward requests to this server or wait for its replies.
+ * This is for clusters in which some servers are too old for route/departure.h. This server must
+ * stay until the others have learned of the new leaders. That delay depends on the network and the
+ * load, so the quiet period is extended by the time that the leadership transfers took. */
 static bool may_peers_still_forward(const struct server *s)
 {
     const struct lifecycle *lifecycle = s->lifecycle;
@@ -190,7 +191,8 @@ void shutdown_on_iteration(struct server *s)
         if (shard_raft_status(gs->shard).role == RAFT_CANDIDATE) must_wait = true;
         if (has_pending_peer_reply(gs)) s->lifecycle->last_pending_reply_at = s->now;
     }
-    /* A transfer that does not succeed must leave time for the departure. */
+    /* If a leadership transfer keeps failing, stop waiting early enough to leave time for draining
+     * requests (the departure). */
     if (!must_wait || s->route->departure.number != 0 || s->now.ns + limit_ns / 3 >= deadline_ns)
         must_wait = !advance_departure(s) || must_wait;
     if ((must_wait || may_peers_still_forward(s)) && s->now.ns < deadline_ns) return;

@@ -300,10 +300,10 @@ static bool report_missing_wal(struct server *s)
     return is_wal_missing;
 }
 
-/* Returns whether the corrupt ranges of the log may have held a replica's last entries, or
- * its vote. The replica notices a gap between entries itself. A MODE multi or paxos replica
- * has no vote to lose, so an entry after the last range shows that its log has no lost end.
- * Otherwise each restart would repair it again, until the corrupt segment is recycled. */
+/* Returns whether the corrupt ranges of the WAL may have held a replica's last entries or its vote.
+ * The replica itself detects gaps between entries. A MODE multi or paxos replica has no vote, so it
+ * is unaffected if it has an entry after the last corrupt range. Without that exception, every
+ * restart would repair the replica again until the corrupt segment is recycled. */
 static bool may_have_lost_records(const struct server *s, const struct group_state *gs,
                                   const struct wal_out *out)
 {
@@ -333,7 +333,8 @@ static void on_wal_opened(struct server *s, const struct wal_out *out)
     for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
         if (gs->shard == NULL) continue;
-        /* The log of a replica without a checkpoint may continue one that was lost. */
+        /* The storage engine was replaced, so a replica without a checkpoint may have lost the data
+         * that its log builds on. Halt that replica. */
         if (lost_store && store_checkpoint_base(shard_store(gs->shard)).index.v == 0)
             store_halt(shard_store(gs->shard));
         if (is_wal_missing || may_have_lost_records(s, gs, out)) shard_mark_needs_repair(gs->shard);

@@ -42,11 +42,12 @@ bool absent_keys_is_unchanged(struct shard *s, const struct shard_watch *watch,
     const uint64_t last_delete = watch->change.v & ~SHARD_CHANGE_ABSENT;
 
     if (watch->change.v == SHARD_CHANGE_NEVER) return false;
-    /* WATCH removes an expired key, so an expired key that is still stored is newer. */
+    /* WATCH removes an expired key. So an expired key that is still stored was written after the
+     * WATCH, and counts as changed. */
     if (evaluation_is_key_expired(s, watch->key, now)) return false;
     if (last_delete == s->last_delete_index.v) return true;
-    /* If the key was deleted after the WATCH, then only a later WATCH can have added the
-     * key again, with a higher index. */
+    /* A write removes the key from `absent_keys`. If a later WATCH has added the key again after a
+     * delete, k->since is higher than the index that this WATCH recorded. */
     const struct absent_key *k = hmap_find(&s->absent_keys, hash64(watch->key));
     return k != NULL && k->since.v <= last_delete;
 }

@@ -22,7 +22,7 @@ bool absent_keys_is_unchanged(struct shard *s, const struct shard_watch *watch,
                               struct wall_time now);
 /* Records that the leader has written or deleted `key`. */
 void absent_keys_on_write(struct shard *s, struct bytes key);
-/* Restores the keys that the entry being built has written, because it is dropped. */
+/* Undoes absent_keys_on_write() for the log entry being built, because that entry is discarded. */
 void absent_keys_on_rollback(struct shard *s);
 /* Forgets all keys and frees their memory. */
 void absent_keys_clear(struct shard *s);

@@ -30,9 +30,10 @@ enum {
     /* An entry is large if it has more than this many bytes per unit of the budget. */
     LARGE_BYTES_PER_UNIT = 8,
     VALUE_BYTES_PER_UNIT = 256,
-    SWEEP_UNITS = 256,          /* An EFFECT_FREE_PAGES removes many pages. */
-    CUT_ELEMENTS_PER_UNIT = 16, /* Most REMOVE_RANGE effects remove whole pages. */
-    /* A replica may use the full budget divided by this number even if nothing is left. */
+    SWEEP_UNITS = 256,          /* Work units for an EFFECT_FREE_PAGES, which removes many pages. */
+    CUT_ELEMENTS_PER_UNIT = 16, /* Range removals are cheap: most remove whole pages. */
+    /* Even when the shared budget is used up, a replica may still do the full budget divided by
+     * this number. */
     MIN_BUDGET_DIVISOR = 64,
 };
 
@@ -80,8 +81,8 @@ static uint64_t count_elements(struct shard *s, struct bytes key)
     return count;
 }
 
-/* Stages an EFFECT_REMOVE_RANGE and returns the work done, which the effect's size does not show.
- * A cut by score searches for each member, and removes two elements for it. */
+/* Stages an EFFECT_REMOVE_RANGE and returns the work done, which is unrelated to the effect's size.
+ * A removal by score must look up each member, and removes two tree elements per member. */
 static uint64_t stage_cut(struct shard *s, struct log_index index, const struct effect *e)
 {
     const uint64_t before = count_elements(s, e->key);
@@ -96,9 +97,9 @@ struct apply_budget {
     uint64_t cut_units; /* Units for the elements that REMOVE_RANGE effects remove. */
 };
 
-/* Applies the entry's effects from `*in` on, until they end or a part of `budget` is used up.
- * Returns the work done. If `staged` is set, the store already has the effects, and they are only
- * reported to on_effect(). */
+/* Applies the entry's effects from `*in` on, until they end or one of the limits in `budget` is
+ * reached. Returns the work done. If `staged` is set, the store already has the effects, and they
+ * are only reported to on_effect(). */
 static uint64_t apply_effects(struct shard *s, const struct raft_entry *entry, struct cursor *in,
                               bool staged, struct apply_budget budget)
 {
@@ -194,8 +195,8 @@ static void advance_applied_index(struct shard *s, const struct raft_entry *e)
 
 static void report_applied_to_raft(struct shard *s)
 {
-    /* The event may append to the log, so first propose the entry that the requests of
-     * this iteration share. */
+    /* Raft may append to the log when it handles RAFT_APPLIED. So first propose the open entry that
+     * the requests of this iteration share. */
     evaluation_flush_shared_entry(s);
     raft_step(s->raft,
               &(struct raft_event){.kind = RAFT_APPLIED, .now = s->now, .index = s->applied});
@@ -308,9 +309,9 @@ static uint64_t apply_entries(struct shard *s, struct log_index commit, uint64_t
 
 /* ---- the budget ---- */
 
-/* Returns how much work this replica may do now. A leader may also commit as many changes
- * as it has just staged. Under ACK async nothing else would keep its clients from staging
- * changes faster than they are applied. */
+/* Returns how much work this replica may spend on applying entries now. A leader may also apply as
+ * many changes as its clients have just written. Otherwise, under ACK async, clients could write
+ * faster than the leader applies. */
 static uint64_t apply_allowance(const struct shard *s)
 {
     const struct shard_work_budget *work = s->config.work;

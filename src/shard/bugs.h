@@ -77,9 +77,11 @@ struct site_bugs {
     bool drops_tombstones_early;
     /* Bug: a replica applies a whole backlog in one event loop iteration. */
     bool unbudgeted;
-    /* Bug: a bulk write from another replica also removes the concurrent elements. */
+    /* Bug: another replica's removal of a whole large collection (bulk write) also removes the
+     * elements that were added concurrently. */
     bool bulk_unscanned;
-    /* Bug: the amount by which a bulk write has reset a counter is never replicated. */
+    /* Bug: when the removal of a large collection resets a counter in it, the amount of that reset
+     * is never replicated. */
     bool bulk_unreset;
     /* Bug: a request completes a partly applied entry instead of waiting for it. */
     bool finishes_partial_entry;

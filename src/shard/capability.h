@@ -11,7 +11,7 @@ enum mode_column { COLUMN_LOG = 1, COLUMN_MULTI = 2, COLUMN_PAXOS = 4 };
 
 #define IN_MODES(log, multi, paxos) ((log)*COLUMN_LOG | (multi)*COLUMN_MULTI | (paxos)*COLUMN_PAXOS)
 
-/* The value of a capability is the set of the columns that have it. */
+/* Each capability's value is a bit mask of the modes (enum mode_column) that have it. */
 enum capability {
     /* All replicas share one Raft log of effects. Otherwise each replica is the only voter of a
      * local group, and its entries have the mode's own format. */
@@ -25,7 +25,7 @@ enum capability {
     /* An expired key counts as absent only after its removal is logged. Otherwise each replica
      * decides by its own clock. */
     CAPABILITY_LOGS_EXPIRY = IN_MODES(1, 0, 1),
-    /* Hashes keep their fields in insertion order, which concurrent writers do not have. */
+    /* Hashes keep their fields in insertion order. Concurrent writers have no common order. */
     CAPABILITY_HASH_ORDER = IN_MODES(1, 0, 1),
     /* The replica runs the timers of stored locks (txn/lock.c). */
     CAPABILITY_LOCK_TIMERS = IN_MODES(1, 0, 1),

@@ -17,9 +17,8 @@ enum {
     /* Minimum time between checks for data that the storage engine can delete, such as
      * the data that FLUSHALL has left behind. A check costs as much as a write. */
     SWEEP_CHECK_MS = 10,
-    /* The memtable size that triggers a checkpoint grows with the shard, to 1/4 of the
-     * size of the shard's memtable and read cache together, but at most to 4 times
-     * `memtable_bytes_max`. */
+    /* The memtable size that triggers a checkpoint grows with the shard: it is 1/4 of the shard's
+     * data in memory (memtable plus read cache), but at most 4 times `memtable_bytes_max`. */
     MEMTABLE_SIZE_DIVISOR = 4,
     MEMTABLE_GROWTH_MAX = 4,
     LOGGED_BYTES_FACTOR = 2,
@@ -54,7 +53,8 @@ struct store_export *shard_open_export(struct shard *s)
     const struct shard_config *c = &s->config;
     const struct log_index final = shard_reshard_final_index(s);
 
-    /* A backup must not mistake a resharded shard for an empty one. */
+    /* A resharding has moved all keys away. Fail, so that the backup does not record an empty
+     * shard. */
     if (final.v != 0 && final.v <= s->applied.v) return NULL;
     struct store_export *x = store_export_open(c->mem, c->kv, c->group);
 

@@ -84,8 +84,9 @@ static bool find_key(struct shard *s, struct bytes key, struct item *out)
            found;
 }
 
-/* Ends the running command if it has read a corrupt record and shares its log entry. The
- * effects in such an entry may be final as soon as they are emitted. */
+/* Aborts the running command if it has read a corrupt record and shares its log entry with other
+ * requests. Effects in a shared entry may be impossible to undo, so the command must not emit
+ * more. */
 static void stop_if_corrupt(struct shard *s)
 {
     if (corruption_was_encountered(s) && s->is_sharing_entry) store_unwind(s->store);
@@ -301,8 +302,7 @@ static struct tree_search_cache *view_finger(void *ctx)
     return store_search_cache(s->store);
 }
 
-/* Returns whether collections are available. They are not before all servers support
- * them. */
+/* Returns whether collections may be used, which requires that all servers support them. */
 static bool supports_collections(const struct shard *s)
 {
     const struct meta *m = s->config.meta;
@@ -348,7 +348,8 @@ static struct block *view_share(void *ctx, struct bytes key, const struct item *
     if (q->verification != NULL && value_verification_covers(*q->verification, key, item))
         return store_start_value_load(s->store, key, item, NULL);
     struct block *block = store_start_value_load(s->store, key, item, &needs_verification);
-    /* The earlier commands of a request cannot be undone in a shared entry. */
+    /* Waiting for the value's verification means undoing the request. Do not wait if that is
+     * impossible, as for the earlier commands of a request in a shared log entry. */
     if (!needs_verification || has_overwritten_request(s) ||
         (s->is_sharing_entry && q->n_commands > 1))
         return block;
@@ -356,7 +357,7 @@ static struct block *view_share(void *ctx, struct bytes key, const struct item *
         value_verification_free(s->config.mem, *q->verification);
         *q->verification = value_verification_new(s->config.mem, key, item);
     }
-    /* The next evaluation counts this read again. */
+    /* The request will be retried and count this cache hit again, so undo the count. */
     if (s->read_time.ms != 0 && s->config.counts != NULL) s->config.counts->hits--;
     s->refusal = SHARD_BUSY;
     *waits = true;
@@ -425,8 +426,8 @@ static enum error_code view_check_script_key(void *ctx, struct bytes key, bool w
     return s->refusal == SHARD_ACCEPTED ? ERROR_NONE : ERROR_CLAIMED;
 }
 
-/* Makes the running request wait if the memory that it lacks will become free, or for
- * eviction. A request that may have overwritten its receive buffer cannot be retried. */
+/* Makes the running request wait for memory that is about to be freed, or for eviction. A request
+ * that may have overwritten its receive buffer cannot be retried, and so cannot wait. */
 static bool view_await_memory(void *ctx, bool throttled)
 {
     struct shard *s = ctx;

@@ -39,7 +39,7 @@ void corruption_check_system_items(struct shard *s)
     struct bytes key;
     struct item item;
 
-    /* The store halts when the walk meets a corrupt item of this kind. */
+    /* Read every transaction record. The store halts itself if one of them is corrupt. */
     for (uint32_t skip = 0; store_next_key(s->store, from, skip, &at, &key, &item) && at.v < end.v;
          from = at)
         skip = at.v == from.v ? skip + 1 : 1;
@@ -73,7 +73,8 @@ static bool next_corrupt_key(struct shard *s, const struct shard_request *q, uin
     return false;
 }
 
-/* The key may be a collection, whose pages every replica that can read the key must free. */
+/* Logs the deletion of a corrupt key. Its type is unknown, so the delete is flagged as that of a
+ * collection. Replicas that can read the key then free any pages that it has. */
 static void emit_key_delete(struct shard *s, struct bytes key)
 {
     const uint8_t flags = (s->view.get_page != NULL ? EFFECT_WAS_COLLECTION : 0) |
@@ -82,7 +83,8 @@ static void emit_key_delete(struct shard *s, struct bytes key)
     shard_emit_effect(s, &(struct effect){.kind = EFFECT_DELETE, .flags = flags, .key = key});
 }
 
-/* DEL reports a key as deleted only if the key exists, so an empty string replaces it. */
+/* Replaces a corrupt key with an empty string, so that DEL finds the key and counts it as
+ * deleted. */
 static void emit_placeholder(struct shard *s, const struct shard_request *q, struct bytes key)
 {
     if (q->commands[0]->id == COMMAND_SET) return;
@@ -119,7 +121,8 @@ void corruption_replace_keys(struct shard *s, const struct shard_request *q)
         emit_key_delete(s, q->args[0][at]);
         emit_placeholder(s, q, q->args[0][at]);
     }
-    /* The removal has tried to read the key, in order to free its pages. */
+    /* Removing the key tried to read it, in order to free its pages. Do not count that failed read
+     * against the request. */
     s->failures_before = store_read_failure_count(s->store);
 }
 

@@ -31,7 +31,8 @@ uint64_t shard_count_scrubbed(const struct shard *s);
 void corruption_check_system_items(struct shard *s);
 /* Returns whether a read has failed since the current evaluation began. */
 bool corruption_was_encountered(const struct shard *s);
-/* Returns whether a read has failed in this evaluation, and another replica may take over. */
+/* Returns whether this evaluation has met a corrupt record and should wait, because a healthy
+ * replica may take over. */
 bool corruption_delays_request(const struct shard *s);
 /* Returns whether the request overwrites or deletes its keys without reading them. */
 bool corruption_is_blind_write(const struct shard_request *q);

@@ -8,7 +8,8 @@ void shard_set_counts(struct shard *s, struct shard_counts *counts)
     s->config.counts = counts;
 }
 
-/* A replica in MODE multi or MODE paxos only elects itself in a local group. */
+/* MODE multi and MODE paxos are not counted: each of their replicas only elects itself, in a local
+ * Raft group with one voter. */
 void counts_on_role_change(struct shard *s, const struct raft_info *info)
 {
     struct shard_counts *counts = s->config.counts;

@@ -24,7 +24,7 @@
 struct entry_time {
     int64_t time_ms;
     int64_t prepared_ms;
-    struct log_index prepared_index; /* Not 0 exactly in a resolving entry. */
+    struct log_index prepared_index; /* Nonzero only in an entry that resolves a transaction. */
 };
 
 /* Returns the times in the payload of a log entry of a MODE raft or primary shard. */
@@ -32,9 +32,9 @@ struct entry_time entry_time_decode(struct bytes payload);
 
 /* Describes how complete a shard's log is. */
 struct shard_watermark {
-    /* Every write and every committed transaction with an earlier time (for a transaction,
-     * prepared_ms) has its effects in the log up to `last`. 0 if no such time is known, for
-     * example because a resharding may have moved the shard's keys. */
+    /* The log up to `last` contains every write made before this time, and every committed
+     * transaction prepared before this time. 0 if no such time is known, for example because a
+     * resharding may have moved the shard's keys. */
     int64_t time_ms;
     struct log_index last;
     uint32_t n_prepared;             /* Transactions that are prepared but not resolved. */

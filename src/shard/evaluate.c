@@ -73,9 +73,9 @@ static bool may_add_data(const struct shard_request *q)
     return false;
 }
 
-/* Decides on a write while memory or the disk is scarce. A part of a cross-shard
- * transaction never waits here, because its other parts hold locks. Such a transaction
- * waits before it starts. */
+/* Decides whether a write may run, must wait or is refused while memory or disk space is scarce.
+ * One shard's part of a cross-shard transaction never waits here, because the other shards hold
+ * locks. Such a transaction waits before it starts instead. */
 static enum shard_refusal check_write_under_pressure(const struct shard *s,
                                                      const struct shard_request *q)
 {
@@ -224,11 +224,11 @@ static NOT_INLINED void refuse_corrupt_request(struct shard *s, const struct sha
     reply->out->len = start;
     if (q->external != NULL) external_section_release(q->external);
     if (s->is_sharing_entry && wrote && mode_has(s, CAPABILITY_MERGES_WRITES)) {
-        /* The earlier effects are merged, and cannot be undone. */
+        /* The request's earlier writes are already merged into the data and cannot be undone. */
         shard_reply_error(s, reply, ERROR_CORRUPT_PARTLY, NULL);
         return;
     }
-    /* A part of a cross-shard transaction votes with an error reply. */
+    /* In a cross-shard transaction, an error reply is this shard's vote to abort. */
     if (q->is_cross_shard)
         shard_reply_error(s, reply, ERROR_CORRUPT, NULL);
     else
@@ -331,7 +331,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
     return !stopped;
 }
 
-/* Runs a request that the rules in mirror.h concern. */
+/* Runs a request to which the rules for mirror keyspaces apply (mirror.h). */
 static bool run_in_mirror(struct shard *s, const struct shard_request *q, struct reply *reply,
                           bool may_write_now)
 {
@@ -395,7 +395,8 @@ static void reset_entry(struct shard *s)
 static void propose_entry(struct shard *s)
 {
     if (UNLIKELY(s->eviction != NULL) && size_item_add_entry_changes(s)) size_item_log(s, false);
-    /* The Raft log and the WAL share an entry in a block, but copy any other entry. */
+    /* Move a large entry into a reference-counted block, which the Raft log and the WAL can use
+     * without copying it. */
     if (UNLIKELY(s->entry.len > ENTRY_RETAINED_BYTES_MAX) && s->entry_block == NULL)
         s->entry_block = block_from_buf(&s->entry);
     if (s->entry_block != NULL && s->entry_in_place.len == 0) block_shrink_to_fit(s->entry_block);

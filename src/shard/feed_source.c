@@ -14,7 +14,8 @@ struct shard_reply_condition shard_feed_barrier(struct shard *s, struct instant 
     };
 }
 
-/* Under ACK async, an ordinary reply condition is met before the commit. */
+/* Also waits until the barrier's entry is applied, because under ACK async an ordinary reply
+ * condition is met before the commit. */
 enum shard_condition_state shard_feed_barrier_state(const struct shard *s,
                                                     const struct shard_reply_condition *barrier)
 {

@@ -68,8 +68,8 @@ bool fetch_delays_entries(const struct shard *s)
            store_fetch_is_running(s->config.shared, s->apply_fetch_tag);
 }
 
-/* Starts the fetches for an entry, and returns the last tag or 0. Decrements *left for each
- * effect, and stops at 0. */
+/* Starts background disk reads for the records that a log entry changes. Returns the tag of the
+ * last read, or 0. Decrements *left for each effect, and stops at 0. */
 static uint64_t fetch_entry(struct shard *s, struct bytes payload, uint32_t *left)
 {
     struct effect e;
@@ -102,7 +102,8 @@ struct log_index fetch_apply_limit(struct shard *s, struct log_index commit)
     struct raft_entry e;
     uint64_t tag = 0;
 
-    /* A leader's own entries are staged, so applying them reads nothing. */
+    /* A leader already has its own entries' changes in memory, so applying them needs no disk
+     * read. */
     if (s->leader_term.v != 0 || shard_is_leaderless(s) || s->applied.v >= commit.v ||
         shard_has_partial_entry(s) || shard_is_halted(s) || s->install.active)
         return commit;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The table of MODE raft and MODE primary (mode.h). These modes have no hooks, because the shared
- * code is written for them. */
+/* The function table of MODE raft and MODE primary (mode.h). These modes have no hooks, because the
+ * shared code already implements their behaviour. */
 #include "shard/mode.h"
 #include "shard/reshard/hooks.h"
 

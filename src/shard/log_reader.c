@@ -62,7 +62,8 @@ bool log_reader_wants_load(struct log_reader *r)
     return true;
 }
 
-/* The result may belong to a read that an earlier reader of the same log has started. */
+/* The result may be from a read that an earlier log_reader started, so check the indexes of its
+ * entries. */
 void log_reader_on_loaded(struct log_reader *r, const struct wal_read_result *done)
 {
     struct raft_entry entry;

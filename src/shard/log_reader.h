@@ -33,8 +33,8 @@ void log_reader_free(struct log_reader *r);
 MUST_USE bool log_reader_peek(struct log_reader *r, const struct raft *raft, struct bytes *payload);
 /* Continues with the following entry. */
 void log_reader_advance(struct log_reader *r);
-/* Returns true once for each time that the caller must read entries from r->next on with
- * wal_read(). */
+/* Returns true if the caller must now read entries from r->next on with wal_read(). Each read is
+ * requested only once. */
 bool log_reader_wants_load(struct log_reader *r);
 /* Takes the result of that read. If the entries are gone, r->load becomes LOAD_FAILED. */
 void log_reader_on_loaded(struct log_reader *r, const struct wal_read_result *done);

@@ -79,7 +79,8 @@ struct shard_hooks {
     void (*on_entry_logged)(struct shard *s, struct log_index at, struct bytes payload);
 };
 
-/* No operation may be NULL. A mode that needs nothing of its own names the log_mode_ function. */
+/* The function table of a replication mode. No function may be NULL. For the default behaviour, use
+ * the matching log_mode_ function. */
 struct shard_mode {
     enum mode_column column; /* The mode's column in capability.h. */
     /* Starts the repair of a log that has lost entries. */
@@ -119,6 +120,7 @@ static inline bool mode_has(const struct shard *s, enum capability capability)
     return (s->mode_column & capability) != 0;
 }
 
-/* The first test keeps the requests of MODE raft and MODE primary from reading the table. */
+/* The first test lets MODE raft and MODE primary, which have no hooks, avoid reading the function
+ * table. */
 #define HAS_HOOK(s, hook)                                                                          \
     (UNLIKELY((s)->mode_column != COLUMN_LOG) && (s)->mode->hooks.hook != NULL)

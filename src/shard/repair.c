@@ -34,7 +34,7 @@ struct shard_repair {
     enum digest_step step;
     struct log_index index;
     uint64_t hash;
-    /* The index of the last snapshot request that restarted the count of the data size. */
+    /* The log index of the last snapshot request for which the shard's data size was recounted. */
     struct log_index recounted_for;
     uint64_t refused_transfers;
 };
@@ -166,7 +166,8 @@ void shard_send_snapshot(struct shard *s, struct server_id to, struct log_index 
     s->now = now;
     if (s->leader_term.v == 0 || shard_integrity(s) != INTEGRITY_HEALTHY) return;
     if (!raft_find_peer_status(s->raft, to, &peer)) return;
-    /* The follower may have computed the data size from wrong data while it was the leader. */
+    /* Recount the shard's data size. The follower under repair may once have been the leader, and
+     * computed the stored size from its wrong data. */
     if (s->eviction != NULL && get_or_create_repair(s)->recounted_for.v < index.v) {
         s->repair->recounted_for = index;
         size_item_restart_count(s);
@@ -187,7 +188,8 @@ bool repair_accepts_snapshot(const struct shard *s, const struct raft_msg *m)
 void repair_on_snapshot_installed(struct shard *s)
 {
     raft_set_digest_result(s->raft, RAFT_DIGEST_NONE);
-    /* The snapshot may end just before an entry that was partly applied to the old data. */
+    /* Forget any partly applied entry. It was applied to the old data, and may have to be applied
+     * again from its start after the snapshot. */
     s->partial_entry = (struct shard_partial_entry){0};
     s->is_withheld = false;
     if (s->repair != NULL) *s->repair = (struct shard_repair){0};
@@ -265,7 +267,8 @@ void repair_on_iteration(struct shard *s, struct shard_out *out)
     struct shard_repair *r = s->repair;
 
     if (LIKELY(r == NULL) || r->step == STEP_NONE || r->step == STEP_DONE) return;
-    /* A replica that only lacks records takes part, because its count may be wrong. */
+    /* Abandon the digest if records are corrupt. A replica that only seems to lack records still
+     * computes it, because its key count may be what is wrong. */
     const struct store_corruption c = store_corruption_status(s->store);
     if (s->install.active || s->disk_full || c.count > 0 || c.is_halted)
         r->step = STEP_NONE;

@@ -28,48 +28,49 @@ const char *shard_integrity_problem(const struct shard *s);
 /* While a membership change waits for the replicas that will remain (controller/survivors.h),
  * the report of the waiting replica starts with this text. */
 #define INTEGRITY_REMOVAL_WAITS "the removal of replicas waits until "
-/* Sets the worst state of the replicas that will remain. INTEGRITY_ABSENT means that they are
- * not verified yet, and INTEGRITY_HEALTHY that nothing waits. */
+/* Records the worst integrity state among the replicas that will remain after a membership change.
+ * INTEGRITY_ABSENT means that they are not verified yet, and INTEGRITY_HEALTHY that no change is
+ * waiting. */
 void shard_set_survivor_state(struct shard *s, enum integrity_state state);
 /* Returns why a membership change waits for the remaining replicas, or NULL. */
 const char *shard_survivor_problem(const struct shard *s);
 /* Returns how often this MODE multi or MODE paxos replica has refused to transfer its state or a
  * hash slot because of a corrupt record. */
 uint64_t shard_count_refused_transfers(const struct shard *s);
-/* Saves what a comparison has found. */
+/* Saves the result of comparing this replica's digest with those of the other replicas. */
 void shard_set_comparison_result(struct shard *s, enum raft_digest_result result);
 
-/* Who serves the requests of a replica that needs repair. */
+/* How requests are handled while a replica needs repair. */
 enum shard_service {
     SERVICE_NORMAL = 0,
     SERVICE_WITHHELD, /* Requests wait, or go to another replica. */
     /* No healthy replica can take over. Requests for corrupt keys fail. */
     SERVICE_LAST_RESORT,
 };
-/* Sets who serves the requests. */
+/* Sets how this replica handles requests while it needs repair. */
 void shard_set_service(struct shard *s, enum shard_service service);
 /* Returns the last value of shard_set_service(). */
 enum shard_service shard_service(const struct shard *s);
 
-/* Makes this follower accept a snapshot from `leader` even if its log has the snapshot's
- * entries. Meanwhile the follower acknowledges entries, but applies none, so that a
- * snapshot at its applied index stays recent enough. A `leader` of 0 ends this state. */
+/* Makes this follower accept a snapshot from `leader` even if its log already has the snapshot's
+ * entries. Meanwhile the follower acknowledges entries but applies none, so that it does not get
+ * ahead of the snapshot. A `leader` of 0 ends this state. */
 void shard_await_snapshot(struct shard *s, struct server_id leader);
 /* Returns the log index that the awaited snapshot must include. Returns 0 if no snapshot
  * is awaited, or if one has arrived. */
 struct log_index shard_awaited_snapshot_index(const struct shard *s);
-/* Sends a snapshot that includes `index` to the follower `to`. If this leader has no such
- * checkpoint, only requests one; the follower repeats its request. */
+/* Sends the follower `to` a snapshot that includes `index`. If the last checkpoint is too old, only
+ * requests a new checkpoint; the follower will ask again. */
 void shard_send_snapshot(struct shard *s, struct server_id to, struct log_index index,
                          struct instant now);
 
-/* Starts to compute the digest of the data as of log index `index`, and abandons any
- * earlier such digest. An `index` of 0 only abandons. */
+/* Starts to compute the digest of the data as of log index `index`, and cancels any earlier such
+ * computation. An `index` of 0 only cancels. */
 void shard_start_digest_at(struct shard *s, struct log_index index);
 /* Returns the progress of shard_start_digest_at(). Sets `*hash` with DIGEST_KNOWN. */
 enum integrity_progress shard_digest_progress(const struct shard *s, uint64_t *hash);
-/* Reports that other replicas have the same digest. The replica then replaces its key count
- * with that of the digest. */
+/* Reports that other replicas have the same digest. The replica then corrects its key count to the
+ * number of keys that the digest counted. */
 void shard_confirm_digest(struct shard *s);
 
 /* ---- for use within src/shard ---- */

@@ -10,7 +10,8 @@ uint64_t shard_rtt_ns(const struct shard *s)
     const struct rtt_table *rtts = s->config.raft.rtts;
 
     if (rtts == NULL) return 0;
-    /* On a LAN the differences between servers do not justify the search. */
+    /* On a LAN (under 1 ms), use the maximum over all servers instead of looking up the shard's
+     * replicas. */
     if (rtts->max_ns < NS_PER_MS || s->config.meta == NULL) return rtts->max_ns;
     const struct meta_shard *record = meta_shard(s->config.meta, s->config.group);
     if (record == NULL) return rtts->max_ns;

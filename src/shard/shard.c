@@ -254,7 +254,8 @@ static void complete_partial_checkpoint(struct shard *s)
 void shard_start(struct shard *s, struct instant now)
 {
     s->now = now;
-    /* A halted replica without a checkpoint has lost its root record. */
+    /* A halted replica without a checkpoint has lost the root record of its store, and so also
+     * needs repair. */
     if (shard_is_log_missing(s) || (shard_is_halted(s) && s->applied.v == 0))
         shard_mark_needs_repair(s);
     if (s->acceptor != NULL && MUTATED(s->config.site_bugs.ignores_lost_log))
@@ -690,8 +691,8 @@ void shard_take_discarded(struct shard *s, struct shard_out *out)
 
 /* ---- the phases of an iteration ---- */
 
-/* Logs the leader's own work. This comes first, so that Raft sends these entries in this
- * iteration. */
+/* Logs the entries that the leader creates without a client request. This comes first, so that Raft
+ * sends these entries in this iteration. */
 static void propose_background_entries(struct shard *s, struct wal *wal, struct shard_out *out)
 {
     lock_on_iteration(s);
@@ -911,7 +912,7 @@ void shard_check_invariants(const struct shard *s)
     raft_info(s->raft, &info);
     /* The applied index never exceeds the commit index (S1 in shard_state.h). */
     check(s->applied.v <= info.commit.v || s->install.active);
-    /* Only a follower shows reads the uncommitted entries that it has received (S2 in
+    /* Only a follower lets reads see uncommitted entries that it has received (S2 in
      * shard_state.h). */
     check(s->leader_term.v == 0 || s->uncommitted.last_index.v == 0);
     /* The store has uncommitted changes only on a leader, or on a follower that shows

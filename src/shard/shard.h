@@ -139,8 +139,8 @@ enum shard_refusal {
     /* The shard does not serve a key's prefix because a keyspace with that prefix is
      * being created or dropped. Retry later. */
     SHARD_PREFIX_CLOSED,
-    /* The shard is a sealed source of a resharding. The request waits at this server until
-     * the cutover, or until the shard reopens. */
+    /* A resharding is about to move the request's keys (the shard is sealed). The request waits at
+     * this server until the cutover, or until the shard reopens. */
     SHARD_SEALED,
     SHARD_DEDUP_FULL, /* The shard cannot remember another request id. */
     /* The replica has not reached request->position, or lacks other data that the request
@@ -202,7 +202,7 @@ struct shard_work_budget {
     uint64_t apply_max, apply_left;
     /* What is left of a second budget of that size, for scanning snapshots. */
     uint64_t scan_left;
-    /* The totals that commands have produced, and that replicas have applied. */
+    /* The total work that commands have produced, and that replicas have applied. */
     uint64_t emitted, applied;
 };
 
@@ -229,7 +229,8 @@ struct shard_config {
     struct script_cache *scripts; /* The server's script cache. */
     /* Cluster metadata, which maps keys to shards. If NULL, this shard owns every key. */
     const struct meta *meta;
-    bool without_entry_times; /* Only the simulator sets this (context/config.h). */
+    /* Log entries get no timestamps. Only the simulator sets this (context/config.h). */
+    bool without_entry_times;
     struct group_id group;
     struct server_id self;
     struct raft_settings raft;
@@ -382,9 +383,9 @@ struct shard_request {
     size_t borrowed_offset;
     /* Lets the reply refer to one large value instead of copying it; may be NULL. */
     struct external_section *external;
-    /* The request's verification of that value (store/disk/verification.h). The shard replaces
-     * the verification if necessary, and refuses the request with SHARD_BUSY. If this field is
-     * NULL, the shard only refuses. */
+    /* The state of verifying that large value's checksums (store/disk/verification.h). If a new
+     * verification is needed, the shard stores it here and refuses the request with SHARD_BUSY. If
+     * this field is NULL, the shard only refuses. */
     struct value_verification **verification;
     /* If not NULL, the request may be refused with SHARD_FETCHING (fetch.h). */
     uint64_t *fetch_tag;
@@ -484,10 +485,9 @@ struct shard_lock_queue {
 /* Describes the last LOCK ACQUIRE that was refused with SHARD_AWAITS_LOCK: returns what that
  * request waits for, usually a lock, and when the wait ends. */
 struct shard_lock_wait shard_last_lock_wait(const struct shard *s);
-/* Gets the next event that waiting requests may be retried on, and stores it in `wakeup_id`. That
- * is either the hash of a released lock, or the shard_request.ticket of a request whose keys are no
- * longer locked. Returns false if there is none. Call this in each event loop iteration until it
- * returns false. */
+/* Sets `wakeup_id` to the next reason to retry waiting requests: either the hash of a released
+ * lock, or the shard_request.ticket of a request whose keys are no longer locked. Returns false if
+ * there is none. Call this in each event loop iteration until it returns false. */
 MUST_USE bool shard_next_wakeup(struct shard *s, uint64_t *wakeup_id);
 /* Removes the request with this shard_request.ticket from the queues for keys that
  * transactions have locked, so that later requests can proceed. Unknown tickets are
@@ -776,7 +776,7 @@ bool shard_on_leader_wake(struct shard *s, struct server_id leader, struct insta
 /* Returns whether the replica has applied only a part of a large entry. A follower cannot
  * serve reads then. */
 bool shard_has_partial_entry(const struct shard *s);
-/* Moves the timeouts that wait for server `busy` by `ns`. See raft_postpone_timers(). */
+/* Delays by `ns` the timeouts that wait for the server `busy`. See raft_postpone_timers(). */
 void shard_postpone_timers(struct shard *s, struct server_id busy, uint64_t ns, struct instant now);
 /* Reports that the WAL is synced up to `durable` and written up to `written`. `has_progressed`
  * means that the disk has made progress since the last call, possibly only for other shards. */
@@ -822,7 +822,7 @@ bool shard_get_digest(const struct shard *s, struct store_digest *out);
 /* Opens the last checkpoint for a backup. Returns NULL if there is no checkpoint. */
 struct store_export *shard_open_export(struct shard *s);
 
-/* The outcome of a snapshot that this replica has received, for the log. */
+/* The outcome of a snapshot that this replica has received, to be written to the server log. */
 struct shard_catch_up_report {
     struct server_id from; /* 0 if there is nothing to report. */
     bool failed;           /* Verification failed, and a full snapshot will follow. */
@@ -832,9 +832,9 @@ struct shard_catch_up_report {
 /* Which entries of a replica's log the shard has kept (term_history.h). The outcome of the
  * entries between the two indexes is unknown. */
 struct log_comparison {
-    struct log_index retained_upto; /* The shard has the entries up to this index. */
+    struct log_index retained_upto; /* The entries up to this index were kept. */
     struct log_index lost_from;     /* The entries from this index on are lost, unless it is 0. */
-    bool is_final;                  /* A later comparison would show no more. */
+    bool is_final;                  /* Comparing again later would give no more information. */
 };
 
 /* The output of one event loop iteration, on which the caller must act. */
@@ -855,7 +855,7 @@ struct shard_out {
      * have seen acknowledged. The caller must save those entries before running the
      * job. */
     bool discards_entries;
-    struct log_comparison with_snapshot; /* Which of those entries the snapshot has. */
+    struct log_comparison with_snapshot; /* Which of the discarded entries the snapshot includes. */
     /* The caller must read the entries in `load` from the WAL and pass them to
      * shard_on_entries_loaded(). */
     bool load_wanted;
@@ -875,7 +875,8 @@ struct shard_out {
      * valid until the end of the next event loop iteration. */
     const struct raft_entry *discarded;
     uint32_t n_discarded;
-    bool discarded_are_lost; /* If false, the shard may have some of those entries. */
+    /* If false, a leader may still commit some of the `discarded` entries. */
+    bool discarded_are_lost;
     /* A replica that was found to have lost entries that it acknowledged; 0 if none. */
     struct server_id peer_with_lost_log;
     struct shard_catch_up_report catch_up_report;
@@ -892,8 +893,8 @@ struct shard_out {
  * timestamp writes. */
 void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
                          struct wall_time wall, struct shard_out *out);
-/* Reports in out->discarded the entries that wait for the commit of their replacement. Call
- * this before the replica is deleted. */
+/* Reports in out->discarded the overwritten log entries that were being held until their
+ * replacements are committed. Call this before the replica is deleted. */
 void shard_take_discarded(struct shard *s, struct shard_out *out);
 
 /* ---- inspection ---- */

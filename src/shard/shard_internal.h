@@ -68,14 +68,14 @@ bool txn_is_key_locked(const struct shard *s, struct bytes key);
 int64_t txn_prepared_ms(struct shard *s, const struct txn_id *id);
 
 /* ---- entry_time.c ---- */
-/* Keeps later log entries from getting a time before `now`. */
+/* Ensures that the timestamps of later log entries are not before `now`. */
 static inline void entry_time_advance(struct shard *s, struct wall_time now)
 {
     if (now.ms > s->entry_time.ms) s->entry_time = now;
 }
 
 /* ---- expiry.c ---- */
-/* The number of changed items at which an entry of background cleanup is complete. */
+/* A log entry of background cleanup changes at most about this many items. */
 enum { EXPIRY_STAGED_PER_ENTRY_MAX = 200 };
 /* Logs the removal of the B+tree pages that deleted collections (hashes, lists, ...) have
  * left behind. Stops once the store has `staged_max` items with uncommitted changes. */
@@ -470,9 +470,9 @@ void uncommitted_drop_entries(struct shard *s);
 /* If there is a new leader, drops the previous leader's uncommitted entries that this
  * follower has made visible to reads. */
 void uncommitted_drop_if_new_leader(struct shard *s);
-/* Returns whether this follower has already made the entry visible to reads, before its
- * commit. If so, subtracts the entry's size from s->received.bytes. Call this when the
- * entry is about to be applied. */
+/* Returns whether this follower has already made the entry visible to reads, before its commit. If
+ * so, subtracts the entry's size from s->uncommitted.bytes. Call this when the entry is about to be
+ * applied. */
 bool uncommitted_take_if_staged(struct shard *s, const struct raft_entry *entry);
 
 /* ---- apply.c ---- */

@@ -172,27 +172,29 @@ struct backup_hold {
 struct shard_evict_options {
     enum evict_policy policy;
     bool is_mirror;
-    /* MAXMEMORY, or 0, and the part of it that corresponds to the shard's hash slots. */
+    /* The keyspace's MAXMEMORY, or 0, and this shard's share of it in proportion to its hash
+     * slots. */
     uint64_t maxmemory_bytes, part_bytes;
     uint64_t share_bytes, reported_share_bytes; /* See shard_set_evict_share(). */
 };
 
 /* The replica's part in a resharding (reshard/reshard.h). */
 struct shard_reshard {
-    bool may_be_sealed; /* If false, the newest state has no seal. */
-    bool importing;     /* See R5 in reshard/reshard.h. */
+    bool may_be_sealed; /* The shard may be sealed for a resharding. If false, it is not. */
+    bool importing;     /* This destination shard still lacks data, and cannot serve. */
     /* The replica is not importing, and the fields that summarize its stream records are
      * up to date. */
     bool is_complete;
-    /* The current scan for old request ids removes all ids that sources have sent. */
+    /* The running cleanup of old request ids will remove all ids that came from the source
+     * shards. */
     bool sweeps_inherited;
     uint32_t n_streams; /* The number of stream records. */
     /* An upper limit for the number of request ids that sources have sent. */
     uint64_t inherited_requests;
     struct log_index last_record_index; /* The last entry with a stream record, or 0. */
     struct log_index unseal_index;      /* The last entry in which this leader removed a seal. */
-    /* Where the deletion of adopted keys continues, and the term and the round for which
-     * that place is valid. */
+    /* Where the deletion of the keys that ADOPT has moved away continues, and the Raft term and
+     * resharding round for which that position is valid. */
     struct key_position delete_at;
     struct term delete_term;
     uint64_t delete_round;
@@ -234,7 +236,7 @@ struct shard {
     bool is_ready; /* This replica leads and can evaluate requests. */
     /* DURABILITY memory is in effect, so a power failure may lose committed entries. */
     bool may_lose_commits;
-    uint8_t mode_column; /* A copy of mode->column, for the tests on the path of a request. */
+    uint8_t mode_column; /* A copy of mode->column, so that requests can check the mode quickly. */
     /* The low bits of raft_info.elections, and the last term with a known leader, as of the
      * last counts_on_role_change(). */
     uint32_t counted_elections;
@@ -283,8 +285,8 @@ struct shard {
     /* The reason to refuse the current request, if one was found only during its
      * evaluation, such as a locked key that a script accesses. Otherwise SHARD_ACCEPTED. */
     enum shard_refusal refusal;
-    /* The fetch that applying entries waits for, or 0, and the number of fetches that the next
-     * entry has waited for (fetch.h). */
+    /* The tag of the disk read that applying entries waits for, or 0, and the number of reads that
+     * the next entry has already waited for (fetch.h). */
     uint64_t apply_fetch_tag;
     uint32_t fetch_rounds;
     uint64_t failures_before; /* store_read_failure_count() when the evaluation began. */
@@ -309,13 +311,14 @@ struct shard {
         struct instant at;
         struct log_index applied;
     } unchanged_samples[2];
-    /* A term in which this leader has found that it need not record clients' writes
-     * (mirror.h). */
+    /* The last term in which this leader found that the mirror rules (mirror.h) do not require it
+     * to record clients' writes. */
     struct term untracked_term;
     struct log_index last_delete_index; /* The last entry that may have deleted a key. */
     /* Maps the hash of a watched, absent key to its struct absent_key. */
     struct hmap absent_keys;
-    /* The records that the newest write took out of that map, in case it is undone. */
+    /* The records that the latest write removed from `absent_keys`, kept in case that write is
+     * undone. */
     struct absent_key *absent_written;
     /* Cross-shard transaction state (txn/txn.c); NULL until the first transaction. */
     struct shard_txns *txns;

@@ -295,7 +295,8 @@ void transfer_on_iteration(struct shard *s)
             continue;
         }
         if (x->snapshot == NULL) continue;
-        /* Pieces that wait for a slow link are not lost. */
+        /* The connection's send queue is full. The queued pieces are delayed but not lost, so
+         * postpone both the timeout and the retransmission. */
         if (shard_send_space(s, x->to) == 0) {
             x->last_reply_at = s->now;
             postpone_resend(s, x);
@@ -509,7 +510,8 @@ static void start_install_job(struct shard *s, struct shard_out *out)
     out->discards_entries = in->is_complete &&
                             raft_snapshot_discards_acked(s->raft, in->base.index, in->base.term);
     if (out->discards_entries) out->with_snapshot = term_history_compare_snapshot(s);
-    /* After this job, a restart no longer finds the entries that were truncated earlier. */
+    /* Report the truncated log entries as discarded now, because a restart can no longer find them
+     * once this job has completed the installation. */
     if (in->is_complete && out->n_discarded == 0) shard_take_discarded(s, out);
 }
 

@@ -137,7 +137,8 @@ void term_history_load(struct shard *s, struct cursor saved)
 
     check(is_valid);
     s->ended_terms.len = 0;
-    /* The last term is that of the checkpoint, and has not ended. */
+    /* Omit the last term from `ended_terms`. That is the checkpoint's own term, which may still get
+     * more entries. */
     if (ends.n > 0) encode_term_ends(&s->ended_terms, ends.at, ends.n - 1);
 }
 
@@ -171,8 +172,9 @@ static struct log_index last_matching_index(const struct raft *raft, const struc
     return (struct log_index){0};
 }
 
-/* Returns the first index after `matching` whose entry can never be committed, or 0. An entry that
- * is older than the history proves nothing, and one that is newer may still commit. */
+/* Returns the first index after `matching` whose entry can never be committed, or 0. An entry older
+ * than the history `ends` does not count, because its fate is unknown. Neither does an entry newer
+ * than the history, which may still commit. */
 static struct log_index first_lost_index(const struct raft *raft, const struct term_ends *ends,
                                          struct log_index matching)
 {

@@ -31,7 +31,8 @@ void term_history_end_term(struct shard *s);
 bool term_history_has_entry(const struct shard *s, const struct shard_position *p);
 /* Appends the history to a checkpoint's metadata, after the membership. */
 void term_history_save(const struct shard *s, struct buf *out);
-/* Returns whether `saved`, the rest of a checkpoint's metadata, is empty or a valid history. */
+/* Returns whether `saved` is empty or a valid term history. `saved` is the part of a checkpoint's
+ * metadata after the membership. */
 bool term_history_is_valid(struct cursor saved);
 /* Replaces the history with `saved`, which must be valid. */
 void term_history_load(struct shard *s, struct cursor saved);

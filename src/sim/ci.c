@@ -11,7 +11,8 @@
 
 enum { PLANS_MAX = 256, SHRINK_TRIES = 60, FAILURES_SHOWN = 3, SEED_LINES_MAX = 4096 };
 
-/* The largest number of additional seeds that a plan gets for its missing marks. */
+/* Maximum number of extra seeds that a plan runs while one of its coverage counters (marks) is
+ * still 0. */
 enum { MARK_SEEDS_MAX = 32 };
 
 enum { SCALE_TIME_FACTOR = 60, SCALE_SEEDS = 2 };
@@ -121,14 +122,15 @@ static struct run_fingerprint fingerprint_of(const struct run_report *r)
     return (struct run_fingerprint){r->result, r->trace_hash, r->n_events};
 }
 
-/* Returns the number of additional seeds of each plan that have a reader of the change
- * feed. They replace no other seed, because a mark may depend on any of those. */
+/* Returns how many extra seeds each plan runs with a reader of the change feed. They are added to
+ * the ordinary seeds, because any ordinary seed may be the only one to reach a coverage counter. */
 static uint32_t count_feed_seeds(const struct ci_options *options)
 {
     return (options->n_seeds + CI_SEEDS - 1) / CI_SEEDS;
 }
 
-/* Returns the additional seed with this number, or 0 if the plan needs none. */
+/* Returns the plan's extra seed with this number, which runs a reader of the change feed. Returns 0
+ * if the plan needs no such seed. */
 static uint64_t feed_seed(const struct ci_options *options, const struct plan *plan,
                           uint32_t number)
 {
@@ -138,7 +140,8 @@ static uint64_t feed_seed(const struct ci_options *options, const struct plan *p
     return distance_batch_seed(plan, seed);
 }
 
-/* Returns the seed that checks the determinism of a plan, and if possible of its reader. */
+/* Returns the seed that is run twice to check the plan's determinism. Prefers a seed with a reader
+ * of the change feed, so that the reader is checked too. */
 static uint64_t replay_seed(const struct ci_options *options, const struct plan *plan)
 {
     const uint64_t seed = feed_seed(options, plan, 0);
@@ -200,7 +203,8 @@ static bool on_plan_run_done(void *ctx, uint32_t i, const struct run_options *op
             t->passed_seed_bits[plan] |= UINT64_C(1) << options->seed;
         return true;
     }
-    /* Shrinking is slow, so later failures get only their first line. */
+    /* Shrinking a fault schedule is slow, so after FAILURES_SHOWN failures print only the first
+     * line of each failure. */
     if (t->n_seeds_failed[plan]++ < FAILURES_SHOWN)
         shrink_and_print_failure(options, report);
     else

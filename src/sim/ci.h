@@ -24,7 +24,7 @@ struct ci_options {
      * gets additional seeds while a mark is missing. */
     bool requires_marks;
     bool runs_long_plans;             /* Includes the plans for which ci_plan_is_long() is true. */
-    struct distance_options distance; /* Applies to the seeds of the plans. */
+    struct distance_options distance; /* Multi-region options for the plans' seeds. */
     /* Path of the file that lists the regression seeds, which are seeds that failed in
      * the past, or NULL. */
     const char *seeds_file;

@@ -141,8 +141,9 @@ static void run_setup_phase(struct world *w)
     wait_for_convergence(w, setup_timeout_ns, "setting up");
     create_keyspaces(w);
     wait_for_convergence(w, setup_timeout_ns, "after creating keyspaces");
-    /* A slow connection attempt delays a server's first command (pubsub/sync.c). The limits
-     * on latency in a run without faults apply only to servers that have started. */
+    /* In a run without faults, wait until every server executes commands, because the latency
+     * limits do not allow for startup. A slow connection attempt can delay a server's first command
+     * (pubsub/sync.c). */
     if (w->schedule.n == 0 && !w->plan->is_swarm)
         wait_until_or_fail(w, all_servers_execute_commands, setup_timeout_ns,
                            "a server does not finish its start");

@@ -41,9 +41,9 @@ uint64_t store_read_failure_count(const struct store *s);
 /* Returns whether a read has failed since store_read_failure_count() was `before`, and restores
  * that count. This is for a caller that handles the failure itself. */
 bool store_clear_failures_since(struct store *s, uint64_t before);
-/* Calls run_copy_job(arg). Returns false if a read of a corrupt page or piece has cut the call
- * short. Code that reads pages or large values must run inside this function, except that
- * the functions that stage and apply effects protect themselves. */
+/* Calls run(arg). Returns false if the call was aborted by a read of a corrupt collection page or a
+ * corrupt piece of a large value. All code that reads pages or large values must run inside this
+ * function. The functions that stage and apply effects already do so. */
 bool store_try_read(struct store *s, void (*run)(const void *arg), const void *arg);
 /* Makes the innermost store_try_read() return false. */
 _Noreturn void store_unwind(struct store *s);
@@ -54,22 +54,22 @@ void store_set_owner(struct store *s, struct store *owner);
 void store_halt(struct store *s);
 /* Returns false if a lookup of `key` fails because of a corrupt record. */
 bool store_is_key_readable(struct store *s, struct bytes key);
-/* Returns true if the last checkpoint has a known corrupt record, even a replaced one, or
- * if the store is halted. */
+/* Returns true if the store is halted, or if the last checkpoint has a known corrupt record. A
+ * record counts even if a later write has replaced it. */
 bool store_checkpoint_is_corrupt(const struct store *s);
 /* Returns true if the quarantine list has changed since the last checkpoint. */
 bool store_quarantine_is_unsaved(const struct store *s);
 
-/* Reports that another reader has found the record with the storage engine key `stored_key` to
- * be corrupt. A key that ends after its generation means that records are missing. Returns
- * false if the key does not belong to this store. */
+/* Reports that another reader has found the record with the storage engine key `stored_key` to be
+ * corrupt. If `stored_key` is only a kind and a generation, the report means that records are
+ * missing. Returns false if the key does not belong to this store. */
 bool store_report_corrupt(struct store *s, struct bytes stored_key);
 
 /* Reports that other replicas have the same digest at `index`, which proves that no record
  * is missing. Returns true if a checkpoint is needed to correct the counts (recount.h). */
 bool store_confirm_digest(struct store *s, struct log_index index);
-/* Adds `keys` to the number of keys, for a committed effect that a corrupt record has kept
- * from being applied. A later effect that replaces the record assumes this number. */
+/* Adds `keys` to the store's key count for a committed effect that was skipped because of a corrupt
+ * record. The count is then still right when a later effect replaces that record. */
 void store_count_skipped_effect(struct store *s, int8_t keys);
 /* Returns how many checkpoints have corrected the totals, for tests and the simulator. */
 uint32_t store_correction_count(const struct store *s);
@@ -101,7 +101,8 @@ bool store_is_scrubbing(const struct store *s);
 uint64_t store_scrubbed_record_count(const struct store *s);
 
 /* ---- snapshots (disk/snapshot.c) ---- */
-/* Returns true if the snapshot has met a corrupt record. Its stream then never ends. */
+/* Returns true if reading the snapshot has hit a corrupt record. The snapshot stream then never
+ * reaches its end marker. */
 bool store_snapshot_failed(const struct store_snapshot *snap);
 /* Like store_snapshot_open(), but the stream omits corrupt records and pieces, and may
  * contain outdated ones. Use it only as old data for a differential transfer. */

@@ -40,7 +40,7 @@ void data_size_continue_count(struct store *s, struct data_size *size, uint32_t 
 /* ---- the changes of one log entry ---- */
 
 struct size_change {
-    uint64_t upto;           /* Only the sort positions below this one count. */
+    uint64_t upto;           /* Only items with a sort position below this value are counted. */
     uint64_t added, removed; /* In bytes. */
     bool is_unknown;         /* The size of a replaced version could not be read. */
 };
@@ -89,8 +89,8 @@ static void subtract_committed_version(struct store *s, struct size_change *c, c
         subtract_stored_version(s, c, n);
 }
 
-/* Returns the first staged node of the newest entry that follows all wipes of that entry,
- * and sets *wiped if the entry has a wipe. */
+/* Returns the first uncommitted change (node) of the newest log entry. If that entry has a wipe
+ * (FLUSHALL), sets *wiped and returns the first change after its last wipe. */
 static const struct node *first_node_of_entry(const struct store *s, struct log_index index,
                                               bool *wiped)
 {

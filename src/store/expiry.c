@@ -86,7 +86,8 @@ static bool peek_expiry_index(struct store *s, int64_t *expires_at_ms, struct da
         bool any = ops->seek_in(s->reader, expiry_cursor_key(s, &scratch), GEN_PREFIX_BYTES, &key,
                                 &value);
 
-        /* A key whose entry is lost still expires when a command reads the key. */
+        /* Skip unreadable entries of the expiry index. Their keys still expire when a command reads
+         * them. */
         while (any && engine_key_has_prefix(key, 'T', s->root.gen) &&
                (kv_is_corrupt(value) || !expiry_key_decode(key, expires_at_ms, at)))
             any = ops->next(s->reader, &key, &value);

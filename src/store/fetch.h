@@ -23,7 +23,8 @@ struct store_shared {
     uint64_t garbage_epoch;
 };
 
-/* Work that has waited for this many fetches, one after another, reads the disk itself. */
+/* After waiting for this many background fetches in a row, an operation reads the disk
+ * synchronously. */
 enum { FETCH_ROUNDS_MAX = 16 };
 
 /* Returns whether the fetch `tag` has started and not ended. `tag` may be 0. */
@@ -42,13 +43,14 @@ uint64_t store_fetch_key(struct store *s, struct bytes key);
 /* Like store_fetch_key(), for the next record that applying `e` needs. `merges` means that
  * even an effect which replaces the key reads the old version, as in MODE multi. */
 uint64_t store_fetch_effect(struct store *s, const struct effect *e, bool merges);
-/* Returns whether recent lookups have read from the storage engine. Each call counts down from the
- * last such read, so the result eventually becomes false. store_fetch_effect() is too slow to call
- * for data in memory. */
+/* Returns whether recent lookups have read from the storage engine. Each call decrements a counter
+ * that such a read sets, so the result eventually becomes false. Check this before
+ * store_fetch_effect(), which is too slow to call when all data is in memory. */
 bool store_recently_read_engine(struct store *s);
 
 /* Sets whether a read of a collection's page may start a fetch instead of waiting. Such a read
  * fails like that of a corrupt page (corruption.h), but puts nothing into quarantine. */
 void store_allow_page_fetch(struct store *s, bool is_allowed);
-/* Returns the tag of the fetch that has made a read fail, or 0, and resets that tag. */
+/* If a page read has failed because it started a background fetch, returns that fetch's tag and
+ * clears it. Otherwise returns 0. */
 uint64_t store_take_page_fetch(struct store *s);

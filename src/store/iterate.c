@@ -220,7 +220,8 @@ static bool get_current_item(struct store *s, const struct layer_iter *l, bool i
         node_to_item(l->node, out);
     }
     if (UNLIKELY(out->type == ITEM_PAGE) && !page_undo_is_empty(s)) {
-        /* A page with uncommitted edits may be in no layer (S13 in store_state.h). */
+        /* Look up the page's newest version, because a page with uncommitted edits may be in none
+         * of the merged layers (S13 in store_state.h). */
         bool is_definitive;
         const struct node *n = store_find_newest_node(s, l->position, *key, &is_definitive);
         if (n != NULL && n->kind == NODE_RECORD) node_to_item(n, out);
@@ -229,8 +230,9 @@ static bool get_current_item(struct store *s, const struct layer_iter *l, bool i
     return LIKELY(s->quarantine == NULL) || !quarantine_has_collection(s, *key, out);
 }
 
-/* Counts a failure if a walk over the user keys from `from` to `to` may have missed a key. Lost
- * system items halt the store, and lost pages need not be swept. */
+/* Counts a failed read if the sort positions from `from` to `to` overlap user keys that a corrupt
+ * file has destroyed. Only user keys need this check: lost system items halt the store, and lost
+ * pages need not be deleted. */
 static void check_lost_ranges(const struct merge_iter *m, uint64_t from, uint64_t to)
 {
     const uint64_t last_key = (UINT64_C(1) << KEY_POSITION_BITS) - 1;

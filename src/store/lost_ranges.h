@@ -45,7 +45,8 @@ struct accept_loss_job {
 struct accept_loss_job accept_loss_job_new(struct kv kv, struct mem *mem, struct group_id group);
 
 /* ---- for use within src/store ---- */
-/* Reads the list of the store's generation. Halts the store if system items may be lost. */
+/* Loads the list of lost ranges for the store's generation. Halts the store if system items may be
+ * lost. */
 void lost_ranges_load(struct store *s);
 /* Counts a failed read and returns true if a sort position from `first` to `last` is in a lost
  * range. */

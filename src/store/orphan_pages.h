@@ -10,6 +10,6 @@
 
 /* Adds the quarantine entry that says that the store may have orphan pages. */
 void store_flag_orphan_pages(struct store *s);
-/* Removes the quarantine entry for orphan pages, if present. Any orphan pages then keep their disk
- * space. */
+/* Removes the quarantine entry for orphan pages, if present. The disk space of any orphan pages is
+ * not reclaimed. */
 void store_accept_orphan_pages(struct store *s);

@@ -196,7 +196,8 @@ static void on_put_page(void *ctx, uint64_t number, struct bytes content, bool i
         stage_page(writer, number, is_external ? ITEM_EXTERNAL_VALUE : ITEM_PAGE, content, 0);
 }
 
-/* Applies an edit to the root page, if that page is the end of writer->record. */
+/* Applies an edit to the root page in place, if that page is stored at the end of
+ * writer->record. */
 static bool edit_root_page(const struct page_writer *writer, struct bytes root,
                            const struct page_edit *edit)
 {
@@ -275,8 +276,8 @@ static struct node *stage_collection_record(const struct page_writer *writer,
                                        });
 }
 
-/* Returns this log entry's version of the existing record `item`. If there is none yet,
- * stages a copy that has space for the effect's element. */
+/* Returns a version of the existing record `item` that the current log entry may modify. If there
+ * is none yet, stages a copy with space for the effect's element. */
 static struct node *get_writable_record(const struct page_writer *writer, const struct item *item)
 {
     enum { OVERHEAD_BYTES = 16 };
@@ -312,10 +313,10 @@ static void write_collection_record(const struct page_writer *writer, const stru
     n->value_len = (uint32_t)len;
 }
 
-/* Returns whether the PUT `e` must replace the stored collection `item`. That happens only if
- * the leader's storage engine has lost the key. The leader's elements are added to the stored
- * ones if the result is a valid collection. A sorted set would not stay valid, because later
- * batch effects change each of its two indexes by rank. */
+/* Returns whether the PUT `e` must replace the stored collection `item` instead of adding to it.
+ * The question arises only if the leader's storage engine has lost the key. The leader's elements
+ * are added to the stored ones if the result is a valid collection. A sorted set would not stay
+ * valid, because later batch effects change each of its two indexes by rank. */
 static bool must_replace_collection(const struct item *item, const struct effect *e)
 {
     return e->kind == EFFECT_PUT &&
@@ -369,7 +370,8 @@ void store_stage_collection_rename(struct store *s, struct log_index index, cons
 
     const uint64_t failures = s->n_read_failures;
     if (!store_find_at_position(s, deletion.position, from, &item)) {
-        /* The new key has no record that could be put into quarantine. */
+        /* If the source of the rename is corrupt, halt the store, because the destination key has
+         * no record that could be put into quarantine. */
         if (s->n_read_failures != failures) store_halt(s);
         return;
     }
@@ -397,7 +399,8 @@ void store_stage_collection_delete(struct store *s, struct log_index index, stru
     struct item item;
 
     if (!store_find_at_position(s, key_position_of(key).v, key, &item)) {
-        /* The deletion ends the key's quarantine, so nothing else would start a repair. */
+        /* If the key's record is corrupt, flag its pages as orphans. The deletion ends the key's
+         * quarantine, so nothing else would start a repair. */
         if (store_read_failure_count(s) != failures) store_flag_orphan_pages(s);
         return;
     }

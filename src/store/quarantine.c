@@ -29,15 +29,16 @@ struct quarantine_entry {
     struct entry_name suffix;
     struct entry_name owner; /* For a collection: its key, if `has_owner` is set. */
     bool has_owner, is_logged;
-    /* The log entry that has replaced the corrupt data, or 0. The entry stays in the list
-     * until a checkpoint has written the replacement. */
+    /* The log index of the write that replaced the corrupt data, or 0. This quarantine entry stays
+     * in the list until a checkpoint has written the replacement. */
     struct log_index replaced_at;
 };
 
 struct quarantine {
     struct quarantine_entry *entries;
     uint32_t n, cap;
-    uint32_t n_active; /* The number of entries that are not replaced. */
+    /* The number of quarantine entries whose corrupt data has not been replaced yet. */
+    uint32_t n_active;
     bool is_unsaved, is_halt_logged, has_missing_records, is_missing_logged;
     struct buf encoded;     /* The list that the running checkpoint job writes. */
     struct buf lost_ranges; /* The stored list of lost ranges (lost_ranges.h). */
@@ -196,7 +197,8 @@ static bool is_page(const struct data_key *at)
     return item_kind_at(at->position) == POSITION_PAGE && at->suffix.len == PAGE_KEY_BYTES;
 }
 
-/* Returns true for the system items that decide about requests for any key. */
+/* Returns true for the system items that can affect a request for any key: closed prefixes,
+ * transactions and Paxos acceptor state. */
 static bool is_essential_system_item(uint64_t position)
 {
     static const uint8_t kinds[] = {SYSTEM_CLOSED_PREFIX, SYSTEM_TXN, SYSTEM_ACCEPTOR};
@@ -262,7 +264,7 @@ void quarantine_add_failed_read(struct store *s, const struct data_key *at)
 
 bool quarantine_has_record(const struct store *s, const struct data_key *at)
 {
-    /* A collection's pages stay readable, so that they can be swept. */
+    /* A collection's pages stay readable, so that they can still be deleted. */
     return item_kind_at(at->position) != POSITION_PAGE && find_entry(s, at) != NULL;
 }
 
@@ -348,7 +350,8 @@ void quarantine_on_commit(struct store *s, const struct node *n)
 
 /* ---- reports of other readers ---- */
 
-/* Returns true if a checkpoint will replace the item, or the sweep will delete it. */
+/* Returns true if a checkpoint will replace the item, or a background cleanup (sweep) will delete
+ * it. */
 static bool is_obsolete(struct store *s, const struct data_key *at)
 {
     uint8_t deleted_key[1 + TREE_ID_BYTES] = {SYSTEM_DELETED_TREE};
@@ -363,8 +366,7 @@ static bool is_obsolete(struct store *s, const struct data_key *at)
     return store_find_system_item(s, (struct bytes){deleted_key, sizeof deleted_key}, &item);
 }
 
-/* Returns false if a checkpoint has replaced the record since the reporting reader read that
- * record. */
+/* Returns false if a checkpoint has replaced the record since it was found to be corrupt. */
 static bool is_still_corrupt(const struct store *s, struct bytes stored_key)
 {
     const struct kv kv = s->config.kv;

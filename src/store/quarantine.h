@@ -11,7 +11,7 @@
  * is a page of, into quarantine. */
 void quarantine_add_failed_read(struct store *s, const struct data_key *at);
 /* Calls quarantine_add_failed_read() for a page or large value that the caller cannot continue
- * without, and leaves through store_try_read(). */
+ * without. Then jumps out to the enclosing store_try_read(), which returns false. */
 _Noreturn void quarantine_and_unwind(struct store *s, uint64_t position, struct bytes key);
 /* Puts an item into quarantine, as quarantine_add_failed_read() does, but counts no failed read. */
 void quarantine_add(struct store *s, const struct data_key *at);
@@ -23,7 +23,7 @@ void quarantine_count_failure(struct store *s);
 void quarantine_set_lost_ranges(struct store *s, struct bytes list);
 /* Returns the generation's list of lost ranges. Requires that s->quarantine is not NULL. */
 struct bytes quarantine_lost_ranges(const struct store *s);
-/* Records that no records are missing. */
+/* Clears the flag that quarantine_flag_missing_records() has set. */
 void quarantine_clear_missing_records(struct store *s);
 /* Returns true if the item's record in the storage engine is in quarantine. */
 bool quarantine_has_record(const struct store *s, const struct data_key *at);
@@ -34,7 +34,7 @@ enum { ITEM_TREES_MAX = 5 };
  * number. A CRDT collection has several trees. */
 uint32_t item_tree_ids(struct store *s, const struct item *item,
                        struct tree_id ids[ITEM_TREES_MAX]);
-/* Ends the quarantines that the newly committed `n` makes unnecessary. */
+/* Ends the quarantine of the data that the newly committed key version `n` replaces or deletes. */
 void quarantine_on_commit(struct store *s, const struct node *n);
 
 /* Reads the quarantine list of the store's checkpoint. */

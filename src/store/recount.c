@@ -65,8 +65,8 @@ void recount_set_root_counts(struct store_job *job)
     job->root.system_items = clamp_count(c.system_items);
 }
 
-/* Corrects the totals in memory by the error that the completed checkpoint has found. After a later
- * wipe, the totals of the keys are already exact. */
+/* Adjusts the totals in memory by the miscount that the completed checkpoint has found. The key
+ * totals need no adjustment if a wipe (FLUSHALL) has reset them since. */
 static void correct_totals(struct store *s)
 {
     const struct store_job *job = s->job;

@@ -22,8 +22,8 @@
 void recount_on_freeze(struct store *s);
 /* Prepares s->job, which writes the next part of a checkpoint. */
 void recount_begin_job(struct store *s);
-/* Adds to `t` the replacement of the stored record `old` by `n`. `old` is NULL if there was
- * no record. Runs inside the checkpoint job. */
+/* Updates `t` for a write that replaces the stored record `old` with `n`. `old` is NULL if there
+ * was no record. Runs inside the checkpoint job. */
 void recount_add_write(struct totals_delta *t, const struct item_record *old, const struct node *n);
 /* Sets the counts in job->root. Runs inside the checkpoint's last job. */
 void recount_set_root_counts(struct store_job *job);

@@ -100,7 +100,8 @@ bool store_sample_keys(struct store *s, struct store_scan *scan, struct key_samp
         if (lowest->memtable == NULL) {
             key_sample_add(sample, lowest->position, current_engine_key(&l));
         } else {
-            /* A branch on this value would often be mispredicted after a cache miss. */
+            /* Avoid branching on this value: the branch would often be mispredicted, and only after
+             * a cache miss. */
             const bool is_deleted = memtable_is_deleted(lowest->memtable, lowest->number);
             sample->refs[sample->n] = *lowest;
             sample->n += !is_deleted;

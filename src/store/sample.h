@@ -8,7 +8,7 @@
 
 #include "store/scan.h"
 
-/* Refers to a key until the next lookup or change. */
+/* A reference to a key, valid until the store's next lookup or change. */
 struct key_ref {
     struct key_position position;
     /* The key's memtable and its number there. If `memtable` is NULL, the key has been

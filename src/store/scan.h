@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Visits a run of adjacent items with one search. store_next_key() searches all layers again
- * for each item, and has no limit on the deleted items that it passes. */
+/* Scans a range of adjacent items with a single seek. In contrast, store_next_key() seeks in all
+ * layers again for each item, and may skip an unlimited number of deleted items. */
 #pragma once
 
 #include "store/store.h"
@@ -11,8 +11,8 @@ struct store_scan {
     /* Where the scan begins. Afterwards, where the next scan continues. A scan stays within
      * the user keys or within the pages. */
     struct key_position from;
-    /* The remaining work. Each item takes one step, also a deleted one. A long key or a
-     * large value that is read from the storage engine takes more. */
+    /* The remaining work budget. Each item costs one step, even a deleted item. A long key or a
+     * large value that is read from the storage engine costs more. */
     int64_t steps;
     /* Ignore uncommitted changes, which saves sorting the overlay. */
     bool omits_staged;
@@ -24,6 +24,6 @@ struct store_scan {
     void *ctx;
 };
 
-/* Calls scan->visit() for each item, and stops only between two sort positions. Returns false if
- * the scan has passed the last item. */
+/* Calls scan->visit() for each item. The scan never stops between items that share a sort position.
+ * Returns false if the scan has passed the last item. */
 bool store_scan(struct store *s, struct store_scan *scan);

@@ -634,10 +634,9 @@ static void add_staged_node(struct store *s, struct log_index index, struct node
     enqueue_staged_node(s, n);
 }
 
-/* Returns the uncommitted version of a B+tree page or collection record that the same log
- * entry has already created and may overwrite, or NULL. A log entry that adds a million
- * elements changes each page many times; by overwriting, it allocates each page only once
- * or twice. */
+/* Returns the uncommitted version of a B+tree page or collection record that the current log entry
+ * has already created, or NULL. That version may be overwritten. A log entry that adds a million
+ * elements thus allocates each page only once or twice, although it changes the page many times. */
 static struct node *find_overwritable_node(const struct store *s,
                                            const struct node_content *content)
 {
@@ -782,7 +781,7 @@ bool store_commit_limited(struct store *s, struct log_index upto, uint64_t n_max
         if (s->first_staged == NULL) s->last_staged = NULL;
         s->entry_undo.is_valid = false;
         const uint64_t replaced_at = node_links(n)->replaced_at.v;
-        /* A newer version of the key is committed too, so skip this version. */
+        /* Skip this version, because this call also commits a newer version of the same key. */
         if (replaced_at != 0 && replaced_at <= upto.v) {
             s->n_committed++;
             item_counts_apply_node(&s->count, n);

@@ -140,7 +140,7 @@ bool store_trim_memory(struct store *s);
 /* Frees some of the memory that is reserved for future writes. Call this while the shard
  * is idle. Returns true when nothing is left to free. */
 bool store_trim_idle(struct store *s);
-/* Frees the memory that the store keeps only for reuse. */
+/* Frees the unused buffers that the store has kept for reuse. */
 void store_free_buffers(struct store *s);
 /* Checks the invariants in store_state.h and compares memory with the storage engine. The
  * time is proportional to the size of the store. */
@@ -186,8 +186,8 @@ struct store_ttl_totals {
     uint64_t keys;
     double expiry_sum_ms; /* The sum of the keys' expiry times, as Unix times. */
 };
-/* Returns the totals of the committed keys that have a TTL. The totals are too low until
- * store_count_ttls_job() has no more jobs. */
+/* Returns the number of committed keys with a TTL and the sum of their expiry times. Both are too
+ * low until the jobs from store_count_ttls_job() have finished counting. */
 struct store_ttl_totals store_ttl_totals(const struct store *s);
 /* Returns a read-only background job that counts some more of the keys with a TTL that
  * were on disk when the store was opened. Returns NULL if all are counted or the store
@@ -288,8 +288,8 @@ uint64_t store_count_expired(struct store *s, struct wall_time now, uint64_t n_m
 /* ---- checkpoint ---- */
 /* Returns the size of the memtable plus the frozen memtable, without the read cache. */
 uint64_t store_memtable_bytes(const struct store *s);
-/* Estimates the memory that the storage engine needs to write the memtable that is not
- * frozen. */
+/* Estimates the memory that the storage engine would need for a checkpoint of the current memtable,
+ * excluding the frozen one. */
 uint64_t store_checkpoint_bytes(const struct store *s);
 /* Returns whether a checkpoint would probably delete records from the storage engine. */
 bool store_has_unwritten_deletions(const struct store *s);
@@ -326,7 +326,7 @@ struct log_index store_partial_checkpoint_index(const struct store *s, struct te
  * any shard. Returns NULL if there is nothing to delete or the store already has a
  * job. */
 struct kv_job *store_sweep_job(struct store *s);
-/* Returns false if store_sweep_job() is known to find nothing. */
+/* Returns false if store_sweep_job() would certainly find no obsolete data to delete. */
 bool store_may_have_garbage(const struct store *s);
 /* Reports that the store's background job has finished. `error` is 0 or an errno. */
 void store_job_done(struct store *s, struct kv_job *job, int error);

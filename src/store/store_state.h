@@ -79,9 +79,11 @@ struct totals_delta {
 
 /* The state of recount.c. */
 struct recount {
-    /* `ttls` without the changes in the memtable, and the changes in the frozen memtable. */
+    /* `ttls_before` is store.ttls without the changes in the current memtable. `frozen_ttls` is the
+     * change that the frozen memtable makes to those totals. */
     struct ttl_sum ttls_before, frozen_ttls;
-    struct totals_delta written; /* The completed parts of the current checkpoint. */
+    /* How the completed parts of the current checkpoint have changed the totals. */
+    struct totals_delta written;
     /* The last digest's counts minus those of the root record, and whether the next
      * checkpoint must add that difference. */
     struct item_counts digest_error;
@@ -89,7 +91,7 @@ struct recount {
     uint32_t corrections;
 };
 
-/* Returns 0 for a count that has dropped below zero because the flags of effects were wrong. */
+/* Returns `count`, or 0 if wrong flags in effects (recount.h) have made the count negative. */
 static inline uint64_t clamp_count(uint64_t count)
 {
     return count > INT64_MAX ? 0 : count;
@@ -202,8 +204,8 @@ struct entry_undo {
     /* The last uncommitted change of the earlier log entries, or NULL. An undo cuts the
      * list of changes after this one. */
     struct node *previous_last_staged;
-    /* The uncommitted key versions that the newest log entry has replaced with newer
-     * ones, latest first, linked by `next_part_start`. An undo restores them. */
+    /* The uncommitted key versions that the newest log entry has replaced with newer ones, latest
+     * first, linked by `next`. An undo restores them. */
     struct node *replaced;
     struct item_counts count_with_staged;
     uint64_t n_staged;
@@ -245,7 +247,8 @@ enum { OLD_INDEX_BUCKETS_PER_STEP = 8192 };
 
 enum { COLDNESS_MAX = 256 };
 
-/* A value of store.deleted_trees_max that no number of sweeps brings down to 0. */
+/* The value of store.deleted_trees_max when the number is unknown. It is so large that decrementing
+ * never brings it to 0. */
 #define DELETED_TREES_UNKNOWN (UINT64_C(1) << 63)
 
 struct store {
@@ -296,8 +299,8 @@ struct store {
     uint64_t unused_bytes;
 
     struct hash_index index;
-    /* The rest of the index that a flush has replaced, or NULL. store_trim_chunk_pools()
-     * frees this index in steps. */
+    /* A discarded hash index, as after FLUSHALL, that is not completely freed yet, or NULL.
+     * store_trim_chunk_pools() frees this index in steps. */
     struct hash_index *old_index;
     struct collection_cache collection_cache;
     /* The sort position, hash index entry and key version that the last store_find_committed_node()
@@ -352,9 +355,11 @@ struct store {
 
     struct buf long_key;
     struct value_load *value_loads; /* See disk/value_load.c. */
-    /* The pieces that disk/verification.c has verified in this event loop iteration. */
+    /* The number of 1 MB pieces of large values that disk/verification.c has verified in this event
+     * loop iteration. */
     uint32_t verified_pieces;
-    bool verification_waits; /* A verification needs another step. */
+    /* The checksum verification of some large value is waiting for its next step. */
+    bool verification_waits;
 
     enum expiry_cursor_state {
         EXPIRY_CURSOR_UNREAD = 0,
@@ -387,7 +392,8 @@ struct store {
     bool allows_page_fetch;
     uint64_t page_fetch;
     uint32_t coldness;
-    /* The store_shared.garbage_epoch at which store_sweep_job() has found nothing, plus 1. */
+    /* 1 + the value of store_shared.garbage_epoch when store_sweep_job() last found nothing to
+     * delete. */
     uint64_t swept_epoch;
 };
 
@@ -500,8 +506,8 @@ void store_stage_page_sweep(struct store *s, struct log_index index, struct byte
 
 /* Returns true if the result of the effect `e` depends on stored data. */
 bool effect_reads_data(const struct effect *e);
-/* If store_allow_page_fetch() permits it and the page is not cached, starts a fetch and leaves
- * through store_try_read(). */
+/* If store_allow_page_fetch() permits it and the page is not cached, starts a background fetch and
+ * jumps out to the enclosing store_try_read(), which returns false. */
 void store_fetch_page_or_unwind(struct store *s, uint64_t position, struct bytes key);
 /* Reports that a generation may have become obsolete. */
 void store_notify_garbage(struct store *s);
@@ -584,7 +590,8 @@ static inline bool ttl_count_is_active(const struct store *s)
 {
     return s->ttls.keys != 0 || s->ttl_scan != NULL;
 }
-/* Starts to count the storage engine's keys. The store must have no changes in memory. */
+/* Starts counting the keys with a TTL in the storage engine. The store must have no changes in
+ * memory. */
 void ttl_count_begin(struct store *s);
 /* Updates the totals just before the key version `n` is committed. `old` is the key's
  * committed version in memory, or NULL. */
@@ -593,7 +600,8 @@ void ttl_count_on_commit(struct store *s, const struct node *old, const struct n
 void ttl_count_clear(struct store *s);
 /* Adds the result of a job from store_count_ttls_job() to the totals. */
 void ttl_count_on_job_done(struct store *s);
-/* Abandons the count of the storage engine's keys. No job of that count may be running. */
+/* Abandons the count of the keys with a TTL in the storage engine. No job from
+ * store_count_ttls_job() may be running. */
 void ttl_scan_free(struct store *s);
 
 /* Initializes and returns the store's background job. The store must not have a job

@@ -33,12 +33,13 @@ struct ttl_scan {
     bool is_obsolete;
 };
 
-/* Returns the expiry time of a stored key, or 0 if the key has no TTL. In MODE multi, the
- * time in a record is that of the next cleanup, which tombstones need too. */
+/* Returns the expiry time of a stored key, or 0 if the key has no TTL. In MODE multi, a record's
+ * time field is not the TTL: it schedules the next cleanup, so even tombstones have one. */
 static int64_t item_expiry_ms(struct item item)
 {
     if (item.expires_at_ms <= 0 || item.type == ITEM_TOMBSTONE) return 0;
-    /* The store does not know the shard's mode, and accepts any metadata with any value. */
+    /* Check that the value can be decoded. The store does not know the shard's mode, so metadata
+     * that looks like a CRDT collection may come with any value. */
     if (meta_is_crdt_collection(item.meta) && item.value.len <= STORE_PIECE_BYTES &&
         crdt_collection_is_decodable(item.value))
         (void)crdt_collection_to_visible_item(&item, 0);
@@ -108,8 +109,8 @@ void ttl_count_on_commit(struct store *s, const struct node *old, const struct n
 
 /* ---- the scan ---- */
 
-/* Counts the key of one expiry index entry. Ignores the entry if the key's record is
- * corrupt, or has replaced a corrupt record. */
+/* Counts the key of one expiry index entry. Ignores the entry if the key's record is corrupt, or if
+ * the entry is left over from a corrupt record that was overwritten. */
 static void count_expiry_entry(const struct kv_ops *ops, struct ttl_scan *scan, struct bytes key)
 {
     struct engine_key record_key;

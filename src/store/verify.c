@@ -166,8 +166,8 @@ void store_verify(const struct store *s)
     const bool is_intact = verify_engine(s, &ttls) && s->quarantine == NULL;
     subtract_ttls(s, s->memtable, &ttls);
     subtract_ttls(s, s->frozen, &ttls);
-    /* The totals of the keys with a TTL cover exactly the committed keys (S12 in
-     * store_state.h), unless the TTL of a corrupt record was unknown. */
+    /* The TTL totals must match the committed keys exactly (S12 in store_state.h), unless the
+     * initial count is still running or a corrupt record had an unknown TTL. */
     check(s->ttl_scan != NULL || !is_intact ||
           (ttls.keys == 0 && ttls.high_ms == 0 && ttls.low_ms == 0));
     if (s->frozen != NULL) verify_frozen_memtable(s);

@@ -315,7 +315,8 @@ uint64_t page_count_elements(const struct page *p, uint32_t from, uint32_t to)
     uint64_t count = 0;
 
     if (p->level == 0) return to - from;
-    /* One loop for each width of the counts keeps that test out of the loops. */
+    /* The width of the element counts depends on the level. Separate loops avoid testing the level
+     * for every entry. */
     if (p->level == 1)
         for (size_t i = from; i < to; i++)
             count += load_u16le(p->body + entry_end_offset(p, i) - sizeof(uint16_t));
@@ -427,8 +428,8 @@ static void finish_page(const struct page_builder *w)
     buf_put_u16(w->out, (uint16_t)n);
 }
 
-/* The fast path for a change that keeps the common prefix of the page's keys. Builds a copy
- * of `p` with the entry `e`, or returns false if that change is not an edit. */
+/* Builds a copy of `p` with the entry `e`. This is the fast path for a small change that keeps the
+ * common prefix of the page's keys (page_edit.h). Returns false for any other change. */
 static bool try_copy_with_edit(struct buf *out, const struct page *p, const struct page_entry *e)
 {
     uint8_t buffer[PAGE_EDIT_BYTES_MAX];

@@ -46,8 +46,8 @@ static inline void shift_end_offsets(uint8_t *ends, size_t n, uint64_t shift)
         store_u16le(ends, (uint16_t)(load_u16le(ends) + shift));
 }
 
-/* Two ranges move: `middle` is the later entries with the end offsets of the earlier
- * entries, and `last` is the end offsets of the later entries. */
+/* Moves the bytes after the edited entry, in two ranges. `middle` holds the later entries, followed
+ * by the end offsets of the earlier entries. `last` holds the end offsets of the later entries. */
 static void move_entries_for_edit(uint8_t *to, struct bytes page, const struct page_edit *e)
 {
     const size_t n = load_u16le(page.at + page.len - OFFSET_BYTES);

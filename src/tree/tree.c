@@ -570,7 +570,8 @@ static bool may_restructure(const struct tree_change *c, const struct page_edit 
                                : needs_split(&after, page_size_limit(&after)));
 }
 
-/* Ends a change that is an edit of the leaf. */
+/* Completes a change to the tree that can be expressed as a small edit (page_edit.h) of the
+ * leaf. */
 static void finish_change_with_edit(struct tree_change *c, const struct page_edit *edit)
 {
     if (may_restructure(c, edit)) {
@@ -689,8 +690,8 @@ struct leaf_elements {
     uint32_t n;
 };
 
-/* Returns as many elements from the start of `in` as fit into a leaf, are in key order
- * and have no large value. */
+/* Returns the longest run of elements at the start of `in` that fits into a leaf, is in key order
+ * and has no large value. */
 static struct leaf_elements read_leaf_elements(struct cursor in)
 {
     enum { PAGE_HEAD = 8, ENTRY_HEAD = 2 };

@@ -129,16 +129,16 @@ bool tree_put(struct tree *t, struct bytes key, struct bytes value);
 /* Does the same as tree_put(). If the element is new, sets *rank to its index in key
  * order. */
 bool tree_put_ranked(struct tree *t, struct bytes key, struct bytes value, uint64_t *rank);
-/* Inserts or replaces `elements`, a sequence of blob key and blob value. Elements in key
- * order that come after all existing keys are stored at a cost per page. */
+/* Inserts or replaces `elements`, a sequence of blob key and blob value. Sorted elements that come
+ * after all existing keys are appended a whole page at a time, which is faster. */
 void tree_put_all(struct tree *t, struct bytes elements);
 /* Removes an element. Returns true if the key existed. */
 bool tree_remove(struct tree *t, struct bytes key);
 /* Removes at most `n_max` elements with keys in [from, to), and returns how many were
  * removed. An empty `to` means the end of the tree. */
 uint64_t tree_remove_range(struct tree *t, struct bytes from, struct bytes to, uint64_t n_max);
-/* Removes the element at `rank` + i for each bit i that is set in the bitmap `marks`, at
- * a cost per page. Ranks are counted before the call. Bits past the last element are
+/* Removes the element at `rank` + i for each bit i that is set in the bitmap `marks`. Each leaf is
+ * processed as a whole. Ranks refer to the tree before the call. Bits past the last element are
  * ignored. */
 void tree_remove_marked(struct tree *t, uint64_t rank, struct bytes marks);
 /* Advances *bit to the first bit at or after *bit that is set in the bitmap `marks`.

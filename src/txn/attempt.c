@@ -9,7 +9,8 @@
 #include "txn/move.h"
 
 enum { OUT_OF_ORDER_WAIT_MS = 30 };
-/* A plan that is still incomplete after this many attempts counts as a conflict. */
+/* A transaction is treated as conflicting if its plan still lacks replies after this many attempts
+ * to fetch them. */
 enum { FETCHES_MAX = 3 };
 
 /* Returns how long a PREPARE may wait for locked keys in this shard. Transactions avoid
@@ -63,8 +64,8 @@ static int compare_group_ids(const void *a, const void *b)
     return (x > y) - (x < y);
 }
 
-/* Appends the shards that shard i must know. The first shard is the hub
- * (shard/txn/txn.h). */
+/* Appends the list of participating shards for the PREPARE of shard i. The first shard (the hub,
+ * see shard/txn/txn.h) gets the full list; the others may get only the hub. */
 static void encode_participants(struct buf *out, const struct txn_coordinator *x, uint32_t i)
 {
     const struct txn_round *c = x->round;
@@ -178,8 +179,8 @@ void attempt_send_next(struct server *s, struct txn_coordinator *x)
         if (!c->participants[i].is_sent) attempt_send_request(s, x, i);
 }
 
-/* Returns the shard to ask first: one whose reply is still unknown, or else the last one
- * that returned an unexpected reply. Returns 0 if there is none. */
+/* Returns the shard to prepare first: a shard with a reply that the plan has not fetched yet, or
+ * else the last shard that returned an unexpected reply. Returns 0 if there is none. */
 static struct group_id group_to_prepare_first(const struct txn_coordinator *x)
 {
     const struct txn_plan *p = x->plan;

@@ -5,7 +5,8 @@
 #include "txn/reserve.h"
 #include "txn/round.h"
 
-enum { LOCK_FREE_READS_MAX = 2 }; /* The number of attempts to read without locking keys. */
+/* Maximum number of attempts in which a read-only transaction reads without locking keys. */
+enum { LOCK_FREE_READS_MAX = 2 };
 
 struct txn_coordinator {
     /* Must be the first member, because coordinator_of_task() casts a pointer to it. */
@@ -23,16 +24,18 @@ struct txn_coordinator {
      * The next attempt prepares this shard first. */
     struct group_id mismatched_group;
     uint32_t n_lock_free_reads; /* Number of failed attempts to read without locking keys. */
-    uint32_t n_fetches;         /* Number of attempts that only learned replies for the plan. */
+    /* Number of attempts that only fetched replies which the plan needs, and prepared nothing. */
+    uint32_t n_fetches;
     bool has_conflicted;        /* An attempt has met a conflict. */
     bool has_started_reserving; /* An attempt has started to reserve the keys. */
-    /* `deadline` starts again with the next attempt. The time limit is for conflicts, and
-     * moving a large value must not use it up. */
+    /* The next attempt resets `deadline`. That limit is meant for conflicts, so the time spent
+     * moving a large value must not count. */
     bool restarts_deadline;
     /* The sum of the shards' terms at the last NOLEADER, and how often that sum has changed. */
     uint64_t term_sum;
     uint32_t n_leader_changes;
-    /* When the first backup that has delayed this transaction must end its hold, or 0. */
+    /* The time by which the first backup that delayed this transaction must stop blocking
+     * transactions, or 0. */
     struct instant backup_hold_until;
     uint32_t n_backoff_doublings;
     enum error_code last_error; /* The reason why the last attempt failed. */
@@ -56,14 +59,14 @@ static inline uint64_t ms_until(const struct server *s, uint64_t ns)
 void attempt_begin(struct server *s, struct txn_coordinator *x);
 /* Sends the round's request to shard i. */
 void attempt_send_request(struct server *s, struct txn_coordinator *x, uint32_t i);
-/* Sends the request to the next shard. Reserved shards need no order, so after the first shard all
- * others get their requests concurrently. */
+/* Sends the request to the next shard. If the keys are reserved, no deadlock is possible, so all
+ * shards after the first get their requests concurrently. */
 void attempt_send_next(struct server *s, struct txn_coordinator *x);
 /* Ends the current attempt: sends the decision `end`, and releases the reservations. */
 void attempt_end(struct server *s, struct txn_coordinator *x, enum txn_decision end);
 /* Makes the following attempts wait for locked keys. */
 void attempt_on_conflict(struct txn_coordinator *x);
-/* Counts an attempt from which the plan has learned a reply that it did not know yet. */
+/* Counts an attempt that fetched a shard's reply which the plan was still missing. */
 void attempt_count_fetch(struct txn_coordinator *x);
 /* Returns the latest wall-clock time that the shards may use to evaluate this attempt; 0
  * lets each leader use its own clock. A fixed time has two benefits: replies are the same

@@ -54,7 +54,8 @@ static void sources_free(const struct sources *s)
 
 enum base_rule { BASE_NONE = 0, BASE_SMALLEST, BASE_FIRST };
 
-/* Returns which source contains all members of the command's result. */
+/* Returns the rule for choosing the base: the source key that contains all members of the command's
+ * result. */
 static enum base_rule command_base_rule(const struct command *c)
 {
     switch ((int)c->id) {
@@ -72,8 +73,8 @@ static enum base_rule command_base_rule(const struct command *c)
     return BASE_NONE;
 }
 
-/* Fetches the size class of each source, and returns the index of the base. Sets `filters`
- * if some source is larger than the base. */
+/* Fetches the size class of each source key, and returns the index of the base, which contains all
+ * members of the result. Sets *filters if some source is larger than the base. */
 static uint32_t choose_base_source(struct txn_plan *p, struct sources *s, enum base_rule how,
                                    bool *filters)
 {
@@ -103,8 +104,8 @@ static void fetch_common_members(struct txn_plan *p, struct source *source, stru
         txn_plan_add_command(p, PLAN_ARGS(BYTES_OF("TXFILTER"), source->key, members));
 }
 
-/* Fetches a source whose size class is known or guessed. The limit keeps a wrong guess
- * from moving a large value. A value of the wrong type need not move at all. */
+/* Fetches the whole value of a source key. An element limit prevents transferring a large value if
+ * the size class was guessed wrongly. A value of the wrong type is not transferred at all. */
 static void fetch_entire_source(struct txn_plan *p, struct source *source, bool needs_reply)
 {
     if (source->size_class == TXSIZE_OTHER_TYPE)
@@ -115,9 +116,9 @@ static void fetch_entire_source(struct txn_plan *p, struct source *source, bool 
             source->size_class == 0 ? TXSIZE_SMALL : p->limits->fetched_elements_max, needs_reply);
 }
 
-/* Adds one command per source that fetches it. If `needs_reply`, the plan depends on the replies,
- * which are stored in `s`. The command for the base comes first, and the others follow in
- * order. Returns the index of the base. */
+/* Adds to the plan one command per source key, which fetches its value. If `needs_reply`, the plan
+ * depends on the replies, which are stored in `s`. The base source (compute.h) is fetched first,
+ * and the others follow in order. Returns the index of the base. */
 static uint32_t fetch_sources(struct txn_plan *p, const struct command *c, struct sources *s,
                               bool needs_reply)
 {
@@ -299,7 +300,7 @@ static bool are_in_one_shard(const struct txn_plan *p, const struct sources *s)
     return true;
 }
 
-/* Lets the shard of the sources compute the result. */
+/* Plans a STORE command whose source keys are all in one shard. That shard computes the result. */
 static void store_from_shard(struct txn_plan *p, const struct plan_client_command *call,
                              const struct sources *s, struct bytes to, struct reply *client_reply)
 {

@@ -100,8 +100,8 @@ static bool is_partial_duplicate(const struct txn_round *c)
     return known > 0 && known < c->n;
 }
 
-/* Sends the messages of the client's PUBLISH commands. A retry of an executed request
- * sends nothing, because the first execution did. */
+/* Publishes the messages of the transaction's PUBLISH commands. A retry of an already executed
+ * request publishes nothing, so that no message is sent twice. */
 static void send_published_messages(struct server *s, const struct txn_coordinator *x)
 {
     struct forward f = {.n_commands = x->plan->n_commands,
@@ -124,8 +124,8 @@ static void send_published_messages(struct server *s, const struct txn_coordinat
     route_publish_outbox(s);
 }
 
-/* Lets the plan learn the replies that the shards have not compared with the expected
- * ones. Returns true if the plan must be made again. */
+/* Records in the plan the actual replies that the shards have not checked against the expected
+ * replies. Returns true if the plan must be rebuilt. */
 static bool learn_unchecked_replies(struct txn_coordinator *x)
 {
     const struct txn_round *c = x->round;
@@ -190,8 +190,9 @@ static void extend_for_leader_change(struct server *s, struct txn_coordinator *x
     x->term_sum = terms;
 }
 
-/* Extends the time limit while a backup holds a shard, because a hold can last longer than
- * that limit. A series of backups extends the limit no further than a single backup. */
+/* Extends the transaction's time limit while a backup blocks transactions in a shard, which can
+ * last longer than that limit. A series of backups extends the limit no further than a single
+ * backup. */
 static void extend_for_backup_hold(const struct server *s, struct txn_coordinator *x)
 {
     if (x->backup_hold_until.ns == 0)
@@ -237,9 +238,9 @@ static bool is_transient_refusal(const struct txn_participant *refuser)
     return false;
 }
 
-/* Handles a shard's refusal because of locked keys. While this transaction runs, this
- * server's new transactions on that shard wait for locked keys from the start, because
- * they would probably be refused too. */
+/* Handles a shard's refusal because of locked keys. Until this transaction ends, new transactions
+ * from this server to that shard wait for locked keys in their first attempt, because they would
+ * probably be refused too. */
 static bool on_keys_locked(struct server *s, struct txn_coordinator *x, struct group_id group)
 {
     const bool waited = x->is_sequential || x->must_reserve;
@@ -282,7 +283,8 @@ static bool on_refusal(struct server *s, struct txn_coordinator *x,
     if (votes && reply.at[0] == TXN_VOTE_WATCH_CHANGED) return abort_for_changed_watch(s, x);
     if (votes && reply.at[0] == TXN_VOTE_REPLY_DIFFERS) {
         x->has_unstable_reply |= !x->plan->has_unknown_reply;
-        /* Reserved keys do not change, so the reply is probably random. */
+        /* If a reply differs although the keys are reserved, the command is probably random, like
+         * SPOP. Prepare the shards one at a time then. */
         x->is_sequential |= x->reserver != NULL && x->has_unstable_reply;
         if (x->plan->has_unknown_reply)
             attempt_count_fetch(x);
@@ -390,7 +392,8 @@ static bool continue_reserving(struct server *s, struct txn_coordinator *x)
             extend_for_backup_hold(s, x);
             return abort_and_retry(s, x, ERROR_TXNABORT);
         case RESERVE_FAILED:
-            /* An ordinary attempt waits for a leader, or finds the error to report. */
+            /* Fall back to an attempt without reservations, which waits for a leader or finds the
+             * error to report. */
             x->must_reserve = false;
             return abort_and_retry(s, x, ERROR_NOLEADER);
         case RESERVE_REPLAN: break;
@@ -420,9 +423,9 @@ static uint64_t last_cutover(const struct meta *m)
     return m->n_cutovers > 0 ? m->cutovers[m->n_cutovers - 1].round : 0;
 }
 
-/* Returns whether the time for further attempts has run out. An outage sets `ends` to 0. A
- * busy server extends the limit. A resharding holds keys until its cutover, so the limit is
- * the whole request timeout during a sealing round, and starts again after a cutover. */
+/* Returns whether the time for further attempts has run out. An outage sets x->deadline to 0, and a
+ * busy server extends the limit. A resharding blocks keys until its cutover, so the limit is the
+ * whole request timeout in the phase RESHARD_SEALING, and restarts after a cutover. */
 static bool is_overdue(const struct server *s, struct txn_coordinator *x)
 {
     const uint64_t half_ns = server_request_timeout_ns(s) / 2;
@@ -436,9 +439,9 @@ static bool is_overdue(const struct server *s, struct txn_coordinator *x)
     return x->deadline.ns == 0 || server_request_timed_out(s, ends, s->timeouts_postponed_until);
 }
 
-/* Gives an overdue transaction a last attempt with reservations, if conflicts have used up
- * its time before it could reserve. Only a reservation keeps later transactions from
- * overtaking. Returns false if the transaction must fail instead. */
+/* Gives an overdue transaction a last attempt with reserved keys, if conflicts used up its time
+ * before it could reserve them. Without reservations, later transactions could keep taking the keys
+ * first. Returns false if the transaction must fail instead. */
 static bool grant_last_attempt(const struct server *s, struct txn_coordinator *x)
 {
     if (x->has_started_reserving || !x->plan->supports_reservations ||
@@ -465,10 +468,12 @@ static bool start_attempt(struct server *s, struct txn_coordinator *x)
     /* If the client has disconnected, do not start another attempt. */
     if (t->reply->client_ctx == NULL) return task_fail(t, x->last_error);
     if (x->reserver != NULL) return continue_reserving(s, x);
-    /* The time for the client's earlier transactions does not count. */
+    /* Time spent waiting for the client's earlier transactions does not count toward the time
+     * limit. */
     x->restarts_deadline |= t->reply->client_ctx->has_rerouted_transaction && !t->is_rerouted;
     if (is_overdue(s, x) && !grant_last_attempt(s, x)) return task_fail(t, x->last_error);
-    /* The shards that refused the last attempt may have been replaced, so do not wait. */
+    /* The keyspaces have changed, so the shards that refused the last attempt may have been
+     * replaced. Retry without backoff. */
     if (p->meta_version < s->meta.version_keyspaces)
         x->next_attempt_at.ns = x->n_backoff_doublings = 0;
     if (p->is_stale || p->meta_version < s->meta.version_keyspaces ||
@@ -578,7 +583,7 @@ void txn_coordinate_rerouted(struct server *s, const struct request *r, struct f
     buf_put(&p->request_id, f.dedup_id.at, f.dedup_id.len);
     p->n_commands = f.n_commands;
     buf_put(&p->commands, f.commands.at, cursor_remaining(&f.commands));
-    /* The first step makes the plan, and reports a failure. */
+    /* The task's first step builds the plan and reports any planning error. */
     p->is_stale = true;
     if (!txn_cross_shard_is_allowed(s)) p->failure = ERROR_CROSSSLOT;
     transaction_init(s, x, p);

@@ -53,8 +53,8 @@ struct in_doubt_stats {
      * more. */
     uint32_t n_late;
     uint32_t n_groups;
-    /* Up to 8 of the other participating shards that have not reported their state of a
-     * transaction counted in `n_late`. */
+    /* Up to 8 other participating shards that have not yet replied about a transaction counted in
+     * `n_late`. */
     struct group_id groups[8];
 };
 /* Adds the prepared transactions of one group to the statistics `d`. */

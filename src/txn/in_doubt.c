@@ -26,7 +26,8 @@
 enum {
     /* Maximum number of transactions in one status request to another shard. */
     QUERY_TXNS_MAX = 4096,
-    /* A sweep takes no further transaction once it has this many lookups (struct status_lookup). */
+    /* One pass over the transactions (sweep) stops adding transactions once it has this many struct
+     * status_lookup items. */
     SWEEP_LOOKUPS_MAX = 1 << 16,
     /* Delay before asking the other shards again for the state of the same
      * transaction. */
@@ -121,7 +122,9 @@ static void on_participant_state(struct server *s, struct group_state *gs, const
         return;
     }
     const uint32_t n = txn_n_groups(&o->txn), i = participant_index(&o->txn, from);
-    /* A hub that is PREPARED says nothing about the remaining shards (C4 in txn.h). */
+    /* If only the first shard (the hub) lists all participants, the other shards must wait while
+     * the hub is PREPARED. That state does not prove that all shards have prepared (C4 in
+     * txn.h). */
     const bool waits_for_hub = o->state == TXN_PREPARED &&
                                participant_index(&o->txn, gs->group) == n &&
                                !MUTATED(s->config.mutant == MUTANT_txn_trusts_hub);
@@ -220,8 +223,8 @@ static int compare_lookups_by_shard(const void *a, const void *b)
     return (x->txn > y->txn) - (x->txn < y->txn);
 }
 
-/* Sends one status request for `n` questions to the same shard. Leaves out transactions
- * that an immediate reply to an earlier request has finished. */
+/* Sends one status request for the `n` transactions in `lookups`, which all go to the same shard.
+ * Omits transactions that a synchronous reply to an earlier request has already finished. */
 static void query_shard(struct server *s, struct group_state *gs, const struct txn_id *ids,
                         const struct status_lookup *lookups, size_t n)
 {

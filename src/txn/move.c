@@ -82,10 +82,10 @@ void move_plan_restore(struct txn_plan *p, struct bytes key, struct bytes value,
                                        BYTES_OF("REPLACE"), BYTES_OF("ABSTTL")));
 }
 
-/* Handles a value that is too large to move between shards. Fails the whole transaction,
- * not just this command: Redis would have moved the value, and later commands of the EXEC
- * may rely on that. But nothing has to move if the destination must be absent and exists.
- * A guess is not enough to decide that. */
+/* Handles a value that is too large to move between shards. Fails the whole transaction, not just
+ * this command: Redis would have moved the value, and later commands of the EXEC may rely on that.
+ * The exception is a destination that exists and may not be replaced, because then nothing moves.
+ * That existence is read from the shard, not guessed. */
 static void refuse_large_value(struct txn_plan *p, const struct copy_target *to,
                                struct reply *client_reply)
 {

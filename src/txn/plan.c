@@ -17,10 +17,10 @@
 struct expected_reply {            /* A reply that the plan expects from a shard. */
     uint32_t client_command_index; /* The index of the client command that depends on the reply. */
     uint32_t part_command_index;   /* The index of the command in the shard's part. */
-    uint32_t next;                 /* The shard's next entry, as an index plus 1; or 0. */
-    uint64_t hash;                 /* Hash of the encoded command. */
-    bool required;                 /* The command must reply OK (txn_plan_add_required()). */
-    struct buf reply;              /* Empty if the reply has not been fetched yet. */
+    uint32_t next;    /* 1 + the index of the next expected reply from the same shard, or 0. */
+    uint64_t hash;    /* Hash of the encoded command. */
+    bool required;    /* The command must reply OK (txn_plan_add_required()). */
+    struct buf reply; /* Empty if the reply has not been fetched yet. */
 };
 
 static const struct plan_limits limits_3 = {
@@ -286,8 +286,8 @@ void txn_plan_add_required(struct txn_plan *p, const struct bytes *args, uint32_
     add_expected_reply(p, part, e);
 }
 
-/* Returns the previous plan's entry for the current client command's next txn_plan_add_read(), or
- * NULL. */
+/* Returns the reply that the previous build of the plan recorded for the current
+ * txn_plan_add_read() call, or NULL. */
 static struct expected_reply *next_learned_reply(struct txn_plan *p)
 {
     struct expected_reply *e;
@@ -354,7 +354,8 @@ static void run_planner(struct txn_plan *p, enum join_method how, txn_planner_fn
     planner(p, call, &(struct reply){&client_reply, p->resp});
     store_u32le(p->joins.at + start - sizeof(uint32_t),
                 (uint32_t)((p->joins.len - start) / sizeof(uint32_t)));
-    /* An import's transaction must not commit with a failed command (shard/mirror/mirror.h). */
+    /* With CLIENT IMPORT ON, an EXEC must not commit if one of its commands fails
+     * (shard/mirror/mirror.h). */
     if (p->imports && p->is_exec && !p->has_unknown_reply && client_reply.len > 0 &&
         client_reply.at[0] == '-')
         p->failure = ERROR_IMPORT_FAILED;
@@ -469,11 +470,11 @@ enum error_code txn_plan_add_watch(struct txn_plan *p, const struct forward_watc
     return ERROR_NONE;
 }
 
-/* Checks the plan's limits, and sets the log position that each shard must have reached
- * for this client. That is normally client_required_position(). A shard with watched keys must
- * have reached everything that the client has seen, but client_required_position() no longer
- * reports that, because EXEC has already cleared the client's watches. So
- * client_seen_position() is used for such a shard. */
+/* Checks the plan's limits, and sets the log position that each shard must have reached for this
+ * client. That is normally client_required_position(). A shard with watched keys gets
+ * client_seen_position() instead, which covers everything that the client has seen.
+ * client_required_position() would miss this case, because EXEC has already cleared the client's
+ * watches. */
 static enum error_code finalize_plan(struct txn_plan *p, const struct client_ctx *c)
 {
     const struct meta *m = &p->server->meta;
@@ -495,7 +496,7 @@ static enum error_code finalize_plan(struct txn_plan *p, const struct client_ctx
         part->position = part->n_watches > 0 ? client_seen_position(c, part->group)
                                              : client_required_position(c, part->group);
     }
-    /* A moved value is copied into two requests, and returns in a reply. */
+    /* A moved value needs three times its size in memory: two requests and one reply contain it. */
     if (expected > REPLY_UNCHECKED_BYTES && !mem_has_space(p->server->mem, 3 * expected))
         return ERROR_FULL_MEMORY;
     return ERROR_NONE;
@@ -530,7 +531,8 @@ enum error_code txn_plan_build(struct txn_plan *p, const struct client_ctx *c)
     buf_free(&scratch);
     expected_free(&p->learned);
     p->meta_version = p->server->meta.version;
-    /* The stored replies of a request id fit only a plan with the same `uses_selective_fetch`. */
+    /* Include `uses_selective_fetch` in the hash, because the replies that are stored for
+     * deduplication are valid only for a plan with the same setting. */
     const uint64_t how = (uint64_t)p->uses_selective_fetch << 8 | (uint64_t)p->resp << 1 |
                          p->is_exec;
     p->hash = p->request_id.len == 0 ? 0 : hash64_seed(buf_bytes(&p->commands), how);

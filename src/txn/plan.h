@@ -24,18 +24,20 @@
 
 enum { PLAN_ELEMENTS_MAX = 5000000 };
 
-struct plan_limits { /* The limits of one feature level. */
+struct plan_limits { /* The size limits of cross-shard commands at one feature level. */
     uint32_t shards_max;
-    uint64_t bytes_max;            /* Data that one command moves between shards. */
-    uint64_t moved_elements_max;   /* Elements that RENAME, COPY or MOVE moves. */
-    uint64_t fetched_elements_max; /* Elements that a command such as SUNION fetches. */
+    uint64_t bytes_max; /* Maximum bytes that one command may move between shards. */
+    /* Maximum number of elements that RENAME, COPY or MOVE may move. */
+    uint64_t moved_elements_max;
+    /* Maximum number of elements that a command such as SUNION may fetch. */
+    uint64_t fetched_elements_max;
     /* The errors for moving too much data, and for writing too much to one shard. */
     enum error_code move_size_error, write_size_error;
 };
 
 struct plan_claim { /* A key that the transaction may read or write. */
     struct group_id group;
-    uint64_t claim; /* From txn_claim_for_key(). */
+    uint64_t claim; /* The key's lock, as txn_claim_for_key() returns it. */
 };
 
 struct plan_part { /* The commands and watched keys that one shard executes. */
@@ -129,13 +131,12 @@ struct txn_plan {
      * (plan.c). The plan has derived other commands from these replies, or requires them
      * to be OK (txn_plan_add_required()). */
     struct buf expected;
-    /* While txn_plan_build() runs: the previous value of `expected`, the index of its first
-     * entry that txn_plan_add_read() has not passed, and the index of the client command that is
-     * being planned. */
+    /* Used only while txn_plan_build() runs: `expected` from the previous build, the index of its
+     * next entry for txn_plan_add_read(), and the index of the client command being planned. */
     struct buf learned;
     uint32_t next_learned, command_index;
     /* How to build the reply to each client command from the shards' replies. Per
-     * command: u8 method (enum joining in plan.c), u32 number of shard replies, then for each of
+     * command: u8 method (enum join_method in plan.c), u32 number of shard replies, then for each of
      * those a u32 index into `parts`. For JOIN_PLANNER_REPLY and JOIN_COMPUTED, the text that was
      * written during planning follows as a blob. */
     struct buf joins;
@@ -195,13 +196,14 @@ void txn_plan_add_required(struct txn_plan *p, const struct bytes *args, uint32_
  * plan is made again. If `guess` is empty, the reply must be fetched first. */
 struct bytes txn_plan_add_read(struct txn_plan *p, const char *guess, const struct bytes *args,
                                uint32_t n_args);
-/* Declares that a later plan may use `key`, although this plan has no command for it. */
+/* Declares that a rebuilt plan may use `key`, although the current plan has no command for that
+ * key. */
 void txn_plan_claim_key(struct txn_plan *p, struct bytes key, bool writes);
 /* Calls txn_plan_claim_key() for a write to each key of the command. */
 void txn_plan_claim_all_keys(struct txn_plan *p, const struct plan_client_command *call);
-/* Adds a TXDUMP of `key` that returns at most `elements_max`. If `needs_reply`, this works like
- * txn_plan_add_read() without a guess. Otherwise it works like txn_plan_add_command(), and returns
- * nothing. */
+/* Adds a TXDUMP of `key` that returns at most `elements_max` elements. If `needs_reply`, this works
+ * like txn_plan_add_read() without a guess. Otherwise it works like txn_plan_add_command() and
+ * returns empty bytes. */
 struct bytes txn_plan_add_dump(struct txn_plan *p, struct bytes key, uint64_t elements_max,
                                bool needs_reply);
 /* If a shard's `reply` is an error, appends it to `client_reply`, the reply for the client, and

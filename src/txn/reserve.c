@@ -10,8 +10,8 @@
 
 enum {
     BATCH_GROWTH = 4,
-    /* The shards are read at least this often, even if the time to wait has run out. One
-     * command needs at most three reads (compute.h). */
+    /* At least this many rounds of reads from the shards are allowed, even after the wait time has
+     * run out. One command needs at most three (compute.h). */
     READS_MIN = 4,
 };
 
@@ -34,10 +34,11 @@ struct reserver {
     struct txn_plan *plan;
     struct buf targets; /* An array of struct reserve_target, sorted by group id. */
     uint32_t n, n_in_flight;
-    uint32_t next;       /* The targets before this index are reserved or being asked. */
-    uint32_t batch_size; /* The number of targets to ask next. */
+    /* The shards in `targets` before this index are reserved or have a request in flight. */
+    uint32_t next;
+    uint32_t batch_size; /* The number of shards that get a request in the next batch. */
     uint32_t n_reads;
-    bool waited; /* The last request was allowed to wait. */
+    bool waited; /* The last request was allowed to wait for locked keys. */
 };
 
 static struct reserve_target *target_at(const struct reserver *r, uint32_t i)
@@ -115,7 +116,8 @@ static struct txn_id reservation_id(const struct reserve_target *t)
     return (struct txn_id){s->identity.server, s->incarnation, t->reservation_number};
 }
 
-/* The next reservation in the shard gets a new number, so a late release cannot end it. */
+/* Releases the reservation in one shard. The next reservation there gets a new number, so a delayed
+ * release message cannot cancel it. */
 static void release_reservation(struct reserve_target *t)
 {
     const struct txn_id id = reservation_id(t);
@@ -160,12 +162,13 @@ static void on_reserve_reply(struct server *s, struct request *request,
         if (r->n_in_flight == 0) task_wake(s, r->task);
         return;
     }
-    /* After NOLEADER the shard has no reservation, or this server is shutting down. */
+    /* NOLEADER needs no release: either the shard holds no reservation, or this server is shutting
+     * down. */
     if (o != ERROR_NOLEADER) release_reservation(t);
     if (r->n_in_flight == 0) reserver_free(r);
 }
 
-/* Returns a shard's commands up to the last one whose reply the plan depends on. */
+/* Returns a shard's commands, omitting those after the last command whose reply the plan needs. */
 static struct bytes commands_to_read(const struct plan_part *part)
 {
     return part == NULL ? BYTES_OF("") : (struct bytes){part->commands.at, part->read_commands_len};
@@ -176,8 +179,8 @@ static uint64_t hash_commands(struct bytes commands)
     return commands.len == 0 ? 0 : hash64(commands) | 1;
 }
 
-/* Sends a request that reserves the target's keys, unless they are reserved already, and
- * reads them. */
+/* Sends a request that reads the transaction's keys in one shard, and first reserves them unless
+ * they are reserved already. */
 static void send_reserve_request(struct reserver *r, struct reserve_target *t, uint64_t wait_ms,
                                  int64_t time_ms)
 {

@@ -20,9 +20,10 @@
 struct reserver;
 
 enum reserve_result {
-    RESERVE_PENDING = 1, /* The task will be stepped again, and must repeat the call. */
+    /* Replies are outstanding. Call reserver_step() again when the task next runs. */
+    RESERVE_PENDING = 1,
     RESERVE_DONE,
-    RESERVE_REPLAN,      /* The caller must call txn_plan_build(), and then repeat the call. */
+    RESERVE_REPLAN,      /* Call txn_plan_build(), and then call reserver_step() again. */
     RESERVE_KEYS_LOCKED, /* Other transactions held a key for too long. */
     RESERVE_BACKUP_HOLD, /* A backup has paused new transactions in a shard. */
     RESERVE_FAILED,      /* A shard has no leader, or has returned an error. */
@@ -37,5 +38,6 @@ MUST_USE enum reserve_result reserver_step(struct reserver *r, uint64_t wait_ms,
 uint64_t reserver_reservation_number(const struct reserver *r, struct group_id group);
 /* Records that a shard has voted yes, which has ended its reservation. */
 void reserver_on_prepared(struct reserver *r, struct group_id group);
-/* Releases the remaining reservations. Frees `r`, perhaps only after the last reply. */
+/* Releases the remaining reservations and frees `r`. If requests are still in flight, `r` is freed
+ * after the last reply. */
 void reserver_end(struct reserver *r);

@@ -47,7 +47,8 @@ enum round_result {
     ROUND_UNCERTAIN,
 };
 
-/* Returns a round with a new transaction id and an unsent call for each part of the plan. */
+/* Creates the state of one attempt (a round), with a new transaction id and one participant for
+ * each shard of the plan. No request is sent yet. */
 struct txn_round *round_new(struct server *s, const struct txn_plan *plan, enum forward_kind kind);
 /* Frees a round that has no request in flight. */
 void round_free(struct server *s, struct txn_round *c);

@@ -351,10 +351,9 @@ static bool issue_previous_segment_sync(struct wal *wal, const struct wal_batch_
     return true;
 }
 
-/* Extends the last write of a batch with zeros up to the end of the file's page, and
- * returns their number. If a write covers only a part of a page that is not in the page
- * cache, the kernel first reads that page from the disk, and the write waits. A recycled
- * file has usually left the cache. */
+/* Pads the last write of a batch with zeros up to the next page boundary, and returns the number of
+ * zeros. Otherwise, if the page is not in the page cache, the write would wait while the kernel
+ * reads the page from the disk. That is the usual case for a recycled file. */
 static size_t pad_to_page(struct wal *wal, const struct wal_batch_part *part,
                           const struct wal_segment *segment)
 {
@@ -363,7 +362,7 @@ static size_t pad_to_page(struct wal *wal, const struct wal_batch_part *part,
     const size_t zeros = (size_t)(-end % PAGE_BYTES);
 
     if (part != &batch->parts[batch->n_parts - 1] || part->block != NULL) return 0;
-    /* An earlier write has already filled the page. */
+    /* This write starts within the page, so an earlier write has already padded the page. */
     if (part->len + zeros < PAGE_BYTES) return 0;
     if (end + zeros > segment->length - WAL_NOTE_BYTES) return 0;
     check(part->at + part->len == batch->bytes.len);

@@ -286,8 +286,8 @@ struct wal_read_result {
     /* The entries in index order. There may be fewer than requested. */
     const struct wal_record *records;
     uint32_t n_records;
-    /* True if the entries are missing or corrupt; treat them as lost. No records and no failure
-     * means that the entries are not written yet, so the caller still has them in memory. */
+    /* True if the entries are missing or corrupt; treat them as lost. If this is false and there
+     * are no records, the entries are not written yet, so the caller still has them in memory. */
     bool failed;
 };
 
@@ -348,8 +348,8 @@ void wal_open(struct wal *wal, const struct wal_file *files, uint32_t n, struct 
  * is durable once wal_out.durable reaches that LSN. The body is copied unless
  * record->block is set. The log must be open and must not have failed. */
 struct lsn wal_append(struct wal *wal, const struct wal_record *record);
-/* Returns false if the current batch is full or the disk cannot take more. The caller
- * must then propose nothing, but may still append entries received from leaders. */
+/* Returns false if the current batch is full or the disk is full. The caller must then propose no
+ * new Raft entries, but may still append entries received from leaders. */
 bool wal_has_space(const struct wal *wal);
 /* Returns the LSN up to which the log is synced, not merely written. */
 struct lsn wal_durable_lsn(const struct wal *wal);
@@ -369,8 +369,9 @@ void wal_read(struct wal *wal, uint64_t tag, struct group_id group, struct log_i
 struct log_index wal_first_index(const struct wal *wal, struct group_id group);
 /* Returns the index of the group's newest entry, or 0. */
 struct log_index wal_last_index(const struct wal *wal, struct group_id group);
-/* Returns true if the group is known to have an entry at or after `lsn`. The index is sparse,
- * so the group's last few entries may be overlooked, but not its first in a segment. */
+/* Returns true if the group is known to have an entry at or after `lsn`. The WAL's index is sparse,
+ * so the group's last few entries may be missed. The group's first entry in a segment is never
+ * missed. */
 bool wal_has_entry_after(const struct wal *wal, struct group_id group, struct lsn lsn);
 /* Replaces wal_config.keep_bytes. */
 void wal_set_keep_bytes(struct wal *wal, uint64_t bytes);

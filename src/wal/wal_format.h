@@ -88,9 +88,9 @@ struct wal_decoded_record {
 MUST_USE enum wal_record_status wal_decode_record(struct bytes in, uint64_t scratch, uint64_t seq,
                                                   uint64_t lsn, struct wal_decoded_record *out);
 
-/* Returns how many bytes at the start of `in` certainly begin no record. `lsn` is the LSN of the
- * first byte. The result is a multiple of 8, and leaves space for a record header. `in` must be at
- * least WAL_RECORD_HEADER_BYTES bytes long. */
+/* Returns how many leading bytes of `in` can be skipped because no record starts there. `lsn` is
+ * the LSN of the first byte. The result is a multiple of 8, and leaves space for a record header.
+ * `in` must be at least WAL_RECORD_HEADER_BYTES bytes long. */
 uint64_t wal_count_skippable_bytes(struct bytes in, uint64_t lsn);
 
 /* Returns true if `in` starts with a valid record header of any segment up to `seq_max`.

@@ -195,9 +195,8 @@ static bool has_lost_all_content(const struct wal_found_file *found)
 static bool check_file_header(struct wal *wal, struct wal_found_file *found, const uint8_t *at)
 {
     found->header_status = wal_decode_segment_header(at, &found->header, &found->header_checksum);
-    /* Bytes past the end of the file appear as zeros in the read buffer. A header whose
-     * lost last bytes were zeros would therefore pass its checksum, so check the file's
-     * length too. */
+    /* Check the file's length too. Bytes past the end of the file appear as zeros in the read
+     * buffer, so a truncated header that ended in zeros would pass its checksum. */
     if (found->header_status == WAL_HEADER_OK && found->length < WAL_SEGMENT_HEADER_BYTES)
         found->header_status = WAL_HEADER_CORRUPT;
     if (found->header_status == WAL_HEADER_NEWER) {
@@ -415,11 +414,10 @@ static void add_corrupt_range(struct wal *wal, uint64_t from, uint64_t upto, uin
     add_corrupt_range_in_file(wal, scanned_segment(wal)->file, from, upto, offset);
 }
 
-/* Keeps for reuse, or queues for removal, each file that holds no segment numbered
- * `lowest` or higher. A file that lost both its header and its records may have held the
- * log's true last segment, one after the newest that was found. Such a file is not
- * removed until that segment number is no longer needed, so that every restart reports
- * the corruption again. */
+/* Recycles or removes each file that holds no segment numbered `lowest` or higher. A file that lost
+ * both its header and its records is an exception, because it may have held the segment after the
+ * newest one found. That file is kept until that segment number is no longer needed, so that every
+ * restart reports the corruption again. */
 static void collect_unused_files(struct wal *wal, uint64_t lowest)
 {
     struct wal_recovery *rec = &wal->recovery;
@@ -510,11 +508,11 @@ static bool assign_to_corrupt_file(struct wal *wal, uint64_t seq)
     return false;
 }
 
-/* Looks for missing segments from the newest down, and assigns each to an unidentified
- * file with a corrupt header. If no such file is left but a newer segment has a corrupt
- * header, the log is taken to start after the missing segment. The reason is that each
- * header names the oldest needed segment, so the corrupt header may have said that the
- * missing one was no longer needed. The corrupt segment is kept until the caller has
+/* Assigns each missing segment, newest first, to an unidentified file with a corrupt header.
+ *
+ * If no such file is left but a newer segment has a corrupt header, assume that the log starts
+ * after the missing segment. Each header names the oldest needed segment, so the corrupt header may
+ * have declared the missing segment obsolete. The corrupt segment is kept until the caller has
  * durably recorded the corruption. */
 static void resolve_missing_segments(struct wal *wal, uint64_t highest)
 {
@@ -868,7 +866,8 @@ static void scan_read_buffer(struct wal *wal, const struct wal_op *op, uint64_t 
         if (in + WAL_RECORD_HEADER_BYTES > read_bytes) return;
 
         const struct bytes bytes = {op->into + in, read_bytes - in};
-        /* Most startups search the unused rest of the last segment, so this must be fast. */
+        /* Most startups scan the whole unused remainder of the last segment, so this path must be
+         * fast. */
         if (rec->is_looking_ahead && !MUTATED(wal->config.bug_accepts_any_seq)) {
             const uint64_t skipped = wal_count_skippable_bytes(bytes, lsn_at_offset(wal, rec->pos));
             rec->pos += skipped;

@@ -63,10 +63,10 @@ struct wal_segment *wal_segment_add(struct wal *wal, const struct wal_segment *f
     return segment;
 }
 
-/* Returns the log index up to which the group must call wal_release_entries() before the group
- * stops needing the segment. Entries that a Raft log truncation has overwritten are
- * needed only until the entry that replaced them is released. Otherwise a group whose log
- * never regains its old length would keep the segment forever. */
+/* Returns the log index that the group must pass to wal_release_entries() to stop needing the
+ * segment. An entry that a Raft log truncation has overwritten is needed only until its replacement
+ * is released. Otherwise a group whose log never regains its old length would keep the segment
+ * forever. */
 static uint64_t needed_upto_index(const struct wal_segment *segment,
                                   const struct wal_segment_need *need,
                                   const struct wal_group *group)
@@ -129,8 +129,8 @@ static bool can_remove_file(const struct wal *wal, const struct wal_unused_file 
     return unused->seq == 0 || unused->seq < wal->removable_below_seq;
 }
 
-/* Returns true if a file is waiting to be removed, and only needs new segment headers to
- * record that the file's old segment is no longer needed. */
+/* Returns true if an unused file cannot be removed until new segment headers record that its old
+ * segment is no longer needed. */
 static bool removal_awaits_headers(const struct wal *wal)
 {
     for (size_t i = 0; i < wal->n_to_remove && wal->n_segments > 0; i++)
@@ -162,11 +162,12 @@ static uint64_t next_file_length(const struct wal *wal)
     return wal->config.segment_bytes;
 }
 
-/* After a write or sync has failed for lack of space (wal->write_shortage_errno), the log accepts
- * only deletes from clients until a whole file can be created again. When no file for the next
- * segment can be created, the last quarter of the current segment is reserved for deletes, which
- * free space. The last sixteenth is reserved for entries that were already accepted or that come
- * from leaders. */
+/* After a write or sync has failed for lack of space (wal->write_shortage_errno), the only client
+ * writes that the log accepts are deletes. This lasts until a whole file can be created again.
+ *
+ * When no file for the next segment can be created, the last quarter of the current segment is
+ * reserved for deletes, which free space. The last sixteenth is reserved for entries that were
+ * already accepted or that come from leaders. */
 int wal_shortage_errno(const struct wal *wal, uint32_t reserve_divisor)
 {
     if (wal->shortage_errno != 0) return wal->shortage_errno;
@@ -233,11 +234,10 @@ void wal_on_create_done(struct wal *wal, const struct wal_op *op, int error)
     }
 }
 
-/* Returns true if some segment after the oldest durably holds a copy of every group's
- * latest WAL_STATE and WAL_BASE record, so that the oldest segment's copies are not
- * needed. With no groups there are no copies, so the function also requires durable data
- * beyond the later segment's first LSN (`base`), which proves that its header is
- * durable. */
+/* Returns true if a later segment durably holds every group's latest WAL_STATE and WAL_BASE record,
+ * so that the oldest segment's copies are not needed. The later segment must also have durable data
+ * beyond its first LSN (`base`). That proves that its header is durable, even if there are no
+ * groups. */
 static bool has_later_opening_records(const struct wal *wal)
 {
     for (size_t i = 1; i < wal->n_segments; i++) {

@@ -86,7 +86,8 @@ struct wal_segment {
     uint64_t length; /* Current size of the file. */
     /* Size of the file at creation. Exceeds `length` if the file was truncated. */
     uint64_t created_length;
-    int64_t begun_ms; /* The Unix time of the first entry that has one, or 0. */
+    /* The Unix time in ms of the segment's first entry that has a timestamp, or 0. */
+    int64_t begun_ms;
     uint32_t file;
     uint32_t last_checksum;
     bool has_file;
@@ -349,8 +350,8 @@ struct wal {
     uint8_t retirement_note[WAL_NOTE_BYTES];
 
     struct hmap groups; /* Maps a group id to its struct wal_group. */
-    /* The counter from which wal_group.truncation_counter gets a new, unique value whenever a
-     * group's Raft log is truncated. */
+    /* The counter from which wal_group.truncation_id gets a new, unique value whenever a group's
+     * Raft log is truncated. */
     uint64_t truncation_counter;
 
     struct wal_batch next_batch, in_flight;

@@ -8,9 +8,10 @@
 /* Returns when a log entry was written, as Unix time in ms, or 0 if that is unknown. */
 typedef int64_t wal_time_fn(void *ctx, const struct wal_record *entry);
 
-/* Sets the function that dates the first entries of each segment, both when they are appended
- * and when they are recovered. Call this before wal_open(). */
+/* Sets the function that returns a log entry's timestamp. The WAL calls it for the first entries of
+ * each segment, both on append and during recovery. Call this before wal_open(). */
 void wal_set_time_source(struct wal *wal, wal_time_fn *time_of, void *ctx);
-/* Returns the time at which the retained log begins, or 0 if that is unknown. Segments that
- * wal_config.keep_bytes does not protect are ignored, because they may be dropped at any time. */
+/* Returns the Unix time in ms at which the retained log begins, or 0 if that is unknown. Segments
+ * older than the last wal_config.keep_bytes of the log are ignored, because they may be dropped at
+ * any time. */
 int64_t wal_retained_since_ms(const struct wal *wal);

@@ -18,9 +18,10 @@ enum feed_message_kind {
 enum feed_query_flag {
     FEED_QUERY_RAW = 1,
     FEED_QUERY_INFO = 2, /* The query is for XINFO STREAM instead of XREAD. */
-    /* The leader's log is too short, so any replica may serve the query. */
+    /* The leader's log no longer has the requested entries, so any replica may serve the query. */
     FEED_QUERY_ANY_REPLICA = 4,
-    /* The client waits longer than `wait_ms`, and will not see the result FEED_EMPTY. */
+    /* The client's timeout is longer than `wait_ms`, so the sender repeats the query after
+     * FEED_EMPTY instead of replying to the client. */
     FEED_QUERY_RENEWS = 8,
     FEED_QUERY_FLAGS = 15,
 };
@@ -30,16 +31,17 @@ struct feed_query {
     uint32_t count;   /* The maximum number of entries; at least 1. */
     uint32_t wait_ms; /* How long to wait for an entry. */
     struct bytes id;  /* The id that the client has passed to XREAD. */
-    /* The rules of a user who may not read all keys (route/authorize.h), or empty. */
+    /* The access rules of the client's user, if that user may not read all keys
+     * (route/authorize.h). Otherwise empty. */
     struct bytes caller;
 };
 
 enum feed_status {
     FEED_ENTRIES = 1, /* `bytes` has `n` stream entries, or `n` fields for XINFO, in RESP. */
-    FEED_EMPTY,       /* No entry follows the id. */
+    FEED_EMPTY,       /* The stream has no entry after the requested id. */
     FEED_FAILED,      /* `bytes` is a RESP error. */
     FEED_REFUSED,     /* The server cannot serve the query. `leader` may be able to. */
-    FEED_LOG_SHORT,   /* The replica's log does not have the entry after the id. */
+    FEED_LOG_SHORT,   /* The replica's log does not have the entry that follows the requested id. */
     FEED_STATUS_END,
 };
 

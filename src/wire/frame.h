@@ -61,12 +61,13 @@ enum frame_kind {
     /* A server is alive, but in a long event loop iteration (src/peer/busy.h). Since
      * feature level 4. */
     FRAME_BUSY,
-    /* Asks or reports whether a server without a cluster agrees to a new one
-     * (src/peer/probe.h). Since feature level 4. */
+    /* Asks whether a server that has no cluster yet agrees to create one, or replies to that
+     * question (src/peer/probe.h). Since feature level 4. */
     FRAME_PROBE,
     /* Measures the round-trip time (src/peer/ping.c). Since feature level 4. */
     FRAME_PING,
-    /* A mark, or the receipt for a mark (src/peer/window.h). Since feature level 4. */
+    /* A numbered marker that measures queueing delay on a connection, or its acknowledgement
+     * (src/peer/window.h). Since feature level 4. */
     FRAME_MARK,
     FRAME_RECEIPT,
     /* A BATCH or PIECE frame, compressed with zstd (src/peer/compression.h). Since feature
@@ -147,8 +148,8 @@ enum message_kind {
     MESSAGE_COPIES,
     /* The sender is short of memory (src/route/backpressure/throttle.h). Since feature level 4. */
     MESSAGE_THROTTLE,
-    /* The groups whose data waits for a slow link (src/peer/backlog.c). Since feature
-     * level 4. */
+    /* Lists the Raft groups whose data is queued because a link is slow (src/peer/backlog.c). Since
+     * feature level 4. */
     MESSAGE_BACKLOG,
     /* Checks and repairs of a replica's data (src/wire/integrity.h). Since feature level
      * 4. */
@@ -156,13 +157,13 @@ enum message_kind {
     /* The keys that a follower has read (src/server/access_reports.h). Since feature level
      * 4. */
     MESSAGE_ACCESSES,
-    /* A batch of a resharding, or the reply to one (src/shard/reshard/batch.h). Since
-     * feature level 4. */
+    /* A batch of data that a resharding moves, or the reply to such a batch
+     * (src/shard/reshard/batch.h). Since feature level 4. */
     MESSAGE_RESHARD,
     /* A query of the change feed, or its outcome (src/wire/feed_message.h). Since feature
      * level 4. */
     MESSAGE_FEED,
-    /* The sender is about to stop or to be removed, or the reply to that
+    /* Announces that the sender is about to stop or be removed, or replies to such an announcement
      * (src/route/departure.h). Since feature level 5. */
     MESSAGE_DEPARTURE,
     /* A MODE paxos replica is ready for a new member list (src/controller/paxos_change.c).
@@ -230,8 +231,8 @@ struct join_request {
     /* The joining server's name, the addresses that it advertises to clients and to other
      * servers, and its zone. */
     struct bytes name, client, peer, zone;
-    bool replace_lost;   /* The server has --replace-lost. Since feature level 4. */
-    struct bytes region; /* Empty without --region. Since feature level 4. */
+    bool replace_lost;   /* The server was started with --replace-lost. Since feature level 4. */
+    struct bytes region; /* The server's --region, or empty. Since feature level 4. */
 };
 /* Appends the body of a FRAME_JOIN to `out`. */
 void join_request_encode(struct buf *out, const struct join_request *j);
@@ -254,7 +255,8 @@ struct probe_body {
     /* In a request: an operator has asked for the cluster to be created. In a reply: the
      * sender objects to a new cluster. */
     bool flag;
-    /* In a reply: the objection, or else the problems that the sender has found. */
+    /* In a reply: why the sender objects to a new cluster or, if it does not object, the problems
+     * that it has found. */
     struct bytes text;
 };
 /* Appends the body of a FRAME_PROBE to `out`. */
@@ -302,8 +304,8 @@ enum forward_kind {
     /* A blocking command such as BLPOP (route/blocking/waiters.h). Since feature level
      * 3. */
     FORWARD_BLOCK,
-    /* Confirm a client's positions in the sources of a resharding
-     * (route/reshard/source_positions.h). Since feature level 4. */
+    /* After a resharding, confirm that the new shard has the data that a client saw in the old
+     * shards (route/reshard/source_positions.h). Since feature level 4. */
     FORWARD_POSITIONS,
     FORWARD_KIND_END,
 };
@@ -320,9 +322,8 @@ enum {
     FORWARD_ARGS_LEVEL_3_MAX = 1 << 20,
 };
 enum { FORWARD_DEDUP_MAX = 128, FORWARD_COUNT_BITS = 40 };
-/* The high bits of a request id (forward.id) identify the client on the sending server,
- * normally by its CLIENT ID. This bit is set in the request id if those high bits are not
- * a CLIENT ID. */
+/* Set in a request id (forward.id) whose high bits are not a CLIENT ID. Those bits identify the
+ * client on the sending server, and normally are its CLIENT ID. */
 #define FORWARD_NO_CLIENT_ID (UINT64_C(1) << 63)
 
 /* A client's position in a shard's log: the log up to this entry holds everything that
@@ -342,9 +343,9 @@ struct forward_flow {
     bool follows; /* An earlier request of the client was still in flight. */
 };
 enum { FORWARD_UNLIMITED = 15 };
-/* Returns the size that a reply limit stands for. */
+/* Returns the size in bytes for an encoded reply limit (forward_flow.limit). */
 uint64_t forward_limit_bytes(uint8_t limit);
-/* Returns the lowest reply limit that allows a reply of `bytes`. */
+/* Returns the lowest encoded reply limit (forward_flow.limit) that allows a reply of `bytes`. */
 uint8_t forward_limit_from_bytes(uint64_t bytes);
 
 struct forward {

@@ -11,12 +11,13 @@
 /* The condition of a replica's data. */
 enum integrity_state {
     INTEGRITY_HEALTHY = 0,
-    INTEGRITY_DISPUTED,   /* The replicas differ, and no majority agrees. */
-    INTEGRITY_CORRUPT,    /* Some records are corrupt. The other keys can be served. */
-    INTEGRITY_HALTED,     /* Corruption keeps the replica from serving any key. */
-    INTEGRITY_DIVERGED,   /* The replica differs from the majority. */
-    INTEGRITY_REBUILDING, /* The server has withdrawn, or is filling its new replica. */
-    INTEGRITY_ABSENT,     /* The server has no replica with data. */
+    INTEGRITY_DISPUTED, /* The replicas differ, and no majority agrees. */
+    INTEGRITY_CORRUPT,  /* Some records are corrupt. The other keys can be served. */
+    INTEGRITY_HALTED,   /* Corruption keeps the replica from serving any key. */
+    INTEGRITY_DIVERGED, /* The replica differs from the majority. */
+    /* The server has left the shard for a repair, or is filling its new replica with data. */
+    INTEGRITY_REBUILDING,
+    INTEGRITY_ABSENT, /* The server has no replica with data. */
     INTEGRITY_STATE_END,
 };
 
@@ -48,7 +49,8 @@ enum integrity_kind {
 
 struct integrity_query {
     uint64_t state; /* The sender's own enum integrity_state. */
-    /* The receiver starts a scrub or a comparison if it has started fewer than this. */
+    /* The receiver starts a scrub if it has started fewer than `scrubs` so far, and likewise for
+     * digest comparisons. */
     uint64_t scrubs, comparisons;
     /* If not 0, the sender needs a snapshot that includes this log index. */
     uint64_t snapshot_index;

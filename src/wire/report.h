@@ -59,7 +59,8 @@
 #include "base/ids.h"
 
 enum { REPORT_VERSION = 1, REPORT_ROWS_MAX = 16384, REPORT_PROBLEM_MAX = 255 };
-enum { REPORT_STATUS_FEATURE = 4 }; /* The feature level of status records. */
+/* The feature level from which reports may contain status records. */
+enum { REPORT_STATUS_FEATURE = 4 };
 #define REPORT_ALL UINT32_MAX
 
 enum report_kind {
@@ -111,8 +112,8 @@ enum mirror_state { MIRROR_NONE = 0, MIRROR_SNAPSHOT, MIRROR_FOLLOWING, MIRROR_S
 /* The progress of a shard that mirrors another cluster (shard/mirror/mirror_apply.h). */
 struct mirror_progress {
     enum mirror_state state;
-    /* The age of the last applied change when it was applied, and the time since the last
-     * MIRROR APPLY. Each is -1 if unknown. */
+    /* `lag_ms` is how old the last applied change was when this shard applied it. `contact_ms` is
+     * the time since the last MIRROR APPLY. Each is -1 if unknown. */
     int64_t lag_ms, contact_ms;
 };
 

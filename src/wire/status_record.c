@@ -8,7 +8,7 @@
 /* Each struct is a series of uint64_t followed by a series of struct bytes. */
 static const struct record_layout {
     size_t texts_offset, size;
-    uint8_t n_times;        /* The first numbers are times. */
+    uint8_t n_times;        /* How many of the record's leading numbers are timestamps. */
     bool is_last_unlimited; /* The last number may use all 64 bits. */
 } layouts[STATUS_RECORD_END] = {
 #define LAYOUT(type, first_text) offsetof(struct type, first_text), sizeof(struct type)

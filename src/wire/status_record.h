@@ -12,7 +12,7 @@
 #include "base/buf.h"
 
 enum {
-    STATUS_BUCKETS = 19, /* The buckets of a struct duration_histogram. */
+    STATUS_BUCKETS = 19, /* The number of buckets in a struct duration_histogram. */
     STATUS_TEXT_MAX = 32768,
     STATUS_RECORDS_MAX = 4096, /* Maximum number of records in one message. */
 };
@@ -32,8 +32,8 @@ enum status_record_kind {
 
 /* The sender's statistics. */
 struct status_server {
-    /* The sender has sent a record for each keyspace with nonzero statistics and an id
-     * below this one. */
+    /* The keyspace records are complete for all ids below this value. A keyspace in that range
+     * without a record has only zero statistics. */
     uint64_t keyspaces_end;
     uint64_t wal_sync[STATUS_BUCKETS];
     struct bytes version;
@@ -73,16 +73,17 @@ struct status_event {
 
 /* A server's disk space, and a count of the data that a resharding would move. */
 struct status_space {
-    uint64_t is_known; /* 1 if the next two numbers are valid. */
+    uint64_t is_known; /* 1 if `free_bytes` and `stored_bytes` are valid. */
     uint64_t free_bytes, stored_bytes;
     uint64_t group; /* The shard that is being counted, or 0 for no count. */
     uint64_t moving_key_bytes, page_bytes;
-    uint64_t moving_elements, elements; /* In the collections that have pages. */
-    uint64_t cursor;                    /* Where the count continues, or UINT64_MAX at its end. */
+    /* Only elements of collections that have separate B+tree pages are counted. */
+    uint64_t moving_elements, elements;
+    uint64_t cursor;     /* Where the count continues, or UINT64_MAX at its end. */
     struct bytes prefix; /* The prefix of the moving keys, or empty if all keys move. */
 };
 
-/* One server's part of a struct keyspace_activity (meta/warnings.h). */
+/* One server's contribution to a struct keyspace_activity (meta/warnings.h). */
 struct status_activity {
     uint64_t locks, uses_locks, cross_slot_requests, is_prefix_mixed, feed_requests;
     struct bytes prefix; /* In a request: the key prefix of a new keyspace, or empty. */

@@ -44,7 +44,7 @@ struct assessment {
     /* True if some shard would tolerate no failure even if all its servers were up. */
     bool has_no_redundancy;
     struct availability result;
-    /* The voters of the last idle shard, as a voter_bitmask(). */
+    /* The voters of the last idle shard that was assessed, as a voter_bitmask(). */
     uint64_t idle_voters;
     /* The servers that were examined last, because most shards have the same servers. */
     struct server_view cache[CACHED_SERVERS];
@@ -99,8 +99,10 @@ static const char *write_refusal_reason(const struct assessment *a, const struct
 /* The state of a shard's voters. During a membership change, a shard needs a quorum of
  * both the old and the new voters, and each field describes the weaker set. */
 struct voter_tally {
-    bool can_write;             /* Enough voters work for a known writer to continue. */
-    bool can_elect;             /* Enough voters work for writes, whoever the writer is. */
+    /* Enough voters are working for the current writer (leader) to keep accepting writes. */
+    bool can_write;
+    /* Enough voters are working for writes, whichever server becomes the writer (leader). */
+    bool can_elect;
     bool has_responding_quorum; /* Enough voters respond, although they may be unable to write. */
     bool any_refuses;
     uint32_t n_responding;
@@ -213,9 +215,9 @@ static bool has_required_learners(struct assessment *a, const struct meta_shard 
 
 /* ---- shards ---- */
 
-/* Returns the writer of a shard without a local replica, or 0 if the writer is unknown.
- * Asks for the writer only if the result depends on it, because the question wakes an
- * idle shard. */
+/* Returns the server that executes the writes of a shard without a local replica, or 0 if unknown.
+ * Queries other servers only if the assessment needs the result, because the query wakes an idle
+ * shard. */
 static struct server_id find_remote_writer(struct assessment *a, struct group_id group,
                                            const struct voter_tally *t)
 {
@@ -269,8 +271,8 @@ static uint64_t multi_lag_ns(struct assessment *a, const struct shard *replica)
     return ns > max_ns ? ns : max_ns;
 }
 
-/* Fills `out` with the health of the local replica, and adds its lag to the assessment.
- * Returns false if requests are not routed by a local replica. */
+/* Fills `out` with the health of the local replica, and adds its lag to the assessment. Returns
+ * false if there is no local replica that can route requests. */
 static bool examine_replica(struct assessment *a, const struct shard *replica,
                             struct raft_health *out)
 {
@@ -312,7 +314,8 @@ static bool assess_idle_shard(struct assessment *a, const struct meta_shard *sha
     if (voters != 0 && voters == a->idle_voters) return true;
     const struct voter_tally t = tally_shard_voters(a, shard, NULL);
     if (!t.can_elect || t.any_refuses || !has_required_learners(a, shard)) return false;
-    /* MODE multi has no timer for the writes of an unreachable replica. */
+    /* An idle MODE multi replica may still lack the writes of an unreachable replica, because no
+     * timer wakes it for those writes. */
     if (a->is_multi && t.n_responding < shard->n_voters) return false;
     if (t.failures_tolerated < a->result.failures_tolerated)
         a->result.failures_tolerated = t.failures_tolerated > 0 ? t.failures_tolerated : 0;
@@ -389,7 +392,8 @@ static bool policy_tolerates_failure(const struct assessment *a)
     return n > (a->is_multi ? 1 : quorum_to_stay_available(&rules, n));
 }
 
-/* Returns why the server is not in service, whatever the state of its shards, or NULL. */
+/* Returns the reason why this server cannot serve clients regardless of the state of its shards, or
+ * NULL if there is no such reason. */
 static const char *out_of_service_reason(const struct server *s)
 {
     if (s->phase >= PHASE_STOPPING || s->removed || s->route->departure.number != 0)

@@ -448,7 +448,8 @@ static void explain_no_redundancy(const struct shard_view *view, struct health *
     }
 }
 
-/* Adds that a MODE paxos shard has fewer copies of its data than it has replicas. */
+/* Appends a warning to the health text if a MODE paxos shard has learners but only one voter. That
+ * voter has the only copy of the data. */
 static void explain_single_copy(const struct shard_view *view, struct health *h)
 {
     const size_t len = strlen(h->reason);
@@ -658,8 +659,8 @@ static struct health changing_keyspace_health(const struct meta_keyspace *k)
     return h;
 }
 
-/* Adds advice to the meta shard's health about an unreachable server that no keyspace
- * needs. Such a server stays a member after its replicas were rebuilt elsewhere. */
+/* Adds advice to the meta shard's health if a server is unreachable and no keyspace needs that
+ * server. Such a server stays a member after its replicas were rebuilt elsewhere. */
 static void advise_on_unused_server(struct server *s, const struct gather *g, struct health *h)
 {
     for (uint32_t i = 1; i < g->n_parts; i++) {

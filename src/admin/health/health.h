@@ -22,7 +22,8 @@
 enum { HEALTH_TEXT_MAX = 400 };
 
 struct health {
-    struct health_row row; /* Comes first, so that health_row_compare() can sort these. */
+    /* Must be the first field, so that health_row_compare() can sort these structs. */
+    struct health_row row;
     /* The keyspace, or NULL for the meta shard, which stores the cluster metadata. */
     const struct meta_keyspace *keyspace;
     struct remedy remedy;
@@ -43,8 +44,8 @@ struct health health_of_keyspace(struct server *s, const struct gather *g,
 /* Returns the health of a single shard. */
 struct health health_of_shard(struct server *s, const struct gather *g,
                               const struct meta_shard *shard);
-/* Restores the texts of a row that health_of_keyspace() returned for the same reports.
- * Returns false if the keyspace has been dropped since. */
+/* Rebuilds the reason and advice texts for a row that health_of_keyspace() returned for the same
+ * reports `g`. Returns false if the keyspace has been dropped since. */
 bool health_explain_row(struct server *s, const struct gather *g, const struct health_row *row,
                         struct health *out);
 /* Returns the health of the keyspace that the cluster-wide query `g` asked about, or of

@@ -68,8 +68,8 @@ void health_summarize_cluster(const struct health_row *rows, uint32_t n, struct 
                  rows[0].failures_left, rows[0].failures_left == 1 ? "" : "s");
 }
 
-/* A healthy cluster may still have an unreachable server, about which only some rows have
- * advice. */
+/* Even a healthy cluster may have an unreachable server. Only some rows then have advice about that
+ * server. */
 uint32_t health_find_advice_row(const struct health_row *rows, uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++)

@@ -27,14 +27,19 @@ enum integrity_state integrity_state_from_problem(struct bytes problem)
 
 struct integrity_tally {
     enum integrity_state worst;
-    struct server_id server, unreachable; /* One server of each kind, or 0. */
+    /* The server with the problem to report, and one unreachable server. Each is 0 if there is
+     * none. */
+    struct server_id server, unreachable;
     uint32_t healthy, corrupt;
-    uint32_t halted;  /* The corrupt replicas that serve no keys. */
-    bool is_stranded; /* The replica on `server` is stranded (shard/repair.h). */
+    uint32_t halted; /* The corrupt replicas that serve no keys. */
+    /* The corrupt replica on `server` is stranded: it cannot send some writes that no other replica
+     * has (shard/repair.h). */
+    bool is_stranded;
 };
 
-/* Returns whether the replica on server `id` has data to repair with. A new learner has none. In
- * MODE paxos only the voters have, and during a change only the old voters are sure to. */
+/* Returns whether the replica on server `id` has data from which another replica can be repaired. A
+ * new learner has no data. In MODE paxos only voters have data, and during a membership change only
+ * the old voters are sure to have it. */
 static bool has_data_for_repair(const struct meta_shard *shard, struct server_id id,
                                 const struct report_row *row)
 {
@@ -65,7 +70,8 @@ static struct integrity_tally tally_replica_integrity(const struct gather *g,
         t.halted += state > INTEGRITY_CORRUPT;
         struct bytes problem = row->problem;
         const bool is_stranded = strip_stranded_suffix(&problem);
-        /* A stranded replica is named first, because its repair needs the operator. */
+        /* Prefer to report a stranded replica (one that cannot send writes that only it has),
+         * because its repair needs the operator. */
         if (is_stranded == t.is_stranded ? state <= t.worst : t.is_stranded) continue;
         t.is_stranded = is_stranded;
         t.worst = state;

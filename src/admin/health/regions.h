@@ -19,7 +19,8 @@ struct region_row {
  * regions. A NULL `k` means the meta shard. */
 uint32_t regions_build_rows(const struct meta *m, const struct meta_keyspace *k,
                             struct region_row rows[REGION_ROWS_MAX]);
-/* Returns whether writes continue after such a loss without an operator's action. */
+/* Returns whether writes continue without an operator's action if losing a region has the outcome
+ * `loss`. */
 bool region_loss_is_survived(enum region_loss loss);
 /* Writes the fields "regions" and "misplaced_shards" of a KEYSPACE HEALTH row. */
 void regions_write_health_fields(const struct meta *m, const struct meta_keyspace *k,

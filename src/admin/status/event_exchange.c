@@ -203,7 +203,8 @@ static bool should_accept_event(struct server *s, const struct status_event *e, 
         e->text.len > EVENT_LOG_TEXT_MAX)
         return false;
     if (e->origin == s->incarnation.v) return false;
-    /* A full log may have dropped this very event. */
+    /* Ignore an event that is no newer than the oldest entry of a full log, because the log may
+     * already have dropped that event. */
     if (log->n == EVENT_LOG_MAX && (int64_t)e->until_ms <= log->at[0]->time.ms) return false;
     if (cluster_event_type((enum cluster_event_kind)e->kind)->shared)
         return MUTATED(s->config.mutant == MUTANT_events_repeated) || !is_duplicate_event(log, e);

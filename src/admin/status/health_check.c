@@ -27,9 +27,12 @@ enum {
     /* Every check costs every server a report, so only this many servers check without a
      * request. They are the reachable servers with the lowest ids. */
     WATCHERS_MAX = 16,
-    /* Any other server keeps its history while it checks on request this often. */
+    /* A server that runs no background checks keeps its health history only if clients request a
+     * check at least this often. */
     HISTORY_RETENTION_MS = 10000,
-    PROBLEM_PAUSES = 4, /* While a problem lasts, a check runs after this many pauses. */
+    /* While a problem lasts, the interval between checks is this multiple of the minimum
+     * interval. */
+    PROBLEM_PAUSES = 4,
     /* A change of health is logged once it has lasted this long. Creating a keyspace or a
      * quick election is not worth a health event. */
     EVENT_AFTER_MS = 1000,
@@ -270,8 +273,8 @@ static bool is_watcher(const struct server *s)
     return before < WATCHERS_MAX;
 }
 
-/* Begins a check that no client requested. A server that is not a watcher instead forgets
- * since when each state has lasted, because that server may miss a change. */
+/* Begins a background health check, if this server is one of those that run them (a watcher). Any
+ * other server may miss a change, so it discards its record of when each health state began. */
 static void start_background_check(struct server *s, const struct health_check *c)
 {
     struct health_history *h = &s->admin->status->history;

@@ -19,7 +19,8 @@ enum {
 };
 
 struct status_request {
-    uint64_t n_documents; /* The request is ready once this many documents exist. */
+    /* The request is ready once the server has built this many status documents in total. */
+    uint64_t n_documents;
 };
 
 bool status_is_cluster_member(const struct server *s)

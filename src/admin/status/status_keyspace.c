@@ -79,7 +79,7 @@ static const char *describe_crash_loss(const struct policy *p, uint32_t replicas
                     "together.";
 }
 
-/* Appends the policy, and what the policy guarantees with today's replicas. */
+/* Appends the policy, and what the policy guarantees with the current replicas. */
 static void put_guarantee(struct server *s, const struct meta_keyspace *k, struct buf *out)
 {
     const struct policy p = k == NULL ? policy_default(MODE_RAFT) : k->policy;
@@ -153,12 +153,13 @@ static enum replica_role determine_replica_role(const struct meta_shard *shard,
         [REPORT_LEARNER] = ROLE_LEARNER, [REPORT_CANDIDATE] = ROLE_CANDIDATE,
         [REPORT_SITE] = ROLE_REPLICA,    [REPORT_ACCEPTOR] = ROLE_REPLICA};
 
-    /* A leader of an older term is about to find out that it was replaced. */
+    /* Show a leader of an older term as a follower, because that leader has been replaced. */
     if (row != NULL && row->role == REPORT_LEADER && row->term.v < newest.v) return ROLE_FOLLOWER;
     if (row != NULL) return roles[row->role];
     if (shard->group.v != META_GROUP && !meta_shard_has_member(shard, part->server))
         return ROLE_NONE;
-    /* A server that replied without this replica is about to create it. */
+    /* If the server replied but did not report this replica, the server is about to create the
+     * replica, so show a learner. */
     return part->state == PART_RECEIVED ? ROLE_LEARNER : ROLE_LOST;
 }
 

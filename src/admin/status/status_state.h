@@ -47,8 +47,8 @@ struct status_member {
 };
 
 struct timeline {
-    /* When this server's copy of the cluster metadata first was up to date, or 0. Earlier changes
-     * of the copy happened in the past, and are not logged. */
+    /* When this server's cluster metadata first became up to date, or 0. Changes that were applied
+     * before then only replay history, and are not logged. */
     struct wall_time started_at;
     uint64_t meta_version;       /* meta.version_non_shard at the last comparison. */
     struct hmap keyspaces;       /* Maps a keyspace id to its last known name and policy. */
@@ -93,8 +93,8 @@ struct health_state {
 
 struct health_history {
     struct buf rows; /* The struct health_row of the last check, sorted by keyspace id. */
-    /* True if a state that is seen for the first time has really just begun. That is not
-     * so right after this process has started or was suspended. */
+    /* True if a newly seen health state can be assumed to have just begun. False right after this
+     * process has started or was suspended. */
     bool is_watching;
     struct health_state seen, logged;
     struct wall_time seen_since, healthy_since;
@@ -148,7 +148,8 @@ void event_exchange_handle_message(struct server *s, struct server_id from, cons
 bool health_check_step(struct server *s);
 /* Stops a running check. */
 void health_check_stop(struct server *s);
-/* Sets row->since from the earlier checks. `at` is the time that the row describes. */
+/* Sets row->since, the time at which the health state began, from the earlier checks. `at` is the
+ * time that the row describes. */
 void health_history_set_since(struct server *s, struct health_row *row, struct wall_time at);
 
 /* ---- status_stats.c ---- */

@@ -20,7 +20,7 @@
 enum {
     /* A server counts as down after this long, so that a reconnect is not an event. */
     DOWN_AFTER_MS = 1000,
-    /* The elections of this period are logged together. */
+    /* Elections within this time are logged as one event. */
     ELECTIONS_MS = 1000,
     ELECTIONS_MS_PER_SERVER = 20,
     /* If one server wins elections in more keyspaces than this, one event covers all. */
@@ -194,7 +194,8 @@ static void observe_server_down(struct server *s, const struct peer *p, struct s
     if (m->logged_reachability == MEMBER_DOWN ||
         s->now.ns < m->missing_since.ns + wait_ms * NS_PER_MS)
         return;
-    /* A hung server is noticed seconds after its last message. */
+    /* A hang is detected only seconds after the server's last reply, so give the event the time of
+     * that reply if possible. */
     const bool knows_start = p != NULL && p->last_reply_at.ns > awake.ns &&
                              p->last_reply_at.ns + DOWN_AFTER_MS * NS_PER_MS < m->missing_since.ns;
     snprintf(text, sizeof text, "%s is unreachable from %s", m->name, s->identity.name);
@@ -285,7 +286,8 @@ void status_on_leader_elected(struct server *s, struct group_id group, struct se
 
     status_schedule_health_check(s);
     if (shard == NULL) return;
-    /* A current server reports its own elections, also to servers without a replica. */
+    /* Log another server's election only if that server is too old to report it. Newer versions
+     * send their own elections to all servers, even those without a replica. */
     if (leader.v != s->identity.server.v &&
         (!is_logging_events(s) || peer_feature_level(s, leader) >= REPORT_STATUS_FEATURE))
         return;

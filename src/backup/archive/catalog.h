@@ -10,8 +10,8 @@
 struct catalog_keyspace {
     char name[MANIFEST_NAME_MAX + 1];
     struct buf policy;
-    /* The number of records before the keyspace was added. Entries among those records
-     * belong to a dropped keyspace of the same name. */
+    /* The number of records that were read before the keyspace was added. Feed entries in those
+     * earlier records belong to a dropped keyspace of the same name. */
     uint64_t added_at_record;
 };
 
@@ -29,7 +29,8 @@ struct archive_catalog {
     struct hmap keyspaces; /* Maps the hash of a name to its struct catalog_keyspace. */
     struct hmap streams;   /* Maps a shard to its struct catalog_stream. */
     struct buf spans;      /* An array of struct archive_span, oldest first. */
-    /* No keyspace was added or dropped since the last horizon. */
+    /* The newest range of restorable times can be extended, because no keyspace was added or
+     * dropped since the last horizon record. */
     bool is_span_open;
 };
 
@@ -37,7 +38,7 @@ struct archive_catalog {
 struct archive_catalog catalog_new(struct mem *mem);
 /* Frees the catalog's contents, and leaves the catalog empty. */
 void catalog_free(struct archive_catalog *c);
-/* Applies the next record. Returns false if the record does not fit the earlier ones. */
+/* Applies the next record. Returns false if the record is inconsistent with the earlier records. */
 MUST_USE bool catalog_apply_record(struct archive_catalog *c, const struct archive_record *r);
 
 /* Returns the keyspace with this name, or NULL. */

@@ -21,8 +21,8 @@ static bool span_contains(struct archive_span span, int64_t time_ms)
 
 /* ---- choosing the generation ---- */
 
-/* Returns whether the loaded generation can be restored to x->time_ms. Otherwise moves the
- * ends of `gap` to the nearest restorable times before and after it. */
+/* Returns whether the loaded generation can be restored to x->time_ms. If not, narrows `gap` to the
+ * nearest restorable times before and after x->time_ms. */
 static bool is_time_restorable(const struct archive_extraction *x, struct archive_span *gap)
 {
     const struct archive_catalog *c = &x->generation.catalog;
@@ -76,16 +76,18 @@ static bool open_generation_for_time(struct archive_extraction *x, struct mem *m
 
 /* ---- the first pass ---- */
 
-/* Returns whether a record is a change that the cut includes or excludes. Entries without changes
- * must not end a shard, because the source shard of a resharding still logs such entries after its
- * successors have begun. */
+/* Returns whether a record is a change that the restore must include or exclude
+ * (data/archive/cut.h). Entries without changes must not decide where a shard's restore stops,
+ * because the source shard of a resharding still logs such entries after the new shards have
+ * begun. */
 static bool is_change_entry(const struct archive_record *r)
 {
     return r->kind == ARCHIVE_ENTRY && (r->position.flags & ARCHIVE_SNAPSHOT) == 0 &&
            (r->effects.len > 0 || r->entry.txn != 0);
 }
 
-/* Reports a record to the cut, before the record is applied to the catalog. */
+/* Passes a record to the code that chooses the entries to restore (data/archive/cut.h). Call this
+ * before the record is applied to the catalog. */
 static void add_record_to_cut(struct archive_extraction *x, const struct archive_record *r)
 {
     const struct archive_catalog *c = &x->generation.catalog;
@@ -149,7 +151,8 @@ static void add_feed_keyspaces(struct archive_extraction *x, const struct arg_li
     x->first_base_keyspace = m->n_keyspaces;
 }
 
-/* Adds the keyspaces, shards, functions and users of the base. */
+/* Adds the keyspaces, shards, functions and users of the generation's base backup to the
+ * manifest. */
 static bool add_base_to_manifest(struct archive_extraction *x, const struct arg_list *wanted,
                                  struct manifest *m)
 {
@@ -163,7 +166,8 @@ static bool add_base_to_manifest(struct archive_extraction *x, const struct arg_
     for (uint32_t i = 0; i < base.n_shards; i++) {
         const struct manifest_keyspace_entry *k = &base.keyspaces[base.shards[i].keyspace];
         const uint32_t at = manifest_find_keyspace(m, bytes_of_str(k->name));
-        /* A keyspace with a feed may have replaced a dropped one of the base. */
+        /* Skip a keyspace of the base backup if it was dropped and a keyspace with a change feed
+         * now has its name. */
         if (!is_keyspace_selected(wanted, k->name) || at < x->first_base_keyspace) continue;
         if (at == m->n_keyspaces)
             manifest_add_keyspace(m, bytes_of_str(k->name), bytes_of_str(k->policy));
@@ -256,7 +260,7 @@ static bool replay_included_entries(struct archive_extraction *x, struct archive
     return ok;
 }
 
-/* Links the files of the base's shards into the temporary directory. */
+/* Links the shard files of the base backup into the temporary directory. */
 static bool symlink_base_shard_files(const struct archive_extraction *x, const struct manifest *m,
                                      int dir_fd)
 {

@@ -14,14 +14,16 @@
 #include "libclient/cluster_link.h"
 
 struct archive_extraction {
-    int64_t time_ms;      /* The point in time. */
-    int64_t base_time_ms; /* The time of the data that has no feed. */
-    /* The manifest's keyspaces from this index on are from the base. */
+    int64_t time_ms; /* The point in time. */
+    /* The time of the base backup, which holds the data that has no change feed. */
+    int64_t base_time_ms;
+    /* The manifest's keyspaces from this index on come from the base backup. */
     uint32_t first_base_keyspace;
 
     /* The remaining fields are private. */
     struct archive_generation generation;
-    uint64_t n_records; /* Up to and including the horizon. */
+    /* The number of records up to and including the horizon record (data/archive/horizon.h). */
+    uint64_t n_records;
     struct restore_cut cut;
     /* For each keyspace with a feed: catalog_keyspace.added_at_record, and the shard that
      * represents the entire keyspace. */

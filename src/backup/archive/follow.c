@@ -32,9 +32,10 @@ struct continuous_backup {
     struct feed_recorder recorders[2];
     /* The recorders of the newest complete generation and of the partial one, or NULL. */
     struct feed_recorder *current, *next;
-    uint32_t next_number;              /* The partial generation, or 0. */
-    pid_t base_pid;                    /* The process that takes its base, or 0. */
-    struct archive_span reported_span; /* The newest span that was reported. */
+    uint32_t next_number; /* The partial generation, or 0. */
+    /* The child process that takes the base backup of the partial generation, or 0. */
+    pid_t base_pid;
+    struct archive_span reported_span; /* The newest range of restorable times that was reported. */
     uint64_t retry_due_ms, prune_due_ms;
     bool should_retry; /* A generation has begun, so failures to begin another are retried. */
 };
@@ -47,7 +48,7 @@ static void on_stop_signal(int number)
     is_stopping = 1;
 }
 
-/* Connects to any server, which becomes the target of the next base and recorder. */
+/* Connects to any server. The next base backup and the next feed recorder use that server. */
 static bool connect_to_any_server(struct continuous_backup *f)
 {
     static const char field[] = "cluster_id:";
@@ -158,7 +159,8 @@ static bool publish_next_if_restorable(struct continuous_backup *f)
     const struct archive_catalog *c = &f->next->generation.catalog;
 
     if (catalog_n_spans(c) == 0) return true;
-    /* Wait for the previous generation to reach the new one, unless it is stuck. */
+    /* Avoid a gap in the restorable times: wait until the previous generation can be restored up to
+     * the start of the new generation, unless the previous generation is stuck. */
     const struct archive_span span = catalog_last_span(c);
     if (f->current != NULL && f->reported_span.to_ms < span.from_ms &&
         span.to_ms - span.from_ms < RETRY_DELAY_MS)
@@ -219,7 +221,8 @@ static bool prune_old_generations(struct continuous_backup *f)
     while (is_old && archive_dir_n_generations(&f->dir) > 1) {
         struct archive_generation g;
         uint32_t number = 0;
-        /* A generation that cannot be read is deleted together with the next one. */
+        /* Find the oldest readable generation. Older, unreadable generations are deleted together
+         * with that generation. */
         bool is_read = false;
         for (size_t i = 0; !is_read && i + 1 < archive_dir_n_generations(&f->dir); i++) {
             number = archive_dir_generation_at(&f->dir, i);

@@ -269,7 +269,8 @@ bool generation_sync(struct archive_generation *g)
     return true;
 }
 
-/* Repeats the catalog. An open span is repeated as a horizon, which keeps the span open. */
+/* Writes the catalog again at the start of a segment. A range of restorable times (span) that can
+ * still grow is written as a horizon record, so that later horizons extend it. */
 static bool write_catalog_records(struct archive_generation *g)
 {
     const struct archive_catalog *c = &g->catalog;

@@ -11,8 +11,8 @@ enum archive_record_kind {
     ARCHIVE_DROP,     /* Removes a keyspace and its streams. */
     ARCHIVE_STREAM,   /* Adds a stream, or replaces its description. */
     ARCHIVE_ENTRY,    /* An entry of a stream. */
-    ARCHIVE_HORIZON,  /* Begins or extends a span (data/archive/horizon.h). */
-    ARCHIVE_SPAN,     /* Repeats a span of an earlier segment. */
+    ARCHIVE_HORIZON,  /* Begins or extends a range of restorable times (data/archive/horizon.h). */
+    ARCHIVE_SPAN,     /* Repeats a range of restorable times from an earlier segment. */
 };
 
 enum archive_flag {
@@ -44,11 +44,13 @@ struct archive_record {
     struct bytes policy; /* KEYSPACE: the options, as in a manifest. */
     struct archive_position position;      /* STREAM and ENTRY. */
     uint64_t slot_first, slot_last, limit; /* STREAM. */
-    struct bytes sources;     /* STREAM: a u32 for each shard that the stream succeeds. */
+    /* STREAM: a u32 for each shard that this stream replaces after a resharding. */
+    struct bytes sources;
     struct cut_entry entry;   /* ENTRY. Its index is position.index. */
     struct bytes effects;     /* ENTRY. */
     struct archive_span span; /* HORIZON and SPAN. */
-    struct bytes limits;      /* HORIZON: u32 shard and u64 limit for each changed limit. */
+    /* HORIZON: a u32 shard and a u64 log index (limit) for each shard whose limit has changed. */
+    struct bytes limits;
 };
 
 enum archive_decode_result { ARCHIVE_DECODED = 1, ARCHIVE_MALFORMED, ARCHIVE_NEWER_FORMAT };

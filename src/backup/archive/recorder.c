@@ -11,7 +11,8 @@
 #include "mirror/feed/parse.h"
 
 enum {
-    /* Each step of a round may have to wait for the end of a blocked XREAD. */
+    /* The XREAD timeout. Each step of a horizon round (data/archive/horizon.h) may have to wait
+     * until a blocked XREAD returns. */
     BLOCK_MS = 150,
     ROUND_INTERVAL_MS = 400,
     SYNC_INTERVAL_MS = 1000,
@@ -97,7 +98,8 @@ void recorder_start_stream(struct feed_recorder *r, const struct catalog_stream 
     buf_free(&after);
 }
 
-/* Records the successors in the field `next`, which the reader has already added. */
+/* Records the streams that replace this stream after a resharding. The entry's field `next` lists
+ * them, and the feed reader has already added them. */
 static void record_successor_streams(struct feed_recorder *r, struct bytes next)
 {
     const struct archive_catalog *c = &r->generation.catalog;
@@ -141,7 +143,8 @@ static void record_feed_entry(struct feed_recorder *r, uint32_t shard, const str
     if (!parse_feed_entry_id(e->id, p)) fail_on_unexpected_reply(r, "XREAD");
     if (p->term == 0) p->flags |= ARCHIVE_SNAPSHOT;
     if (bytes_equal(e->snapshot, BYTES_OF("end"))) {
-        /* The effects belong to the snapshot, but the position is in the log. */
+        /* The last entry of a snapshot has both snapshot data and a log position, so write it as
+         * two records. */
         const struct archive_position in_log = *p;
         *p = (struct archive_position){.flags = ARCHIVE_SNAPSHOT};
         (void)recorder_append_record(r, &record);
@@ -197,8 +200,8 @@ static void on_feed_failure(struct feed_recorder *r, const struct feed_event *e)
     r->state = is_gap ? RECORDER_GAP : RECORDER_FAILED;
 }
 
-/* Requests XINFO STREAM if the round needs it. A stream's context is not NULL from such a
- * reply to the next reply to XREAD, so that repeated requests cannot starve the reading. */
+/* Requests XINFO STREAM if the horizon round needs it. After a reply to XINFO STREAM, s->context is
+ * not NULL until the next reply to XREAD, so repeated requests cannot starve XREAD. */
 static void request_stream_info_if_needed(const struct feed_recorder *r, struct feed_stream *s)
 {
     s->wants_info |= s->context == NULL && horizon_needs_stream_info(&r->horizon, s->shard);
@@ -253,8 +256,8 @@ static void advance_horizon_round(struct feed_recorder *r)
 {
     struct horizon *h = &r->horizon;
 
-    /* The keyspaces are listed after the round, so that none with earlier writes is missing.
-     * A new keyspace ends the span. */
+    /* List the keyspaces after the horizon round, so that the backup misses no keyspace with
+     * earlier writes. A new keyspace ends the current range of restorable times. */
     if (horizon_advance(h) && recorder_refresh_keyspaces(r) && h->from_ms != 0)
         write_horizon_record(r);
     if (h->step == HORIZON_DONE && clock_ms() >= r->round_due_ms) {

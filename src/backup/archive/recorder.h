@@ -40,7 +40,8 @@ void recorder_process_events(struct feed_recorder *r, int timeout_ms);
 
 /* Appends a record. Returns false if the recorder has stopped. */
 bool recorder_append_record(struct feed_recorder *r, const struct archive_record *record);
-/* Adds a stream of the catalog to the reader and the horizon. */
+/* Starts reading a stream of the catalog, and includes the stream when computing restorable times
+ * (the horizon). */
 void recorder_start_stream(struct feed_recorder *r, const struct catalog_stream *s);
 /* Adds the keyspaces that are new, and records changed policies. Returns false if some
  * keyspace may be missing. */

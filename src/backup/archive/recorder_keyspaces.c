@@ -45,7 +45,8 @@ static const struct resp_value *query_cluster(struct feed_recorder *r, int n,
     return NULL;
 }
 
-/* Returns whether a stream belongs to the cluster of the streams so far. */
+/* Returns whether a stream belongs to the same cluster as the streams that are already in the
+ * catalog. */
 static bool is_same_cluster(const struct archive_catalog *c, const struct stream_name_parts *name)
 {
     char digits[17];

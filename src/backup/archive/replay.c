@@ -15,7 +15,8 @@
 enum {
     MEMTABLE_BYTES_MAX = 128 << 20, /* All stores are written to disk at this size. */
     MEMORY_CHECK_INTERVAL_BYTES = 1 << 20,
-    EFFECT_COST_BYTES = 4096, /* An effect may change a page. */
+    /* Estimated memory use of one effect, which may change a whole page. */
+    EFFECT_COST_BYTES = 4096,
     FLUSH_BATCH_KEYS = 4096,
     POSITION_SLOT_SHIFT = 48,
     ENGINE_MEMORY_BYTES = 128 << 20,
@@ -194,7 +195,7 @@ static void on_effect_emitted(void *ctx, const struct effect *e)
                                                   entry->slot_last);
 }
 
-/* Allows any key, but stops the entry after a failed flush. */
+/* Allows any key, but refuses the entry's remaining effects if an earlier flush has failed. */
 static enum error_code check_effect_key(void *ctx, const struct effect *e)
 {
     const struct replay_entry_context *entry = ctx;
@@ -211,7 +212,8 @@ enum replay_result replay_apply_effects(struct archive_replay *r, uint32_t i, st
                               .find = find_item_in_store,
                               .emit = on_effect_emitted,
                               .get_page = get_page_from_store};
-    struct buf no_reply = buf_new(r->mem); /* A call allocates from its reply's memory. */
+    /* No reply is written, but a command_call takes its allocator from the reply buffer. */
+    struct buf no_reply = buf_new(r->mem);
     const struct command_call call = {
         .prng = &r->prng, .view = &view, .reply = &(struct reply){.out = &no_reply}};
     struct mirror_effects m = {

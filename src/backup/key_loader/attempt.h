@@ -51,7 +51,7 @@ bool load_reply_matches_expiry(const struct resp_value *reply, int64_t expiry_ms
 
 /* Increments `counter`, which is a field of l->counts. */
 void load_count_key(struct key_loader *l, uint64_t *counter, bool may_expire);
-/* Counts a key that exists with other contents. */
+/* Counts a key that already exists in the cluster with different contents. */
 void load_count_conflict(struct key_loader *l, struct bytes key);
 
 /* These two functions are in batch.c. */

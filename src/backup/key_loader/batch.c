@@ -74,7 +74,8 @@ static void encode_step_commands(const struct key_loader *l, struct reply *out,
     } else if (item->step == STEP_COMPARE_ELEMENTS) {
         load_encode_key_command(out, "DUMP", key->name);
     } else {
-        /* These commands never fetch much more than the size of the new value. */
+        /* The existing value may be huge, so these commands never fetch much more than the size of
+         * the new value. */
         if (item->step == STEP_COMPARE && key->type == ITEM_STRING)
             load_encode_getrange(out, key->name, 0, item->value_len + 1);
         else if (item->step == STEP_COMPARE)
@@ -133,7 +134,8 @@ static enum attempt_result handle_compare_replies(struct key_loader *l, struct b
     return ATTEMPT_DONE;
 }
 
-/* Compares by contents, because Redis has several encodings of one collection. */
+/* Compares a collection from DUMP by its contents, because Redis can encode the same collection in
+ * several ways. */
 static void handle_dump_reply(struct key_loader *l, struct batch_item *item,
                               const struct resp_value *reply)
 {
@@ -271,7 +273,8 @@ bool load_small_value(struct key_loader *l, const struct load_key *key, struct b
                                            .value_len = value.len,
                                            .step = needs_lookup ? STEP_LOOK_UP : STEP_WRITE};
     b->needs_lookup |= needs_lookup;
-    /* The reserved byte gives an empty key with an empty value an address. */
+    /* Reserve one extra byte, so that the buffer is not NULL even for an empty key with an empty
+     * value. */
     buf_reserve(&b->data, key->name.len + value.len + 1);
     buf_put(&b->data, key->name.at, key->name.len);
     buf_put(&b->data, value.at, value.len);

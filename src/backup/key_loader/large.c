@@ -8,7 +8,7 @@ struct large_value {
     const struct load_key *key;
     const struct load_value *value;
     uint64_t element_offset; /* For a part: the number of elements in the earlier parts. */
-    /* The state of a comparison. */
+    /* The progress of comparing the value with the existing key's value. */
     uint64_t offset;
     bool is_same;
     enum attempt_result result;
@@ -82,7 +82,8 @@ static bool compare_chunk(void *context, struct bytes chunk)
     struct large_value *v = context;
     struct reply out = load_reset_commands(v->load);
     const struct resp_value *reply;
-    /* One more byte reveals an existing string that is longer. */
+    /* With the last chunk, request one extra byte to detect whether the existing string is
+     * longer. */
     const bool is_last = v->offset + chunk.len == v->value->length;
 
     load_encode_getrange(&out, v->key->name, v->offset, chunk.len + is_last);
@@ -93,7 +94,8 @@ static bool compare_chunk(void *context, struct bytes chunk)
     return v->is_same;
 }
 
-/* Counts a key that differs. The key may have expired during the comparison. */
+/* Counts a key that differs from the existing key as a conflict, or as expired if its TTL ran out
+ * during the comparison. */
 static void count_differing_key(struct key_loader *l, const struct load_key *key)
 {
     if (load_is_expired(l, key->expiry_ms))
@@ -184,7 +186,8 @@ static enum attempt_result try_load_part(struct large_value *v)
     }
     result = write_value(v, replaces ? LOAD_ENTIRE_VALUE : (int64_t)v->element_offset, &reply);
     if (result != ATTEMPT_DONE) return result;
-    /* An integer is the size of a collection that already has this part. */
+    /* An integer reply means that the existing collection already has this part, and is that
+     * collection's size. */
     const bool had_part = reply->kind == VALUE_INTEGER;
     l->existing_elements = had_part ? (uint64_t)reply->integer : 0;
     if (load_reply_is_key_exists(reply) || l->existing_elements > v->key->elements)
@@ -193,7 +196,8 @@ static enum attempt_result try_load_part(struct large_value *v)
         recount_collection(l, v->key, &l->counts->identical);
     else
         recount_collection(l, v->key, &l->counts->written);
-    /* Fields expire, so the size of such a hash does not show which parts the hash has. */
+    /* Skip the remaining parts of a hash with field TTLs. Fields may have expired, so the hash's
+     * size does not show which parts the hash has. */
     if (l->compare_only && v->key->has_field_ttls) l->collection_counter = NULL;
     return ATTEMPT_DONE;
 }

@@ -33,7 +33,7 @@ struct load_counts {
     uint64_t expired;   /* Keys skipped because they have expired. */
     /* Existing keys with a different value or TTL, which were left unchanged. */
     uint64_t conflicts;
-    /* Counts among the `written` and the `identical` keys. */
+    /* How many of the `written` and `identical` keys have no TTL. */
     uint64_t without_ttl;
 };
 
@@ -83,14 +83,17 @@ struct key_loader {
     /* The server's wall clock minus this machine's monotonic clock, used to decide
      * whether a key has expired by the server's time. */
     int64_t clock_offset_ms;
-    /* The retries since the last finished key. The deadline is 0 if there was none. */
+    /* The state of the retries since the last finished key. retry's deadline is 0 if there was no
+     * retry. */
     struct retry retry;
     uint64_t n_conflicts;
-    char conflict_keys[LOAD_CONFLICTS_SHOWN][LOAD_KEY_TEXT_MAX]; /* The first of those keys. */
+    /* The first keys that already existed with different contents. */
+    char conflict_keys[LOAD_CONFLICTS_SHOWN][LOAD_KEY_TEXT_MAX];
     /* While a collection is loaded in parts, points to the field of `counts` under which the
      * collection was counted. NULL if its remaining parts are to be skipped. */
     uint64_t *collection_counter;
-    uint64_t existing_elements; /* That collection's size in the cluster. */
+    /* The size in the cluster of the collection that is being loaded. */
+    uint64_t existing_elements;
     struct buf commands;
     /* One batch collects keys while the server executes the other. */
     struct load_batch *filling, *sent;

@@ -26,10 +26,10 @@
 enum {
     BLOCK_WORDS = 8,
     BLOCK_ELEMENTS = BLOCK_WORDS * WORD_BITS,
-    WORD_SETUP_STEPS = 384, /* The cost of one word in all masks. */
+    WORD_SETUP_STEPS = 384, /* The cost, in steps, of setting up one word of every mask row. */
     SEGMENT_SETUP_STEPS = 4,
     WINDOW_POSITIONS_MIN = 256,
-    /* A class of this size can list every byte with a backslash. */
+    /* Enough for a character class that lists all 256 bytes, each escaped with a backslash. */
     CLASS_BYTES_MAX = 2 + 2 * 256,
 };
 
@@ -69,7 +69,7 @@ static bool read_segment(struct cursor *p, size_t n_max, struct glob_segment *ou
 
 struct mismatch {
     size_t index;         /* The element that did not match. */
-    const uint8_t *block; /* The first element of that element's block. */
+    const uint8_t *block; /* The start of the block that contains the mismatching element. */
 };
 
 /* Returns whether the segment matches at the start of `text`, and fills *mismatch if not. */
@@ -239,7 +239,8 @@ static enum glob_result read_next_segment(struct glob_search *s)
     struct cursor *p = &s->pattern;
     struct mismatch unused;
 
-    /* Only the first segment follows no star. Most texts differ from it in the first bytes. */
+    /* Only the first segment has no star before it. Most texts differ from that segment in their
+     * first bytes. */
     while (p->at != p->end && *p->at != '*')
         if (s->text.at == s->text.end || !element_matches(p, *s->text.at++)) return GLOB_MISMATCH;
     if (p->at == p->end) return s->text.at == s->text.end ? GLOB_MATCH : GLOB_MISMATCH;
@@ -317,7 +318,8 @@ static void put_short_class(struct buf *out, struct cursor p)
     buf_put_u8(out, ']');
 }
 
-/* Only a run of stars or a class can be much longer than the text that it matches. */
+/* Shortens runs of stars and long character classes, the only parts of a pattern that can be much
+ * longer than the text that they match. */
 struct glob glob_compile(struct mem *mem, struct bytes pattern)
 {
     struct glob g = {pattern, buf_new(mem), 0};

@@ -17,10 +17,10 @@ enum { GLOB_BATCH_STEPS = 1 << 21 };
 struct glob {
     struct bytes pattern;
     struct buf shortened; /* Holds `pattern` if glob_compile() has rewritten the pattern. */
-    uint64_t steps;       /* The work of all calls of glob_matches_text(). */
+    uint64_t steps;       /* The total steps of all calls of glob_matches_text(). */
 };
 
-/* Prepares `pattern`, which must stay valid until glob_free(). The time of a later test is
+/* Prepares `pattern`, which must stay valid until glob_free(). The time of each later match is
  * limited by the length of the text, however long the pattern is. */
 struct glob glob_compile(struct mem *mem, struct bytes pattern);
 /* Returns whether `text` matches the pattern. */
@@ -38,7 +38,7 @@ enum { GLOB_WINDOW_POSITIONS = 1 << 16 };
 
 /* The state of a match. The fields are private to glob.c, which defines the terms. */
 struct glob_search {
-    struct cursor pattern; /* The part after `segment`. */
+    struct cursor pattern; /* The rest of the pattern after `segment`. */
     struct cursor text;    /* Begins at the window. */
     struct glob_segment {
         struct cursor elements;

@@ -87,7 +87,9 @@ typedef uint64_t glob_word __attribute__((vector_size(16), aligned(8)));
 
 enum {
     WORD_BITS = 128,
-    MASK_ROWS = 257, /* The last row only receives the end of a range. */
+    /* One row for each byte value, plus a row that only marks the end of a range that includes byte
+     * 255. */
+    MASK_ROWS = 257,
 };
 
 /* Shifts `word` by one bit, and makes `lowest` the lowest bit. */

@@ -7,7 +7,8 @@
 
 struct glob_set;
 
-/* Returns a set of `n` patterns, which are numbered from 0. The set does not refer to them. */
+/* Returns a set of `n` patterns, which are numbered from 0. The set keeps no pointers to
+ * `patterns`. */
 struct glob_set *glob_set_new(struct mem *mem, const struct bytes *patterns, uint32_t n);
 /* Frees a set. Accepts NULL. */
 void glob_set_free(struct glob_set *set, struct mem *mem);

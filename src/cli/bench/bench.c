@@ -116,7 +116,8 @@ static int check_and_resolve_server(const struct endpoint *server,
     else if (!client.is_logged_in && reply->kind == VALUE_ERROR)
         code = print_error_reply(reply);
     if (server->port == 0) {
-        /* getpeername() has returned the socket's path as the server sees it. */
+        /* For a Unix socket, use the path that the client was given. getpeername() returns the path
+         * as the server sees it. */
         struct sockaddr_un *at = (struct sockaddr_un *)&out->address;
         memcpy(at->sun_path, server->host, sizeof at->sun_path);
         out->address_len = sizeof *at;

@@ -17,7 +17,8 @@
 #include "host/tls/certificate.h"
 #include "host/tls/identity.h"
 
-/* A certificate is valid from this long ago, so that slow clocks accept it. */
+/* A certificate's validity starts this many seconds in the past, so that machines with slow clocks
+ * accept the certificate. */
 enum { BACKDATE_S = 3600, SERIAL_BITS = 127 };
 
 #define ALPHANUMERIC "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
@@ -109,8 +110,8 @@ static bool add_alternative_names(X509 *c, const struct cert_request *r)
     return ok;
 }
 
-/* Sets the subject. An authority gets a random suffix, so that operators and TLS
- * libraries can distinguish it from the authority that it replaces. */
+/* Sets the subject. A CA certificate gets a random suffix, so that operators and TLS libraries can
+ * distinguish the new CA from the CA that it replaces. */
 static bool set_subject(X509 *c, const struct cert_request *r)
 {
     char name[CERT_NAME_MAX + 1];
@@ -173,7 +174,8 @@ static bool add_extensions(X509 *c, X509 *issuer, enum cert_kind kind)
                          kind == CERT_SERVER ? "serverAuth,clientAuth" : "clientAuth");
 }
 
-/* Fills in and signs the certificate of `identity`. An authority is its own `signer`. */
+/* Fills in and signs the certificate of `identity`. A CA certificate is self-signed: it is its own
+ * `signer`. */
 static bool build_and_sign_certificate(const struct cert_request *r,
                                        const struct tls_identity *identity,
                                        const struct tls_identity *signer)

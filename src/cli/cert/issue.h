@@ -22,12 +22,14 @@ enum cert_kind {
 
 struct cert_request {
     enum cert_kind kind;
-    const char *dir;  /* Created for an authority, if the parent directory exists. */
-    const char *name; /* The common name and the name of the files. NULL for an authority. */
+    /* The directory of the files. For a CA, the directory is created if its parent exists. */
+    const char *dir;
+    /* The certificate's common name, which is also the name of the files. NULL for a CA. */
+    const char *name;
     /* Host names and addresses for a server, or URIs for a client. */
     const char *const *hosts;
     size_t n_hosts;
-    /* The lifetime, or 0 for the default. A certificate never outlives its authority. */
+    /* The lifetime, or 0 for the default. A certificate never expires later than its CA. */
     unsigned days;
     bool overwrite; /* Replace existing files instead of failing. */
 };

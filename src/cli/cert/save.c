@@ -77,7 +77,8 @@ bool cert_save(const char *dir, const char *name, const struct tls_identity *ide
     const int dir_fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
 
     if (dir_fd < 0) return set_write_error(dir, why);
-    /* The lock keeps two commands from mixing their pairs. NFS may refuse the lock. */
+    /* The lock keeps concurrent commands from leaving a key and a certificate that do not match. A
+     * failure is ignored, because NFS may refuse the lock. */
     (void)flock(dir_fd, LOCK_EX);
     snprintf(key.path, sizeof key.path, "%s/%s.key", dir, name);
     snprintf(cert.path, sizeof cert.path, "%s/%s.crt", dir, name);

@@ -48,7 +48,8 @@ bool cursor_file_open(struct cursor_file *f, const char *name)
     f->fd = open(f->path, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
     if (f->fd < 0 || fstat(f->fd, &opened) != 0) return report_file_error(f, "open", errno);
     if (!S_ISREG(opened.st_mode)) return report_unusable_file(f, "is not a regular file");
-    /* If the name has another inode now, the owner of the lock has replaced the file. */
+    /* If the path now refers to another inode, the process that holds the lock has replaced the
+     * file. */
     if ((flock(f->fd, LOCK_EX | LOCK_NB) != 0 && errno == EWOULDBLOCK) ||
         (stat(f->path, &named) == 0 && named.st_ino != opened.st_ino))
         return report_unusable_file(f,
@@ -210,7 +211,8 @@ bool cursor_file_save(struct cursor_file *f, const struct feed_reader *r)
     flock(fd, LOCK_EX | LOCK_NB);
     if (!is_new && fstat(f->fd, &old) == 0) fchmod(fd, old.st_mode & 0777);
     format_cursor_file(r, &text);
-    /* A replacement needs no directory sync, because the older cursor only repeats lines. */
+    /* Replacing an existing file needs no directory sync. If a crash restores the older cursor,
+     * some lines are merely printed again. */
     const enum publish_result result = write_fully(fd, buf_bytes(&text))
                                            ? publish_file(fd, (struct path_at){AT_FDCWD, temporary},
                                                           (struct path_at){AT_FDCWD, f->path},

@@ -38,14 +38,17 @@ enum {
     SAVE_INTERVAL_MS = 200,
     WARNING_INTERVAL_MS = 10000,
     ONCE_BLOCK_MS = 100,
-    ONCE_FAILURES_MAX = 40, /* The pauses between these attempts add up to 20 seconds. */
-    STOP_WAIT_S = 2,        /* How long a stalled consumer may delay the exit. */
+    /* With --once, give up after this many failures. The pauses between the attempts add up to 20
+     * seconds. */
+    ONCE_FAILURES_MAX = 40,
+    STOP_WAIT_S = 2, /* How long a stalled consumer may delay the exit. */
 };
 
 struct feed_job {
     const char *keyspace;
     bool is_once, may_resnapshot;
-    /* With --from now, no change is printed before the file has an id for each stream. */
+    /* With --from now, true until the cursor file has an id for each stream. No change is printed
+     * until then. */
     bool is_starting;
     struct feed_reader reader;
     struct cursor_file file; /* `name` is NULL without --cursor-file. */
@@ -58,7 +61,8 @@ struct feed_job {
 
 static volatile sig_atomic_t is_stopping, is_exit_overdue;
 
-/* Requests the exit. The alarm interrupts a system call that blocks after the signal. */
+/* Requests the exit. Also sets an alarm, which interrupts any system call that starts to block
+ * after this signal. */
 static void on_signal(int number)
 {
     if (number == SIGALRM) is_exit_overdue = 1;
@@ -73,12 +77,13 @@ static void install_signal_handlers(void)
     sigaction(SIGINT, &action, NULL);
     sigaction(SIGTERM, &action, NULL);
     sigaction(SIGALRM, &action, NULL);
-    signal(SIGXFSZ, SIG_IGN); /* A write beyond the file size limit then fails. */
+    /* A write beyond the file size limit then returns an error instead of killing the process. */
+    signal(SIGXFSZ, SIG_IGN);
 }
 
 /* ---- streams ---- */
 
-/* With --once, the context of a stream is the id at which to stop. */
+/* Removes a stream and frees its `context`, which with --once holds the id at which to stop. */
 static void remove_stream(struct feed_job *job, struct feed_stream *s)
 {
     free(s->context);
@@ -106,7 +111,7 @@ static bool save_position(struct feed_job *job)
     return ok;
 }
 
-/* Ends the start of --from now if every stream has an id. */
+/* With --from now, resumes the streams and saves the position once every stream has a start id. */
 static bool finish_start_from_now(struct feed_job *job)
 {
     const struct feed_reader *r = &job->reader;
@@ -150,8 +155,8 @@ static void record_stop_id(struct feed_stream *s, const struct resp_value *info)
     s->context = end;
 }
 
-/* Returns whether --once may stop reading the stream. A MODE multi stream must also be
- * current, because its keys may otherwise be from different points in time. */
+/* Returns whether --once may stop reading the stream. A MODE multi stream must also have caught up,
+ * because its keys may otherwise be from different points in time. */
 static bool has_reached_stop_id(const struct feed_stream *s, bool is_current)
 {
     const char *end = s->context;
@@ -220,7 +225,8 @@ static bool handle_event(struct feed_job *job, const struct feed_event *e)
     return true;
 }
 
-/* Returns whether --once has paused every stream that does not wait for a source. */
+/* Returns whether --once has finished (paused) every stream, except for streams that still wait for
+ * the source shard of a resharding. */
 static bool are_all_streams_done(const struct feed_job *job)
 {
     for (uint32_t i = 0; i < job->reader.n_streams; i++) {
@@ -232,7 +238,7 @@ static bool are_all_streams_done(const struct feed_job *job)
 
 static bool run_feed_loop(struct feed_job *job)
 {
-    /* Without events, poll() still reports that the consumer has closed the pipe. */
+    /* Even with no events requested, poll() reports that the consumer has closed the pipe. */
     struct pollfd output = {.fd = STDOUT_FILENO};
 
     while (is_stopping == 0 && !are_all_streams_done(job)) {
@@ -269,7 +275,8 @@ static bool start_feed_job(struct feed_job *job, const struct cli_target *target
     install_signal_handlers();
     if (job->file.fd >= 0) return cursor_file_load(&job->file, &job->reader);
     job->is_starting = is_from_now;
-    /* A file that cannot be written is reported before the first line. */
+    /* Save the cursor file now, so that an unwritable file is reported before the first line is
+     * printed. */
     return is_from_now || save_position(job);
 }
 

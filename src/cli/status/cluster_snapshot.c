@@ -149,7 +149,8 @@ static struct owned_reply query_server_directly(struct snapshot_server *s,
                          link->target.credentials)) {
         c.strict_timeout = true;
         const bool replied = resp_client_call(&c, n, args, &reply);
-        /* The time limit is for servers that do not reply, not for distant ones. */
+        /* Extend the shared deadline by the time that this reply took. The limit is meant for
+         * unreachable servers, not for distant ones. */
         if (replied) *until_ms += clock_ms() - now_ms;
         if (replied && reply->kind != VALUE_ERROR)
             resp_client_take_reply(&c, &owned);
@@ -304,7 +305,7 @@ static void add_reload_problems(struct cluster_snapshot *snap, const struct snap
     }
 }
 
-/* Adds a problem if the time in the INFO field `field` is near or past. */
+/* Adds a problem if the certificate expiry time in the INFO field `field` is near or has passed. */
 static void add_cert_expiry_problem(struct cluster_snapshot *snap, const struct snapshot_server *s,
                                     const char *field, const char *what)
 {
@@ -397,7 +398,7 @@ static const struct resp_value *find_keyspace_info(const struct cluster_snapshot
     return NULL;
 }
 
-/* Adds a problem to the status output if a replica reports one or lags. Replicas on
+/* Adds a problem to the status output if a replica reports a problem or lags. Replicas on
  * unreachable servers are skipped, because add_server_problems() reports those servers. */
 static void add_replica_problems(struct cluster_snapshot *snap, const struct resp_value *row)
 {

@@ -5,7 +5,8 @@
 #include "libclient/output/text_table.h"
 #include "libclient/output/units.h"
 
-/* An idle mirror records its contact every 5 seconds. */
+/* Warn if a mirror's last contact is older than this. Even an idle mirror records a contact every 5
+ * seconds. */
 enum { MIRROR_WARN_MS = 15000 };
 
 static enum text_style style_for_mirror_delay(int64_t ms)

@@ -43,7 +43,7 @@ void site_backlogs_free(struct site_backlogs *s);
 bool site_backlogs_print(const struct site_backlogs *s, FILE *out, bool all, bool coloured);
 /* Prints the MODE multi replication backlog of each pair of servers as a JSON array. */
 void site_backlogs_print_json(const struct site_backlogs *s, FILE *out);
-/* Appends that array to a document. */
+/* Appends the MODE multi replication backlogs to a JSON document, as an array. */
 void site_backlogs_add_json(struct buf *doc, const char *name, const struct site_backlogs *s);
 
 struct multi_keyspace_totals {

@@ -24,8 +24,8 @@ enum acceptor_stat {
 
 struct acceptor_summary {
     struct bytes server, keyspace;
-    /* The other replicas that this server can reach (the "reaches" field of SHARD LIST).
-     * Of the keyspace's shards, the shard that reaches the fewest supplies the value. */
+    /* The other replicas that this server can reach (the "reaches" field of SHARD LIST). The value
+     * comes from the keyspace's shard with the fewest reachable replicas. */
     const struct resp_value *reachable_peers;
     int64_t totals[N_ACCEPTOR_STATS];
     /* True if the server reported no Paxos statistics for at least one shard of the

@@ -77,8 +77,8 @@ void add_region_problems(struct cluster_snapshot *snap)
 
 /* ---- the table ---- */
 
-/* The columns after KEYSPACE and REGIONS. Each lists the regions whose loss has one of two
- * outcomes. */
+/* The columns after KEYSPACE and REGIONS. Each column lists the regions whose loss would result in
+ * `outcome` or `other_outcome`. */
 static const struct {
     const char *outcome, *other_outcome;
     enum text_style style;

@@ -49,7 +49,7 @@ bool up_prepare_certificates(struct local_cluster *up)
 {
     char dir[PATH_MAX];
 
-    /* The printed commands must also run in another directory. */
+    /* Use an absolute path, so that the printed commands also run in another directory. */
     if (realpath(up->dir, dir) == NULL) {
         print_problem("up: cannot find --dir %s: %s", up->dir, strerror(errno));
         return false;

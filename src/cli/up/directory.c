@@ -68,8 +68,8 @@ static bool port_is_free(uint16_t port)
     return !taken;
 }
 
-/* Returns whether a port is free, or has been freed by the server that used the port as
- * its default HTTP port. */
+/* Returns whether a port is free. If another server has taken the port as its default HTTP port,
+ * first asks that server to release the port. */
 static bool port_is_available(uint16_t port)
 {
     return port_is_free(port) || (port_offer_request(port) && port_is_free(port));

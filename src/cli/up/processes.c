@@ -38,7 +38,7 @@ _Noreturn static void exec_server(const struct local_cluster *up, const struct u
                             data,     "--client", client,   "--peer", peer};
     size_t n = 10;
 
-    /* Without the flag, a server gives up its HTTP port if another server needs it. */
+    /* Without --http, a server releases its HTTP port if another server needs that port. */
     if (s->http_port == 0 || up->http_port != 0) {
         if (s->http_port != 0) snprintf(http, sizeof http, "127.0.0.1:%u", (unsigned)s->http_port);
         args[n++] = "--http";

@@ -198,7 +198,8 @@ bool up_create_example_keyspace(const struct local_cluster *up, size_t example_i
     char regions[UP_REGIONS_TEXT_MAX];
     int n = 3;
 
-    /* `default` always exists. It is placed once, when a cluster with regions is new. */
+    /* `default` always exists. Its regions are set only once, when a cluster with regions is
+     * created. */
     const bool is_default = example_keyspaces[example_index].policy[0] == NULL;
     if (is_default && (up->n_regions == 0 || up->servers[0].had_data))
         return has_keyspace(up, example_keyspaces[example_index].name);

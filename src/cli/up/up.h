@@ -56,7 +56,7 @@ struct local_cluster {
     /* How this process and the printed commands connect to the servers. */
     struct credential_options credential_options;
     const struct cli_credentials *credentials;
-    /* With --tls, the absolute paths of DIR/certs and of the authority's certificate. */
+    /* With --tls, the absolute paths of DIR/certs and of the CA certificate. */
     char certs_dir[PATH_MAX], ca_file[PATH_MAX + 16];
     /* The signals that this process waits for. The children restore `original_mask`. */
     sigset_t signals, original_mask;
@@ -167,8 +167,8 @@ bool up_save_regions(const struct local_cluster *up);
 const char *up_server_region(const struct local_cluster *up, const struct up_server *s);
 /* Returns whether the example keyspace gets voters in several regions. */
 bool up_has_multi_region_voters(const struct local_cluster *up, const struct example_keyspace *k);
-/* Writes the options that place an example keyspace to `args`, and returns their number,
- * which is at most 4. The options point into `list`. The cluster must have regions. */
+/* Writes the options that assign an example keyspace to regions to `args`, and returns their
+ * number, which is at most 4. The options point into `list`. The cluster must have regions. */
 int up_append_region_options(const struct local_cluster *up, const struct example_keyspace *k,
                              char list[UP_REGIONS_TEXT_MAX], const char **args);
 
@@ -180,7 +180,6 @@ bool up_start_delay_proxy(const struct local_cluster *up);
 
 /* ---- certificates.c ---- */
 
-/* Creates the authority and the servers' certificates in DIR/certs, unless they exist,
- * and makes that authority the default of --cacert. Returns false after printing an
- * error. */
+/* Creates the CA and the servers' certificates in DIR/certs, unless they exist, and makes that CA
+ * the default of --cacert. Returns false after printing an error. */
 bool up_prepare_certificates(struct local_cluster *up);

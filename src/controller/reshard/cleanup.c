@@ -21,10 +21,12 @@
 enum {
     CHECK_INTERVAL_MS = 100,
     FORMER_CHECK_INTERVAL_MS = 1000,
-    EXPIRED_REPORTS_MAX = 8, /* For each FORMER_CHECK_INTERVAL_MS. */
+    /* Maximum number of expired shards to report per FORMER_CHECK_INTERVAL_MS. */
+    EXPIRED_REPORTS_MAX = 8,
 };
 
-/* The former sources that this server leads and that have not finished their cleanup. */
+/* The shards that this server leads and that are still cleaning up after a resharding moved their
+ * keys away. */
 struct reshard_cleanup {
     struct buf groups; /* An array of struct group_id. */
     uint64_t meta_version;
@@ -36,9 +38,10 @@ static bool is_in_cleanup_phase(const struct meta *m, enum reshard_kind kind)
     return m->reshard.phase == RESHARD_CLEANING && m->reshard.kind == kind;
 }
 
-/* Returns the prefix of a finished ADOPT whose old keys the shard may still have, or an
- * empty prefix. A seal can return after the cleanup has ended, if FAILOVER ... FORCE or
- * `sennit recover` loses the last entries of the shard's log. */
+/* Returns the key prefix that a finished ADOPT moved out of this shard, if the shard may still have
+ * the old keys. Otherwise returns an empty prefix. The seal, which hides those keys, can reappear
+ * after the cleanup if FAILOVER ... FORCE or `sennit recover` loses the last entries of the shard's
+ * log. */
 static struct bytes adopted_prefix(struct server *s, struct group_state *gs)
 {
     struct shard_seal seal;
@@ -100,7 +103,8 @@ static bool advance_shard_cleanup(struct server *s, struct group_id group)
 
     if (record == NULL || meta_is_former_shard(record) || !group_state_is_leader(gs)) return true;
     if (meta_reshard_is_staged(&s->meta, record)) {
-        /* `sennit recover` replaces a lost source with an empty shard, which is dropped. */
+        /* If a source shard was lost, `sennit recover` has replaced it with an empty shard. That
+         * shard needs no cleanup and is dropped. */
         const bool is_source = meta_reshard_cutover_of_source(&s->meta, group) != NULL;
         if (is_source && !clean_up_replaced_shard(s, gs)) return false;
     } else {
@@ -130,9 +134,9 @@ static void list_led_shards(struct server *s, uint32_t keyspace, struct buf *gro
             buf_put(groups, &shard->group, sizeof shard->group);
 }
 
-/* Returns whether the former shard can never elect a leader again. A former shard does not
- * replace removed voters, and a replica with a corrupt log does not vote until a leader has
- * repaired it. Only this server's replica is known to be corrupt. */
+/* Returns whether a shard that a resharding has replaced can never elect a leader again. Such a
+ * shard gets no replacements for removed voters, and a replica with a corrupt log does not vote
+ * until a leader has repaired it. Corruption is known only for this server's replica. */
 static bool has_lost_majority(const struct server *s, const struct group_state *gs)
 {
     uint32_t n_removed = 0;
@@ -147,8 +151,9 @@ static bool has_lost_majority(const struct server *s, const struct group_state *
     return n_removed > 0 && 2 * (n_removed + 1) >= info.config.n_voters;
 }
 
-/* Reports the former shards that no reader of the change feed can finish any more. Also
- * completes a cleanup that the resharding did not wait for. */
+/* Asks the meta leader to drop the shards that a resharding has replaced, once no change feed
+ * reader can read their logs to the end any more. Also completes any cleanup that the resharding
+ * did not wait for. */
 static void report_expired_former_shards(struct server *s)
 {
     const struct meta_shard *shard;

@@ -9,19 +9,20 @@
 /* ---- report.c: on every server ---- */
 /* Sends the reports that are due, and asks the meta leader for the progress. */
 void reshard_reports_on_iteration(struct server *s);
-/* Asks the meta leader to drop a former shard. The caller must repeat the request. */
+/* Asks the meta leader to drop a shard that a resharding has replaced. The caller must repeat the
+ * request. */
 void reshard_report_expired_shard(struct server *s, struct group_id group);
 /* Reads the next report of a RESHARD_REPORT command. Returns false at the end of the
  * input, or if the report is malformed. */
 MUST_USE bool reshard_report_decode(struct cursor *in, struct reshard_report *out);
-/* Writes the meta leader's reply to RESHARD_REPORT for the attempt `staging`. */
+/* Writes the meta leader's reply to RESHARD_REPORT. `staging` identifies the resharding attempt. */
 void reshard_write_progress_reply(struct reply *reply, uint32_t staging,
                                   const struct reshard_progress *progress);
 void reshard_reporter_free(struct server *s);
 
 /* ---- leader.c: on the meta leader ---- */
-/* Evaluates RESHARD_REPORT. A report that completes a step leads to the next step in
- * `change` immediately, because clients wait during a round. */
+/* Evaluates RESHARD_REPORT. If a report completes a step of the resharding, the next step is
+ * written to `change` immediately, because clients wait during a cutover round. */
 void reshard_leader_receive_reports(struct server *s, struct bytes reports,
                                     struct meta_change *change, struct reply *reply);
 /* Takes the next step of the resharding, if one is due. Returns true if effects were

@@ -18,8 +18,9 @@
 #include "meta/reshard_change.h"
 
 enum {
-    /* A round may take this long, or this many round trips if that is longer. Each
-     * abandoned round adds half of that time, so that slow disks can finish too. */
+    /* Time limit for a cutover round: this many ms, or this many round trips if that is longer.
+     * Each abandoned round raises the limit by half of that time, so that slow disks can finish
+     * too. */
     ROUND_MS = 1000,
     ROUND_TRIPS = 16,
     /* The pause after the first abandoned round. The pause doubles with each further one. */
@@ -38,14 +39,15 @@ enum {
 struct source_state {
     struct reshard_report report; /* The state is 0 until a report has arrived. */
     struct instant received_at;
-    uint64_t last_ended_round; /* The newest round whose END the source has reported, or 0. */
+    /* The last cutover round that the source shard has reported as ended, or 0. */
+    uint64_t last_ended_round;
 };
 
-/* The meta leader's knowledge of one attempt. */
+/* The meta leader's state for one attempt at a resharding. */
 struct reshard_leader {
     uint32_t staging;
     struct instant began_at;
-    struct source_state *sources; /* In the order of their hash slots. */
+    struct source_state *sources; /* The source shards, in the order of their hash slots. */
     uint32_t n_sources;
     struct reshard_progress progress;
     /* The phase and round in the metadata, and when this server first saw them. */
@@ -57,7 +59,8 @@ struct reshard_leader {
     /* When the copy last advanced or the lag last reached a new minimum. */
     struct instant advanced_at;
     uint64_t min_lag_bytes;
-    struct instant destinations_usable_at; /* When no destination had lost its servers. */
+    /* The last time at which all destination shards were usable. */
+    struct instant destinations_usable_at;
 };
 
 /* ---- following the metadata ---- */
@@ -168,7 +171,7 @@ static void sum_progress(const struct server *s, struct reshard_leader *l)
     l->progress = sum;
 }
 
-/* Returns a report that asks for a restart, or NULL if there is none. */
+/* Returns a source shard's report that asks to restart the resharding, or NULL if there is none. */
 static const struct reshard_report *find_restart_report(const struct reshard_leader *l)
 {
     for (uint32_t i = 0; i < l->n_sources; i++)
@@ -192,8 +195,9 @@ static bool has_live_majority(const struct server *s, const struct meta_shard *s
     return count_alive(s, shard->voters, shard->n_voters) > shard->n_voters / 2u;
 }
 
-/* Returns whether every destination can commit and settle. A new shard does not settle
- * before all its learners have its data, and the planner does not change a new shard. */
+/* Returns whether every destination shard can commit writes and reach its target membership. That
+ * membership is reached only when all learners have the data, and the planner does not change the
+ * placement of a new shard. */
 static bool are_destinations_usable(const struct server *s)
 {
     const struct meta_shard *d;
@@ -256,7 +260,8 @@ static void advance_copying_phase(struct server *s, const struct reshard_leader 
              source->report.state != RESHARD_STATE_ENDED))
             return;
     }
-    /* Only settled destinations have all the replicas that the keyspace asks for. */
+    /* A destination shard has all the replicas that the keyspace requires only once its membership
+     * has reached the target. */
     for (uint32_t i = 0; (d = meta_keyspace_shard_at(&s->meta, l->staging, i)) != NULL; i++)
         if (!d->settled) return;
     meta_reshard_begin_seal_round(&s->meta, change);
@@ -310,8 +315,9 @@ static void advance_sealing_phase(struct server *s, struct reshard_leader *l,
     }
 }
 
-/* A source of ALTER ... SHARDS that cannot commit is not waited for after SERVER_LOST_AFTER_MS. The
- * sources of an ADOPT keep serving, so each must delete its copies of the keys. */
+/* Waits for the source shards to clean up after the cutover. After ALTER ... SHARDS, a source that
+ * cannot commit is skipped after SERVER_LOST_AFTER_MS. After ADOPT no source is skipped, because
+ * the sources keep serving and so must delete their copies of the keys. */
 static void advance_cleaning_phase(struct server *s, const struct reshard_leader *l,
                                    struct meta_change *change)
 {
@@ -346,7 +352,7 @@ void reshard_leader_receive_reports(struct server *s, struct bytes reports,
     struct reshard_leader *l = get_attempt_state(s);
     struct cursor in = cursor_of(reports), first = in;
     struct reshard_report report;
-    /* Such a report is sent alone, and belongs to no running resharding. */
+    /* A RESHARD_STATE_EXPIRED report is always sent alone, and belongs to no running resharding. */
     const bool has_expired = reshard_report_decode(&first, &report) &&
                              report.state == RESHARD_STATE_EXPIRED;
 

@@ -63,8 +63,8 @@ static void defer_reply_until_commit(struct server *s, const struct pending_batc
     buf_put(&s->controller->reshard_senders->pending_replies, c, sizeof *c);
 }
 
-/* A batch waits for memory and for the disk like a client's write. END does not wait for
- * memory, because requests are waiting for END. */
+/* Returns whether there is memory and disk space for a batch, as for a client's write. An END batch
+ * does not wait for memory, because client requests are waiting for that batch. */
 static bool has_space_for_batch(const struct server *s, const struct group_state *gs,
                                 const struct reshard_batch *batch)
 {

@@ -8,15 +8,16 @@
 enum {
     REPEAT_MS = 200,
     PROGRESS_QUERY_INTERVAL_MS = 500,
-    /* A new state is sent without waiting for the replies to earlier commands, because one
-     * lost reply would otherwise make the round fail. */
+    /* Maximum number of unanswered RESHARD_REPORT commands. A state change is reported without
+     * waiting for earlier replies, because one lost reply would otherwise make the cutover round
+     * fail. */
     IN_FLIGHT_MAX = 4,
 };
 
 struct reshard_reporter {
     uint32_t staging;    /* The attempt that `reports` and `progress` belong to. */
     struct hmap reports; /* Maps a group id to its newest struct reshard_report. */
-    bool is_urgent;      /* A state has changed since the last command. */
+    bool is_urgent; /* The state of a source shard has changed since the last report was sent. */
     uint32_t n_in_flight;
     struct instant sent_at;
     struct reshard_progress progress;
@@ -94,7 +95,8 @@ static void clear_reports(struct server *s, struct reshard_reporter *reporter)
     reporter->reports = hmap_new(s->mem);
 }
 
-/* Returns the reporter, without anything that is left from an earlier attempt. */
+/* Returns this server's reporting state, after discarding anything left from an earlier resharding
+ * attempt. */
 static struct reshard_reporter *get_reporter(struct server *s)
 {
     struct reshard_reporter *reporter = s->controller->reshard_reporter;

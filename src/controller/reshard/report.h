@@ -14,14 +14,16 @@ struct server;
 enum reshard_state {
     RESHARD_STATE_COPYING = 1, /* The source is sending its checkpoint. */
     RESHARD_STATE_TAILING,     /* The source is sending its log, and is far behind. */
-    /* The source can finish a round quickly, or is working on the round. */
+    /* The source shard has caught up enough to finish a cutover round quickly, or is in such a
+     * round. */
     RESHARD_STATE_CAUGHT_UP,
     /* The END of `round` is committed and synced in every destination of the source. */
     RESHARD_STATE_ENDED,
     RESHARD_STATE_RESTART,  /* The attempt cannot continue, for the reason in `failure`. */
     RESHARD_STATE_NO_SPACE, /* The disk of a destination is full. */
     RESHARD_STATE_CLEANED,  /* After the cutover: the source has finished its cleanup. */
-    /* No reader of the change feed can finish the log of a former shard any more. */
+    /* A resharding has replaced the shard, and no change feed reader can read its log to the end
+     * any more. */
     RESHARD_STATE_EXPIRED,
     RESHARD_STATE_END,
 };
@@ -29,14 +31,16 @@ enum reshard_state {
 struct reshard_report {
     struct group_id group; /* The source. */
     uint32_t staging;      /* meta_reshard.staging, which identifies the attempt. */
-    struct term term;      /* The term in which the sender leads the source. */
+    struct term term;      /* The Raft term of the source shard's leader that sent the report. */
     enum reshard_state state;
     enum reshard_failure failure; /* Only for RESHARD_STATE_RESTART. */
     uint64_t round;               /* Only for RESHARD_STATE_ENDED. */
-    /* The keys of the checkpoint that the source has passed, and all of its keys. */
+    /* Number of keys in the source shard's checkpoint that have been processed so far, and in
+     * total. */
     uint64_t keys_sent, keys_total;
     uint64_t bytes_sent; /* All bytes of this attempt that destinations have confirmed. */
-    uint64_t lag_bytes;  /* The committed log that destinations have not confirmed. */
+    /* Size of the source's committed log that destinations have not confirmed. */
+    uint64_t lag_bytes;
 };
 
 /* Stores the newest report of a source that this server leads. The server sends a report

@@ -12,13 +12,14 @@ enum {
     /* The sources together route this many bytes per iteration for each unit of the budget
      * for applying entries. With the default budget, that takes about a millisecond. */
     BYTES_PER_UNIT = 8,
-    /* The uncommitted bytes of all tails are limited to WINDOW_BYTES, plus as much again
-     * for each WINDOW_RTT_MS of the round-trip time, up to WINDOW_FACTOR_MAX times. */
+    /* Limit on the log bytes that all source shards have sent and that the destinations have not
+     * committed yet. The limit is WINDOW_BYTES, plus WINDOW_BYTES for each WINDOW_RTT_MS of
+     * round-trip time, up to WINDOW_FACTOR_MAX times WINDOW_BYTES. */
     WINDOW_BYTES = 1 << 20,
     WINDOW_RTT_MS = 10,
     WINDOW_FACTOR_MAX = 16,
-    /* On a LAN, the copies keep about this many bytes uncommitted on each server that has
-     * destinations. See copy_window_bytes(). */
+    /* On a LAN, copying checkpoints keeps about this many uncommitted bytes on each server that has
+     * destination shards. See copy_window_bytes(). */
     COPY_WINDOW_BYTES = 256 << 10,
     LAN_RTT_MS = 3,
     WAL_READ_BYTES = 1 << 20, /* The size of one read from the write-ahead log. */
@@ -93,8 +94,9 @@ static bool can_reach(const struct server *s, struct server_id id)
     return id.v == s->identity.server.v || peer_is_reachable(s, id);
 }
 
-/* Sets x->leader to the best guess for the destination's leader. A local replica reports a new
- * leader first. Without one, the voters are tried in turn, and name the leader. */
+/* Sets stream->leader to the best guess for the destination shard's leader. A local replica of that
+ * shard is the first to know of a new leader. Without a local replica, the voters are tried in
+ * turn, and their replies name the leader. */
 static void choose_destination_leader(struct server *s, struct reshard_stream *stream)
 {
     const struct shard *replica = group_state_replica(
@@ -174,7 +176,8 @@ static enum reshard_state source_report_state(const struct source_status *status
 static void report_source_status(struct server *s, const struct group_state *gs,
                                  const struct source_status *status)
 {
-    /* The retained log and the second copy of the data may be what has filled the disk. */
+    /* Report a full local disk, because the resharding may have filled it with the retained log and
+     * the second copy of the data. */
     const enum reshard_state state = s->wal_errno != 0 || s->store_errno != 0
                                          ? RESHARD_STATE_NO_SPACE
                                          : source_report_state(status);
@@ -215,7 +218,8 @@ static uint64_t copy_window_bytes(const struct server *s, struct group_id source
     return bytes < WINDOW_FACTOR_MAX * WINDOW_BYTES ? bytes : WINDOW_FACTOR_MAX * WINDOW_BYTES;
 }
 
-/* Lets another source copy its checkpoint, if `source` was the one that could. */
+/* One source shard at a time may copy its checkpoint. If that is `source`, lets another shard
+ * begin. */
 static void release_copy_permit(struct server *s, struct group_id source)
 {
     struct reshard_senders *senders = s->controller->reshard_senders;

@@ -25,14 +25,15 @@ struct reshard_senders {
 void reshard_senders_init(struct server *s);
 /* Frees the state that reshard_senders_init() allocated. */
 void reshard_senders_free(struct server *s);
-/* Sends the replies, batches and reports that are ready. Call this after the groups were
- * stepped. */
+/* Sends the replies, batches and reports that are ready. Call this after the Raft groups have sent
+ * their pending messages. */
 void reshard_senders_on_iteration(struct server *s);
 /* Returns when reshard_senders_on_iteration() must run again, or 0. */
 struct instant reshard_senders_next_wakeup(const struct server *s);
 /* Handles the result of a wal_read() whose tag has RESHARD_READ_TAG. */
 void reshard_senders_on_wal_read(struct server *s, const struct wal_read_result *done);
-/* Passes a reply of the shard `destination` to the source, if this server leads that. */
+/* Passes a reply from the shard `destination` to the source shard, if this server leads the source
+ * shard. */
 void reshard_senders_on_reply(struct server *s, struct group_id destination,
                               const struct batch_reply *reply);
 

@@ -25,7 +25,7 @@ struct server_disk {
     uint32_t n_hash_slots; /* The hash slots of the destinations that the server would get. */
     bool awaits_reply;     /* The server's reply is outstanding. */
     bool is_known;
-    bool is_counted; /* The upper limit includes `stored_bytes`. */
+    bool is_counted; /* `stored_bytes` has already been added to the sum in upper_limit_bytes(). */
     uint64_t free_bytes, stored_bytes;
 };
 
@@ -37,10 +37,11 @@ struct space_check {
     uint32_t source_keyspace; /* The keyspace whose keys would move. */
     struct server_disk *disks;
     uint32_t n_disks;
-    struct instant deadline; /* For the outstanding replies. */
+    struct instant deadline; /* When to stop waiting for the outstanding replies. */
     uint32_t n_counted;      /* The number of sources whose count is complete. */
     uint64_t counted_bytes;  /* The size of the moving keys in those sources. */
-    /* The count of the next source. The group is 0 until the counting begins. */
+    /* The running count for the source shard being measured. Its group is 0 until counting
+     * begins. */
     struct status_space count;
     struct space_check *next;
 };
@@ -95,8 +96,8 @@ static bool add_item_to_count(void *ctx, struct key_position place, struct bytes
     return true;
 }
 
-/* Continues a count, first through the keys and then through the pages. A server without
- * the replica ends the count. */
+/* Continues measuring the size of a source shard, first its keys and then its collection pages.
+ * Ends the measurement if this server has no replica of the shard. */
 static void count_next_items(struct server *s, struct status_space *count)
 {
     const uint64_t first_page = (uint64_t)POSITION_PAGE << KEY_POSITION_BITS;
@@ -210,8 +211,8 @@ static void add_destination(struct space_check *c, const struct meta_shard *shar
             c->disks[i].n_hash_slots += shard->slot_last - shard->slot_first + 1u;
 }
 
-/* Evaluates the command without effect, and notes where the destinations would be. Returns
- * false if the command would not start a resharding. */
+/* Evaluates the command as a dry run, and records which servers would get the destination shards.
+ * Returns false if the command would not start a resharding. */
 static bool plan_destinations(struct server *s, struct space_check *c)
 {
     struct buf effects = buf_new(s->mem), reply = buf_new(s->mem);
@@ -318,7 +319,8 @@ static struct server_disk *find_voter_disk(const struct space_check *c,
     return NULL;
 }
 
-/* Returns the size of all data on a set of servers that together hold every source. */
+/* Returns an upper limit for the size of the data to move. That is the total data size of a set of
+ * servers that together hold every source shard. */
 static uint64_t upper_limit_bytes(const struct server *s, struct space_check *c)
 {
     const struct meta_shard *shard;
@@ -334,8 +336,8 @@ static uint64_t upper_limit_bytes(const struct server *s, struct space_check *c)
     return bytes;
 }
 
-/* Returns the size of the moving keys in a complete count. A page does not name its key,
- * so the pages are divided among the keys by their numbers of elements. */
+/* Estimates the size of the keys that would move, from a finished count. A collection page does not
+ * name its key, so the pages are attributed to keys in proportion to their numbers of elements. */
 static uint64_t estimate_moving_bytes(const struct status_space *count)
 {
     if (count->elements == 0) return count->moving_key_bytes;

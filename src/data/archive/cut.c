@@ -41,7 +41,8 @@ static struct cut_shard *find_or_add_shard(struct restore_cut *c, uint32_t numbe
     return s;
 }
 
-/* Lowers the shard's end to `index`. Returns false if the end is already at or before `index`. */
+/* Excludes the shard's entries from `index` on from the restore. Returns false if they were already
+ * excluded. */
 static bool lower_shard_end(struct cut_shard *s, uint64_t index)
 {
     if (s->end <= index) return false;
@@ -70,8 +71,8 @@ void restore_cut_set_shard_limit(struct restore_cut *c, uint32_t shard, uint64_t
     find_or_add_shard(c, shard)->limit = limit;
 }
 
-/* Discards the parts up to their shards' limits. With `shard`, discards that shard's parts
- * instead. */
+/* Forgets recorded transaction parts. If `shard` is NULL, forgets each part that is at or before
+ * its shard's limit (a log index). Otherwise forgets all parts of `*shard`. */
 static void discard_txn_parts(struct restore_cut *c, const uint32_t *shard)
 {
     struct cut_entry *parts = (void *)c->parts.at;
@@ -85,8 +86,9 @@ static void discard_txn_parts(struct restore_cut *c, const uint32_t *shard)
     c->parts.len = n_retained * sizeof *parts;
 }
 
-/* If nothing so far is too late, any transaction that is excluded later was committed after
- * the limits of this horizon were reported. */
+/* If no entry so far is too late for the restore, the transaction parts up to this horizon's limits
+ * can be forgotten. Any transaction that is excluded later was committed after those limits were
+ * reported. */
 void restore_cut_pass_horizon(struct restore_cut *c)
 {
     if (!c->has_late_entry) discard_txn_parts(c, NULL);
@@ -98,7 +100,8 @@ void restore_cut_remove_shard(struct restore_cut *c, uint32_t shard)
     *find_or_add_shard(c, shard) = (struct cut_shard){.end = NO_END};
 }
 
-/* Applies C3 and C4 to each part once. Returns whether anything has changed. */
+/* Makes one pass over the transaction parts. Excludes each transaction that was prepared too late,
+ * and ends its shards at its parts (C3 and C4 in cut.h). Returns whether anything has changed. */
 static bool exclude_transactions(struct restore_cut *c)
 {
     const struct cut_entry *parts = (const void *)c->parts.at;
@@ -108,8 +111,8 @@ static bool exclude_transactions(struct restore_cut *c)
         const struct cut_entry *p = &parts[i];
         struct cut_shard *s = find_or_add_shard(c, p->shard);
         const int64_t time_ms = c->mutants.uses_resolve_time ? p->time_ms : p->prepared_ms;
-        /* By H1, a part after the limit was not prepared before T. By H2, other parts of its
-         * transaction may be missing. */
+        /* A transaction part after the shard's limit was not prepared before the restore time, and
+         * other parts of its transaction may be missing (H1 and H2 in horizon.h). */
         if (time_ms >= c->time_ms || p->prepared_index >= s->end || p->index > s->limit)
             changed |= hmap_put(&c->excluded, p->txn, c) == NULL;
         if (hmap_find(&c->excluded, p->txn) != NULL && !c->mutants.keeps_dependents)
@@ -118,7 +121,8 @@ static bool exclude_transactions(struct restore_cut *c)
     return changed;
 }
 
-/* Applies C5. Returns whether anything has changed. */
+/* If the restore cuts off the source shard of a resharding, excludes the shards that received its
+ * keys (C5 in cut.h). Returns whether anything has changed. */
 static bool exclude_successors(struct restore_cut *c)
 {
     struct cursor in = cursor_of(buf_bytes(&c->sources));

@@ -44,14 +44,15 @@ struct restore_cut {
     } mutants;
 
     /* The remaining fields are private. */
-    struct hmap shards;   /* Maps a shard to its struct cut_shard. */
-    struct buf parts;     /* The struct cut_entry of each part that may be excluded. */
-    struct buf sources;   /* Pairs of u32: a source and one of its successors. */
+    struct hmap shards; /* Maps a shard to its struct cut_shard. */
+    struct buf parts;   /* A struct cut_entry for each transaction part that may yet be excluded. */
+    /* Pairs of u32: the source shard of a resharding, and a shard that received its keys. */
+    struct buf sources;
     struct hmap excluded; /* The excluded transactions. */
     bool has_late_entry;
 };
 
-/* Returns an empty cut for the time T, in Unix milliseconds. */
+/* Returns an empty selection of entries (a cut) for a restore to `time_ms`, a Unix time. */
 struct restore_cut restore_cut_new(struct mem *mem, int64_t time_ms);
 /* Frees the cut's memory. */
 void restore_cut_free(struct restore_cut *c);
@@ -60,14 +61,16 @@ void restore_cut_free(struct restore_cut *c);
 void restore_cut_add_entry(struct restore_cut *c, const struct cut_entry *e);
 /* Records that `successor` has received keys of `source` in a resharding. */
 void restore_cut_add_successor(struct restore_cut *c, uint32_t source, uint32_t successor);
-/* Records a shard's limit in the next horizon. A shard keeps its limit until it gets another. */
+/* Records the shard's log index (its limit) in the next restore point (horizon.h). The limit stays
+ * in effect until it is set again. */
 void restore_cut_set_shard_limit(struct restore_cut *c, uint32_t shard, uint64_t limit);
-/* Records a horizon that does not have T, after its limits. */
+/* Records a restore point (horizon.h) whose time range does not include the restore time. Set the
+ * shards' limits for that point first. */
 void restore_cut_pass_horizon(struct restore_cut *c);
 /* Discards all entries of a shard whose keyspace was dropped. */
 void restore_cut_remove_shard(struct restore_cut *c, uint32_t shard);
 
-/* Applies the rules. Nothing more may be recorded. */
+/* Decides which entries the restore includes. Nothing may be recorded after this call. */
 void restore_cut_finish(struct restore_cut *c);
 /* Returns whether the restore includes an entry that was recorded. */
 bool restore_cut_includes(const struct restore_cut *c, const struct cut_entry *e);

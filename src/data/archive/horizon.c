@@ -78,8 +78,9 @@ void horizon_on_entry(struct horizon *h, uint32_t shard, uint64_t index, int64_t
     if (time_ms > h->newest_ms) h->newest_ms = time_ms;
 }
 
-/* A successor's start id has the index 0, and stands for the end of the copied data. Until the
- * successor's first write, no entry reports the index of that end. */
+/* The feed of a shard that a resharding created starts at an id with index 0, which stands for the
+ * end of the copied data. Until the shard's first write, no entry reports the real index of that
+ * end. */
 void horizon_on_empty_read(struct horizon *h, uint32_t shard)
 {
     struct horizon_stream *s = get_shard_stream(h, shard);
@@ -119,7 +120,8 @@ void horizon_on_stream_info(struct horizon *h, uint32_t shard, const struct hori
     struct horizon_stream *s = get_shard_stream(h, shard);
 
     if (info->is_empty) s->empty_index = info->last_index;
-    /* A shard without a watermark may have successors that the round does not know yet. */
+    /* Wait for a watermark. A shard that reports none may have been resharded into shards that this
+     * round does not know yet. */
     if (info->watermark_ms == 0) return;
     if (info->watermark_ms > h->newest_ms) h->newest_ms = info->watermark_ms;
     if (s->step == HORIZON_QUERY_LIMIT) {

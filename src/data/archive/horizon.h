@@ -28,8 +28,9 @@
 struct horizon_info {
     int64_t watermark_ms; /* 0 if the shard cannot report a watermark. */
     uint64_t last_index;
-    uint64_t prepared_index; /* Of the oldest unresolved transaction, or 0. */
-    bool is_empty;           /* The stream has no entries: its first id is its last. */
+    /* Log index at which the oldest unresolved transaction was prepared, or 0. */
+    uint64_t prepared_index;
+    bool is_empty; /* The stream has no entries: its first id is its last. */
 };
 
 enum horizon_step {
@@ -43,18 +44,22 @@ enum horizon_step {
 
 struct horizon_stream {
     uint32_t shard;
-    uint64_t limit; /* Valid after horizon_advance() has returned true. */
+    /* The shard's log index in the new restore point. Valid after horizon_advance() has returned
+     * true. */
+    uint64_t limit;
 
     /* The remaining fields are private. */
     enum horizon_step step;
     bool has_snapshot, is_finished;
     uint64_t read_index, awaited_index;
-    uint64_t empty_index; /* The last index of the last reply with `is_empty`. */
+    /* The stream's last index in the latest XINFO STREAM reply that had `is_empty` set. */
+    uint64_t empty_index;
 };
 
 struct horizon {
-    struct hmap streams;     /* Maps a shard to its struct horizon_stream. */
-    int64_t from_ms, to_ms;  /* The current span. from_ms is 0 before its first round. */
+    struct hmap streams; /* Maps a shard to its struct horizon_stream. */
+    /* The current range of restorable times. from_ms is 0 until the range's first round. */
+    int64_t from_ms, to_ms;
     enum horizon_step step;  /* QUERY_LIMIT, QUERY_PREPARED, or DONE between rounds. */
     bool bug_skips_prepared; /* A deliberate bug for the simulator. */
 
@@ -68,22 +73,24 @@ struct horizon horizon_new(struct mem *mem);
 void horizon_free(struct horizon *h);
 
 /* Adds a stream that has been read up to the index `read_index`. A stream that starts with a
- * snapshot ends the current span. */
+ * snapshot ends the current range of restorable times. */
 void horizon_add_stream(struct horizon *h, uint32_t shard, bool has_snapshot, uint64_t read_index);
-/* Removes a stream whose keyspace was dropped, which ends the current span. */
+/* Removes a stream whose keyspace was dropped. This ends the current range of restorable times. */
 void horizon_remove_stream(struct horizon *h, uint32_t shard);
 /* Records an entry after the snapshot, or the snapshot's last entry. */
 void horizon_on_entry(struct horizon *h, uint32_t shard, uint64_t index, int64_t time_ms);
 /* Records that XREAD has returned no entries. */
 void horizon_on_empty_read(struct horizon *h, uint32_t shard);
-/* Records that a resharding has ended the stream. Add the successors first. */
+/* Records that a resharding has ended the stream. Add the streams of the new shards first. */
 void horizon_finish_stream(struct horizon *h, uint32_t shard);
 
-/* Starts a round. Does nothing during a round or while a snapshot is incomplete. */
+/* Starts a round of queries that finds the next restore point. Does nothing during a round or while
+ * a snapshot is incomplete. */
 void horizon_begin_round(struct horizon *h);
 /* Returns whether the round needs a reply to XINFO STREAM from this shard. */
 bool horizon_needs_stream_info(const struct horizon *h, uint32_t shard);
 /* Handles the reply to a request that was sent while horizon_needs_stream_info() was true. */
 void horizon_on_stream_info(struct horizon *h, uint32_t shard, const struct horizon_info *info);
-/* Continues the round. Returns true if the round has ended and has extended the span. */
+/* Continues the search for the next restore point. Returns true if the round has ended and has
+ * extended the range of restorable times. */
 MUST_USE bool horizon_advance(struct horizon *h);

@@ -41,7 +41,7 @@ bool batch_next_put(const struct effect *batch, struct cursor *in, struct effect
  * sorted set may have a tree key in SCORES. A zeroed walk is at its end. */
 struct batch_walk {
     struct effect effect;
-    bool is_effect_next;    /* `effect` itself comes next. */
+    bool is_effect_next;    /* The next step returns `effect` itself. */
     struct cursor elements; /* The remaining elements of a batch effect. */
 };
 /* Starts a walk over a valid effect, which need not be a batch effect. */

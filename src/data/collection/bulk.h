@@ -33,8 +33,8 @@ MUST_USE enum error_code bulk_check_limits(const struct command_call *call, stru
 /* The elements of a command's result. */
 struct result_set {
     const struct command_call *call;
-    /* For each element: blob tree key, blob value. A member of a sorted set has its tree
-     * key in FIELDS. */
+    /* For each element: blob tree key, blob value. For a sorted set member, the tree key is the one
+     * in the index by name (FIELDS). */
     struct buf encoded;
     uint64_t n;
     /* Set once the elements exceed a limit. Further elements are then ignored. */
@@ -77,9 +77,9 @@ int result_set_compare_keys(const void *a, const void *b);
  * name. The caller frees the array. */
 struct sort_item *result_set_sort(const struct result_set *g, bool by_score);
 
-/* Replaces `key` with a collection of the elements in `g`, or deletes `key` if there are none. Only
- * the elements of a hash, set or sorted set may be in any order. Returns an error, with nothing
- * changed, if the collection exceeds a limit. */
+/* Replaces `key` with a collection of the elements in `g`, or deletes `key` if there are none. The
+ * elements must already be in order, except for a hash, set or sorted set. Returns an error, with
+ * nothing changed, if the collection exceeds a limit. */
 MUST_USE enum error_code bulk_store(const struct result_set *g, struct bytes key,
                                     enum item_type type);
 /* Calls bulk_store(), and replies with the number of elements or with the error. */
@@ -99,8 +99,8 @@ struct rank_bitmap {
 };
 /* Marks the rank m->first_rank + `offset`. Returns false if that rank was already marked. */
 bool rank_bitmap_add(struct rank_bitmap *m, uint64_t offset);
-/* Advances *offset to the next marked offset, unless *offset itself is marked. Returns
- * false if there is none. */
+/* Advances *offset to the first marked offset at or after *offset. Returns false if there is
+ * none. */
 bool rank_bitmap_next(const struct rank_bitmap *m, uint64_t *offset);
 
 /* Returns the reason why `n` scattered elements of `e` cannot be removed, or ERROR_NONE.

@@ -10,7 +10,7 @@
 enum {
     EFFECT_ELEMENTS_BASE = 4096,      /* Number of elements that one effect covers. */
     EFFECT_KEY_BYTES_BASE = 32 << 10, /* Size of the tree keys that one effect names. */
-    BATCH_ELEMENTS_MIN = 16,          /* Fewer elements are removed one by one. */
+    BATCH_ELEMENTS_MIN = 16, /* Below this many elements, a command removes them one by one. */
     /* Removing one member of a sorted set by searching costs as much as scanning this
      * many members. */
     SCANNED_PER_SEARCH = 16,
@@ -36,8 +36,8 @@ bool rank_bitmap_next(const struct rank_bitmap *m, uint64_t *offset)
     return bitmap_next_set_bit(buf_bytes(&m->bits), offset);
 }
 
-/* An effect for a long key covers more elements, so that the repeated key does not make
- * the log entry large. */
+/* Returns how many elements one effect covers. Each effect repeats the key, so a long key gets more
+ * elements per effect, which keeps the log entry small. */
 static uint64_t elements_per_effect(const struct elements *e)
 {
     return EFFECT_ELEMENTS_BASE + 16 * e->key.len;
@@ -48,7 +48,8 @@ static uint64_t bytes_per_effect(const struct elements *e)
     return EFFECT_KEY_BYTES_BASE + 4 * e->key.len;
 }
 
-/* Emits one of several effects of a command. The next effect needs the changed tree. */
+/* Emits an effect and reloads the collection, because the command's next effect needs the changed
+ * tree. */
 static void emit_and_reload(struct elements *e, const struct effect *effect)
 {
     const bool is_last = e->is_last_change;
@@ -119,7 +120,8 @@ static void emit_cut_by_keys(struct elements *e, const struct rank_bitmap *m)
     struct buf names = eval_scratch_buf(e->call);
 
     for (uint64_t offset = 0, removed = 0; rank_bitmap_next(m, &offset); names.len = 0) {
-        /* A script has already paid for finding the elements. */
+        /* Do not charge this work to a script's limit. The script was already charged for finding
+         * the elements. */
         e->c.tree.work = NULL;
         removed += append_marked_keys(e, m, &offset, removed, &names);
         emit_and_reload(e, &(struct effect){.kind = EFFECT_REMOVE_RANGE,
@@ -180,8 +182,9 @@ bool bulk_should_scan_members(const struct elements *e, uint64_t n)
            n < elements_count(e) && n >= elements_count(e) / SCANNED_PER_SEARCH;
 }
 
-/* Marks the `n` members that `is_removed` selects in the index by name (FIELDS). The ranks
- * are those after the members have left the index by score. */
+/* Returns a bitmap of the ranks, in the index by name (FIELDS), of the `n` members that
+ * `is_removed` selects. The ranks apply once those members have been removed from the index by
+ * score. */
 static struct rank_bitmap mark_members_by_name(struct elements *e, uint64_t n,
                                                bulk_member_test *is_removed, const void *ctx)
 {
@@ -190,7 +193,8 @@ static struct rank_bitmap mark_members_by_name(struct elements *e, uint64_t n,
     struct tree_iter w;
     struct tree_element element;
 
-    /* A script pays for the removed members, however many members the scan visits. */
+    /* Do not charge the scan to a script's limit. A script is charged only for the removed
+     * members. */
     e->c.tree.work = NULL;
     tree_seek_rank(&w, &e->c.tree, count);
     for (uint64_t offset = 0; m.n < end && tree_next(&w, &element); offset++)
@@ -270,7 +274,7 @@ static void remove_range_by_scan(struct elements *e, struct tree_key_range *r, u
     struct rank_bitmap by_name = mark_members_by_name(e, to - from, is_in_range, r);
     struct buf field = eval_scratch_buf(e->call), end = eval_scratch_buf(e->call);
 
-    /* The steps run from the end of the range, so each step ends where the last began. */
+    /* The range is removed from back to front, so each effect ends where the previous one began. */
     buf_put(&end, r->end.at, r->end.len);
     while (from < to) {
         to -= to - from < elements_per_effect(e) ? to - from : elements_per_effect(e);

@@ -124,8 +124,8 @@ static struct bytes sort_item_member(const struct sort_item *item)
     return tree_key_member(result_set_decode_element(item->at, NULL));
 }
 
-/* Sorts members that have the same score. Names often share a prefix such as "user:", so
- * the heads are taken from the bytes after that prefix. */
+/* Sorts members that have the same score. Names often share a prefix such as "user:", so the sort
+ * keys are taken from the bytes after that prefix. */
 static void sort_by_member(struct sort_item *items, size_t n, struct mem *mem)
 {
     enum { COMPARED_MAX = 64 };
@@ -147,7 +147,8 @@ static void sort_by_member(struct sort_item *items, size_t n, struct mem *mem)
 
 struct sort_item *result_set_sort(const struct result_set *g, bool by_score)
 {
-    /* The part and the hash of the name decide almost every comparison. */
+    /* The sort key is the tree key's first byte and the hash of the name, which decide almost every
+     * comparison. */
     enum { UNUSED_BITS = 8 * (sizeof(uint64_t) - PART_NAME_OFFSET) };
     struct sort_item *items = mem_alloc(g->encoded.mem, g->n * sizeof *items);
     const uint8_t *at = g->encoded.at;
@@ -178,8 +179,8 @@ struct collection_writer {
     uint8_t part;     /* The part of the tree to which those elements belong. */
 };
 
-/* A batch for a long key is larger, so that the repeated key is a small part of the
- * log. */
+/* Returns the size of one batch effect. Each effect repeats the key, so a long key gets larger
+ * batches, which keeps the repeats a small share of the log. */
 static size_t batch_bytes_for_key(struct bytes key)
 {
     return BATCH_BYTES + 4 * key.len;
@@ -204,8 +205,8 @@ static void emit_batch(struct collection_writer *t)
 
 static void write_element(struct collection_writer *t, struct bytes key, struct bytes value)
 {
-    /* The store shares a large value with the log entry only if the value has its own
-     * effect. */
+    /* A large value gets its own effect, because only then can the store share the value with the
+     * log entry instead of copying it. */
     if (!t->uses_batches || value.len >= BLOCK_BYTES_MIN) {
         emit_batch(t);
         emit_put(t, key, value);

@@ -67,7 +67,8 @@ static void remove_expired_fields(struct elements *e)
 static NOT_INLINED enum error_code check_write_size(const struct command_call *call,
                                                     enum item_type type)
 {
-    enum { FIELD_BYTES = 16 }; /* Upper limit for what a tree key adds to a name. */
+    /* Maximum number of bytes by which a tree key is longer than the element's name. */
+    enum { FIELD_BYTES = 16 };
     const bool adds = (call->command->flags & CF_DENYOOM) != 0;
     const uint64_t n_values = call->n_args - 2;
     struct bulk_size size = {.n_effects = n_values, .only_removes = !adds};
@@ -91,7 +92,8 @@ static enum error_code check_argument_limits(const struct command_call *call, st
     const uint32_t writes = CF_WRITE | CF_DENYOOM;
 
     if (UNLIKELY(call->n_args > FEW_ARGS) && (call->command->flags & CF_WRITE) != 0) {
-        /* A command such as SUNIONSTORE opens each of its many arguments as a key. */
+        /* Check the size only once, for the first key. A command such as SUNIONSTORE calls this
+         * function for each of its many keys. */
         if (key.at != call->args[1].at) return ERROR_NONE;
         const enum error_code error = check_write_size(call, type);
         if (error != ERROR_NONE) return error;

@@ -108,8 +108,9 @@ void elements_put_tree_key(struct elements *e, struct bytes key, struct bytes va
 /* Removes the element with the tree key `key`. It must not be the only element of a hash,
  * set, sorted set or list. */
 void elements_remove_tree_key(struct elements *e, struct bytes key);
-/* Returns the total size of the tree keys that the log needs to remove the ranks
- * [from, to). Only MODE multi logs each element, and only if other elements remain. */
+/* Returns the total size of the tree keys that must be logged to remove the elements at ranks
+ * [from, to). Those keys are logged only in MODE multi, and only if the collection does not become
+ * empty. */
 uint64_t elements_range_log_bytes(const struct elements *e, uint64_t from, uint64_t to);
 /* Returns whether one command may remove `n` elements that need `bytes` in the log; only
  * MODE multi limits this. If not, replies with an error and closes `e`. */

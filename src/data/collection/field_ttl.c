@@ -241,7 +241,8 @@ void field_ttl_apply(struct collection *c, const struct effect *e)
     struct field_ttl_summary *t = &c->ttls;
 
     if (e->kind == EFFECT_REMOVE_RANGE) {
-        /* A REMOVE_RANGE of another part is invalid for a hash, and may have a shorter value. */
+        /* Ignore a range outside the index by expiry time. Such an effect is invalid for a hash,
+         * and its value may be too short to read here. */
         if (e->field.at[0] == PART_EXPIRY)
             delete_expired_fields(c, (struct bytes){e->value.at, FIELD_TTL_PREFIX_BYTES});
     } else if (e->field.at[0] == PART_TTLS) {

@@ -30,7 +30,8 @@
  * removal (EFFECT_REMOVE_RANGE) deletes. All replicas must delete the same fields, so the number
  * must never change. */
 enum { FIELD_TTL_BYTES = 8, FIELD_TTL_CUT_MAX = 128 };
-enum { FIELD_TTL_PREFIX_BYTES = 1 + FIELD_TTL_BYTES }; /* PART_EXPIRY and a time. */
+/* Size of the start of a tree key in the index by expiry time: the byte PART_EXPIRY and a time. */
+enum { FIELD_TTL_PREFIX_BYTES = 1 + FIELD_TTL_BYTES };
 /* The latest allowed expiry time, as in Redis. */
 #define FIELD_TTL_MS_MAX ((INT64_C(1) << 46) - 1)
 

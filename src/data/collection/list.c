@@ -389,8 +389,8 @@ static bool read_next_counted(struct tree_iter *w, bool backwards, uint64_t *n_s
     return true;
 }
 
-/* Converts marks that count from the end of the list to ranks. The marks lie within the
- * last `n_scanned` elements. */
+/* Converts the bitmap `m` from offsets that count from the end of the list to indexes that count
+ * from the start (ranks). Only the last `n_scanned` elements can be marked. */
 static void reverse_marks(const struct elements *e, struct rank_bitmap *m, uint64_t n_scanned)
 {
     struct rank_bitmap ranks = {elements_count(e) - n_scanned, eval_scratch_buf(e->call), 0};

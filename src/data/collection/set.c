@@ -303,7 +303,7 @@ static uint64_t compute_set_operation(struct input_sets *s, enum set_operation o
 /* Replies with the members, in numeric order if Redis would hold them as an intset. */
 static void reply_members(const struct result_set *g)
 {
-    /* The bytes that a member's reply adds to its encoding in struct result_set. */
+    /* A member takes this many more bytes in the reply than in struct result_set. */
     enum { BULK_HEAD_BYTES = 4 };
     const struct command_call *call = g->call;
     struct cursor in = cursor_of(buf_bytes(&g->encoded));

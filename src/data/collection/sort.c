@@ -287,7 +287,7 @@ static bool load_source_collection(struct sort_state *s)
     return ok;
 }
 
-/* Compares two rows that have the same number as their weight. */
+/* Compares two rows by their elements, to break a tie between equal numeric weights. */
 static int compare_rows_by_element(const void *a, const void *b)
 {
     const struct sort_item *first = a, *second = b;

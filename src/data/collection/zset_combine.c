@@ -42,8 +42,9 @@ bool zset_add_to_result(struct result_set *g, struct buf *key, struct bytes memb
     return result_set_add(g, buf_bytes(key), (struct bytes){value, sizeof value});
 }
 
-/* A stored score has no negative zero, but Redis returns one if a weight produces it. So
- * a result that is not stored has one more byte after each score: the sign. */
+/* Encodes a score of the result. The stored format has no negative zero, but Redis returns -0 if a
+ * weight produces it. So if the result is returned instead of stored, an extra byte after the score
+ * holds the sign. */
 static struct bytes encode_result_score(const struct zset_combiner *j,
                                         uint8_t scratch[SCORE_BYTES + 1], double score)
 {

@@ -12,7 +12,8 @@
 #include "data/eval.h"
 #include "data/type.h"
 
-enum { STRING_WORK = 8 }; /* The cost of starting a string, in bytes. */
+/* The fixed cost of starting a string, charged to the work budget as this many bytes. */
+enum { STRING_WORK = 8 };
 
 static void put_literal(struct buf *out, const char *text)
 {
@@ -57,7 +58,7 @@ static size_t count_unescaped_bytes(const uint8_t *at, size_t len)
     return n;
 }
 
-/* Returns false if the processed bytes are not valid UTF-8. */
+/* Validates about `max_bytes` bytes of `in` as UTF-8. Returns false if they are invalid. */
 static bool check_utf8(struct bytes *in, size_t max_bytes)
 {
     const size_t end = max_bytes < in->len ? max_bytes : in->len;
@@ -125,7 +126,8 @@ static void put_base64(struct buf *out, struct bytes *in, size_t max_bytes)
     skip_bytes(in, len);
 }
 
-/* Appends a member whose value has at most KEY_MAX bytes. `name` lacks its closing quote. */
+/* Appends a JSON member with the value `text`, which has at most KEY_MAX bytes. `name` must lack
+ * its closing quote, because "_base64" is appended to the name if `text` is not UTF-8. */
 static void put_string_member(struct buf *out, const char *name, struct bytes text)
 {
     struct bytes unchecked = text;
@@ -163,7 +165,8 @@ static void put_list_position(struct buf *out, struct bytes position)
     buf_put_u8(out, '"');
 }
 
-/* Appends a tree key as a bound of a range. A key after the last possible element is null. */
+/* Appends a tree key as one bound of a range. Appends JSON null if the key sorts after all possible
+ * elements. */
 static void put_range_bound(struct buf *out, enum item_type type, struct bytes key)
 {
     const uint8_t part = key.len > 0 ? key.at[0] : 0;

@@ -38,22 +38,23 @@ struct feed_change {
     enum item_type type;
     enum feed_field field_kind;
     struct bytes field;
-    /* For PUT: the value, which is ignored for a set or sorted set. For a stream, the
-     * encoded fields of an entry, or without a field the encoded head (stream_tree.h). For
-     * RENAME: the new key. */
+    /* For PUT: the value, which is ignored for a set or sorted set. For a stream, the value is the
+     * encoded fields of an entry, or the stream's encoded counters if `field` is empty
+     * (stream_tree.h). For RENAME: the new key. */
     struct bytes value;
     double score;
     uint64_t offset;
     /* For PUT and EXPIRE: the expiry time of the field if there is one, otherwise of the
      * key. 0 means no TTL. */
     int64_t expire_at_ms;
-    /* For PUT and EXPIRE in MODE multi: the time after which clients see another value
-     * without any write, or 0. */
+    /* For PUT and EXPIRE in MODE multi: the time at which the visible value will change even
+     * without a write, or 0 for never. */
     int64_t reread_at_ms;
     /* For REMOVE_RANGE: tree keys (collection.h). `to` is exclusive. */
     struct bytes from, to;
     uint32_t first_slot, last_slot; /* For FLUSH: the hash slots of the shard. */
-    bool expired, evicted;          /* For DELETE and REMOVE: the cause, if not a command. */
+    /* For DELETE and REMOVE: set if expiry or eviction, not a command, was the cause. */
+    bool expired, evicted;
 };
 
 /* Appends the whole change to `out`. */

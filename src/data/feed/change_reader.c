@@ -11,8 +11,8 @@ bool feed_effect_changes_user_data(const struct effect *e)
            e->type != ITEM_TOMBSTONE;
 }
 
-/* Returns the type of collection in which an EFFECT_REMOVE_RANGE that starts at the tree key `from`
- * removes a range that a reader can follow, or ITEM_NONE. */
+/* Returns the collection type for an EFFECT_REMOVE_RANGE that starts at the tree key `from`.
+ * Returns ITEM_NONE if change feed readers cannot follow that removal. */
 static enum item_type range_collection_type(struct bytes from)
 {
     switch (from.at[0]) {

@@ -4,7 +4,8 @@
 
 #include "base/hash.h"
 
-enum { EFFECT_WORK = 32 }; /* The cost of decoding an effect, in bytes. */
+/* The fixed cost of decoding an effect, charged to the work budget as this many bytes. */
+enum { EFFECT_WORK = 32 };
 
 static void charge_budget(size_t *budget, size_t work)
 {
@@ -57,8 +58,8 @@ static bool is_key_included(const struct feed_encoder *enc, struct bytes key)
     return enc->filter.includes_key == NULL || enc->filter.includes_key(enc->filter.ctx, key);
 }
 
-/* Starts encoding `e`, whose encoded form is `raw`, unless the reader must not see it. Returns
- * false if the effect leaves a gap in the reader's data. */
+/* Starts encoding `e`, whose encoded form is `raw`, unless the filter excludes it. Returns false if
+ * the effect cannot be expressed, so that the reader would miss data. */
 static bool begin_effect(struct feed_encoder *enc, struct effect *e, struct bytes raw,
                          struct buf *out)
 {
@@ -66,7 +67,8 @@ static bool begin_effect(struct feed_encoder *enc, struct effect *e, struct byte
     const bool is_included = e->kind == EFFECT_FLUSH || is_key_included(enc, e->key);
 
     if (e->kind == EFFECT_RENAME && is_key_included(enc, e->value) != is_included) {
-        /* The log does not contain the elements of a renamed collection. */
+        /* A collection that the filter excluded was renamed to an included key. The reader needs
+         * its elements, but the log does not contain them. */
         if (!is_included) return false;
         *e = (struct effect){.kind = EFFECT_DELETE, .flags = EFFECT_WAS_COLLECTION, .key = e->key};
         raw.len = 0;

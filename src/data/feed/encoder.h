@@ -29,9 +29,9 @@ struct feed_filter {
 enum feed_result {
     FEED_DONE = 1, /* All effects that were added are encoded. */
     FEED_MORE,     /* The budget is used up. */
-    /* An effect cannot be expressed as changes. Either a hidden collection was renamed to a
-     * shown key, or hash fields expired before feature level 4. The reader needs a snapshot
-     * that includes this log entry. */
+    /* An effect cannot be expressed as changes. Either a collection that the filter excludes was
+     * renamed to an included key, or hash fields expired below feature level 4. The reader needs a
+     * snapshot that includes this log entry. */
     FEED_GAP,
     FEED_MALFORMED,
 };

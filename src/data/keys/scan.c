@@ -60,7 +60,8 @@ static bool is_unexpired(const struct command_call *call, const struct item *ite
     return !item_is_fully_expired(item, call_now_for_expiry(call));
 }
 
-/* Returns whether the reply may contain `key`. Adds the work for the user's patterns to *steps. */
+/* Returns whether the user may see `key` in the reply. Adds the cost of matching the user's ACL
+ * patterns to *steps. */
 static bool may_return_key(const struct command_call *call, struct bytes key, uint64_t *steps)
 {
     const struct view *view = call->view;

@@ -5,7 +5,7 @@
 #include "base/check.h"
 #include "crdt/array_insert.h"
 
-/* A step counts a large cell as one more cell for each of these many bytes. */
+/* In the work budget of a step, a cell counts as 1, plus 1 for every this many bytes. */
 enum { CELL_COST_BYTES = 1024 };
 
 static bool has_elements(const struct crdt_collection_tree *t)
@@ -30,8 +30,9 @@ static void extend_writer_span(struct crdt_collection_tree *t, struct dot first,
     if (last > t->spans[i].last) t->spans[i].last = last;
 }
 
-/* Adds a visible part to the spans. The part's expiry times count too, because a write
- * that restored the part keeps it visible despite a concurrent write that hides it. */
+/* Adds a visible value or counter sum (`part`) to the per-writer ranges of sequence numbers
+ * (spans). The writes that set its expiry times are added too, because a write that restored the
+ * part keeps it visible despite a concurrent write that hides it. */
 static void add_part_to_spans(struct crdt_collection_tree *t, const struct expiry_set *d,
                               struct dot part, uint64_t last)
 {
@@ -78,7 +79,8 @@ static void extend_hidden_range(struct version_vector *hidden, const struct expi
             version_vector_advance(hidden, d->at[i].part);
 }
 
-/* Empties the hidden range of a type whose last hidden element was removed. */
+/* Clears the version vector of this type's hidden (expired but restorable) elements, once the last
+ * such element has been removed. */
 static void clear_unused_hidden_range(struct crdt_collection *b, enum item_type type)
 {
     struct version_vector *hidden = &b->bulk.hidden[type - ITEM_HASH];
@@ -177,7 +179,8 @@ void crdt_bulk_begin_scan(struct crdt_collection *b, enum item_type type,
     b->bulk.scan = survivor_scan_new(b, type, w);
 }
 
-/* Updates the survivors for an element whose current cell is `c`. This changes `c`. */
+/* Applies the bulk write to `c`, the element's current CRDT state, which modifies `c`. Then records
+ * in the scan whether the element stays visible. */
 static void update_survivor(struct survivor_scan *scan, struct cell_name name, struct cell *c)
 {
     (void)bulk_write_apply(&scan->write, c);
@@ -190,8 +193,8 @@ static uint64_t cell_work_cost(const struct encoded_cell *bytes)
     return 1 + bytes->value.len / CELL_COST_BYTES;
 }
 
-/* Checks the next visible elements. A sorted set lists each member under its score first,
- * so the scan ends before the index by name. */
+/* Checks whether the next visible elements survive the bulk write. In a sorted set, the index by
+ * score comes first and has every member, so the scan stops before the index by name. */
 static void advance_survivor_scan(struct crdt_collection *b, struct survivor_scan *scan,
                                   uint64_t n_cells, struct cell_format format)
 {
@@ -249,7 +252,8 @@ void crdt_bulk_on_cell_stored(struct crdt_collection *b, struct cell_name name,
 
 /* ---- applying a bulk write ---- */
 
-/* Makes the survivors the ordinary collection. The scan is left with the old one. */
+/* Replaces the collection that commands read with the elements that survive the bulk write. The
+ * scan gets the old collection in exchange. */
 static void install_survivors(struct crdt_collection *b, struct survivor_scan *scan)
 {
     struct crdt_collection_tree *t = &b->types[scan->type - ITEM_HASH];

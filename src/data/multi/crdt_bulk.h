@@ -36,38 +36,39 @@ struct cell_format {
     bool lww;
 };
 
-/* Returns whether the write leaves no element of this type visible, as far as the spans
- * show. A false result means that a scan must find out. */
+/* Returns true if the per-writer ranges of sequence numbers (spans) prove that the bulk write
+ * leaves no element of this type visible. Otherwise a scan must find out. */
 bool crdt_bulk_covers_all_elements(const struct crdt_collection *b, enum item_type type,
                                    const struct bulk_write *w);
 /* Returns whether a bulk write that hides elements of this type is pending. If so, sets the expiry
  * time and the time of hiding in `out` to those of the `nth` such write. */
 bool crdt_bulk_find_pending_hide(const struct crdt_collection *b, enum item_type type, uint32_t nth,
                                  struct crdt_hidden_element *out);
-/* Applies the pending writes that the stored cell `bytes` lacks to its decoded form `c`.
- * Returns whether `c` changed. */
+/* Applies to `c` the pending bulk writes that it does not include yet. `c` is the decoded form of
+ * the stored cell `bytes`. Returns whether `c` changed. */
 bool crdt_bulk_apply_pending(const struct crdt_collection *b, struct cell_name name,
                              const struct encoded_cell *bytes, struct cell *c);
 
-/* Starts a scan for the survivors of `w`, and abandons any other scan of the key. */
+/* Starts a scan for the elements that stay visible after the bulk write `w`. Abandons any other
+ * scan of the key. */
 void crdt_bulk_begin_scan(struct crdt_collection *b, enum item_type type,
                           const struct bulk_write *w);
-/* Applies a bulk write. If the write has survivors that no scan has collected, this function
+/* Applies a bulk write. If elements survive the write and no scan has collected them, this function
  * collects them first, in time proportional to the visible elements. `is_local` means that this
- * replica is creating the write, so nothing survives. */
+ * replica is creating the write, so no element survives. */
 void crdt_bulk_apply(struct crdt_collection *b, enum item_type type, const struct bulk_write *w,
                      bool is_local, struct cell_format format);
-/* Advances the scan by about `n_cells` cells. Does nothing if there is no scan. */
+/* Advances the scan for surviving elements by about `n_cells` cells. Does nothing if there is no
+ * scan. */
 void crdt_bulk_continue_scan(struct crdt_collection *b, uint64_t n_cells,
                              struct cell_format format);
-/* Advances the pass by about `n_cells` cells. If `stable_ms` is not 0, all pending writes
- * are causally stable at that time. The pass then stores no tombstones. */
+/* Applies the pending bulk writes to about `n_cells` more stored cells. If `stable_ms` is not 0,
+ * all pending writes are causally stable at that time, so no tombstones are stored. */
 void crdt_bulk_continue_pass(struct crdt_collection *b, uint64_t n_cells, int64_t stable_ms,
                              struct cell_format format);
 
-/* The background work that a key needs next, most urgent first. While a key needs work,
- * this value is the cleanup time of its item, so the store's expiry index lists the key
- * before all others. */
+/* The background work that a key needs next, most urgent first. While a key needs work, this value
+ * is stored as the key's cleanup time, so that the key comes first in the store's expiry index. */
 enum crdt_work { CRDT_WORK_RESETS = 1, CRDT_WORK_PASS, CRDT_WORK_NONE };
 /* Returns the background work that the key needs next. */
 enum crdt_work crdt_bulk_next_work(const struct crdt_collection *b);
@@ -80,8 +81,8 @@ void crdt_bulk_open(struct crdt_collection *b, struct cursor in);
 void crdt_bulk_encode(const struct crdt_collection *b, struct buf *out);
 /* Frees the memory of b->bulk. */
 void crdt_bulk_close(struct crdt_collection *b);
-/* Updates the spans, the hidden range and the survivors after the element `name` got the
- * cell `c`. */
+/* Updates the bookkeeping for bulk writes after the cell `c` was stored for the element `name`: the
+ * per-writer spans, the version vector of hidden elements, and the scan's survivors. */
 void crdt_bulk_on_cell_stored(struct crdt_collection *b, struct cell_name name,
                               const struct cell *c);
 
@@ -95,7 +96,8 @@ void crdt_tree_close(struct crdt_collection_tree *t);
  * element there if the cell `c` has no such value. */
 void crdt_tree_update_element(struct crdt_collection_tree *t, struct cell_name name,
                               const struct cell *c);
-/* Updates the cleanup time of a type's head after its collection became empty or
- * non-empty (B3 in crdt_collection.h). `had_elements` describes the earlier state. */
+/* Updates the cleanup time of the cell that holds a collection's TTL (the head), after the
+ * collection became empty or non-empty (B3 in crdt_collection.h). `had_elements` describes the
+ * earlier state. */
 void crdt_collection_reschedule_cleanup(struct crdt_collection *b, enum item_type type,
                                         bool had_elements);

@@ -322,7 +322,8 @@ bool crdt_collection_first_hidden(const struct crdt_collection *b, enum item_typ
     struct tree_iter w;
     struct tree_element e;
 
-    /* A pending bulk write has removed all elements that the index still lists. */
+    /* The index of hidden elements may still have entries, but a pending bulk write has removed all
+     * those elements. */
     if (b->bulk.n_pending > 0 && b->bulk.hidden[type - ITEM_HASH].n == 0) return false;
     encode_hidden_index_key(scratch, (struct cell_name){.type = type}, from_ms);
     tree_seek(&w, &b->cells.c.tree, buf_bytes(scratch));

@@ -154,10 +154,12 @@ struct crdt_collection_tree {
     /* Expiry time of the collection, or INT64_MAX for no TTL. The value is 0 if no CRDT
      * state for the TTL (the head cell) exists; the collection then has no TTL either. */
     int64_t expires_at_ms;
-    /* Ranges that include the writes of all visible elements, one for each writer. */
+    /* For each writer, a range of sequence numbers that includes its writes to all visible
+     * elements. */
     struct writer_span *spans;
     uint32_t n_spans, spans_cap;
-    bool has_missing_spans; /* Some elements were stored before feature level 4. */
+    /* `spans` is incomplete, because some elements were stored below feature level 4. */
+    bool has_missing_spans;
 };
 
 /* Collects the elements that stay visible after a bulk write (crdt_bulk.h). */
@@ -171,10 +173,11 @@ struct survivor_scan {
 
 /* The state of a key's bulk writes. crdt_bulk.h defines the terms. */
 struct crdt_bulk_state {
-    /* The record may use feature level 4. A caller sets this before writing. */
+    /* The record may use the format of feature level 4. The caller sets this before writing. */
     bool is_allowed;
-    bool has_resets; /* The index B5 has entries. */
-    /* For each type, a version vector that includes all hidden parts. */
+    bool has_resets; /* Some counter resets must still be replicated (the index B5). */
+    /* For each type, a version vector that includes the writes of all hidden (expired but
+     * restorable) elements. */
     struct version_vector hidden[CRDT_COLLECTION_TYPES];
     uint64_t last_write_number; /* The number of the last bulk write. */
     struct pending_bulk_write {
@@ -185,8 +188,8 @@ struct crdt_bulk_state {
     /* The log index and time at which this replica applied the last bulk write. */
     struct log_index index;
     struct wall_time applied_at;
-    /* The value of `last_write_number` when the pass began, and the next key in the tree of
-     * cells. */
+    /* State of the pass that applies pending bulk writes to the stored cells: the value of
+     * `last_write_number` when the pass began, and the next key in the tree of cells. */
     uint64_t pass_upto;
     struct buf pass_cursor;
     struct survivor_scan *scan; /* NULL if there is no scan. */
@@ -313,10 +316,11 @@ bool crdt_cell_next_hidden_expiry(const struct cell *c, int64_t from_ms,
  * `b`. */
 void crdt_collection_put_cell(struct crdt_collection *b, struct cell_name name,
                               const struct cell *c, struct writer_table *w);
-/* Adds a stored element to the index of resets (B5 in the header of this file). */
+/* Records that the counter reset of a stored element must still be replicated (the index B5 in the
+ * header of this file). */
 void crdt_collection_queue_reset(struct crdt_collection *b, struct cell_name name);
-/* Removes the first element from the index of resets, and sets *name to its name. Returns
- * false if the index is empty. */
+/* Takes the next element whose counter reset must still be replicated from the index of resets, and
+ * sets *name to its name. Returns false if the index is empty. */
 bool crdt_collection_pop_reset(struct crdt_collection *b, struct buf *scratch,
                                struct cell_name *name);
 /* Moves a key's existing string or tombstone, `item`, into the new CRDT collection `b`. The key

@@ -69,7 +69,7 @@ static bool handle_string(struct collection_decoder *w, struct bytes s)
     if (type == ITEM_LIST) return emit_element(w, &(struct rdb_element){.value = s});
     if (type == ITEM_SET) return emit_element(w, &(struct rdb_element){.name = s});
     if (w->has_name) return type == ITEM_ZSET ? handle_score_text(w, s) : emit_hash_field(w, s, 0);
-    /* emit_element() reports a name that is too long, which must not be copied. */
+    /* Do not copy a name that is too long. Pass it to emit_element(), which reports the error. */
     if (s.len > ELEMENT_NAME_MAX) return emit_element(w, &(struct rdb_element){.name = s});
     w->name.len = 0;
     buf_put(&w->name, s.at, s.len);
@@ -240,8 +240,8 @@ static bool decode_hash_field(struct collection_decoder *w)
            emit_hash_field(w, value, 0);
 }
 
-/* Decodes a hash field that Redis wrote with its expiry time in front. That time is
- * stored as 0 for no TTL, or else as its distance from `first_ms` plus 1. */
+/* Decodes a hash field in Redis' format, where the expiry time comes first. The time is stored as 0
+ * for no TTL, or else as (expiry time - `first_ms` + 1). */
 static bool decode_redis_ttl_field(struct collection_decoder *w, uint64_t first_ms)
 {
     struct bytes value;
@@ -254,7 +254,8 @@ static bool decode_redis_ttl_field(struct collection_decoder *w, uint64_t first_
            emit_hash_field(w, value, ms);
 }
 
-/* Decodes a hash field that Valkey wrote with its expiry time, or -1, at the end. */
+/* Decodes a hash field in Valkey's format, where the expiry time comes last and is -1 for no
+ * TTL. */
 static bool decode_valkey_ttl_field(struct collection_decoder *w)
 {
     struct bytes value;
@@ -263,7 +264,7 @@ static bool decode_valkey_ttl_field(struct collection_decoder *w)
     if (!decode_next_string(w) || !rdb_read_string(w->r, &w->scratch, &value) ||
         !rdb_read_time_ms(w->r, &ms))
         return false;
-    /* Unlike Redis, Valkey allows later times than sennit does. */
+    /* Valkey allows later expiry times than sennit and Redis do. */
     if (ms > FIELD_TTL_MS_MAX)
         return rdb_fail_unsupported(w->r,
                                     "a hash field expires at %" PRId64

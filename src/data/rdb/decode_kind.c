@@ -7,9 +7,9 @@
 #include "data/rdb/decoder.h"
 
 enum {
-    /* A release raises the version when it adds a type, and leaves the other types as
-     * they are. sennit therefore reads this many versions after the newest that it knows,
-     * and refuses the unknown types in them. */
+    /* A new RDB version adds types and leaves the existing types unchanged. sennit therefore
+     * accepts this many versions beyond the newest one it knows, and refuses only their unknown
+     * types. */
     VERSIONS_AHEAD = 9,
     MODULE_NAME_CHARS = 9,
 };
@@ -78,7 +78,8 @@ static bool fail_module_data(struct rdb_decoder *r, const char *what, const char
                                 what, name, remedy);
 }
 
-/* Returns the name and remedy for a kind that Redis or Valkey defines, or else NULL. */
+/* Returns the name and remedy to report for an RDB type that Redis or Valkey defines but sennit
+ * does not support. Returns NULL for any other type. */
 static const char *unsupported_kind_message(enum rdb_kind kind)
 {
     switch ((int)kind) {

@@ -270,8 +270,8 @@ static bool decode_consumer_group(struct stream_decoder *s)
     return omap_count(s->unowned) == 0 || fail_pending_mismatch(s);
 }
 
-/* Reads the state of XADD IDMP, which sennit does not have. Only the default settings and
- * the two statistics counters may be dropped. */
+/* Reads a stream's state for XADD IDMP, which sennit does not support. Fails unless that state
+ * holds only default settings and the two statistics counters, which are dropped. */
 static bool decode_idmp_state(struct rdb_decoder *r)
 {
     enum { DEFAULT_SECONDS = 100, DEFAULT_SIZE = 100 };

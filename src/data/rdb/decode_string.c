@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Decodes the lengths and strings of the RDB format (dump.h), and records the failures of
- * the decoder (decoder.h). No claimed length is allocated before the input has proved it. */
+/* Decodes the lengths and strings of the RDB format (dump.h), and records the failures of the
+ * decoder (decoder.h). A length in the input is not trusted: memory is allocated only for data that
+ * is actually there. */
 #include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>

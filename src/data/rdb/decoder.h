@@ -74,7 +74,7 @@ MUST_USE bool rdb_parse_length(struct cursor *in, uint64_t *n);
 MUST_USE bool rdb_read_length(struct rdb_decoder *r, uint64_t *n);
 /* Reads the number of items that follow. Fails if the remaining input is too short. */
 MUST_USE bool rdb_read_item_count(struct rdb_decoder *r, uint64_t *n);
-/* Reads `len` bytes that have no length in front. */
+/* Reads `len` raw bytes, without a length prefix. */
 MUST_USE bool rdb_read_bytes(struct rdb_decoder *r, uint64_t len, struct bytes *out);
 /* Reads a time in milliseconds, which is an i64. */
 MUST_USE bool rdb_read_time_ms(struct rdb_decoder *r, int64_t *ms);

@@ -77,7 +77,8 @@ enum rdb_kind {
     OPCODE_DATABASE = 254,
     OPCODE_END = 255,
 
-    /* Is added to a byte whose meaning in Valkey differs from that in Redis. */
+    /* An offset that is added to a type byte to which Valkey and Redis give different meanings, to
+     * identify Valkey's meaning. */
     KIND_VALKEY = 256,
     KIND_VALKEY_HASH_TTL = KIND_VALKEY + 22,
     OPCODE_SLOT_IMPORT = KIND_VALKEY + 243,

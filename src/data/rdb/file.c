@@ -61,8 +61,8 @@ static void remember_name(struct rdb_file *f, struct bytes name)
     memcpy(buf_extend(&f->name_hashes, sizeof hash), &hash, sizeof hash);
 }
 
-/* Returns whether the remembered names are distinct. Inserts their numbers, plus 1, into
- * a hash table with linear probing. */
+/* Returns whether the names recorded by remember_name() are all different. The check uses a hash
+ * table with linear probing, whose slots hold a name's index plus 1, or 0 if free. */
 static bool names_are_distinct(struct rdb_file *f)
 {
     const struct hash128 *hashes = (const void *)f->name_hashes.at;
@@ -120,7 +120,8 @@ static bool validate_stream_element(struct rdb_decoder *r, const struct stream_k
         remember_name(s->f, stream_key_encode(&s->f->text, key));
     add_to_key_size(r, key->part == PART_PENDING ? 2 : 1, key->group.len + key->consumer.len,
                     value.len);
-    /* A node is never split, so its entries must fit into one part. */
+    /* A large stream is restored in parts, and a stream node is never split between parts. Limit
+     * the node's size so that its entries fit into one part. */
     return key->part != PART_ENTRIES ||
            rdb_check_size(r, "a stream node", s->record->decoded_bytes - s->bytes_before_node,
                           ELEMENT_VALUE_MAX, ERROR_STRING_LONG);
@@ -286,7 +287,8 @@ static bool read_key_attribute(struct rdb_decoder *r, struct rdb_record *key, en
     return true;
 }
 
-/* Reads one opcode or key. Leaves record->kind at 0 if the record is not complete. */
+/* Reads one opcode or key. Leaves record->kind at 0 after an opcode that yields no record by
+ * itself, such as the expiry time of the next key. */
 static bool read_opcode_or_key(struct rdb_decoder *r, struct rdb_file *f, struct rdb_record *record)
 {
     struct bytes first;

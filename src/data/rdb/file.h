@@ -63,8 +63,8 @@ struct rdb_record {
     int32_t frequency; /* -1 if the file does not have it. */
     enum item_type type;
     bool has_field_ttls;
-    /* The size of a collection, as RESTORE ... AT counts it. For a stream, that is its
-     * entries, groups and consumers, and twice its pending entries. */
+    /* The number of elements in a collection, counted as for the AT option of RESTORE. In a stream,
+     * each entry, group and consumer counts once, and each pending entry twice. */
     uint64_t n_elements;
     uint64_t decoded_bytes;         /* The size of the string, or of all elements. */
     uint64_t longest_element_bytes; /* The size of the longest name or value in a collection. */
@@ -83,7 +83,7 @@ struct rdb_file {
     /* The caller may set these fields after rdb_file_open(). */
     rdb_progress_fn *progress;
     void *ctx;
-    /* Skips the checksum and the search for duplicates, for a file that was validated. */
+    /* Set if the file was already validated, to skip the checksum and the search for duplicates. */
     bool is_validated;
 
     uint32_t version;  /* Set by the first rdb_file_next(). */

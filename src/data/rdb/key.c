@@ -71,7 +71,8 @@ struct key_splitter {
     struct buf payload;
 };
 
-/* Adds the current consumer to its group, as far as the consumer is in this part. */
+/* Appends the current stream consumer to its group, with those of its pending entries that belong
+ * to the RESTORE payload being built. */
 static void flush_consumer(struct key_splitter *s)
 {
     if (s->consumer.len == 0) return;
@@ -80,7 +81,8 @@ static void flush_consumer(struct key_splitter *s)
     s->consumers.n++;
 }
 
-/* Adds the current group to the stream, as far as the group is in this part. */
+/* Appends the current consumer group to the stream, with those of its consumers and pending entries
+ * that belong to the RESTORE payload being built. */
 static void flush_group(struct key_splitter *s)
 {
     if (s->group.len == 0) return;
@@ -109,7 +111,8 @@ static void write_stream_part(struct key_splitter *s, struct buf *out)
 static void write_collection_part(struct key_splitter *s, struct buf *out)
 {
     if (s->key->has_field_ttls) {
-        /* With 1 as the earliest expiry time, each field stores its absolute time. */
+        /* Field expiry times are stored relative to an earliest time (dump.h). Writing 1 as that
+         * time makes them absolute. */
         buf_put_u8(out, KIND_HASH_TTL);
         buf_put_u64(out, 1);
     } else {
@@ -160,8 +163,8 @@ static bool add_element_to_part(struct rdb_decoder *r, const struct rdb_element 
     return true;
 }
 
-/* Copies a node, whose entries add_stream_element_to_part() has counted, unless they are all
- * deleted. */
+/* Copies a stream node into the current part, unless all of the node's entries are deleted.
+ * add_stream_element_to_part() has already counted the entries. */
 static bool add_node_to_part(struct rdb_decoder *r, struct bytes node)
 {
     struct key_splitter *s = r->ctx;

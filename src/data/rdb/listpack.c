@@ -18,7 +18,8 @@ static uint32_t backlen_bytes(size_t len)
     return len < 128 ? 1 : len < 16383 ? 2 : len < 2097151 ? 3 : len < 268435455 ? 4 : 5;
 }
 
-/* Returns whether the back-length of an item of `len` bytes has two forms. */
+/* Returns whether Redis releases differ in how they encode the trailing size (back-length) of a
+ * listpack item of `len` bytes. See listpack.h. */
 static bool is_backlen_ambiguous(size_t len)
 {
     return len == 16383 || len == 2097151 || len == 268435455;

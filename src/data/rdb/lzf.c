@@ -4,7 +4,8 @@
 
 enum { LITERAL_MAX = 32, COPY_MIN = 2, COPY_LONG = 7 };
 
-/* Appends the bytes of one copy, and returns their number, or 0 if it is invalid. */
+/* Decodes one back-reference and appends the earlier output that it repeats. Returns the number of
+ * bytes appended, or 0 if the reference is invalid. */
 static size_t copy_back_reference(struct lzf_decoder *z, uint8_t control, struct buf *out)
 {
     uint8_t more = 0, low;

@@ -246,7 +246,8 @@ static enum error_code decode_restore_payload(const struct command_call *call,
     if (!dump_footer_is_valid(call->args[3])) return ERROR_DUMP_SUM;
     const enum error_code error = dump_decode_payload(call->args[3], u);
     if (error != ERROR_NONE || u->type == ITEM_STRING) return error;
-    /* u->n_elements counts some elements twice. The shard checks the exact size later. */
+    /* u->n_elements counts some elements twice, so check only half of it here. The shard checks the
+     * exact size later. */
     const enum error_code store_error = eval_check_collection_allowed(call, u->type,
                                                                       u->n_elements / 2);
     if (store_error != ERROR_NONE) return store_error;

@@ -51,7 +51,8 @@ void eval_txdump(const struct command_call *call)
     if (fits)
         eval_dump(call);
     else
-        /* A server of feature level 3 recognizes only ERROR_TXN_LARGE. */
+        /* A request with the size limit of feature level 3 may come from an older server, which
+         * recognizes only ERROR_TXN_LARGE. */
         eval_reply_error(call,
                          bytes_max == TXDUMP_LEVEL_3_BYTES ? ERROR_TXN_LARGE : ERROR_TXN_SIZE);
 }

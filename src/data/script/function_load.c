@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Loads a library by running its code once in a Lua sandbox. As in Redis, the code sees
- * only a reduced `redis_functions` table while it loads. The code can use neither keys nor random
- * numbers, so it registers the same functions on every server. */
+/* Loads a library by running its code once in a Lua sandbox. As in Redis, the code sees only a
+ * reduced `redis` table while it loads. The code can use neither keys nor random numbers, so it
+ * registers the same functions on every server. */
 #include <lauxlib.h>
 
 #include "data/script/function.h"

@@ -36,7 +36,7 @@ struct script_run {
     uint32_t n_keys, n_args;
     uint32_t last_key; /* Index in `keys` of the key that a command used last. */
     bool is_read_only;
-    /* A command that fails with FULL stops and undoes the script. */
+    /* If set, a command that fails with the error FULL aborts the script and undoes its writes. */
     bool stops_if_full;
     uint8_t resp; /* The RESP version of the replies that the script receives. */
     uint64_t random_state;
@@ -51,8 +51,7 @@ struct script_run {
     enum error_code abort_error;
 };
 
-/* Installs the `redis_functions` API and the other libraries in a Lua state. Passed to
- * script_cache_new(). */
+/* Installs the `redis` API and the other libraries in a Lua state. Passed to script_cache_new(). */
 int script_install_globals(lua_State *L);
 /* Returns the state of the script that is running in `L`, as set by script_set_current_run(). */
 struct script_run *script_current_run(lua_State *L);

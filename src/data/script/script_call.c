@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the `redis_functions` table for scripts, including redis.call(), and
- * math.random(). Also installs the libraries `cjson`, `cmsgpack`, `struct` and `bit`. Work is
- * counted in steps, and one step is about one Lua instruction. */
+/* Implements the `redis` table for scripts, including redis.call(), and math.random(). Also
+ * installs the libraries `cjson`, `cmsgpack`, `struct` and `bit`. Work is counted in steps, and one
+ * step is about one Lua instruction. */
 #include <lauxlib.h>
 #include <lua-bitop.h>
 #include <math.h>
@@ -21,7 +21,8 @@ enum {
      * number to text. */
     FRACTION_STEPS = 100,
     KEYS_PER_STEP = 4,
-    /* Each element of a large removal raises the script's limit by this many steps. */
+    /* When a command removes many elements, the script's instruction limit is raised by this much
+     * per element. */
     REMOVAL_STEPS = 100,
     REPLICATE_ALL = 3,
     LOG_LEVEL_WARNING = 3,
@@ -113,7 +114,8 @@ static enum error_code check_command_allowed(const struct script_run *r, const s
     if (c->id == COMMAND_MIRROR_APPLY) return ERROR_LUA_REFUSED;
     const bool publishes = c->id == COMMAND_PUBLISH || c->id == COMMAND_SPUBLISH;
     if (r->is_read_only && ((c->flags & CF_WRITE) || publishes)) return ERROR_LUA_READS_ONLY;
-    /* A script that can write runs without `may_write` only in a mirror. */
+    /* The script is not read-only, so `may_write` can be false only because the keyspace is a
+     * mirror. */
     if (!r->call->may_write && (c->flags & CF_WRITE)) return ERROR_MIRROR;
     if (r->call->full_error != ERROR_NONE && command_may_add_data(c, args, n_args))
         return r->call->full_error;
@@ -177,8 +179,9 @@ static size_t run_command_for_script(lua_State *L, struct script_run *r, const s
         script_list_keys(L, r, &call);
     else
         command_run(&call);
-    /* A script that trims a collection must succeed at any size, or the collection could
-     * only grow. Each element can be removed only once, so the extra time is limited. */
+    /* Extend the script's limits for each removed element. Otherwise a script could never trim a
+     * collection that has grown too large. Each element can be removed only once, so the extra time
+     * is limited. */
     if (UNLIKELY(removed > 0))
         sandbox_extend_limits(L, removed * REMOVAL_STEPS,
                               removed * REMOVAL_STEPS * SCRIPT_NS_PER_STEP);
@@ -285,7 +288,7 @@ static int redis_call(lua_State *L)
     return script_current_run(L)->last_reply.at[0] == '-' ? lua_error(L) : 1;
 }
 
-/* ---- Other functions of the `redis_functions` table ---- */
+/* ---- Other functions of the `redis` table ---- */
 
 static bool has_single_string_arg(lua_State *L)
 {

@@ -68,7 +68,8 @@ static void scan_key_batch(struct script_run *r, const struct command_call *call
         BYTES_OF("TYPE"),  l->type != NULL ? *l->type : BYTES_OF(""),
     };
     struct command_call scan_call = *call;
-    /* The row keeps the id of the script's command, whose permissions select the keys. */
+    /* Copy the command's table entry, so that the scan keeps the id of the command that the script
+     * called. The permissions for that command determine which keys are listed. */
     struct command as_scan = *call->command;
     struct bytes position;
     int64_t n, from;

@@ -371,9 +371,8 @@ bool stream_has_gap(const struct stream_head *head, struct stream_id first, stru
            !stream_id_less(head->max_deleted_id, from);
 }
 
-/* This function returns STREAM_UNKNOWN wherever Redis does, because clients expect the
- * same replies. That is deliberate: counting the stored entries could give a number in
- * some of those cases. */
+/* For compatibility, this function returns STREAM_UNKNOWN in the same cases as Redis, even where
+ * counting the stored entries would give a number. */
 int64_t stream_entries_added_until(const struct stream_head *head, struct stream_id first,
                                    struct stream_id id)
 {

@@ -17,7 +17,8 @@ static const size_t field_offsets[SETTINGS] = {
 #undef FLAG
 #undef SETTING
 
-/* A setting and the place where it was given, as config_format_location() writes it. */
+/* A setting and its origin (config file line, variable or flag), formatted by
+ * config_format_location(). */
 struct located_setting {
     const struct setting *setting;
     const char *location;
@@ -343,8 +344,8 @@ static bool parse_number_setting(struct config *c, const struct located_setting 
     if (!parse_number_compatibly(
             setting, setting->kind == SETTING_IS_SWITCH ? normalize_boolean(v) : v, &number)) {
         setting_describe_valid_values(setting, valid_values);
-        /* The part after the semicolon names the unit that CONFIG SET assumes for a bare number.
-         * Some flags assume another unit, so request an explicit one instead. */
+        /* Cut `valid_values` at the semicolon. The rest names the unit that CONFIG SET assumes for
+         * a bare number, but some flags assume another unit. Ask for an explicit unit instead. */
         return config_error_set(
             why, "%s must be %.*s, not '%.*s'%s", p->location, (int)strcspn(valid_values, ";"),
             valid_values, (int)(v.len < 200 ? v.len : 200), (const char *)v.at,

@@ -19,7 +19,7 @@ enum {
     CONFIG_NAME_MAX = 64,
     CONFIG_HOST_MAX = 253,
     CONFIG_PATH_MAX = 4000,
-    CONFIG_PASSPHRASE_MAX = 1023, /* OpenSSL accepts no longer passphrase. */
+    CONFIG_PASSPHRASE_MAX = 1023, /* The longest passphrase that OpenSSL accepts. */
     CONFIG_LINE_MAX = 8192,
     /* Buffer size for "[host]:65535", including the terminator. */
     CONFIG_ENDPOINT_TEXT_MAX = CONFIG_HOST_MAX + 9,

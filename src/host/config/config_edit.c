@@ -45,9 +45,9 @@ static struct bytes find_setting_line(struct bytes text, const struct setting *s
     return found;
 }
 
-/* Returns the part of a line's value that precedes any comment, without whitespace. A '#'
- * may also be part of the value, so the comment starts at the first one whose removal
- * leaves the value unchanged. */
+/* Returns a line's value without any trailing comment and surrounding whitespace. A '#' may also be
+ * part of the value, so the comment starts at the first '#' at which the line can be cut without
+ * changing the parsed value. */
 static struct bytes value_without_comment(const struct config_line *line)
 {
     const uint64_t hash = config_line_value_hash(line);

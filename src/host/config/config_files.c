@@ -55,7 +55,8 @@ static void warn_if_world_accessible(const char *location, const char *path,
                            location, path, (unsigned)(st.st_mode & 07777));
 }
 
-/* Returns whether `id` names a second secret although there is no first one. */
+/* Returns whether `id` is the setting for a second password or cluster secret file, and the first
+ * such file is not configured. */
 static bool is_first_secret_missing(const struct config *c, enum setting_id id)
 {
     return (id == SETTING_SECOND_PASSWORD_FILE && c->password_file[0] == 0) ||
@@ -111,7 +112,7 @@ static void check_legacy_data_path(const struct config *c, struct config_problem
                      location, c->data, c->data_verbatim);
 }
 
-/* Reports an error if the audit log would be appended to a file of another setting. */
+/* Reports an error if the audit log has the same file as another setting. */
 static void check_audit_file_is_distinct(const struct config *c, struct config_problems *problems)
 {
     char location[CONFIG_LOCATION_MAX], path[CONFIG_PATH_MAX + 1];
@@ -161,7 +162,8 @@ static void check_data_directory(const struct config *c, struct config_problems 
     } else if (access(directory, W_OK | X_OK) != 0) {
         const int error = errno;
         describe_denied_access(directory, W_OK | X_OK, details);
-        /* The default is relative, and the check may run elsewhere than the server. */
+        /* Only warn about the default data path: it is relative, and the server may run in a
+         * different working directory than this check. */
         const bool is_default = c->sources[SETTING_DATA].origin == CONFIG_FROM_DEFAULT;
         (is_default ? config_add_warning
                     : config_add_error)(problems, "%s: cannot write to %s: %s%s", location,

@@ -8,7 +8,8 @@
 
 enum { HINT_NAME_MAX = 48 };
 
-/* Names that users guess, and the Redis directives whose advice applies to them. */
+/* Maps setting names that users commonly guess to the Redis directive whose advice is shown for
+ * them. */
 static const struct {
     const char *guess, *directive;
 } guesses[] = {{"host", "port"}, {"password", "requirepass"}};

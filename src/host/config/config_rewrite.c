@@ -135,8 +135,8 @@ static void finish_rewrite(struct config_rewrite *r)
         if (r->run.entries[id].is_unsaved) mark_setting_saved(r, id);
 }
 
-/* Returns whether a server can start with the unsaved memory limit. CONFIG SET accepts a
- * lower limit than the config file does. */
+/* Returns whether a server could start with the memory limit that is about to be saved. CONFIG SET
+ * accepts a lower limit than the config file does. */
 static bool is_memory_limit_valid(const struct rewrite_entry *e)
 {
     uint64_t bytes;
@@ -168,7 +168,8 @@ static void start_rewrite(struct config_rewrite *r)
 
 const char *config_rewrite_poll(struct config_rewrite *r, uint64_t *request)
 {
-    /* An active run may lack the latest changes, so a new request needs the next run. */
+    /* A rewrite in progress may miss the latest changes, so a new request waits for the next
+     * rewrite. */
     if (*request == 0) *request = r->n_started + 1;
     if (r->n_finished < r->n_started && atomic_load(&r->run.is_done)) {
         check(pthread_join(r->thread, NULL) == 0);

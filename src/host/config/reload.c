@@ -192,7 +192,7 @@ static bool apply_config_set_value(struct reload *r, const struct setting *setti
     for (size_t i = 0; i < value.len; i++)
         is_single_line &= value.at[i] >= ' ';
     config_format_value(&r->config, id, current, sizeof current);
-    /* Setting the current value succeeds also if there is nothing to reload. */
+    /* Setting an unchanged value succeeds even if there is no file to reload. */
     if (bytes_equal(value, bytes_of_str(current)) &&
         (value.len == 0 || r->groups[setting->reloads].reloader.load == NULL))
         return true;

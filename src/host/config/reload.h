@@ -33,8 +33,8 @@ struct reloader {
 
 struct reload;
 
-/* Returns the state for a server that has started with the configuration `c`. The thread
- * of a run calls signal_eventfd(ctx) when reload_is_done() has become true. */
+/* Returns the reload state for a server that has started with the configuration `c`. The reload
+ * thread calls wake(ctx) when reload_is_done() has become true. */
 struct reload *reload_new(const struct config *c, const struct log *log, void (*wake)(void *ctx),
                           void *ctx);
 /* Sets the reloader of a group. CONFIG SET fails for a group that has none. */

@@ -50,7 +50,8 @@ static bool fail_with_reason(struct replace_file *f, const char *reason)
     return false;
 }
 
-/* Locks the file's directory. A file system without locks is used unlocked. */
+/* Locks the file's directory. If the file system does not support locks, continues without a
+ * lock. */
 static bool lock_directory(struct replace_file *f)
 {
     memcpy(f->directory, f->path, sizeof f->directory);
@@ -135,10 +136,11 @@ bool replace_file_commit(struct replace_file *f, struct bytes content)
 {
     char temporary[PATH_MAX + 64];
 
-    /* A rename would succeed even for a file that the operator has made read-only. */
+    /* Check for write permission explicitly, because the rename would replace even a file that the
+     * operator has made read-only. */
     if (access(f->path, W_OK) != 0) return fail_with_errno(f, "write", f->path);
-    /* ThreadSanitizer does not know mkostemp(), and would mistake its descriptor for the
-     * closed socket that had the same number. */
+    /* Avoid mkostemp(): ThreadSanitizer does not intercept it, and would mistake its descriptor for
+     * a closed socket that had the same number. */
     snprintf(temporary, sizeof temporary, "%s/.sennit-rewrite-%016" PRIx64, f->directory,
              entropy_u64());
     const int fd = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);

@@ -44,7 +44,8 @@ MUST_USE bool data_dir_open(struct data_dir *d, const char *path, struct data_di
 /* Like data_dir_open(), but fails if `path` is not a data directory yet. */
 MUST_USE bool data_dir_open_existing(struct data_dir *d, const char *path,
                                      struct data_dir_error *why);
-/* Replaces the FORMAT file, unless it has that format. Returns 0 or an errno. */
+/* Writes `format` to the FORMAT file, unless the file already has that value. Returns 0 or an
+ * errno. */
 int data_dir_set_format(struct data_dir *d, unsigned format);
 /* Fills in `why`, and returns false. */
 bool data_dir_error_set(struct data_dir_error *why, int exit_code, const char *format, ...)

@@ -32,7 +32,8 @@ struct rollback_job {
 };
 
 static _Atomic uint32_t n_files;
-/* Held while a thread counts, so that an older count cannot replace a newer one. */
+/* Held while a thread counts the rollback files, so that an older count cannot overwrite a newer
+ * one. */
 static pthread_mutex_t count_lock = PTHREAD_MUTEX_INITIALIZER;
 
 static int write_all(int fd, const uint8_t *at, size_t len)
@@ -182,8 +183,8 @@ void rollback_job_free(struct kv_job *job)
     free(job);
 }
 
-/* Works like opendir(), which the thread sanitizer does not see opening a descriptor. The
- * sanitizer would report a race with the socket that had the descriptor's number before. */
+/* Replaces opendir(), whose new descriptor ThreadSanitizer does not notice. The sanitizer would
+ * report a false race with a closed socket that had the same descriptor number. */
 static DIR *open_directory(const char *path)
 {
     const int fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
@@ -193,7 +194,8 @@ static DIR *open_directory(const char *path)
     return dir;
 }
 
-/* Returns the previous count if the directory exists but cannot be opened. */
+/* Counts the non-empty rollback files in `dir`. Returns the previous count if the directory exists
+ * but cannot be opened. */
 static uint32_t count_rollback_files(const char *dir)
 {
     DIR *listing = open_directory(dir);

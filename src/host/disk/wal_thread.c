@@ -18,10 +18,11 @@
  * microseconds. */
 enum { INLINE_WRITE_BYTES_MAX = 16 << 10 };
 #define SLOW_WRITE_NS (1 * NS_PER_MS)
-/* After a slow write by the event loop itself, the loop watches its writes for
- * SLOW_WRITE_BACKOFF_FACTOR times the duration of that write. If another write is slow meanwhile,
- * and not merely because the loop was preempted, the loop passes all writes to the WAL thread for
- * as long. Slow writes thus take about 2% of the loop's time at most. */
+/* When a WAL write on the event loop's thread is slow, the loop monitors its writes for this many
+ * times the duration of that write. A second slow write in that period makes the loop pass all
+ * writes to the WAL thread, for the same multiple of its duration. A write that was slow only
+ * because of preemption does not count. Slow writes thus take at most about 2% of the loop's
+ * time. */
 enum { SLOW_WRITE_BACKOFF_FACTOR = 100 };
 
 struct wal_op_array {

@@ -10,15 +10,17 @@
 #include "host/os/allocation.h"
 
 enum {
-    /* A result may be in any of the SET_SLOTS slots of one set. */
+    /* The results form a set-associative cache with SETS sets of SET_SLOTS slots each. */
     SETS = 1024,
     SET_SLOTS = 4,
     RECORD_BYTES_MAX = 2048,
-    /* The fetched keys are a set of bits, which is cleared when 1 bit in 32 may be set. */
+    /* A bitmap records which keys were fetched. It is cleared after FETCHED_MAX fetches, so at most
+     * 1 bit in 32 is set. */
     WORD_BITS = 64,
     FETCHED_WORDS = 8192,
     FETCHED_MAX = FETCHED_WORDS * WORD_BITS / 32,
-    /* After this many misses in a row, only one key in SAMPLE_DIVISOR is searched for. */
+    /* After this many consecutive cache misses, the cache is searched for only one key in
+     * SAMPLE_DIVISOR. */
     MISSES_MAX = 4,
     SAMPLE_DIVISOR = 32,
 };

@@ -19,8 +19,8 @@ void fetch_results_free(struct fetch_results *f);
  * there is none. */
 void fetch_results_add(struct fetch_results *f, uint64_t serial, struct bytes key,
                        const struct bytes *stored);
-/* Moves the record of `key` in the snapshot `serial` to `held`. Returns false if the set does not
- * have that record. */
+/* Moves the remembered record of `key` in the snapshot `serial` to `held`. Returns false if `f`
+ * does not have that record. */
 bool fetch_results_take(struct fetch_results *f, uint64_t serial, struct bytes key,
                         struct held_records *held);
 /* Returns whether a search of the cache for `key` is worthwhile: the key was probably fetched

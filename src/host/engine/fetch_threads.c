@@ -20,7 +20,8 @@ enum {
      * FAST_READS_TO_RECOVER further reads have been fast. */
     SLOW_READ_NS = 60000,
     FAST_READS_TO_RECOVER = 4,
-    /* While the reads are fast, this many justify a further thread or a notification. */
+    /* While reads are fast, another thread is woken only if more than this many fetches per awake
+     * thread are queued. Results are reported in batches of the same size. */
     FETCHES_PER_BATCH = 64,
 };
 
@@ -54,7 +55,8 @@ static int start_fetch_thread(struct fetch_threads *t)
     return error;
 }
 
-/* Wakes or starts one more thread if the queue needs it. That thread does the same. */
+/* Wakes or starts one more thread if the queue needs it. The woken thread calls this function too,
+ * so the pool grows one thread at a time. */
 static void wake_thread_if_needed(struct fetch_threads *t, bool is_stalled)
 {
     const uint32_t awake = t->n_threads - t->n_sleeping;
@@ -157,7 +159,7 @@ void fetch_threads_push(struct fetch_threads *t, struct bytes fetches)
     for (struct cursor in = cursor_of(fetches); get_u64(&in, &tag) && get_blob(&in, &key);)
         n++;
     check(pthread_mutex_lock(&t->lock) == 0);
-    /* No fetch has started since the last push, so the running ones may hang. */
+    /* If no fetch has started since the last push, the running fetches may be stuck on the disk. */
     const bool is_stalled = t->n_started == t->n_started_at_push;
     t->n_started_at_push = t->n_started;
     buf_put(&t->queue, fetches.at, fetches.len);

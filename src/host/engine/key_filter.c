@@ -14,7 +14,8 @@ enum {
     GROWTH_FACTOR = 8,
     WORDS_MIN = 1 << 19,
     WORDS_MAX = 1 << 23,
-    /* A scan reads this many records, or this many bytes, in the time of one lookup. */
+    /* A scan reads this many records, or this many bytes, in the time that one point lookup
+     * takes. */
     RECORDS_PER_LOOKUP = 4,
     BYTES_PER_LOOKUP = 4096,
     LOOKUPS_MIN = 10000,
@@ -50,7 +51,8 @@ void key_filter_unref(struct key_filter *f)
     if (f != NULL && --f->refs == 0) free(f);
 }
 
-/* Returns the bits of `key`, and sets *word to their position. */
+/* Returns the bit mask of `key` in the Bloom filter, and sets *word to the index of the word that
+ * holds those bits. */
 static uint64_t key_filter_bits(const struct key_filter *f, struct bytes key, size_t *word)
 {
     uint64_t hash = hash64(key), bits = 0;

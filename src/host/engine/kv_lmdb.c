@@ -71,7 +71,8 @@ static struct kv_reader *reader_open(void *engine)
     return r;
 }
 
-/* The source of a copy does not change, so its reader is always current. */
+/* Does nothing. This engine is only read while it is being copied and does not change, so a reader
+ * is never out of date. */
 static void reader_renew(void *engine, struct kv_reader *r)
 {
     (void)engine;

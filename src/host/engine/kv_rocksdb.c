@@ -16,8 +16,8 @@
 #include "store/disk/checksum.h"
 
 enum {
-    /* The memory limit is divided by these to get the size of the block cache, of each of two write
-     * buffers and of key_filter.h. */
+    /* Dividing the memory limit by these constants gives the size of the block cache, of each of
+     * the two write buffers, and of the Bloom filter (key_filter.h). */
     CACHE_DIVISOR = 8,
     WRITE_BUFFER_DIVISOR = 64,
     KEY_FILTER_DIVISOR = 64,
@@ -34,7 +34,8 @@ enum {
     CHECKSUM_XXH3 = 4,
     CORES_PER_COMPACTION = 4,
     COMPACTIONS_MAX = 8,
-    /* A memtable takes disk space twice, in the write-ahead log and in a table file. */
+    /* A memtable may use MEMTABLE_BYTES_MIN plus the free disk space divided by this number. Its
+     * data is on disk twice: in the write-ahead log and in a table file. */
     MEMTABLE_SPACE_PART = 4,
     MEMTABLE_BYTES_MIN = 4 << 20,
     ERRNO_MAX = 133,
@@ -57,7 +58,7 @@ static const char fixed_options[] =
     "level0_stop_writes_trigger=1000000;"
     "soft_pending_compaction_bytes_limit=0;"
     "hard_pending_compaction_bytes_limit=0;"
-    /* A server must start on an almost full disk. */
+    /* Skip the flush during recovery, so that a server can start on an almost full disk. */
     "avoid_flush_during_recovery=true;"
     "allow_fallocate=false;"
     "max_manifest_file_size=4194304;"
@@ -246,7 +247,8 @@ static void *probe_thread_main(void *unused)
     return unused;
 }
 
-/* Returns whether the engine's threads can be started. RocksDB would abort the process. */
+/* Returns whether the engine's threads can be started. This is checked first, because RocksDB
+ * aborts the process if it cannot start a thread. */
 static bool can_start_threads(void)
 {
     pthread_t threads[COMPACTIONS_MAX + OTHER_THREADS];
@@ -262,8 +264,9 @@ static bool can_start_threads(void)
 
 /* ---- opening ---- */
 
-/* Replaces the old LOG with OPEN_BYTES of data, and deletes it. Returns the errno of a failure,
- * which would have made RocksDB abort the process. */
+/* Checks that the disk has the OPEN_BYTES that RocksDB needs to open, by allocating them in place
+ * of the old LOG file and then deleting that file. Returns 0 or an errno. Without this check,
+ * RocksDB would abort the process on a full disk. */
 static int check_space_to_open(const struct kv_rocksdb *e)
 {
     char path[KV_ROCKSDB_PATH_MAX + 16];
@@ -343,7 +346,7 @@ struct kv_rocksdb *kv_rocksdb_open(const struct kv_rocksdb_config *config,
     *error = (struct kv_rocksdb_error){0};
     /* Exceeding the file size limit must return EFBIG instead of killing the process. */
     signal(SIGXFSZ, SIG_IGN);
-    /* RocksDB would let all users read its files. */
+    /* Set the umask, because RocksDB would otherwise create files that all users can read. */
     (void)umask(S_IRWXG | S_IRWXO);
     e->mode = config->mode;
     e->identity_fd = -1;

@@ -30,7 +30,7 @@ struct kv_rocksdb_config {
     uint32_t files_max;        /* Open files. A value below KV_ROCKSDB_FILES_MIN is raised. */
     const char *identity_path; /* The identity_file.h to maintain, or NULL. */
     const char *reserve_path;  /* A file that reserves disk space for a full disk, or NULL. */
-    /* The start of the paths that kv_ops.discard_corrupt_files() deletes, or NULL. */
+    /* kv_ops.discard_corrupt_files() deletes the paths that have this prefix. May be NULL. */
     const char *corrupt_prefix;
 };
 
@@ -68,9 +68,9 @@ void kv_rocksdb_delete_files_before(struct kv_rocksdb *e, struct bytes key);
 struct kv_rocksdb_stats {
     uint64_t files, file_bytes;
     uint64_t unmerged_files; /* The files in level 0. A lookup may have to search each. */
-    uint64_t backlog_bytes;  /* What compactions have yet to rewrite. */
+    uint64_t backlog_bytes;  /* Bytes that compactions still have to rewrite. */
     uint64_t records, memory_bytes;
-    uint64_t free_bytes; /* The free disk space beyond the reserve for a compaction. */
+    uint64_t free_bytes; /* The free disk space, minus the space reserved for a compaction. */
 };
 /* Returns statistics that are at most a few seconds old. */
 struct kv_rocksdb_stats kv_rocksdb_stats(struct kv_rocksdb *e);

@@ -32,7 +32,8 @@ static void verify_record(struct lmdb_cursor *c, struct raw_record r)
     c->check = checksum_decode(r.key, r.stored, &c->value);
 }
 
-/* Sets the cursor's result to `r`. If that is KV_KEY_LOST, the caller sets c->key. */
+/* Makes `r` the cursor's current record. If its key is corrupt beyond repair, sets c->check to
+ * KV_KEY_LOST, and the caller must set c->key. */
 static void set_current_record(struct lmdb_cursor *c, struct raw_record r)
 {
     uint8_t original[KV_KEY_MAX];
@@ -50,7 +51,8 @@ static void set_current_record(struct lmdb_cursor *c, struct raw_record r)
     }
 }
 
-/* Reports a record whose key is lost, under the substitute `key` plus `zeros` zero bytes. */
+/* Sets the cursor to a record whose key is corrupt beyond repair. The record gets a substitute key:
+ * `key` followed by `zeros` zero bytes. */
 static void set_lost_record(struct lmdb_cursor *c, struct bytes key, size_t zeros)
 {
     const size_t len = key.len < KV_KEY_MAX - zeros ? key.len : KV_KEY_MAX - zeros;
@@ -86,7 +88,8 @@ static enum search_result search_for_key(struct lmdb_cursor *c, struct bytes key
 static NOT_INLINED bool seek_linearly(struct lmdb_cursor *c, struct bytes from)
 {
     struct raw_record r = {0};
-    uint32_t n_lost = 0; /* Records with a lost key directly before the cursor. */
+    /* Number of records with an unrecoverable key directly before the cursor. */
+    uint32_t n_lost = 0;
     bool has_record = move_cursor(c, MDB_GET_CURRENT, &r);
 
     for (; has_record; has_record = move_cursor(c, MDB_PREV, &r)) {

@@ -30,7 +30,8 @@ enum {
     GARBAGE_DIVISOR = 8,
     UPPER_LEVELS_DIVISOR = 6,
     COMPACTION_BYTES_MIN = 1 << 20,
-    /* The writes have paused if QUIET_TICKS seconds in a row have had fewer bytes each. */
+    /* Writes count as paused once fewer than QUIET_BYTES per second were written for QUIET_TICKS
+     * seconds in a row. */
     QUIET_BYTES = 64 << 10,
     QUIET_TICKS = 10,
     TICKS_BETWEEN_COMPACTIONS = 5,
@@ -38,7 +39,8 @@ enum {
     /* RocksDB needs this much for its manifest and its other small files. */
     METADATA_HEADROOM_BYTES = 256 << 10,
     RESERVE_BYTES = 4 << 20,
-    /* RocksDB itself recovers from ENOSPC, at one of its attempts 5 seconds apart. */
+    /* Seconds to wait before reopening the database after ENOSPC. RocksDB tries to recover by
+     * itself every 5 seconds. */
     RECOVERY_TICKS = 12,
     LEVELS = 7,
     FILTER_STEPS_PER_TICK = 16,
@@ -50,7 +52,9 @@ enum {
 struct maintenance {
     struct kv_rocksdb *e;
     uint64_t written_bytes;
-    uint64_t garbage_bytes_at_open; /* 0 after a compaction has succeeded. */
+    /* The value of `garbage_bytes` when the database was opened. Reset to 0 by a successful
+     * compaction. */
+    uint64_t garbage_bytes_at_open;
     uint32_t quiet_ticks, cooldown_ticks, stuck_ticks;
     struct engine_key next_filter_key;
 };
@@ -142,8 +146,9 @@ void kv_rocksdb_delete_files_before(struct kv_rocksdb *e, struct bytes key)
     if (key.len > 1) delete_files_in_range(e, BYTES_OF("D"), (struct bytes){key.at, key.len - 1});
 }
 
-/* Returns whether the write buffers are in table files. After RocksDB 7.8 has recovered from a
- * failed write, neither a flush nor a compaction waits for that. */
+/* Flushes the write buffers, and returns whether their data has reached table files. After RocksDB
+ * 7.8 has recovered from a failed write, neither a flush nor a compaction waits for the data to be
+ * written. */
 static bool flush_write_buffers(struct kv_rocksdb *e)
 {
     rocksdb_flushoptions_t *options = rocksdb_flushoptions_create();
@@ -159,7 +164,8 @@ static bool flush_write_buffers(struct kv_rocksdb *e)
     return false;
 }
 
-/* Returns whether the compaction has probably succeeded. The C API reports no result. */
+/* Compacts the database, and returns whether that probably succeeded. The C API reports no
+ * result. */
 static bool compact_database(struct kv_rocksdb *e)
 {
     rocksdb_compactoptions_t *options = rocksdb_compactoptions_create();
@@ -179,8 +185,9 @@ static bool has_large_upper_levels(const struct kv_rocksdb *e, uint64_t file_byt
            upper_bytes > 8 * (uint64_t)COMPACTION_BYTES_MIN;
 }
 
-/* After a compaction has run out of space, RocksDB starts none whose input exceeds the free space,
- * until it is opened again. Returns whether new deletions have made the output small enough. */
+/* Returns whether reopening the database would allow a compaction, because new deletions have made
+ * its output fit on the disk. Once a compaction has run out of space, RocksDB refuses any
+ * compaction whose input exceeds the free space, until the database is reopened. */
 static bool would_fit_after_reopening(const struct maintenance *m, uint64_t garbage_bytes,
                                       uint64_t file_bytes)
 {
@@ -196,8 +203,8 @@ static void reclaim_space(struct maintenance *m)
     struct rocks_prefix removed[REMOVED_PREFIXES_MAX];
 
     check(pthread_mutex_lock(&e->lock) == 0);
-    /* An older reader still needs the deleted records. Deleting files would even take them away
-     * from that reader. */
+    /* A reader of an older snapshot still needs the deleted records. Deleting whole files ignores
+     * snapshots, so it must wait for that reader. */
     const bool has_older_reader = e->oldest->serial < e->garbage_serial;
     const uint64_t garbage_bytes = e->garbage_bytes, file_bytes = e->stats.file_bytes;
     const uint32_t n_removed = has_older_reader ? 0 : e->n_removed;
@@ -321,8 +328,8 @@ int rocks_start_maintenance(struct kv_rocksdb *e)
     return error;
 }
 
-/* The final flush moves the newest commits from RocksDB's log into a table file. A changed byte
- * there destroys one block, but in the log it would destroy the whole store. */
+/* The final flush moves the newest commits from RocksDB's log into a table file. A corrupt byte in
+ * a table file destroys one block, but in the log it would destroy the whole store. */
 void rocks_stop_maintenance(struct kv_rocksdb *e)
 {
     char *text = NULL;

@@ -21,8 +21,10 @@ struct rocks_iterator {
     rocksdb_iterator_t *it;
     rocksdb_readoptions_t *options;
     struct rocks_prefix end; /* The iterator's upper limit. RocksDB points to these bytes. */
-    bool is_mirror;          /* The iterator reads mirrors, whose first byte is not returned. */
-    bool is_valid;           /* The iterator is on the record that was returned last. */
+    /* The iterator reads the duplicates of control records (rocksdb_state.h), and strips their
+     * one-byte key prefix. */
+    bool is_mirror;
+    bool is_valid; /* The iterator is on the record that was returned last. */
     /* No record exists from `from` up to the iterator's position. */
     struct engine_key from;
 };
@@ -251,7 +253,8 @@ static void close_iterator(struct kv_reader *r)
     r->iterator = NULL;
 }
 
-/* A scan without a prefix reads much data once, and therefore bypasses the cache. */
+/* Returns an iterator over the keys with `prefix`. A scan with an empty prefix reads much data only
+ * once, so it does not fill the block cache. */
 static struct rocks_iterator *iterator_for_prefix(struct kv_reader *r, struct bytes prefix)
 {
     const struct rocks_prefix end = prefix.len > 0 ? rocks_prefix_end(prefix)
@@ -291,7 +294,8 @@ static enum iterator_status check_iterator_status(struct kv_reader *r)
     return check_read_error(r->e, text) ? ITERATOR_FAILED : ITERATOR_AT_END;
 }
 
-/* Continues a scan of one kind of control record among the mirrors. */
+/* Continues a scan of one kind of control record in the records' duplicates (mirrors, see
+ * rocksdb_state.h). */
 static enum iterator_status seek_mirror(struct kv_reader *r)
 {
     const struct engine_key from = r->iterator->from;
@@ -318,7 +322,7 @@ static bool return_current_record(struct kv_reader *r, enum iterator_status stat
     if (status == ITERATOR_AT_END) return false;
     if (status == ITERATOR_FAILED) {
         held = held_records_add_lost(&r->held, engine_key_bytes(&r->iterator->from));
-        /* An iterator that has failed once may skip records later. */
+        /* Discard the iterator, because after a failure it may skip records. */
         close_iterator(r);
     } else {
         stored.at = (const uint8_t *)rocksdb_iter_value(r->iterator->it, &stored.len);
@@ -422,8 +426,8 @@ static void reader_close(void *engine, struct kv_reader *r)
     free(r);
 }
 
-/* Each step may use a newer snapshot. A key of the last snapshot has either existed during all
- * steps, or its commit has added it. */
+/* Each call may scan a newer snapshot. The filter is still complete for the last snapshot: a key
+ * either existed throughout the scan, or was added to the filter by the commit that wrote it. */
 bool rocks_fill_key_filter(struct kv_rocksdb *e, struct engine_key *next)
 {
     struct kv_reader *r = reader_open(e);

@@ -55,7 +55,8 @@ struct kv_rocksdb {
     uint64_t last_commit;
     struct key_filter *filter; /* The filter that commits add their keys to, or NULL. */
     uint64_t filter_bytes_max;
-    uint64_t n_filter_misses; /* The lookups of absent keys that no filter has avoided. */
+    /* Number of lookups of absent keys that the Bloom filter did not prevent. */
+    uint64_t n_filter_misses;
 
     atomic_bool has_corrupt_file, must_reopen, is_low_on_space, has_peers,
         may_discard_corrupt_files;
@@ -66,10 +67,11 @@ struct kv_rocksdb {
     pthread_cond_t wake;
     struct rocks_snapshot *oldest;
     struct kv_rocksdb_stats stats;
-    /* About the size of the deleted records that no compaction has removed yet, and the first
-     * snapshot that contains none of them. */
+    /* `garbage_bytes` is the approximate size of the deleted records that no compaction has removed
+     * yet. `garbage_serial` is the first snapshot in which all of them are deleted. */
     uint64_t garbage_bytes, garbage_serial;
-    struct rocks_prefix removed[REMOVED_PREFIXES_MAX]; /* Large ranges among those records. */
+    /* Large deleted key ranges that await compaction. */
+    struct rocks_prefix removed[REMOVED_PREFIXES_MAX];
     uint32_t n_removed;
     uint64_t written_bytes;
     bool is_closing;

@@ -22,13 +22,16 @@ enum {
     CHUNK_BYTES = 4 << 20,
     FIRST_CHUNK_BYTES = 16 << 10,
     INGEST_BYTES_MIN = 2 << 20,
-    BORROWED_BYTES_MIN = 64, /* A smaller value is copied, which saves a cache miss later. */
-    /* While compactions lag this far behind, each large commit is delayed. The server's write
-     * throttle passes the delay on to the clients. */
+    /* A value of at least this size is referenced (borrowed). A smaller one is copied, which saves
+     * a cache miss later. */
+    BORROWED_BYTES_MIN = 64,
+    /* While level 0 has more than this many files that await compaction, each large commit is
+     * delayed. The server's write throttle passes the delay on to the clients. */
     UNMERGED_FILES_MAX = 24,
     DELAY_STEPS = 50,
     DELAY_STEP_US = 20000,
-    /* A smaller range has few files of its own, so a compaction deletes it just as fast. */
+    /* Minimum size of a deleted key range whose files are deleted directly. A smaller range has few
+     * files of its own, so a compaction removes it just as fast. */
     REMOVED_PREFIX_BYTES_MIN = 64 << 20,
 };
 #define BACKLOG_BYTES_MAX (UINT64_C(16) << 30)
@@ -41,8 +44,8 @@ struct txn_write {
     uint16_t key_len;
     uint8_t kind;
     bool is_borrowed;
-    /* The key, followed by the stored value. A borrowed value has no checksums yet, and only its
-     * struct bytes follows the key. */
+    /* The key, followed by the stored value. If `is_borrowed` is set, the key is followed by a
+     * struct bytes that points to the caller's value, which has no checksums yet. */
     uint8_t bytes[];
 };
 
@@ -214,7 +217,7 @@ static bool txn_get(struct kv_txn *txn, struct bytes key, struct bytes *value)
     }
     if (key_filter_excludes(txn->e->filter, UINT64_MAX, key)) return false;
     if (txn->found != NULL) rocksdb_pinnableslice_destroy(txn->found);
-    /* A failed read fails the commit, through has_corrupt_file. */
+    /* If this read fails, it sets has_corrupt_file, which makes the commit fail. */
     txn->found = rocks_get(txn->e, txn->e->latest_read_options, key, &is_corrupt);
     if (txn->found != NULL) (void)checksum_decode(key, rocks_slice_bytes(txn->found), value);
     txn->e->n_filter_misses += txn->found == NULL;
@@ -237,7 +240,8 @@ static bool txn_seek(struct kv_txn *txn, struct bytes from, struct bytes *key, s
     return txn_seek_in_prefix(txn, from, 0, key, value);
 }
 
-/* Each range deletion slows all reads down until it is compacted, so empty ranges get none. */
+/* A range deletion slows down all reads until it is compacted, so none is written for a range that
+ * has no keys. */
 static int txn_remove_prefix(struct kv_txn *txn, struct bytes prefix)
 {
     struct rocks_prefix p = {.len = prefix.len};
@@ -431,8 +435,8 @@ static int commit_via_table_file(struct kv_txn *txn)
 
 /* ---- jobs ---- */
 
-/* Returns the size of the files' records that the transaction removes by prefix. If
- * `keep_only_large` is set, drops the small prefixes from txn->removed_prefixes. */
+/* Returns the approximate size on disk of the key ranges that the transaction deletes by prefix. If
+ * `keep_only_large` is set, drops the small ranges from txn->removed_prefixes. */
 static uint64_t measure_removed_prefixes(struct kv_txn *txn, bool keep_only_large)
 {
     struct rocks_prefix *prefixes = (void *)txn->removed_prefixes.at;
@@ -517,8 +521,9 @@ static int commit_txn(struct kv_txn *txn, const struct kv_job *job)
     const bool is_numbered = e->mode != ROCKSDB_COPY_TARGET;
 
     update_key_filter(txn);
-    /* These records also make each table file overlap the write buffer. RocksDB then flushes
-     * that buffer first. Otherwise versions before 7.10 can misorder the files of level 0. */
+    /* The commit records also make the ingested file's key range overlap the write buffer, which
+     * forces RocksDB to flush that buffer first. Without the flush, versions before 7.10 can
+     * misorder the files of level 0. */
     if (is_numbered) add_commit_records(txn, WRITE_MERGE, 1, e->last_commit + 1, freed_bytes);
     const int error = txn->bytes >= INGEST_BYTES_MIN && txn->removed_prefixes.len == 0 &&
                               can_ingest_table(e)

@@ -39,9 +39,11 @@ struct store_dir {
         corrupt_path[KV_ROCKSDB_PATH_MAX];
     char lmdb_path[KV_ROCKSDB_PATH_MAX], reserve_path[KV_ROCKSDB_PATH_MAX];
     char identity_path[KV_ROCKSDB_PATH_MAX];
-    char drained_path[KV_ROCKSDB_PATH_MAX]; /* Marks a db/ from which a copy has deleted files. */
+    /* Path of a marker file, which exists once a copy has started to delete files from db/. */
+    char drained_path[KV_ROCKSDB_PATH_MAX];
     struct identity_file identity;
-    struct kv_rocksdb *source; /* The engine that the running copy drains, or NULL. */
+    /* The source engine if the running copy deletes files as it reads them, or else NULL. */
+    struct kv_rocksdb *source;
     uint64_t logged_at_ns;
     struct kv_rocksdb_error error; /* Why the last step has failed. */
 };
@@ -279,8 +281,8 @@ bool store_dir_downgrade(const struct store_dir_config *config, struct data_dir_
 
 /* ---- repairing ---- */
 
-/* Makes the verified store/new the store. An older store/corrupt is kept, because it may have the
- * only copy of records that have been missing from this store since. */
+/* Replaces the store with the verified copy in store/new. An existing store/corrupt from an earlier
+ * repair is kept, because it may have the only copy of records that the repair lost. */
 static int switch_to_new_database(struct store_dir *s)
 {
     char archive_path[KV_ROCKSDB_PATH_MAX + 32];
@@ -414,7 +416,8 @@ static struct kv_rocksdb *try_open_store(struct store_dir *s)
         return open_engine(s, s->db_path, ROCKSDB_CREATE);
     if (repair_if_corrupt(s, false) != 0) return NULL;
     struct kv_rocksdb *e = open_engine(s, s->db_path, ROCKSDB_SERVE);
-    /* The inspection skips a corrupt part of RocksDB's log, but this open stops there. */
+    /* The read-only check above skips a corrupt part of RocksDB's log, but a normal open stops at
+     * that part and loses the later commits. So check the last commit again. */
     if (e != NULL && kv_rocksdb_last_commit(e) < s->identity.commit) {
         kv_rocksdb_close(e);
         s->error = (struct kv_rocksdb_error){EILSEQ, "committed changes are missing"};

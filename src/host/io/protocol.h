@@ -35,11 +35,13 @@ enum {
     IO_COPY_BYTES = 16 << 10,
     IO_INPUT_MIN_BYTES = 16 << 10,
     IO_INPUT_MAX_BYTES = 256 << 10,
-    IO_INPUT_SHARED_BYTES = 4 << 20, /* The threads have equal shares. */
+    /* Limit for all connections, divided equally among the I/O threads. */
+    IO_INPUT_SHARED_BYTES = 4 << 20,
     /* A worker reads no sockets while this many bytes wait for the event loop. This also
      * limits the length of an event loop iteration. */
     IO_QUEUE_TO_LOOP_BYTES = 128 << 10,
-    /* The proxy lends all sends while this many bytes wait for the worker. */
+    /* While this many bytes are queued for the worker, the proxy passes output by reference instead
+     * of copying it. */
     IO_QUEUE_TO_WORKER_BYTES = 1 << 20,
 };
 
@@ -48,7 +50,7 @@ enum io_request {
     IO_ADOPT,         /* Take over the new connection whose descriptor is `value`. */
     IO_SEND_COPY,     /* Send the payload. */
     IO_SEND_BORROWED, /* Send the struct bytes in the payload, and reply with IO_SENT. */
-    IO_CREDIT,        /* This message carries only credit. */
+    IO_CREDIT,        /* Has no effect except to return flow control credit. */
     IO_PAUSE,
     IO_RESUME,
     IO_CLOSE,         /* Write the remaining output, and close the socket. */

@@ -12,8 +12,8 @@
 #include "host/os/memory.h"
 #include "host/os/priority.h"
 
-/* Credit of this size is sent without waiting for a reply to carry it. The worker stops
- * reading only above this size. */
+/* Once the core has consumed this much input, the proxy reports that (as credit) to the worker
+ * without waiting for a reply. The worker stops reading only if more than this is unreported. */
 enum { CREDIT_BYTES = IO_INPUT_MIN_BYTES / 2 };
 
 struct io_thread {
@@ -106,7 +106,8 @@ void io_proxy_add_client(struct io_proxy *p, struct conn_id id, int fd, const ch
     io_queue_push(t->requests,
                   (struct io_message){.conn = id, .kind = IO_ADOPT, .value = (uint32_t)fd},
                   (struct bytes){0});
-    /* Without handshakes, the core learns of clients in the order in which they came. */
+    /* Without TLS there is no handshake to wait for. Open the client now, so that the core sees
+     * clients in the order in which they connected. */
     if (!p->has_handshakes) open_client_in_core(p, c, false, (struct bytes){0});
 }
 
@@ -203,8 +204,8 @@ bool io_proxy_report_sent(struct io_proxy *p)
     return has_more_work;
 }
 
-/* Returns the borrowed bytes to the core. If the core has closed the connection, it keeps the
- * buffer until this call. */
+/* Reports to the core that the worker no longer uses the core's output buffer. The core keeps that
+ * buffer until this call, even if the core has closed the connection. */
 static void return_borrowed_buffer(struct io_proxy *p, struct proxy_client *c, size_t n_sent)
 {
     c->borrowed_bytes = 0;
@@ -437,8 +438,9 @@ struct io_proxy *io_proxy_new(struct loop *loop, const struct config *config,
 
 static void *io_thread_main(void *worker)
 {
-    /* When CPUs are scarce, preempting the event loop or a local client for each request
-     * would make all batches small, and cost a third more CPU time. */
+    /* Keep this thread from preempting others. When CPUs are scarce, preempting the event loop or a
+     * local client for each request would make all batches small, and cost a third more CPU
+     * time. */
     thread_avoid_preempting();
     while (io_worker_run_once(worker, io_worker_prepare_wait(worker)))
         continue;
@@ -475,7 +477,8 @@ void io_proxy_free(struct io_proxy *p)
         io_queue_publish(t->requests);
         if (t->is_started) {
             check(pthread_join(t->thread, NULL) == 0);
-        } else { /* The waiting requests may own descriptors and TLS contexts. */
+            /* Run the queued requests here, because they may own descriptors and TLS contexts. */
+        } else {
             const struct io_wait no_wait = {io_worker_prepare_wait(t->worker).fd, 0};
             check(!io_worker_run_once(t->worker, no_wait));
         }

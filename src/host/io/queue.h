@@ -57,7 +57,7 @@ void io_queue_commit(struct io_queue *q, struct io_message m);
 void io_queue_push(struct io_queue *q, struct io_message m, struct bytes payload);
 /* Makes the added messages visible to the receiver, and wakes the receiver. */
 void io_queue_publish(struct io_queue *q);
-/* Returns an upper limit of the bytes that the receiver has not taken yet. */
+/* Returns an upper limit on the number of queued bytes that the receiver has not taken yet. */
 size_t io_queue_pending_bytes(const struct io_queue *q);
 /* Returns true if at least `limit` published bytes wait. The sender is then woken when the
  * receiver takes them. */

@@ -19,12 +19,13 @@ enum send_kind { SEND_NONE = 0, SEND_COPY, SEND_BACKLOG, SEND_BORROWED };
 /* The worker's state for an open connection. */
 struct worker_client {
     uint32_t unconfirmed_input;
-    uint32_t credit; /* Copied output that the net has taken since the last message. */
+    /* Bytes of copied output passed to the network layer since the last message to the proxy. */
+    uint32_t credit;
     bool is_paused, has_input_ended;
     bool must_report_writable; /* The proxy waits for IO_WRITABLE. */
     /* The send whose result flush_and_process_sends() has yet to process. */
     enum send_kind sending;
-    struct buf backlog; /* Copied output that the net has not taken yet. */
+    struct buf backlog; /* Copied output that the network layer has not accepted yet. */
 };
 
 struct io_worker {
@@ -38,7 +39,8 @@ struct io_worker {
      * contains the sockets. The worker uses `control_epoll_fd` while `events` is full. */
     int epoll_fd, control_epoll_fd;
     struct tls_credentials credentials; /* Has only the context for clients. */
-    /* The unconfirmed input above IO_INPUT_MIN_BYTES of all connections, and its limit. */
+    /* Input that the event loop has not consumed yet, summed over all connections, and the limit on
+     * that sum. Each connection's first IO_INPUT_MIN_BYTES do not count. */
     size_t shared_input, shared_input_max;
     size_t n_results_processed; /* Counts entries of net.send_results. */
     bool is_stopped;
@@ -91,8 +93,9 @@ static size_t input_allowance(const struct io_worker *w, const struct worker_cli
     return limit > client->unconfirmed_input ? limit - client->unconfirmed_input : 0;
 }
 
-/* Starts or stops reading. A connection that stops at a limit has enough unconfirmed input
- * that the proxy will send credit, so other connections never need to restart it. */
+/* Starts or stops reading from the connection. A connection that reaches an input limit always has
+ * enough unconsumed input to get credit from the proxy later. That credit restarts the reading,
+ * even if other connections caused the limit. */
 static void update_reading_state(struct host_conn *c)
 {
     const struct worker_client *client = c->owner_state;
@@ -209,7 +212,8 @@ static void on_conn_writable(struct host_conn *c)
         if (c->state != CONN_OPEN) return;
     }
     if (!client->must_report_writable) return;
-    /* While a backlog remains, the core must only learn that the client is reading. */
+    /* While output is still queued here, report only that the client is reading, and not that the
+     * connection is writable. */
     client->must_report_writable = client->backlog.len > 0;
     report_to_proxy(c, client->must_report_writable ? IO_READ_PROGRESS : IO_WRITABLE, 0);
 }

@@ -70,8 +70,8 @@ static struct loop_sample sample_event_loop(struct busy_thread *t)
                                 read_clock_ns(CLOCK_MONOTONIC)};
 }
 
-/* TLS records are numbered, so even a record of which nothing was sent corrupts the
- * stream. */
+/* Encrypts and sends a busy notice. TLS records have sequence numbers, so a record that is
+ * encrypted but not sent would corrupt the stream. The connection is then shut down. */
 static void send_encrypted_notice(const struct notice_target *to)
 {
     struct tls_output out = {0};

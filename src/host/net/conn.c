@@ -64,10 +64,9 @@ void conn_clear_deadline(struct host_conn *c)
     if (c->net->timed_conns == NULL) uv_timer_stop(&c->net->deadline_timer);
 }
 
-/* Reports if a client whose socket is full has read some of its output. The
- * socket becomes writable only after the client has read a third of the send queue, which
- * may hold megabytes. Until then, a slow client would look like one that does not
- * read. */
+/* Notifies the connection's owner when a client whose socket is full has read some output. The
+ * socket becomes writable only after the client has read a third of the send queue, which may hold
+ * megabytes. Without this check, a slow client would look like one that does not read at all. */
 static void check_client_read_progress(struct host_conn *c)
 {
     int queued = 0;

@@ -144,7 +144,8 @@ static bool listen_for_http(struct loop *loop, const struct config *c, bool is_d
            listeners_listen(l, on_http_connection, text);
 }
 
-/* Uses the advertised client host, unless HTTP listens on a specific host of its own. */
+/* Sets the HTTP address to advertise. Its host is the advertised client host, unless HTTP listens
+ * on a different host that is not a wildcard. */
 static void set_advertised_address(struct http_listener *h, const struct config *c)
 {
     struct endpoint address = h->listeners.endpoint;

@@ -20,7 +20,7 @@ struct name_lookup {
     uv_async_t finished;
     name_lookup_done_fn *done;
     void *ctx;
-    atomic_int references; /* Of the handle `finished` and of the thread. */
+    atomic_int references; /* Reference count: one for the handle `finished`, one for the thread. */
     pthread_mutex_t mutex; /* Protects the next three fields. */
     bool is_cancelled;
     int status;

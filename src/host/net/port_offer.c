@@ -11,7 +11,8 @@
 
 enum { BACKLOG = 8, WAIT_MS = 2000 };
 
-/* Returns a socket that is bound or connected to the name of the offer, or -1. */
+/* Returns a socket that is bound (`is_holder`) or connected to the abstract Unix socket named after
+ * `port`, or -1 on failure. */
 static int open_offer_socket(uint16_t port, bool is_holder)
 {
     struct sockaddr_un name = {.sun_family = AF_UNIX};

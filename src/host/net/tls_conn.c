@@ -81,8 +81,8 @@ bool tls_conn_receive(struct host_conn *c, struct bytes in)
         c->net->events->on_tls_failed(c, &io.error);
         close_tls_connection(c, io.error.text);
     } else if (result == TLS_CLOSED && (!has_delivered || shutdown(c->fd, SHUT_RD) != 0)) {
-        /* After shutdown(), the next iteration finds the end of the input. So the core
-         * first gets to work on the last commands, as it does for plain text. */
+        /* If this read delivered data, shutdown() above defers the end of input to the next
+         * iteration. The core can then process the last commands first, as it does without TLS. */
         tls_conn_on_eof(c);
     }
     return result == TLS_NEEDS_INPUT;

@@ -36,7 +36,8 @@
 #include "wire/tls_hello.h"
 
 enum {
-    /* The time for sending the first byte, and then again for a started handshake. */
+    /* Timeout for the other side's first byte. The same timeout applies again once the handshake
+     * has started. */
     HANDSHAKE_TIMEOUT_MS = 10000,
     STALLED_MS = 1000,
     SLICE_MS = 2,
@@ -46,8 +47,8 @@ enum {
     /* All other servers connect to a restarted server at the same time. */
     PEER_HANDSHAKES_MAX = PEER_HANDSHAKES_MIN + META_SERVERS_MAX,
     HTTP_HANDSHAKES_MAX = 64,
-    /* Limits on the started handshakes of clients. Between the two, the limit is one
-     * handshake for every MEMORY_PER_STARTED_BYTES of --memory. */
+    /* Lower and upper limit on the number of client handshakes in progress. Within that range, one
+     * handshake is allowed per MEMORY_PER_STARTED_BYTES of --memory. */
     STARTED_MIN = 128,
     STARTED_MAX = 1024,
     STARTED_PER_THREAD_MIN = 8,
@@ -367,8 +368,8 @@ static bool start_tls_session(struct tls_handshake *h)
     return true;
 }
 
-/* Returns whether `in` is the reply of a server without TLS to our first message. Every
- * version of sennit refuses input that is not a frame. */
+/* Returns whether `in` shows that the dialed server does not use TLS. Every version of sennit
+ * replies to a TLS hello on a plain-text port with a FRAME_REFUSED frame. */
 static bool is_plain_text_peer(const struct tls_handshake *h, struct bytes in)
 {
     struct frame frame;
@@ -378,8 +379,9 @@ static bool is_plain_text_peer(const struct tls_handshake *h, struct bytes in)
            frame_decode(in, &used, &want, &frame) == FRAME_OK && frame.kind == FRAME_REFUSED;
 }
 
-/* This is the only case that falls back to plain text. A fallback after an invalid
- * certificate would hide the mistake until the mode is changed to require. */
+/* Handles a dialed server that does not use TLS, which is the only case that may fall back to plain
+ * text. A fallback after an invalid certificate would hide that mistake until the TLS mode is
+ * changed to `require`. */
 static void on_plain_text_peer(struct tls_handshake *h)
 {
     struct host_conn *c = h->conn;

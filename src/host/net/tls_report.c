@@ -6,7 +6,8 @@
 #include "context/notice.h"
 #include "host/loop_state.h"
 
-/* The port of an incoming connection is random, but that of a dialed one names a peer. */
+/* Returns the key by which TLS log lines are rate-limited. The key includes the remote port only
+ * for an outgoing connection, because the port of an incoming connection is random. */
 static uint64_t tls_notice_subject(enum conn_kind kind, bool is_dialed, const char *address,
                                    const char *text)
 {

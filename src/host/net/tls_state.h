@@ -22,7 +22,7 @@ enum {
 /* The unfinished handshakes of one role. */
 struct tls_handshake_queues {
     struct dlist all;     /* The oldest connection comes first. */
-    struct dlist started; /* Those that have a session, the oldest first. */
+    struct dlist started; /* The handshakes that have a TLS session, oldest first. */
     /* The two queues for CPU time. Those in `urgent` are served first. */
     struct dlist urgent, ordinary;
     uint32_t n, n_started;

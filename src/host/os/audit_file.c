@@ -25,7 +25,8 @@ enum {
     RETRY_MS = 100,
     /* After a batch, the thread waits this long, so that a busy server wakes it rarely. */
     BATCH_DELAY_MS = 2,
-    /* At a stop, the thread retries for this long. A write that hangs gets twice that. */
+    /* At shutdown, the thread retries failed writes for this long. A write that hangs is waited for
+     * twice as long. */
     CLOSE_TIMEOUT_MS = 2000,
     RETAINED_BYTES_MAX = 256 << 10, /* A larger buffer is freed after its batch. */
 };
@@ -44,7 +45,8 @@ struct audit_file {
     struct audit_batch {
         struct mem mem;
         struct buf lines;
-        /* The number of lines that were lost after `lines`, and the time of the first. */
+        /* The number of lines dropped after those in `lines` because the queue was full, and the
+         * time of the first drop. */
         uint64_t n_lost;
         struct wall_time lost_at;
         char server_name[META_NAME_MAX + 1];
@@ -325,7 +327,8 @@ struct audit_file *audit_file_open(const char *path, const struct log *log,
     check(pthread_mutex_init(&f->mutex, NULL) == 0);
     check(pthread_cond_init(&f->has_work, NULL) == 0);
     int error = open_audit_path(f);
-    /* A missing reader and a full disk may be temporary, so the thread retries. */
+    /* A FIFO without a reader and a full disk may be temporary conditions, so the thread
+     * retries. */
     if (error == ENOSPC || error == EDQUOT ||
         (error == ENXIO && stat(path, &st) == 0 && S_ISFIFO(st.st_mode)))
         error = 0;

@@ -83,7 +83,8 @@ static bool describe_container(struct line_writer *l)
     const char *id = strstr(text, directory);
     if (id != NULL) id += strlen(directory);
     if (id == NULL || strspn(id, "0123456789abcdef") < CONTAINER_ID_SHOWN) {
-        /* The command line of a container's main process is useless outside it. */
+        /* The container id is unknown. If this is a container's main process (pid 1), fail instead
+         * of describing the command line, which would not work outside the container. */
         l->failed = getpid() == 1;
         return l->failed;
     }

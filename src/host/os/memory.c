@@ -28,7 +28,8 @@ enum {
     /* Free bytes that malloc() keeps at the top of the heap before it returns memory to
      * the kernel. */
     TRIM_THRESHOLD_BYTES = 16 << 20,
-    /* Below FEW_ARENAS_BYTES, malloc() gets one arena for this much of the memory limit. */
+    /* If the memory limit is below FEW_ARENAS_BYTES, malloc() gets one arena per this many bytes of
+     * the limit. */
     BYTES_PER_ARENA = 128 << 20,
     FEW_ARENAS_BYTES = 1 << 30,
     ARENAS_MIN = 2,
@@ -313,12 +314,13 @@ static void *resize_block(void *ctx, void *old, size_t size_old, size_t size_new
     return NULL;
 }
 
-/* Setting the mmap threshold turns off glibc's automatic tuning. Otherwise glibc would
- * raise the threshold after the first large free, and freed memtables would stay trapped
- * in the heap between other blocks.
+/* Setting the mmap threshold turns off glibc's automatic tuning. Otherwise glibc would raise the
+ * threshold after the first large free, and freed memtables would stay trapped in the heap between
+ * other blocks.
  *
- * The threads that read records fill the storage engine's cache from their own arenas. Each arena
- * stays at its peak size, which a small limit has no space for. */
+ * A small memory limit also limits the number of malloc() arenas. The threads that read records
+ * fill the storage engine's cache from their own arenas, and an arena never shrinks from its peak
+ * size. */
 struct mem memory_new_allocator(size_t limit)
 {
     (void)mallopt(M_MMAP_THRESHOLD, MMAP_THRESHOLD_BYTES);

@@ -15,7 +15,7 @@ void thread_lower_priority(void)
     (void)setpriority(PRIO_PROCESS, (id_t)gettid(), NICE);
 }
 
-/* A policy that the operator has chosen stays in place. */
+/* Does not override a scheduling policy that the operator has set. */
 void thread_avoid_preempting(void)
 {
     if (sched_getscheduler(0) == SCHED_OTHER)

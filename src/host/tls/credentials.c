@@ -25,7 +25,7 @@ static const char *key_file_path(const struct config *c)
 
 /* ---- settings ---- */
 
-/* Reports that setting `id` has no effect without `requirement`, if `is_used`. */
+/* If `is_used` is set, reports the error that setting `id` requires `requirement`. */
 static void report_unmet_requirement(struct credentials_load *l, bool is_used, enum setting_id id,
                                      const char *requirement)
 {
@@ -98,8 +98,9 @@ static bool has_key_usage(X509 *certificate, int purpose)
     return X509_check_purpose(certificate, purpose, 0) == 1;
 }
 
-/* Checks the chain for one purpose, and returns false after reporting an error. A missing
- * usage of the certificate itself has its own error. */
+/* Verifies this server's certificate chain for `purpose` (TLS client or server). Returns false
+ * after reporting an error. If the certificate itself lacks the key usage for that purpose, a
+ * separate check reports it. */
 static bool check_certificate_chain(struct credentials_load *l, int purpose)
 {
     X509 *certificate = l->identity.certificate;
@@ -201,8 +202,8 @@ static void add_credential_warnings(struct credentials_load *l)
 
 /* ---- contexts ---- */
 
-/* Refuses a peer whose certificate is only a client's. One authority usually issues both
- * kinds, and OpenSSL checks only for the usage clientAuth here. */
+/* Refuses a peer whose certificate lacks the key usage for TLS servers. The same CA usually issues
+ * client certificates too, and OpenSSL checks only for clientAuth on an incoming connection. */
 static int verify_peer_is_server(int is_valid, X509_STORE_CTX *ctx)
 {
     if (!is_valid || has_key_usage(X509_STORE_CTX_get0_cert(ctx), X509_PURPOSE_SSL_SERVER))
@@ -300,7 +301,7 @@ static struct tls_credentials *credentials_new(struct credentials_load *l)
 
 /* ---- loading ---- */
 
-/* Loads the files, and reports the errors of the identity and of the authorities. */
+/* Loads the certificate, key and CA files, and reports the errors in each. */
 static void load_tls_files(struct credentials_load *l)
 {
     const struct config *c = l->c;

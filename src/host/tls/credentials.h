@@ -29,7 +29,8 @@ struct tls_credentials {
     /* A hash of the certificates and settings. Equal credentials have equal digests. */
     uint8_t digest[SHA256_DIGEST_LENGTH];
     struct certificate_text subject, issuer, serial;
-    /* The Unix times at which the certificate and the first authority expire. */
+    /* The Unix time at which the server's certificate expires, and the earliest expiry time among
+     * the CA certificates. */
     int64_t expiry_s, authority_expiry_s;
     unsigned n_authorities;
 };

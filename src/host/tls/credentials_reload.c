@@ -64,8 +64,8 @@ static void on_auto_reload_timer(uv_timer_t *timer)
 {
     const struct tls_reload *r = timer->data;
 
-    /* If reloads take longer than the interval, queueing the next one would keep CONFIG SET
-     * waiting forever. */
+    /* Skip this periodic reload if one is still running. Otherwise reloads that take longer than
+     * the interval would keep CONFIG SET waiting forever. */
     if (!r->loop->is_exiting && !reload_is_running(r->loop->reload))
         reload_request(r->loop->reload, RELOAD_TLS);
 }
@@ -91,7 +91,8 @@ static void log_certificate(const struct tls_reload *r)
               c->n_authorities);
 }
 
-/* Logs warnings, such as that of a near expiry, unless the last reload had the same. */
+/* Logs warnings, such as for a certificate that expires soon, unless the previous reload had the
+ * same warnings. */
 static void log_new_warnings(struct tls_reload *r, const struct config_problems *p)
 {
     uint64_t hash = 0;

@@ -104,7 +104,8 @@ static void describe_verify_failure(SSL *ssl, struct tls_error *out)
             tls_error_set(out, TLS_CAUSE_CERTIFICATE, verify_texts[i].text);
 }
 
-/* Returns false if the code is not one for which there is a text. */
+/* Writes the explanation of an OpenSSL error code to *out. Returns false if there is no text for
+ * the code. */
 static bool describe_openssl_error(SSL *ssl, unsigned long code, struct tls_error *out)
 {
     if (ERR_GET_LIB(code) != ERR_LIB_SSL) return false;

@@ -90,7 +90,8 @@ bool tls_authorities_load(struct tls_authorities *out, const char *file, struct 
     for (int i = sk_X509_num(out->all) - 1; i >= 0; i--) {
         X509 *c = sk_X509_value(out->all, i);
         if (certificate_check_dates(c, file, why)) any_is_current = true;
-        /* An authority that becomes valid later is kept, so that it needs no reload. */
+        /* Skip only expired CA certificates. One that is not valid yet is kept, so that it takes
+         * effect without a reload. */
         if (certificate_expiry(c) <= time(NULL)) {
             out->skipped = *why;
             X509_free(sk_X509_delete(out->all, i));

@@ -23,7 +23,7 @@ struct tls_identity {
 struct tls_authorities {
     X509_STORE *store;
     STACK_OF(X509) * all; /* The certificates in the store. */
-    int64_t expiry_s;     /* The Unix time at which the first of them expires. */
+    int64_t expiry_s;     /* The earliest expiry time of those certificates, as a Unix time. */
     /* Why a certificate in the CA file was skipped. The text is empty if none was. */
     struct config_error skipped;
 };

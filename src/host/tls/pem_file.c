@@ -226,7 +226,8 @@ STACK_OF(X509) * pem_certificates_read(const char *path, struct config_error *wh
     pem_reader_open(&r);
     while (pem_reader_next_block(&r)) {
         if (label_ends_with(&r, "CERTIFICATE")) parse_and_add_certificate(&r, all);
-        /* Ignoring the list would accept certificates that the operator has revoked. */
+        /* Refuse a revocation list. Ignoring it would accept certificates that the operator has
+         * revoked. */
         if (label_ends_with(&r, "CRL"))
             set_pem_error(&r, "contains a revocation list, which sennit does not support");
     }

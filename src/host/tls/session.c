@@ -15,7 +15,7 @@
 #include "host/os/allocation.h"
 
 enum {
-    CHAIN_BYTES_MAX = 64 << 10, /* Limit on the other side's certificates together. */
+    CHAIN_BYTES_MAX = 64 << 10, /* Maximum total size of the other side's certificate chain. */
     DEFERRED_BYTES_MAX = 4 << 10,
     DNS_NAME_MAX = 253,
 };

@@ -14,8 +14,9 @@ struct buf json_begin(void)
     return buf_new(&mem);
 }
 
-/* Returns the character that `text` starts with if that is an escaped '<', '>' or '&', or else 0.
- * The writer escapes them for browsers, but a user must be able to copy a printed command. */
+/* If `text` starts with the JSON escape for '<', '>' or '&', returns that character. Otherwise
+ * returns 0. The JSON writer escapes these characters for browsers, but a user must be able to copy
+ * a printed command. */
 static char leading_html_escape(struct bytes text)
 {
     if (text.len < 6) return 0;

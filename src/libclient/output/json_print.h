@@ -26,10 +26,10 @@ void json_add_map(struct buf *doc, const char *name, const struct resp_value *ma
 void json_add_rows(struct buf *doc, const char *name, const struct resp_value *rows);
 /* Starts a member whose name is the text of `name`. Append its value with the name NULL. */
 void json_put_field_name(struct buf *doc, const struct resp_value *name);
-/* Appends the fields of `map` that have an obsolete name again under their documented
- * name, such as "trouble" as "problem". A name that `map` already has is skipped, so this
- * function adds names only for older servers. The caller must append the original fields
- * too, because existing scripts read them. */
+/* For each field of `map` that has an obsolete name, appends the value under its documented name,
+ * such as "problem" for "trouble". Names that `map` already has are skipped, so this affects only
+ * replies from older servers. The caller must append the original fields too, because existing
+ * scripts read them. */
 void json_add_aliases(struct buf *doc, const struct resp_value *map);
 
 /* Prints a map as an object. */

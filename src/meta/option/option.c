@@ -251,7 +251,8 @@ bool policy_option_parse(struct policy *p, enum policy_option_id id, struct byte
     case OPTION_IS_SIZE: ok = parse_byte_count(o, value, &n, error_text); break;
     case OPTION_IS_SURVIVE:
         ok = parse_keyword(o, value, &n, error_text);
-        /* `none` assigns the same roles as `zone`, but accepts any replica counts. */
+        /* SURVIVE none is stored as SURVIVE zone. Both assign the same roles to replicas, but
+         * `none` accepts any replica counts. */
         if (n == SURVIVE_END) n = SURVIVE_ZONE;
         break;
     case OPTION_IS_ACK: return parse_ack(p, value, error_text);

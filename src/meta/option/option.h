@@ -15,7 +15,7 @@ enum policy_option_id {
 enum policy_option_kind {
     OPTION_IS_KEYWORD,      /* One of `keywords`. The field holds the index. */
     OPTION_IS_NUMBER,       /* An integer from `min` to `max`. */
-    OPTION_IS_MILLISECONDS, /* The same, as a duration. */
+    OPTION_IS_MILLISECONDS, /* A duration from `min` to `max` milliseconds. */
     OPTION_IS_SIZE,         /* A number of bytes, such as 64mb. */
     /* Each of the remaining kinds belongs to one option. */
     OPTION_IS_ACK,
@@ -25,9 +25,10 @@ enum policy_option_kind {
 };
 
 enum policy_option_flags {
-    OPTION_SHOWN_IF_SET = 1 << 0,       /* Printed only if policy_option_is_set(). */
-    OPTION_KEPT_ACROSS_MODES = 1 << 1,  /* A change of MODE does not reset the option. */
-    OPTION_RECONFIGURES = 1 << 2,       /* A change gives each shard a new target. */
+    OPTION_SHOWN_IF_SET = 1 << 0,      /* Printed only if policy_option_is_set(). */
+    OPTION_KEPT_ACROSS_MODES = 1 << 1, /* A change of MODE does not reset the option. */
+    /* Changing the option changes each shard's desired Raft configuration. */
+    OPTION_RECONFIGURES = 1 << 2,
     OPTION_IMPLIED_BY_REGIONS = 1 << 3, /* REGIONS, if given, determines the value. */
     OPTION_NOT_IN_BACKUP = 1 << 4,      /* The manifest of a backup omits the option. */
     OPTION_NOT_MIRRORED = 1 << 5,       /* `sennit mirror` does not copy the option. */
@@ -42,7 +43,7 @@ struct policy_option {
     enum policy_option_kind kind;
     unsigned flags;
     uint8_t modes; /* Bit (1 << mode) is set if that mode accepts the option. */
-    /* Completes the error "<name> requires " for the other modes. */
+    /* For a mode that does not accept the option: the end of the error "<name> requires ...". */
     const char *modes_text;
     uint64_t initial; /* The default value. */
     int64_t min, max;
@@ -74,5 +75,5 @@ const char *policy_option_keyword(const struct policy *p, enum policy_option_id 
 /* Parses the option's value into `p`. On failure, writes the error to `error_text`. */
 MUST_USE bool policy_option_parse(struct policy *p, enum policy_option_id id, struct bytes value,
                                   struct buf *error_text);
-/* Returns how many bytes of the client's input `text` an error repeats. */
+/* Returns how many bytes of the client's input `text` to quote in an error message. */
 int policy_option_printable_len(struct bytes text);

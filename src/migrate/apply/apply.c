@@ -118,7 +118,8 @@ enum apply_result apply_end_snapshot(struct applier *a, const char *id, uint64_t
     const enum apply_result result = advance_position(a, id, offset, database);
 
     a->loader_id[0] = 0;
-    link_close(&a->target.link); /* The next connection has no name. */
+    /* Reconnect, to drop the client name that marks this import as loading a snapshot. */
+    link_close(&a->target.link);
     apply_queue_clear(a);
     return result;
 }
@@ -146,8 +147,9 @@ static bool has_database_rule(const struct applier *a, int64_t database)
     return false;
 }
 
-/* Stores in the position which keyspace is about to move from which of the two databases.
- * Stores nothing if neither database has a keyspace. */
+/* Before a SWAPDB, adds the name and database number of one of the two keyspaces to the stored
+ * position. A retry can then detect whether the swap has happened. Stores nothing if neither
+ * database has a keyspace. */
 static enum apply_result store_swap_intent(struct applier *a, const int64_t databases[2])
 {
     char next[2 * POSITION_TEXT_MAX];
@@ -229,7 +231,8 @@ static bool is_unbatched_command(const struct command *c)
 static enum apply_result run_unbatched_command(struct applier *a, const struct command *c,
                                                const struct bytes *args, uint32_t n_args)
 {
-    /* Check first that no other import is ahead, and that there was no promotion. */
+    /* Commit the unchanged position first. That fails if another import has advanced the position,
+     * or if the keyspaces are no longer mirrors. */
     const enum apply_result result = apply_commit_position(a, a->position_text,
                                                            a->position_database, BYTES_OF(""));
 

@@ -44,14 +44,16 @@ enum apply_result {
 enum apply_phase {
     APPLY_PHASE_NONE = 0,  /* sennit has no position for this source. */
     APPLY_PHASE_LOADING,   /* A snapshot has been begun, and is incomplete. */
-    APPLY_PHASE_FOLLOWING, /* The data is that of the source at the position. */
-    APPLY_PHASE_PROMOTED,  /* There is a position, and no keyspace is a mirror any more. */
+    APPLY_PHASE_FOLLOWING, /* sennit has the source's data as of the stored replication position. */
+    /* A replication position is stored, but the keyspaces have been made writable and are no longer
+     * mirrors. */
+    APPLY_PHASE_PROMOTED,
 };
 
 struct import_position {
     enum apply_phase phase;
     char replication_id[REPLICATION_ID_TEXT_MAX];
-    uint64_t offset;   /* The same in all shards. */
+    uint64_t offset;   /* The replication offset, which is the same for all shards. */
     uint32_t database; /* The source's database that the stream has selected. */
 };
 
@@ -67,7 +69,8 @@ const char *apply_error(const struct applier *a);
 
 /* Returns whether `slots`, as for apply_open(), includes the hash slot of `key`. */
 bool apply_slots_contain_key(const uint8_t *slots, struct bytes key);
-/* Marks a connection as an import's, so that it can write to mirrors. For link.on_connect. */
+/* Puts a connection into import mode, so that it can write to mirror keyspaces. Used as the
+ * link.on_connect callback. */
 bool apply_enable_import_mode(struct cluster_link *l);
 
 /* Reads the stored position, from which apply_add_command() then continues. Does not disturb
@@ -83,7 +86,7 @@ MUST_USE enum apply_result apply_begin_snapshot(struct applier *a);
 /* Stores APPLY_PHASE_FOLLOWING with the position of the snapshot. */
 MUST_USE enum apply_result apply_end_snapshot(struct applier *a, const char *id, uint64_t offset,
                                               uint32_t database);
-/* Stores a new replication id from +CONTINUE. The offsets continue. */
+/* Stores the new replication id from the source's +CONTINUE reply. The offset is not reset. */
 MUST_USE enum apply_result apply_set_replication_id(struct applier *a, const char *id);
 
 /* Adds a command of the stream, which ends at `offset`. Pass every command, including PING
@@ -93,8 +96,8 @@ MUST_USE enum apply_result apply_add_command(struct applier *a, const struct byt
 /* Commits all added commands, except those of a MULTI whose EXEC has not arrived. */
 MUST_USE enum apply_result apply_flush(struct applier *a);
 
-/* Sets MIRROR no on the keyspaces. Afterwards every server accepts the writes of clients,
- * and none of an import. May be repeated. */
+/* Sets MIRROR no on the keyspaces. Afterwards every server accepts writes from clients and refuses
+ * writes from an import. The call is idempotent. */
 MUST_USE enum apply_result apply_promote_keyspaces(struct applier *a);
 /* Sets MIRROR yes on the keyspaces again, and leaves the position as it is. */
 MUST_USE enum apply_result apply_demote_keyspaces(struct applier *a);

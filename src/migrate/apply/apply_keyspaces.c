@@ -49,8 +49,9 @@ static bool visit_if_target(struct applier *a, const char *name, target_visitor 
     return visit(a, name, value_map_get(info, "mirror") != NULL, result);
 }
 
-/* Calls `visit` for each target. The position keyspace comes first, and the list is read after
- * that, because a new database gets the options of `default`. */
+/* Calls `visit` for each keyspace that the import writes to. The keyspace that stores the position
+ * is visited before the others are listed, because a database created meanwhile inherits the
+ * options of `default`. */
 static enum apply_result visit_targets(struct applier *a, target_visitor *visit, bool *result)
 {
     struct owned_reply list = {0};
@@ -78,8 +79,8 @@ static bool detect_mirror(struct applier *a, const char *name, bool is_mirror, b
     return true;
 }
 
-/* Sets a keyspace's MIRROR option to *wanted. The command is sent even if the option has the value
- * already, because the reply also means that an earlier change is in effect. */
+/* Sets a keyspace's MIRROR option to *wanted. The command is sent even if the option already has
+ * that value, because the reply confirms that any earlier change has taken effect. */
 static bool set_mirror_option(struct applier *a, const char *name, bool is_mirror, bool *wanted)
 {
     (void)is_mirror;
@@ -175,7 +176,8 @@ struct key_filter {
     unsigned database;
     /* The prefix of one database of the source, or NULL for all of its databases. */
     const char *prefix;
-    bool should_delete; /* Otherwise the first key that is found is an error. */
+    /* If true, matching keys are deleted. If false, the first matching key causes an error. */
+    bool should_delete;
 };
 
 static bool has_prefix(struct bytes key, const char *prefix)
@@ -305,9 +307,9 @@ static bool client_list_has_other_loader(const struct applier *a, struct bytes c
     return false;
 }
 
-/* Fails if another import is loading a snapshot of this source. The writes of a snapshot do not
- * check the position, so two imports must not load one concurrently. Each names its connection
- * before it looks for the other's. */
+/* Fails if another import is loading a snapshot of this source. Snapshot writes do not check the
+ * stored position, so concurrent loads are unsafe. To detect each other, each import sets its
+ * client name and then looks for another import's name. */
 static enum apply_result become_only_loader(struct applier *a)
 {
     const struct cluster_link *l = &a->target.link;
@@ -331,7 +333,7 @@ static enum apply_result become_only_loader(struct applier *a)
                                   "CLIENT KILL");
 }
 
-/* Fails if the targets have keys that a new snapshot must not delete. */
+/* Fails if the target keyspaces contain keys that loading a new snapshot must not delete. */
 static enum apply_result check_no_client_keys(struct applier *a, enum apply_phase phase)
 {
     bool written = phase == APPLY_PHASE_NONE || phase == APPLY_PHASE_PROMOTED;

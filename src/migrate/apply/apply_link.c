@@ -249,7 +249,7 @@ bool apply_fetch_position(struct applier *a, char text[POSITION_TEXT_MAX], bool 
     if (reply == NULL) return false;
     *is_mirror = value_map_get(reply, "mirror") != NULL;
     const struct resp_value *database = value_map_get(reply, "database");
-    /* A keyspace with a prefix is in the database of `default`. */
+    /* A keyspace that is selected by a key prefix has the database number of `default`. */
     if (database == NULL && strcmp(a->position_keyspace, "default") != 0) {
         if ((reply = APPLY_CALL(a, 0, "KEYSPACE", "INFO", "default")) == NULL) return false;
         database = value_map_get(reply, "database");

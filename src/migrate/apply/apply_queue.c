@@ -13,9 +13,10 @@ enum {
     /* A batch of this size takes a leader a few milliseconds. */
     BATCH_COMMANDS_MAX = 2048,
     BATCH_BYTES_MAX = 1 << 20,
-    /* The limit for the commands of a batch that move data between shards. */
+    /* A batch has at most this many commands that move data between shards. */
     BATCH_CROSS_SHARD_MAX = 64,
-    /* A MULTI of the source is split only if it exceeds this many full batches. */
+    /* A MULTI from the source is split into several batches only if it is larger than this many
+     * full batches. */
     MULTI_BATCHES_MAX = 16,
     BUFFER_RETAINED_BYTES_MAX = 4 * BATCH_BYTES_MAX,
 };
@@ -125,7 +126,8 @@ static enum apply_result resume_from_stored_position(struct applier *a)
     return APPLY_POSITION_MOVED;
 }
 
-/* Reports that the first queued command has failed, unless the cause is a promotion. */
+/* Reports that the first queued command has failed, unless it failed because the keyspaces are no
+ * longer mirrors. */
 static enum apply_result fail_first_command(struct applier *a)
 {
     char cause[sizeof a->error], label[LOAD_KEY_TEXT_MAX];
@@ -201,7 +203,8 @@ enum apply_result apply_queue_add(struct applier *a, const struct bytes *args, u
         append_to_label(q, BYTES_OF(" "));
         append_to_label(q, args[1]);
     }
-    /* Inside a long MULTI, look for a batch only now and then. */
+    /* Inside a long MULTI, check for a full batch only every BATCH_CROSS_SHARD_MAX commands, or
+     * after a very large command. */
     if (a->in_multi && queued_command_count(a) % BATCH_CROSS_SHARD_MAX != 0 &&
         q->translated_bytes < BATCH_BYTES_MAX)
         return APPLY_OK;

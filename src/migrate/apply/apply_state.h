@@ -26,7 +26,7 @@ struct queued_command {
     uint32_t target_database; /* The database in sennit. */
     uint32_t source_database; /* The source's selected database after the command. */
     uint64_t end_offset;      /* The replication offset after the command. */
-    bool in_multi;            /* The command is followed by more of the same MULTI. */
+    bool in_multi;            /* More commands of the same MULTI follow this command. */
     bool is_cross_shard;      /* See struct translation. */
     /* The beginning of the command's name and first argument, for an error. */
     uint8_t label_len;
@@ -58,12 +58,14 @@ struct applier {
     struct buf queue;         /* An array of struct queued_command. */
     struct buf commands;      /* Their translations. */
     uint32_t n_in_flight;     /* The number of queued commands in the current batch. */
-    size_t in_flight_bytes;   /* The size of their translations. */
-    uint32_t batch_max;       /* Halved after a failure, to find the failing command. */
+    size_t in_flight_bytes;   /* The total size of those commands after translation. */
+    /* The most commands per batch. Halved after a failure, to find the failing command. */
+    uint32_t batch_max;
 
     struct buf request;
     uint32_t n_replies; /* The number of replies that `request` gets. */
-    struct retry retry; /* The deadline is 0 if the last attempt succeeded. */
+    /* The state of the retries. retry.deadline_ms is 0 if the last attempt succeeded. */
+    struct retry retry;
     char error[2 * LINK_ERROR_MAX];
     /* The connections on which apply_promote_keyspaces() waits for a reply. */
     struct resp_client promotion_clients[PROMOTIONS_MAX];
@@ -93,7 +95,7 @@ enum batch_outcome {
     BATCH_NOT_MIRROR,
     BATCH_REFUSED, /* A command has failed, or the batch is too large. */
 };
-/* Begins a transaction in a->request that changes the position to `next`. */
+/* Begins a transaction in a->request that sets the stored replication position to `next`. */
 void apply_txn_begin(struct applier *a, const char *next);
 /* Adds a SELECT to the transaction. */
 void apply_txn_select_database(struct applier *a, unsigned database);

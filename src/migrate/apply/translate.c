@@ -18,7 +18,7 @@ static void emit_prefixed_key(struct translation *t, const char *prefix, struct 
     reply_bulk_end(&r);
 }
 
-/* Returns a number that is probably equal for keys of the same shard. */
+/* Returns a hint for the key's shard. Keys of the same shard probably get the same number. */
 static uint64_t estimate_shard(const struct translation *t, struct bytes key)
 {
     const struct bytes prefix = bytes_of_str(t->destination.prefix);
@@ -30,7 +30,7 @@ static uint64_t estimate_shard(const struct translation *t, struct bytes key)
     return (uint64_t)(k - t->target->keyspaces) * SLOTS + slot * k->n_shards / SLOTS;
 }
 
-/* Returns whether args[i] is a pattern from which SORT makes keys. */
+/* Returns whether args[i] is a BY or GET pattern of SORT, which expands to key names. */
 static bool is_sort_pattern(const struct command *c, const struct bytes *args, uint32_t i)
 {
     return c->id == COMMAND_SORT && i > 2 && memchr(args[i].at, '*', args[i].len) != NULL &&
@@ -134,8 +134,8 @@ static void emit_bitop(struct translation *t, const char *operation, struct byte
     TRANSLATE_EMIT_COMMAND(t, BYTES_OF("BITOP"), bytes_of_str(operation), to, a, b);
 }
 
-/* Computes the operators of Redis 8.2 from AND, OR and XOR, with three temporary keys. NOT
- * is of no use, because it does not extend a shorter string. */
+/* Emulates the BITOP operators of Redis 8.2 with AND, OR and XOR and three temporary keys. NOT
+ * cannot be used, because it does not pad a shorter string. */
 static void emit_extended_bitop(struct translation *t, const struct bytes *args, uint32_t n_args,
                                 const struct bytes temporary[3])
 {

@@ -12,10 +12,11 @@
 
 struct translation {
     const struct import_target *target;
-    struct import_destination destination; /* Of the database that the stream has selected. */
-    struct buf *out;                       /* Receives the commands, encoded as RESP. */
-    struct buf args;                       /* Temporary storage for an array of struct bytes. */
-    uint32_t n_commands;                   /* Increased for each command in `out`. */
+    /* Where the keys of the source's currently selected database go in sennit. */
+    struct import_destination destination;
+    struct buf *out;     /* Receives the commands, encoded as RESP. */
+    struct buf args;     /* Temporary storage for an array of struct bytes. */
+    uint32_t n_commands; /* Increased for each command in `out`. */
     /* Set if a command probably moves data between shards, which can cost the transaction
      * another attempt. */
     bool is_cross_shard;

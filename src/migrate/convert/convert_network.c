@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Translates the addresses and the TLS options of a redis.conf.
  *
- * The result is never reachable by more clients than Redis was. The peer and HTTP ports,
- * which Redis does not have, therefore stay on loopback. */
+ * The converted configuration never lets more clients connect than Redis did. The peer and HTTP
+ * ports, which Redis does not have, therefore stay on loopback. */
 #include <stdio.h>
 
 #include "migrate/convert/convert_state.h"
@@ -139,7 +139,7 @@ static void convert_tls_options(struct config_conversion *c, int64_t plain_port)
     static const char *const between_servers[] = {"tls-replication", "tls-cluster"};
     const struct redis_conf_line *passphrase = convert_find_line(c, "tls-key-file-pass");
 
-    /* Without a certificate, the server refuses this setting and does not start. */
+    /* If no certificate is configured, this setting makes the server refuse to start. */
     convert_add_setting(c, "tls-port", "tls-clients", "require");
     if (convert_next_line(c, NULL, "tls-auth-clients") == NULL) {
         buf_putf(&c->settings, "# The default of Redis.\n");

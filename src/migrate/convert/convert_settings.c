@@ -179,8 +179,9 @@ static void convert_output_limits(struct config_conversion *c)
     convert_add_setting(c, name, name, text);
 }
 
-/* Translates `maxmemory` and its policy. Returns the MAXMEMORY option for `default`, which
- * is needed only for a cache below the smallest `memory`. Otherwise returns 0. */
+/* Translates `maxmemory` and `maxmemory-policy`. If Redis evicts keys at a limit below the minimum
+ * of the `memory` setting, returns that limit, for the MAXMEMORY option of keyspace `default`.
+ * Otherwise returns 0. */
 static uint64_t convert_maxmemory(struct config_conversion *c)
 {
     const struct redis_conf_line *limit = convert_find_line(c, "maxmemory");
@@ -188,7 +189,8 @@ static uint64_t convert_maxmemory(struct config_conversion *c)
     const uint64_t bytes = limit != NULL ? parse_size_arg(c, limit, limit->args[0]) : 0;
     const char *name = policy != NULL ? conf_line_arg(policy, 0) : "noeviction";
 
-    /* Without a limit, Redis never evicts. sennit would, because `memory` has a default. */
+    /* Without maxmemory, Redis never evicts. Leave the eviction policy out, because sennit would
+     * evict at the default of `memory`. */
     if (bytes == 0) return 0;
     if (bytes < CONFIG_MEMORY_MIN)
         convert_warn(c, limit, "a server needs at least 64mb, so `memory` is 64mb");

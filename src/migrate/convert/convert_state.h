@@ -28,7 +28,8 @@ struct config_conversion {
     struct mem *mem;
     struct redis_conf_line *lines, **tail; /* A list in the order in which Redis reads them. */
     size_t bytes_read, files_read, lines_read;
-    /* Redis' working directory, to which paths are relative. Empty for our own. */
+    /* Redis' working directory, to which paths are relative. Empty means this process's working
+     * directory. */
     char directory[CONFIG_PATH_MAX + 1];
 
     /* The parts of the output. Commands and warnings have one line each. */

@@ -39,7 +39,8 @@ static bool is_valid_rule(struct mem *mem, struct bytes rule)
     return valid;
 }
 
-/* Returns the rules for sennit's own commands that would get around `rule`. */
+/* Returns further ACL rules that deny the sennit commands with which a user could bypass `rule`,
+ * such as KEYSPACE FLUSH for -flushall. */
 static const char *extra_deny_rules(struct bytes rule)
 {
     return bytes_equal_nocase(rule, "-flushall") || bytes_equal_nocase(rule, "-flushdb")
@@ -150,7 +151,8 @@ static void append_setuser_command(struct user_conversion *u, const struct acl_u
 
     buf_putf(out, "ACL SETUSER");
     append_quoted_argument(out, user->name);
-    /* `reset` would change the passwords, which is refused if they come from a file. */
+    /* Avoid `reset` if there is a password file. `reset` changes the passwords, which the server
+     * then refuses. */
     buf_putf(out, has_password_file ? " clearselectors resetkeys resetchannels" : " reset");
     acl_user_describe(user, &rules);
     for (size_t start = 0, end = 0; end <= rules.len; end++) {
@@ -358,7 +360,8 @@ void convert_users(struct config_conversion *c)
         append_setuser_command(&u, user, false);
         acl_user_free(user);
     }
-    /* This command is last, because it can take away the permission to run the others. */
+    /* The command for the user `default` comes last, because it can remove the permission to run
+     * the other commands. */
     convert_default_user(&u, default_line);
     buf_free(&u.deny_rules);
 }

@@ -20,8 +20,8 @@
  * i64 expiry time, which is -1 for no TTL. */
 enum { VALKEY_HASH_WITH_TTLS = 22 };
 
-/* A set of keys with distinct names: a database of the backup, or the keys in it that lose
- * the prefix of one keyspace. */
+/* A group of backed-up keys whose exported names cannot collide: either a database of the backup,
+ * or the keys of one keyspace, which are exported without the keyspace's prefix. */
 struct key_origin {
     uint64_t database;  /* The database in the RDB file. */
     const char *prefix; /* The keyspace whose prefix is removed, or NULL. */

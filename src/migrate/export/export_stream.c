@@ -6,9 +6,12 @@
 
 enum {
     TIME_BYTES = 8,
-    /* The last ID, the first ID, the greatest deleted ID and the entries added. */
+    /* The count of numbers in a stream's counters: two each for the last ID, the first ID and the
+     * greatest deleted ID, and one for entries-added. */
     N_COUNTER_NUMBERS = 2 + 2 + 2 + 1,
-    N_GROUP_NUMBERS = 2 + 1, /* The last ID and the entries read. */
+    /* The count of numbers in a consumer group's header: two for the last ID, and one for
+     * entries-read. */
+    N_GROUP_NUMBERS = 2 + 1,
 };
 
 static void copy_encoded_numbers(struct export_input *in, unsigned n, struct buf *out)
@@ -19,8 +22,9 @@ static void copy_encoded_numbers(struct export_input *in, unsigned n, struct buf
     }
 }
 
-/* Reads a name. Returns false if `is_open` is set and the name is `*current`. Otherwise
- * makes it the current name and returns true. */
+/* Reads the name of a group or consumer. Returns false if the name continues the open one, meaning
+ * that `is_open` is set and the name equals `*current`. Otherwise stores the name in `*current` and
+ * returns true. */
 static bool read_new_name(struct export_stream *s, struct export_input *in, struct buf *current,
                           bool is_open)
 {

@@ -10,13 +10,17 @@
 
 struct export_stream {
     struct export_file *out, *consumer_file;
-    /* Whether the input parts, and the output, have the consumers' active times. */
+    /* Whether the consumers' active times are present in the input, and whether they are written to
+     * the output. */
     bool reads_active_time, writes_active_time;
-    /* The entries are complete, a group is open, and a consumer of that group is open. */
+    /* The progress of the output: all entries are written, a consumer group is being written, and a
+     * consumer of that group is being written. */
     bool entries_ended, in_group, in_consumer;
     uint64_t n_entries;
-    struct buf counters;              /* The stream's IDs and counters, which every part repeats. */
-    struct buf group, consumer, name; /* The open group and consumer; the last name read. */
+    struct buf counters; /* The stream's IDs and counters, which every part repeats. */
+    /* The names of the group and the consumer that are being written, and the last name that was
+     * read. */
+    struct buf group, consumer, name;
     struct reserved_count node_count, group_count, group_pending_count, consumer_pending_count;
     uint64_t n_consumers;
 };

@@ -18,7 +18,8 @@ bool feed_id_is_valid(struct bytes id);
 /* Compares two ids other than "$" as pairs of numbers of any size, like memcmp(). */
 int feed_id_compare(struct bytes a, struct bytes b);
 
-/* One element of `next`. The slices point into the field. */
+/* One element of the field `next`, which names a stream that continues the feed after a resharding.
+ * The slices point into the field. */
 struct feed_successor {
     struct bytes stream, id;
     struct bytes sources; /* A JSON array of stream names, for feed_parse_next_source(). */

@@ -58,7 +58,8 @@ const struct resp_value *feed_reader_query(struct feed_reader *r, int n, const c
 {
     struct cluster_link *l = &r->link;
 
-    /* The extra attempt is for a connection that has failed while it was unused. */
+    /* Try each server, plus one extra attempt in case the existing connection broke while it was
+     * idle. */
     for (uint32_t i = 0; i <= l->n_servers; i++) {
         if (l->is_open || link_connect_by_index(l, l->current)) {
             const struct resp_value *reply = link_call_checked(l, n, args);
@@ -112,7 +113,8 @@ static struct feed_event connect_stream(struct feed_reader *r, struct feed_strea
 
     s->server_index = l->current;
     if (!l->is_open && !link_connect_by_index(l, l->current)) {
-        /* The credentials may be wrong for one server only, such as for its name in TLS. */
+        /* Fail only after as many refusals as there are servers. A login can fail on one server
+         * only, for example because of that server's name in TLS. */
         r->n_auth_failures = l->is_denied ? r->n_auth_failures + 1 : 0;
         return r->n_auth_failures >= l->n_servers
                    ? fail_stream(r, s, "ERR ", bytes_of_str(l->error))
@@ -154,7 +156,7 @@ static bool send_xread(const struct feed_reader *r, struct feed_stream *s)
     return sent;
 }
 
-/* Sends the stream's next request. A failure sets no request as outstanding. */
+/* Sends the stream's next request. After a failure, the stream has no outstanding request. */
 static bool send_next_request(struct feed_reader *r, struct feed_stream *s)
 {
     const char *const info[] = {"XINFO", "STREAM", s->name};

@@ -45,11 +45,12 @@ struct feed_stream {
     char *keyspace; /* The keyspace in the name. */
     uint32_t shard; /* The group id in the name. */
     char *id;       /* The id of the last entry returned, or the id to start after. */
-    /* The names of the unfinished sources of this successor, separated by spaces. The
-     * stream is read only when this text is empty. */
+    /* For a stream that a resharding created, the names of the earlier streams that must finish
+     * first, separated by spaces. The stream is read only when this text is empty. */
     char *pending_sources;
-    bool is_finished; /* The entry with `next` was returned. */
-    bool has_failed;  /* FEED_FAILED was returned. */
+    /* The stream's last entry, which has the field `next`, has been returned to the caller. */
+    bool is_finished;
+    bool has_failed; /* FEED_FAILED was returned. */
 
     /* The caller may also set these fields. */
     void *context;
@@ -61,12 +62,14 @@ struct feed_stream {
     /* The reader's own fields. */
     struct resp_client client;
     bool has_started, is_connected, is_readable;
-    bool is_outdated;          /* The outstanding request precedes a rewind. */
+    /* The outstanding request was sent before feed_stream_rewind(), so its reply is outdated. */
+    bool is_outdated;
     enum feed_request request; /* The request whose reply is outstanding. */
     uint32_t server_index;     /* The index in link.servers of the connection. */
-    uint32_t n_timeouts;       /* Attempts since the last reply that met a hung server. */
-    uint32_t n_failures;       /* Failed attempts since the last reply. */
-    uint64_t due_ms;           /* When to reconnect, or when the server counts as hung. */
+    /* The number of attempts since the last reply that timed out on a hung server. */
+    uint32_t n_timeouts;
+    uint32_t n_failures; /* Failed attempts since the last reply. */
+    uint64_t due_ms;     /* When to reconnect, or when the server counts as hung. */
 };
 
 /* One entry of a stream. A field that is absent has length 0. */
@@ -82,8 +85,9 @@ enum feed_event_kind {
     /* The timeout has expired, a signal has arrived, or a descriptor of the caller is
      * ready. May also be returned for no reason. This event has no stream. */
     FEED_WOKEN = 1,
-    /* The reader is about to send the first request of the stream. This is the first
-     * event of every stream, and for a successor it follows the ends of all sources. */
+    /* The reader is about to send the first request of the stream. This is the first event of every
+     * stream. For a stream that a resharding created, it comes after the last entries of all
+     * streams that it continues. */
     FEED_STARTING,
     FEED_ENTRIES, /* The stream has returned at least one entry. */
     /* XREAD has returned no entry. Outside a snapshot, the stream is at its end. */

@@ -8,6 +8,6 @@
 char *feed_copy_text(struct bytes text);
 /* Closes the stream's connection, and discards any outstanding request. */
 void feed_stream_disconnect(struct feed_stream *s);
-/* Marks `source` as finished, and adds or updates the successors in the valid field
- * `next`. */
+/* Marks the stream `source` as finished, and adds or updates the streams that continue it. `next`
+ * lists those streams and must be well-formed. */
 void feed_stream_finish(struct feed_reader *r, struct feed_stream *source, struct bytes next);

@@ -9,7 +9,8 @@
  * writes, of which a peer with a relay has no other report. */
 #include "replication/multi/causal_state.h"
 
-/* Prompt acknowledgements to a distant peer are batched for this part of a round trip. */
+/* Prompt acknowledgements to a peer in another region are batched for 1/ROUND_TRIP_PARTS of the
+ * round-trip time. */
 enum { ROUND_TRIP_PARTS = 4 };
 
 static void send_ack(struct causal *c, struct causal_peer *p, const struct version_vector *acked)
@@ -21,7 +22,8 @@ static void send_ack(struct causal *c, struct causal_peer *p, const struct versi
     causal_queue_message(c, p, at, c->msg_buf.len - at, NULL);
 }
 
-/* Adds the entries of c->unacked that the distant peer `p` waits for to p->unacked. */
+/* Copies from c->unacked to p->unacked the entries whose acknowledgement `p`, a peer in another
+ * region, is waiting for. */
 static void collect_awaited_acks(struct causal *c, struct causal_peer *p)
 {
     const bool relays = c->now.ns < p->relays_until.ns;

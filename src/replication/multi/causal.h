@@ -46,7 +46,8 @@
 #include "base/ids.h"
 #include "crdt/dot.h"
 
-/* A shard has at most 32 sites, and as many former sites during a membership change. */
+/* A shard has at most 32 replicas (sites), plus up to 32 that are leaving during a membership
+ * change. */
 enum { CAUSAL_SITES_MAX = 64 };
 
 /* ---- entries and stamps ---- */
@@ -125,7 +126,7 @@ struct causal_config {
      * ranges (spans) and records which writes each span contains (spans.c). A new span
      * starts after at most this many entries. */
     uint32_t span_entries_max;
-    /* True if the replica has lost writes, and must not continue its old writer id. */
+    /* True if the replica has lost writes, and so must not reuse its old writer id. */
     bool needs_new_writer;
 
     /* Delivers a new remote entry whose dependencies are all satisfied. The callback must
@@ -313,8 +314,8 @@ const struct version_vector *causal_durable_vector(const struct causal *c);
 /* Returns the version vector of the changes that can no longer be found in the log, including
  * those that came with a state transfer. */
 const struct version_vector *causal_compacted_vector(const struct causal *c);
-/* Returns a log index at or before the first entry that `seen` does not include, apart from the
- * entries in causal_compacted_vector(). */
+/* Returns a log index from which to scan for the entries that the version vector `seen` does not
+ * include. Entries in causal_compacted_vector() are not considered. */
 struct log_index causal_first_unseen_index(const struct causal *c,
                                            const struct version_vector *seen);
 /* Returns the id of the last change that this replica wrote. The id's sequence number `n`
@@ -339,8 +340,8 @@ struct causal_peer_status {
     /* True if the other replica uses the same member list as this server, and its clock
      * is not too far ahead of this server's. */
     bool has_same_members;
-    /* The nearby replica through which this replica receives the other replica's writes,
-     * or 0 if they come directly. */
+    /* The replica in this region that relays the other replica's writes to this replica, or 0 if
+     * they come directly. */
     struct server_id relay;
     /* Number of changes that are durable on this server and that the other replica is not
      * known to have. */
@@ -348,8 +349,8 @@ struct causal_peer_status {
     /* Number of changes that the other replica has and that are not yet durable on this
      * server. */
     uint64_t n_to_receive;
-    /* True if the other replica is not known to have some change that this replica has
-     * received. The change need not be durable here. */
+    /* True if this replica has received a change, durable or not, that the other replica is not
+     * known to have. */
     bool is_missing_received;
     /* How long the other replica has been missing a change that is durable on this
      * server, or 0 if no change is missing. The time by which a distant replica may delay
@@ -367,9 +368,9 @@ bool causal_get_peer_status(const struct causal *c, uint32_t i, struct instant n
  * replica. */
 bool causal_get_inbound_lag(const struct causal *c, uint32_t i, struct instant now,
                             struct server_id *from, uint64_t *ns);
-/* Returns whether this replica has a change that is neither in its log any more nor on any
- * other replica. Only a state transfer can send such a change. Returns false unless there
- * are other replicas, and all of them are connected and have reported their status. */
+/* Returns whether this replica has a change that no other replica has and that is no longer in the
+ * local log. Only a state transfer can send such a change. The result is true only if there are
+ * other replicas, and all are connected and have reported their status. */
 bool causal_must_send_state(const struct causal *c);
 /* Returns the bytes of received entries that await delivery. */
 uint64_t causal_buffered_bytes(const struct causal *c);

@@ -40,8 +40,8 @@ enum causal_msg_kind {
 };
 
 enum {
-    /* An entry counts towards a window as its size plus this many bytes, which the
-     * receiver needs to buffer the entry. */
+    /* For flow control, an entry counts as its size plus this many bytes, which is the receiver's
+     * overhead for buffering the entry. */
     CAUSAL_ENTRY_OVERHEAD_BYTES = 128,
     /* A replica buffers at most this many windows of one peer's entries. The second
      * window is for entries that the peer sends again after a loss, and for entries that
@@ -61,13 +61,13 @@ struct causal_lag {
     struct instant since;
 };
 
-/* Measures how far this replica trails a peer while writes keep arriving. struct
- * causal_lag cannot, because it tracks the next missing write, which arrives soon even if
- * the backlog is hours long. This struct tracks the newest missing write instead. */
+/* Measures how far this replica is behind a peer while writes keep arriving, by timing the newest
+ * missing write. struct causal_lag times the next missing write instead, which arrives soon even if
+ * the backlog is hours long. */
 struct causal_age {
     struct dot target;        /* The write to wait for; target.n is 0 if nothing is missing. */
     struct instant target_at; /* When the peer was seen to have `target`. */
-    /* This replica has the writes that the peer had at this time. */
+    /* This replica has every write that the peer had at this time. */
     struct instant current_at;
 };
 
@@ -130,11 +130,12 @@ struct causal_peer {
     /* The window that the peer has announced, and the window that was last announced to
      * the peer. Each is 0 if there was no announcement. */
     uint64_t window, window_sent;
-    /* Until this time, the peer counts as delivering its own entries, so that another
-     * peer need not be asked again to relay them. */
+    /* Until this time, the peer's writes are assumed to be arriving from their usual source, so no
+     * other peer is asked again to resend them. */
     struct instant delivers_until;
-    uint64_t buffered_bytes; /* The cost of the peer's entries that await delivery. */
-    struct instant lost_at;  /* When to assume that the entries in flight were lost. */
+    /* The size of the peer's entries that await delivery, as causal_entry_cost() counts it. */
+    uint64_t buffered_bytes;
+    struct instant lost_at; /* When to assume that the entries in flight were lost. */
     /* Until this time the peer also gets entries written by other replicas, because the peer has
      * requested missing entries (RESEND). */
     struct instant resend_until;
@@ -147,18 +148,20 @@ struct causal_peer {
 
     /* The next fields belong to relay.c. */
     bool is_distant; /* The peer is in another region. */
-    bool is_offered; /* This site offers the peer's writes to the nearby sites. */
-    /* The nearby peer from which this site receives the peer's writes, or 0. */
+    /* This replica offers to relay the peer's writes to the replicas in its own region. */
+    bool is_offered;
+    /* The peer in this region that relays this peer's writes to this replica, or 0. */
     struct server_id relay;
     /* From the peer's last STATUS message: whether the peer receives our writes through a relay,
-     * the servers whose writes it offers, and the servers whose writes it wants from us. */
+     * the servers whose writes it offers to relay, and the servers whose writes it wants us to
+     * relay. */
     bool has_relay;
     struct version_vector offers, wants;
 
     /* The next fields belong to acknowledge.c, and are used only for a distant peer. */
     struct version_vector unacked; /* Durable entries whose acknowledgement the peer waits for. */
     struct instant ack_at;         /* The earliest time to send that acknowledgement. */
-    /* Until this time, the peer counts as sending us other sites' entries too. */
+    /* Until this time, the peer is assumed to be forwarding other replicas' entries to us too. */
     struct instant relays_until;
 };
 
@@ -256,7 +259,8 @@ struct causal {
     /* The received entries that await delivery: a map from a hash of the dot to a struct
      * causal_buffered_entry. */
     struct hmap buffered;
-    /* For each writer, the highest dot since `buffered` was last empty. */
+    /* For each writer id, the highest sequence number that was buffered since `buffered` was last
+     * empty. */
     struct version_vector buffered_last;
     /* The index in `buffered_last` of the writer whose entry was delivered last. */
     uint32_t delivery_cursor;
@@ -278,8 +282,10 @@ struct causal {
     struct server_id clock_ahead_peer;
 
     /* The next fields belong to relay.c. */
-    bool uses_relays;  /* A peer is distant, and all peers support relaying. */
-    bool can_relay;    /* This site has caught up with its region, and is not stalled. */
+    bool uses_relays; /* True if some peer is in another region, and all peers support relaying. */
+    /* This replica may act as a relay: it has caught up with the replicas in its region, and is not
+     * stalled. */
+    bool can_relay;
     bool has_declined; /* The last call of the deliver() callback returned false. */
     /* Since when entries have waited for the disk or for the deliver() callback, without any
      * progress. 0 after progress. */
@@ -330,7 +336,7 @@ static inline struct server_id causal_writer_server(uint64_t writer)
     return (struct server_id){(uint32_t)(writer >> 32)};
 }
 
-/* Returns how many bytes of a window the entry `payload` takes. */
+/* Returns how many bytes the entry `payload` counts against a flow-control window. */
 static inline uint64_t causal_entry_cost(struct bytes payload)
 {
     return payload.len + CAUSAL_ENTRY_OVERHEAD_BYTES;
@@ -399,20 +405,21 @@ bool causal_handle_resend(struct causal *c, struct causal_peer *p);
  * false if the message is malformed. */
 MUST_USE bool causal_handle_entries(struct causal *c, struct causal_peer *p, struct cursor *in,
                                     struct block *block, struct wall_time wall);
-/* Sets `out` to the version vector of the entries that need not be requested. These are
- * the logged entries, and all entries of a writer for which this replica itself causes
- * the delay: the writer's next entry is buffered, or its last entry is not durable and
- * therefore not acknowledged yet. */
+/* Sets `out` to the version vector of the entries that need not be requested with RESEND. That
+ * covers the logged entries. It also covers all entries of a writer if this replica is the cause of
+ * their delay: either the writer's next entry is buffered here, or its last entry is not yet
+ * durable and so not acknowledged. */
 void causal_arrived_vector(const struct causal *c, struct version_vector *out);
 
 /* ---- relay.c ---- */
-/* Decides which writes this site offers, and from which peer it receives the writes of each distant
- * peer. Schedules a STATUS message to the peers that a change concerns. */
+/* Decides which peers' writes this replica offers to relay, and from which peer it receives the
+ * writes of each peer in another region. Schedules a STATUS message to the peers that a change
+ * affects. */
 void causal_relay_choose(struct causal *c);
 /* Returns the server from which this site expects the writes of the peer `writer`. */
 struct server_id causal_expected_source(const struct causal_peer *writer);
-/* Appends this site's offers and choices to a STATUS message for the peer `to`, if there are any.
- * Overwrites c->scratch and c->scratch2. */
+/* Appends to a STATUS message for the peer `to` which writes this replica offers to relay and which
+ * relays it has chosen, if any. Overwrites c->scratch and c->scratch2. */
 void causal_relay_encode(struct causal *c, const struct causal_peer *to);
 /* Reads and applies the rest of a STATUS message from peer `p`. Returns false and changes nothing
  * if that rest is malformed. The message's durable version vector must be in c->scratch. */
@@ -426,8 +433,8 @@ bool causal_should_send_to(const struct causal *c, const struct causal_peer *p, 
 /* ---- acknowledge.c ---- */
 /* Queues the acknowledgements (ACK) that are due. */
 void causal_send_acks(struct causal *c);
-/* Returns how long after receiving the write `dot` peer `p` may report that in a summary, or
- * 0 if the peer acknowledges the write promptly. */
+/* Returns how long peer `p` may delay its acknowledgement of the write `dot`, because it reports
+ * that write only in a periodic summary. Returns 0 if the peer acknowledges the write promptly. */
 uint64_t causal_ack_delay_ns(const struct causal *c, const struct causal_peer *p, struct dot dot);
 
 /* ---- message.c ---- */
@@ -463,6 +470,7 @@ bool causal_finished_catch_up(struct causal *c);
 /* Updates `age` from the version vectors of the peer and of this replica. */
 void causal_age_update(struct causal_age *age, const struct version_vector *peer,
                        const struct version_vector *own, struct instant now);
-/* Returns how long ago this replica is last known to have had the peer's writes, or 0 if
- * no write is missing. For a steady backlog, the result is one to two times its age. */
+/* Returns how far this replica is behind the peer: the time since it was last known to have all of
+ * the peer's writes, or 0 if no write is missing. For a constant lag, the result is one to two
+ * times the true lag. */
 uint64_t causal_age_ns(const struct causal_age *age, struct instant now);

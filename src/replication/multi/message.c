@@ -31,7 +31,8 @@
 /* While RESEND messages bring no entries, the interval between them doubles, up to this multiple of
  * resend_interval_ns. */
 enum { RESEND_BACKOFF_MAX = 8 };
-/* The multiples of status_interval_ns in resend_request_delay_ns(). */
+/* How long to wait before asking a peer in another region for a missing entry, in multiples of
+ * status_interval_ns. See resend_request_delay_ns(). */
 enum { SOURCE_WAIT_INTERVALS = 10, RELAY_TRANSFER_WAIT_INTERVALS = 30 };
 
 static uint64_t later_ns(uint64_t a, uint64_t b)
@@ -121,7 +122,8 @@ static void send_due_statuses(struct causal *c, struct wall_time wall)
         if (!p->is_connected) continue;
         const bool wants_reply = causal_check_timer(c, status_request_time_ns(c, p));
         if (wants_reply) p->status_request_at.ns = c->now.ns + causal_status_interval_ns(c);
-        /* A peer sends entries only after a STATUS message, and so always knows the window. */
+        /* Send the flow-control window before each STATUS and after a change. A peer sends entries
+         * only after a STATUS, so it always knows the window. */
         if (wants_reply || p->must_send_status || p->window_sent != c->window) send_window(c, p);
         if (wants_reply || p->must_send_status) send_status(c, p, wall, wants_reply);
         p->must_send_status = false;
@@ -214,11 +216,11 @@ static bool are_all_peers_compacted(const struct causal *c)
     return true;
 }
 
-/* Returns how long an entry that peer `p` has must be missing here before `p` is asked for
- * the entry. Asking a distant peer sends entries across the link a second time if they are
- * merely waiting for that link. So a distant peer is asked late if the entry's usual source
- * is working. A relay gets even more time for a state transfer, because the rest of the
- * region can then fetch the state from that relay. */
+/* Returns how long to wait before asking peer `p` for an entry that is missing here. A peer in
+ * another region is asked late if the entry's usual source is working, because the entry may only
+ * be queued and would then cross the link twice. The wait is longer still if this replica's relay
+ * needs a state transfer, because the rest of the region can then fetch the state from that
+ * relay. */
 static uint64_t resend_request_delay_ns(const struct causal *c, const struct causal_peer *p)
 {
     const uint64_t usual = rtt_timeout_ns(c->config.missing_timeout_ns, 2, c->rtt_ns);
@@ -230,14 +232,15 @@ static uint64_t resend_request_delay_ns(const struct causal *c, const struct cau
     if (writer->relay.v != 0)
         return causal_status_interval_ns(c) *
                (p->is_compacted ? RELAY_TRANSFER_WAIT_INTERVALS : SOURCE_WAIT_INTERVALS);
-    if (are_all_peers_compacted(c)) return 0; /* The entry cannot be in transit. */
+    /* No peer's log has the entry any more, so it cannot be in transit and waiting is pointless. */
+    if (are_all_peers_compacted(c)) return 0;
     if (!writer->is_connected || writer->is_compacted) return usual;
     return usual + causal_status_interval_ns(c) * (writer == p ? 1 : SOURCE_WAIT_INTERVALS);
 }
 
-/* Returns true if the missing entry is the distant peer's own, and that peer is still sending other
- * replicas' entries because of an earlier RESEND. The missing entry is queued after those entries,
- * and another RESEND would make the queue longer. */
+/* Returns true if `p`, a peer in another region, wrote the missing entry and is still sending other
+ * replicas' entries for an earlier RESEND. The missing entry is queued after those entries, and
+ * another RESEND would only make the queue longer. */
 static bool is_missing_entry_queued(struct causal *c, const struct causal_peer *p)
 {
     return p->is_distant && causal_writer_server(p->inbound_lag.dot.writer).v == p->id.v &&
@@ -253,8 +256,8 @@ static bool may_request_resend(struct causal *c, const struct causal_peer *p)
                                           c->next_resend_at.ns));
 }
 
-/* Returns a nearby peer that is due to be asked and has not been asked for its missing
- * entry yet, or NULL. */
+/* Returns a peer in this region that has an overdue entry which this replica lacks, and that has
+ * not been asked for that entry yet. Returns NULL if there is none. */
 static struct causal_peer *find_nearby_resend_peer(struct causal *c)
 {
     for (uint32_t i = 0; i < c->n_peers; i++) {

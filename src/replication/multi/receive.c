@@ -25,9 +25,9 @@ static bool is_deliverable(const struct causal *c, const struct stamp *s)
     return true;
 }
 
-/* Handles a delivered or duplicate entry that came from server `from`. If that server is the usual
- * source of the entry, then that source works, and a resend by another peer would only double the
- * traffic. */
+/* Records that an entry, new or duplicate, came from server `from`. If that server is the entry's
+ * usual source, then that source is working, and asking another peer to resend would only double
+ * the traffic. */
 static void record_source_activity(struct causal *c, struct server_id from, struct dot dot)
 {
     struct causal_peer *writer = causal_peer_find(c, causal_writer_server(dot.writer));
@@ -186,7 +186,8 @@ static void on_resent_entry(struct causal *c, const struct causal_peer *p, struc
     const struct causal_peer *writer = causal_peer_find(c, server);
 
     if (writer != NULL) {
-        /* A distant peer is faster than a relay, so it would never stop resending. */
+        /* Do not extend a resend by a peer in another region if the writer has a relay. That peer's
+         * entries arrive before the relay's, so the resend would never end. */
         const bool overtakes = writer->relay.v != 0 && p->is_distant;
         if (overtakes || causal_expected_source(writer).v == p->id.v ||
             c->now.ns < writer->delivers_until.ns)

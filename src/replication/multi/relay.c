@@ -45,8 +45,8 @@ void causal_set_peer_distant(struct causal *c, struct server_id peer, bool is_di
     if (p != NULL) p->is_distant = is_distant;
 }
 
-/* Returns true if `is_waiting` has been true, and *since has not been cleared, for
- * status_interval_ns. */
+/* Returns true if the condition `is_waiting` has lasted for status_interval_ns. *since holds the
+ * start of the wait, and clearing it restarts the wait. */
 static bool has_waited_too_long(struct causal *c, bool is_waiting, struct instant *since)
 {
     if (!is_waiting)
@@ -56,8 +56,9 @@ static bool has_waited_too_long(struct causal *c, bool is_waiting, struct instan
     return is_waiting && causal_check_timer(c, since->ns + causal_status_interval_ns(c));
 }
 
-/* Returns true if this site has been unable to sync or to apply any entry for status_interval_ns. A
- * site that is merely slow is not stalled, because its neighbours have the same load. */
+/* Returns true if this replica has been unable to sync or to apply any entry for
+ * status_interval_ns. A replica that is merely slow does not count as stalled, because the other
+ * replicas in its region have the same load. */
 static bool is_stalled(struct causal *c)
 {
     const bool by_disk = has_waited_too_long(c, c->n_unsynced > 0, &c->unsynced_since);
@@ -81,7 +82,8 @@ static bool has_caught_up_with_region(const struct causal *c)
     return has_any_report;
 }
 
-/* Returns true if `other` includes a distant peer's write that is missing here. */
+/* Returns true if the version vector `other` includes a write from another region that is missing
+ * here. */
 static bool is_missing_distant_write(const struct causal *c, const struct version_vector *other)
 {
     for (uint32_t i = 0; i < other->n; i++) {
@@ -181,12 +183,14 @@ bool causal_relay_decode(struct causal *c, struct causal_peer *p, struct cursor 
                            cursor_remaining(in) == 0);
 
     if (is_valid) {
-        /* The cursor has passed entries that the peer did not want until now. */
+        /* If the peer now wants more writers' entries from us, recompute its send cursor, which has
+         * skipped those entries. */
         const bool wants_more = (p->has_relay && !has_relay) ||
                                 !version_vector_covers(&p->wants, &wants);
         if (wants_more && p->cursor_state != CAUSAL_CURSOR_AWAITS_STATUS)
             p->cursor_state = CAUSAL_CURSOR_STALE;
-        /* A nearby peer that connects later than the others may be ahead of them. */
+        /* A peer in this region that connects late may have writes from other regions that are
+         * missing here. If so, stop acting as a relay until this replica has caught up. */
         if (p->cursor_state == CAUSAL_CURSOR_AWAITS_STATUS && !p->is_distant && c->can_relay)
             c->can_relay = !is_missing_distant_write(c, &c->scratch);
         p->has_relay = has_relay;

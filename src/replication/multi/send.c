@@ -15,7 +15,7 @@
 enum {
     /* Maximum log entries examined per peer and event loop iteration. */
     ENTRIES_PER_ITERATION = 4096,
-    /* Unacknowledged entries count as lost after this many nanoseconds per byte, which
+    /* Unacknowledged entries count as lost after this many nanoseconds per byte in flight, which
      * allows for a link as slow as 1 MB/s. */
     LOST_NS_PER_BYTE = 1000,
 };
@@ -33,7 +33,8 @@ struct entries_msg {
     /* The ids of the message's first and last entry. Their sequence numbers are 0 if the
      * message is empty. */
     struct dot first, last;
-    /* The total size of the entries, and the part of a window that they take. */
+    /* The total size of the entries, and how much they count against the peer's flow-control
+     * window. */
     uint64_t bytes, cost;
     /* True if other peers can be sent the same encoded message. Such a peer must meet
      * three conditions: its next entry to send is at index `from`, it is missing the
@@ -74,8 +75,8 @@ static void reset_loss_timer(const struct causal *c, struct causal_peer *p)
     p->lost_at.ns = c->now.ns + rtt_timeout_ns(in_flight_bytes(p) * LOST_NS_PER_BYTE, 2, c->rtt_ns);
 }
 
-/* Counts `msg` as in flight. The oldest batch never grows, because its acknowledgement could
- * otherwise be postponed indefinitely. */
+/* Counts `msg` as in flight. The message is never added to the oldest in-flight batch, because that
+ * batch might then never be fully acknowledged. */
 static void track_in_flight(const struct causal *c, struct causal_peer *p,
                             const struct entries_msg *msg)
 {
@@ -257,8 +258,8 @@ static void send_entries_to_peer(struct causal *c, struct causal_peer *p, struct
     track_in_flight(c, p, msg);
 }
 
-/* Returns true if earlier messages to peer `p` still wait for the connection. They do not
- * count as lost meanwhile. The server runs causal_send_entries() again once they have been sent. */
+/* Returns true if earlier messages to peer `p` are still queued on the connection. Queued messages
+ * do not count as lost. The server runs causal_send_entries() again once they have been sent. */
 static bool is_congested(struct causal *c, struct causal_peer *p)
 {
     if (c->config.may_send == NULL || c->config.may_send(c->config.ctx, p->id)) return false;

@@ -37,7 +37,8 @@ static void set_catch_up_target(struct causal *c)
     c->next_candidate_at.ns = c->now.ns + causal_status_interval_ns(c);
 }
 
-/* Returns true if a connected peer has sent no STATUS message yet, and may still do so in time. */
+/* Returns true if this new replica must keep waiting for a connected peer's first STATUS message,
+ * because the wait has not timed out. */
 static bool awaits_first_status(struct causal *c)
 {
     for (uint32_t i = 0; i < c->n_peers; i++)

@@ -156,7 +156,8 @@ bool causal_get_inbound_lag(const struct causal *c, uint32_t i, struct instant n
 
     const struct causal_peer *p = &c->peers[i];
     *from = p->id;
-    /* `inbound_lag` visits every writer, so it also finds a few writes that never arrive. */
+    /* `inbound_lag` checks each writer id in rotation, so it also detects a few writes that never
+     * arrive while others do. */
     const uint64_t stalled_ns = p->inbound_lag.dot.n > 0 ? now.ns - p->inbound_lag.since.ns : 0;
     const uint64_t age_ns = causal_age_ns(&p->age, now);
     *ns = age_ns > stalled_ns ? age_ns : stalled_ns;

@@ -154,7 +154,8 @@ static bool on_accept(struct paxos *p, const struct paxos_message *m, struct pax
         return true;
     }
     if (!ballot_equal(state->latest.accepted, s.base) && paxos_rule_is_on(p, RULE_BASE)) {
-        /* If the missing state is in the backlog, this write is applied after it. */
+        /* If the state that this write builds on is still queued in the backlog, queue the write
+         * after it. Otherwise request the whole state. */
         if (!paxos_try_postpone(p, m)) send_behind(p, m, s.ballot);
         return true;
     }
@@ -198,7 +199,8 @@ static void on_read(struct paxos *p, const struct paxos_message *m, const struct
         reply_when_durable(p, m, state->index, &reply);
         return;
     }
-    /* The reader may acquire the slot next. Its Phase 1 must exceed the promised round. */
+    /* Inform the reader of the promised round. The reader may acquire the slot next, and its Phase
+     * 1 must use a higher round. */
     if (p->has_turns && state->latest.promised > m->promised)
         send_refused(p, m, ROUND_OF_READ, state);
     paxos_send(p, m->from, &reply);

@@ -13,8 +13,9 @@
  * only when it has applied those that it has. */
 #include "replication/paxos/paxos_state.h"
 
-/* Above this size, further requests are dropped, and their senders repeat them. States are
- * instead applied regardless of the budget, because they are expensive to send again. */
+/* The size limits of the two backlogs. Above the first, requests are dropped, and their senders
+ * repeat them. Above the second, slot states are applied even if the iteration's budget is spent,
+ * because they are expensive to send again. */
 enum { REQUEST_BYTES_MAX = 4 << 20, STATE_BYTES_MAX = 16 << 20 };
 
 struct paxos_postponed {

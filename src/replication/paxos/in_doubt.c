@@ -24,8 +24,10 @@
 
 enum {
     BASES_MAX = 4096,
-    RESENDS_MAX = 50, /* Give up after this many resend intervals. */
-    /* A missing base may be this many times paxos_config.resend_ns late. */
+    /* The outcome of an in-doubt write is given up as unknown after this many resend intervals. */
+    RESENDS_MAX = 50,
+    /* The longest wait for a round's first ACCEPT, which names the state that the round builds on
+     * (its base), in multiples of paxos_config.resend_ns. */
     BASE_RESENDS_MAX = 10,
 };
 
@@ -40,14 +42,17 @@ struct paxos_in_doubt {
     uint64_t round;                      /* The round of the in-doubt writes. */
     struct paxos_ticket *writes;         /* Oldest first. */
     struct instant started_at, deadline; /* `started_at` is when Phase 1 of `round` began. */
-    /* The ticket and the round of the empty write, or 0. */
+    /* The ticket and the round of the no-op write that decides the outcome of the in-doubt writes,
+     * or 0. */
     uint64_t noop_ticket, noop_round;
     bool is_noop_chosen;      /* A majority has accepted the empty write. */
     struct round_base *bases; /* Sorted by round. */
     uint32_t n_bases, bases_cap;
     /* Acknowledgements count only while the member list is unchanged. */
     bool counts_acks;
-    uint64_t acked[PAXOS_MEMBERS_MAX]; /* As paxos_progress.acked. */
+    /* For each member, the number of the latest write that it has acknowledged, as in
+     * paxos_progress.acked. */
+    uint64_t acked[PAXOS_MEMBERS_MAX];
 };
 
 static void complete_oldest_write(struct paxos *p, struct paxos_in_doubt *d,
@@ -121,8 +126,9 @@ void paxos_in_doubt_record_base(struct paxos *p, const struct paxos_slot *state,
     d->bases[at] = (struct round_base){round, base};
 }
 
-/* Follows the bases from the empty write back to the round of the in-doubt writes or an
- * earlier one. If a base is missing, the result has the round whose base that is. */
+/* Returns the latest ancestor of the no-op write that is in the round of the in-doubt writes or an
+ * earlier one. The search follows each round's base, the state that the round builds on. If a
+ * round's base is unknown, returns a ballot of that round. */
 static struct ballot find_noop_ancestor(const struct paxos_in_doubt *d)
 {
     struct ballot ancestor = {d->noop_round, 1};
@@ -132,7 +138,8 @@ static struct ballot find_noop_ancestor(const struct paxos_in_doubt *d)
     return ancestor;
 }
 
-/* Continues to acquire the slot and to make the empty write. */
+/* Continues to acquire the hash slot and to make the no-op write that decides the outcome of the
+ * in-doubt writes. */
 static void advance_noop_write(struct paxos *p, struct paxos_in_doubt *d)
 {
     struct paxos_slot *state = d->slot;
@@ -153,7 +160,8 @@ static void advance_noop_write(struct paxos *p, struct paxos_in_doubt *d)
     }
 }
 
-/* Returns true if the outcome may become known later. */
+/* Tries to decide the outcome of the in-doubt writes. Returns true if the outcome is still unknown
+ * but may become known later. */
 static bool advance_in_doubt_writes(struct paxos *p, struct paxos_in_doubt *d)
 {
     while (d->writes != NULL && d->writes->is_released)
@@ -166,7 +174,8 @@ static bool advance_in_doubt_writes(struct paxos *p, struct paxos_in_doubt *d)
     const struct ballot ancestor = find_noop_ancestor(d);
     if (ancestor.round > d->round) {
         const uint32_t sender = paxos_member_index(p, round_proposer(ancestor.round));
-        /* The base is still in transit, unless its connection has broken. */
+        /* The ACCEPT that names the missing base is still in transit, unless the connection to its
+         * sender has broken. */
         return sender < p->n_members && p->members[sender].is_connected &&
                p->members[sender].connected_at.ns < d->started_at.ns;
     }
@@ -192,7 +201,8 @@ static void finish_in_doubt_writes(struct paxos *p, struct paxos_in_doubt **link
     mem_free(p->mem, d, sizeof *d);
     p->progressed = true;
     if (proposer == NULL || proposer->phase != PROPOSER_OWNER) return;
-    /* The turn of this server's clients begins only now. */
+    /* Restart this server's turn as owner, because its clients could not write while the earlier
+     * writes were in doubt. */
     proposer->has_written = false;
     proposer->owned_since = p->now;
     paxos_schedule_release(p, proposer);

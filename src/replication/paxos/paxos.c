@@ -7,7 +7,9 @@
 
 enum {
     RESEND_RTTS = 3,
-    TENURE_BACKOFFS = 8, /* The shortest tenure, in units of paxos_config.backoff_ns. */
+    /* The minimum time for which a server may keep a hash slot while others wait for it, in
+     * multiples of paxos_config.backoff_ns. */
+    TENURE_BACKOFFS = 8,
     WINDOW_MIN = 128,
     WINDOW_PER_SECOND = 8000,
 };

@@ -144,23 +144,30 @@ enum paxos_rule {
     RULE_SURVEY_RECENT,
     RULE_SURVEY_CHOSEN,
     RULE_CENSUS_EMPTY,
-    RULE_ANCESTRY,        /* An in-doubt write succeeds only if the slot's state includes it. */
-    RULE_ANCESTRY_CHOSEN, /* That state must have been accepted by a majority. */
-    RULE_REFUSED_WRITE,   /* An acceptor that has refused a write confirms no reads. */
-    /* The next rules make replies definite, fair and fast. */
+    /* A write that was pending when its owner was preempted succeeds only if the slot's later state
+     * includes it. */
+    RULE_ANCESTRY,
+    /* The state that decides the outcome of such a write must have been accepted by a majority. */
+    RULE_ANCESTRY_CHOSEN,
+    RULE_REFUSED_WRITE, /* An acceptor that has refused a write confirms no reads. */
+    /* The next rules let clients get a definite result, and make the service fair and fast. */
     RULE_IN_DOUBT,     /* A preempted server finds out the outcome of its writes. */
     RULE_RIVALS,       /* Phase 1 waits for the servers that may have pending writes. */
     RULE_ROUND_ROBIN,  /* Waiting servers own a hash slot in turn. */
     RULE_FOLLOWS_RTT,  /* The timers grow with the round-trip time. */
     RULE_READ_REPAIRS, /* A failed read of an idle hash slot fetches the slot. */
-    RULE_SWEEP_WAITS,  /* A sweep waits longer than a client before it preempts an owner. */
+    /* Background work (a sweep) waits longer than a client request before it preempts a slot's
+     * owner. */
+    RULE_SWEEP_WAITS,
     /* The code for the remaining rules is in src/shard/paxos. */
     RULE_SWEEP,
     RULE_SWEEP_WRITES,
     RULE_EXPIRY_AGREED,
-    RULE_ELEMENT_VERSION, /* A change to an element changes the version of its key. */
-    RULE_STATE_REPLACES,  /* A transferred collection replaces the local one. */
-    RULE_CATCH_UP,        /* A replica catches up before it serves a backup. */
+    /* A change to an element of a collection changes the version of the collection's key. */
+    RULE_ELEMENT_VERSION,
+    /* A collection that arrives in a copy of a hash slot replaces the local collection. */
+    RULE_STATE_REPLACES,
+    RULE_CATCH_UP, /* A replica catches up before it serves a backup. */
     PAXOS_RULE_END,
 };
 
@@ -168,8 +175,8 @@ struct paxos_config {
     struct mem *mem;
     struct server_id self;
     uint64_t seed;
-    /* Resend a request that has had no reply for this long. This and the next time are
-     * minimums; see paxos_begin_iteration(). */
+    /* A request is resent if it has had no reply for this long. This and `backoff_ns` are minimums,
+     * which paxos_begin_iteration() adapts to the round-trip time. */
     uint64_t resend_ns;
     /* The initial backoff after losing a hash slot to an unreachable server. */
     uint64_t backoff_ns;
@@ -205,9 +212,10 @@ void paxos_save_slot(const struct paxos *p, uint32_t slot, struct buf *out);
  * requests. */
 void paxos_set_members(struct paxos *p, uint64_t epoch, const struct server_id *ids, uint32_t n,
                        const struct server_id *old, uint32_t n_old);
-/* Makes paxos_try_acquire() return false until paxos_set_members() is called with the list `epoch`.
- * `has_old` is set if that list belongs to a membership change. Returns false and does nothing
- * if a pause would protect no write, because the list is already in use or is the first. */
+/* Pauses writes before a change of the member list: paxos_try_acquire() returns false until
+ * paxos_set_members() is called with version `epoch`. `has_old` is set if that list belongs to a
+ * membership change. Returns false and does nothing if no pause is needed, because that list is
+ * already in use or is the shard's first. */
 bool paxos_pause_writes(struct paxos *p, uint64_t epoch, bool has_old);
 /* Returns whether a write of this server has no outcome yet. */
 bool paxos_has_pending_writes(const struct paxos *p);
@@ -274,11 +282,11 @@ bool paxos_may_confirm_range_read(const struct paxos *p);
  * handle (ticket) for paxos_ticket_outcome(). */
 uint64_t paxos_confirm_range_read(struct paxos *p, const struct paxos_range_read *read,
                                   struct instant now);
-/* Starts a census, which finds the hash slots from `first` to `last` that a membership
- * change must copy. The conditions are those of paxos_confirm_range_read(). This server must first
- * make a write in the current epoch, so that the members log that epoch. If the outcome
- * of the returned ticket is PAXOS_AGREED, the bitmap `occupied` has a set bit for each
- * such slot. The bitmap must stay valid until the ticket is dropped. */
+/* Starts to find the hash slots from `first` to `last` that a membership change must copy (a
+ * census). The preconditions are those of paxos_confirm_range_read(). This server must also first
+ * make a write in the current epoch, so that the members log that epoch. If the returned ticket
+ * ends as PAXOS_AGREED, the bitmap `occupied` has a bit set for each slot to copy. The bitmap must
+ * stay valid until the ticket is released. */
 uint64_t paxos_find_occupied_slots(struct paxos *p, uint32_t first, uint32_t last,
                                    uint8_t occupied[PAXOS_SLOTS / 8], struct instant now);
 

@@ -49,7 +49,8 @@ enum paxos_msg_kind {
     PAXOS_MSG_END,
 };
 
-/* The requested round of a REFUSED that precedes a negative READ_REPLY. No server uses it. */
+/* A reserved proposal number that no server uses. It marks a REFUSED message that is sent before a
+ * negative READ_REPLY. */
 enum { ROUND_OF_READ = 1 };
 
 /* The acceptor state of one hash slot, apart from its keys. */
@@ -68,7 +69,8 @@ enum proposer_phase {
     /* Waiting for the highest accepted state to arrive from an acceptor. */
     PROPOSER_FETCHING,
     PROPOSER_OWNER,
-    PROPOSER_BACKOFF, /* Backing off after an unreachable server acquired the hash slot. */
+    /* Waiting before a retry, after losing the hash slot to a server that is unreachable. */
+    PROPOSER_BACKOFF,
 };
 
 /* Why this server acquires a hash slot, in increasing order of urgency. */
@@ -104,13 +106,15 @@ struct paxos_proposer {
      * the number of resends of a write since the last acknowledgement. */
     uint32_t n_retries;
     uint32_t n_fetch_timeouts;
-    /* In PROPOSER_AWAITING_TURN: how often the holder has changed, and how often this server has
-     * been referred to another server since the last change. */
+    /* In PROPOSER_AWAITING_TURN: how often the server whose turn it is (the holder) has changed,
+     * and how often this server has been redirected to another server since the last change. */
     uint32_t n_holder_changes, n_redirects;
-    bool has_written;       /* This server has made a write in its current turn. */
+    /* This server has made a write during its current turn as the hash slot's owner. */
+    bool has_written;
     bool needs_read_repair; /* A read has found that the replicas differ, so a write must follow. */
     enum paxos_need need;
-    /* Only a sweep wants the slot, so this server waits longer before it preempts. */
+    /* Only background work (a sweep) wants the slot, so this server waits longer before it preempts
+     * the owner. */
     bool is_for_sweep;
     /* The writes that a majority has not yet accepted, oldest first (P4 at the top of
      * this file). */
@@ -132,19 +136,23 @@ struct paxos_slot {
     /* The number of consecutive times that this server lost the hash slot to another
      * server. The backoff time doubles with each loss. */
     uint32_t n_losses;
-    /* The server whose turn it is (round_robin.c). 0 stands for the proposer of the promised
-     * round. */
+    /* The server whose turn it is to own the hash slot (round_robin.c). 0 means the proposer of the
+     * promised round. */
     struct server_id holder;
-    uint32_t waiting; /* Bit mask of the members that wait for a turn. */
-    /* Bit mask of the members whose promise was superseded after the accepted round. */
+    uint32_t waiting; /* Bit mask of the members that wait for their turn to own the hash slot. */
+    /* Bit mask of the members that got this acceptor's promise after the accepted round, and were
+     * then preempted by a higher round. */
     uint32_t preempted;
-    /* Another server has used the hash slot recently, so the slot is not idle yet. */
+    /* The hash slot does not count as idle before this time, because another server has used it
+     * recently. */
     struct instant active_until;
     /* The highest proposal number in another server's message. Our next Phase 1 uses a
      * higher number. */
     uint64_t highest_seen_round;
-    struct ballot refused;           /* The highest write that this acceptor has refused. */
-    struct paxos_in_doubt *in_doubt; /* This server's in-doubt writes (in_doubt.c), or NULL. */
+    struct ballot refused; /* The highest ballot of any write that this acceptor has refused. */
+    /* This server's writes whose outcome is unknown because it lost the hash slot (in_doubt.c), or
+     * NULL. */
+    struct paxos_in_doubt *in_doubt;
     /* The acceptor state after the hash slot's latest log entry, which may not be on disk
      * yet. */
     struct paxos_acceptor_state latest;
@@ -250,7 +258,8 @@ struct paxos {
     uint64_t resend_ns, backoff_ns;
     /* How long an owner may start writes although other servers wait for the slot. */
     uint64_t tenure_ns;
-    /* Until this time, the server keeps wanted hash slots for queued requests (round_robin.c). */
+    /* Until this time, this server keeps hash slots for its queued requests even if other servers
+     * want them (round_robin.c). */
     struct instant prefetch_until;
     uint32_t window; /* See paxos_acquire_window(). */
     bool has_turns;  /* See struct paxos_network. */
@@ -376,8 +385,8 @@ void paxos_clear_messages(struct paxos *p);
 bool paxos_dispatch(struct paxos *p, const struct paxos_message *m);
 
 /* ---- backlog.c ---- */
-/* Called before a message is handled that needs work on a whole hash slot. Returns true
- * if the message was copied to the backlog instead, and will be dispatched again. */
+/* Call this before handling a message that needs work on a whole hash slot. Returns true if the
+ * message was copied to the backlog instead, and will be dispatched later. */
 bool paxos_try_postpone(struct paxos *p, const struct paxos_message *m);
 /* Handles messages from the backlog until this iteration's budget is spent. */
 void paxos_backlog_resume(struct paxos *p);
@@ -427,15 +436,17 @@ uint64_t paxos_write_noop(struct paxos *p, uint32_t slot);
 /* ---- round_robin.c ---- */
 /* Returns true if no other server has used the hash slot recently or waits for it. */
 bool paxos_slot_is_idle(const struct paxos *p, const struct paxos_slot *state);
-/* Returns true if the hash slot's holder is another server, and is reachable. */
+/* Returns true if it is another server's turn to own the hash slot, and that server is
+ * reachable. */
 bool paxos_holder_is_reachable(const struct paxos *p, const struct paxos_slot *state);
-/* Sends TURN_REQUEST to the holder, or to `everyone`, and waits for this server's turn. Starts
- * Phase 1 instead unless paxos_holder_is_reachable(). */
+/* Sends TURN_REQUEST to the server whose turn it is to own the hash slot, or to all members if
+ * `everyone` is set, and waits for this server's turn. Starts Phase 1 instead if
+ * paxos_holder_is_reachable() is false. */
 void paxos_request_turn(struct paxos *p, struct paxos_slot *state, bool everyone);
 /* Handles the timer in PROPOSER_AWAITING_TURN: repeats the request, or preempts the holder. */
 void paxos_on_turn_timeout(struct paxos *p, struct paxos_proposer *proposer);
-/* Makes the proposer of `round` the holder and returns true, unless this server already
- * knows that round or a higher one. */
+/* If `round` is higher than every round that this server knows for the hash slot, records that it
+ * is the turn of that round's proposer, and returns true. */
 bool paxos_raise_round(struct paxos_slot *state, uint64_t round);
 /* Records that another server proposes in `round`. Call this before logging the round. */
 void paxos_observe_round(struct paxos *p, struct paxos_slot *state, uint64_t round);
@@ -457,18 +468,21 @@ void paxos_on_holder_message(struct paxos *p, const struct paxos_message *m,
 void paxos_stop_waiting_for_member(struct paxos *p, uint32_t member);
 /* Returns the members that may have pending writes, as far as this acceptor knows. */
 uint32_t paxos_known_rivals(const struct paxos *p, const struct paxos_slot *state);
-/* Replies RIVALS to the PREPARE `m`, unless the PROMISE will report the same. Call this before
- * logging the promise. */
+/* Replies to the PREPARE `m` with a RIVALS message, which lists the servers that may have pending
+ * writes. Sends nothing if the PROMISE will report the same. Call this before logging the
+ * promise. */
 void paxos_send_rivals(struct paxos *p, const struct paxos_message *m,
                        const struct paxos_slot *state);
-/* Records the rivals that a PROMISE or RIVALS names, and that its sender has stopped. */
+/* Records which servers may have pending writes (rivals) according to a PROMISE or RIVALS message,
+ * and that the message's sender has stopped writing. */
 void paxos_record_rivals(const struct paxos *p, struct paxos_proposer *proposer,
                          const struct paxos_message *m);
-/* Returns true if Phase 1 must still wait for a rival. */
+/* Returns true if Phase 1 must still wait for a server that may have pending writes (a rival). */
 bool paxos_awaits_rivals(struct paxos *p, const struct paxos_proposer *proposer);
 
 /* ---- in_doubt.c ---- */
-/* Takes over the pending writes of an owner that is losing the hash slot. */
+/* Starts to find out the outcome of this server's pending writes, because it is losing the hash
+ * slot. */
 void paxos_in_doubt_begin(struct paxos *p, struct paxos_slot *state);
 /* Counts a member's acknowledgement of `ballot` for the slot's in-doubt writes. */
 void paxos_in_doubt_on_ack(struct paxos *p, const struct paxos_slot *state, uint32_t member,
@@ -478,7 +492,7 @@ void paxos_in_doubt_record_base(struct paxos *p, const struct paxos_slot *state,
                                 struct ballot base);
 /* Stops counting acknowledgements, because the member list changes. */
 void paxos_in_doubt_ignore_acks(struct paxos *p);
-/* Advances the search for all outcomes. Returns when to call again, or 0. */
+/* Continues to find out the outcomes of all in-doubt writes. Returns when to call again, or 0. */
 struct instant paxos_in_doubt_on_iteration(struct paxos *p);
 /* Ends all in-doubt writes as PAXOS_LOST. */
 void paxos_in_doubt_free_all(struct paxos *p);

@@ -117,7 +117,8 @@ static void on_preempted(struct paxos *p, struct paxos_slot *state)
         if (state->n_losses < BACKOFF_DOUBLINGS_MAX) state->n_losses++;
         p->info.slots_owned -= owned;
         proposer->phase = PROPOSER_BACKOFF;
-        /* The backoff is limited, because requests wait for it. */
+        /* Limit the backoff to two resend intervals, because requests are delayed for as long as
+         * the backoff lasts. */
         const uint64_t max_ns = p->backoff_ns << state->n_losses;
         paxos_set_timer(p, proposer,
                         prng_range(&p->prng, p->backoff_ns,
@@ -272,9 +273,9 @@ static void try_complete_phase1(struct paxos *p, struct paxos_proposer *proposer
         fetch_highest_state(p, proposer);
 }
 
-/* Handles PROMISE and RIVALS. The ballot in RIVALS may not be durable. Continuing from it
- * is still safe, because its proposer continued from every chosen write of a lower
- * round. */
+/* Handles the Phase 1 replies PROMISE and RIVALS. The ballot that RIVALS reports may not be on the
+ * sender's disk yet. Continuing from that ballot is still safe, because the ballot's proposer built
+ * on every chosen write of a lower round. */
 static void on_promise(struct paxos *p, const struct paxos_message *m,
                        struct paxos_proposer *proposer)
 {
@@ -480,7 +481,8 @@ static void on_behind(struct paxos *p, const struct paxos_message *m,
     /* Ignore the report if the acceptor has already been sent a full copy of the hash
      * slot that is newer than the write which the acceptor could not apply. */
     if (m->ballot.number < progress->filled) return;
-    /* A report about the state that was last sent may have crossed that FILL. */
+    /* The acceptor may have sent this report before it received the full copy of the hash slot
+     * (FILL), so do not resend the copy before `refill_at`. */
     if (m->ballot.number == progress->filled && p->now.ns < progress->refill_at.ns) return;
     if (paxos_try_postpone(p, m)) return;
     p->scratch.len = 0;
@@ -494,7 +496,8 @@ static void on_behind(struct paxos *p, const struct paxos_message *m,
 static void on_refused(struct paxos *p, const struct paxos_message *m, struct paxos_slot *state)
 {
     if (m->round == ROUND_OF_READ) {
-        /* The round may be old, so the slot still counts as idle. */
+        /* Record the higher round, but keep treating the hash slot as idle, because that round may
+         * be old. */
         if (state->proposer == NULL) (void)paxos_raise_round(state, m->promised);
         return;
     }
@@ -570,8 +573,9 @@ static void on_read_reply(struct paxos *p, const struct paxos_message *m, struct
 
     if (t == NULL || !t->is_read || t->outcome != PAXOS_PENDING) return;
     *(m->agrees ? &t->agree : &t->differ) |= member_bit(m->from);
-    /* If the replicas of an idle slot differ, no write in transit will change that. So
-     * start to fetch the latest state while the caller evaluates the read again. */
+    /* The replicas disagree on the read. If the hash slot is idle, no write in transit will bring
+     * them into agreement. So start to fetch the latest state while the caller evaluates the read
+     * again. */
     if (paxos_try_complete_read(p, t) == PAXOS_LOST && paxos_slot_is_idle(p, state) &&
         paxos_rule_is_on(p, RULE_READ_REPAIRS) && paxos_acquire_slot(p, state, NEED_NONE))
         state->proposer->needs_read_repair = state->proposer->phase != PROPOSER_OWNER;
@@ -610,8 +614,8 @@ static bool resend_ballot(struct paxos *p, struct paxos_proposer *proposer)
 
     for (uint32_t i = 0; i < p->n_members; i++) {
         if (!is_member_behind(p, proposer, i)) continue;
-        /* The ballot would overtake a large write that still waits for the link. The
-         * member would then ask for the slot's whole state. */
+        /* Send nothing while the connection's send buffer is full. The empty ACCEPT would overtake
+         * a large queued write, and the member would then request the hash slot's whole state. */
         if (backpressure_allowed_bytes(&p->config.backpressure, p->members[i].id) > 0)
             send_noop_accept(p, i, proposer->slot->number, ballot, ballot);
         else if (proposer->writes != NULL)
@@ -621,8 +625,9 @@ static bool resend_ballot(struct paxos *p, struct paxos_proposer *proposer)
     return any;
 }
 
-/* Makes an empty write after a failed read, if it is another replica that has missed a
- * write. That replica then receives the slot. Returns true if a write was made. */
+/* Completes a read repair. If a read failed because another replica has missed a write, makes an
+ * empty write, which causes that replica to receive the hash slot's state. Returns true if a write
+ * was made. */
 static bool finish_read_repair(struct paxos *p, struct paxos_proposer *proposer)
 {
     const bool is_needed = proposer->needs_read_repair &&
@@ -658,7 +663,8 @@ static void on_proposer_timer(struct paxos *p, struct paxos_proposer *proposer)
     case PROPOSER_AWAITING_TURN: paxos_on_turn_timeout(p, proposer); return;
     case PROPOSER_PREPARING: on_phase1_timeout(p, proposer); return;
     case PROPOSER_FETCHING:
-        /* The reply may be in the backlog. */
+        /* Keep waiting while received messages are still unprocessed, because the reply to the
+         * FETCH may be among them. */
         if (paxos_has_backlog(p)) {
             paxos_set_timer(p, proposer, p->resend_ns);
             return;

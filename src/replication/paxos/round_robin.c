@@ -28,16 +28,16 @@
 enum {
     /* Preempt a holder that replies but keeps the slot for this many resend intervals. */
     TURN_REQUESTS_MAX = 3,
-    /* The additional resend intervals for which a sweep or a survey waits before it
-     * preempts anyone. */
+    /* An operation over many hash slots (a sweep or a survey) waits this many additional resend
+     * intervals before it preempts the owner of a slot. */
     SWEEP_RESENDS = 5,
-    /* The longest time for which an owner keeps a wanted slot for a queued request, in
-     * units of tenure_ns. A pipeline can collect its other slots in this time. The time
-     * must be shorter than TURN_REQUESTS_MAX resend intervals. */
+    /* The longest time for which an owner keeps a hash slot for one of its queued requests while
+     * other servers wait for the slot, in units of tenure_ns. This gives a pipeline time to acquire
+     * its other slots. The time must be shorter than TURN_REQUESTS_MAX resend intervals. */
     PREFETCH_TENURES = 20,
 };
 
-/* Returns the members other than this server that are connected and reply. */
+/* Returns a bit mask of the other members that are connected and responsive. */
 static uint32_t reachable_members(const struct paxos *p)
 {
     uint32_t set = 0;
@@ -48,7 +48,7 @@ static uint32_t reachable_members(const struct paxos *p)
     return set;
 }
 
-/* Returns the set with only server `id`, or the empty set for a non-member. */
+/* Returns a member bit mask that contains only server `id`, or 0 if `id` is not a member. */
 static uint32_t member_set_of(const struct paxos *p, struct server_id id)
 {
     const uint32_t member = paxos_member_index(p, id);
@@ -67,8 +67,8 @@ static void send_to_members(struct paxos *p, uint32_t members, const struct paxo
         if (i != p->self && (members & member_bit(i))) paxos_send(p, i, m);
 }
 
-/* Marks those of `members` as unresponsive that have sent nothing since `proposer` sent its
- * request. */
+/* Marks each server in the bit mask `members` as unresponsive if that server has sent nothing since
+ * `proposer` sent its request. */
 static void mark_unresponsive(struct paxos *p, const struct paxos_proposer *proposer,
                               uint32_t members)
 {
@@ -147,8 +147,8 @@ void paxos_observe_round(struct paxos *p, struct paxos_slot *state, uint64_t rou
     if (proposer == NULL || proposer->phase != PROPOSER_AWAITING_TURN ||
         !paxos_holder_is_reachable(p, state))
         return;
-    /* The slot has moved on, so wait for the new holder. Repeat the request to everyone
-     * once per cycle, in case a member has missed it. */
+    /* Another server now has its turn with the hash slot, so request a turn from that server. After
+     * every n_members such changes, send the request to all members, in case one has missed it. */
     proposer->n_retries = proposer->n_redirects = 0;
     paxos_request_turn(p, state, ++proposer->n_holder_changes % p->n_members == 0);
 }
@@ -183,9 +183,10 @@ static bool outranks_waiters(const struct paxos *p, const struct paxos_slot *sta
     return true;
 }
 
-/* The slots that are kept for queued requests share one end time, so that they leave this
- * server together and return together. With a separate time for each slot, some slots would
- * always be away, and a long pipeline would wait for a whole cycle after every few writes. */
+/* All hash slots that this server keeps for queued requests are released at the same time, so they
+ * also return to this server together. With a separate time for each slot, other servers would
+ * always own some of the slots, and a long pipeline would wait for every server's turn after every
+ * few writes. */
 void paxos_begin_turn(struct paxos *p, struct paxos_proposer *proposer)
 {
     if (p->now.ns >= p->prefetch_until.ns)
@@ -282,7 +283,8 @@ void paxos_on_holder_message(struct paxos *p, const struct paxos_message *m,
     const bool is_awaiting_turn = proposer != NULL && proposer->phase == PROPOSER_AWAITING_TURN;
     const bool is_ours = m->round == p->config.self.v || m->round == 0;
 
-    /* Any member but the holder may have outdated information. */
+    /* Accept this message only from the server whose turn it is to own the hash slot (the holder).
+     * Other members may have outdated information. */
     if (p->members[m->from].id.v != slot_holder(state).v || is_proposing(proposer)) return;
     if (is_ours && is_awaiting_turn) {
         paxos_start_phase1(p, state);
@@ -327,8 +329,9 @@ void paxos_send_rivals(struct paxos *p, const struct paxos_message *m,
 {
     const uint32_t rivals = paxos_known_rivals(p, state) & ~member_bit(m->from);
     const struct server_id writer = round_proposer(state->latest.accepted.round);
-    /* The PROMISE names the last writer anyway. That writer itself replies immediately,
-     * so that the proposer does not depend on the writer's disk. */
+    /* The PROMISE already identifies the hash slot's last writer, so no RIVALS message is needed
+     * for that server alone. If this server is the last writer, it does send RIVALS, so that the
+     * proposer need not wait for this server's disk. */
     const uint32_t implied = writer.v == p->config.self.v ? 0 : member_set_of(p, writer);
 
     if (!p->has_turns || (rivals & ~implied) == 0) return;

@@ -66,8 +66,9 @@ static bool check_divergence(struct raft *raft, const struct raft_msg *msg)
     return raft->is_diverged;
 }
 
-/* Handles a conflict at or below the commit index. The logs agree up to `last_match`, so a diverged
- * replica reports the later entries as discarded. */
+/* Handles a conflict with the leader's log at or below the commit index. The logs agree up to
+ * `last_match`. If this replica has diverged (after a forced failover), the entries after that
+ * index are reported as discarded. */
 static void on_committed_conflict(struct raft *raft, const struct raft_msg *msg,
                                   struct log_index last_match)
 {
@@ -217,8 +218,8 @@ static bool has_log_space(const struct raft *raft)
     return raft->log.bytes <= raft->settings.log_bytes_max || raft->applied.v == raft->commit.v;
 }
 
-/* Returns true if the leader's log is known to contain the entries that this replica has
- * compacted. Only a forced failover can have given them up. */
+/* Returns true if the leader's log is known to contain the entries that this replica has compacted.
+ * The leader can lack those entries only after a forced failover. */
 static bool leader_has_compacted_entries(const struct raft *raft)
 {
     return raft_has_entry_in_epoch(raft) || raft->has_leader_snapshot;

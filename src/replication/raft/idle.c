@@ -114,9 +114,10 @@ static bool is_peer_unreachable(const struct raft *raft, const struct raft_progr
     return peer->is_disconnected && !raft_peer_recently_active(raft, peer);
 }
 
-/* Returns true if the peer is unreachable, and a quorum has replied since the peer's last
- * reply. A nearby peer counts as unreachable before CheckQuorum expires, so a leader without
- * a quorum could otherwise become idle and never step down. */
+/* Returns true if the group may become idle without `peer`: the peer is unreachable, and a quorum
+ * has replied since the peer's last reply. The second condition is needed because a nearby peer
+ * counts as unreachable before the CheckQuorum timer expires. A leader without a quorum could
+ * otherwise become idle and never step down. */
 static bool may_idle_without_peer(const struct raft *raft, const struct raft_progress *peer)
 {
     return is_peer_unreachable(raft, peer) &&

@@ -6,8 +6,9 @@
  * memory or reads slowly. A paused follower still receives heartbeats. */
 #include "replication/raft/raft_state.h"
 
-/* A paused follower receives an append of at most this size if it then has the whole log.
- * Deletes thus still commit, at the rate of one append per round trip. */
+/* Even while replication to a follower is paused, the leader sends an append of at most this size
+ * if that append brings the follower fully up to date. Deletes thus still commit, at the rate of
+ * one append per round trip. */
 enum { TRICKLE_BYTES = 4096 };
 
 bool raft_pause_followers(struct raft *raft, raft_pause_fn *pause_of, void *ctx)

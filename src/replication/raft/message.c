@@ -136,7 +136,8 @@ static bool get_ids(struct cursor *c, struct server_id *ids, uint64_t max, uint1
     *out = (uint16_t)n;
     for (uint16_t i = 0; i < *out; i++) {
         if (!get_server(c, &ids[i]) || ids[i].v == 0) return false;
-        /* The meta shard has up to 512 members, mostly in ascending order. */
+        /* Search for a duplicate only if this id is not the highest so far. That keeps decoding
+         * fast for the meta shard, which has up to 512 members, mostly in ascending order. */
         if (ids[i].v > highest)
             highest = ids[i].v;
         else if (has_id(ids, i, ids[i]))

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Moves the timers that detect failures, when a server is known to be busy and not dead.
- * The timers only affect liveness. Leases, and the promises that back them, do not
- * move. */
+/* Postpones the timers that detect failures when a server is known to be busy rather than dead.
+ * These timers affect only liveness. Leader leases, and the followers' promises not to vote during
+ * a lease, are never extended. */
 #include "replication/raft/raft_state.h"
 #include "replication/raft/timing.h"
 
@@ -22,7 +22,8 @@ static void postpone_leader_timers(struct raft *raft, struct server_id busy, uin
         peer->large_resend_at.ns += ns;
     }
     if (!is_self) return;
-    /* The disk may have finished a write, which this server could not notice. */
+    /* Postpone the stuck-disk timer too, because this server could not notice a completed disk
+     * write while it was busy. */
     if (raft->n_writes > 0)
         postpone_instant(&raft->writes[raft->writes_head].progress_at, ns, raft->now.ns);
     if (raft->step_down_deadline.ns != 0) raft->step_down_deadline.ns += ns;

@@ -120,7 +120,8 @@ bool raft_replies_before_commit(const struct raft *raft)
     return false;
 }
 
-/* How many election timeouts a discarded entry waits for the commit of its replacement. */
+/* A truncated log entry is reported as discarded once its replacement is committed, or at the
+ * latest after this many election timeouts. */
 enum { DISCARDED_WAIT_TIMEOUTS = 10 };
 
 static void clear_reported_discarded(struct raft *raft)
@@ -157,7 +158,8 @@ void raft_save_discarded(struct raft *raft, struct log_index after)
     }
 }
 
-/* Returns whether the committed entries rule out `e`, which is not in the log. */
+/* Returns true if `e`, an entry that is not in the log, can never be committed because it conflicts
+ * with the committed entries. */
 static bool can_never_commit(const struct raft *raft, const struct raft_entry *e)
 {
     return raft->divergence_point_known ||
@@ -214,8 +216,8 @@ void raft_truncate_log(struct raft *raft, struct log_index last)
 
 bool raft_snapshot_discards_acked(const struct raft *raft, struct log_index index, struct term term)
 {
-    /* If one leader wrote both the last entry and the snapshot's, the snapshot includes the
-     * whole log. */
+    /* If the last log entry has the same term as the snapshot's last entry, one leader wrote both.
+     * The snapshot then includes the whole log, and nothing is discarded. */
     return raft_log_term(&raft->log, index).v != term.v &&
            raft_log_term(&raft->log, raft->log.last).v != term.v &&
            raft->log.last.v > raft->commit.v &&
@@ -557,9 +559,9 @@ static bool should_persist_commit(const struct raft *raft)
             raft->now.ns >= raft->appended_at.ns + raft->settings.heartbeat_ns);
 }
 
-/* Returns true if the commit index should be added to a write of entries. MODE primary does
- * that once per second, because a restarted replica may have to list every entry after the
- * persisted index in rollback/. */
+/* Returns true if the commit index should be persisted together with a write of log entries. MODE
+ * primary does that once per second to keep the persisted index recent. After a restart, a replica
+ * may have to list every entry after that index in the rollback/ directory. */
 static bool should_piggyback_commit(const struct raft *raft)
 {
     return raft->now.ns >= raft->commit_persisted_at.ns + NS_PER_SEC &&

@@ -196,10 +196,11 @@ enum raft_msg_flag {
     /* In an append reply with RAFT_NEEDS_REPAIR: the sender lost entries, but not its
      * term and vote. */
     RAFT_HAS_HARD_STATE = 8,
-    /* In RAFT_SNAPSHOT: the message offers a differential snapshot, and its data is only
-     * the configuration. */
+    /* In RAFT_SNAPSHOT: the leader offers to send a differential snapshot. The message's data
+     * contains only the configuration. */
     RAFT_OFFERS_DIFFERENTIAL = 8,
-    /* In RAFT_SNAPSHOT: the data is a message of an accepted differential snapshot. */
+    /* In RAFT_SNAPSHOT: the message's data belongs to a differential snapshot whose offer the
+     * follower has accepted. */
     RAFT_DIFFERENTIAL = 4,
     RAFT_LAST_CHUNK = 16, /* Only in RAFT_SNAPSHOT. */
     /* In an append: the leader serves lease reads, so the receiver must not vote for
@@ -269,8 +270,9 @@ MUST_USE bool raft_msg_decode(struct bytes in, struct raft_msg *out, struct raft
 
 enum raft_role { RAFT_FOLLOWER = 0, RAFT_PRECANDIDATE, RAFT_CANDIDATE, RAFT_LEADER };
 
-/* What the last comparison of the replicas' digests found (controller/digest_comparison.c). The
- * core only stores this value, so that it survives a restart. */
+/* The result of the last comparison of the replicas' data hashes (digests); see
+ * controller/digest_comparison.c. The Raft core only stores this value, so that it survives a
+ * restart. */
 enum raft_digest_result {
     RAFT_DIGEST_NONE = 0,
     RAFT_DIGEST_DISPUTED, /* The replicas differ, and no majority agrees. */
@@ -300,14 +302,16 @@ MUST_USE bool raft_hard_state_decode(struct bytes in, struct raft_hard_state *ou
  * (ReadIndex), or by its lease. */
 enum raft_read_mode { RAFT_READ_ROUND = 1, RAFT_READ_LEASE };
 
-/* The factors by which timeouts and windows follow the round-trip time (timing.h). */
+/* Factors that scale the timeouts and the inflight window with the round-trip time (timing.h). */
 enum {
-    /* A leadership transfer and a follower read each take two round trips. Campaigns that
-     * begin within half a round trip split the vote, so the random part of the election
-     * timeout must be several times longer too. */
+    /* The election timeout is at least this many round trips. A leadership transfer and a follower
+     * read each take two round trips. The random part of the timeout must also span several round
+     * trips, because candidates that start within half a round trip of each other split the
+     * vote. */
     RAFT_ELECTION_ROUND_TRIPS = 4,
-    /* More appends than an event loop produces. With a smaller window, a write waits for
-     * an acknowledgement before it is sent, which adds up to one round trip. */
+    /* The rate of AppendEntries requests for which the inflight window is sized. An event loop
+     * produces fewer than this. With a smaller window, a write would wait up to one round trip for
+     * an acknowledgement before being sent. */
     RAFT_APPENDS_PER_SECOND = 50000,
 };
 
@@ -333,8 +337,9 @@ struct raft_settings {
     uint32_t inflight_max;
     uint64_t inflight_bytes_max;
     struct backpressure backpressure;
-    /* Returns whether server `id`, which may be this one, should lead only if no other voter
-     * can. Such a server skips its first campaign. May be NULL. */
+    /* Returns true if server `id`, which may be this server, should become leader only as a last
+     * resort, for example because its disk is failing. Such a server lets its first election
+     * timeout pass without campaigning. May be NULL. */
     bool (*is_unfit)(const void *ctx, struct server_id id);
     const void *unfit_ctx;
     uint64_t uncommitted_bytes_max;
@@ -497,9 +502,9 @@ struct raft_out {
     /* A forced failover appointed a leader that is missing entries which this replica has
      * committed. See "Epochs" at the top of this file. */
     bool is_diverged;
-    /* If this replica has diverged, the range of its overridden entries that are no longer in
-     * memory. They are missing from `discarded`, so the caller must read them from disk to save
-     * them. */
+    /* If this replica has diverged: the range of its entries that the forced failover overrode and
+     * that are no longer in memory. These entries are missing from `discarded`, so the caller must
+     * read them from disk to save them. */
     struct log_index diverged_from, diverged_upto;
     bool is_idle; /* The group needs no timer; see idle.c. */
     /* On a leader, a peer that was found in this iteration to have lost acknowledged
@@ -577,14 +582,16 @@ MUST_USE bool raft_shrink_idle(struct raft *raft);
  * raft_out. */
 void raft_free_spare_buffers(struct raft *raft);
 
-/* The entries that a leader withholds from a follower: none, those above
+/* Which entries a leader stops sending to a follower to limit memory use: none, entries larger than
  * append_bytes_max, or nearly all (memory_limits.c). */
 enum raft_pause { RAFT_PAUSE_NONE = 0, RAFT_PAUSE_LARGE, RAFT_PAUSE_ALL };
 typedef enum raft_pause raft_pause_fn(void *ctx, struct server_id follower);
-/* Sets each follower's pause to the result of `pause_of`. Returns true if this replica
- * leads and some follower is paused. */
+/* Calls `pause_of` for each follower to decide which entries the leader stops sending to that
+ * follower. Returns true if this replica is the leader and replication to some follower is
+ * paused. */
 bool raft_pause_followers(struct raft *raft, raft_pause_fn *pause_of, void *ctx);
-/* Returns whether `pause_of` would relax the pause of a follower that lacks entries. */
+/* Returns true if replication to a lagging follower is paused and `pause_of` now allows sending
+ * more entries to that follower. */
 bool raft_may_resume_follower(const struct raft *raft, raft_pause_fn *pause_of, void *ctx);
 
 enum raft_propose_result {
@@ -651,14 +658,13 @@ struct raft_info {
     struct log_index acked;
     struct term last_term; /* The term of the entry at `last`. */
     bool rebooted, is_diverged;
-    /* The replica has diverged, but it is unknown from which index. The core has reported no entry
-     * as discarded. */
+    /* The replica's log has diverged from the leader's after a forced failover, but the first
+     * differing index is unknown. No entry has been reported in raft_out.discarded. */
     bool divergence_point_unknown;
     bool state_durable; /* True if the current term and vote are on disk. */
-    /* Number of elections that this replica won although too many voters had lost
-     * unsynced entries in a power loss to form a normal quorum. Such an election needs
-     * the votes of all voters, and acknowledged writes may have been lost; see
-     * trust.h. */
+    /* Number of elections that this replica won after a power loss had left too few voters with
+     * intact logs for a normal quorum. Such an election needs the votes of all voters, and
+     * acknowledged writes may have been lost; see trust.h. */
     uint64_t power_losses;
     /* On a follower, the applied state includes every write that was acknowledged before
      * this time. 0 means unknown. */

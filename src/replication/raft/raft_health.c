@@ -23,7 +23,7 @@ static void list_impaired_voters(const struct raft *raft, struct raft_health *ou
     }
 }
 
-/* Fills in the times of a replica that is neither the leader nor idle. */
+/* Computes `leaderless_ns` and `lag_ns` for a replica that is neither the leader nor idle. */
 static void measure_follower_lag(const struct raft *raft, struct instant now,
                                  struct raft_health *out)
 {
@@ -33,8 +33,8 @@ static void measure_follower_lag(const struct raft *raft, struct instant now,
     if (raft->leader.v == 0)
         out->leaderless_ns = elapsed_since_later_ns(now, raft->leader_contact_at.ns,
                                                     raft->lag_start_at.ns);
-    /* `current_as_of_ns` trails by a round trip and a heartbeat interval even if nothing is
-     * written. */
+    /* Report no lag for a follower that has applied the whole log of an active leader. Even without
+     * writes, `current_as_of_ns` is a round trip and a heartbeat interval in the past. */
     const bool is_current = raft->leader.v != 0 && age_ns < raft_election_timeout_ns(raft) &&
                             raft->applied.v >= raft->leader_last.v;
     if (!is_current) out->lag_ns = age_ns;
@@ -53,8 +53,8 @@ void raft_health(const struct raft *raft, struct instant now, struct raft_health
     out->disk_stuck = raft->n_writes > 0 &&
                       now.ns >= raft->writes[raft->writes_head].progress_at.ns + stuck_ns;
     out->n_impaired = 0;
-    /* An idle group is up to date, and none of its reachable members is impaired (I11 and
-     * I12 in raft_state.h). */
+    /* Nothing more to report for an idle group: the replica is up to date, and no reachable member
+     * needs repair or a snapshot (I11 and I12 in raft_state.h). */
     if (raft->is_idle) return;
     if (raft->role == RAFT_LEADER)
         list_impaired_voters(raft, out);

@@ -12,13 +12,13 @@ struct raft_health {
     struct server_id leader; /* 0 if the leader is unknown. */
     bool had_leader;         /* True if the replica has known a leader since the server started. */
     uint64_t leaderless_ns;  /* How long `leader` has been 0. */
-    /* The age of the replica's data: the time since the replica is last known to have had
-     * every write. The age is 0 on a leader, and on a follower that has applied the whole
-     * log of an active leader. The age counts at most from the server's start. */
+    /* How stale the replica's data may be: the time since the replica was last known to have every
+     * write, but at most the server's uptime. The value is 0 on a leader, and on a follower that
+     * has applied the whole log of an active leader. */
     uint64_t lag_ns;
     bool needs_repair;
     bool disk_stuck; /* True if a log write has made no progress for several seconds. */
-    /* On a leader, the voters that await repair or are receiving a snapshot. */
+    /* On a leader, the number of voters that await repair or are receiving a snapshot. */
     uint32_t n_impaired;
     struct server_id impaired[2 * RAFT_VOTERS_MAX];
 };

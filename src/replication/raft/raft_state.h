@@ -57,13 +57,13 @@ enum {
     /* The leader sends a new commit index after at most 1 / RAFT_COMMIT_NOTIFY_DIVISOR of a
      * heartbeat interval. */
     RAFT_COMMIT_NOTIFY_DIVISOR = 10,
-    /* In MODE primary, the leader announces each commit without waiting for further
-     * entries, unless each of its last RAFT_STREAM_APPENDS appends followed the previous
-     * one within RAFT_STREAM_GAP_NS. */
+    /* In MODE primary, the leader normally sends a new commit index immediately. During a stream of
+     * writes, the leader waits to send the index with the next entries. A stream is
+     * RAFT_STREAM_APPENDS consecutive appends that are at most RAFT_STREAM_GAP_NS apart. */
     RAFT_STREAM_GAP_NS = 1000000,
     RAFT_STREAM_APPENDS = 8,
-    /* How long the leader then waits for further entries: normally, and after
-     * raft_expedite_commit(). */
+    /* During a stream of writes, how long the leader waits for further entries before sending a new
+     * commit index by itself. The second value applies after raft_expedite_commit(). */
     RAFT_STREAM_WAIT_NS = 2 * RAFT_STREAM_GAP_NS,
     RAFT_EXPEDITED_WAIT_NS = 300000,
     /* With the keyspace option ACK async, no client waits for followers. A follower
@@ -129,8 +129,8 @@ struct raft_progress {
     enum raft_progress_state state;
     struct log_index match, next;
     struct log_index sent_commit; /* The highest commit index sent to the peer. */
-    /* When the last append with entries was sent, and how many appends in a row, at most
-     * RAFT_STREAM_APPENDS, followed the previous one within RAFT_STREAM_GAP_NS. */
+    /* When the last append with entries was sent, and the number of consecutive appends that were
+     * at most RAFT_STREAM_GAP_NS apart. The count stops at RAFT_STREAM_APPENDS. */
     struct instant entries_sent_at;
     uint8_t n_streamed;
     enum raft_pause pause;
@@ -163,9 +163,9 @@ struct raft_progress {
     uint64_t lease_barrier_round;
 
     /* `is_catching_up` is true while a new member is far behind. Even with the keyspace option ACK
-     * all, writes do not wait for such a member. When that ends, `caught_up_index` records the
-     * leader's last index. Once the member has that entry, the member has every write that was
-     * acknowledged without waiting for the member. */
+     * all, writes do not wait for such a member. When writes start to wait for the member,
+     * `caught_up_index` is set to the leader's last index. Once the member has that entry, it has
+     * every write that was acknowledged without it. */
     bool is_catching_up;
     struct log_index caught_up_index;
 
@@ -277,7 +277,8 @@ struct raft {
         struct log_index index;
         struct term term;
     } offered_snapshot;
-    bool has_leader_snapshot; /* A snapshot from that leader has been installed. */
+    /* True if a snapshot from the leader of the current term has been installed. */
+    bool has_leader_snapshot;
     /* An upper bound on the log index that this replica had applied before its last
      * restart. Until the replica has applied this index again, a local read could return
      * older data than a read before the restart did. */
@@ -301,7 +302,8 @@ struct raft {
     struct instant leader_contact_at;
     /* True if the leader is presumed dead, for example because its connection broke. */
     bool leader_lost;
-    /* True if this replica has skipped a campaign since it last had a leader. */
+    /* True if this replica has let an election timeout pass without campaigning
+     * (raft_settings.is_unfit) since it last had a leader. */
     bool campaign_skipped;
     /* This replica grants no vote before this time, because the leader may be serving
      * lease reads until then. */
@@ -380,7 +382,8 @@ struct raft {
     uint32_t n_discarded, discarded_cap;
     struct buf discarded_bytes;
     bool discarded_reported;
-    /* The entries are reported once this index is committed, or at `discarded_deadline`. */
+    /* The discarded entries are reported once this index is committed, or at
+     * `discarded_deadline`. */
     struct log_index discarded_from;
     struct instant discarded_deadline;
     /* Commits up to this index are sent to followers without delay; see raft_expedite_commit(). */
@@ -501,7 +504,8 @@ void raft_become_follower(struct raft *raft, struct term term, struct server_id 
 /* Follows the sender of an append or snapshot of the current term, and restarts the
  * election timer. */
 void raft_on_leader_contact(struct raft *raft, const struct raft_msg *msg);
-/* Returns the result of raft_settings.is_unfit for server `id`. */
+/* Returns true if server `id` should become leader only as a last resort
+ * (raft_settings.is_unfit). */
 bool raft_is_unfit_leader(const struct raft *raft, struct server_id id);
 /* Restarts the election timer with a new random timeout. */
 void raft_reset_election_timer(struct raft *raft);
@@ -697,7 +701,7 @@ void raft_send_read_index(struct raft *raft);
 void raft_output_read_results(struct raft *raft, struct raft_out *out);
 
 /* ---- memory_limits.c ---- */
-/* Returns whether the follower's pause allows an append of its next `n_entries` entries,
- * which have a size of `bytes`. */
+/* Returns whether the leader may send `peer` its next `n_entries` entries, of total size `bytes`.
+ * Replication to a follower may be paused to limit memory use. */
 bool raft_pause_allows_append(const struct raft *raft, const struct raft_progress *peer,
                               uint32_t n_entries, uint64_t bytes);

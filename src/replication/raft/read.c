@@ -23,7 +23,8 @@
 
 #include <string.h>
 
-/* The least time over which the leader spreads a follower's pending requests. */
+/* The leader's slots for one follower's pending ReadIndex requests cover at least this much time
+ * (should_replace_newest_read()). */
 enum { READS_SPREAD_MS = 25 };
 
 /* ---- on the leader ---- */
@@ -94,10 +95,10 @@ uint64_t raft_request_read(struct raft *raft, enum raft_read_mode mode, struct i
     return raft->role == RAFT_LEADER ? read_at_leader(raft, mode) : read_at_follower(raft);
 }
 
-/* Returns whether a new ReadIndex request replaces the newest pending request of `peer`. A reply to
- * the higher number also covers the lower one, but has to wait for a later round. The oldest
- * request is never postponed like that. If the voters are distant, several requests are kept,
- * spread over the round trip, so that none is postponed by much. */
+/* Returns whether a new ReadIndex request from `peer` replaces that follower's newest pending
+ * request. The reply to the new request also serves the replaced one, but must wait for a later
+ * heartbeat round. The oldest request is never delayed in this way. If the voters are distant, the
+ * leader keeps several requests, spaced over one round trip, so that each delay is short. */
 static bool should_replace_newest_read(const struct raft *raft, const struct raft_progress *peer)
 {
     if (peer->n_reads == 0) return false;

@@ -50,8 +50,8 @@ static bool is_large_append(const struct raft *raft, uint64_t bytes)
     return bytes > raft->settings.append_bytes_max;
 }
 
-/* Returns how many bytes of entries the connection to the peer takes now. 0 means that
- * earlier appends are still queued, and that an empty append would overtake them. */
+/* Returns how many bytes of entries the connection to the peer can accept now. 0 means that earlier
+ * appends are still queued, so a heartbeat would overtake them. */
 static uint64_t send_buffer_space(const struct raft *raft, const struct raft_progress *peer)
 {
     return backpressure_allowed_bytes(&raft->settings.backpressure, peer->id);
@@ -460,7 +460,8 @@ static void send_probe(struct raft *raft, struct raft_progress *peer)
     peer->probe_sent = true;
 }
 
-/* Sets the time at which a large append of this size counts as lost. */
+/* Sets the time at which an unacknowledged large entry of this size is presumed lost and is
+ * resent. */
 static void reset_large_append_timer(const struct raft *raft, struct raft_progress *peer,
                                      uint64_t bytes)
 {
@@ -469,9 +470,10 @@ static void reset_large_append_timer(const struct raft *raft, struct raft_progre
                                RAFT_LOST_NS_PER_BYTE * bytes;
 }
 
-/* A small append must not overtake a large one, which the transport sends in fragments. With
- * backpressure, the send space shows when the large append has left. Without, only its
- * acknowledgement does. */
+/* Sends `peer` its next entries without waiting for replies. A small append must not overtake a
+ * large one, which the transport sends in fragments. If the transport reports its free buffer space
+ * (backpressure), that space shows when the large append has been sent. Otherwise the leader waits
+ * for the large append's acknowledgement. */
 static void send_pipelined(struct raft *raft, struct raft_progress *peer)
 {
     const bool has_backpressure = raft->settings.backpressure.allowed_bytes != NULL;
@@ -646,8 +648,9 @@ void raft_maybe_commit(struct raft *raft)
         !MUTATED(raft->settings.bug_commit_old_term))
         return;
     raft->commit = upto;
-    /* A replica with a corrupt log does not know how far it had applied before its restart. It
-     * cannot have applied more than a leader has committed in its own term. */
+    /* `applied_before_restart` is only an upper bound, because a replica with a corrupt log does
+     * not know how far it had applied. The replica cannot have applied more than a leader has
+     * committed in its own term, so lower the bound to that index. */
     if (upto.v < raft->applied_before_restart.v) raft->applied_before_restart = upto;
     while (raft->accounted_index.v < upto.v) {
         raft->accounted_index.v++;
@@ -721,8 +724,8 @@ static bool is_better_successor(const struct raft *raft, const struct raft_progr
     return raft_is_unfit_leader(raft, a->id) != b_is_unfit ? b_is_unfit : a->match.v > b->match.v;
 }
 
-/* Returns the active, healthy voter with the highest match index, or 0 if none exists. An
- * unfit voter is chosen last. */
+/* Returns the active, healthy voter with the highest match index, or 0 if none exists. A voter that
+ * should not lead (raft_settings.is_unfit) is chosen only as a last resort. */
 static struct server_id most_up_to_date_voter(const struct raft *raft)
 {
     const struct raft_members *c = raft_current_config(raft);

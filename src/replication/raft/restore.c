@@ -172,7 +172,8 @@ void raft_restore_entry(struct raft *raft, const struct raft_entry *entry)
         return;
     }
     if (raft->is_replay_conflicting || entry->term.v < raft->log.base_term.v) return;
-    /* Entries that replace those after a gap must get a higher term. */
+    /* Restore the term even if the entry is dropped below because of a gap in the log. Any entry
+     * that later replaces this one then gets a higher term. */
     raft_restore_term(raft, entry->term);
     if (entry->index.v > raft->log.last.v + 1 || !is_valid) {
         raft_mark_needs_repair(raft);

@@ -48,7 +48,7 @@ static inline bool raft_peer_recently_active(const struct raft *raft,
            raft->now.ns < peer->last_contact.ns + raft_peer_timeout_ns(raft, peer);
 }
 
-/* Returns the maximum number of unacknowledged appends to a follower at distance
+/* Returns the maximum number of unacknowledged appends to a follower whose round-trip time is
  * `rtt_ns`. */
 static inline uint32_t raft_inflight_max(const struct raft *raft, uint64_t rtt_ns)
 {

@@ -5,9 +5,10 @@
 #include "base/mutation.h"
 #include "route/route.h"
 
-/* The use of one block by pending replies. */
+/* Tracks a reference-counted buffer (block) that pending replies share, so that it is counted
+ * once. */
 struct block_use {
-    uint64_t bytes; /* The size with which the block is counted. */
+    uint64_t bytes; /* The block's size, as added to the total. */
     uint32_t n_replies;
 };
 
@@ -27,8 +28,8 @@ void client_memory_configure(struct server *s, uint32_t n_clients)
 
 /* ---- admission ---- */
 
-/* Returns what the usage would be with `extra_bytes` more output for a client that would then have
- * `client_bytes` of output. */
+/* Returns the usage (client_memory.h) that would result if one client's output grew by
+ * `extra_bytes` to a total of `client_bytes`. */
 static uint64_t usage_with_extra_output(const struct client_memory *m, uint64_t extra_bytes,
                                         uint64_t client_bytes)
 {
@@ -62,8 +63,8 @@ bool client_memory_reply_fits(struct server *s, const struct client_ctx *c,
         return true;
     const bool is_next = a == c->first_reply;
     const bool has_waited_timeout = s->now.ns >= since.ns + server_request_timeout_ns(s);
-    /* The client's later replies cannot be sent before this one. If they were to wait for
-     * each other without end, their memory would never be released. */
+    /* After a full timeout, allow the client's next reply even above the limit. The client's later
+     * replies cannot be sent before this one, so their memory would otherwise never be released. */
     if (is_next && has_waited_timeout && c->pending_reply_bytes > m->share_bytes) return true;
 
     const bool is_only = is_next && a != NULL && a->next == NULL && !c->has_input;

@@ -6,12 +6,12 @@
 #include "route/route.h"
 
 enum {
-    /* A disk hangs after this many election timeouts without progress. That is less than
+    /* A disk counts as hung after this many election timeouts without progress. That is less than
      * RAFT_DISK_STALL_TIMEOUTS, so leadership is transferred before the leader must step down. */
     HUNG_AFTER_ELECTION_TIMEOUTS = 3,
     RECOVERING_MS = 5000,
-    /* A longer gap between two updates counts as this long, because the process did not run
-     * and could not notice the disk's progress. */
+    /* One update adds at most this much to a disk's stall time. A longer gap between updates means
+     * that the process was not running and could not notice the disk's progress. */
     UPDATE_GAP_MS_MAX = 200,
 };
 
@@ -23,7 +23,8 @@ void disk_state_on_wal_done(struct server *s)
     d->wal_stalled_ns = 0;
 }
 
-/* A storage job may run for a long time, so its duration counts only while writes wait. */
+/* Updates how long the write-ahead log and the storage engine have been stalled. A storage job may
+ * normally run for a long time, so its duration counts only while writes wait. */
 static void measure_disk_stalls(struct server *s)
 {
     struct disk_states *d = &s->route->disks;

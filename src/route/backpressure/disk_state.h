@@ -24,31 +24,36 @@ enum disk_state {
 struct disk_states {
     enum disk_state own;
     uint32_t n_failing_peers; /* Number of other servers whose state is not DISK_OK. */
-    bool has_changed;         /* Some server's state has changed. The reader clears this. */
-    uint32_t n_wal_ops;       /* Number of log operations that the host is performing. */
-    /* The disk hangs, and this server executes the requests of no shard. Its clients' writes
-     * then need not wait for its memory. */
+    /* Some server's disk state has changed. The code that handles the change clears this flag. */
+    bool has_changed;
+    uint32_t n_wal_ops; /* Number of write-ahead log operations in progress. */
+    /* The disk is hung, and this server only forwards requests instead of executing them. Its
+     * clients' writes then need not wait for this server to free memory. */
     bool only_forwards;
-    /* How long the log and the storage engine have been waited for without progress. */
+    /* How long pending work on the write-ahead log, and on the storage engine, has made no
+     * progress. */
     uint64_t wal_stalled_ns, store_stalled_ns;
     struct instant updated_at, failed_at;
 };
 
-/* The consequences of the disk states for one shard. */
+/* How the state of the replicas' disks affects one shard. */
 struct shard_disks {
-    /* Other replicas have better disks than this server, and can serve the shard alone. */
+    /* Other replicas have healthier disks than this server, and can serve the shard without this
+     * server. */
     bool has_better_replicas;
-    /* MODE multi and MODE paxos: the local replica is withheld because of its disk. */
+    /* MODE multi and MODE paxos: the local replica serves no requests because of the state of its
+     * disk. */
     bool is_withheld;
-    /* The shard needs a full disk for its quorum. That disk's last space is kept for
-     * deletes, so growing writes are refused as if the local disk were full. */
+    /* The shard cannot form a quorum without a replica whose disk is full. That disk's remaining
+     * space is kept for deletes, so writes that may add data are refused as if the local disk were
+     * full. */
     bool quorum_needs_full_disk;
 };
 
 /* Classifies this server's disk. Logs when the disk hangs, and when it responds again. */
 void disk_state_update(struct server *s);
-/* Records that the host has finished an operation on the log. */
+/* Records that a write-ahead log operation has completed. */
 void disk_state_on_wal_done(struct server *s);
-/* Returns the state of the disk of server `id`, which may be this server. Below
- * META_FEATURE_DISK_STATE, all disks count as DISK_OK. */
+/* Returns the state of the disk of server `id`, which may be this server. Always returns DISK_OK
+ * while the cluster's feature level is below META_FEATURE_DISK_STATE. */
 enum disk_state disk_state_of(const struct server *s, struct server_id id);

@@ -6,8 +6,8 @@
 #include "route/route.h"
 
 enum {
-    /* A forwarded write takes up to two round trips, so the window sustains half of this
-     * rate. */
+    /* The window holds this many requests per second of round-trip time. A forwarded write takes up
+     * to two round trips, so a client can reach half of this rate. */
     REQUESTS_PER_SECOND = 100000,
     REQUEST_BYTES = 1024, /* The approximate memory of a request and its pending reply. */
 };
@@ -30,7 +30,8 @@ static uint64_t count_requests_in_flight(const struct client_ctx *c)
 bool pipeline_is_full(const struct server *s, const struct client_ctx *c, uint32_t halves)
 {
     const uint64_t base = (uint64_t)PIPELINE_WINDOW_MIN / 2 * halves;
-    const uint64_t n_requests = s->route->timers.count; /* Each request has a timer. */
+    /* Each request has one timer, so the number of timers is the number of requests. */
+    const uint64_t n_requests = s->route->timers.count;
 
     if (c->n_empty_replies < base) return false;
     return c->n_empty_replies >= pipeline_window_size(s) / 2 * halves ||

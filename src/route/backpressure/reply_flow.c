@@ -8,9 +8,9 @@
 #include "route/route.h"
 
 enum {
-    /* The maximum space that a server reserves for all forwarded requests, and for those of one
-     * client. The first limit keeps the replies well below the size at which a connection between
-     * servers drops messages. The second grows with the pipeline window, up to
+    /* The maximum memory that a server reserves for the replies to forwarded requests: in total,
+     * and per client. The total limit keeps the replies well below the size at which a connection
+     * between servers drops messages. The per-client limit grows with the pipeline window, up to
      * CLIENT_RESERVED_WAN_BYTES_MAX. */
     RESERVED_BYTES_MAX = 32 << 20,
     CLIENT_RESERVED_LAN_BYTES_MAX = 8 << 20,
@@ -26,9 +26,9 @@ static bool carries_client_commands(const struct request *r)
 
 /* ---- waiting for space ---- */
 
-/* Returns whether the client must read earlier replies before it gets the reply `a`. The
- * client's oldest reply is exempt, because the others cannot be sent before it. So is a
- * step of an EXEC, because the output that follows the EXEC cannot be sent yet. */
+/* Returns whether the client must read earlier replies before the reply `a` may be produced. Two
+ * replies never wait, because they block the client's later output: the client's oldest reply, and
+ * the reply to one step of an EXEC. */
 static bool has_too_many_unsent_replies(const struct server *s, const struct client_ctx *c,
                                         const struct pending_reply *a)
 {
@@ -66,7 +66,8 @@ bool reply_flow_must_wait(struct server *s, struct request *r)
     struct client_ctx *c = request_client_ctx(r);
 
     if (c == NULL) return false;
-    /* A request of unknown size needs no space yet, because its reply can be withheld. */
+    /* If the reply's size is not known yet, no space is needed now: a reply that turns out too
+     * large can be discarded and produced again later. */
     if (carries_client_commands(r) &&
         (r->reply_bytes > 0 ? !reply_fits(s, r, r->reply_bytes)
                             : has_too_many_unsent_replies(s, c, r->reply))) {
@@ -106,7 +107,8 @@ void reply_flow_end_iteration(struct server *s)
 
 /* ---- withholding ---- */
 
-/* Returns whether a command that was just evaluated can be evaluated again. */
+/* Returns whether the command that was just evaluated has changed nothing, so that evaluating it
+ * again is safe. */
 static bool has_no_effect(const struct server *s, const struct shard_reply_condition *condition)
 {
     return !condition->wrote && s->route->pubsub_messages.len == 0;
@@ -155,8 +157,9 @@ uint64_t reply_flow_withhold_if_too_large(struct server *s, struct group_state *
     return bytes;
 }
 
-/* Records that the reply to a client's request needs `bytes`, and makes the client wait
- * if they do not fit. Returns whether the reply must be withheld. */
+/* Records that the reply to a client's request needs `bytes`. If that much memory is not available,
+ * makes the client wait and returns true; the reply must then be discarded and produced again
+ * later. */
 static bool must_withhold_reply(struct server *s, struct request *r, uint64_t bytes)
 {
     const struct client_ctx *c = request_client_ctx(r);
@@ -216,7 +219,8 @@ static bool may_reserve_space(struct server *s, const struct request *r, uint64_
     return false;
 }
 
-/* Sets the request's reply limit to at least `bytes`, and the space to reserve. */
+/* Sets the maximum reply size for the request to at least `bytes`, and sets how much memory to
+ * reserve for the reply. */
 static void set_reply_limit(struct request *r, uint64_t bytes)
 {
     r->flow.limit = forward_limit_from_bytes(bytes);
@@ -232,16 +236,17 @@ bool reply_flow_may_forward(struct server *s, struct request *r, const struct re
 
     r->flow = (struct forward_flow){0};
     r->reserved_bytes = 0;
-    /* The request of a disconnected client belongs to no run, so the leader would execute
-     * it even after deferring an earlier request. */
+    /* The leader does not keep a disconnected client's requests in order: it would execute this
+     * request even after deferring an earlier one. So the request waits while earlier ones are in
+     * flight. */
     if (c == NULL) return r->origin != FROM_CLIENT || !follows;
     if (follows && queue->has_deferred_request) return false;
 
     set_reply_limit(r, r->reply_bytes > c->recent_reply_bytes ? r->reply_bytes
                                                               : c->recent_reply_bytes);
     if (!may_reserve_space(s, r, r->reserved_bytes)) {
-        /* The reply may be smaller than the client's recent ones, so let a client without
-         * other output try. */
+        /* The estimate from the client's recent replies does not fit, but this reply may be
+         * smaller. Try a smaller reservation if the client has no earlier pending reply. */
         set_reply_limit(r, r->reply_bytes);
         if (r->reply != c->first_reply || !may_reserve_space(s, r, r->reserved_bytes)) {
             await_reply_space(s, r);
@@ -264,7 +269,8 @@ void reply_flow_reserve_space(struct server *s, struct request *r)
 
     if (c == NULL) return;
     if (r->state == REQUEST_READ_INDEX) r->reserved_bytes = r->reply_bytes;
-    /* No request follows one that the shard has refused before and may refuse again. */
+    /* If the shard has refused this request because its keys are moving, the shard may refuse it
+     * again. Hold back the client's later requests in that case. */
     if (r->state == REQUEST_SENT && r->queue != NULL)
         r->queue->has_deferred_request = r->keys_are_moving;
     r->has_reserved = true;
@@ -337,7 +343,8 @@ void reply_flow_end_run(struct server *s, const struct request *r)
     if (*run_table_entry(s, key) == key) *run_table_entry(s, key) = 0;
 }
 
-/* Returns `r` to its sender. `bytes` is the size of the withheld reply, or 0. */
+/* Returns `r` to the server that forwarded it, to be sent again later. `bytes` is the size of the
+ * reply that was too large, or 0. */
 static void return_as_deferred(struct server *s, struct request *r, uint64_t bytes)
 {
     uint8_t size[sizeof bytes];

@@ -23,8 +23,9 @@
 
 #include "route/request/request.h"
 
-/* The size of the leader's table of open runs. If two runs need the same entry, the older run ends
- * early, which costs its client one round trip. */
+/* The size of the leader's table of active runs. A run is a sequence of one client's pipelined
+ * requests (see the top of this file). If two runs need the same entry, the older run ends early,
+ * which costs its client one round trip. */
 enum { REPLY_RUN_TABLE_SIZE = 4096 };
 
 /* ---- at the client's server ---- */
@@ -33,44 +34,49 @@ enum { REPLY_RUN_TABLE_SIZE = 4096 };
 bool reply_flow_must_wait(struct server *s, struct request *r);
 /* Returns whether the request is a read whose client has disconnected. */
 bool reply_flow_is_orphaned_read(const struct request *r);
-/* Withholds the newest reply in the client's pending reply `a` if the reply does not fit.
- * The command has just been evaluated in `gs` with the result `condition`. Returns the
- * memory that the reply needs, or 0 if the reply stays. */
+/* Discards the newest reply in the client's pending reply `a` if the client buffers have no space
+ * for it; the command is evaluated again later. The command has just been evaluated in `gs` with
+ * the result `condition`. Returns the memory that the discarded reply needs, or 0 if the reply is
+ * kept. */
 uint64_t reply_flow_withhold_if_too_large(struct server *s, struct group_state *gs,
                                           struct pending_reply *a,
                                           const struct shard_reply_condition *condition);
-/* Returns true if `reply`, which a follower has read, does not fit. `r` then waits, or has
- * been deferred and freed if it came from another server. */
+/* Returns true if `reply`, the result of a follower read, does not fit into the client buffers. In
+ * that case `r` waits, or, if another server forwarded `r`, has been returned to that server and
+ * freed. */
 bool reply_flow_withhold_follower_read(struct server *s, struct request *r,
                                        const struct forward_reply *reply);
-/* Chooses the reply limit for forwarding `r`, whose queue is `queue` or NULL. Returns
- * false if the request must wait. */
+/* Chooses the maximum reply size to send with the forwarded request `r`. `queue` is the request's
+ * queue, or NULL. Returns false if the request must wait. */
 bool reply_flow_may_forward(struct server *s, struct request *r, const struct request_queue *queue);
-/* These two functions reserve and release the space for a client's reply that is not
- * among the client's pending replies yet: the request was forwarded, waits to be read
- * again at a follower, or holds its reply itself until a majority confirms it (MODE
- * paxos). */
+/* These two functions reserve and release memory for a reply that is not in the client's buffers
+ * yet. That applies to a forwarded request, a follower read that waits to be repeated, and a MODE
+ * paxos read that keeps its reply until a majority confirms it. */
 void reply_flow_reserve_space(struct server *s, struct request *r);
 void reply_flow_release_space(struct server *s, struct request *r);
-/* Learns the size of the client's replies from the leader's reply to `r`. */
+/* Updates the estimated size of the client's replies from the leader's reply to `r`. */
 void reply_flow_record_reply_size(struct request *r, const struct forward_reply *reply);
 /* Handles FORWARD_DEFERRED. The request waits, and is then sent again. */
 void reply_flow_on_deferred(struct server *s, struct request *r, const struct forward_reply *reply);
-/* Moves the deadline of a request whose queue has awaited space (RF2). Returns whether
- * the deadline has changed. */
+/* Postpones the deadline of `r` if its queue has waited for reply memory, because that wait does
+ * not count toward the timeout. Returns whether the deadline has changed. */
 bool reply_flow_extend_deadline(const struct server *s, struct request *r);
-/* Retries the requests of a client that awaits space, if it has few unsent replies. */
+/* Retries the requests of a client that is waiting for reply memory, if the client has few unsent
+ * replies. */
 void reply_flow_retry_client(struct server *s, const struct client_ctx *c);
 /* Retries all waiting requests if enough memory has been released. */
 void reply_flow_end_iteration(struct server *s);
 
 /* ---- at the leader ---- */
 
-/* Records the arrival of a request from another server, which may begin a run. */
+/* Records the arrival of a request from another server. The request may begin a new run (a sequence
+ * of one client's pipelined requests). */
 void reply_flow_on_peer_request(struct server *s, const struct request *r);
-/* Ends the run of `r`, so that the client's later requests are deferred. */
+/* Ends the run (sequence of pipelined requests) that `r` belongs to, so that the client's later
+ * requests are returned to their sender unexecuted. */
 void reply_flow_end_run(struct server *s, const struct request *r);
-/* Defers and frees `r` and returns true if the request's run has ended (RF1). */
+/* If the run (sequence of pipelined requests) of `r` has ended, returns `r` to its sender
+ * unexecuted, frees `r` and returns true. This keeps `r` from overtaking a deferred request. */
 bool reply_flow_defer_if_run_ended(struct server *s, struct request *r);
 
 enum reply_flow_result {
@@ -78,8 +84,9 @@ enum reply_flow_result {
     REPLY_WITHHELD, /* The request must wait. */
     REPLY_DEFERRED, /* The request was returned to its sender, and freed. */
 };
-/* Decides on the reply `a` of a request that has just been evaluated in `gs` with the result
- * `condition`. Unless the result is REPLY_ACCEPTED, the caller must not use `a` again. */
+/* Checks whether the reply `a` fits into memory. Its request has just been evaluated in `gs` with
+ * the result `condition`. Unless the result is REPLY_ACCEPTED, the caller must not use `a`
+ * again. */
 enum reply_flow_result reply_flow_check_reply(struct server *s, struct group_state *gs,
                                               struct request *r, struct pending_reply *a,
                                               const struct shard_reply_condition *condition);

@@ -8,28 +8,31 @@
 #include "shard/memory_use.h"
 
 enum {
-    /* Less than 1/DRAINING_DIVISOR of the limit is not worth waiting for (T2). */
+    /* Writes wait for memory only if at least 1/DRAINING_DIVISOR of the limit is about to be freed
+     * (T2). */
     DRAINING_DIVISOR = 32,
     /* Uncommitted entries, and the growth in one event loop iteration, may each use 1/BURST_DIVISOR
      * of the limit (T3). */
     BURST_DIVISOR = 16,
-    /* The memory that a shard's next checkpoint needs, in sixteenths of the limit, at
-     * which the checkpoint starts, growing writes wait, and replication pauses (T4). */
+    /* Thresholds for the memory that a shard's next checkpoint needs, in sixteenths of the limit.
+     * At the first the checkpoint starts, at the second writes that add data wait, and at the third
+     * replication pauses (T4). */
     CHECKPOINT_START_SIXTEENTHS = 2,
     CHECKPOINT_HOLD_SIXTEENTHS = 3,
     CHECKPOINT_PAUSE_SIXTEENTHS = 4,
-    /* The length of the log, in multiples of log-bytes-checkpoint, at which growing writes
-     * wait, and at which all writes and replication wait (T8). */
+    /* Thresholds for the length of the log, in multiples of log-bytes-checkpoint. At the first,
+     * writes that add data wait. At the second, all writes and replication wait (T8). */
     LOG_HOLD_FACTOR = 16,
     LOG_PAUSE_FACTOR = 18,
-    /* Reads and deletes of this size are accepted under any limit. */
+    /* Reads and deletes of up to this size are accepted however low the memory limit is. */
     INPUT_GUARANTEED_BYTES = 64 << 20,
     SWEEP_MS = 100,
     /* Leaders stop waiting for this server if it finishes no storage job for this long. */
     PROGRESS_TIMEOUT_MS = 2000,
-    /* SIGNAL_WAITERS lasts this long after a request was throttled. */
+    /* This server keeps sending SIGNAL_WAITERS for this long after it has throttled a request. */
     WAITERS_SIGNAL_TTL_MS = 1000,
-    /* A forwarded request is given up after this time, since its reply may be lost. */
+    /* The throttle extends a forwarded request's timeout to at most this, because the reply may
+     * have been lost. */
     FORWARDED_MS_MAX = 600000,
 };
 
@@ -64,7 +67,8 @@ static bool exceeds_three_quarters(const struct server *s, uint64_t more_bytes)
            3 * throttle_limit_fraction(s, 4);
 }
 
-/* Counts the read cache too, which cannot shrink while a checkpoint runs. */
+/* Returns whether memory use exceeds the limit. The read cache counts too, because it cannot shrink
+ * while a checkpoint runs. */
 static bool is_at_limit(const struct server *s)
 {
     return s->mem->used + engine_bytes(s) > throttle_limit_fraction(s, 1);
@@ -125,20 +129,22 @@ enum error_code throttle_on_request_delayed(struct server *s, struct request *r,
     if (!is_within_last_ms(s, g->stalled_since, THROTTLE_STUCK_MS) &&
         !is_within_last_ms(s, r->created_at, THROTTLE_STUCK_MS))
         return ERROR_NOQUORUM;
-    /* An older server does not extend its timeout, and would report UNCERTAIN. */
+    /* A forwarding server of an older version does not extend its timeout for throttling. Fail the
+     * request before that server times out and reports UNCERTAIN. */
     if (r->origin == FROM_PEER && s->meta.cluster.feature_level < META_FEATURE_THROTTLE &&
         s->now.ns > r->created_at.ns + server_request_timeout_ns(s) / 2)
         return ERROR_FULL_MEMORY;
     return ERROR_NONE;
 }
 
-/* Returns when the leader that `r` waits for last throttled a request, or 0. */
+/* Returns the time at which the leader responsible for `r` last throttled any request, or 0. */
 static struct instant leader_last_throttled_at(const struct server *s, const struct group_state *gs,
                                                const struct request *r)
 {
     if (r->state == REQUEST_WAITING && group_state_is_leader(gs))
         return gs->route->throttle.last_throttled_at;
-    /* A waiting request may be queued after a request that was forwarded. */
+    /* If `r` is still waiting, check the first request in its queue, which may have been
+     * forwarded. */
     const struct request *sent = r->state == REQUEST_WAITING ? r->queue->first : r;
     const bool deposed = gs->shard != NULL && sent->term.v != 0 &&
                          sent->term.v < shard_term(gs->shard).v && !shard_is_leaderless(gs->shard);
@@ -231,8 +237,8 @@ static void request_checkpoints(struct server *s)
     }
 }
 
-/* Moves the deadlines of the replies whose commit may wait for a follower that is paused
- * for lack of memory (T7). */
+/* Postpones the deadlines of replies that wait for a commit, because the commit may be delayed by a
+ * follower that is paused for lack of memory (T7). */
 static void extend_commit_deadlines(struct server *s, const struct group_state *gs)
 {
     const uint64_t end_ns = s->now.ns + server_request_timeout_ns(s);
@@ -245,8 +251,8 @@ static void extend_commit_deadlines(struct server *s, const struct group_state *
     }
 }
 
-/* Counts the groups that hold draining memory again, because a replica that is removed
- * produces no further output. */
+/* Periodically recounts the memory that each group is about to free. A removed replica produces no
+ * further output, so its count would otherwise never be updated. */
 static void recount_periodically(struct server *s)
 {
     struct throttle *t = &s->route->throttle;
@@ -265,9 +271,9 @@ static void recount_periodically(struct server *s)
 
 /* ---- the decision for the next event loop iteration ---- */
 
-/* Sets t->is_low_on_memory and t->is_over_limit. A server is over its limit only because of memory
- * that its own disk releases. Otherwise two servers could pause each other's replication
- * forever. */
+/* Sets t->is_low_on_memory and t->is_over_limit. Only memory that this server can free by writing
+ * to its own disk can put it over its limit. Otherwise two servers could pause each other's
+ * replication forever. */
 static void update_memory_state(struct server *s, bool is_draining)
 {
     struct throttle *t = &s->route->throttle;

@@ -37,8 +37,8 @@
 #include "route/backpressure/disk_state.h"
 #include "route/request/request.h"
 
-/* If a shard has run no throttled write for this long, a disk is stuck, and the writes
- * that have waited this long fail. */
+/* If a shard has executed none of its throttled writes for this long, a disk is presumed stuck.
+ * Writes that have waited this long then fail. */
 enum { THROTTLE_STUCK_MS = 30000 };
 
 /* The bits of MESSAGE_THROTTLE, which describe the sender. */
@@ -48,11 +48,11 @@ enum throttle_signal {
     SIGNAL_OVER_LIMIT = 1 << 2, /* The sender has no memory for more log entries. */
     SIGNAL_WAITERS = 1 << 3,    /* Writes are waiting at the sender. */
     /* The next two bits only inform the receiver's health checks. */
-    SIGNAL_FULL = 1 << 4,     /* The sender refuses growing writes with FULL. */
+    SIGNAL_FULL = 1 << 4,     /* The sender refuses writes that add data, with FULL. */
     SIGNAL_LOG_FULL = 1 << 5, /* The sender's log has no space for any entry. */
 };
 
-/* The last signal of another server. */
+/* The throttle state (signal) that another server last reported. */
 struct throttle_peer {
     struct server_id id;
     uint8_t signal;         /* Reset to 0 if the server does not repeat the signal. */
@@ -65,37 +65,45 @@ struct throttle_peer {
 
 /* The throttle's state for one Raft group. */
 struct throttle_group {
-    /* The group's part of the totals. */
+    /* The group's contribution to the server-wide totals in struct throttle. */
     uint64_t memtable_bytes, uncommitted_bytes, log_bytes;
     bool has_waiters;         /* A request was throttled since the last retry. */
-    bool has_paused_follower; /* This server sends fewer log entries to some follower. */
+    bool has_paused_follower; /* This leader has paused replication to some follower. */
     /* When a request was last throttled, and since when no throttled request has run. */
     struct instant last_throttled_at, stalled_since;
 };
 
 struct throttle {
-    /* While the needed memory is at most `fast_path_bytes_max`, `pressure` applies to all
-     * shards. */
+    /* While memory use, not counting reclaimable memory, is at most `fast_path_bytes_max`,
+     * `pressure` applies to all shards and need not be computed per shard. */
     uint64_t fast_path_bytes_max;
-    uint8_t pressure;             /* Bits of enum shard_pressure. */
-    uint64_t iteration_bytes_max; /* Growing writes wait above this needed memory (T3). */
+    uint8_t pressure; /* Bits of enum shard_pressure. */
+    /* Writes that add data wait once memory use exceeds this value, which limits the growth in one
+     * event loop iteration (T3). */
+    uint64_t iteration_bytes_max;
     uint64_t memtable_bytes, uncommitted_bytes, queued_bytes;
-    uint64_t log_bytes; /* The log that running checkpoints have yet to replace (T8). */
-    /* Memory that the large input whose turn it is (client/input_grant.h) waits for. */
+    /* Size of the log entries that running checkpoints will make obsolete when they finish (T8). */
+    uint64_t log_bytes;
+    /* Bytes of memory that the next large client input in line is waiting for
+     * (client/input_grant.h). */
     uint64_t wanted_bytes;
-    uint64_t baseline_bytes; /* The minimum memory that the running server has needed. */
+    uint64_t baseline_bytes; /* The lowest memory use observed since startup completed. */
     /* The group whose next checkpoint needs the most memory. */
     struct group_id largest_checkpoint_group;
     bool is_low_on_memory, is_over_limit;
-    bool any_server_holds_writes; /* This server or another one holds growing writes. */
-    bool awaits_full_drain;       /* A command waits until nothing is draining. */
-    bool wants_checkpoints;       /* Check which shards should start a checkpoint. */
+    bool any_server_holds_writes; /* This server or another one is delaying writes that add data. */
+    /* A command waits until all memory that is about to be freed, such as memtables, has been
+     * freed. */
+    bool awaits_full_drain;
+    bool wants_checkpoints; /* Check which shards should start a checkpoint. */
     bool has_waiters, should_retry;
     uint32_t retry_from; /* The index in server.all_groups at which a retry starts. */
     /* Increases periodically, and when `pressure` or a peer's signal changes. */
     uint64_t n_changes;
-    struct instant held_since;  /* Since when growing writes wait here, or 0. */
-    struct instant progress_at; /* The last storage job, or the start of the shortage. */
+    /* Since when this server has been delaying writes that add data, or 0. */
+    struct instant held_since;
+    /* When a storage job last finished, or when the memory shortage began. */
+    struct instant progress_at;
     struct instant throttled_at, swept_at;
 
     uint8_t signal;       /* The last signal that was sent. */
@@ -127,16 +135,17 @@ static inline uint64_t throttle_limit_fraction(const struct server *s, uint32_t 
 /* Returns the bits of enum shard_pressure for a request to the group. Callers use
  * request_memory_pressure(), which avoids this call while memory is plentiful. */
 uint8_t throttle_compute_pressure(const struct server *s, const struct group_state *gs);
-/* Returns whether input of `bytes` could fit if the server did nothing else. Input that
- * does not grow the data is allowed a minimum size under any limit. */
+/* Returns whether input of `bytes` would fit under the memory limit on an otherwise idle server.
+ * Reads and deletes (`grows` is false) up to a fixed size always count as fitting. */
 bool throttle_input_can_fit(const struct server *s, uint64_t bytes, bool grows);
-/* Returns whether a client must wait before it sends `bytes` of growing writes. */
+/* Returns whether the server must delay reading `bytes` of a client's writes that add data. */
 bool throttle_delays_input(const struct server *s, uint64_t bytes);
 /* Records that the shard has made `r` wait. Returns the error with which `r` must fail
  * instead, or ERROR_NONE. */
 enum error_code throttle_on_request_delayed(struct server *s, struct request *r,
                                             enum shard_refusal refusal);
-/* Moves the deadline of `r` and returns true if the throttle has delayed `r` (T7). */
+/* If the throttle has delayed `r`, postpones the deadline of `r` and returns true. Throttled time
+ * does not count toward the timeout (T7). */
 bool throttle_extend_deadline(struct server *s, struct group_state *gs, struct request *r);
 /* Updates the totals after the group has produced its output, and frees the group's spare
  * buffers if memory is scarce. */
@@ -153,7 +162,8 @@ peer_message_fn throttle_on_message; /* Handles MESSAGE_THROTTLE. */
 /* Sends `signal` to the other servers if it has changed. With `periodic`, also repeats
  * the signal and drops the signals that other servers have not repeated. */
 void throttle_broadcast_signal(struct server *s, uint8_t signal, bool periodic);
-/* Returns whether the group's other replicas need its growing writes to wait. */
+/* Returns whether the group's writes that add data must wait because other replicas are short of
+ * memory. */
 bool throttle_must_wait_for_replicas(const struct server *s, const struct group_state *gs);
 /* Returns the earliest time since which a server has been sending one of the bits of
  * `signal`, or 0 if no server sends them. */
@@ -168,6 +178,6 @@ struct instant throttle_peer_last_waiters_at(const struct server *s, struct serv
 /* Pauses or resumes the replication to each follower of a group that this server leads.
  * Call this before the group produces its output. */
 void throttle_pause_followers(struct server *s, struct group_state *gs);
-/* Returns whether messages for server `id` only pile up, because it has stopped
- * reading. */
+/* Returns whether server `id` has stopped reading from its connection, so that messages to it
+ * accumulate unsent. */
 bool throttle_is_peer_not_reading(const struct server *s, struct server_id id);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Applies the write throttle between servers (T6 in throttle.h). A server sends its
- * signal when the signal changes, and repeats a signal other than 0 periodically. A lost
- * message or server therefore holds writes only briefly. */
+/* Applies the write throttle between servers (T6 in throttle.h). A server sends its throttle state
+ * (signal) on every change, and repeats a nonzero state periodically. A lost message or a failed
+ * server therefore delays writes only briefly. */
 #include "route/backpressure/throttle.h"
 
 #include "route/route.h"
@@ -9,10 +9,11 @@
 
 enum {
     SIGNAL_TTL_MS = 1000,
-    /* A delayed message must not make a failed disk look healthy. */
+    /* How long a peer's reported disk state stays valid. The time is long, so that a delayed
+     * message does not make a failed disk look healthy. */
     DISK_STATE_TTL_MS = 5000,
-    /* Replication to a server pauses while its unsent messages take 1/UNSENT_DIVISOR of the
-     * memory limit, and at least UNSENT_LIMIT_BYTES_MIN. */
+    /* Replication to a server pauses while the unsent messages for that server take up both
+     * 1/UNSENT_DIVISOR of the memory limit and UNSENT_LIMIT_BYTES_MIN. */
     UNSENT_DIVISOR = 16,
     UNSENT_LIMIT_BYTES_MIN = 1 << 20,
     NOT_READING_AFTER_MS = 250,
@@ -139,13 +140,15 @@ bool throttle_is_peer_not_reading(const struct server *s, struct server_id id)
            s->now.ns > peer_last_contact(s, id).ns + server_timeout_ns(s, NOT_READING_AFTER_MS, 2);
 }
 
-/* Schedules the groups that have a paused follower, if that pause has ended. */
+/* Schedules the processing of each group in which replication to a paused follower can now
+ * resume. */
 static void resume_followers(struct server *s)
 {
     s->route->throttle.any_follower_paused = false;
     for (uint32_t i = 0; i < s->n_groups; i++) {
         struct group_state *gs = s->all_groups[i];
-        /* A replica that is being removed sends nothing, so its pauses never end. */
+        /* Skip a replica that is being removed. It sends nothing, so it would never resume its
+         * paused followers. */
         if (!gs->route->throttle.has_paused_follower || group_state_replica(gs) == NULL) continue;
         s->route->throttle.any_follower_paused = true;
         if (shard_can_resume_followers(gs->shard, replication_pause_for_peer, s))
@@ -173,8 +176,8 @@ void throttle_broadcast_signal(struct server *s, uint8_t signal, bool periodic)
 
 /* ---- holding writes ---- */
 
-/* A replica with a stuck disk holds writes only if the other replicas are no majority. A
- * MODE multi replica never holds writes, because it can fetch them later. */
+/* A replica with a stuck disk delays writes only if the other replicas cannot form a majority
+ * without it. A MODE multi replica never delays writes, because it can fetch them later. */
 bool throttle_must_wait_for_replicas(const struct server *s, const struct group_state *gs)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
@@ -191,8 +194,9 @@ bool throttle_must_wait_for_replicas(const struct server *s, const struct group_
         n_hung += disk_state_of(s, shard->voters[i]) == DISK_HUNG;
     }
     if (n_low_memory > 0 && 2 * n_low_memory >= shard->n_voters) return true;
-    /* The other replicas may be down or lagging, so wait until they have committed. A disk
-     * that hangs must not slow the writes down for good. */
+    /* The replicas with enough memory form a majority, but may be down or lagging, so wait until
+     * the pending entries are committed. Ignore replicas with a hung disk, which would slow writes
+     * down indefinitely. */
     return n_low_memory > n_hung && gs->route->throttle.uncommitted_bytes > 0;
 }
 

@@ -86,7 +86,8 @@ struct blocked_command {
     /* The command's reply has been written to `reply`. */
     bool has_reply;
     enum unblock_reason unblock_reason;
-    struct buf denial; /* The reply for UNBLOCK_DENIED. */
+    /* The error reply for a command that has lost its ACL permission (UNBLOCK_DENIED). */
+    struct buf denial;
     /* The error that has so far kept the command from being queued at a leader. */
     enum error_code failure;
     uint32_t n_subrequests;
@@ -632,7 +633,8 @@ static void on_lease_renewed(struct server *s, struct request *r, const struct f
     shard->renewal = NULL;
     if (!parse_queued_reply(reply, error, &p) && cluster_error_of(reply, error) != ERROR_NONE)
         return;
-    /* A MODE paxos replica can miss a push whose writer fails, so check every command. */
+    /* In MODE paxos, a replica can miss a list push if the writing server fails. So check every
+     * blocked command for an available element. */
     const bool checks_all = has_slot_owners(s, r->group);
     if (p.lease_id == shard->lease_id && !shard->needs_recheck && !checks_all) return;
     shard->lease_id = p.lease_id;

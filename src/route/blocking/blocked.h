@@ -41,7 +41,8 @@
 
 /* The blocking commands of this server's clients. */
 struct blocked_commands {
-    /* Maps a ticket to its struct blocked_subrequest. */
+    /* Maps a ticket (the id under which a leader queues a command) to its struct
+     * blocked_subrequest. */
     struct hmap subrequests;
     /* One struct blocked_shard for each shard at which commands wait. */
     struct dlist shards;

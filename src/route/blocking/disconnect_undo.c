@@ -21,7 +21,8 @@ static struct request *new_undo_request(struct server *s, struct group_id group,
     forward_put_command(&r->body, args, n_args);
     r->origin = FROM_SERVER;
     r->writes = true;
-    /* The key may have moved since the pop or the lock, so have the request routed again. */
+    /* The key may have moved to another shard since the pop or the LOCK ACQUIRE. Version 0 makes
+     * the server route the request again. */
     r->routed_meta_version = 0;
     const struct meta_keyspace *successor = meta_keyspace(
         &s->meta, meta_reshard_successor_keyspace(&s->meta, group));

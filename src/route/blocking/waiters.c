@@ -72,8 +72,8 @@ struct waiter {
     struct dlist_link link, notified_link;
     struct server_lease *lease;
     uint64_t ticket;
-    /* A request to pop for this command may be waiting on this server until commands that
-     * blocked earlier have popped. This field is that request's serial number, or 0. */
+    /* The serial number of this command's pop request, if that request may be waiting on this
+     * server for commands that blocked earlier to pop first. Otherwise 0. */
     uint64_t waiting_request_serial;
     struct instant notified_at;
     uint32_t n_entries;
@@ -514,9 +514,9 @@ static void write_try_result(const struct server *s, const struct try_context *t
     buf_put_u64(t->reply.out, t->lease->id);
 }
 
-/* Adds a blocking command to the queues of its keys, unless it is there already. With
- * `has_element`, the request either waits here until earlier commands have popped, or the reply
- * makes the client's server send the command again. */
+/* Adds a blocking command to the queues of its keys, unless it is already queued. `has_element`
+ * means that an element is available, but earlier commands must pop first. The request then either
+ * waits here, or the reply asks the client's server to send the command again. */
 static enum shard_refusal enqueue_waiter(struct server *s, struct try_context *t, bool has_element)
 {
     const uint64_t bytes_per_key = 2 * (sizeof(struct waiter_queue) + sizeof(struct awaited_key));
@@ -564,9 +564,9 @@ static enum shard_refusal enqueue_stream_reader(struct server *s, struct try_con
     return refusal;
 }
 
-/* Queues a command that has found no element in a MODE paxos replica. The replica may have
- * missed a push, so the reply waits until a majority confirms the keys. Otherwise the try
- * is evaluated again. */
+/* Queues a blocking command that has found no element in a MODE paxos replica. The replica may have
+ * missed a push, so the reply waits until a majority confirms the state of the keys. If the
+ * majority does not, the request is evaluated again. */
 static enum shard_refusal enqueue_with_quorum_check(struct server *s, struct try_context *t)
 {
     enum shard_refusal refusal = shard_confirm_keys(t->gs->shard, &t->request, t->condition);

@@ -177,9 +177,9 @@ static void limit_wait_at_site(struct server *s, struct request *r)
     heap_set(&s->route->timers, &r->timer, end_ns);
 }
 
-/* Returns SHARD_OVER_LIMIT if a write has waited for eviction for half the request timeout
- * while the shard admitted no write, and otherwise `refusal`. A write that only waits for
- * its turn is treated like a throttled one, and does not time out. */
+/* Returns SHARD_OVER_LIMIT if a write has waited for eviction for half the request timeout and the
+ * shard has admitted no write in that time. Otherwise returns `refusal`. While the shard admits
+ * other writes, this write is treated as throttled and does not time out. */
 static enum shard_refusal limit_eviction_wait(struct server *s, const struct request *r,
                                               enum shard_refusal refusal)
 {
@@ -231,7 +231,9 @@ static void wait_for_resource(struct server *s, const struct group_state *gs, st
     const struct shard_lock_wait parking = shard_last_lock_wait(gs->shard);
 
     r->awaited_resource = parking.wakeup_id;
-    r->flow.follows = false; /* The request keeps its place even if its run ends. */
+    /* Keep the request's place in line even if an earlier request of the client is deferred
+     * (reply_flow.h). */
+    r->flow.follows = false;
     r->deadline = r->lock_wait_until = parking.until;
     heap_set(&s->route->timers, &r->timer, r->deadline.ns);
 }
@@ -453,8 +455,8 @@ static void move_body_to_block(struct request *r)
     r->body = r->body_block->bytes;
 }
 
-/* Returns the position that the target of `r` must have reached. A follower needs all that
- * the client has seen even outside a session, or it could return older data. */
+/* Returns the log position that the server executing `r` must have reached. Even without SESSION, a
+ * follower must have everything that the client has seen, or it could return older data. */
 static struct shard_position position_to_send(const struct request *r)
 {
     const struct client_ctx *c = request_result_client(r);
@@ -517,9 +519,9 @@ static struct server_id choose_forward_target(struct server *s, struct group_sta
     return site;
 }
 
-/* Returns whether the client has an uncommitted command from when this server led the
- * shard. The applied state may not include that command yet, so a local read could miss
- * it. So could another replica in MODE multi and MODE paxos. */
+/* Returns whether the client has an uncommitted command from when this server led the shard. The
+ * applied state may not include that command yet, so a local read could miss it. In MODE multi and
+ * MODE paxos, a read at another replica could miss it too. */
 static bool has_awaiting_reply(const struct client_ctx *c, const struct group_state *gs)
 {
     /* A follower rarely has such replies. Searching the client's replies for each read
@@ -695,7 +697,8 @@ static bool try_follower_read(struct server *s, struct group_state *gs, struct r
     if (!r->reads_only || r->kind != FORWARD_COMMANDS || r->origin == FROM_PEER) return false;
     if (r->must_read_at_leader || !request_has_local_replica(s, gs)) return false;
     if (shard_applied_index(gs->shard).v == 0) return false;
-    /* A follower that cannot log its term sends no message, and stops receiving entries. */
+    /* Do not read locally if the disk cannot be written. A follower that cannot persist its term
+     * sends no messages, and so stops receiving entries. */
     if (UNLIKELY(s->route->disks.own > DISK_FULL) && shard_leader(gs->shard).v != 0) return false;
     struct client_ctx *c = request_client_ctx(r);
     if (c != NULL && c->tracker != NULL && !MUTATED(s->config.mutant == MUTANT_tracking_follower))
@@ -704,8 +707,8 @@ static bool try_follower_read(struct server *s, struct group_state *gs, struct r
          * pubsub/tracking.h). */
         return false;
     if (r->read == READ_ANY) {
-        /* The replica is within a large entry. The read goes to the leader, or waits
-         * until the entry is applied. */
+        /* The replica has applied only part of a large log entry. The read goes to the leader, or
+         * waits until the whole entry is applied. */
         if (shard_has_partial_entry(gs->shard) && !MUTATED(s->config.mutant == MUTANT_partial_read))
             return false;
         if (request_queue_has_earlier(find_queue_for_request(r), r)) return false;
@@ -724,7 +727,8 @@ static bool try_follower_read(struct server *s, struct group_state *gs, struct r
         return false;
     }
     if (r->read != READ_LINEARIZABLE || !replica_can_read(gs)) return false;
-    /* A server above its memory limit receives few entries, so the read would wait. */
+    /* A server above its memory limit receives few log entries, so a follower read would wait long.
+     * Use the leader instead. */
     if (s->route->throttle.is_over_limit) return false;
     /* If this server is the leader but not ready yet, wait. The code below is for
      * followers only: a leader numbers its ReadIndex rounds differently. */
@@ -768,7 +772,8 @@ static void on_leader_discovery_reply(struct server *s, struct request *r,
                                       const struct forward_reply *reply, enum error_code error)
 {
     (void)reply;
-    /* After an error, the next attempt waits for a second. */
+    /* After an error, leave the flag set, so that request_discover_leader() waits a second before
+     * the next attempt. */
     if (error == ERROR_NONE)
         server_group_state_ensure(s, r->group)->route->is_discovering_leader = false;
 }
@@ -838,7 +843,7 @@ static bool evaluate_stored_body(struct server *s, struct group_state *gs, struc
     return ended;
 }
 
-/* Returns whether the session for which `r` reads or writes may use the request's shard
+/* Checks whether the client's session may use the request's shard after a resharding
  * (source_positions.h). */
 static enum shard_position_state check_session_positions(struct server *s, const struct request *r)
 {

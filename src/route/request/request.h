@@ -15,7 +15,7 @@
  * forwarded. A "position" is a log index and term. A site is one server's replica of a
  * MODE multi shard.
  *
- *  R1  A forwarded request is in route.sent, and a request that waits for progress of the
+ *  R1  A forwarded request is in route.sent_requests, and a request that waits for progress of the
  *      local replica is in route_group.replica_waits. Every request has a deadline, at which the
  *      server finishes it.
  *  R2  A write that was sent to another server is never sent again on a client's behalf.
@@ -36,7 +36,7 @@ enum request_state {
     /* Waits in a request queue until there is a leader that accepts the request. */
     REQUEST_WAITING = 1,
     /* Forwarded to server `target` and awaiting its reply. The request is in the map
-     * route.sent. */
+     * route.sent_requests. */
     REQUEST_SENT,
     /* A linearizable read at a follower waits for the leader to confirm that the follower
      * is up to date (Raft ReadIndex). The request is in route_group.replica_waits. */
@@ -73,7 +73,7 @@ struct request {
     enum request_state state;
     enum request_origin origin;
     uint64_t serial; /* Sequence number, in order of creation. */
-    uint64_t id;     /* Key in route.sent while the state is REQUEST_SENT. */
+    uint64_t id;     /* Key in route.sent_requests while the state is REQUEST_SENT. */
     struct group_id group;
     /* The request in forward_encode() format. The id and term are filled in on
      * sending. */
@@ -98,7 +98,8 @@ struct request {
     bool replicate_as_write;
     /* This read must go to the leader, not to the local follower replica. */
     bool must_read_at_leader;
-    /* The command itself requires `must_read_at_leader`, in any shard. */
+    /* The command must read at the leader in whichever shard it is routed to, so rerouting keeps
+     * `must_read_at_leader` set. */
     bool command_needs_leader;
     /* Whether the request was sent to a nearby replica (nearby.h), and the result. */
     enum { NEARBY_UNUSED = 0, NEARBY_SENT, NEARBY_REFUSED } nearby_state;
@@ -107,7 +108,8 @@ struct request {
     bool keys_are_moving;
     /* With `keys_are_moving`: the request is not forwarded to the same shard before this time. */
     struct instant resend_at;
-    /* REQUEST_WAITING: a cross-shard transaction has or had locked one of the keys. */
+    /* REQUEST_WAITING: the request has found one of its keys locked by a cross-shard transaction.
+     * The lock may have been released since. */
     bool hit_key_lock;
     /* For the PREPARE of a two-phase commit: the only Raft term in which the request may
      * be executed. Such a request is not retried, except while it waits for locked keys.
@@ -142,22 +144,22 @@ struct request {
     /* The request waits for a leader until its deadline. Without this flag, a request may
      * fail early when the shard is known to have an outage (outage.h). */
     bool ignores_outage;
-    /* Flow control (reply_flow.h). `reply_bytes` is the size of the reply that was
-     * withheld, or 0. `reserved_bytes` is the space for the reply, which counts in the
-     * client buffers while `has_reserved` is set. `flow` is sent with the request, or was
-     * received with it. */
+    /* Flow control (reply_flow.h). `reply_bytes` is the size of an earlier reply that was discarded
+     * for lack of memory, or 0. `reserved_bytes` is the memory reserved for the reply, which counts
+     * toward the client buffers while `has_reserved` is set. `flow` is sent with the request, or
+     * was received with it. */
     uint64_t reply_bytes, reserved_bytes;
     bool has_reserved;
     struct forward_flow flow;
     /* The verification of a large value in the reply (value_wait.h), or NULL. */
     struct value_verification *verification;
-    /* The fetch that the request waits for, or 0, and the number of fetches that it has waited
-     * for (fetch_wait.h). */
+    /* The id of the background disk read (fetch) that the request waits for, or 0, and the number
+     * of such reads that the request has waited for (fetch_wait.h). */
     uint64_t fetch_tag;
     uint32_t n_fetches;
-    bool has_prefetched_keys;      /* The fetches for the request's keys have been started. */
-    bool was_throttled;            /* The request has waited for the write throttle. */
-    uint64_t queued_bytes;         /* The request's part of throttle.queued_bytes. */
+    bool has_prefetched_keys; /* Background disk reads for the request's keys have been started. */
+    bool was_throttled;       /* The request has waited for the write throttle. */
+    uint64_t queued_bytes;    /* The request's part of throttle.queued_bytes. */
     enum error_code delayed_error; /* REQUEST_DELAYING_ERROR: the error to send. */
     struct instant created_at;
     /* An earlier deadline that replaces the normal one while the shard has an outage, so

@@ -70,7 +70,8 @@ static struct request *new_command_request(struct server *s, struct client_ctx *
     r->has_lock_wait = lock_wait_ms > 0;
     r->deadline.ns += lock_wait_ms * NS_PER_MS;
     r->may_use_script_sha = command_is_script(command);
-    /* This server cannot know whether another follower has the current function. */
+    /* FCALL_RO may run on a follower only if this server has both a replica and the current
+     * function. This server cannot know whether another follower has the function. */
     if (command->id == COMMAND_FCALL_RO)
         r->must_read_at_leader = !script_cache_has_function(s, args[1]) ||
                                  !request_has_local_replica(s, server_group_state_ensure(s, group));
@@ -98,8 +99,8 @@ struct local_command {
     const struct command *command;
     const struct bytes *args;
     uint32_t n_args;
-    /* Receives the size of the reply if it is withheld (reply_flow.h). NULL if the reply
-     * must not be withheld. */
+    /* Receives the size of the reply if the reply is discarded for lack of memory (reply_flow.h).
+     * NULL if the reply must be kept. */
     uint64_t *withheld_bytes;
 };
 
@@ -199,8 +200,8 @@ bool request_start_command(struct server *s, struct client_ctx *c, const struct 
     uint64_t withheld_bytes = 0;
     const bool has_slot_owners = policy_has_capability(&keyspace->policy, CAPABILITY_SLOT_OWNERS);
     const bool is_paxos_read = has_slot_owners && !(command->flags & CF_WRITE);
-    /* A MODE paxos write that is not pipelined or large becomes a request, so that it can
-     * be executed again (paxos_wait.h). */
+    /* A MODE paxos write that is neither pipelined nor large is stored as a request, so that it can
+     * be executed again if another server takes over the hash slot (paxos_wait.h). */
     const bool repeatable = has_slot_owners && !is_paxos_read && c->n_unready_replies == 0 &&
                             s->route->borrowed_block == NULL;
     if (!is_paxos_read && !repeatable && may_run_locally(s, c, gs)) {

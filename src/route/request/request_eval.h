@@ -28,18 +28,17 @@ struct decoded_request {
 bool request_decode(struct server *s, struct forward f, struct decoded_request *d);
 /* Frees the arrays that request_decode() allocated. */
 void decoded_request_free(struct server *s, struct decoded_request *d);
-/* Returns whether `d` visits every shard, and keys have moved from `group` to a keyspace that the
- * sender of `d` did not know. */
+/* Returns whether `d` is a command that visits every shard, such as KEYS, and would miss keys that
+ * have moved from `group` to a keyspace that the sender did not know. */
 bool request_predates_adoption(const struct meta *m, struct group_id group,
                                const struct decoded_request *d);
 /* Returns whether `group` serves all keys in `d`, according to this server's cluster
  * metadata. */
 bool request_keys_belong_to_group(struct server *s, struct group_id group,
                                   const struct decoded_request *d);
-/* Sets `group` to the group that serves all keys in `d`, according to the current cluster
- * metadata. Leaves `group` unchanged if the metadata has no shard for the keys, or if there
- * are no keys and the group still serves. Returns false if the keys are in different
- * shards. */
+/* Sets `group` to the group that serves all keys in `d`, according to the current cluster metadata.
+ * Leaves `group` unchanged if the metadata has no shard for the keys, or if `d` has no keys and
+ * `group` is still in service. Returns false if the keys are in different shards. */
 bool request_find_group_of_keys(const struct server *s, uint8_t database,
                                 const struct decoded_request *d, struct group_id *group);
 /* Returns whether the request's group now belongs to another database. Then either the
@@ -55,7 +54,9 @@ static inline bool request_has_clock_skew(const struct server *s, const struct p
     return UNLIKELY(p != NULL && p->conflict == CONFLICT_LWW) &&
            clock_sync_is_skewed(s, s->identity.server);
 }
-/* These two functions return shard_request.log_full and shard_request.log_low. */
+/* These two functions return whether writes must be refused for lack of disk space
+ * (shard_request.log_full), and whether only writes that add data must be
+ * (shard_request.log_low). */
 static inline bool request_is_disk_full(const struct server *s, const struct group_state *gs)
 {
     return s->wal_errno != 0 || s->is_low_on_space || gs->route->disks.quorum_needs_full_disk;

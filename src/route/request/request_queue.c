@@ -226,8 +226,8 @@ void request_queue_clear_in_flight(struct server *s, struct request *r, bool is_
     queue->n_in_flight--;
     queue->n_exclusive -= is_exclusive;
     if (queue->n_in_flight > 0) return;
-    /* No request of this queue is in flight any more, so the first waiting request may be
-     * able to go now. Outdated requests in the client's other queues wait for that too. */
+    /* No request of this queue is in flight any more, so the first waiting request may be able to
+     * proceed. So may requests in the client's other queues that wait to be rerouted. */
     if (queue->first_waiting != NULL)
         group_state_schedule_retry(s, server_group_state_ensure(s, queue->group));
     if (queue->client_ctx != NULL &&
@@ -398,7 +398,8 @@ void request_leave_wait_list(struct server *s, struct request *r)
     set_first_waiting(s, r->queue, r);
 }
 
-/* Takes a request out of its wait list, and restores the timeout that the wait had replaced. */
+/* Takes a request out of the wait list of a resource such as a lock, and restores the request's
+ * normal timeout. */
 static void retry_resource_wait(struct server *s, struct request *r)
 {
     if (r->origin == FROM_CLIENT) {

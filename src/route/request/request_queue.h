@@ -74,11 +74,15 @@ struct request_queue {
      * been executed. Earlier requests must not be retried, because they could see the
      * effects of that request (rule L3 at the top of this file). */
     uint64_t last_executed_serial;
-    /* When the queue last waited for something that does not count toward the timeouts:
-     * space for a reply (reply_flow.h), or a rerouted transaction (reroute.h). */
+    /* When the queue last waited for something that does not count toward its requests' timeouts:
+     * memory for a reply (reply_flow.h), or a request that became a cross-shard transaction
+     * (reroute.h). */
     struct instant paused_at;
-    bool has_deferred_request; /* The leader has returned a request of the current run. */
-    /* Since when the requests could have gone to a closer replica (N3 in nearby.h). */
+    /* The leader has returned one of the pipelined requests unexecuted. No further request is sent
+     * while others are in flight (reply_flow.h). */
+    bool has_deferred_request;
+    /* Since when the requests have been going to the usual server, such as the leader, although a
+     * closer replica could serve them (N3 in nearby.h). */
     struct instant usual_target_since;
     /* When a request of the queue last succeeded or was executed, and in MODE paxos
      * when the queue's hash slots were last requested (paxos_prefetch.h). */
@@ -156,8 +160,8 @@ void request_leave_wait_list(struct server *s, struct request *r);
 /* Returns the number of the group's waiting requests, except those that wait for a lock
  * or for locked keys. */
 uint64_t request_queues_count_waiting(const struct group_state *gs);
-/* Retries all of the group's requests that wait for a lock or for locked keys, because this
- * server departs or no longer leads. The requests then go to the next leader. */
+/* Retries all of the group's requests that wait for a lock or for locked keys, because this server
+ * is stopping, is being removed or no longer leads. The requests then go to the next leader. */
 void wait_lists_retry_all(struct server *s, struct group_state *gs);
 /* Fails the group's requests that wait for a lock or for locked keys, at shutdown. */
 void wait_lists_fail_all(struct server *s, struct group_state *gs);

@@ -60,7 +60,8 @@ static bool pop_header_command(struct forward *f, struct bytes *args, uint32_t n
     return true;
 }
 
-/* Removes the header from a PREPARE. A missing sixth argument is returned as empty. */
+/* Removes the header command from a PREPARE and stores its arguments in `head`. The optional sixth
+ * argument (the reservation) is empty if absent. */
 static bool pop_prepare_header(struct forward *f, struct bytes head[PREPARE_HEADER_ARGS])
 {
     head[5] = BYTES_OF("");
@@ -70,8 +71,8 @@ static bool pop_prepare_header(struct forward *f, struct bytes head[PREPARE_HEAD
     return head[2].len == 2 * sizeof(uint64_t) && head[5].len % sizeof(uint64_t) == 0;
 }
 
-/* Decodes the sixth argument of a PREPARE into `out` and returns `out`, or returns NULL if
- * the argument is empty. */
+/* Decodes the reservation of key locks, which is the sixth argument of a PREPARE, into `out` and
+ * returns `out`. Returns NULL if the argument is empty. */
 static const struct reservation_request *reservation_decode(struct bytes in, struct txn_id id,
                                                             struct reservation_request *out)
 {
@@ -129,7 +130,8 @@ enum shard_refusal evaluate_txn_prepare(struct server *s, struct group_state *gs
             a->bytes.len = 0;
     }
     decoded_request_free(s, &d);
-    /* The periodic check ends a reservation whose coordinator has failed. */
+    /* Mark the group as active, so that the periodic check releases the reserved key locks if the
+     * coordinator fails. */
     if (vote == TXN_VOTE_RESERVED) group_state_mark_active(s, gs);
     if (refusal != SHARD_KEYS_LOCKED) return refusal;
     const bool is_held = shard_is_held_for_backup(gs->shard);

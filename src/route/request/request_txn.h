@@ -42,7 +42,8 @@ struct prepare_header { /* The header of a PREPARE, as described above. */
     uint64_t wait_ms, fingerprint;
     int64_t time_ms;
     struct bytes expects, origins;
-    struct bytes reservation; /* The sixth argument, which is left out if empty. */
+    /* The optional sixth argument, which names a reservation of key locks. Omitted if empty. */
+    struct bytes reservation;
 };
 
 /* Appends the header of a PREPARE to a request's body, as one command. */

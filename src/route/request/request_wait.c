@@ -30,7 +30,8 @@ struct client_ctx *request_result_client(const struct request *r)
 bool request_is_stale_at_site(const struct server *s, const struct request *r)
 {
     if (!r->replica_is_stale || r->origin != FROM_PEER || r->kind == FORWARD_WAIT) return false;
-    /* The sender of a request for a nearby replica has another replica to try. */
+    /* A request that was sent to this replica only because it is nearby is excluded, because the
+     * sender has another replica to try. */
     if (r->nearby_state == NEARBY_SENT) return false;
     const struct meta_shard *shard = meta_shard(&s->meta, r->group);
     return shard != NULL && meta_shard_is_leaderless(&s->meta, shard);
@@ -132,7 +133,7 @@ void request_leave_state(struct server *s, struct request *r)
     request_queue_clear_in_flight(s, r, state == REQUEST_SENT && must_be_sent_alone(r));
 }
 
-/* Sets whether the memory of `r` counts as queued (throttle.h). */
+/* Adds the memory of `r` to throttle.queued_bytes, or removes it from that total (throttle.h). */
 static void update_queued_bytes(struct server *s, struct request *r, bool queued)
 {
     const uint64_t bytes = queued ? sizeof *r + r->body.cap : 0;
@@ -219,7 +220,8 @@ void request_enter_state(struct server *s, struct request *r, enum request_state
         /* fall through */
     case REQUEST_DELAYING_ERROR: request_queue_remove(s, r); return;
     case REQUEST_SENT:
-        /* During an outage, the time for trying a replica is part of the short wait. */
+        /* During an outage, a request waits only OUTAGE_WAIT_MS. Start that time now, so that it
+         * includes this attempt to reach a replica. */
         if (UNLIKELY(gs->route->leaderless_since.ns != 0) && r->outage_deadline.ns == 0 &&
             outage_is_ongoing(s, gs))
             r->outage_deadline.ns = s->now.ns + OUTAGE_WAIT_MS * NS_PER_MS;
@@ -629,8 +631,8 @@ static bool extend_lock_wait_deadline(struct server *s, struct request *r)
 
 /* Postpones the timeout of a request that may be waiting for a busy server (peer/busy.h). Returns
  * false if the request times out now. A timeout that the client chose, or that an outage has
- * shortened, is not postponed. A former leader is awaited only while it keeps sending messages, as
- * it does if it became busy just after it had transferred leadership. */
+ * shortened, is not postponed. The request waits for a former leader only while that server keeps
+ * sending messages, which is the case if it became busy just after transferring leadership. */
 static bool postpone_timeout_if_server_busy(struct server *s, const struct group_state *gs,
                                             struct request *r)
 {

@@ -18,7 +18,8 @@ static bool group_serves_all_keys(struct server *s, const struct request *r, str
     const bool is_decoded = request_decode(s, f, &d);
     struct decoded_request keys = d;
 
-    /* The watched key of a blocking command only carries parameters (waiters.h). */
+    /* A blocking command stores its parameters as a watched key (waiters.h). That is not a real
+     * key, so ignore it. */
     if (r->kind == FORWARD_BLOCK) keys.n_watches = 0;
     const bool has_all = !is_decoded || request_keys_belong_to_group(s, r->group, &keys);
     decoded_request_free(s, &d);
@@ -41,7 +42,8 @@ bool cutover_keys_have_moved(struct server *s, const struct request *r, struct f
     case FORWARD_PREPARE:
     case FORWARD_POSITIONS:
     case FORWARD_WAIT: return is_replaced;
-    /* A former source still resolves its transactions, and needs a leader for that. */
+    /* A shard that a resharding has replaced must still resolve its transactions, and needs a
+     * leader for that. So these requests stay with that shard. */
     case FORWARD_RESOLVE:
     case FORWARD_TXN_STATUS:
     case FORWARD_TRANSFER_LEADER:
@@ -51,7 +53,8 @@ bool cutover_keys_have_moved(struct server *s, const struct request *r, struct f
     return false;
 }
 
-/* Returns the time from which the timeout of a held request counts. */
+/* Returns the time from which the timeout counts for a request that waits while its keys change
+ * shards. */
 static uint64_t held_since_ns(const struct request *r)
 {
     return r->lock_wait_until.ns > r->created_at.ns ? r->lock_wait_until.ns : r->created_at.ns;
@@ -60,8 +63,9 @@ static uint64_t held_since_ns(const struct request *r)
 enum shard_refusal cutover_handle_refusal(struct server *s, struct request *r, struct forward f)
 {
     const uint64_t end_ns = held_since_ns(r) + server_request_timeout_ns(s);
-    /* A wait for a lock or for locked keys has replaced the request's deadline. Another
-     * server's request keeps the shorter deadline for keys, as in cutover_hold_timed_out(). */
+    /* If the request has waited for a lock or for locked keys, that wait has replaced its deadline,
+     * so restore the normal one. A forwarded request that waited for locked keys keeps its shorter
+     * deadline, as in cutover_hold_timed_out(). */
     const bool has_waited = r->lock_wait_until.ns != 0 ||
                             (r->hit_key_lock && r->origin != FROM_PEER &&
                              r->kind != FORWARD_PREPARE);

@@ -17,18 +17,21 @@
 
 #include "route/request/request_eval.h"
 
-/* Returns the round of the newest ADOPT cutover, or 0. A command that visits every shard
- * carries this number. After an adoption, `default` must refuse such a command from a
- * server that does not know the new keyspace, or the command would miss the moved keys. */
+/* Returns the round number of the latest ADOPT, which moves keys from keyspace `default` to a new
+ * keyspace, or 0. A command that visits every shard carries this number. `default` refuses such a
+ * command from a server that does not know the new keyspace, because the command would miss the
+ * moved keys. */
 uint64_t cutover_adoption_round(const struct meta *m);
-/* Returns whether this server's metadata no longer routes the request `f` to r->group. */
+/* Returns whether this server's cluster metadata now maps the keys of request `f` to a shard other
+ * than r->group. */
 bool cutover_keys_have_moved(struct server *s, const struct request *r, struct forward f);
-/* Handles a request that its shard has refused with SHARD_PREFIX_CLOSED or SHARD_SEALED. Returns
- * SHARD_SEALED if the request is held (K1), and otherwise SHARD_PREFIX_CLOSED. */
+/* Handles a request that its shard has refused with SHARD_PREFIX_CLOSED or SHARD_SEALED because the
+ * keys are changing shards. Returns SHARD_SEALED if the request should wait here (K1), and
+ * otherwise SHARD_PREFIX_CLOSED. */
 enum shard_refusal cutover_handle_refusal(struct server *s, struct request *r, struct forward f);
-/* Returns whether another server's request has exceeded the time limit for holding.
- * The request then fails, so the sender learns before its own timeout that nothing was
- * applied. */
+/* Returns whether a forwarded request has waited too long for its keys to change shards. The
+ * request then fails, so the sender learns before its own timeout that nothing was applied. */
 bool cutover_hold_timed_out(const struct server *s, const struct request *r);
-/* Returns another server's request to its sender (K2), and frees the request. */
+/* Returns a forwarded request unexecuted, so that its sender can reroute it (K2). Frees the
+ * request. */
 void cutover_return_to_sender(struct server *s, struct group_state *gs, struct request *r);

@@ -23,7 +23,7 @@ enum placement {
     PLACEMENT_STAYS = 1,
     PLACEMENT_MOVES,
     PLACEMENT_SPANS, /* The keys are in several shards. */
-    /* The request cannot run as it is. Either a SWAPDB has left the database without a
+    /* The request cannot be moved to another shard. Either a SWAPDB has left the database without a
      * keyspace, or an EXEC has a command such as FLUSHDB that was meant for the old shard. */
     PLACEMENT_NONE,
 };
@@ -74,7 +74,8 @@ void request_restart_lock_wait(struct server *s, struct request *r)
     }
     decoded_request_free(s, &d);
     r->created_at = s->now;
-    /* Once the wait is over, further refusals must not postpone the timeout. */
+    /* Extend the deadline only while some of the lock's WAIT time remains. Otherwise repeated
+     * refusals could postpone the timeout forever. */
     if (ms > 1) r->deadline.ns = s->now.ns + server_request_timeout_ns(s) + ms * NS_PER_MS;
 }
 
@@ -164,9 +165,9 @@ static bool reroute_request(struct server *s, struct request *r, struct hmap *or
 
 /* ---- the requests of a client ---- */
 
-/* Returns whether the client has a request in flight that a leader may still return. A
- * request that waits for a lock which has not moved does not count, because its wait can
- * be long. */
+/* Returns whether the client has a request in flight that a leader may still send back unexecuted.
+ * A request that waits for a lock is ignored unless the lock has moved to another shard, because
+ * such a wait can be long. */
 static bool has_returnable_request(struct server *s, const struct client_ctx *c)
 {
     struct group_id group;
@@ -199,8 +200,9 @@ void reroute_fail_outdated_requests(struct server *s, struct request_queue *queu
     }
 }
 
-/* Reroutes the requests of a client that has disconnected. A cross-shard transaction does
- * not start without its client, so the commands from such a request on are not executed. */
+/* Reroutes the requests of a client that has disconnected. A cross-shard transaction needs a
+ * connected client. So a request whose keys now span shards is not executed, and neither are the
+ * requests after it. */
 static void reroute_orphaned_requests(struct server *s, struct request_queue *queue)
 {
     struct hmap orphans = hmap_new(s->mem);
@@ -244,7 +246,8 @@ bool reroute_internal_request(struct server *s, struct request *r)
 {
     struct group_id group;
 
-    /* Such a request undoes the work of a disconnected client, and has no other owner. */
+    /* An internal request with commands undoes the work of a disconnected client. No task would
+     * retry it, so move it to the new shard here. */
     if (r->origin == FROM_SERVER && r->kind == FORWARD_COMMANDS &&
         find_placement(s, r, &group) == PLACEMENT_MOVES) {
         retarget_request(s, r, group);
@@ -264,8 +267,8 @@ void reroute_on_request_returned(struct server *s, struct request *r)
 {
     enum { PAUSE_MS_MIN = 2, PAUSE_AGE_DIVISOR = 4 };
     const struct client_ctx *c = request_client_ctx(r);
-    /* Below feature level 4 there are no runs, so the leader may have executed the client's
-     * later requests. */
+    /* Below feature level 4, a leader that returns a request does not also return the client's
+     * later requests, so it may have executed them. */
     const bool may_be_overtaken = c != NULL && r->flow.limit == 0 && c->last_reply != r->reply;
 
     if (may_be_overtaken || request_was_overtaken(r)) {
@@ -275,8 +278,9 @@ void reroute_on_request_returned(struct server *s, struct request *r)
     }
     request_leave_state(s, r);
     r->keys_are_moving = true;
-    /* The leader's metadata differs from this server's. Newer metadata reroutes the request
-     * immediately. The pause is for the case that the leader is the one that lags. */
+    /* The leader's cluster metadata differs from this server's. If this server is behind, the
+     * request is rerouted as soon as newer metadata arrives. In case the leader is behind, resend
+     * the request after a pause. */
     r->resend_at.ns = s->now.ns + PAUSE_MS_MIN * NS_PER_MS +
                       (r->has_lock_wait ? 0 : (s->now.ns - r->created_at.ns) / PAUSE_AGE_DIVISOR);
     request_enter_state(s, r, REQUEST_WAITING);

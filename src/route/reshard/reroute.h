@@ -30,7 +30,7 @@ static inline bool request_has_outdated_route(const struct server *s, const stru
 }
 
 /* Returns whether the client's next command must wait for the earlier replies, so that it cannot
- * overtake outdated requests (M1). */
+ * overtake requests that still have to be rerouted (M1). */
 static inline bool reroute_blocks_parsing(const struct server *s, struct client_ctx *c)
 {
     if (LIKELY(c->routed_meta_version >= s->meta.version_keyspaces)) return false;
@@ -39,25 +39,28 @@ static inline bool reroute_blocks_parsing(const struct server *s, struct client_
     return false;
 }
 
-/* Reroutes the outdated requests of the client that owns `queue`, if none is in flight.
- * The caller must have set queue->tried. */
+/* Reroutes the client's requests that were routed before the keyspaces last changed, if the client
+ * has no request in flight. `queue` is one of the client's queues. The caller must have set
+ * queue->tried. */
 void reroute_queue(struct server *s, struct request_queue *queue);
-/* Handles an outdated request that does not belong to a client. Returns true if the
- * request was finished or submitted to another shard. */
+/* Handles a request that has no client and was routed before the keyspaces last changed. Returns
+ * true if the request was finished or submitted to another shard. */
 bool reroute_internal_request(struct server *s, struct request *r);
-/* Replaces the WAIT argument of a LOCK ACQUIRE with the time that is left, because a new
- * leader does not know how long the request has waited. A request with an id waits for the
+/* Replaces the WAIT argument of a LOCK ACQUIRE with the time that is left, because a new leader
+ * does not know how long the request has waited. A request with a CLIENT REQUEST id waits for the
  * whole time again, because a retry with that id must have the same arguments. */
 void request_restart_lock_wait(struct server *s, struct request *r);
-/* Handles FORWARD_CLOSED, with which a leader has returned `r`. */
+/* Handles the reply FORWARD_CLOSED: the leader has not executed `r`, because the request's keys
+ * belong to another shard. */
 void reroute_on_request_returned(struct server *s, struct request *r);
 /* Schedules another attempt for all waiting requests of a client. */
 void reroute_retry_client(struct server *s, const struct client_ctx *c);
-/* Continues with the client's outdated requests after a request that became a cross-shard
- * transaction has ended (M3). */
+/* Resumes rerouting the client's requests after an earlier request, which became a cross-shard
+ * transaction, has ended (M3). */
 void reroute_on_transaction_end(struct server *s, struct client_ctx *c);
-/* Ends the outdated requests in `queue`, because the client disconnected while an earlier request
- * ran as a cross-shard transaction (M3). They could otherwise overtake that transaction. */
+/* Fails the requests in `queue` that still have to be rerouted. Called when the client disconnects
+ * while an earlier request runs as a cross-shard transaction (M3), which these requests could
+ * otherwise overtake. */
 void reroute_fail_outdated_requests(struct server *s, struct request_queue *queue);
 /* Wakes the lock waiters and blocked commands whose keys have moved. Call this after the
  * cluster metadata has changed. */

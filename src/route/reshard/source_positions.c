@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Confirms a client's positions in the sources of a resharding. See source_positions.h. */
+/* After a resharding, checks that the data which a client saw in the old shards (sources) has
+ * reached the new shards. See source_positions.h. */
 #include "route/reshard/source_positions.h"
 
 #include "base/mutation.h"
@@ -7,7 +8,8 @@
 #include "route/request/request_wait.h"
 #include "shard/reshard/reshard.h"
 
-/* The key of a watch in FORWARD_POSITIONS is u32 source, u64 term, u8 settled. */
+/* FORWARD_POSITIONS encodes each log position as a watched key, whose name is u32 source shard, u64
+ * term, u8 settled. */
 enum { POSITION_KEY_BYTES = 4 + 8 + 1 };
 
 static bool is_reshard_source(const struct reshard_origin *origin, struct group_id group)
@@ -17,8 +19,9 @@ static bool is_reshard_source(const struct reshard_origin *origin, struct group_
     return false;
 }
 
-/* Returns whether `p` is an uncommitted position in an ancestor of `destination`, and no
- * shard has confirmed it yet. A committed position in an ancestor needs no confirmation. */
+/* Returns whether `p` is an uncommitted log position in an ancestor of `destination` (a shard that
+ * had its keys before an earlier resharding), and no shard has confirmed `p` yet. A committed
+ * position in an ancestor needs no confirmation. */
 static bool is_unconfirmed_ancestor(const struct meta *m, const struct client_ctx *c,
                                     const struct client_position *p, struct group_id destination)
 {
@@ -99,8 +102,8 @@ bool source_position_is_covered(const struct client_ctx *c, struct group_id grou
     return successors.n > 0;
 }
 
-/* Returns whether the client still has a position in a shard that this server does not know
- * to be serving (P2). */
+/* Returns whether the client has a log position in a shard that is not serving according to this
+ * server's metadata. The client must then wait for newer metadata (P2). */
 static bool awaits_newer_metadata(const struct server *s, struct client_ctx *c)
 {
     const struct meta *m = &s->meta;
@@ -117,7 +120,8 @@ static bool awaits_newer_metadata(const struct server *s, struct client_ctx *c)
     return false;
 }
 
-/* Returns POSITION_NOT_REACHED if `group` must confirm some of the client's positions (P1). */
+/* Returns POSITION_NOT_REACHED if `group` must first confirm that it has the data which the client
+ * saw in the shards that `group` replaced (P1). */
 static enum shard_position_state confirmation_state(const struct server *s,
                                                     const struct client_ctx *c,
                                                     struct group_id group)
@@ -135,7 +139,8 @@ static enum shard_position_state confirmation_state(const struct server *s,
         if (is_reshard_source(&origin, p->group)) {
             state = POSITION_NOT_REACHED;
         } else if (is_unconfirmed_ancestor(&s->meta, c, p, group)) {
-            /* The leader of an older version would accept any position in an ancestor. */
+            /* Report the data as lost, because a leader of an older version would confirm any
+             * position from an earlier resharding without checking it. */
             if (s->meta.cluster.feature_level < META_FEATURE_FORMER_LOG) return POSITION_LOST;
             state = POSITION_NOT_REACHED;
         }

@@ -22,21 +22,23 @@ static inline bool source_positions_need_check(const struct server *s, const str
 {
     return UNLIKELY(c->has_session) && (s->meta.n_cutovers > 0 || c->has_unknown_shards);
 }
-/* Returns whether the session may use the shard `group` (P1 and P2). With POSITION_NOT_REACHED,
- * a confirmation has been requested if one is needed, and the waiting requests are retried
- * when its reply arrives. */
+/* Returns whether the session may use the shard `group`, which must have the data that the session
+ * saw before a resharding (P1 and P2). With POSITION_NOT_REACHED, the shard's leader has been asked
+ * to confirm that if necessary, and the waiting requests are retried when its reply arrives. */
 enum shard_position_state source_positions_check(struct server *s, struct client_ctx *c,
                                                  struct group_id group);
 /* Returns whether the session may use the shard now. Sends no request. */
 bool source_positions_are_reached(const struct server *s, struct client_ctx *c,
                                   struct group_id group);
-/* Cancels the client's confirmation, because its positions are replaced or freed. */
+/* Cancels the pending check of the client's log positions, because those positions are being
+ * replaced or freed. */
 void source_positions_cancel_check(struct client_ctx *c);
-/* Returns whether a position in `group` is implied by the client's positions in all shards
- * that replaced the group. A session token needs no such position. */
+/* Returns whether the client's log position in `group` is redundant, because the client's positions
+ * in all shards that replaced `group` imply it. A session token can omit such a position. */
 bool source_position_is_covered(const struct client_ctx *c, struct group_id group);
-/* Returns a request that confirms the client's positions in the sources of `destination`.
- * With `writes`, the positions of the client's last writes are included. */
+/* Returns a request that asks the shard `destination` to confirm the client's log positions in the
+ * shards that `destination` replaced. With `writes`, the positions of the client's last writes are
+ * included. */
 struct request *source_positions_new_request(struct server *s, const struct client_ctx *c,
                                              struct group_id destination, bool writes);
 /* Evaluates FORWARD_POSITIONS, like the other evaluate_ functions (request_eval.h). */

@@ -119,7 +119,8 @@ static inline void count_in_this_iteration(struct server *s, uint32_t command,
     calls->iteration_counts[command] += n;
     if (target.kind == CALL_UNTIMED) return;
     if (UNLIKELY(batch->keyspace != target.keyspace)) {
-        /* Another keyspace has the same index, so its batch ends early. */
+        /* Another keyspace is using this entry of `batches`, so flush that keyspace's batch
+         * first. */
         if (calls->batches_used >> at & 1)
             flush_call_batch(s, batch, calls_read_clock(s).ns - calls->iteration_start.ns);
         batch->keyspace = target.keyspace;
@@ -394,9 +395,9 @@ void calls_discard_timings(struct server *s, struct pending_reply *a)
     calls->n_pooled_calls++;
 }
 
-/* Returns whether a slow command should be left out of the slow log, so that one pipeline
- * cannot fill the log. That is so if the log already has a command of this client that
- * arrived in the same event loop iteration and waited more than half as long. Otherwise
+/* Returns whether a slow command should be left out of the slow log, so that one pipeline cannot
+ * fill the log. The command is left out if the log already has a command that this client sent in
+ * the same event loop iteration, and that command waited more than half as long. Otherwise
  * remembers this command for the next comparison. */
 static bool is_slowlog_duplicate(struct client_ctx *c, struct instant started_at, uint64_t ns)
 {
@@ -509,8 +510,7 @@ void calls_write_commandstats(struct server *s, struct buf *out)
     }
 }
 
-/* Returns an upper limit in microseconds for the duration of the fastest `fraction` of the
- * calls. */
+/* Returns the latency percentile `fraction` (0.99 for p99) in microseconds, as an upper limit. */
 static uint64_t percentile_us(const struct call_stats *c, double fraction)
 {
     const uint64_t wanted = (uint64_t)((double)c->calls * fraction);

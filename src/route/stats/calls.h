@@ -47,7 +47,7 @@ enum {
     CALL_BATCHES = 32,
 };
 
-/* The histogram of its keyspace in which a call is counted. */
+/* Selects which of a keyspace's latency histograms counts a call. */
 enum call_kind { CALL_UNTIMED = 0, CALL_READ, CALL_WRITE, CALL_KINDS };
 
 /* The keyspace that a call accesses. All fields are 0 for a call without keys. */
@@ -91,7 +91,7 @@ struct command_stats {
     uint32_t n_iteration_commands;
     /* Arrival time of the first call that is counted in `iteration_counts`. */
     struct instant iteration_start;
-    struct call_target target; /* Of the command that is being executed. */
+    struct call_target target; /* The keyspace that the command being executed accesses. */
     /* The batch of a keyspace is at the index (keyspace id % CALL_BATCHES). Each batch that
      * is not empty has its bit set in `batches_used`. */
     struct call_batch batches[CALL_BATCHES];
@@ -120,15 +120,14 @@ struct command_stats {
 
 /* ---- calls.c ---- */
 
-/* Returns the current time. Unlike s->iteration_counts, this advances within an event loop
- * iteration. */
+/* Returns the current time. Unlike s->now, the result advances within an event loop iteration. */
 struct instant calls_read_clock(const struct server *s);
 
 /* Starts timing a client's command if the command may run long. Call this before
  * executing the command. */
 void calls_start_timer(struct server *s, const struct command *command, uint32_t n_args);
-/* Names the keyspace that the command being executed accesses. LOCK ACQUIRE with WAIT is
- * not timed, because only the shard's leader knows how long the client was blocked. */
+/* Records which keyspace the current command accesses. The latency of LOCK ACQUIRE with WAIT is not
+ * measured, because only the shard's leader knows how long the client was blocked. */
 static inline void calls_set_keyspace(struct command_stats *calls, uint32_t keyspace, bool writes,
                                       bool may_wait_for_lock)
 {
@@ -148,15 +147,15 @@ void calls_record_command(struct server *s, struct client_ctx *c, const struct b
 /* Restarts the timing of a blocking command, so that the time for which it was blocked
  * does not count. */
 void calls_restart_timer(const struct server *s, struct pending_reply *a);
-/* Counts the calls attached to `a`, whose reply is now ready. a->waits must not be
- * NULL. */
+/* Counts the calls attached to `a`, whose reply is now ready. a->call_timings must not be NULL. */
 void calls_on_reply_ready(struct server *s, struct pending_reply *a);
 /* Discards the timing records of the commands that wait for the reply `a`, without adding
  * those commands to the statistics. */
 void calls_discard_timings(struct server *s, struct pending_reply *a);
 /* Counts `n` error replies that belong to no command. */
 void calls_count_errors(struct server *s, const char *error, uint32_t n);
-/* Counts the errors that replace the replies that were already written into `a`. */
+/* Updates the error statistics when the replies already written into `a` are replaced with
+ * `error`. */
 void calls_count_replaced_replies(struct server *s, const struct pending_reply *a,
                                   const char *error);
 /* Adds the commands that arrived and finished in this event loop iteration to the

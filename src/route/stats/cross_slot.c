@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Counts the requests that need one shard and span hash slots. See cross_slot.h. */
+/* Counts the requests that need all their keys in one shard but use several hash slots. See
+ * cross_slot.h. */
 #include "route/stats/cross_slot.h"
 
 #include "base/hash.h"
@@ -27,7 +28,7 @@ static bool prefix_filter_contains(const struct prefix_filter *f, struct bytes p
     return (f->bits[bit / 8] >> bit % 8 & 1) != 0;
 }
 
-/* Notes the prefixes of a command whose first key, args[first], is in keyspace `default`. */
+/* Records the key prefixes of a command whose first key, args[first], is in keyspace `default`. */
 static void record_key_prefixes(struct keyspace_stats_table *t, const struct command *command,
                                 const struct bytes *args, uint32_t n_args, uint32_t first,
                                 bool is_cross_slot)

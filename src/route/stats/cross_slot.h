@@ -10,12 +10,14 @@
 #include "context/context.h"
 #include "data/command.h"
 
-/* Counts the command if its keys are in several hash slots, and notes their prefixes. */
+/* Counts the command if its keys are in several hash slots, and records the keys' prefixes. */
 void cross_slot_record_command(struct server *s, uint8_t database, const struct command *command,
                                const struct bytes *args, uint32_t n_args);
-/* Returns whether a counted request had only keys with this prefix. */
+/* Returns whether some request has used keys in several hash slots that all had this prefix. */
 bool cross_slot_has_prefix(const struct server *s, struct bytes prefix);
-/* Returns whether a request that needs one shard had keys with and without this prefix. */
+/* Returns whether some request that needs all its keys in one shard has mixed keys with and without
+ * this prefix. */
 bool cross_slot_mixes_prefix(const struct server *s, struct bytes prefix);
-/* Appends one INFO line for each keyspace that has such requests. */
+/* Appends one INFO line for each keyspace with requests that need one shard but use several hash
+ * slots. */
 void cross_slot_write_info(const struct server *s, struct buf *out);

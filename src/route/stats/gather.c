@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Requests a report on its replicas from every server, and collects the replies. report.h defines
- * the terms. */
+/* Asks every server for a report on that server's replicas, and collects the replies. report.h
+ * defines the terms. */
 #include <stdlib.h>
 
 #include "route/outage.h"

@@ -63,7 +63,7 @@ const char *refusal_report_text(enum shard_refusal refusal, uint32_t feature)
     return refusal_text(refusal);
 }
 
-/* Returns the index of the row that `text` belongs to, or N_REFUSALS. */
+/* Returns the index of the refusal whose explanation is `text`, or N_REFUSALS if there is none. */
 static size_t find_refusal_by_text(struct bytes text)
 {
     size_t i = 0;

@@ -116,7 +116,7 @@ static enum report_role report_role_of(const struct raft_info *info, struct serv
 
 bool report_is_clock_warning(struct bytes problem)
 {
-    /* Older releases send the second text. */
+    /* Older releases describe the same problem with the second text below. */
     return bytes_equal(problem, BYTES_OF(LEADER_CLOCK_OFF)) ||
            bytes_equal(problem, BYTES_OF("it leads with a clock that is off, for want of another"));
 }
@@ -175,7 +175,8 @@ static struct report_row build_replica_row(const struct server *s, const struct 
                                              : report_role_of(&info, s->identity.server),
         .leader = info.leader,
         .term = info.term,
-        /* See U3 in controller/users.h. */
+        /* For the meta shard, report only the index up to which changes of ACL users are enforced,
+         * because ACL SETUSER waits for this value (U3 in controller/users.h). */
         .applied = gs->group.v == META_GROUP ? s->users->enforced_index
                                              : shard_applied_index(gs->shard),
         .commit = info.commit,

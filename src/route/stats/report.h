@@ -69,11 +69,12 @@ bool report_send(struct server *s, struct server_id to, const struct report *hea
  * with which to reply to REPORT_GET_STATUS. */
 void report_on_message(struct server *s, struct server_id from, const struct report *r,
                        struct bytes status_records);
-/* Returns whether a row's problem is the wrong clock of a leader that still accepts writes. */
+/* Returns whether `problem`, from a replica's report, is only the warning that a leader's clock is
+ * wrong. Such a leader still accepts writes. */
 bool report_is_clock_warning(struct bytes problem);
 
 /* ---- refusal.c ---- */
-/* Two reasons that have no enum shard_refusal of their own. */
+/* Two reasons for refusing writes that have no value in enum shard_refusal. */
 #define REFUSAL_DISK_HUNG "its disk does not respond"
 #define REFUSAL_QUORUM_FULL "too many replicas have a full disk; writes are refused"
 /* Returns a text that explains why a shard's leader refuses writes, or NULL if `refusal`
@@ -128,24 +129,28 @@ struct gather {
     /* Id of the keyspace that the reports are about, or REPORT_ALL for all keyspaces. */
     uint32_t keyspace;
     bool has_started;
-    bool is_internal; /* No client waits for the result, and none may queue behind it. */
-    uint32_t n_refs;  /* gather_release() decrements this. */
+    /* The server collects these reports for its own use. No client waits for the result, and no
+     * client's command may wait for this collection to finish. */
+    bool is_internal;
+    uint32_t n_refs; /* Reference count; see gather_release(). */
     uint64_t id;
-    /* This server's own computation of digests, if the gather collects digests. */
+    /* The job that hashes the data of this server's own replicas, if the reports are hashes
+     * (digests). */
     struct digest_job *local_digests;
     /* The report of each server, expected or received. parts[0] is this server's own
      * report, and the others are sorted by server id. */
     struct gather_part *parts;
     uint32_t n_parts;
-    /* The index of gather_next_part_with_group(), or NULL until all reports are in: for each row,
-     * the group id in the high half and the index of the part in the low half. Sorted. */
+    /* A sorted lookup table for gather_next_part_with_group(), or NULL until all reports have
+     * arrived. Each reported replica has one entry: the group id in the high 32 bits, and the index
+     * into `parts` in the low 32 bits. */
     uint64_t *row_index;
     uint32_t row_index_len;
     struct gather *next;
 };
 
-/* Returns the index of the first part, from index `from` on, that has a row for `group`.
- * Returns g->n_parts if there is none. */
+/* Returns the index of the first report in g->parts, from index `from` on, that includes a replica
+ * of `group`. Returns g->n_parts if there is none. */
 uint32_t gather_next_part_with_group(const struct gather *g, struct group_id group, uint32_t from);
 
 /* Requests a report of `kind` on `keyspace` from all servers, and then calls `reply` to write the
@@ -163,20 +168,21 @@ void admin_query_replicas(struct server *s, struct client_ctx *c, const struct b
  * gather_release(). */
 struct gather *gather_start(struct server *s, enum report_kind kind, uint32_t keyspace);
 /* Works like gather_start(), but sends the status `records` with the request, and adds this
- * server's own rows immediately. The parts may be read before the gather has ended. */
+ * server's own report immediately. The reports in `parts` may be read before all have arrived. */
 struct gather *gather_start_with_records(struct server *s, enum report_kind kind, uint32_t keyspace,
                                          struct bytes records);
 /* Returns whether the collection of reports `g` is complete: every server has replied,
  * timed out or been disconnected. */
 bool gather_is_complete(struct server *s, const struct gather *g);
-/* Adds this server's own report to `g`, which must have ended. */
+/* Adds this server's own report to `g`. The collection of the other servers' reports must have
+ * ended. */
 void gather_add_local_report(struct server *s, struct gather *g);
 /* Releases a reference to the collection of reports `g`, and frees `g` if that was the
  * last reference. */
 void gather_release(struct server *s, struct gather *g);
 /* Stores the report `r` from server `from` in the struct gather that requested it. */
 void gather_on_report(struct server *s, struct server_id from, const struct report *r);
-/* Returns the report of server `id` in `g`, or NULL if the gather does not include that server. */
+/* Returns the report of server `id` in `g`, or NULL if `g` does not include that server. */
 const struct gather_part *gather_find_part(const struct gather *g, struct server_id id);
 /* Returns the entry for the replica of `group` in one server's report (`part`). Returns
  * NULL if there is no such entry or `part` is NULL. */

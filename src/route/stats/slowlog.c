@@ -46,7 +46,8 @@ void slowlog_encode_args(struct buf *out, const struct command *command, const s
 {
     /* AUTH and HELLO contain passwords. */
     if (command->flags & CF_NOAUTH) return;
-    /* This shortcut matters, because most writes that wait for a commit come here. */
+    /* Redis data commands skip redact_argument(). That saves significant time, because this
+     * function runs for most writes that wait for a commit. */
     const bool is_data = (command->flags & CF_SHARD) != 0 && !command_is_sennit_only(command);
     const uint32_t n_stored = n_args <= SLOWLOG_ARGS_MAX ? n_args : SLOWLOG_ARGS_MAX - 1;
     for (uint32_t i = 0; i < n_stored; i++)

@@ -103,7 +103,7 @@ void duplex_consume(struct duplex *c, size_t len, uint64_t window)
     byte_queue_compact(&c->in);
 
     const uint64_t limit = c->received - byte_queue_len(&c->in) + window;
-    /* Raise the limit in large steps, to save messages. */
+    /* Raise the flow control limit only in large steps, to send fewer messages. */
     if (limit < c->receive_limit + DUPLEX_WINDOW_MIN / 4) return;
     c->receive_limit = limit;
     c->must_send = true;

@@ -34,7 +34,8 @@ struct duplex {
     /* The incoming stream up to offset `received`, without the consumed bytes. */
     struct byte_queue in;
     uint64_t received, receive_limit;
-    uint64_t gap_pass; /* The peer's pass in which a gap was found, or 0. */
+    /* The peer's retransmission round (pass) in which data was found missing, or 0. */
+    uint64_t gap_pass;
     bool in_ended;
 
     /* Counters that each side increases while it works, even if it has nothing to send. */

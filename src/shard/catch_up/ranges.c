@@ -10,7 +10,8 @@ enum {
     VARINT_BYTES_MAX = 10,
     UNIT_BYTES = 1024,
     LONGEST_RANGE_BYTES = RANGE_BYTES_MAX + VARINT_BYTES_MAX + RANGE_FRAGMENT_BYTES,
-    /* The first byte of a summary has a shift count and this flag. */
+    /* Flag in the first byte of a range summary: the position's `nth` is encoded too. The lower
+     * bits hold the number of trailing zero bits of the position's `place`. */
     SUMMARY_HAS_NTH = 64,
     SUMMARY_BYTES_MAX = 1 + 2 * VARINT_BYTES_MAX + 4,
     /* An edit ends when its literal or copied bytes reach these sizes. */
@@ -71,8 +72,9 @@ static bool read_range(struct fragment_scan *scan, uint32_t range_bytes, struct 
     return out->len > 0;
 }
 
-/* Returns a position after the range that was just read, and not after the next fragment.
- * The place with the most trailing zero bits has the shortest encoding. */
+/* Returns the end position for the range that was just read. Any position up to the next fragment
+ * would do, so this picks the one with the most trailing zero bits, which has the shortest
+ * encoding. */
 static struct range_position choose_range_end(struct fragment_scan *scan)
 {
     const uint64_t last = scan->at.place;
@@ -187,8 +189,9 @@ static void move_range_to_literal(struct range_encoder *e)
     e->range.len = 0;
 }
 
-/* Compares the fragments in the current range with the receiver's summary. Differing
- * ranges are skipped only before a copy, so an unrelated receiver scans only once. */
+/* Compares the sender's data in the current range with the receiver's hash. The receiver is told to
+ * skip differing ranges only when a matching range follows. So a receiver with no matching data
+ * need not scan its data a second time. */
 static void compare_range(struct range_encoder *e, struct buf *out)
 {
     const bool is_same = e->range.len > 0 && !MUTATED(e->bug_resent) &&

@@ -90,7 +90,8 @@ struct range_encoder {
     struct range_position end;
     uint32_t hash;
     struct buf range;
-    /* The edit that is being built, and the differing ranges after its copied ranges. */
+    /* The edit being built: ranges to skip, and ranges and bytes to copy. `differing` counts the
+     * later ranges that did not match. */
     uint64_t skip, copy, copy_bytes, differing;
     struct buf literal;
     bool is_done;

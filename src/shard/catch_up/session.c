@@ -10,16 +10,19 @@
 #include "shard/shard_internal.h"
 
 enum {
-    /* The window over a long distance. The extra megabyte keeps 8 MB in flight, although
-     * the limit rises in steps and an incomplete edit cannot be consumed. */
+    /* The flow control window for a link with high latency. The extra megabyte keeps 8 MB in
+     * flight, although the send limit rises in steps and a partly received edit cannot be
+     * consumed. */
     WINDOW_BYTES = 9 << 20,
     DISTANT_MS = 2,
-    /* The window when memory is scarce. It holds one step of the limit and the longest edit. */
+    /* The flow control window when memory is scarce. It is large enough for one increase of the
+     * send limit plus the longest edit. */
     WINDOW_SMALL_BYTES = DUPLEX_WINDOW_MIN / 2,
-    /* A window is used while this many such windows fit into free memory. */
+    /* A window size is used only while the free memory is at least this many times that size. */
     WINDOWS_FREE = 4,
-    /* Data that a session produces in advance takes at most this part of the free memory,
-     * and between the two sizes. The server copies sent data several times. */
+    /* A session buffers unsent data up to (free memory / AHEAD_DIVISOR), clamped to between
+     * AHEAD_MIN_BYTES and AHEAD_MAX_BYTES. The limit is low because the server copies sent data
+     * several times. */
     AHEAD_DIVISOR = 16,
     AHEAD_MIN_BYTES = 64 << 10,
     AHEAD_MAX_BYTES = DUPLEX_WINDOW_MIN / 2,
@@ -166,7 +169,8 @@ bool catch_up_next_message(struct catch_up *c, uint64_t *space, struct buf *out)
     const size_t before = out->len;
     uint64_t len = *space > 0 ? duplex_sendable_bytes(&c->duplex) : 0;
 
-    /* While earlier messages wait for a slow link, the peer cannot reply to them. */
+    /* The link's send queue is full, so the peer cannot reply yet. Do not count this time toward
+     * the peer's timeout. */
     if (*space == 0) c->last_contact_at = c->last_sent_at = s->now;
     if (len > s->config.snapshot_piece_bytes) len = s->config.snapshot_piece_bytes;
     c->is_rate_limited = len > 0 && !transfer_consume_rate(s, len);
@@ -195,7 +199,8 @@ static uint64_t unsent_bytes_max(const struct catch_up *c)
     return part < AHEAD_MAX_BYTES ? part : AHEAD_MAX_BYTES;
 }
 
-/* Returns how many bytes of decoded records may wait. They are copied less often. */
+/* Returns how many bytes of decoded records may be buffered. The limit is higher than for unsent
+ * data, because these records are copied less often. */
 static uint64_t decoded_bytes_max(const struct catch_up *c)
 {
     return 2 * unsent_bytes_max(c);

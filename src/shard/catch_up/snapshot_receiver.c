@@ -10,7 +10,8 @@ enum {
     BACKLOG_BYTES = 1 << 20,
     /* A record has at most a piece of a value, a key and their metadata. */
     RECORD_BYTES_MAX = 2 * STORE_PIECE_BYTES + KEY_MAX,
-    /* The follower stops preparing its old data after this time without progress. */
+    /* Before a differential snapshot, the follower applies its log and writes a checkpoint. It
+     * gives up waiting for that after this time without progress. */
     PREPARE_WAIT_MS = 500,
 };
 
@@ -222,7 +223,7 @@ struct instant snapshot_receiver_wake_time(const struct shard *s)
 
     if (c == NULL) return (struct instant){0};
     if (catch_up_can_scan(c) || (has_backlog_space(s) && catch_up_has_record(c))) return s->now;
-    /* The end of a storage job causes an iteration anyway. */
+    /* No timer is needed, because the end of the storage job wakes the shard. */
     if (s->job != NULL && catch_up_state(c) != CATCH_UP_RUNNING) return (struct instant){0};
     return is_session_invalid(s, catch_up_state(c)) ? s->now : catch_up_wake_time(c);
 }

@@ -81,7 +81,8 @@ void snapshot_sender_close(struct shard *s, struct outgoing_snapshot *x)
 
 bool snapshot_sender_expects_reply(const struct outgoing_snapshot *x, const struct raft_msg *m)
 {
-    /* The outcome of an install names no attempt. */
+    /* A reply with the result of a snapshot install has no attempt id (`last` is 0), so always
+     * accept it. */
     return m->last.v == 0 || (x->session != NULL && m->last.v == x->session->attempt);
 }
 

@@ -41,10 +41,11 @@ static void view_record_access(void *ctx, struct bytes key, bool despite_no_touc
     struct buf *report = &s->access->report;
 
     if (s->request == NULL || (s->request->no_touch && !despite_no_touch)) return;
-    /* An ordinary access directly follows the lookup that found the key. */
+    /* Normally the key has just been looked up, so reuse the hash from that lookup. */
     const uint32_t hash = despite_no_touch ? history_hash(key)
                                            : history_hash_at(store_last_lookup_position(s->store));
-    /* A command on a collection looks its key up again after each change. */
+    /* Count one access per command, although a command on a collection looks up its key again after
+     * each change. */
     if (hash == s->access->last_found) return;
     s->access->last_found = hash;
     if (s->leader_term.v == 0 && report->len < ACCESS_REPORT_BYTES_MAX) buf_put_u32(report, hash);
@@ -104,7 +105,8 @@ void access_record_effect(struct shard *s, const struct effect *e)
         return;
     const uint32_t hash = history_hash(e->kind == EFFECT_RENAME ? e->value : e->key);
 
-    /* One command on a collection has an effect for each element. */
+    /* Count one access per command, although a command on a collection logs one effect per
+     * element. */
     if (hash == s->access->last_applied && s->now.ns <= s->access->now.ns) return;
     s->access->last_applied = hash;
     record_access(s, hash, s->now);

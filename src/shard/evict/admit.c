@@ -6,8 +6,8 @@
 #include "shard/evict/evict.h"
 #include "shard/evict/limit.h"
 
-/* Returns whether the shard has used up its part of a MAXMEMORY that it shares with other
- * shards. Until the first budget arrives, that part corresponds to the shard's hash slots. */
+/* Returns whether the shard has used up its share of the keyspace's MAXMEMORY. Until the server
+ * first sets the shard's budget, that share is proportional to the shard's number of hash slots. */
 static bool exceeds_allowance(const struct shard *s)
 {
     const struct eviction *ev = s->eviction;

@@ -115,9 +115,9 @@ static enum victim_search log_eviction_entry(struct shard *s)
     return search;
 }
 
-/* Records the result of the last search. A search may miss keys with uncommitted changes,
- * so its failure is final only when the writes that have exceeded the margin (admit.h) are
- * applied. */
+/* Records the result of the last search for a key to evict. A search may miss keys with uncommitted
+ * changes. So a failed search is final only once the writes that took the shard above 105 % of its
+ * limit (admit.h) are applied. */
 static void record_search_result(struct shard *s, enum victim_search search)
 {
     struct eviction *ev = s->eviction;
@@ -160,7 +160,7 @@ static struct instant evict_keys(struct shard *s, const struct wal *wal)
     for (uint64_t staged = before; search == VICTIM_FOUND && excess_bytes(s) > 0;) {
         if (staged >= staged_max || !can_log_evictions(s, wal)) break;
         search = log_eviction_entry(s);
-        /* A corrupt record can keep an entry from changing anything. */
+        /* If a corrupt record kept the eviction from changing anything, retry later. */
         if (search == VICTIM_FOUND && store_staged_count(s->store) == staged)
             search = VICTIM_RETRY_LATER;
         staged = store_staged_count(s->store);
@@ -188,7 +188,8 @@ static void evict_on_follower(struct shard *s)
 
 /* ---- the iteration ---- */
 
-/* Logs the next step of the count, or creates or removes the size item. */
+/* Logs the next step of measuring the shard's existing data, or creates or removes the record that
+ * stores the data size (size.h). */
 static void update_size_item(struct shard *s)
 {
     struct shard_reply_condition condition;
@@ -222,7 +223,8 @@ void evict_step(struct shard *s, const struct wal *wal, struct shard_out *out)
         record_search_result(s, VICTIM_FOUND);
     } else if (!can_log_evictions(s, wal)) {
         out->wake.ns = s->now.ns + RETRY_MS * NS_PER_MS;
-        /* Writes wait for another reason now, which must not make them fail with OOM. */
+        /* Writes now wait for something other than eviction. Reset the eviction wait time, so that
+         * they do not fail with OOM. */
         if (s->eviction != NULL) s->eviction->writes_wait_since.ns = 0;
     } else if (is_size_ready(s)) {
         out->wake = evict_keys(s, wal);

@@ -43,7 +43,7 @@ struct access_history {
     struct bucket **segments;
     uint32_t segments_cap;
     uint32_t capacity; /* The number of allocated buckets. */
-    /* The number of buckets in use, and the number that the stored keys call for. */
+    /* The number of buckets in use, and the target number for the current key count. */
     uint32_t n_buckets, n_wanted;
     uint32_t mask; /* The smallest 2^k - 1 that is at least n - 1. */
     struct instant now;
@@ -311,7 +311,7 @@ bool history_advance(struct access_history *h, uint64_t keys, struct instant now
 
 void history_set_idle_or_freq(struct access_history *h, uint32_t hash, uint64_t value)
 {
-    /* The limit leaves half of the clock's range before the idle time wraps. */
+    /* Cap the idle time at half of the clock's range, so that it does not wrap around soon. */
     const uint64_t idle_max = INT32_MAX / LRU_TICKS_PER_S;
     const uint32_t idle = (uint32_t)(value < idle_max ? value : idle_max);
 
@@ -334,7 +334,8 @@ uint64_t history_get_idle_or_freq(const struct access_history *h, uint32_t hash)
 
     if (h->kind == HISTORY_LFU)
         return index < BUCKET_ENTRIES ? decayed_count(h, b->stamps[index]) : 0;
-    /* An unknown key was replaced as the coldest of its bucket, or was never recorded. */
+    /* A key that is not in the table was dropped as the coldest of its bucket, or was never
+     * recorded. Use the bucket's coldest entry as an estimate. */
     if (index == BUCKET_ENTRIES) index = coldest_in_bucket(h, b);
     const uint32_t stamp = b->hashes[index] != 0 ? b->stamps[index] : h->created;
     return (h->clock - stamp) / LRU_TICKS_PER_S;

@@ -23,7 +23,8 @@ void shard_load_evict_options(struct shard *s)
     const struct meta_keyspace *k = keyspace_of_group(s->config.meta, s->config.group);
 
     if (k == NULL) return;
-    /* A budget that was computed for other options could evict too much. */
+    /* Discard the eviction budget when the options change, because the old budget could evict too
+     * much. */
     if (s->eviction != NULL && (s->evict_options.maxmemory_bytes != k->policy.maxmemory_bytes ||
                                 s->evict_options.policy != k->policy.evict ||
                                 s->evict_options.is_mirror != k->policy.mirror))
@@ -58,8 +59,8 @@ bool shard_needs_evict_budget(const struct shard *s)
     return s->eviction != NULL && s->eviction->size.bytes >= s->eviction->budget.allowance_bytes;
 }
 
-/* Each round divides what the smaller shards leave among the shards that have reached the
- * previous round's limit. */
+/* In each round, the shards below the current limit keep their sizes. The remaining space is
+ * divided equally among the other shards, which gives the next limit. */
 uint64_t evict_common_limit(const uint64_t *sizes, size_t n, uint64_t total_bytes)
 {
     uint64_t limit = 0;
@@ -89,8 +90,8 @@ uint64_t shard_data_limit(const struct shard *s)
 {
     if (!is_limit_enforced(s)) return 0;
     if (s->evict_options.maxmemory_bytes == 0) return s->evict_options.share_bytes;
-    /* Without eviction, a large shard cannot make space for the others. The allowance then
-     * limits the shards instead. */
+    /* Without an eviction policy, a large shard cannot free space for the others. Each shard's
+     * growth is then limited by `allowance_bytes` instead. */
     if (s->eviction == NULL || s->eviction->budget.limit_bytes == 0 ||
         s->evict_options.policy == EVICT_NONE)
         return s->evict_options.maxmemory_bytes;

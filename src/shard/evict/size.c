@@ -45,7 +45,8 @@ void size_item_continue_count(struct shard *s)
 
     data_size_continue_count(s->store, &next,
                              is_limited ? 1 + (uint32_t)work->apply_max : COUNT_STEPS_MAX);
-    /* A step that has met a corrupt record is left to the next leader, if there is one. */
+    /* If this step of the count has met a corrupt record and a healthy replica may take over,
+     * discard the step. The next leader repeats it. */
     if (!corruption_delays_request(s)) s->eviction->size = next;
 }
 

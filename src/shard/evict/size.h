@@ -15,8 +15,8 @@
 #include "shard/shard.h"
 #include "store/data_size.h"
 
-/* Reads the newest version of the size item. Returns false if there is none. A corrupt
- * item yields a count that has not begun. */
+/* Reads the shard's stored data size, including uncommitted changes. Returns false if no size is
+ * stored. If the record is corrupt, `out` says that the data must be counted from the start. */
 bool size_item_load(struct shard *s, struct data_size *out);
 /* Continues the count of the existing data. The entry must not have any changes yet. */
 void size_item_continue_count(struct shard *s);

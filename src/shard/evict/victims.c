@@ -23,11 +23,11 @@ enum {
     INDEX_STEPS = 512,
     /* A sample includes uncommitted changes if they may affect at least 1/8 of all keys. */
     STAGED_DIVISOR = 8,
-    /* A checkpoint costs about as much as passing this many deleted keys in scans: a fixed
-     * number, and a number per stored key. */
+    /* A checkpoint costs about as much as scanning past CHECKPOINT_DELETED deleted keys, plus
+     * CHECKPOINT_DELETED_PER_KEY for each stored key. */
     CHECKPOINT_DELETED = 512 << 10,
     CHECKPOINT_DELETED_PER_KEY = 32,
-    READ_COST_FACTOR = 4, /* A deleted key costs this many times more if the scan reads it. */
+    READ_COST_FACTOR = 4, /* Cost multiplier for a deleted key if the scan reads items. */
 };
 
 void victims_init(struct victims *v, struct mem *mem)
@@ -91,7 +91,7 @@ static bool try_select_victim(struct shard *s, struct bytes key, uint64_t rank_m
 struct sample {
     struct shard *s;
     bool needs_ttl;
-    bool reads_items; /* The places of the committed keys are not enough. */
+    bool reads_items; /* The scan must read items, not only key positions. */
     struct key_sample keys;
     struct key_ref refs[SAMPLE_KEYS];
     uint64_t ranks[SAMPLE_KEYS];
@@ -118,8 +118,9 @@ static bool fill_sample(struct sample *x, struct store_scan *scan)
                           : store_sample_keys(x->s->store, scan, &x->keys);
 }
 
-/* Deleted keys stay in the memtable until a checkpoint, and in a small cache they soon
- * outnumber the stored keys. Request a checkpoint when they have cost as much as one. */
+/* Deleted keys stay in the memtable until a checkpoint, and in a small cache they soon outnumber
+ * the live keys. Request a checkpoint once scanning past them has cost as much as a checkpoint
+ * would. */
 static void count_deleted_keys(struct shard *s, struct victims *v, uint64_t deleted)
 {
     if (store_has_frozen_memtable(s->store)) return;
@@ -217,8 +218,9 @@ static bool next_candidate(struct shard *s, struct victims *v, struct victim *ou
     return found;
 }
 
-/* Takes the key that expires first. The index also lists hashes of which only a field has a
- * TTL. Such a hash is not eligible, and hides the keys after it, as a locked key does. */
+/* Selects the key that expires first. The expiry index also lists hashes in which only a field has
+ * a TTL. If such a hash or a locked key comes first, it cannot be evicted, and this search does not
+ * look past it. */
 static enum victim_search next_from_expiry_index(struct shard *s, struct victim *out)
 {
     uint32_t steps = INDEX_STEPS;

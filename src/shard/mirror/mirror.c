@@ -34,8 +34,9 @@ static struct effect make_write_record_effect(bool written, bool exists)
                            exists);
 }
 
-/* Logs the write record in an entry of its own. As part of a cross-shard transaction, two
- * prepared transactions could both create the record. */
+/* Creates the write record, which says whether a client has written to the shard, in a log entry of
+ * its own. If it were created inside a cross-shard transaction, two prepared transactions could
+ * both create it. */
 static enum shard_refusal create_write_record(struct shard *s)
 {
     const struct effect e = make_write_record_effect(false, false);
@@ -101,8 +102,8 @@ bool mirror_has_write_record(struct shard *s)
     return find_write_record(s, &item) != RECORD_ABSENT;
 }
 
-/* No import has written to a shard without a write record, so any key in that shard is a
- * client's. */
+/* An import's first write creates the write record (mirror.h). So in a shard without that record,
+ * any key was written by an ordinary client. */
 bool mirror_was_written(struct shard *s)
 {
     struct item item;

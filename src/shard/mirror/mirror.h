@@ -30,16 +30,18 @@
 #include "base/mutation.h"
 #include "shard/shard_internal.h"
 
-/* Returns whether the leader must check a client's writes against M4 and M5. */
+/* Returns whether the leader must check that its MIRROR option is current before a client's write,
+ * and record the first such write after a promotion (M4 and M5 above). */
 bool mirror_tracks_writes(struct shard *s);
 /* Returns whether the leader's replies must wait for the commit (M6). */
 bool mirror_awaits_commit(struct shard *s);
 /* Returns whether the leader may evaluate the request now (M4). May log the write
  * record. */
 enum shard_refusal mirror_check_request(struct shard *s, const struct shard_request *q);
-/* Updates the write record after a request has emitted effects (M5). */
+/* Records that a client has written to this former mirror, after a request has emitted effects (M5
+ * above). */
 void mirror_record_client_write(struct shard *s, const struct shard_request *q);
-/* Returns whether the shard has a write record. */
+/* Returns whether the shard has a write record, which says whether a client has written to it. */
 bool mirror_has_write_record(struct shard *s);
 /* Returns this shard's part of the reply to MIRROR WRITTEN. */
 bool mirror_was_written(struct shard *s);
@@ -54,7 +56,8 @@ static inline bool mirror_keeps_expired_keys(const struct shard *s)
     return s->evict_options.is_mirror && !MUTATED(s->config.mirror_bugs.expires);
 }
 
-/* Returns false if none of the rules concerns the request, as for most requests. */
+/* Returns whether any of the mirror rules above may apply to the request. For most requests, none
+ * does. */
 static inline bool mirror_applies_to_request(struct shard *s, const struct shard_request *q)
 {
     return s->evict_options.is_mirror || q->is_import ||

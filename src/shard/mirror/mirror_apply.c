@@ -134,7 +134,8 @@ static enum error_code apply_mirrored_effects(struct shard *s, const struct comm
 
 void mirror_apply(struct shard *s, const struct command_call *call)
 {
-    /* A large value must not overwrite the effects and arguments that precede it. */
+    /* Do not build the log entry inside the receive buffer. That would overwrite the effects and
+     * arguments that precede a large value. */
     s->borrowed_block = NULL;
     /* The request does not name its keys, so it waits for every prepared transaction. */
     if (txn_delays_all_keys_access(s)) s->refusal = SHARD_KEYS_LOCKED;

@@ -329,8 +329,8 @@ void site_on_entries_loaded(struct shard *s, const struct wal_read_result *done)
         b->entries[b->n++] = e;
     }
     s->site->is_reading_wal = false;
-    /* A failed read for the change feed says nothing about the entries that the replication
-     * core needs. The core then asks again. */
+    /* If the failed WAL read was for the change feed, the entries that replication needs may still
+     * be readable. The replication core then requests them again. */
     const bool was_for_feed = s->site->feed_load.running.v != 0;
     if (was_for_feed) site_feed_on_wal_read(s);
     if (s->site->core_awaits_wal)
@@ -585,7 +585,7 @@ static void emit_messages(struct shard *s, const struct causal_out *c, struct sh
 {
     struct site *site = s->site;
 
-    /* The buffer has the size of a state transfer's largest burst. */
+    /* Free the message buffer when idle, because a state transfer may have made it large. */
     if (site->n_messages == 0 && site->sender == NULL && site->receiver == NULL)
         buf_free(&site->message_bodies);
     for (uint32_t i = 0; i < site->n_messages; i++)

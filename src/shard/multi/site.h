@@ -65,12 +65,13 @@ struct site_remote {
     struct bytes payload;
     struct cursor unmerged;
     bool writes_to_memtable;
-    bool has_finished_split_entry; /* A split entry was completed in this event loop iteration. */
+    /* An entry that took several steps to apply was completed in this event loop iteration. */
+    bool has_finished_split_entry;
     /* The large entry that is being validated: its buffer or NULL, its first byte, and
      * its first effect that is not validated yet. */
     struct block *validating_block;
     const uint8_t *validating_payload, *validated_until;
-    bool was_redelivered; /* The core has delivered that entry again. */
+    bool was_redelivered; /* The replication core has offered the entry being validated again. */
     bool has_malformed;
     struct buf bulk_writes;  /* The bulk writes that the validation has found, as effects. */
     uint64_t buffered_bytes; /* This replica's part of site_budget.buffered_bytes. */
@@ -210,8 +211,8 @@ struct site {
         struct buf field;
     } del_search;
 
-    /* The entry whose bulk write may scan for survivors (site_bulk.c), and how often other entries
-     * have been refused since its last step. */
+    /* The remote entry that currently has the right to scan a collection for concurrently written
+     * elements (site_bulk.c), and how often other entries were refused since its last scan step. */
     struct dot scanning_entry;
     uint32_t n_scans_refused;
 
@@ -337,7 +338,8 @@ void site_collection_write_hidden(struct shard *s, struct store_crdt_collection 
 
 /* ---- site_bulk.c: removing or hiding all elements with one effect ---- */
 
-/* Returns whether `e` is a bulk write (crdt/bulk_write.h), or a local step of applying one. */
+/* Returns whether `e` removes or hides a whole large collection (a bulk write, crdt/bulk_write.h),
+ * or is a local step of applying such a write. */
 bool site_is_bulk_effect(const struct effect *e);
 /* Decodes the bulk write `e` into the initialized `out`. Returns false if `e` is malformed. */
 MUST_USE bool site_bulk_decode(const struct effect *e, struct bulk_write *out);
@@ -355,15 +357,16 @@ struct site_bulk_options {
 MUST_USE bool site_bulk_write(struct shard *s, struct store_crdt_collection *sb,
                               enum item_type type, struct site_bulk_options options);
 /* Returns whether another replica's entry can be applied quickly. `writes` has the entry's bulk
- * writes. If not, makes one step towards that goal and charges it to the budget. */
+ * writes (removals of large collections). If the result is false, this call has done one step of
+ * the scan that they need, and charged it to the budget. */
 bool site_bulk_prepare(struct shard *s, struct dot entry, struct cursor writes);
-/* Does the same for the bulk write `e` in the new store that a state transfer is building. Returns
- * the units of work spent, or 0 if `e` can be applied. */
+/* Like site_bulk_prepare(), but for the bulk write `e` in the new store that a state transfer is
+ * building. Returns the units of work spent, or 0 if `e` can be applied. */
 uint64_t site_bulk_prepare_for_transfer(struct shard *s, struct log_index index,
                                         const struct effect *e);
 /* Applies the bulk write `e` of a replicated entry to the open collection. */
 void site_bulk_apply(struct shard *s, struct store_crdt_collection *sb, const struct effect *e);
-/* Replays a logged step during startup. */
+/* Replays one logged step of applying a bulk write, during startup. */
 void site_bulk_replay_step(struct shard *s, struct log_index index, const struct effect *e);
 /* Makes one step of the background work that bulk writes leave. Returns false if there is none. */
 bool site_bulk_run_background_step(struct shard *s, struct stable_point settled);
@@ -535,12 +538,12 @@ bool site_accept_remote_entry(void *ctx, const struct causal_entry *e);
 /* Does the work that received entries have queued. Call this after the replication core
  * has delivered entries. */
 void site_remote_after_delivery(struct shard *s);
-/* Returns whether site_remote_apply_entries() would make progress, given time. */
+/* Returns whether site_remote_apply_entries() could make progress if it had enough budget. */
 bool site_remote_can_work(const struct shard *s);
 /* Applies the partly applied entry and the buffered entries, as far as the budget
  * allows. */
 void site_remote_apply_entries(struct shard *s);
-/* Reports in `out` that waiting requests can run, if a split entry has ended. */
+/* Reports in `out` that waiting requests can run, once a partly applied entry is complete. */
 void site_remote_on_iteration(struct shard *s, struct shard_out *out);
 /* Releases the entry that is being validated or applied. */
 void site_remote_free(struct shard *s);
@@ -585,7 +588,7 @@ struct cell_decoder *site_cell_decoder_new(struct shard *s, const struct store_b
 /* Starts the read from the WAL that a reader of the change feed needs, and reports in `out`
  * when such a read has ended. */
 void site_feed_on_iteration(struct shard *s, struct shard_out *out);
-/* Handles the end of that read, whose result is in site->wal_cache. */
+/* Handles the end of a WAL read for the change feed. The result is in site->wal_cache. */
 void site_feed_on_wal_read(struct shard *s);
 
 /* ---- site_transfer.c ---- */

@@ -13,7 +13,8 @@ enum {
 
 /* ---- memory ---- */
 
-/* A window is a power of two, so that it rarely changes when shards are added. */
+/* The flow control window is rounded to a power of two, so that it rarely changes when shards are
+ * added. */
 bool site_budget_resize_window(struct site_budget *b, const struct mem *mem)
 {
     const uint64_t before = b->window_bytes;

@@ -45,7 +45,7 @@ struct site_budget {
     /* The highest value of `replication_units` in any iteration. */
     uint64_t replication_units_peak;
     uint64_t total_units; /* Units spent on replication since the server started. */
-    /* Received entries that found the buffer full, and that had been received before. */
+    /* Received entries that were dropped because the buffer was full, and duplicate entries. */
     uint64_t n_dropped, n_duplicates;
     uint64_t n_split; /* Received entries that were applied in several steps. */
 };
@@ -59,6 +59,6 @@ void site_budget_run_queue(struct site_budget *b);
 /* Starts the budget of the next iteration. Returns true if a queued site can work, in
  * which case that iteration must start immediately. */
 bool site_budget_end_iteration(struct site_budget *b);
-/* Returns whether the site has used up its turn within an entry. Its requests wait until
- * the rest of that entry is applied. */
+/* Returns whether the replica has run out of budget in the middle of applying an entry. Its
+ * requests wait until the rest of that entry is applied. */
 bool site_budget_blocks_requests(const struct shard *s);

@@ -22,15 +22,18 @@
 #include "shard/multi/site.h"
 
 enum {
-    /* One background step handles this fraction of the threshold. */
+    /* One background step handles (threshold / STEP_DIVISOR) elements. The threshold is the size
+     * above which a collection counts as large. */
     STEP_DIVISOR = 4,
-    /* A collection below this fraction of the threshold never gets a bulk write. */
+    /* A collection smaller than (threshold / SMALL_COLLECTION_DIVISOR) is always removed element by
+     * element. */
     SMALL_COLLECTION_DIVISOR = 32,
-    /* Each of these many pending writes adds the threshold once more for a key. This
-     * slows down a client that fills and deletes a key faster than the pass proceeds. */
+    /* For every this many unfinished bulk writes of a key, the size needed for another bulk write
+     * grows by the base threshold. This slows down a client that fills and deletes a key faster
+     * than the background cleanup proceeds. */
     PENDING_PER_RAISE = 8,
-    /* An entry loses its turn to scan if it is not offered while other entries are refused
-     * this often. The replication core may have discarded that entry. */
+    /* An entry loses its right to scan once other entries were refused this many times without that
+     * entry being delivered again. The replication core may have discarded the entry. */
     SCAN_REFUSALS_MAX = 256,
     SWEEP_UNITS = 100, /* The cost of one EFFECT_FREE_PAGES in units of site_budget.h. */
     /* Maximum size of a bulk write's meta. A step of its scan adds a varint. */
@@ -115,15 +118,16 @@ bool site_bulk_write(struct shard *s, struct store_crdt_collection *sb, enum ite
     w.expires_at_ms = options.until_ms;
     if (!options.includes_hidden) version_vector_merge(&w.after, &b->bulk.hidden[type - ITEM_HASH]);
     version_vector_merge(&w.upto, causal_logged_vector(site->causal));
-    /* A removal includes the earlier writes of its own entry. An expired collection has
-     * no such writes, and the hidden range must not include the new elements. */
+    /* A removal also covers the elements that were written earlier in the same log entry. Hiding an
+     * expired collection does not: it has no such elements, and the entry's new elements must stay
+     * visible. */
     if (w.expires_at_ms == 0) version_vector_advance(&w.upto, w.dot);
     site->seen.len = 0;
     buf_put_u8(&site->seen, (uint8_t)type | SITE_META_BULK);
     bulk_write_encode(&site->seen, &w);
 
-    /* The range fails to cover the visible elements if some of them were restored while
-     * others are still hidden. */
+    /* A bulk write selects elements by a range of versions. That range cannot cover the visible
+     * elements if some elements were restored while others are still hidden. */
     const bool possible = site->seen.len <= META_BYTES_MAX &&
                           (crdt_collection_visible_tree(b, type)->has_missing_spans
                                ? w.after.n == 0
@@ -235,8 +239,8 @@ static bool needs_scan(struct shard *s, const struct effect *e, uint64_t *budget
     return needs;
 }
 
-/* Returns whether the entry `dot` may scan. A key has one scan, so entries take turns.
- * Otherwise two entries could replace each other's scans forever. */
+/* Returns whether the entry `dot` may scan now. A key stores the progress of only one scan, so one
+ * entry scans at a time. Otherwise two entries could restart each other's scans forever. */
 static bool try_acquire_scan(struct shard *s, struct dot dot)
 {
     struct site *site = s->site;
@@ -281,8 +285,9 @@ uint64_t site_bulk_prepare_for_transfer(struct shard *s, struct log_index index,
 
 /* ---- background work ---- */
 
-/* Replicates the resets of some counter rows that have grown since, because other sites may know
- * only a bulk write (crdt/bulk_write.h). */
+/* Replicates the amounts by which some counters were reset, for counters that were incremented
+ * after the reset. Other replicas may have seen the reset only as a bulk write, which carries no
+ * amounts (crdt/bulk_write.h). */
 static void replicate_counter_resets(struct shard *s, struct bytes key)
 {
     struct shard_reply_condition condition;
@@ -314,8 +319,8 @@ static void replicate_counter_resets(struct shard *s, struct bytes key)
     buf_free(&scratch);
 }
 
-/* Makes one step of the key's pass. Hidden elements that the pass has reached may have to
- * be restored. */
+/* Does one step of the background pass that applies the key's bulk writes to its elements. Hidden
+ * elements that the pass has reached may have to be restored. */
 static void advance_bulk_pass(struct shard *s, struct bytes key, struct stable_point settled)
 {
     struct store_crdt_collection sb;

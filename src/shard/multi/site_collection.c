@@ -123,8 +123,9 @@ void site_collection_merge_effect(struct shard *s, struct log_index index, const
     if (records_conflicts) site_check_write_conflict(s, &at, &w, &clash);
     site_remember_delete(s, &at, &w, false);
     crdt_collection_put_cell(&sb.crdt, name, c, causal_writers(s->site->causal));
-    /* The increment continues a row that was reset here. Its writer may know that reset only as a
-     * bulk write, which does not give the amount (crdt/bulk_write.h). */
+    /* The increment adds to a per-writer count that this replica has reset. The writer may have
+     * seen that reset only as a bulk write, which carries no amount (crdt/bulk_write.h). So queue
+     * the amount for replication. */
     if (w.kind == WRITE_ADD && name.field.len > 0 && cell_count_partial_resets(c) > resets &&
         sb.crdt.bulk.is_allowed)
         crdt_collection_queue_reset(&sb.crdt, name);

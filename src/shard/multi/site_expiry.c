@@ -69,8 +69,8 @@ static void restore_element(struct shard *s, struct store_crdt_collection *sb,
 {
     const struct cell *c = site_collection_load_cell(s->site, &sb->crdt, x->name);
     struct crdt_hidden_element part;
-    /* A pending bulk write may have removed the part that the index lists. The removal below then
-     * affects nothing, and only updates the index. */
+    /* A pending bulk write may already have removed the hidden version that the index lists. The
+     * removal below then changes no data, and only updates the index. */
     const bool exists = crdt_cell_next_hidden_expiry(c, x->expires_at_ms, &part) &&
                         part.expires_at_ms == x->expires_at_ms;
 
@@ -93,8 +93,8 @@ uint32_t site_restore_hidden(struct shard *s, struct store_crdt_collection *sb,
     return n;
 }
 
-/* Returns whether this version of the head covers an element that is still hidden, or that a
- * pending bulk write hides. */
+/* Returns whether this version of the collection's TTL record (head) extends the life of an element
+ * that is still hidden, or that a pending bulk write hides. */
 static bool head_covers_any_hidden(struct shard *s, const struct crdt_collection *b,
                                    enum item_type type, const struct value_version *head)
 {

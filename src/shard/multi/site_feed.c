@@ -21,7 +21,8 @@ static uint32_t log_id(const struct shard *s)
     return (uint32_t)hash64_seed((struct bytes){start, sizeof start}, s->config.self.v);
 }
 
-/* Makes this site's hint the cursor's first, and returns its index, which may be 0. */
+/* Moves the cursor's hint for this replica's log to the front of the hints. Returns a pointer to
+ * the hint's log index, which may be 0. */
 static struct log_index *promote_own_hint(const struct shard *s, struct site_feed_cursor *c)
 {
     struct site_feed_hint own = {.log_id = log_id(s)};
@@ -48,8 +49,9 @@ static bool find_start_index(const struct shard *s, struct site_feed_cursor *c)
     const struct log_index first = causal_first_unseen_index(core, &c->done);
     struct log_index *next = promote_own_hint(s, c);
 
-    /* The core drops its index of the log in whole ranges, so the entries from a hint on may
-     * still exist. Gaps are then found while the log is read. */
+    /* The replication core forgets old entries in whole ranges, so the log may still have the
+     * entries from the cursor's hint on. Try the hint; any gap is detected while the log is
+     * read. */
     if (!version_vector_covers(&c->done, causal_compacted_vector(core))) return next->v > 0;
     if (next->v < first.v) *next = first;
     return true;
@@ -121,7 +123,8 @@ static enum site_feed_result report_log_entry(struct site_feed_builder *b)
     struct raft_entry entry;
     struct stamp stamp;
 
-    /* The writes that are still missing came with a state transfer. */
+    /* The remaining writes are not in this replica's log, because they came with a state
+     * transfer. */
     if (next->v > raft_last_index(s->raft).v) return SITE_FEED_TRIMMED;
     if (!site_get_log_entry(s, *next, &entry)) {
         if (next->v <= s->site->feed_load.last_unreadable.v) return SITE_FEED_TRIMMED;
@@ -200,7 +203,8 @@ static void revalidate_scan_position(struct store *store, struct site_feed_scan 
     scan->skip = 0;
 }
 
-/* The walk includes tombstones, so that they count as work. */
+/* Reports the next keys of the snapshot. The scan also visits tombstones, so that they count
+ * against the work budget. */
 static void report_scanned_keys(struct site_feed_builder *b)
 {
     struct site_feed_scan *scan = &b->cursor.scan;
@@ -245,7 +249,7 @@ static void fill_entry(const void *arg)
     if (*call->result == SITE_FEED_NEEDS_WAL_READ && (scans || continues || b->units_left < step))
         *call->result = SITE_FEED_ENTRY;
     if (*call->result != SITE_FEED_ENTRY || !scans) return;
-    /* The scan advances even if the log has used all of the entry's work. */
+    /* Leave some budget for the key scan, even if reporting log entries has used it all. */
     if (b->units_left <= step / 4) b->units_left = step / 4 + 1;
     report_scanned_keys(b);
 }

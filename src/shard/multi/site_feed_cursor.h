@@ -27,8 +27,8 @@
  * places. The log reports the changes of keys that the scan has passed. */
 struct site_feed_scan {
     bool is_active;
-    /* The next key is the first one at `place` after `skip` others. `last_key` is the hash of
-     * the last of those, which shows whether `skip` is still right. */
+    /* The scan continues at `place`, after skipping `skip` keys there. `last_key` is the hash of
+     * the last skipped key, and detects whether the keys at `place` have changed. */
     struct key_position place;
     uint32_t skip;
     struct hash128 last_key;
@@ -47,8 +47,8 @@ struct site_feed_large_key {
     struct version_vector start_vector;
 };
 
-/* The cursor's `done` includes all entries before `index` in the log that `log_id` identifies.
- * That site can then skip the search for the first unreported entry. */
+/* A shortcut into one replica's log: the cursor has reported all entries before `index` in the log
+ * `log_id`. That replica then need not search for the first unreported entry. */
 struct site_feed_hint {
     uint32_t log_id;
     struct log_index index;

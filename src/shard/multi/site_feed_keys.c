@@ -310,8 +310,8 @@ void site_feed_continue_large_key(struct site_feed_builder *b)
 
 /* ---- effects ---- */
 
-/* Returns whether the reader gets the result of the log entry `dot` for this key in another
- * way, or must not get it. */
+/* Returns whether the feed can skip the change of `key` in the log entry `dot`: the reader gets the
+ * result in another way, such as from the running snapshot, or must not get it. */
 static bool can_omit_key(const struct site_feed_builder *b, struct bytes key, struct dot dot)
 {
     const struct site_feed_cursor *c = &b->cursor;

@@ -37,7 +37,7 @@ struct site_feed_builder {
         enum item_type type;
         bool has_other_types;
         int64_t expire_at_ms;
-        /* An `remove_expired_locks` must follow the changes of the key's elements. */
+        /* The key's expiry time must be reported after the changes of its elements. */
         bool needs_expire_change;
     } key;
 };

@@ -144,7 +144,7 @@ bool shard_awaits_site_holdings(const struct shard *s)
     if (site_holdings_durable_vector(s) == NULL)
         return s->applied.v < raft_last_index(s->raft).v || s->site->recovery != NULL ||
                shard_has_lost_checkpoint(s) || !version_vector_covers(&h->durable, own);
-    /* Wait for the writes of this site that a member is still syncing. */
+    /* Keep waiting if a member has received writes of this replica but has not synced them yet. */
     for (uint32_t i = 0; i < own->n; i++) {
         const uint64_t writer = own->at[i].writer, held = version_vector_get(&h->durable, writer);
         if (held < own->at[i].n && held < version_vector_get(&h->received, writer)) return true;

@@ -18,8 +18,9 @@ MUST_USE bool shard_record_site_holdings(struct shard *s, struct server_id from,
                                          struct bytes report);
 /* Returns whether further reports could change which writes belong in rollback/. */
 bool shard_awaits_site_holdings(const struct shard *s);
-/* Returns whether `entry` is a write of this site that certainly no member has. Another
- * site's write never is, because that site may save the write in its own rollback/. */
+/* Returns whether `entry` is this replica's own write and no member has it, for certain. Always
+ * false for another replica's write, because that replica may save the write in its own
+ * rollback/. */
 bool shard_is_lost_write(struct shard *s, const struct raft_entry *entry);
 
 /* ---- for use within src/shard ---- */

@@ -24,7 +24,8 @@ static int64_t oldest_missing_write_us(struct shard *s, const struct version_vec
         (void)entry_effects_cursor(e.payload, &meta);
         if (meta.len == 0 || !stamp_decode(meta, &s->site->stamp_deltas, &stamp)) continue;
         if (version_vector_includes(peer, stamp_last_dot(&stamp))) continue;
-        /* Another server's write may have been old when it arrived here. */
+        /* Count only this server's own writes. Another server's write may already have been old
+         * when it arrived here, which would overstate the lag. */
         if (stamp.dot.writer >> 32 == s->config.self.v) time = stamp.time;
         n -= stamp.n_changes < n ? stamp.n_changes : n;
     }
@@ -67,7 +68,7 @@ struct shard_site_stats shard_get_site_stats(struct shard *s, struct wall_time n
 
     if (!store_next_expiry_time(s->store, &due) || due.ms > now.ms) return info;
     info.n_tombstones = store_count_expired(s->store, now, count_max);
-    /* The cleanup time of a key that needs background work is not a point in time. */
+    /* Cleanup times up to CRDT_WORK_NONE are markers for background work, not real times. */
     if (due.ms > CRDT_WORK_NONE) info.oldest_tombstone_ms = (uint64_t)(now.ms - due.ms);
     info.waits_for = causal_stability_blocker(site->causal);
     return info;

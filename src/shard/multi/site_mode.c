@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The table of MODE multi (shard/mode.h), and the entries that belong to no other file. */
+/* The function table of MODE multi (shard/mode.h), and those of its functions that belong in no
+ * other file. */
 #include "base/mutation.h"
 #include "meta/meta.h"
 #include "shard/corruption.h"
@@ -24,7 +25,8 @@ static void on_iteration(struct shard *s, struct wal *wal, struct shard_out *out
 
 static void on_entry_restored(struct shard *s, const struct raft_entry *e)
 {
-    /* An entry of a term before the checkpoint's belongs to a recovery that is over. */
+    /* Keep an entry that follows a gap in the log, unless its term is older than the checkpoint's.
+     * Such an entry is left over from an earlier, finished recovery. */
     if (e->kind == RAFT_COMMAND && e->index.v > raft_last_index(s->raft).v &&
         e->term.v >= s->applied_term.v)
         site_recovery_add_orphan(s, e);

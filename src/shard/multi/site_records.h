@@ -16,7 +16,8 @@
 struct site_record_reader {
     struct store *store;
     struct cell_format format; /* The format of the stored cells. */
-    /* The table for the records, or NULL to use the table of the stored cells. */
+    /* The table of writer ids with which records are encoded; NULL to keep the stored cells'
+     * table. */
     struct writer_table *writers;
     struct bytes first; /* A record that precedes the cells, or empty. */
     struct cell_iter walk;

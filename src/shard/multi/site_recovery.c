@@ -21,7 +21,8 @@ struct site_recovery {
     /* The writes to wait for: those that `n_reports` connected peers had. */
     struct version_vector target;
     uint32_t n_reports;
-    /* Until they are reported, each orphan has only the length of its payload. */
+    /* The intact entries after a gap in the log. Until they are reported, only the length of each
+     * `payload` is set; the bytes are in `payloads`. */
     struct raft_entry *orphans;
     uint32_t n_orphans, orphans_cap;
     struct buf payloads;
@@ -87,7 +88,8 @@ void site_recovery_on_members_changed(struct shard *s)
     const bool has_peers = s->site->n_ids > 1;
 
     if (raft_is_corrupt(s->raft) && s->applied.v == 0) {
-        /* Without a checkpoint nothing can continue. The server creates the site again. */
+        /* Without a checkpoint there is no valid state to recover from. The server recreates the
+         * replica. */
         s->site->ready = false;
     } else if (!raft_is_corrupt(s->raft)) {
         if (!has_peers && !site_has_orphans(s)) site_recovery_free(s);
@@ -185,7 +187,8 @@ void site_recovery_on_iteration(struct shard *s, struct shard_out *out)
         has_caught_up(s, r, out)) {
         report_orphans(s, out);
         r->has_ended = true;
-        /* After a checkpoint, a restart no longer finds the gap and the orphans. */
+        /* Request a checkpoint, so that a restart does not find the gap in the log and the entries
+         * after it again. */
         s->want_checkpoint = true;
         out->wake = s->now;
     }

@@ -27,12 +27,13 @@ void site_recovery_begin(struct shard *s);
 void site_recovery_add_orphan(struct shard *s, const struct raft_entry *entry);
 /* Lets the site continue if it has peers. Call this after the list of sites has changed. */
 void site_recovery_on_members_changed(struct shard *s);
-/* Returns whether the site has orphans. */
+/* Returns whether the replica holds orphans: intact log entries that follow a corrupt one. */
 bool site_has_orphans(const struct shard *s);
 /* Returns whether a checkpoint should wait for the peers to report which orphans they have.
  * The wait is limited. */
 bool site_recovery_delays_checkpoint(const struct shard *s);
-/* Reports the orphans in `out` if out->job may write a checkpoint. */
+/* Reports the intact entries after a gap in the log (orphans) in `out` if out->job may write a
+ * checkpoint, so that they are saved first. */
 void site_recovery_before_job(struct shard *s, struct shard_out *out);
 /* Reports the lost writes in `out` as soon as they are known, and ends the recovery once the
  * site has caught up. */

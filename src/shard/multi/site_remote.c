@@ -241,7 +241,8 @@ void site_remote_apply_entries(struct shard *s)
         } else {
             r->has_declined_entry = r->was_redelivered = false;
             causal_deliver_buffered(s->site->causal);
-            /* The core has discarded the entry that was being validated. */
+            /* The entry being validated was not delivered again, so the replication core has
+             * discarded it. */
             if (!r->was_redelivered) end_validation(r);
         }
         site_remote_after_delivery(s);

@@ -29,7 +29,8 @@ static const struct version_vector *replicated_vector(struct shard *s)
 {
     const struct version_vector *reported = site_holdings_durable_vector(s);
 
-    /* The replica that once acknowledged a write may have been removed too. */
+    /* Prefer the current members' reports to old acknowledgements, because a replica that
+     * acknowledged a write may have been removed since. */
     if (reported != NULL) return reported;
     causal_join_peer_vectors(s->site->causal, false, &s->site->replicated.vector);
     return &s->site->replicated.vector;
@@ -97,7 +98,8 @@ void site_replicated_save(struct shard *s, struct wal *wal, struct shard_out *ou
     if (!wal_has_space(wal)) return;
     r->may_have_changed = false;
     r->save_at.ns = s->now.ns + SAVE_EVERY_MS * NS_PER_MS;
-    /* Forget what only a former peer had, or what a peer has lost. */
+    /* Rebuild the vector from the current peers' reports. That drops writes which only a removed
+     * peer had, or which a peer has lost. */
     if (site_all_peers_have_reported(s)) r->vector.n = 0;
     if (replicated_vector(s)->n > SAVED_WRITERS_MAX) return;
     s->scratch.len = 0;

@@ -20,9 +20,9 @@ bool shard_has_lost_checkpoint(const struct shard *s);
 bool shard_entry_is_replicated(struct shard *s, const struct raft_entry *entry);
 /* Returns whether a MODE multi replica may have a write that no other replica has. */
 bool shard_may_have_unreplicated(struct shard *s);
-/* Returns a log index at or before the first such write, or the index after the log. Sets
- * `*is_complete` to false if some such writes are not in the log. Call this only if
- * shard_may_have_unreplicated() is true. */
+/* Returns a log index at or before the first write that may be unreplicated, or the index after the
+ * end of the log. Sets `*is_complete` to false if some unreplicated writes are not in the log. Call
+ * this only if shard_may_have_unreplicated() is true. */
 struct log_index shard_first_unreplicated(struct shard *s, bool *is_complete);
 
 /* ---- for use within src/shard ---- */
@@ -30,5 +30,6 @@ struct log_index shard_first_unreplicated(struct shard *s, bool *is_complete);
 bool site_all_peers_have_reported(const struct shard *s);
 /* Restores the version vector of the replicated writes from the body of a WAL_BASE record. */
 void site_replicated_restore(struct shard *s, struct bytes body);
-/* Appends a WAL_BASE record if that version vector has changed and a record is due. */
+/* Saves the version vector of the replicated writes in a WAL_BASE record, if the vector has changed
+ * and a record is due. */
 void site_replicated_save(struct shard *s, struct wal *wal, struct shard_out *out);

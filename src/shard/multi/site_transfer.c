@@ -95,7 +95,8 @@ void site_transfer_start(struct shard *s, struct server_id from)
     struct site_receiver *t;
     bool found;
 
-    /* The merge would meet the corrupt records, and that would halt the replica. */
+    /* A corrupt replica starts no transfer, because merging would read the corrupt records and halt
+     * the replica. */
     if (s->site->receiver != NULL || shard_is_corrupt(s)) return;
     t = s->site->receiver = mem_alloc_zeroed(s->config.mem, sizeof *t);
     site_mark_unreplicated_deletes(s);
@@ -579,7 +580,7 @@ static bool receiver_awaits_event(const struct shard *s, const struct site_recei
     /* The next checkpoint is waiting for a WAL sync. */
     if (s->site->memtable_is_paused) return true;
     if (s->retry_at.ns > s->now.ns) return true;
-    /* site_transfer_step() is due, and the shard's iteration follows that step. */
+    /* site_transfer_step() will run anyway, and shard_end_iteration() runs after it. */
     if (site_has_partial_entry(s) || receiver_can_work(s, t)) return true;
     return t->phase == TRANSFER_REPLAY_LOG && t->applied.v == s->applied.v;
 }

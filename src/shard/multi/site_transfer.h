@@ -77,7 +77,7 @@ struct site_receiver {
     /* Replication state (version vector and table of writers) of the merged data, of this replica's
      * checkpoint, and of the sender's checkpoint. */
     struct causal *merged_core, *local_core, *sender_core;
-    struct writer_table writers; /* The table to which the received records refer. */
+    struct writer_table writers; /* The table of writer ids that the received records refer to. */
     /* From feature level 4, the session and its two scans of this replica's checkpoint.
      * The session remains after the last record, for the final report. */
     struct catch_up *session;

@@ -49,7 +49,8 @@ static void store_merged_collection_cell(struct shard *s, struct site_receiver *
     const bool is_first = !is_element || crdt_collection_count(&sb.crdt, type) == 0;
     sb.crdt.bulk.is_allowed |= site_supports_merge_rules(s);
     crdt_collection_put_cell(&sb.crdt, at->name, at->cell, causal_writers(t->merged_core));
-    /* Other replicas may know this reset only as a bulk write (crdt/bulk_write.h). */
+    /* Queue the counter's reset for replication. Other replicas may have seen it only as a bulk
+     * write, which carries no amount (crdt/bulk_write.h). */
     if (is_element && sb.crdt.bulk.is_allowed && cell_count_partial_resets(at->cell) > 0)
         crdt_collection_queue_reset(&sb.crdt, at->name);
     if (is_element && at->cell->reg.expiries.n + at->cell->row_expiries.n > 0)
@@ -131,8 +132,8 @@ void site_merge_local_cells(struct shard *s, struct site_receiver *t)
 {
     struct stored_cell our;
     struct encoded_cell there;
-    /* The scan for the range summaries has counted this replica's cells. If the sender has
-     * sent as many of them, none is left. That is usual for a replica that was down. */
+    /* An earlier scan has counted this replica's keys and elements (cells). If the sender has sent
+     * every one of them, none is left to copy. That is usual for a replica that was down. */
     const bool are_all_merged = t->local_scans[0].has_ended &&
                                 t->local_scans[0].count == t->n_shared_cells;
 
@@ -170,7 +171,8 @@ void site_merge_system_items(struct shard *s, struct site_receiver *t)
             .key = key,
             .value = item.value,
         };
-        /* The new store has no pages of deleted trees, and may reuse their ids. */
+        /* Skip the records of deleted B+trees. The new store has none of their pages, and may reuse
+         * their ids. */
         if (key.at[0] != SYSTEM_DELETED_TREE)
             store_apply(t->merged_store, store_checkpoint_base(t->local_checkpoint).index, &e);
         site_budget_spend(s, 1 + item.value.len / SITE_UNIT_BYTES);

@@ -19,7 +19,7 @@ struct site_sender {
     /* From feature level 4, the session, and the table of writers for its records. */
     struct catch_up *session;
     struct writer_table writers;
-    struct cell_iter last_part_position; /* The position in `records` of the last part. */
+    struct cell_iter last_part_position; /* The scan position at which the last sent part began. */
     /* Number of records before the next part and before the last part. */
     uint64_t n_sent, n_sent_before_last;
     struct instant requested_at;

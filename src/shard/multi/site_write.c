@@ -291,7 +291,8 @@ static void merge_effect(const struct merge_context *j, struct log_index index, 
     /* The key stays corrupt, because a merge with empty state would lose versions. */
     if (UNLIKELY(store_read_failure_count(s->store) != failures)) {
         if (site_is_collection_effect(e)) return;
-        /* A replay may later replace the key, so the number of keys must stay exact. */
+        /* Count the skipped effect anyway. The replay may later replace the corrupt key, and the
+         * key count must then be exact. */
         if (j->has_key_deltas) store_count_skipped_effect(s->store, logged_delta);
         if (!j->is_replay) set_key_delta_flags(flags, e->kind, 0);
         return;
@@ -403,7 +404,8 @@ void site_replay_entry(struct shard *s, const struct raft_entry *entry)
         while (effect_decode(&in, &e) == EFFECT_OK)
             (void)store_try_read(s->store, replay_local_effect,
                                  &(struct effect_args){&local, entry->index, &e, NULL});
-        /* An effect that a corrupt page has cut short leaves its changes staged. */
+        /* If a corrupt page interrupted an effect, its changes are still uncommitted. Commit
+         * them. */
         if (shard_is_corrupt(s)) store_commit(s->store, entry->index);
         return;
     }

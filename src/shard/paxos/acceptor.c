@@ -108,8 +108,8 @@ void shard_set_paxos_members(struct shard *s, uint64_t epoch, const struct serve
     struct acceptor *a = s->acceptor;
 
     paxos_set_members(a->core, epoch, ids, n, old, n_old);
-    /* A change ends as soon as a majority has all data. The other replicas, usually the
-     * new one, must fetch the rest themselves, because no hash slot has an owner now. */
+    /* A membership change ends as soon as a majority has all data. The other replicas, usually the
+     * new one, must fetch the missing writes themselves, because no hash slot has an owner now. */
     if (a->is_changing_members && n_old == 0 && acceptor_supports_surveys(s))
         (void)shard_has_caught_up(s, s->now);
     a->is_changing_members = n_old > 0;
@@ -244,8 +244,8 @@ static enum shard_refusal run_write(struct shard *s, const struct shard_request 
     else if (should_run_request_id(s, q, reply))
         (void)evaluation_run_and_record_id(s, q, reply);
     if (s->refusal != SHARD_ACCEPTED) return s->refusal;
-    /* The request was undone together with the entry's stamp. Its error depends on the
-     * data, so a majority must still confirm an entry. */
+    /* If the request was undone, the entry's Paxos header is gone too, so start the entry again.
+     * The error reply depends on the data, so a majority must still confirm an entry. */
     if (s->entry.len == 0 && s->entry_block == NULL) acceptor_begin_proposal(s, q->now, a->slot);
     const bool changes = a->has_effects;
     evaluation_end_entry(s, READ_ANY, condition);
@@ -361,8 +361,8 @@ enum shard_refusal shard_confirm_keys(struct shard *s, const struct shard_reques
             acceptor_record_lookup(s, args[at], store_find(s->store, args[at], &item), &item);
     a->is_recording_lookups = false;
     if (writes) evaluation_end_entry(s, READ_ANY, condition);
-    /* An earlier attempt may have acquired the hash slot for an element that another
-     * server has popped meanwhile. */
+    /* Give up the hash slot. An earlier attempt may have acquired it to pop an element that another
+     * server has popped since. */
     paxos_yield_slot(a->core, a->slot, s->now);
     const uint64_t ticket =
         writes ? a->ticket : paxos_confirm_read(a->core, a->slot, buf_bytes(&a->lookups), s->now);
@@ -528,8 +528,8 @@ void acceptor_on_iteration(struct shard *s, struct shard_out *out)
     paxos_end_iteration(a->core, s->now, &p);
     a->is_refusing = false;
     a->work = 0;
-    /* Run another iteration to write new entries to the WAL, or to look at the outcome of
-     * a survey. */
+    /* Run another iteration to write new entries to the WAL, or to check the result of a quorum
+     * read of a slot range (survey). */
     if (raft_last_index(s->raft).v > logged.v ||
         (p.progressed && (a->catch_up.target.ns != 0 || a->sweep.active)))
         out->wake = s->now;

@@ -32,7 +32,7 @@ struct acceptor_sweep {
     uint64_t epoch;
     uint32_t next_slot, last_slot, n_in_flight;
     enum { SWEEP_LOGS_EPOCH, SWEEP_TAKES_CENSUS, SWEEP_COPIES } phase;
-    uint64_t census_ticket;            /* The ticket of the census in progress, or 0. */
+    uint64_t census_ticket;            /* The id of the running query for slots with data, or 0. */
     uint8_t occupied[PAXOS_SLOTS / 8]; /* A bit for each slot that must be acquired. */
     struct acceptor_sweep_slot {
         uint32_t slot;
@@ -46,11 +46,11 @@ struct acceptor_sweep {
     } in_flight[PAXOS_WINDOW_MAX];
 };
 
-/* The progress of shard_has_caught_up(). Each time stands for the writes that were
- * acknowledged before it. */
+/* The progress of shard_has_caught_up(). Being caught up to a time means having all writes that
+ * were acknowledged before that time. */
 struct acceptor_catch_up {
     struct instant wanted, done;
-    struct instant target; /* What the attempt in progress will achieve, or 0. */
+    struct instant target; /* The time up to which the running attempt catches up, or 0. */
     /* The attempt's survey, or below feature level 4 its sweep. 0 if there is none. */
     uint64_t ticket, sweep;
 };
@@ -72,7 +72,8 @@ struct acceptor {
     bool has_effects;
     /* The entry's ballot, encoded as it is stored with each changed key. */
     struct buf encoded_ballot;
-    /* The collections to which the entry adds, as blobs, and the offset of the last. */
+    /* The keys of the collections that the current entry adds to, as blobs, and the offset of the
+     * last key. */
     struct buf grown_keys;
     size_t last_grown_offset;
     /* Maps the hash of a key to an upper bound for the bytes of its collection. */
@@ -154,8 +155,8 @@ bool acceptor_flush_skip_empty_slots(struct shard *s, const struct shard_request
 /* Deletes some keys of the request's hash slot, and replies with the position in the key
  * order at which FLUSHALL continues. */
 void acceptor_flush_slot(struct shard *s, struct reply *reply);
-/* Does work for the later steps of FLUSHALL in advance, after the entry of
- * acceptor_flush_slot() has been logged. */
+/* Starts to acquire and empty the next hash slots, to speed up the later steps of FLUSHALL. Call
+ * this after the entry of acceptor_flush_slot() has been logged. */
 void acceptor_flush_next_slots(struct shard *s);
 
 /* ---- acceptor_sweep.c ---- */

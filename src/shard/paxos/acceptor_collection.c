@@ -165,7 +165,7 @@ static void set_size_bound(struct acceptor *a, struct bytes key, uint64_t bytes)
 
 void acceptor_track_growth(struct acceptor *a, const struct effect *e)
 {
-    /* The key counts towards the size, so a new name can make a collection larger. */
+    /* The key name counts towards the size, so RENAME can make a collection larger. */
     const bool renames = e->kind == EFFECT_RENAME;
     const struct bytes key = renames ? e->value : e->key;
     struct bytes last;

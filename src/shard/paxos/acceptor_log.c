@@ -135,7 +135,8 @@ void acceptor_replay_entry(struct shard *s, const struct raft_entry *entry)
         e.block = entry->block;
         e = effect_with_ballot(s, &e);
         store_stage_committed(s->store, entry->index, &e);
-        /* The deletion ends the key's quarantine, so nothing else would start a repair. */
+        /* Deleting a corrupt key clears its corruption mark, but may leave its pages behind. Flag
+         * them, because nothing else would start a repair. */
         if (e.kind == EFFECT_DELETE && store_read_failure_count(s->store) != failures)
             store_flag_orphan_pages(s->store);
         closed_prefix_on_effect(s, &e);

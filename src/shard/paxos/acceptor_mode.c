@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The table of MODE paxos (shard/mode.h), and the entries that belong to no other file. */
+/* The function table of MODE paxos (shard/mode.h), and those of its functions that belong in no
+ * other file. */
 #include "shard/corruption.h"
 #include "shard/paxos/acceptor.h"
 #include "shard/reshard/hooks.h"

@@ -69,7 +69,8 @@ static void log_epoch(struct acceptor_sweep *w)
                                                                   .must_write = true};
 }
 
-/* Continues the census, once the write of step 1 has succeeded. */
+/* Continues the query for the hash slots that have data (census), once the write to the first slot
+ * has succeeded. */
 static void advance_census(struct shard *s, struct acceptor_sweep *w)
 {
     struct paxos *core = s->acceptor->core;

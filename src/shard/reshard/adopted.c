@@ -90,7 +90,8 @@ bool shard_reshard_delete_moved(struct shard *s, bool *has_advanced)
 {
     static const struct shard_request none = {.n_commands = 0};
     const struct meta *m = s->config.meta;
-    /* A forced failover can lose the seal, or bring back the seal of an earlier ADOPT. */
+    /* Default to the round and prefix in the cluster metadata. After a forced failover, the shard's
+     * own record of them (the seal) can be missing, or belong to an earlier ADOPT. */
     struct shard_seal seal = {.round = m->reshard.round, .prefix = meta_reshard_adopted_prefix(m)};
     uint8_t name[META_NAME_MAX];
     struct shard_reshard *r = &s->reshard;

@@ -154,8 +154,8 @@ bool batch_allows_system_effect(const struct effect *e)
             kind == SYSTEM_FORMER_LOG);
 }
 
-/* A stored lock that does not decode would stop every leader of the destination. A request id
- * that does not decode only makes the retry fail. */
+/* Validates a system item in a batch. A malformed lock would crash every leader of the destination
+ * shard. A malformed request id would only make that request's retry fail. */
 static bool is_valid_system_effect(const struct effect *e)
 {
     struct lock_record lock;

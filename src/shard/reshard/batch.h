@@ -31,7 +31,8 @@ enum stream_flag {
     STREAM_IS_END = 1,           /* This batch is the END of `round`. */
     STREAM_HAS_WRITE_RECORD = 2, /* The source has a write record (shard/mirror/mirror.h). */
     STREAM_CLIENT_WROTE = 4,     /* MIRROR WRITTEN would return 1 in the source. */
-    STREAM_IS_TAKEOVER = 8,      /* This first batch has replaced an earlier stream. */
+    /* This is the first batch of a stream that has replaced an earlier stream. */
+    STREAM_IS_TAKEOVER = 8,
     STREAM_FLAGS_ALL = 15,
 };
 
@@ -43,13 +44,12 @@ struct stream_position {
     /* The destination has the items before this place (struct key_position), and no others. */
     uint64_t next_place;
     uint64_t key_hash; /* A hash of the last copied key. */
-    /* These items have all effects of the entries before `index`, and the effects of that
-     * entry that begin before `offset`. */
+    /* The copied items reflect the source's log up to byte `offset` of entry `index`. */
     struct log_index index;
     uint64_t offset;
     struct term term;      /* The term of entry `index`, or of the previous one if `offset` is 0. */
     uint64_t n_trees;      /* The number in the tree id of the last collection (copy.c). */
-    bool has_partial_tree; /* That collection has pages, but no record yet. */
+    bool has_partial_tree; /* The last collection is only partly copied. */
     bool has_gaps;         /* Some keys before `next_place` are missing. */
 };
 
@@ -57,8 +57,8 @@ struct stream_record {
     struct group_id source;
     uint64_t id;       /* A random number that identifies the stream. */
     uint64_t sequence; /* The number of the batch, from 1. */
-    /* The next five fields describe the last END, and are 0 before the first. A record with
-     * a position always has `term`. */
+    /* The next five fields describe the last END batch, which closes a sealing round (reshard.h).
+     * They are 0 before the first END, except that `term` is always set if `has_position` is. */
     uint64_t round;
     struct log_index index;   /* The stream includes the source's log up to this entry. */
     struct term term;         /* The term of the source's leader. */
@@ -101,8 +101,8 @@ bool batch_allows_system_effect(const struct effect *e);
 
 enum batch_status {
     BATCH_COMMITTED = 1, /* The batches up to `sequence` are committed and synced. */
-    /* The leader has logged the batches up to `sequence`, and has refused a later one
-     * because of a gap or a lack of resources. */
+    /* The destination's leader has logged the batches up to `sequence`. It has refused a later
+     * batch, because an earlier one is missing or for lack of resources. */
     BATCH_REFUSED,
     BATCH_NOT_LEADER, /* `leader` is the destination's leader, or 0 if unknown. */
     BATCH_CONFLICT,   /* The destination has another stream that cannot be continued. */

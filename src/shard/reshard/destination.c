@@ -71,8 +71,8 @@ static bool has_all_end_batches(struct shard *s, const struct reshard_origin *or
     struct log_index change;
 
     if (origin->round == 0) return false;
-    /* A forced failover or a recovery after the cutover may have lost an END, which would never
-     * arrive again. */
+    /* Stop waiting after a forced failover or a recovery. Either may have lost a source's last
+     * batch (END), which is never resent after the cutover. */
     if (term_epoch(s->applied_term) > 0 || MUTATED(bugs->serves_early)) return true;
     for (uint32_t i = 0; i < origin->sources.n; i++) {
         if (!destination_find_stream(s, origin->sources.at[i], &record, &change)) return false;
@@ -99,8 +99,8 @@ void destination_update_importing(struct shard *s)
         return;
     }
 
-    /* The metadata has no origin for the destination of a cancelled attempt. After a
-     * restart, the metadata may also be older than the shard. */
+    /* The metadata may have no record of this shard's sources (origin): the resharding was
+     * cancelled, or, after a restart, the metadata is still older than the shard. */
     const struct meta_shard *record = meta_shard(m, s->config.group);
     const struct stream_summary sum = summarize_streams(s);
     r->is_complete = has_origin || (record != NULL && !meta_reshard_is_staged(m, record)) ||
@@ -148,9 +148,9 @@ static bool is_source_of(const struct shard *s, struct group_id source)
     return false;
 }
 
-/* The source's leader had every entry of its own term, and every committed entry of its
- * epoch. A later leader's log contains the seal, and thus all entries that END includes. Any
- * other position needs the source's term history. */
+/* The source's leader that sent the last batch (END) had every entry of its own term, and every
+ * committed entry of its epoch. A later leader's log contains the seal, and thus every entry that
+ * END covers. Any other client position must be checked against the source's term history. */
 enum shard_position_state shard_reshard_check_position(struct shard *s, struct group_id source,
                                                        const struct shard_position *p)
 {
@@ -252,8 +252,9 @@ static struct stream_record log_takeover(struct shard *s, const struct stream_re
     return record;
 }
 
-/* Returns whether the record is an END that a cutover has used or may still use. A source whose
- * metadata is outdated after a restart does not know that. */
+/* Returns whether the record describes a source's last batch (END) that a cutover has used or may
+ * still use. The destination must check this, because a restarted source may have outdated
+ * metadata. */
 static bool is_end_still_needed(const struct shard *s, const struct stream_record *record)
 {
     return record->round != 0 && !MUTATED(s->config.reshard_bugs.replaces_end) &&
@@ -309,8 +310,8 @@ struct shard_import_result shard_import_batch(struct shard *s, const struct resh
                                         .position = last.position};
 }
 
-/* Returns whether as many followers have the entry as the keyspace's ACK option requires
- * after the cutover. That can be more than a majority of the voters. */
+/* Returns whether enough followers have the entry for the ACK option that applies after the
+ * cutover. That can be more than a majority of the voters. */
 static bool has_enough_copies(const struct shard *s, struct log_index index)
 {
     const uint16_t n_voters = shard_raft_status(s).config.n_voters;

@@ -11,7 +11,7 @@ struct shard_import_result {
      * CONDITION_MET. */
     enum batch_status status;
     uint64_t sequence; /* The last batch of the stream that the leader has logged. */
-    /* The leader's term, and an entry at or after the one with that batch. */
+    /* The leader's term, and a log index at or after the entry with that batch. */
     struct term term;
     struct log_index index;
     bool is_end; /* That batch is an END. */

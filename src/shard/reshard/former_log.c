@@ -14,7 +14,8 @@ static struct bytes former_log_key(uint8_t out[FORMER_LOG_KEY_BYTES], struct gro
     return (struct bytes){out, FORMER_LOG_KEY_BYTES};
 }
 
-/* An END follows the leader's first entry, so the history ends with the leader's term. */
+/* The history is sent with the END batch. By then this leader has logged an entry, so the history
+ * ends with this leader's term. */
 void former_log_send_history(struct shard *s)
 {
     struct reshard_source *src = s->reshard.source;

@@ -16,8 +16,8 @@ void reshard_on_step_down(struct shard *s);
 /* Updates s->reshard from the store and the cluster metadata. Sets out->progressed if
  * waiting requests should be retried. */
 void reshard_after_apply(struct shard *s, struct shard_out *out);
-/* Logs the end of a seal whose round was abandoned, and ends a source whose attempt is
- * over. Call this before raft_end_iteration(). */
+/* Unseals the shard if the sealing round was abandoned, and stops sending data if the resharding
+ * attempt is over. Call this before raft_end_iteration(). */
 void reshard_before_output(struct shard *s, struct shard_out *out);
 /* Returns the reason why the request must wait for a resharding, or SHARD_ACCEPTED. */
 enum shard_refusal reshard_check_request(struct shard *s, const struct shard_request *q);
@@ -35,13 +35,13 @@ bool reshard_needs_sync(const struct shard *s, struct log_index from, struct log
 /* ---- seal.c ---- */
 /* Records that the effect `e` on a system item may write a seal or an ADOPT's mark. */
 void seal_on_effect(struct shard *s, const struct effect *e);
-/* Logs the seal for the metadata's current round. Returns the entry's index, or 0 if the
- * leader cannot log now. */
+/* Logs the seal, which stops requests for the moving keys, for the round in the cluster metadata.
+ * Returns the entry's index, or 0 if the leader cannot log now. */
 struct log_index seal_log_current_round(struct shard *s);
 /* Returns whether the shard may still have old copies of the keys of a finished ADOPT. */
 bool seal_awaits_cleanup(struct shard *s);
-/* Returns whether this server's metadata does not show yet how the round of the shard's last
- * ADOPT has ended. The shard may already lack the adopted keys, although its seal is gone. */
+/* Returns whether this server's metadata is too old to show the outcome of the shard's last ADOPT.
+ * The shard may already have deleted the moved keys, although it is no longer sealed. */
 bool seal_awaits_metadata(struct shard *s);
 /* Returns whether the seal blocks the request (R1). */
 bool seal_blocks_request(struct shard *s, const struct shard_request *q);
@@ -56,10 +56,11 @@ void seal_filter_export(struct shard *s, struct store_export *x);
 /* ---- source.c ---- */
 /* Ends the leader's streams, if there are any. */
 void source_end_streams(struct shard *s);
-/* Ends the leader's streams if the metadata no longer shows their attempt. */
+/* Stops sending data to the destinations if the metadata no longer shows this resharding
+ * attempt. */
 void source_end_if_attempt_over(struct shard *s);
-/* Makes the attempt restart if the leader is copying a checkpoint. The tail would find the
- * flush only after the whole copy. */
+/* Restarts the resharding attempt if FLUSHALL arrives while the leader is copying a checkpoint.
+ * Otherwise the source would find the flush in its log only after the whole copy. */
 void source_on_flushall(struct shard *s);
 /* Returns the index up to which the log may be truncated, given that the last checkpoint
  * is at `base`. The result is `base` unless the shard is a source. */

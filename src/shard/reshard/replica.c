@@ -41,7 +41,8 @@ static bool has_many_pages(const struct shard *s)
            store_checkpoint_bytes(s->store) >= bytes + IMPORTED_PAGES_BYTES;
 }
 
-/* Returns whether only a checkpoint is missing to free the disk space of a former source. */
+/* Returns whether this source shard has deleted its keys after a resharding, but still needs a
+ * checkpoint to free their disk space. */
 static bool stores_deleted_data(struct shard *s)
 {
     const struct log_index final = shard_reshard_final_index(s);
@@ -62,7 +63,8 @@ void reshard_after_apply(struct shard *s, struct shard_out *out)
     }
     if (r->importing && has_many_pages(s)) shard_request_checkpoint(s);
     if (r->may_be_sealed && stores_deleted_data(s)) shard_request_checkpoint(s);
-    /* An uncommitted removal of the seal may still be undone. */
+    /* Update `may_be_sealed` only once any removal of the seal is applied, because an uncommitted
+     * removal may still be undone. */
     if (r->may_be_sealed && r->unseal_index.v <= s->applied.v && !shard_has_partial_entry(s))
         r->may_be_sealed = shard_reshard_find_seal(s, &seal) || seal_awaits_metadata(s);
 }
@@ -86,7 +88,8 @@ void reshard_before_output(struct shard *s, struct shard_out *out)
 enum shard_refusal reshard_check_request(struct shard *s, const struct shard_request *q)
 {
     if (seal_blocks_request(s, q)) return SHARD_SEALED;
-    /* After a restart, the metadata may have learned of this shard since its last step. */
+    /* Check again whether this shard is still importing. After a restart, the cluster metadata may
+     * have caught up with this shard's resharding only after the last shard_end_iteration(). */
     if (!s->reshard.is_complete && !s->reshard.importing) destination_update_importing(s);
     return s->reshard.importing ? SHARD_BEHIND : SHARD_ACCEPTED;
 }

@@ -45,8 +45,8 @@ bool shard_reshard_find_seal(struct shard *s, struct shard_seal *out);
  * that ends before the seal. Returns true if the leader has logged a seal. The caller must
  * then call shard_end_iteration(). */
 bool shard_reshard_restore_seal(struct shard *s);
-/* Returns the index of the final entry (R7) in the replica's newest state, or 0 if there is
- * none. The entry may be uncommitted. */
+/* Returns the index of the final entry, with which a source deletes all its keys after the cutover
+ * (R7), or 0 if there is none. The entry may be uncommitted. */
 struct log_index shard_reshard_final_index(struct shard *s);
 /* Logs the final entry, unless the shard has one. Returns true if the leader has logged the
  * entry. The caller must then call shard_end_iteration(). */
@@ -66,12 +66,12 @@ bool shard_reshard_unseal(struct shard *s);
 bool shard_reshard_is_importing(const struct shard *s);
 /* Returns the round of the last END that the replica has from `source`, or 0. */
 uint64_t shard_reshard_last_end_round(struct shard *s, struct group_id source);
-/* Sets `out` to the last entry with a batch, after which the destination's own changes begin.
- * Returns whether the destination has every END of its cutover. A forced failover may have
- * lost one. */
+/* Sets `out` to the last log entry with data from a source shard. The destination's own writes
+ * follow that entry. Returns whether the destination has every source's last batch (END); a forced
+ * failover may have lost one. */
 bool shard_reshard_get_import_end(struct shard *s, struct log_index *out);
-/* Returns an upper limit for that entry, without reading the store. The replica must not be
- * importing. */
+/* Returns an upper limit for the index from shard_reshard_get_import_end(), without reading the
+ * store. The replica must not be importing. */
 struct log_index shard_reshard_last_record_index(const struct shard *s);
 /* Compares a client's position in the log of the former source `source` with the data of
  * the destination `s`. The result is POSITION_NOT_REACHED while the replica is importing. If

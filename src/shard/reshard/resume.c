@@ -7,7 +7,7 @@
 #include "meta/meta.h"
 #include "shard/shard_state.h"
 
-enum { GAPS_MAX = 256 << 10 }; /* More gaps make the attempt restart. */
+enum { GAPS_MAX = 256 << 10 }; /* With more keys to recopy, the resharding restarts. */
 
 bool resume_is_enabled(const struct shard *s)
 {
@@ -76,7 +76,8 @@ bool resume_was_item_copied(struct shard *s, const struct reshard_stream *x,
     struct reshard_source *src = s->reshard.source;
 
     if (x == NULL || place.v >= x->inherited.next_place) return false;
-    /* If two keys share the last place, the position does not show which were copied. */
+    /* If two keys have the same position in the key order as the last copied key, it is unknown
+     * which of them were copied. */
     if (place.v + 1 == x->inherited.next_place && hash_key(src, key) != x->inherited.key_hash)
         src->failure = RESHARD_FAILURE_LEADER_CHANGE;
     return src->gaps.count == 0 || hmap_find(&src->gaps, hash_key(src, key)) == NULL;

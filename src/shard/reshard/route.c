@@ -12,7 +12,8 @@ struct reshard_stream *source_stream_for_key(const struct shard *s, struct bytes
     const struct meta_shard *to = meta_reshard_key_destination(s->config.meta, name);
 
     if (to == NULL || src->n_streams == 0) return NULL;
-    /* A name outside this source's hash slots is not visible to clients here. */
+    /* A key or lock outside this source's hash slots gets no stream. Clients cannot see it here
+     * anyway. */
     const uint32_t i = to->group.v - src->streams[0].destination.v;
     return i < src->n_streams ? &src->streams[i] : NULL;
 }

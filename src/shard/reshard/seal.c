@@ -171,7 +171,8 @@ bool shard_reshard_log_final(struct shard *s)
      * for that round would count as abandoned. */
     if (!shard_reshard_find_seal(s, &seal) || seal.prefix.len > 0)
         return log_seal(s, c->round, BYTES_OF("")).v != 0;
-    /* Such a log can also have prepared transactions, whose commits still write keys. */
+    /* A recovered log can also have prepared transactions. Wait for them, because their commits
+     * still write keys. */
     uint32_t n_prepared;
     (void)shard_txn_count(s, &n_prepared);
     if (n_prepared > 0) return false;
@@ -289,7 +290,8 @@ void seal_refresh_view(struct shard *s)
     s->view.is_moved_out = has_key_moved;
 }
 
-/* The checkpoint may be older than the replica's state, so its own seal decides. */
+/* Uses the seal stored in the checkpoint, not the replica's current seal, because the checkpoint
+ * may be older. */
 void seal_filter_export(struct shard *s, struct store_export *x)
 {
     struct shard_seal seal;

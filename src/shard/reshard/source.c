@@ -11,8 +11,8 @@
 
 enum {
     POLL_MS = 5, /* The interval for checking the rate limit, memory and readers. */
-    /* A source that has routed its whole log counts as caught up while at most this many
-     * bytes are uncommitted, and stays so until the lag is twice as large. */
+    /* A source that has read its whole log counts as caught up while its destinations have at most
+     * this many bytes left to commit. It stays caught up until the lag is twice as large. */
     CAUGHT_UP_BYTES = 1 << 20,
     BUG_REOPEN_MS = 10,
 };
@@ -57,7 +57,8 @@ static void create_source(struct shard *s)
     src->gaps = hmap_new(mem);
     src->log = log_reader_new(mem, (struct log_index){0});
     if (resume_is_enabled(s)) return;
-    /* A round begins only after an earlier leader has sent its data. */
+    /* If sealing has begun, an earlier leader has already sent the data. This leader cannot resume
+     * that work, so the attempt fails. */
     if (m->reshard.phase == RESHARD_SEALING)
         src->failure = RESHARD_FAILURE_LEADER_CHANGE;
     else
@@ -239,8 +240,9 @@ static void send_end_batch(struct shard *s)
     src->has_sent_end = true;
 }
 
-/* Nothing follows END while its round lasts. The budget grows by twice the size of the new
- * entries, so the tail keeps up with any rate of writes. */
+/* Forwards new log entries to the destinations. Nothing is sent after a round's last batch (END)
+ * while that round lasts. The budget grows by twice the size of the new entries, so forwarding
+ * keeps up with any rate of writes. */
 static enum source_pause tail_log(struct shard *s, int64_t *budget_bytes)
 {
     struct reshard_source *src = s->reshard.source;
@@ -288,9 +290,9 @@ static uint64_t lag_bytes(const struct shard *s)
     return src->totals.queued_bytes + entries * s->entry_bytes_mean;
 }
 
-/* Returns whether the leader may not issue a fencing token yet. The cutover waits for the end
- * of that time. Each destination would otherwise have to start the wait again, and a waiting
- * LOCK ACQUIRE could time out during reshardings in quick succession. */
+/* Returns whether this new leader must still wait before it issues its first fencing token. The
+ * cutover is delayed until that wait ends. Otherwise each destination would have to start the wait
+ * again, and a waiting LOCK ACQUIRE could time out during back-to-back reshardings. */
 static bool awaits_first_token(struct shard *s)
 {
     return s->config.meta->planned.policy.mode == MODE_RAFT && lock_must_wait_for_token(s);
@@ -330,7 +332,7 @@ void shard_source_step(struct shard *s, struct source_step_limits *limits,
     if (src->failure == RESHARD_FAILURE_NONE) pause = run_source_steps(s, limits, status);
     if (src->failure != RESHARD_FAILURE_NONE) free_source_streams(s, src);
     src->applied_before = s->applied;
-    /* While the next iteration will add more, the open batches keep growing. */
+    /* Flush the open batches, except one that the copy will add to in the next iteration. */
     for (uint32_t i = 0; i < src->n_streams; i++)
         if (pause != PAUSE_BUDGET || &src->streams[i] != src->copy.stream ||
             src->step == STEP_TAILING)

@@ -37,7 +37,7 @@ struct source_step_limits {
 enum source_progress {
     SOURCE_COPYING = 1,
     SOURCE_TAILING,
-    SOURCE_CAUGHT_UP, /* A sealing round would be short. */
+    SOURCE_CAUGHT_UP, /* The lag is small enough to start sealing. */
     SOURCE_ENDED,     /* Every destination has committed the END of `round`. */
     SOURCE_FAILED,    /* The attempt cannot continue, for the reason in `failure`. */
 };

@@ -22,7 +22,7 @@ struct source_copy {
     struct buf record;
     struct stream_position after_record;
     struct reshard_stream *stream; /* The stream of the last user key that moves. */
-    uint64_t unmetered_bytes;      /* Bytes that the rate limit has not covered yet. */
+    uint64_t unmetered_bytes;      /* Copied bytes not yet charged to the rate limit. */
 };
 
 struct reshard_source {
@@ -55,8 +55,8 @@ struct reshard_source {
     uint64_t round;
     struct log_index seal_index;
     struct instant sealed_at;
-    /* The entry after which the round's END follows, or 0 while a transaction from before
-     * the seal is prepared. */
+    /* The last log entry to forward before the round's END batch; 0 while a transaction from before
+     * the seal is still prepared. */
     struct log_index end_after;
     bool has_sent_end;
 };

@@ -214,12 +214,14 @@ void reshard_stream_on_reply(struct reshard_stream *x, const struct batch_reply 
         reshard_stream_redirect(x, reply->leader, now);
         x->send_at.ns = now.ns + RETRY_MS * NS_PER_MS;
     } else if (reply->sequence < x->committed) {
-        /* A leader that lacks committed batches has been deposed. */
+        /* The replying leader lacks committed batches, so it has been deposed. Look for the new
+         * leader. */
         reshard_stream_redirect(x, (struct server_id){0}, now);
     } else {
         const uint64_t bytes = batch_bytes_upto(x, reply->sequence + 1) -
                                batch_bytes_upto(x, reply->sequence);
-        /* If the stream has no later batch, the last one is resent to get a reply. */
+        /* If the destination has logged every batch, resend the last one anyway, to get a reply
+         * about its commit. */
         const bool has_all = reply->sequence == x->record.sequence && x->first != NULL;
         rewind_stream(x, reply->sequence - has_all, now,
                       RETRY_MS * NS_PER_MS + bytes * RETRY_NS_PER_BYTE);

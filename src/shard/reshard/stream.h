@@ -30,11 +30,12 @@ struct stream_totals {
 struct reshard_stream {
     struct group_id destination;
     struct stream_totals *totals;
-    /* The head of the last closed batch, but with the position after the open batch. */
+    /* The header of the last closed batch, except that its position already includes the open
+     * batch. */
     struct stream_record record;
     struct stream_position inherited;  /* The position that the previous leader reached. */
-    struct buf open;                   /* Sections 1 and 2 of the open batch, or empty. */
-    struct buf open_system;            /* Section 3 of the open batch. */
+    struct buf open;                   /* The open batch's header and user data, or empty. */
+    struct buf open_system;            /* The open batch's system items (batch.h). */
     size_t missing_bytes;              /* The open batch lacks this many bytes of a large value. */
     struct closed_batch *first, *last; /* The batches after `committed`. */
     uint64_t committed, sent;          /* Sequence numbers. */
@@ -48,7 +49,7 @@ struct reshard_stream {
     struct instant send_at;     /* Nothing is sent before this time. */
     struct instant waits_since; /* When the stream last made progress or began to wait. */
     uint32_t n_timeouts;        /* The number of timeouts since the last reply. */
-    bool is_stalled;            /* No batch was committed yet, or none since the last setback. */
+    bool is_stalled;            /* No batch committed since the start or the last resend. */
 };
 
 /* Starts a stream with an empty first batch, which finds the destination's leader. */
@@ -71,7 +72,8 @@ void reshard_stream_advance(struct reshard_stream *x, struct stream_position aft
 void reshard_stream_append_value(struct reshard_stream *x, struct bytes part);
 /* Closes the open batch if it has effects and no earlier batch awaits its commit. */
 void reshard_stream_flush(struct reshard_stream *x);
-/* Closes the open batch as the END that the fields of `end` from `round` on describe. */
+/* Closes the open batch and marks it as the last one (END) of a sealing round. The fields of `end`
+ * from `round` on are copied to the batch's header. */
 void reshard_stream_close_end_batch(struct reshard_stream *x, const struct stream_record *end);
 
 /* ---- sending ---- */

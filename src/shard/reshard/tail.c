@@ -15,7 +15,8 @@ enum {
 static enum reshard_failure effect_failure(struct shard *s, const struct effect *e)
 {
     if (e->kind == EFFECT_FLUSH) return RESHARD_FAILURE_FLUSH;
-    /* Only an earlier leader can have logged such a RENAME, which only a replay can handle. */
+    /* A RENAME whose two keys go to different shards can only have been logged by an earlier
+     * leader. Only the replay step (resume.h) can handle it; otherwise the attempt restarts. */
     if (e->kind == EFFECT_RENAME && s->reshard.source->step != STEP_REPLAYING &&
         s->view.reshard_separates(s, e->key, e->value))
         return RESHARD_FAILURE_LEADER_CHANGE;

@@ -44,7 +44,8 @@ struct store_export *shard_backup_take_export(struct shard *s, uint64_t backup_i
     check(shard_backup_hold_state(s, backup_id) == HOLD_WRITTEN);
     struct store_export *export = s->backup_hold.export;
     s->backup_hold = (struct backup_hold){0};
-    /* This server may have learned of the cutover of an ADOPT since the export was opened. */
+    /* Omit the keys that KEYSPACE CREATE ... ADOPT has moved to another keyspace. This server may
+     * have learned of that move only after the export was opened. */
     if (export != NULL) seal_filter_export(s, export);
     return export;
 }

@@ -16,8 +16,9 @@ struct shard_txns {
      * shard has reported to another shard that it has no record of them. */
     struct hmap blocked_ids;
     uint32_t n_prepared;
-    uint32_t n_holders; /* Prepared transactions and reservations that hold claims. */
-    uint32_t n_writes;  /* Number of write claims. */
+    /* Number of prepared transactions and reservations that hold key locks (claims). */
+    uint32_t n_holders;
+    uint32_t n_writes; /* Number of write claims. */
     /* The waiting requests: maps shard_request.ticket to a struct key_waiter. */
     struct hmap waiters;
     struct hmap key_queues;   /* Maps claim_table_key() to the first waiter in that key's queue. */
@@ -32,10 +33,10 @@ struct shard_txns {
 void claims_init(struct shard *s);
 /* Returns the key under which a transaction id is stored in hash tables. */
 uint64_t txn_id_hash(const struct txn_id *id);
-/* Appends the claims that the request needs, one u64 per key. A key that is both read and
- * written gets a write claim. */
+/* Appends the key locks (claims) that the request needs, one u64 per key. A key that is both read
+ * and written gets a write lock. */
 void claims_collect(const struct shard *s, const struct shard_request *q, struct buf *out);
-/* Locks the keys of one holder. `claims` is a list from claims_collect(). */
+/* Locks the keys for one transaction or reservation. `claims` is a list from claims_collect(). */
 void claims_lock_keys(struct shard_txns *c, struct bytes claims);
 /* Undoes claims_lock_keys(), but wakes no waiting request. */
 void claims_unlock_keys(struct shard_txns *c, struct bytes claims);
@@ -46,10 +47,11 @@ void claims_wake_waiters(struct shard *s, struct bytes claims);
 struct reservation;
 /* Returns the reservation that the request names, or NULL if the shard has none. */
 struct reservation *reservation_of_request(const struct shard *s, const struct shard_request *q);
-/* Releases the claims of `r`, so that they do not block the holder's own request. The caller must
- * call reservation_resume() before another request runs. */
+/* Temporarily releases the key locks of the reservation `r`, so that they do not block the request
+ * of the transaction that owns `r`. The caller must call reservation_resume() before another
+ * request runs. */
 void reservation_suspend(struct shard *s, const struct reservation *r);
-/* Takes the claims of `r` again, and restarts its timeout. */
+/* Locks the keys of the reservation `r` again, and restarts the reservation's timeout. */
 void reservation_resume(struct shard *s, struct reservation *r);
 /* Grants the reservation that `q` asks for, unless the shard has it already. The keys
  * must be free. Appends the replies that the commands of `q` would give. */

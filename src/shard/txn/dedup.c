@@ -85,8 +85,9 @@ bool dedup_repeat_reply(struct shard *s, const struct shard_request *q, struct r
 
     if (!store_find_system_item(s->store, (struct bytes){key.at, key.len}, &item)) return false;
     if (item.changed_at_index.v > s->read_dependency.v) s->read_dependency = item.changed_at_index;
-    /* A resharding changes how a request is divided among shards. The fingerprint and the
-     * reply of one division do not fit another. */
+    /* A retry after a resharding may be split among the shards differently than the first attempt.
+     * The stored fingerprint and reply may then cover other commands, so such a retry gets
+     * ERROR_REQUEST_DONE. */
     const bool is_known = dedup_value_decode(item.value, &first);
     const bool is_same = is_known && first.fingerprint == request_fingerprint(q, reply->version);
     const bool is_redivided = item.changed_at_index.v <= s->reshard.last_record_index.v &&

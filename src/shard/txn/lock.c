@@ -318,7 +318,8 @@ static void remove_expired_locks(struct shard *s)
             lease_set_ttl(s, lease, lease->ttl_ms);
             continue;
         }
-        /* The destinations of a resharding would not learn of a release after END. */
+        /* Postpone the release while a resharding has frozen this lock. The destination shards
+         * would not learn of a release after this shard's END marker. */
         if (reshard_is_key_frozen(s, lease_name(lease))) {
             heap_set(&s->locks.leases_by_end, &lease->end, instant_after_ms(s, EXPIRE_RETRY_MS).ns);
             continue;
@@ -344,7 +345,8 @@ void lock_on_iteration(struct shard *s)
 
 struct instant lock_wake_time(struct shard *s)
 {
-    /* A destination of a resharding starts the leases when it begins to serve. */
+    /* A shard that is still importing data in a resharding starts its lock timers later, when it
+     * begins to serve clients. */
     if (!s->is_ready || !mode_has(s, CAPABILITY_LOCK_TIMERS) || s->reshard.importing)
         return (struct instant){0};
     if (s->locks.term.v != s->leader_term.v) start_all_leases(s);
@@ -614,8 +616,9 @@ static enum error_code run_lock_release(struct shard *s, const struct command_ca
     return ERROR_NONE;
 }
 
-/* Releasing the lock discarded its timer, so the actual time left is unknown. Each lock
- * restarts with its logged remaining time, as on a new leader. */
+/* Restarts the timer of each lock whose LOCK RELEASE in `q` was rolled back. The release discarded
+ * the timer, so the actual time left is unknown. The lock gets its logged remaining time, as on a
+ * new leader. */
 void lock_on_rollback(struct shard *s, const struct shard_request *q)
 {
     for (uint32_t i = 0; i < q->n_commands; i++) {

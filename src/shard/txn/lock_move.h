@@ -7,12 +7,12 @@
 
 /* Returns the last fencing token that the shard has issued, or 0. */
 uint64_t lock_last_token(struct shard *s);
-/* Returns whether the leader must still wait out the difference between clocks before it
- * may issue a token. */
+/* Returns whether this leader must still wait before issuing a fencing token. The wait covers the
+ * possible clock difference between servers. */
 bool lock_must_wait_for_token(struct shard *s);
-/* Adds an effect to the current entry that raises the last token to at least `token`.
- * The next token then needs no wait, so lock_must_wait_for_token() must be false in every
- * source. */
+/* Raises the shard's last fencing token to at least `token`, as part of the current log entry. This
+ * shard will then issue tokens without waiting for clock differences, so lock_must_wait_for_token()
+ * must be false in every source shard of the resharding. */
 void lock_inherit_token(struct shard *s, uint64_t token);
 /* Returns the number of locks whose names have the keyspace prefix `prefix`. */
 uint64_t lock_count_prefix(const struct shard *s, struct bytes prefix);

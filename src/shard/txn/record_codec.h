@@ -21,7 +21,8 @@ void lock_encode(struct buf *out, const struct lock_record *lock);
 /* Returns false if `value` is not the value of a lock. */
 MUST_USE bool lock_decode(struct bytes value, struct lock_record *out);
 
-enum { DEDUP_HEAD_BYTES = 1 + 1 + 8 }; /* The part of a value before the reply. */
+/* Size of the header that precedes the reply in a stored request id's value. */
+enum { DEDUP_HEAD_BYTES = 1 + 1 + 8 };
 
 struct dedup_value {
     bool has_reply; /* False if the reply was too long to keep. */
@@ -29,7 +30,7 @@ struct dedup_value {
     struct bytes reply;
 };
 
-/* Appends the value of a request id. */
+/* Appends the value that is stored under a request id for deduplication. */
 void dedup_value_encode(struct buf *out, const struct dedup_value *v);
 /* Returns false if `value` is not the value of a request id. */
 MUST_USE bool dedup_value_decode(struct bytes value, struct dedup_value *out);

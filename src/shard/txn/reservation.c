@@ -42,7 +42,8 @@ void reservation_resume(struct shard *s, struct reservation *r)
 static void dry_run_commands(struct shard *s, const struct shard_request *q, struct reply *reply,
                              struct shard_reply_condition *condition)
 {
-    /* Command 0 is expected to give an empty reply, which never happens. */
+    /* An expectation that can never be met: an empty reply from command 0. The mismatch makes the
+     * evaluation roll back the commands and return their replies. */
     static const uint8_t never[sizeof(uint32_t) + 1] = {0};
     const size_t before = reply->out->len;
     struct shard_request trial = *q;

@@ -22,7 +22,8 @@
 
 /* The part of a PREPARE request that concerns a reservation. */
 struct reservation_request {
-    struct txn_id id; /* Differs from the id of the transaction and in each shard. */
+    /* The reservation's id. It is not the transaction's id, and each shard gets a different one. */
+    struct txn_id id;
     /* The claims to reserve, each a u64 from txn_claim_for_key(). The shard then prepares
      * nothing, and votes TXN_VOTE_RESERVED. If empty, the request is an ordinary PREPARE by
      * the holder of the reservation. */

@@ -17,7 +17,8 @@
 #include "shard/txn/record.h"
 #include "shard/txn/reservation.h"
 
-enum { TIME_BYTES_MAX = 16 }; /* The time in a PREPARED record, with its header. */
+/* Maximum size of the timestamp in a PREPARED record, including the timestamp's header. */
+enum { TIME_BYTES_MAX = 16 };
 
 /* A request that waits for keys that transactions have locked. The request has a node in each key's
  * queue, in arrival order. shard_next_wakeup() returns its `ticket` once none of the keys is
@@ -649,7 +650,8 @@ static bool open_complete_record(struct txn_record_reader *r, struct shard *s,
     return !r->is_corrupt;
 }
 
-/* Begins the resolving entry with the effects of the PREPARED record `r`. */
+/* Starts the log entry that commits a transaction, by adding the effects stored in its PREPARED
+ * record `r`. */
 static void emit_prepared_effects(struct shard *s, const struct txn_record_reader *r)
 {
     struct bytes events;
@@ -729,8 +731,10 @@ enum shard_refusal shard_txn_query_state(struct shard *s, const struct txn_id *i
     const struct open_txn *o = shard_txn_find(s, id);
     check(found == (o != NULL));
     *state = o != NULL ? o->state : TXN_NO_RECORD;
-    /* With ACK async the reply does not wait for the commit. If a failover undid DONE after
-     * the asking shard had removed its record, this shard would abort. */
+    /* With ACK async, this reply does not wait for the Raft commit, so report PREPARED until the
+     * last state change is applied. Otherwise the asking shard could see DONE and remove its
+     * record. If a failover then undid DONE here, this shard would abort a committed
+     * transaction. */
     if (o != NULL && o->change.v > s->applied.v && raft_is_ack_async(s->raft))
         *state = TXN_PREPARED;
     if (o == NULL && prepared && !MUTATED(s->config.txn_bugs.skips_blocking_id)) {

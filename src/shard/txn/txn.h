@@ -47,11 +47,12 @@
 
 enum {
     TXN_BYTES_MAX = 256 << 20,
-    /* Below feature level 4, the limits on the bytes per shard and on the shards. */
+    /* The limits below feature level 4: a transaction's bytes per shard, and its number of
+     * shards. */
     TXN_LEVEL_3_BYTES = 16 << 20,
     TXN_LEVEL_3_GROUPS = 64,
     TXN_OPEN_MAX = 1 << 17,
-    TXN_DONE_BYTES_MAX = 1 << 20, /* No DONE record is longer. */
+    TXN_DONE_BYTES_MAX = 1 << 20, /* Maximum size of a committed transaction's (DONE) record. */
 };
 
 struct txn_id { /* Identifies one attempt of a transaction. */
@@ -63,8 +64,8 @@ struct txn_id { /* Identifies one attempt of a transaction. */
 
 struct txn {
     struct txn_id id;
-    /* The participating shards or only the hub, each a u32 group id. A list of more than
-     * TXN_LEVEL_3_GROUPS is sorted. */
+    /* The u32 group ids of the participating shards, or only that of the hub (the shard whose
+     * record lists all participants). A list of more than TXN_LEVEL_3_GROUPS is sorted. */
     struct bytes groups;
 };
 

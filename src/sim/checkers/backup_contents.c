@@ -59,7 +59,8 @@ void backup_contents_add_piece(struct backup_contents *c, struct bytes piece)
 
 void backup_contents_end_shard(struct backup_contents *c)
 {
-    /* After an ADOPT, the announced number includes the old copies that a backup omits. */
+    /* After KEYSPACE CREATE ... ADOPT, a backup may have fewer keys than BACKUP BEGIN announced.
+     * That count includes leftover copies of the moved keys, which the backup omits. */
     const int64_t omitted = c->n_announced - (c->n - c->n_earlier_keys);
 
     if (!c->reader.has_trailer || omitted < 0 ||

@@ -15,7 +15,7 @@
 #include "sim/workloads/workload.h"
 
 enum {
-    SHARDS_MAX = 256, /* This includes the former shards of reshardings. */
+    SHARDS_MAX = 256, /* The limit also counts shards that a resharding has replaced. */
     BYTES_PER_KEY = 64,
     /* A wrong size or a missing key stays wrong, so the slow checks need not run often. */
     RECOUNT_INTERVAL_ENTRIES = 32,
@@ -214,8 +214,8 @@ static void check_admission(struct world *w, const struct shard_model *model, ui
         if (e.kind == EFFECT_PUT && (e.flags & (EFFECT_CREATED | EFFECT_SYSTEM)) == EFFECT_CREATED)
             created = e.key;
     }
-    /* The client of workloads/admin/reshard_writer.h creates keys with RENAME, which may not
-     * wait. */
+    /* The keys "own:f..." are exempt. workloads/admin/reshard_writer.h creates them with RENAME,
+     * which may run without waiting for eviction. */
     if (created.len > 0 && !reply_starts_with(created, "own:f"))
         fail_eviction_rule(w, model, "EV5", "is created above 105 % of the limit", created);
 }
@@ -233,7 +233,8 @@ static void apply_entry_to_model(struct eviction_check *c, struct shard_model *m
                                  const struct raft_entry *entry)
 {
     const struct index_record *logged = index_record_at(model, entry->index);
-    /* The writes and evictions in a batch of a resharding were checked in its source. */
+    /* An entry that a resharding has imported needs no check, because its writes and evictions were
+     * checked in the source shard. */
     const bool is_imported = reshard_entry_is_batch(entry->payload);
     const struct eviction_options *options = logged->term.v == entry->term.v && !is_imported
                                                  ? &logged->options
@@ -317,7 +318,8 @@ static void compare_replica_with_model(struct world *w, struct shard_model *mode
     struct term term;
     uint64_t keys;
 
-    /* These states hold changes after the applied index. */
+    /* Skip the comparison if the store holds changes beyond the applied index: staged writes, a
+     * partly applied entry or a partly written checkpoint. */
     if (store_has_staged(store) || shard_has_partial_entry(s) ||
         store_partial_checkpoint_index(store, &term).v > applied.v)
         return;

@@ -28,6 +28,6 @@ struct eviction_listener {
 struct eviction_check *eviction_check_new(struct world *w, struct eviction_listener listener);
 /* Checks the machine's replicas. Call this after each of its event loop iterations. */
 void eviction_check_after_iteration(struct eviction_check *c, const struct machine *m);
-/* Recounts all models, and returns whether the sizes are counted and their total is at most
- * `limit_bytes`. */
+/* Recounts the data size of each shard's model. Returns whether the shards track their sizes and
+ * the total is at most `limit_bytes`. */
 bool eviction_check_is_within_limit(struct eviction_check *c, uint64_t limit_bytes);

@@ -10,8 +10,8 @@ enum { CHECK_INTERVAL_MS = 20, SLOTS_MAX = 64 };
 
 struct members_check {
     struct world *world;
-    /* For the first hash slots in which keys were seen: the highest ballot that a
-     * majority has had. */
+    /* The hash slots that the checker watches, which are the first ones found to have keys. Each
+     * has the highest ballot that a majority has stored so far. */
     struct watched_slot {
         uint32_t number;
         struct ballot majority_ballot;
@@ -64,7 +64,8 @@ static void watch_new_slots(struct members_check *c, struct shard *s)
     }
 }
 
-/* Returns how many of the `n` members are known to have (or else known to lack) `ballot`. */
+/* Returns how many of the `n` members have `ballot` or a higher one on disk for `slot`. If `have`
+ * is false, counts those that do not. NULL members are never counted. */
 static uint32_t count_members_by_ballot(const struct paxos *const *members, uint32_t n,
                                         uint32_t slot, struct ballot ballot, bool have)
 {

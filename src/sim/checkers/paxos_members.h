@@ -17,5 +17,6 @@
 
 /* Starts the periodic check, if the plan's keyspace is in MODE paxos. */
 void paxos_members_check_begin(struct world *w);
-/* Checks the rule M2 after an event loop iteration of the machine's server. */
+/* Checks that the machine's replica did not switch to a new member list immediately while writes
+ * were pending (rule M2). Call this after each event loop iteration. */
 void paxos_members_check_switch(struct world *w, uint32_t machine);

@@ -27,9 +27,9 @@ enum { OUTAGE_STABLE_MS = 10500, CHECK_INTERVAL_MS = 100, PLACEMENT_TIMEOUT_MS =
 struct regions_state {
     /* The bit mask of the machines whose region has been listed in REGIONS. */
     uint32_t listed_machines;
-    /* For each machine: the shard's record in its metadata after the last iteration. */
+    /* The shard's metadata record, as each machine had it after its last event loop iteration. */
     struct meta_shard last_records[PLAN_MACHINES_MAX];
-    uint64_t end_requested_ns; /* 0 until the workload must end. */
+    uint64_t end_requested_ns; /* When the workload was asked to end, or 0. */
 };
 
 /* One server's view of the keyspace under test. */
@@ -85,8 +85,9 @@ static void check_placement_change(struct world *w, const struct placement *v,
             region_replica_quota(v->policy, s->region.at) == 0)
             world_fail(w, "%s gets a replica in the unlisted region %s (RG2)", s->name.at,
                        s->region.at);
-        /* A forced failover appoints the longest log, wherever that is. It also changes
-         * the home region without changing the record's version. */
+        /* Skip this check during a forced failover, which makes the replica with the longest log a
+         * voter in any region. The failover also changes the home region without changing the
+         * record's version. */
         if (is_voter(now, s->id) && !is_voter(before, s->id) &&
             now->forced_failover == FORCED_FAILOVER_NONE &&
             !may_region_vote(v->policy, s->region.at))
@@ -106,7 +107,8 @@ static void check_placement_after_iteration(struct workload_run *run, const stru
         for (uint32_t i = 0; i < w->plan->machines; i++)
             if (region_replica_quota(v.policy, w->machines[i].region) > 0)
                 all->listed_machines |= 1u << i;
-        /* After several changes, the options that each one was based on are unknown. */
+        /* Check only a single change of the record. If the version advanced by more than 1, the
+         * keyspace options behind each change are unknown. */
         if (seen->group.v != 0 && v.shard->version == seen->version + 1)
             check_placement_change(w, &v, seen);
         *seen = *v.shard;
@@ -206,7 +208,8 @@ static bool has_voter_with_correct_clock(struct world *w, const struct placement
     return false;
 }
 
-/* Returns a region that violates RG6, or NULL. */
+/* Returns a region with the wrong number of replicas, or the home region if it should have the
+ * leader but does not (rule RG6). Otherwise returns NULL. */
 static const char *find_misplaced_region(struct world *w)
 {
     bool home_is_active = false;
@@ -223,7 +226,8 @@ static const char *find_misplaced_region(struct world *w)
     for (uint32_t i = 0; i < w->plan->machines; i++)
         if (!region_has_its_replicas(w, &v, w->machines[i].region)) return w->machines[i].region;
     if (meta_shard_is_leaderless(v.meta, v.shard)) return NULL;
-    /* A swarm sends FAILOVER TO for any server, and that choice lasts. */
+    /* The plan `swarm` sends FAILOVER TO for any server, which may pin the leader outside the home
+     * region. */
     if (w->plan->is_swarm && v.shard->is_leader_pinned) return NULL;
     if (!has_voter_with_correct_clock(w, &v, home)) return NULL;
     return strcmp(leader_region(w, v.shard->group), home) == 0 ? NULL : home;

@@ -24,10 +24,11 @@ struct replica_observation {
     struct term term;
     struct log_index applied; /* 0 if no replica has been seen. */
     uint32_t epoch;           /* The epoch of the entry at `applied`. */
-    struct log_index marker;  /* The index of the seal, or of the last END. */
-    uint64_t round;           /* The round of the seal, or of the oldest END. */
+    /* Log index of a source's seal, or of a destination's last END marker. */
+    struct log_index marker;
+    uint64_t round; /* The sealing round of a source's seal, or of a destination's oldest END. */
     uint32_t n_voters, n_prepared;
-    struct log_index synced[PLAN_MACHINES_MAX]; /* An upper bound for each replica. */
+    struct log_index synced[PLAN_MACHINES_MAX]; /* Upper limit of each replica's synced index. */
 };
 
 /* A shard that is or was a source or destination. */
@@ -40,15 +41,16 @@ struct shard_check {
     struct buf moves; /* A struct key_move for each cutover of this source. */
 };
 
-/* The keys that have left a source at one cutover. */
+/* Records which keys a resharding has moved out of a source shard at one cutover. */
 struct key_move {
     struct meta_text prefix; /* Empty if all keys have left. */
     uint32_t keyspace;       /* The keyspace that has the keys now. */
     struct term term;        /* The source's term and applied index at the cutover. */
     struct log_index index;
-    /* The adopted keyspace is dropped, so the source may serve the prefix. */
+    /* The keyspace that adopted the keys was dropped, so the source shard may serve the prefix
+     * again. */
     bool has_ended;
-    bool is_verified; /* Rule RS7 has been checked. */
+    bool is_verified; /* The source was checked for old keys after `has_ended` (rule RS7). */
 };
 
 struct shard_list {
@@ -60,9 +62,10 @@ struct reshard_check {
     struct world *world;
     struct hmap shards;          /* Maps a group id to its struct shard_check. */
     struct log_index meta_index; /* The newest index that any server has applied. */
-    struct meta_reshard record;  /* The record at that index. */
+    struct meta_reshard record;  /* The resharding's metadata record at `meta_index`. */
     uint64_t recovered_ns;       /* The last `sennit recover` that the checker has seen. */
-    struct lsn wal_synced[PLAN_MACHINES_MAX]; /* As of the previous iteration. */
+    /* Each machine's synced WAL position at its previous event loop iteration. */
+    struct lsn wal_synced[PLAN_MACHINES_MAX];
     /* The remaining fields describe the current attempt. */
     struct shard_list sources, destinations;
     struct meta_text prefix;
@@ -217,7 +220,7 @@ static void follow_metadata(struct reshard_check *c, const struct meta *meta)
     marks[MARK_cancellations] += was_copying && now.phase == RESHARD_IDLE;
 }
 
-/* Ends the moves whose adopted keyspace no longer exists. */
+/* Sets `has_ended` for each key move whose new keyspace has been dropped. */
 static void end_moves_of_dropped_keyspaces(struct reshard_check *c, const struct meta *meta)
 {
     struct key_move *d;
@@ -258,7 +261,8 @@ static bool accepts_command(const struct machine *m, struct shard *s, const char
     return has_read;
 }
 
-/* Checks the rules RS1 and RS7 on the leader of a former source. */
+/* Checks the leader of a source shard after the cutover. The leader must refuse writes to moved
+ * keys, and old keys must not reappear when it serves their prefix again (rules RS1 and RS7). */
 static void check_moved_keys(const struct machine *m, struct shard *s, struct key_move *d)
 {
     const struct bytes prefix = text_bytes(&d->prefix);
@@ -327,7 +331,8 @@ static void check_replica(struct reshard_check *c, const struct machine *m, stru
     struct key_move *d;
 
     if (shard == NULL) return;
-    /* A server routes no request to a shard that its metadata does not have. */
+    /* A destination must serve no read before its import is complete. Skip the check if the
+     * server's metadata lacks the shard, because the server then routes no request to it. */
     if (!shard->is_importing && reshard_is_importing(c->world, s) &&
         meta_shard(&m->process->server->meta, shard_group(s)) != NULL) {
         c->world->report.marks[MARK_late_destinations]++;
@@ -508,7 +513,8 @@ bool reshard_is_importing(const struct world *w, const struct shard *s)
     const struct reshard_check *c = w->reshard_check;
     const struct shard_check *shard = c == NULL ? NULL : hmap_find(&c->shards, shard_group(s).v);
 
-    /* A forced failover after the cutover may have discarded END. */
+    /* Compare log indexes only in epoch 0, because a forced failover after the cutover may have
+     * discarded the END marker. */
     return shard != NULL &&
            (shard->is_importing ||
             (shard_visible_index(s).v < shard->last_end_index.v && term_epoch(shard_term(s)) == 0));

@@ -34,7 +34,7 @@ struct reshard_check *reshard_check_new(struct world *w);
 /* Follows the machine's metadata, and checks its replicas. Call this after each event loop
  * iteration, before the other checkers. */
 void reshard_check_after_iteration(struct world *w, const struct machine *m);
-/* Checks a newly committed entry (RS1). */
+/* Checks that a newly committed entry writes no key that has moved out of the shard (rule RS1). */
 void reshard_check_entry(struct world *w, struct group_id group, const struct raft_entry *e);
 /* Reports that a client has received this error, which fails a run without faults (RS6). */
 void reshard_check_client_error(struct world *w, struct bytes text);
@@ -49,8 +49,8 @@ void reshard_check_pages(struct world *w);
 bool reshard_holds_copy(const struct world *w, struct group_id group, struct bytes key);
 /* Returns whether any server has applied a cutover that moved all keys out of the shard. */
 bool reshard_has_replaced_shard(const struct world *w, struct group_id group);
-/* Returns whether the replica is a destination that lacks an END of the final round. Its
- * collections may be incomplete. */
+/* Returns whether the replica belongs to a destination shard and has not yet applied all END
+ * markers of the final sealing round. Its collections may then be incomplete. */
 bool reshard_is_importing(const struct world *w, const struct shard *s);
 /* Returns the newest metadata of any running server, or NULL. This works in any plan. */
 const struct meta *reshard_newest_meta(const struct world *w);

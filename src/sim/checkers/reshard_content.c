@@ -97,7 +97,9 @@ static uint64_t hash_collection(struct content_reader *r, const struct item *ite
 
     collection_open(&c, item->value, &pages, r->value.mem);
     r->id = c.id;
-    /* A shard numbers its own trees by log index, and imported trees from nth = 2^31. */
+    /* A tree id must be unique, now and later. A shard derives the ids of its own trees from the
+     * log index, so such an id must not be ahead of the log. Imported trees have nth >= 2^31 and
+     * cannot collide with those ids. */
     if (hmap_put(&r->ids, c.id.entry << 32 | c.id.nth, r) != NULL ||
         (c.id.nth <= INT32_MAX && c.id.entry > shard_raft_status(r->shard).last.v + 1))
         r->content->has_conflicting_tree_id = true;
@@ -207,7 +209,8 @@ static const struct reshard_content *shard_owning_slot(struct reshard_contents s
     return shards.at[i];
 }
 
-/* Checks that `others` hold each key of `shard`, or with `locks` each of its locks. */
+/* Checks that the shards `others` hold every key of `shard`. If `locks` is set, checks the locks
+ * instead of the keys. */
 static void check_items_included(struct world *w, const struct reshard_content *shard,
                                  struct reshard_contents others, bool locks)
 {

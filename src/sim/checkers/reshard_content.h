@@ -12,7 +12,7 @@ struct reshard_content {
     /* Arrays of hashes of the keys, of the held locks and of the request ids. */
     struct buf keys, locks, requests;
     uint64_t fencing_token; /* The last fencing token, or 0. */
-    /* A collection has the tree id of another one, or an id that a future one may get. */
+    /* Two collections share a tree id, or one has an id that the shard may assign later. */
     bool has_conflicting_tree_id;
 };
 

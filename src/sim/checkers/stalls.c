@@ -27,7 +27,8 @@ void stalls_check_apply_budget(struct machine *m)
 
     if (applied == 0) return;
     proc->checked_work = *work;
-    /* A server that starts may first have to complete an interrupted checkpoint. */
+    /* A starting server is exempt from the budget, because it may have to complete an interrupted
+     * checkpoint first. */
     if (proc->is_ready && applied > 2 * (work->apply_max + emitted))
         world_fail(m->world,
                    "%s applied %" PRIu64 " units of work in one iteration, with a budget "
@@ -43,8 +44,9 @@ void stalls_check_log_line(struct machine *m, const char *text)
         world_fail(m->world, "%s logs in a healthy cluster: %s (ST1)", m->name, text);
 }
 
-/* Returns from when on every server has read the machine's busy notices. A server counts
- * busy-timeout from the first notice that it reads, which a pause delays. */
+/* Returns the time by which every server had read a notice that this machine is busy. A server
+ * starts its busy-timeout at the first notice that it reads, and a paused server reads that notice
+ * late. */
 static uint64_t busy_noticed_since_ns(const struct machine *m)
 {
     const struct world *w = m->world;

@@ -15,9 +15,12 @@
 
 /* Returns whether nothing in the plan may cause an election or an error. */
 bool stalls_plan_is_healthy(const struct plan *plan);
-/* Checks ST2, after the machine was charged for work. */
+/* Checks that applying entries stayed within the work budget of one event loop iteration (rule
+ * ST2). Call this after the simulator has accounted for the machine's work. */
 void stalls_check_apply_budget(struct machine *m);
-/* Checks ST1, ST3 and ST4 after an iteration of the machine. */
+/* Checks after an event loop iteration that there is no needless election, that a hung leader is
+ * replaced, and that no checkpoint begins within an entry (rules ST1, ST3 and ST4). */
 void stalls_after_iteration(struct machine *m);
-/* Checks ST1 for a line of the machine's log. */
+/* Checks that a server in a healthy cluster logs no unreachable server, broken connection or clock
+ * problem (rule ST1). */
 void stalls_check_log_line(struct machine *m, const char *text);

@@ -246,7 +246,8 @@ bool trees_audit_cluster(struct world *w, struct hmap *states, struct bytes expi
             continue;
         }
         for (uint32_t at = 0; (s = server_next_replica(m->process->server, &at)) != NULL;) {
-            /* A former shard has deleted all its pages, but not the list of deleted trees. */
+            /* A shard that a resharding has replaced counts as cleaned up. It has deleted all its
+             * pages, although it still lists deleted trees. */
             const bool is_former = shard_reshard_final_index(s).v != 0;
             is_swept &= !reshard_is_importing(w, s) && (audit_replica(m, s, states) || is_former) &&
                         !awaits_expiry(m, s, expiring_key);

@@ -20,5 +20,5 @@
  * replica has freed the pages of all deleted collections, and no replica still waits for
  * the expiry of the key `expiring_key`. */
 bool trees_audit_cluster(struct world *w, struct hmap *states, struct bytes expiring_key);
-/* Checks the rules E4, E5 and E7 on one replica. */
+/* Checks one replica's trees, page ownership and expiry index (rules E4, E5 and E7 above). */
 void trees_audit_replica(const struct machine *m, struct shard *s);

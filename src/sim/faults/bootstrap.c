@@ -18,11 +18,11 @@ enum {
 };
 
 struct bootstrap_machine {
-    /* The identity on the machine's disk, or zeros. */
+    /* The cluster id on the machine's disk, or zeros. */
     struct cluster_id cluster;
     struct server_id id;
     bool was_empty;     /* The server has run without an identity on this disk. */
-    bool must_not_join; /* The cluster must refuse this empty server (rule I5). */
+    bool must_not_join; /* The cluster must refuse this server, whose disk is empty (rule I5). */
     /* The real disk, while EMPTY_MAJORITY has replaced it with an empty one. */
     struct disk saved_disk;
     struct kv_memory *saved_kv;
@@ -235,7 +235,8 @@ void empty_disk_fault_end(struct world *w, const struct fault *f, struct machine
 
 /* ---- the checker ---- */
 
-/* Checks that the cluster on `machine` may exist, and makes it the newest cluster. */
+/* Checks that a new cluster was allowed to form on `machine`, and records that cluster as the
+ * newest. */
 static void check_new_cluster(struct world *w, uint32_t machine, struct cluster_id id)
 {
     struct bootstrap_run *run = w->bootstrap;

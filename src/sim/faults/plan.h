@@ -297,7 +297,7 @@ enum plan_trait {
     PLAN_WRONG_CLOCK = 1 << 25, /* One wall clock is wrong by hours. See expiry.h. */
     /* The plan's keyspace is MODE multi. See multi_master.h and sites.h. */
     PLAN_MULTI = 1 << 26,
-    PLAN_LOCKS = 1 << 27, /* Adds clients that compete for a lock. See locks.h. */
+    PLAN_LOCKS = 1 << 27, /* Maximum machines in a large-cluster plan (scale/scale.h). */
     /* Transactions span several shards. See cross_shard.h. */
     PLAN_CROSS_SHARD = 1 << 29,
     /* Cross-shard transactions also write to a keyspace that is created and dropped. */
@@ -385,8 +385,8 @@ struct plan {
      * route/backpressure/throttle.h). A plan that limits the latency of more data must set this. */
     uint32_t log_bytes_checkpoint;
     uint32_t memory_bytes; /* The memory limit of each server, or 0 for none. */
-    /* The budget of MODE multi replication (shard/multi/site_budget.h), or 0 for the
-     * default. */
+    /* The work per event loop iteration for MODE multi replication (shard/multi/site_budget.h), or
+     * 0 for the default. */
     uint32_t multi_work_max;
     /* Adds collection clients, which are the only users of the keyspace "own". See
      * collections.h. */
@@ -462,8 +462,9 @@ static inline bool plan_is_scale(const struct plan *plan)
     return plan->scale.zones != 0;
 }
 
-/* This range of seeds adds a reader of the change feed to a plan, as does the same range plus
- * DISTANT_SEEDS_FIRST. A reader changes the course of a run, so the other seeds have none. */
+/* Seeds in this range run the plan with a reader of the change feed. So do the seeds in the same
+ * range offset by DISTANT_SEEDS_FIRST. Other seeds have no reader, because a reader changes the
+ * course of a run. */
 enum { FEED_SEEDS_FIRST = 500000, FEED_SEEDS_COUNT = 100000 };
 /* Returns whether the run has a reader of the change feed. */
 bool plan_has_feed_reader(const struct plan *plan, uint64_t seed);

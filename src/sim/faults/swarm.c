@@ -14,7 +14,8 @@ static const struct plan plans[] = {{
     .about = "the seed chooses the cluster, the modes, the settings, the workloads and the "
              "faults",
     .is_swarm = true,
-    /* Each seed decides whether it has a feed reader, so --ci adds no feed seeds. */
+    /* Setting this flag stops --ci from adding extra seeds with a change feed reader. Each swarm
+     * seed decides for itself whether to run a reader. */
     .feed_reader = true,
     /* A batch has only a few dozen seeds, so require only marks that many seeds reach. */
     .marks = {MARK_linearizable_histories, MARK_transactions, MARK_cutovers, MARK_feed_changes,
@@ -129,8 +130,8 @@ static void apply_choice(struct swarm *s, const struct swarm_choice *choice)
     if (choice->apply != NULL) choice->apply(&s->plan);
 }
 
-/* Returns a random number stream that depends only on the seed and the name. A new row in a
- * table therefore changes few of the seeds that do not choose the row. */
+/* Returns a random number stream that depends only on the seed and the choice's name. Adding a
+ * choice to a table therefore rarely changes the runs that do not select it. */
 static struct prng prng_for_name(uint64_t seed, const char *name)
 {
     return prng_for_stream(seed, hash64(bytes_of_str(name)));
@@ -152,7 +153,7 @@ static void choose_exactly_one(struct swarm *s, const struct swarm_table *t, uin
 }
 
 /* Selects each choice of the table with its probability. The choices are tried in random order, so
- * that each side of a conflict wins in some seeds. */
+ * that of two conflicting choices, each is selected in some seeds. */
 static void choose_random_subset(struct swarm *s, const struct swarm_table *t, uint64_t seed)
 {
     enum { RANKS = 16 };

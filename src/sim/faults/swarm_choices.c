@@ -353,7 +353,7 @@ const struct swarm_conflict swarm_conflicts[] = {
     {"long-strings small-hashes", "paxos", "the model of MODE paxos has its own commands"},
     {"growth", "upgrade", "an upgraded founder raises the level, and refuses older servers"},
 
-    /* Faults beyond the guarantees. */
+    /* Combinations with a fault that the feature does not guarantee to tolerate. */
     {"clock-error", "lease locks primary-lag retries expiry multi side-multi",
      "leases, locks and time limits assume that clocks drift little"},
     {"wild-clocks", "expiry multi side-multi", "a majority of the clocks must be right"},
@@ -374,7 +374,7 @@ const struct swarm_conflict swarm_conflicts[] = {
     {"multi-ttls", "corruption lost-disk drain remove auto-replace growth",
      "TE1 does not hold for a replica that is built from another replica's data"},
 
-    /* Limits of the workloads and checkers. */
+    /* Combinations that the workloads or checkers cannot handle. */
     {"numbered", "numbered", "each of them assumes that no other client uses its databases"},
     {"eviction flushes", "own-keys", "the keys of the other workload would be deleted"},
     {"eviction", "collections", "the model of the collections has no eviction"},

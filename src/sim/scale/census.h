@@ -12,7 +12,8 @@
 
 #include "sim/world/world.h"
 
-/* Returns the number of shards that are not writable. Checks SC1. */
+/* Returns the number of shards that are not writable. Fails the run if a shard has two leaders in
+ * its newest term (rule SC1). */
 uint32_t census_count_unwritable_shards(struct world *w);
 /* Returns NULL if the cluster is healthy, or else the reason why it is not. */
 const char *census_find_problem(struct world *w);
@@ -20,5 +21,6 @@ const char *census_find_problem(struct world *w);
 bool census_is_cluster_idle(struct world *w);
 /* Returns the machine of the meta leader, or NULL. */
 struct machine *census_meta_leader(struct world *w);
-/* Checks SC2 and the servers' own invariants. The cluster must be healthy. */
+/* Checks that each shard's voters are in different zones and hold the same data (rule SC2), and
+ * checks the servers' own invariants. The cluster must be healthy. */
 void census_verify_replicas(struct world *w);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Records the figures of a scale plan. See figures.h. */
+/* Records the measurements (figures) of a large-cluster test. See figures.h. */
 #include "sim/scale/figures.h"
 
 #include <inttypes.h>
@@ -41,7 +41,7 @@ void figure_record(struct figures *f, enum figure figure, uint64_t value)
     world_log(w, "==== %s: %" PRIu64, name, value);
     if (!ci_plan_is_long(w->plan))
         check_figure_limit(f, figure);
-    else if (!w->verbose) /* A long run shows its progress. */
+    else if (!w->verbose) /* Print each measurement to show a long run's progress. */
         fprintf(stderr, "%s at %.1f s: %s: %" PRIu64 "\n", w->plan->name,
                 (double)w->time.now_ns / 1e9, name, value);
 }

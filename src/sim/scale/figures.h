@@ -50,8 +50,9 @@ struct figures {
     uint64_t values[FIGURE_END];
 };
 
-/* Stores a figure, and appends a line with it to the report's text. In a plan that is not
- * long, also checks SC4. */
+/* Stores a measurement, and appends it to the report as a line of text. Also checks the measurement
+ * against its limit, unless the plan is a long one. */
 void figure_record(struct figures *f, enum figure figure, uint64_t value);
-/* Checks SC4 for all figures. This happens last, so that a long run yields all its figures. */
+/* Checks every measurement against its limit (rule SC4). This happens last, so that a long run
+ * reports all its measurements before failing. */
 void figures_check_limits(const struct figures *f);

@@ -137,8 +137,9 @@ static void measure_keyspace_creation(struct world *w, struct figures *f)
     figure_record(f, FIGURE_creating_entries, count_meta_entries(w) - entries);
 }
 
-/* The servers check the cluster's health for some time after a change, and then stop. A
- * large cluster would take too long to reach that state, so the idle phase pauses them. */
+/* Pauses or resumes the servers' health checks. After a change, servers run these checks for some
+ * time and then stop. A large cluster would take too long to stop, so the idle phase pauses the
+ * checks. */
 static void pause_health_checks(struct world *w, bool paused)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++)

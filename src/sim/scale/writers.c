@@ -8,11 +8,12 @@
 
 enum {
     COUNTERS = 64,
-    BUILT_IN_SHARDS = 2, /* The meta shard and that of the keyspace default. */
+    BUILT_IN_SHARDS = 2, /* The meta shard and the shard of the keyspace `default`. */
 };
 
 struct counter_writer {
-    /* The lowest value of each counter, and the increments with an unknown outcome. */
+    /* A counter's lowest allowed value, and the number of its increments whose outcome is
+     * unknown. */
     struct expected_counter {
         int64_t min_value, n_unknown;
     } counters[COUNTERS];

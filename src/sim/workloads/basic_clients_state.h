@@ -69,7 +69,8 @@ struct pending_op {
      * reply. */
     bool has_error;
     uint64_t sent_ns;
-    /* The server was still waiting for the subscriptions of the others (pubsub/sync.c). */
+    /* The server was starting, and still waiting for the other servers' pub/sub subscriptions
+     * (pubsub/sync.c). */
     bool server_was_starting;
 };
 

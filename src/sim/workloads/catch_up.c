@@ -125,13 +125,15 @@ static void send_next_request(struct workload_client *client)
         enter_phase(run, STAGE_CHANGE_KEYS);
         return;
     case STAGE_CHANGE_KEYS:
-        /* A leader keeps its log for a follower that has replied recently. */
+        /* Wait before changing keys, because a leader does not compact the entries that a recently
+         * active follower needs. */
         if (has_settled) send_key_change(client, c->n_done);
         return;
     case STAGE_FILL_LOG: send_random_mset(client, 0, 0, KEYS_PER_COMMAND); return;
     case STAGE_RESTART:
         if (!all_have_checkpoints(w, 0) || !has_settled) return;
-        /* A checkpoint in tiny parts would take seconds. */
+        /* Remove the simulator's tiny limit on keys per checkpoint part, with which a checkpoint
+         * would take seconds. */
         w->machines[c->victim].limits.checkpoint_part_keys = 0;
         w->machines[c->victim].should_restart = true;
         if (w->machines[c->victim].process == NULL) world_start_server(w, c->victim);

@@ -205,8 +205,8 @@ static void inspect_server(struct workload_run *run, const struct machine *m)
     struct shard *shard = machine_find_replica(m, world_group_under_test(w));
 
     if (w->mutant == MUTANT_checksum_unverified) kv_memory_skip_verification(m->kv);
-    /* This has the effect of CONFIG SET. Before the end, commands should find most of the
-     * corruption. */
+    /* Set the scrub interval directly, as CONFIG SET would. Scrub less often until the final phase,
+     * so that client commands find most of the corruption first. */
     m->process->server->config.limits.scrub_interval_ns = (run->is_finishing ? 1 : 4) * NS_PER_SEC;
     if (shard != NULL && w->time.n_events % 128 == 0) shard_request_checkpoint(shard);
 }

@@ -63,12 +63,12 @@ struct repairs_state {
     bool has_halted;                      /* Only with CORRUPTION_AND_HALT. */
     bool has_altered;                     /* Only with CORRUPTION_SURVIVOR. */
     uint64_t check_at_ns;
-    bool is_divergence_saved; /* The victim has recorded durably that it has diverged. */
+    bool is_divergence_saved; /* The corrupted replica has recorded on disk that it has diverged. */
     bool was_unhealthy[PLAN_MACHINES_MAX];
     bool has_restarted[PLAN_MACHINES_MAX];
     /* The log index of the last checkpoint whose key count was checked (rule RP6). */
     uint64_t counted_checkpoint[PLAN_MACHINES_MAX];
-    bool is_checked;     /* A final KEYSPACE CHECK has found nothing to do. */
+    bool is_checked;     /* A final KEYSPACE CHECK has found nothing to repair. */
     uint32_t n_verified; /* The final reads have reached this key. */
     struct pending_request pending[WORKLOAD_CLIENTS];
 };
@@ -192,7 +192,8 @@ static void corrupt_random_key(struct workload_client *c, struct repairs_state *
     r->victim = leader >= 0 && prng_chance(&c->prng, 400)
                     ? (uint32_t)leader
                     : (uint32_t)prng_below(&c->prng, w->plan->machines);
-    /* The meta leader learns of a withdrawal first, so it must be another server. */
+    /* Corrupt a server other than the meta leader. The corrupt replica must be partitioned before
+     * it learns of its withdrawal from the shard, and the meta leader learns of that first. */
     if (r->kind == CORRUPTION_SOLE_COPY)
         r->victim = (uint32_t)(world_find_leader(w, (struct group_id){META_GROUP}) + 1) %
                     w->plan->machines;
@@ -383,7 +384,8 @@ static void end_partition(void *ctx, uint64_t unused, uint64_t unused_too)
     set_partition(run->world, run->state, false);
 }
 
-/* Partitions the victim as soon as the server of machine `m` knows of a withdrawal. */
+/* Partitions the corrupt replica's machine as soon as the server of machine `m` knows that the
+ * replica is withdrawn from the shard. */
 static void partition_withdrawn_replica(struct workload_run *run, const struct machine *m)
 {
     struct repairs_state *r = run->state;
@@ -452,7 +454,8 @@ static void inspect_server(struct workload_run *run, const struct machine *m)
 
     if (shard == NULL && m->process->is_ready && r->kind == CORRUPTION_ALL && r->n_corruptions > 0)
         world_fail(w, "%s removed its replica although none is healthy (RP4)", m->name);
-    /* A key in the read cache would not be missed. */
+    /* Disable the read cache, which could still serve a key that was removed from the storage
+     * engine. */
     if (r->kind == CORRUPTION_HIDE) m->process->server->config.limits.read_cache_bytes_max = 0;
     r->has_restarted[m->index] |= !m->process->is_ready && r->n_corruptions > 0;
     if (shard == NULL || !m->process->is_ready) return;
@@ -471,7 +474,8 @@ static void inspect_server(struct workload_run *run, const struct machine *m)
     } else if (r->is_divergence_saved && is_still_corrupt(w, r)) {
         world_fail(w, "%s has forgotten that it has diverged (RP2)", m->name);
     }
-    /* Records can only be corrupted once they are in a checkpoint. */
+    /* Request frequent checkpoints, because a record can be corrupted only once it is in a
+     * checkpoint. */
     if (r->n_corruptions < CORRUPTIONS_MAX && !run->is_finishing &&
         w->time.n_events % (r->kind >= CORRUPTION_HIDE ? 64 : 512) == 0)
         shard_request_checkpoint(shard);

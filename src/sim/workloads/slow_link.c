@@ -28,7 +28,7 @@ enum {
     SMALL_PAUSE_MS = 50,
     QUEUES_MS = 360,
     QUEUES_BYTES = 100000,
-    COPIES_MAX = 3, /* One to the leader, and one to each follower. */
+    COPIES_MAX = 3, /* One copy of the data goes to the leader, and one to each follower. */
     MARGIN_PERCENT = 15,
     RAMP_ROUND_TRIPS = 40,
 };

@@ -19,11 +19,11 @@
 enum { VALUE_BYTES = 40000, PAIRS_MAX = 20, BRIEF_STALL_MS = 300, LONG_STALL_MS = 2500 };
 
 struct slow_reader {
-    /* Number of outstanding replies. An even number means that a read replies next. */
+    /* Number of outstanding replies. If it is even, the next reply is that of a read. */
     uint32_t replies_left;
     int64_t last_read; /* The counter that the last read returned, or -1 if the read failed. */
     uint64_t stall_ends_ns, next_ns;
-    bool is_on_common_server; /* The client has moved to the common server. */
+    bool is_on_common_server; /* The client has connected to the server that all clients use. */
     bool is_finished;         /* A pipeline has succeeded after the faults ended. */
 };
 
@@ -107,7 +107,8 @@ static void send_next_request(struct workload_client *client)
     for (uint32_t i = 0; i < WORKLOAD_CLIENTS; i++)
         done &= all->readers[i].is_finished;
     if (done && all->finished_ns == 0) all->finished_ns = w->time.now_ns;
-    /* A server may still hold a reply or a reservation for a request in transit. */
+    /* Wait before the final check, because a server may still hold a reply, or reserved buffer
+     * space, for a request in transit. */
     done = done && w->time.now_ns >= all->finished_ns + NS_PER_SEC + 4 * distance_rtt_ns(w);
     check_all_client_buffers(client->run, done);
     client->run->is_done = done;

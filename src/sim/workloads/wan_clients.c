@@ -84,7 +84,8 @@ static bool parse_counter_reply(struct bytes reply, int64_t *value)
            (reply_read_bulk(&in, &text) && parse_i64(text, value));
 }
 
-/* Checks a reply (T1), and returns how long the request took. */
+/* Checks that a request succeeded and reflects the client's earlier increments (rule T1). Returns
+ * how long the request took. */
 static uint64_t check_reply(struct workload_client *client, enum op_outcome outcome,
                             struct bytes reply)
 {
@@ -126,7 +127,7 @@ const struct workload workload_wan_transfers = {
 
 /* ---- steady streams ---- */
 
-/* Sends the next request of the fast stream at the leader. */
+/* Sends the next request of the client that writes to the leader at a high, steady rate. */
 static void on_stream_tick(void *ctx, uint64_t unused, uint64_t unused_too)
 {
     struct workload_client *client = ctx;

@@ -114,7 +114,8 @@ static void on_reply(void *ctx, struct bytes reply)
         return;
     }
     check(client->is_waiting);
-    /* A repeated KEYSPACE CREATE finds that an earlier attempt has succeeded. */
+    /* Treat "keyspace exists" as success, because an earlier attempt of this KEYSPACE CREATE has
+     * succeeded. */
     if (is_keyspace_exists_error(reply)) reply = BYTES_OF("+OK\r\n");
     const char *expected = client->run->workload->expected_error;
     const bool is_expected = reply_starts_with(reply, "-ERR ACL failure in script") ||

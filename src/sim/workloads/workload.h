@@ -61,7 +61,7 @@ struct workload {
      * must set that flag again while more replies are outstanding. */
     bool is_open_loop;
     bool owns_keyspace; /* The basic clients do not use the keyspace "own". */
-    /* The beginning of an error with the code ERR that does not fail the run, or NULL. */
+    /* An ERR reply that starts with this text does not fail the run. May be NULL. */
     const char *expected_error;
     const char *timeout_message; /* The failure message if the workload does not finish. */
 };
@@ -94,7 +94,7 @@ extern const struct workload workload_streams;
 extern const struct workload workload_functions;
 /* Tests ACL users. See users.c. */
 extern const struct workload workload_users;
-/* Test that one full or hung disk fails no request, in the modes with and without a leader.
+/* These test that one full or hung disk fails no request, in the modes with and without a leader.
  * See failed_disk.c. */
 extern const struct workload workload_failed_disk, workload_failed_disk_leaderless;
 /* Tests partial and complete partitions. See broken_links.c. */
@@ -110,8 +110,8 @@ extern const struct workload workload_corruption, workload_divergence, workload_
     workload_sole_copy;
 /* Tests the repair of a MODE paxos replica that has halted. See repairs.c. */
 extern const struct workload workload_halted_member;
-/* Test a leader that has lost records, and a corrupt replica that is to remain as the only
- * one. See repairs.c. */
+/* These test a leader that has lost records, and corruption of the replica that remains when
+ * REPLICAS is lowered to 1. See repairs.c. */
 extern const struct workload workload_hidden_keys, workload_survivor;
 /* Tests a single server whose stored bytes change. See flipped_bytes.c. */
 extern const struct workload workload_flipped_bytes;

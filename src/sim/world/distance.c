@@ -111,8 +111,8 @@ void distance_set_up(struct world *w, const struct distance_options *options)
 
 uint64_t distance_batch_seed(const struct plan *plan, uint64_t seed)
 {
-    /* Many choices depend on whether a seed is even, so the pairs alternate between moving the odd
-     * and the even seed. */
+    /* Of each pair of seeds, one is mapped to a run with several regions. Alternate between the odd
+     * and the even seed, because many other choices depend on whether a seed is even. */
     const uint64_t parity = seed + (seed + 1) / 2 + hash64(bytes_of_str(plan->name));
 
     return seed < DISTANT_SEEDS_FIRST && parity % 2 == 0 ? seed + DISTANT_SEEDS_FIRST : seed;

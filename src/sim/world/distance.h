@@ -18,7 +18,7 @@ enum { DISTANT_SEEDS_FIRST = 1000000 };
 
 struct world;
 
-/* The command line's choice of distance. */
+/* The command-line options that set the round trip and the rate between regions. */
 struct distance_options {
     bool has_rtt, has_mbit;
     uint32_t rtt_ms; /* 0 turns distance off. */
@@ -28,8 +28,8 @@ struct distance_options {
 /* Puts the machines into regions and sets up the links. Call this before a server
  * starts. */
 void distance_set_up(struct world *w, const struct distance_options *options);
-/* Returns the seed that a batch runs in place of `seed`. Of the seeds 2k+1 and 2k+2, one
- * is moved to the seeds with distance. */
+/* Returns the seed that a batch runs in place of `seed`. One of the seeds 2k+1 and 2k+2 is
+ * increased by DISTANT_SEEDS_FIRST, so that its run has several distant regions. */
 uint64_t distance_batch_seed(const struct plan *plan, uint64_t seed);
 
 /* Returns the longest round trip between two regions, or 0 in a run without distance.

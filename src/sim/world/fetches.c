@@ -29,7 +29,7 @@ void machine_start_fetches(struct machine *m, struct bytes fetches)
 
     for (struct cursor in = cursor_of(fetches); get_u64(&in, &tag) && get_blob(&in, &key);) {
         const uint64_t us = prng_range(&w->disk_prng, FETCH_MIN_US, FETCH_MAX_US);
-        /* Some records have left the cache again before they are needed. */
+        /* Simulate that some fetched records are evicted from the cache before they are used. */
         if (!prng_chance(&w->disk_prng, 50)) kv_memory_fetch(m->kv, key);
         w->report.marks[MARK_fetches]++;
         timeline_schedule(&w->time, w->time.now_ns + us * 1000, on_fetch_done, m, m->process->id,

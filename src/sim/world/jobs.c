@@ -63,8 +63,9 @@ static int injected_job_error(struct machine *m, const struct kv_job *job)
     return EIO;
 }
 
-/* Returns the `exit_text` (struct process_input) for a job with the injected `error`. A transient
- * error may only prevent the first write of a starting server. */
+/* Returns the text that the server's exit message must contain if the injected `error` makes the
+ * server exit, or NULL if the server must not exit. A transient error justifies an exit only during
+ * the first write of a starting server. */
 static const char *exit_text_for_job_error(const struct machine *m, int error)
 {
     if (error == 0) return NULL;

@@ -401,8 +401,8 @@ size_t net_send(struct net *n, struct net_stream *s, int side, struct bytes byte
         return len;
     }
     send_framed(n, s, side, accepted);
-    /* A frame departs only when it is complete. If the frame is larger than the window, no
-     * arrival would wake the sender, so the pipe takes more bytes now. */
+    /* A frame is transmitted only when it is complete. With a frame larger than the TCP window,
+     * nothing would be in flight to wake the blocked sender, so accept more bytes now. */
     while (p->sender_awaits_space && p->in_flight_bytes == 0 && p->readable.len == 0) {
         const size_t more = bytes.len - len < free_bytes ? bytes.len - len : (size_t)free_bytes;
         send_framed(n, s, side, (struct bytes){bytes.at + len, more});

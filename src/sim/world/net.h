@@ -31,7 +31,7 @@ struct net_pipe;
 
 /* One direction of the link between two regions. */
 struct net_link {
-    uint64_t rtt_ns; /* 0 if the regions are as near as the machines of one region. */
+    uint64_t rtt_ns; /* The round-trip time, or 0 if the link adds no delay. */
     uint32_t mbit;   /* The rate in Mbit/s, or 0 if unlimited. */
     uint64_t carried_bytes;
     uint64_t busy_until_ns; /* When the link can take the next packet. */

@@ -128,7 +128,8 @@ void world_start_server(struct world *w, uint32_t index)
     world_log(w, "%s starts, incarnation %" PRIu64 ", %u WAL files", m->name, proc->id, n_files);
     checks_on_process_start(w, index);
     proc->server = server_new(&config, machine_monotonic_time(m), machine_wall_time(m));
-    /* In a quarter of the seeds, matching a message against a pattern takes several iterations. */
+    /* In a quarter of the seeds, spread the matching of a pub/sub message against a pattern over
+     * several event loop iterations. */
     if (w->seed % 4 == 1) proc->server->channel->match_queue.budget_steps = 1;
     mem_free(&w->mem, files, FILES_MAX * sizeof *files);
     world_schedule_iteration(m);
@@ -199,8 +200,8 @@ void world_stop_server(struct world *w, uint32_t index)
     world_schedule_iteration(m);
 }
 
-/* Returns whether an operator's action or an injected error has caused this exit. An error
- * counts only if the server ended while it handled that error, and reports that error. */
+/* Returns whether an operator's action or an injected error has caused this exit. An injected error
+ * counts only if the server exited while handling it and the exit message names it. */
 static bool accept_expected_exit(struct machine *m, const char *why)
 {
     struct world *w = m->world;

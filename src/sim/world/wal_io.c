@@ -101,8 +101,8 @@ static int perform_or_fail_wal_op(struct machine *m, const struct wal_op *op, ui
     return error;
 }
 
-/* Returns whether the server may exit because `op` has failed with `error`. ENOENT and EEXIST
- * are never injected, and show a bug. A failed read may only prevent a start. */
+/* Returns whether the server may exit because `op` has failed with `error`. ENOENT and EEXIST are
+ * never injected, so they indicate a bug. A failed read justifies an exit only during startup. */
 static bool may_server_exit_on_error(const struct machine *m, const struct wal_op *op, int error)
 {
     if (error == 0 || error == ENOENT || error == EEXIST) return false;

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Charges time for work, and sends busy notices. See work.h. */
+/* Simulates the time that a server's work takes, and notifies other servers that the server is
+ * busy. See work.h. */
 #include "sim/world/work.h"
 
 #include "sim/checkers/stalls.h"
@@ -69,7 +70,8 @@ static void schedule_busy_timer(struct machine *m)
                       machine_event_key(m), m->process->id);
 }
 
-/* A paused process sends no notice, because it uses no CPU time. */
+/* Sends the busy notices of a busy process. A paused process sends none, because it uses no CPU
+ * time. */
 static void on_busy_timer(void *ctx, uint64_t index, uint64_t process_id)
 {
     struct world *w = ctx;

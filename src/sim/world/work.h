@@ -10,8 +10,9 @@
 
 #include "sim/world/world.h"
 
-/* Makes the machine's process busy for the work that it has done since the last call.
- * Returns whether there was such work. An iteration is scheduled when the time is up. */
+/* Makes the machine's process busy for the simulated duration of its work since the last call.
+ * Returns whether there was such work. An event loop iteration is scheduled for the end of that
+ * time. */
 bool work_charge_time(struct machine *m);
 /* Returns whether the machine's process is busy. */
 bool work_is_busy(const struct machine *m);
@@ -22,5 +23,5 @@ void work_update_server_time(struct machine *m);
 void work_add_busy_notice(struct machine *m, struct conn_id conn, struct bytes notice);
 /* Records whether the last send on the connection ended with a whole frame. */
 void work_record_send(struct machine *m, struct conn_id conn, bool is_frame_complete);
-/* Frees the notices of a process that has ended. */
+/* Frees the busy notices (see SERVER_BUSY_NOTICE) of a process that has ended. */
 void work_free_busy_notices(struct world *w, struct process *proc);

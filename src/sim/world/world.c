@@ -127,14 +127,16 @@ static uint64_t pick_random(struct prng *p, const uint64_t *from, uint32_t n)
     return from[prng_below(p, n)];
 }
 
-/* Shards are small here, so most runs use small ranges and treat no snapshot as small. */
+/* Chooses the machine's snapshot limits at random. Simulated shards are small, so most runs lower
+ * the limits to make even tiny snapshots differential. */
 static void draw_snapshot_limits(const struct world *w, struct machine *m)
 {
     static const uint64_t range_bytes[] = {1, 64, 128, 512};
     struct prng p = prng_for_stream(w->seed, PRNG_LIMITS + 200 + m->index);
 
-    /* A reply has one chunk. With small chunks, a distant reader of megabytes could not reach
-     * the rate that the server demands of a snapshot's reader. */
+    /* Use small change feed chunks, except with this workload. Each reply holds one chunk, so a
+     * distant client that reads megabytes would fall below the minimum rate for reading a
+     * snapshot. */
     if (w->plan->workload != &workload_fast_writers) m->limits.feed_chunk_bytes = 400;
     m->limits.snapshot_range_bytes = (uint32_t)pick_random(&p, range_bytes, 4);
     if (prng_chance(&p, 800)) m->limits.snapshot_small_bytes = 1;
@@ -178,7 +180,7 @@ static void draw_machine_settings(struct world *w, struct machine *m)
     }
     if (prng_chance(&p, 300)) l->client_output_pause_bytes = 4096;
     if (w->plan->work_us != 0) {
-        /* The budget for applying is worth 200 ms. */
+        /* Limit the work of applying log entries to 200 ms of simulated time. */
         l->apply_work_max = 200000 / w->plan->work_us;
         if (w->plan->endless_commands) l->busy_timeout_ns = 8 * NS_PER_SEC;
     }
@@ -191,7 +193,8 @@ static void draw_machine_settings(struct world *w, struct machine *m)
         if (prng_chance(&shared_prng, 600)) l->dedup_keep_ns = 30 * NS_PER_SEC;
         if (prng_chance(&shared_prng, 300)) l->dedup_max = 100;
     }
-    /* If iterations take time, one input for each would never catch up with a backlog. */
+    /* When event loop iterations take simulated time, a server that handles only one input per
+     * iteration would never catch up with a backlog. */
     m->one_input_per_iteration = prng_chance(&p, 150) && w->plan->work_us == 0;
     m->wall_offset_ms = (int64_t)prng_below(&p, 400) - 200;
     if ((w->plan->traits & PLAN_CLOCK_SKEW) != 0)

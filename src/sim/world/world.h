@@ -116,9 +116,11 @@ struct process_input {
     const char *close_reason;
 };
 
-enum { WORK_GROUPS_MAX = 8 }; /* Raft groups in a plan that charges time for work. */
+/* Maximum number of Raft groups in a test plan that sets `work_us` (work.h). */
+enum { WORK_GROUPS_MAX = 8 };
 
-/* The parts of an event loop iteration. The process may be busy after the first two. */
+/* The parts of an event loop iteration. Simulated work time (work.h) may pass after each of the
+ * first two parts. */
 enum iteration_part { ITERATION_INPUTS = 0, ITERATION_END, ITERATION_ACTIONS };
 
 /* One incarnation of a server: a process from start to exit. */
@@ -132,7 +134,7 @@ struct process {
     /* The `exit_text` of the input during which the server decided to exit, or NULL. */
     const char *exit_text;
     bool engine_failed; /* The storage engine failed, so the process must exit. */
-    /* When a write got an error after which the process must exit, or 0. */
+    /* The time at which a write failed with an error that requires the process to exit, or 0. */
     uint64_t fatal_error_ns;
     bool is_wal_checked; /* recycled_wal_check() has run for this process. */
     struct process_input *inputs;
@@ -142,7 +144,7 @@ struct process {
     struct server_actions actions; /* The actions that ITERATION_ACTIONS performs. */
     /* The next fields belong to work.c. The process was last busy between these times. */
     uint64_t busy_since_ns, busy_until_ns;
-    uint64_t unreported_busy_ns; /* The time that server_was_busy() has yet to report. */
+    uint64_t unreported_busy_ns; /* Busy time that has not yet been passed to server_was_busy(). */
     uint64_t charged_work_units;
     struct hmap busy_notices;              /* The keys are connection ids. */
     struct shard_work_budget checked_work; /* The work that checkers/stalls.c has checked. */
@@ -174,7 +176,8 @@ struct machine {
     char name[16], client_address[24], peer_address[24];
     const char *region; /* The server's --region, or NULL. */
     char zone[16];      /* The server's --zone, or empty. */
-    /* The writes to sockets of all of the machine's processes, and their bytes. */
+    /* The number of socket writes, and the bytes sent, by all processes that ran on this
+     * machine. */
     uint64_t n_sends, sent_bytes;
     struct disk disk;
     struct kv_memory *kv;
@@ -223,9 +226,9 @@ struct machine {
     bool has_second_secret;
     bool has_wrong_secret;  /* Future processes start with the wrong cluster secret. */
     uint32_t feature_level; /* The feature level that future processes support. */
-    /* This server was downgraded. Until this time, the cluster may still raise its
-     * feature level beyond what the server supports, because other servers may not know
-     * of the downgrade yet. */
+    /* The end of the grace period after this server was downgraded. Until then, other servers may
+     * not know of the downgrade, so the cluster may still raise its feature level beyond what this
+     * server supports. */
     uint64_t downgrade_grace_until_ns;
     uint64_t n_incarnations, n_boots;
 };
@@ -246,12 +249,12 @@ struct world {
     uint64_t n_incarnations;
     uint64_t faults_began_ns; /* When the fault phase began. */
     bool is_quiet_period;
-    /* The machine that checkers/stalls.c has found hung since this time, or NULL. */
+    /* The machine that checkers/stalls.c has found to be hung, or NULL, and the time since when it
+     * has been hung. */
     const struct machine *hung_machine;
     uint64_t hung_since_ns;
-    /* Kill faults with the parameter n = 1 must not overlap. Such a FAULT_KILL is skipped
-     * before this time, at which the previously killed server has restarted and
-     * reconnected. */
+    /* A FAULT_KILL with the parameter n = 1 is skipped before this time, so that such kills do not
+     * overlap. By this time, the previously killed server has restarted and reconnected. */
     uint64_t next_kill_allowed_ns;
     uint32_t founder; /* The machine that new servers contact to join. */
     /* Number of servers that lost their disk and have not rejoined (lost_disk.h). */

@@ -11,11 +11,11 @@
 
 /* The maximum number of generations that one sweep job deletes. */
 enum { SWEEP_GENS_MAX = 256 };
-/* The storage engine needs at most about this much memory for each key of a transaction. It
- * borrows the larger values from the memtable. */
+/* The storage engine needs at most about this much memory for each key of a transaction. Larger
+ * values add nothing, because the engine points to them in the memtable instead of copying them. */
 enum { ENGINE_BYTES_PER_KEY = 160 };
-/* For one part of a checkpoint, the engine needs about 1/PART_MEMORY_DIVISOR of the memory limit.
- * A part has at most about PART_BYTES_MAX of records, and at least PART_KEYS_MIN keys. */
+/* Limits for one transaction (part) of a checkpoint. A part uses about 1/PART_MEMORY_DIVISOR of the
+ * memory limit, and has at most about PART_BYTES_MAX of records and at least PART_KEYS_MIN keys. */
 enum { PART_MEMORY_DIVISOR = 8, PART_BYTES_MAX = 96 << 20, PART_KEYS_MIN = 256 };
 
 bool store_has_job(const struct store *s)

@@ -16,7 +16,8 @@ struct checkpoint_reader {
     struct engine_key corrupt_key; /* The key of the record that could not be read, or empty. */
 };
 
-/* The records that kv_ops.release() must keep for up to five walks over one collection. */
+/* The records that kv_ops.release() must not free, because up to five iterators over one collection
+ * still point into them. */
 struct pinned_records {
     const void *at[2 + 5 * (TREE_LEVELS_MAX + 1)];
     uint32_t n;
@@ -40,5 +41,5 @@ struct bytes checkpoint_read_piece(struct checkpoint_reader *from, const struct 
 /* Like checkpoint_read_piece(), for the value that is stored as page `number` of a collection. */
 struct bytes checkpoint_read_page_piece(struct checkpoint_reader *from, struct tree_id id,
                                         uint64_t number, uint64_t length, uint32_t n);
-/* Fails because a record that must exist was not found. */
+/* Aborts the read through `unwind`, because a record that must exist was not found. */
 _Noreturn void checkpoint_fail_missing(struct checkpoint_reader *from);

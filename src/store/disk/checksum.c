@@ -96,11 +96,11 @@ bool checksum_key_has_changed(struct bytes key, struct bytes stored)
     if (stored.len < CHECKSUM_HEADER_BYTES || stored.at[0] != MARKER) return false;
     if (LIKELY(load_u32le(stored.at + KEY_CHECKSUM_OFFSET) == checksum_of(key))) return false;
 
-    /* No earlier release has written an item or an expiry entry that starts with the
-     * marker. */
+    /* Earlier releases never wrote an item or expiry index entry that starts with the first byte of
+     * a checksum header. */
     if (key.at[0] == 'D' || key.at[0] == 'T') return true;
-    /* The changed byte may be the one that identifies a control record, so try both
-     * layouts. */
+    /* The corruption may have changed the byte that identifies a control record, so try the layouts
+     * of both control records and data records. */
     const uint32_t sum = load_u32le(stored.at + VALUE_CHECKSUM_OFFSET);
     const struct bytes half = {stored.at, stored.len / 2};
     return sum == checksum_of(skip_checksum_header(stored)) ||
@@ -123,7 +123,8 @@ bool checksum_restore_key(struct bytes key, struct bytes stored, uint8_t origina
 
     if (key.len > KV_KEY_MAX) return false;
     memcpy(original, key.at, key.len);
-    /* The key is intact if the changed byte is in the key's checksum. */
+    /* If the stored and the computed checksum differ in only one byte, the corruption is in the
+     * stored checksum and the key is intact. */
     if (differ_in_one_byte(sum, checksum_of(key))) return true;
     for (size_t i = 0; i < key.len; i++) {
         for (uint32_t byte = 0; byte <= UINT8_MAX; byte++) {

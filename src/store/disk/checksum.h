@@ -27,8 +27,8 @@ enum { CHECKSUM_HEADER_BYTES = 1 + 4 + 4 };
 
 /* Returns the size of a value of `len` bytes when it is stored with checksums. */
 size_t checksum_stored_bytes(struct bytes key, size_t len);
-/* Returns an empty value for which checksum_encode() writes a wrong checksum. A copy of a corrupt
- * record must be corrupt too. */
+/* Returns an empty value for which checksum_encode() deliberately writes a wrong checksum. Use it
+ * to copy a corrupt record, so that the copy is corrupt too. */
 struct bytes checksum_corrupt_value(void);
 /* Writes `value` with its checksums to `out`, which has checksum_stored_bytes() bytes. */
 void checksum_encode(struct bytes key, struct bytes value, uint8_t *out);
@@ -36,7 +36,7 @@ void checksum_encode(struct bytes key, struct bytes value, uint8_t *out);
  * without checksums, or to KV_CORRUPT_VALUE if the result is KV_CORRUPT. */
 enum kv_check_result checksum_decode(struct bytes key, struct bytes stored, struct bytes *value);
 
-/* Returns true if the record has checksums, and that of its key is wrong. */
+/* Returns true if the record has checksums and the key does not match its checksum. */
 bool checksum_key_has_changed(struct bytes key, struct bytes stored);
 /* Searches for the original key of a record for which checksum_key_has_changed() is true.
  * Writes key.len bytes to `original`. Returns false if more than one byte has changed. */

@@ -26,11 +26,11 @@ struct copy_state {
     struct engine_copy *c;
     struct kv_reader *source;
     struct buf gens; /* The generations to copy, as ascending uint32_t. */
-    /* The data is copied kind by kind, and within a kind by generation. `prefix` counts these
-     * pairs, and `next` is the next key. */
+    /* The data is copied in order of key kind, then of generation. `prefix` numbers the current
+     * (kind, generation) pair, and `next` is the next key to copy. */
     uint64_t prefix;
     struct engine_key next;
-    uint64_t hash, bytes; /* Of the records that were copied. */
+    uint64_t hash, bytes; /* The hash and the total size of the records copied so far. */
     struct buf skipped;   /* The struct skipped_range that the last step has skipped. */
 };
 
@@ -70,8 +70,8 @@ static int run_copy_job(struct copy_state *x, int (*step)(struct kv_job *job, st
     return x->c->run(x->c->to.engine, &x->job);
 }
 
-/* Returns the contribution of a record to the hash. The records that the copy itself writes
- * contribute nothing. */
+/* Returns the contribution of a record to the hash. Bookkeeping records that the copy adds to the
+ * destination contribute nothing. */
 static uint64_t hash_record(struct bytes key, struct bytes value)
 {
     if (key.at[0] == 'G' || key.at[0] == 'U' || key.at[0] == 'W') return 0;
@@ -166,8 +166,8 @@ static int copy_records_of_kind(struct copy_state *x, struct kv_txn *txn, struct
 
     for (bool more = ops->seek_in(x->source, kind, 1, &key, &value); more && rc == 0;
          more = ops->next(x->source, &key, &value)) {
-        /* The kinds before 'D' are adjacent to the engine's second copies, so one corrupt
-         * block destroys both. A server can start without those records. */
+        /* Keys that sort before 'D' are stored next to their redundant copies, so one corrupt block
+         * destroys both. Ignore that loss, because a server can start without those records. */
         if (ops->last_check(x->source) == KV_KEY_LOST) return kind.at[0] < 'D' ? 0 : ENODATA;
         if (!is_obsolete(x, key)) rc = copy_record(x, txn, key, value);
         ops->release(x->source, NULL, 0);
@@ -328,8 +328,8 @@ int engine_copy_run(struct engine_copy *c)
     int rc = begin_or_resume_copy(&x);
 
     while (rc == 0 && !is_copy_done(&x)) {
-        /* The position has its own transaction, and a step copies only one kind of key. The
-         * records of a step are then adjacent, and the destination need not merge its files. */
+        /* Save the progress in a separate transaction, and copy only one kind of key per step. The
+         * records of a step are then adjacent, so the destination need not merge its files. */
         rc = run_copy_job(&x, run_copy_step);
         if (rc == 0) rc = run_copy_job(&x, save_progress);
         c->from.ops->reader_renew(c->from.engine, x.source);

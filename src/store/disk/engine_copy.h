@@ -25,7 +25,8 @@ struct engine_copy {
     void *ctx;
     struct mem *mem;
     uint64_t step_bytes;
-    uint64_t n_lost_ranges; /* A result: the number of ranges that this call has skipped. */
+    /* Output: the number of unreadable ranges that engine_copy_run() has skipped. */
+    uint64_t n_lost_ranges;
 };
 
 /* Copies or continues to copy. Returns 0, the errno of a failed job, ENODATA if control records
@@ -36,5 +37,5 @@ bool engine_copy_is_unfinished(struct kv kv);
 /* Makes the empty engine c->to the replacement of a store that is entirely lost. It gets the
  * server's identity record, and the record 'L' (engine_was_replaced()). Returns 0 or an errno. */
 int engine_init_replacement(struct engine_copy *c, struct bytes identity, bool has_checksums);
-/* Returns whether this server has ever lost its entire store, but not its log. */
+/* Returns whether this server has ever lost its whole storage engine while keeping its log. */
 bool engine_was_replaced(const struct kv_ops *ops, struct kv_reader *reader);

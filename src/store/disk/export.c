@@ -14,7 +14,8 @@
 struct store_export {
     struct kv kv;
     struct mem *mem;
-    struct mem *temporary; /* For the buffers that a corrupt record can leave behind. */
+    /* The allocator for buffers that would otherwise leak when a corrupt record aborts a read. */
+    struct mem *temporary;
     struct kv_reader *reader;
     struct checkpoint_reader from;
     struct root_record root;
@@ -95,7 +96,8 @@ struct store_export *store_export_open(struct mem *mem, struct kv kv, struct gro
     x->omitted_prefix = buf_new(mem);
     const bool has_root = root_record_decode(value, mem, &x->root);
     x->from = (struct checkpoint_reader){.ops = kv.ops, .reader = reader, .gen = x->root.gen};
-    /* A key in quarantine may be outdated although its checksum is right. */
+    /* A key in quarantine may have missed writes, so it may be outdated even if its checksum is
+     * right. */
     engine_key_for_prefix(&key, 'Q', x->root.gen);
     if (kv.ops->get(reader, engine_key_bytes(&key), &value)) x->from.corrupt_key = key;
     engine_key_for_prefix(&key, 'U', x->root.gen);
@@ -465,7 +467,8 @@ static bool is_chunk_full(const struct read_effects_args *r)
 
 static void put_effects(const void *arg)
 {
-    enum { EFFECT_WORK = 64 }; /* The cost of finding an effect, in bytes. */
+    /* The cost of finding one effect, in the unit of the read budget (bytes). */
+    enum { EFFECT_WORK = 64 };
     const struct read_effects_args *r = arg;
     struct store_export *x = r->x;
 

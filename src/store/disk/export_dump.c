@@ -67,7 +67,8 @@ void dump_encoder_release_records(struct dump_encoder *d)
                                          &d->stream.consumers, &d->stream.owned};
     struct pinned_records pinned = {{d->c.tree.root.at, d->pending.at}, 2};
 
-    /* A walk over a small hash or set points into all of its pages. */
+    /* Release nothing while iterating over a small hash or set, because that iterator points into
+     * all of the collection's pages. */
     if (d->iter.next < d->iter.n_sorted) return;
     pinned_records_add_path(&pinned, &d->iter.tree);
     for (size_t i = 0; i < sizeof walks / sizeof walks[0]; i++) {

@@ -47,7 +47,8 @@ void dump_encoder_open(struct dump_encoder *d, struct checkpoint_reader *from, s
 /* Frees the encoder's buffers. Does not close the reader that was passed to
  * dump_encoder_open(). */
 void dump_encoder_close(struct dump_encoder *d);
-/* Releases the records of the reader that the encoder no longer needs. */
+/* Frees the records that the storage engine's reader still holds but the encoder no longer
+ * needs. */
 void dump_encoder_release_records(struct dump_encoder *d);
 /* Starts the next part of the collection and sets *length to the part's size in bytes.
  * Each part is a complete DUMP payload. Returns false after the last part. */

@@ -70,7 +70,8 @@ void key_effects_release_records(struct key_effects *k)
     struct pinned_records pinned = {{k->record.value.at, k->record.key.at}, 2};
 
     if (k->next == NEXT_ELEMENT) {
-        /* A walk in insertion order points into all pages. */
+        /* Release nothing while iterating in insertion order, because that iterator points into all
+         * of the collection's pages. */
         if (k->iter.next < k->iter.n_sorted) return;
         pinned_records_add_path(&pinned, &k->iter.tree);
     }
@@ -149,8 +150,8 @@ static struct tree_element element_to_effect_form(struct key_effects *k,
     return element;
 }
 
-/* Reads the next element that needs an effect. The other elements are indexes, which applying
- * the effects builds again. */
+/* Reads the next element that needs an effect. Index elements are skipped, because applying the
+ * effects rebuilds them. */
 static bool next_element(struct key_effects *k, struct tree_element *out)
 {
     static const uint8_t entries[] = {PART_ENTRIES};
@@ -164,7 +165,8 @@ static bool next_element(struct key_effects *k, struct tree_element *out)
     return out->key.at[0] != (k->put.type == ITEM_ZSET ? PART_FIELDS : PART_EXPIRY);
 }
 
-/* The head follows the entries, because storing an entry changes the head's counters. */
+/* Appends the effect for a stream's head. It must come after the stream's entries, because storing
+ * an entry changes the head's counters. */
 static void put_stream_head(struct key_effects *k, struct buf *out)
 {
     static const uint8_t field[] = {PART_HEAD};

@@ -14,14 +14,15 @@
 
 struct key_effects;
 
-/* Returns a reader without a key. `temporary` must be a temporary allocator, and freeing
+/* Creates a reader that has no key open yet. `temporary` must be a temporary allocator; freeing
  * that allocator frees the reader. */
 struct key_effects *key_effects_new(struct checkpoint_reader *from, struct mem *temporary);
 /* Starts reading the key with the record `r`. The bytes of both arguments must stay valid
  * until key_effects_next() returns false. */
 void key_effects_open(struct key_effects *k, const struct data_key *at,
                       const struct item_record *r);
-/* Releases the records of the reader that the current key no longer needs. */
+/* Frees the records that the storage engine's reader still holds but the current key no longer
+ * needs. */
 void key_effects_release_records(struct key_effects *k);
 /* Appends at most one effect, or the next 1 MB of a large value. Returns false if the key is
  * complete. */

@@ -8,7 +8,7 @@
 
 struct held_record {
     struct held_record *next;
-    size_t size; /* Of the whole allocation. */
+    size_t size; /* The size of the whole allocation in bytes. */
     /* The key and the verified value point into `bytes`. */
     struct bytes key, value;
     enum kv_check_result check;
@@ -29,10 +29,11 @@ struct held_records held_records_new(struct mem *mem, bool poisons);
 struct held_record *held_records_find(const struct held_records *h, struct bytes key);
 /* Copies and verifies a record, unless it is held already. `stored` includes the checksums. */
 struct held_record *held_records_add(struct held_records *h, struct bytes key, struct bytes stored);
-/* Copies and verifies a record that replaces the previous result of this function. */
+/* Copies and verifies a record. The copy is valid only until the next call of this function. */
 struct held_record *held_records_add_transient(struct held_records *h, struct bytes key,
                                                struct bytes stored);
-/* Adds a record of the kind KV_KEY_LOST, whose key directly follows `before`. */
+/* Adds a placeholder (KV_KEY_LOST) for unreadable records. Its key sorts directly after
+ * `before`. */
 struct held_record *held_records_add_lost(struct held_records *h, struct bytes before);
 /* Implements kv_ops.release. With `n` 0, frees all memory of the set. */
 void held_records_release(struct held_records *h, const void *const *keep, uint32_t n);

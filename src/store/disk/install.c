@@ -20,7 +20,8 @@ static void clear_install(struct store *s)
 {
     struct snapshot_install *in = s->install;
 
-    s->swept_epoch = 0; /* An abandoned snapshot is obsolete. */
+    /* Make store_sweep_job() search again, because an abandoned snapshot leaves data to delete. */
+    s->swept_epoch = 0;
     if (in != NULL) {
         buf_free(&in->received);
         buf_free(&in->last_suffix);

@@ -120,7 +120,7 @@ enum item_read item_reader_next(struct item_reader *r, struct stored_item *out)
         return result;
     }
     if (r->keys_read >= r->root.keys) return ITEM_READ_END;
-    /* Corruption of the engine's own structure has hidden records. */
+    /* Some records were not found, because the storage engine's own structure is corrupt. */
     quarantine_flag_missing_records(r->store);
     return ITEM_READ_CORRUPT;
 }
@@ -148,7 +148,8 @@ enum item_read item_reader_next_page(struct item_reader *r, struct tree_id id,
         if (!page_positions_share_tree(at.position, first)) break;
         engine_key_set(&r->page, key);
         if (decode_stored_item(r, key, value, out) != ITEM_READ_OK) return ITEM_READ_CORRUPT;
-        /* After a hash collision, the pages of two collections are interleaved. */
+        /* Skip the pages of other collections. If two collection ids have the same hash, their
+         * pages are interleaved. */
         if (out->key.len == PAGE_KEY_BYTES &&
             memcmp(out->key.at, name, PAGE_KEY_BYTES - sizeof(uint64_t)) == 0)
             return ITEM_READ_OK;

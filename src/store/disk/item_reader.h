@@ -17,7 +17,8 @@ struct item_reader;
 enum item_read {
     ITEM_READ_OK = 1,
     ITEM_READ_END,
-    ITEM_READ_CORRUPT, /* The store has been notified. The reader must be closed. */
+    /* A record is corrupt. The store has been notified, and the caller must close the reader. */
+    ITEM_READ_CORRUPT,
 };
 
 /* The bytes are valid until the next call on the reader. */
@@ -46,6 +47,6 @@ enum item_read item_reader_next(struct item_reader *r, struct stored_item *out);
  * reads the first page. */
 enum item_read item_reader_next_page(struct item_reader *r, struct tree_id id,
                                      struct stored_item *out);
-/* Reads the next piece of the large value that the last item or page has. Returns
+/* Reads the next 1 MB piece of the large value in the item or page that was read last. Returns
  * ITEM_READ_END after the last piece. */
 enum item_read item_reader_next_piece(struct item_reader *r, struct bytes *out);

@@ -46,10 +46,10 @@ struct kv_txn; /* A write transaction. Each engine defines this struct. */
 enum kv_check_result {
     KV_VALID = 0,
     KV_UNCHECKED, /* The record was written without checksums. */
-    KV_RECOVERED, /* Stored bytes have changed, but the returned key and value are right. */
+    KV_RECOVERED, /* Some stored bytes are corrupt, but the correct key and value were recovered. */
     KV_CORRUPT,
     /* The next records are unreadable, and their keys are unknown. The returned key is a
-     * substitute that has the right position in the iteration. The iteration may end here. */
+     * placeholder that sorts where they were. The iteration may end here. */
     KV_KEY_LOST,
 };
 
@@ -61,8 +61,9 @@ static inline bool kv_is_corrupt(struct bytes value)
     return value.at == NULL;
 }
 
-/* Returns false for the three kinds of key that hold the shards' data (store/store.h). A server
- * cannot start without the other records, so the engines store them redundantly. */
+/* Returns true for the key of a control record, which is any key except the three kinds that hold
+ * the shards' data (store/store.h). A server cannot start without its control records, so the
+ * engines store them redundantly. */
 static inline bool kv_is_control_key(struct bytes key)
 {
     return key.at[0] != 'D' && key.at[0] != 'P' && key.at[0] != 'T';
@@ -74,9 +75,10 @@ struct kv_status {
     bool must_reopen;
     /* The disk has only the free space that the engine needs to reclaim deleted data. */
     bool is_low_on_space;
-    /* The total size of the memtables that the disk safely has space for, or 0 for no limit. */
+    /* The largest total size of memtables that can safely be written to the disk, or 0 for no
+     * limit. */
     uint64_t memtable_bytes_max;
-    uint64_t records; /* An estimate, for progress reports. */
+    uint64_t records; /* The estimated number of records, for progress reports. */
     uint64_t file_bytes, memory_bytes;
 };
 
@@ -85,8 +87,8 @@ struct kv_ops {
     struct kv_reader *(*reader_open)(void *engine);
     void (*reader_renew)(void *engine, struct kv_reader *reader);
     void (*reader_close)(void *engine, struct kv_reader *reader);
-    /* Frees the records that the reader holds, except those into which one of the `n` addresses
-     * in `keep` points. The cursor keeps its position. */
+    /* Frees the records that the reader holds, but keeps each record that contains one of the `n`
+     * addresses in `keep`. The cursor keeps its position. */
     void (*release)(struct kv_reader *reader, const void *const *keep, uint32_t n);
     bool (*get)(struct kv_reader *reader, struct bytes key, struct bytes *value);
     /* Like get(), but the next call of this function frees the value. */
@@ -142,7 +144,7 @@ struct kv_job {
     /* False for a read-only job, such as hashing a shard's data. run() then receives NULL
      * as its transaction. */
     bool writes;
-    bool is_checkpoint; /* The job counts in the statistics of checkpoints. */
+    bool is_checkpoint; /* The job is included in the checkpoint statistics. */
     const struct kv_ops *ops;
     uint64_t id; /* Assigned by the server, and reported back when the job is done. */
     /* May be set by run(): the size of the records that the job has deleted or replaced, minus

@@ -75,7 +75,7 @@ struct kv_memory {
     bool has_checksums, bug_unverified;
     /* The data keys from `corrupt_from` to `corrupt_to` are unreadable, if those are not empty. */
     struct engine_key corrupt_from, corrupt_to;
-    bool has_corrupt_file; /* A read has met that range. */
+    bool has_corrupt_file; /* A read has hit the range from `corrupt_from` to `corrupt_to`. */
     /* The simulated cache: the hashes of recently fetched keys, and the chance that another key
      * is not cached. */
     uint64_t fetched[CACHE_SLOTS];
@@ -211,7 +211,7 @@ static uint64_t oldest_reader_commit(const struct kv_memory *m)
     return oldest;
 }
 
-/* Adds the key to the queue `stale`, if M2 requires that. */
+/* Adds the key to the queue `stale` if it has versions that may become unnecessary (M2 above). */
 static void queue_if_stale(struct kv_memory *m, struct skiplist_entry *e)
 {
     const struct kv_version *v = e->newest;
@@ -283,7 +283,8 @@ static void reader_renew(void *engine, struct kv_reader *r)
     if (before == m->commit) return;
     r->commit = m->commit;
     if (m->stale == NULL) return;
-    /* No version becomes invisible while another reader is at least as old. */
+    /* No version can be freed while another reader is still at this reader's previous commit or an
+     * older one. */
     for (const struct kv_reader *other = m->readers; other != NULL; other = other->next)
         if (other->commit <= before) return;
     prune_stale_entries(m);
@@ -523,7 +524,8 @@ static void end_txn(struct kv_memory *m, bool commit)
         queue_if_stale(m, e);
     }
     if (commit) m->commit++;
-    /* After a commit, the open readers still see the versions that they saw before. */
+    /* Do not free old versions after a commit while readers are open, because those readers still
+     * see them. */
     if (!commit || m->readers == NULL) prune_stale_entries(m);
 }
 

@@ -76,7 +76,8 @@ void scrub_step_verify(struct scrub_step *step, const struct kv_ops *ops)
         const enum kv_check_result result = ops->last_check(step->reader);
         const bool is_full = step->n_records >= step->records_max || bytes >= STEP_BYTES;
 
-        /* The next step could not find a record whose key is lost. */
+        /* Do not end the step at a record whose key is lost, because the next step could not seek
+         * to it. */
         if (is_full && result != KV_KEY_LOST) {
             engine_key_set(&step->next, key);
             return;
@@ -99,7 +100,7 @@ int scrub_step_rewrite(struct scrub_step *step, const struct kv_ops *ops, struct
     for (struct cursor in = cursor_of(buf_bytes(&step->rewrites));
          rc == 0 && get_blob(&in, &key);) {
         if (!ops->txn_get(txn, key, &value) || kv_is_corrupt(value)) continue;
-        /* The put ends the validity of `value`. */
+        /* Copy `value` first, because put() invalidates it. */
         copy.len = 0;
         memcpy(buf_extend(&copy, value.len), value.at, value.len);
         rc = ops->put(txn, key, buf_bytes(&copy));

@@ -17,7 +17,8 @@
 #include "store/disk/record.h"
 
 struct scrub_step {
-    struct engine_key next; /* The key at which the step starts, and then the next step. */
+    /* The key at which the step starts. After the step, the key at which the next step starts. */
+    struct engine_key next;
     /* The scrub ends at the first key that does not start with the first `prefix_len` bytes
      * of `next`. */
     uint32_t prefix_len;
@@ -28,7 +29,9 @@ struct scrub_step {
     /* The results of the last step. */
     bool is_last;
     uint32_t n_records, n_unchecked, n_recovered;
-    struct buf corrupt, rewrites; /* Each holds storage engine keys as blobs. */
+    /* The storage engine keys, encoded as blobs, of the corrupt records and of the records to
+     * rewrite. */
+    struct buf corrupt, rewrites;
 
     struct kv_reader *reader;
     struct mem mem; /* The allocator of the background thread. */

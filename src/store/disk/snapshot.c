@@ -184,7 +184,8 @@ static void put_next_item(struct store_snapshot *snap)
         put_item(snap, key, value);
         return;
     }
-    /* Corruption of the engine's own structure can hide records that are intact. */
+    /* Check the key count, because corruption of the storage engine's own structure can hide intact
+     * records. */
     if (snap->counts.keys < snap->root.keys && !snap->omits_corrupt) {
         snap->failed = true;
         quarantine_flag_missing_records(snap->store);
@@ -268,7 +269,8 @@ bool store_snapshot_next(struct store_snapshot *snap, uint64_t *position, struct
     return true;
 }
 
-/* The last record keeps the sender's checksum, which covers the whole stream. */
+/* The stream's last record keeps the checksum that the sender computed, because that checksum
+ * covers the whole stream. */
 void store_snapshot_append_record(struct buf *stream, struct bytes record, uint64_t *last_checksum)
 {
     const bool has_checksum = record.len > sizeof *last_checksum &&

@@ -55,14 +55,15 @@ static void load_next_piece(struct store *s, struct value_load *f)
         buf_put(out, piece.at, piece.len);
         return;
     }
-    /* If the piece has changed since its verification (verification.h), the start of the reply
-     * may have been sent, so its sender has to close the connection. A retry of the command finds
-     * the key in quarantine. */
+    /* The piece became corrupt after it was verified (verification.h). Part of the reply may
+     * already be sent, so the connection must be closed. A retry of the command finds the key in
+     * quarantine. */
     f->block->is_source_corrupt = true;
     (void)store_report_corrupt(s, engine_key_bytes(&at));
 }
 
-/* Returns whether `length` more bytes and all other loads fit into one event loop iteration. */
+/* Returns whether one event loop iteration can load `length` bytes in addition to all loads in
+ * progress. */
 static bool fits_in_one_iteration(const struct store *s, uint64_t length)
 {
     for (const struct value_load *f = s->value_loads;

@@ -42,7 +42,8 @@ static bool verify_piece(struct store *s, struct value_verification *v)
     struct engine_key at;
     struct bytes piece;
 
-    /* A checkpoint may be replacing the pieces of a key that has changed. */
+    /* Stop if the key has changed, because a checkpoint may be replacing the pieces of its
+     * value. */
     if (store_corruption_status(s).is_halted || !store_find(s, verification_key(v), &item) ||
         item.changed_at_index.v != v->changed_at_index.v || item.value.at != NULL ||
         v->next_piece >= value_piece_count(item.value.len))

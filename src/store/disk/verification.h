@@ -10,9 +10,11 @@
 #include "store/store.h"
 
 struct value_verification {
-    struct log_index changed_at_index; /* The version of the value. */
+    /* The log index of the write that created the value being verified. */
+    struct log_index changed_at_index;
     uint32_t next_piece;
-    /* The value is intact, is in quarantine, or is no longer the key's newest version. */
+    /* The verification is over: the value is intact, was put into quarantine, or is no longer the
+     * key's newest version. */
     bool has_ended;
     uint32_t key_len;
     uint8_t key[];
@@ -30,6 +32,6 @@ bool value_verification_covers(const struct value_verification *v, struct bytes 
 /* Verifies further pieces, within a limit that all verifications of the store share. Puts the
  * key into quarantine if a piece is corrupt. */
 void store_verify_value(struct store *s, struct value_verification *v);
-/* Resets the limit of store_verify_value(). Call this once per event loop iteration. Returns
- * whether a verification may be waiting for its next step. */
+/* Resets the per-iteration work limit of store_verify_value(). Call this once per event loop
+ * iteration. Returns whether a verification may be waiting for its next step. */
 bool store_resume_verifications(struct store *s);

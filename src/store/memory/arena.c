@@ -26,8 +26,8 @@ enum {
     CHUNK_FIRST = 256,
     CHUNK_MIN = 4 << 10,
     CHUNK_MAX = 256 << 10,
-    /* One huge page, which costs one page fault. Used once the arena holds eight times
-     * this size. */
+    /* The size of one huge page, so the whole chunk costs one page fault. Used once the arena holds
+     * eight times this size. */
     CHUNK_HUGE = MEM_HUGE_PAGE_BYTES,
 };
 

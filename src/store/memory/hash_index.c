@@ -23,8 +23,8 @@ enum {
     /* Flag of a hash index entry that points to an overflow bucket instead of a key's
      * data. Pointers are aligned, so their low bit is free. */
     OVERFLOW_FLAG = 1,
-    /* The buckets from this number on are in huge pages of this many buckets each. A lookup
-     * in a large index would otherwise spend most of its time on translating the address. */
+    /* Buckets per huge page. All buckets from this number on are stored in huge pages, because a
+     * lookup in a large index would otherwise spend most of its time on TLB misses. */
     BUCKETS_PER_PAGE = MEM_HUGE_PAGE_BYTES / (BUCKET_ENTRIES * sizeof(uint64_t)),
 };
 static_assert(sizeof(uintptr_t) == sizeof(uint64_t), "a pointer and a tag share 64 bits");
@@ -253,7 +253,7 @@ static uint32_t match_tag(const uint64_t *bucket, uint64_t tag)
 
     for (size_t i = 0; i < BUCKET_ENTRIES / 2; i++)
         pairs[i] = _mm_srai_epi32(_mm_loadu_si128((const void *)(bucket + 2 * i)), TAG_BITS);
-    /* Each round of packing halves the width of an entry, and keeps the tag on top. */
+    /* Each pack instruction halves the width of an entry and keeps the tag in the high bits. */
     const __m128i low = _mm_srai_epi32(_mm_packs_epi32(pairs[0], pairs[1]), TAG_BITS);
     const __m128i high = _mm_srai_epi32(_mm_packs_epi32(pairs[2], pairs[3]), TAG_BITS);
     const __m128i equal = _mm_cmpeq_epi16(_mm_packs_epi32(low, high),

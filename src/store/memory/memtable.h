@@ -69,10 +69,11 @@ void memtable_free(struct memtable *t);
 void memtable_put(struct memtable *t, struct node *n);
 /* Returns the version (node) of the key to which memtable_put() assigned `number`. */
 struct node *memtable_node(const struct memtable *t, uint32_t number);
-/* Returns true if the memtable has the committed key version `n`, or the version of which
- * `n` is a copy. */
+/* Returns true if the memtable contains the committed key version `n`, or the original from which
+ * `n` was copied. */
 bool memtable_has(const struct memtable *t, const struct node *n);
-/* Returns whether memtable_node() would return a deletion marker, without reading it. */
+/* Returns whether memtable_node() would return a deletion marker, without accessing the node's
+ * memory. */
 bool memtable_is_deleted(const struct memtable *t, uint32_t number);
 /* Replaces the key version `old` with `n`, which is a newer version of the same key or a
  * copy of `old`. */

@@ -5,12 +5,13 @@
 #include "data/collection/collection.h"
 
 enum {
-    /* A probe searches for at most this many bytes from the start of a tree key. */
+    /* A prefetch search (probe) uses at most this many leading bytes of a tree key. */
     PROBE_KEY_BYTES = 40,
     PROBES_MAX = 2 * STORE_PREFETCH_BATCH,
-    /* The number of pages that the CPU loads while a probe searches its page. */
+    /* The number of pages being prefetched for later probes while one probe searches its page. */
     PAGES_AHEAD = 2,
-    /* There are few pages above this level, so they stay in the CPU cache. */
+    /* The highest B+tree level whose pages are prefetched. Higher levels have few pages, which stay
+     * in the CPU cache. */
     COLD_LEVEL_MAX = 1,
 };
 
@@ -78,7 +79,8 @@ static bool advance_probe(struct store *s, struct page_probe *p, struct bytes co
     return false;
 }
 
-/* Returns a new probe at the end of the queue. start_probe() adds the probe to the queue. */
+/* Returns the unused probe at the end of the queue, initialized for `tree`. The probe is not queued
+ * until start_probe() is called. */
 static struct page_probe *probe_new(struct store *s, const struct probed_tree *tree)
 {
     struct collection_cache_data *cache = collection_cache_get_or_create(s);

@@ -28,7 +28,7 @@ void page_probe_by_name(struct store *s, const struct probed_tree *tree, struct 
 /* Starts a search in a sorted set's index by score. */
 void page_probe_by_score(struct store *s, const struct probed_tree *tree, double score,
                          struct bytes member);
-/* Runs all started probes to their leaves. */
+/* Continues all started probes (prefetch searches) until each has reached its leaf page. */
 void page_probes_finish(struct store *s);
 /* Frees the queue of probes. */
 void page_probes_free(struct store *s);

@@ -5,12 +5,12 @@
 #include "base/check.h"
 #include "base/mutation.h"
 
-/* Pages are copied while the undo log is larger than this. A large log entry changes each
- * page many times, so copies then need less memory than inverses. */
+/* While the undo log is larger than this, pages are copied instead of edited in place. A large log
+ * entry changes each page many times, so copies then need less memory than undo records. */
 enum { UNDO_BYTES_MAX = 1 << 20 };
 
-/* The inverse of one edit. It identifies the page by key, because memory compaction moves
- * pages. */
+/* An undo record: the inverse of one page edit. The page is identified by its key instead of a
+ * pointer, because memory compaction moves pages. */
 struct inverse_edit {
     /* The log index of the edit, and the page's log index before the edit. */
     struct log_index index, previous_index;
@@ -55,7 +55,8 @@ static struct page_edit inverse_to_edit(const struct inverse_edit *i)
                               i->n_removed};
 }
 
-/* Returns the edited page. Its log index keeps the read cache from evicting it. */
+/* Returns the page that the undo record `i` belongs to. The page is always in memory, because its
+ * log index is too new for the read cache to evict it. */
 static struct node *find_edited_page(const struct store *s, const struct inverse_edit *i)
 {
     const uint64_t *entry = hash_index_find(&s->index, i->position,
@@ -123,7 +124,7 @@ void page_undo_commit(struct store *s, struct log_index upto)
             memtable_put(s->memtable, find_edited_page(s, i));
         u->first += inverse_size(i->new_entry_len);
     }
-    /* Reclaim the committed part once it is at least as large as the rest. */
+    /* Reclaim the space of committed edits once they fill at least half of the undo log. */
     if (u->first < u->log.len - u->first) return;
     memmove(u->log.at, u->log.at + u->first, u->log.len - u->first);
     u->log.len -= u->first;
@@ -131,7 +132,8 @@ void page_undo_commit(struct store *s, struct log_index upto)
     u->first = 0;
 }
 
-/* Skipping such an inverse, as the mutant trees_edit_kept does, leaves a valid tree. */
+/* Returns whether the undo record `i` only overwrites bytes in a leaf. The deliberate bug
+ * trees_edit_kept skips only such records, because the tree then stays valid. */
 static bool is_overwrite_of_leaf(const struct store *s, const struct inverse_edit *i)
 {
     const struct page_edit edit = inverse_to_edit(i);
@@ -157,9 +159,10 @@ void page_undo_rollback(struct store *s, struct log_index from)
     }
 }
 
-/* A restored copy is dead from the start, like any version that is replaced while a
- * checkpoint writes it. A page is missing from the frozen memtable if none of its edits was
- * committed since the previous freeze. */
+/* Gives the frozen memtable copies of the edited pages, with the uncommitted edits undone. Each
+ * copy is marked as replaced (dead) immediately, like any version that is replaced during a
+ * checkpoint. A page with no committed edit since the previous freeze is not in that memtable and
+ * needs no copy. */
 void page_undo_on_freeze(struct store *s)
 {
     for (const struct inverse_edit *i = newest_inverse(s); i != NULL; i = previous_inverse(s, i)) {

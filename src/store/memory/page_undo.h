@@ -19,7 +19,7 @@
 
 struct page_undo {
     struct buf log;     /* A sequence of struct inverse_edit (page_undo.c). */
-    size_t first, last; /* The offsets of the oldest and the newest inverse. */
+    size_t first, last; /* The offsets in `log` of the oldest and the newest undo record. */
 };
 
 /* Returns true if no committed page has an uncommitted edit. */
@@ -45,5 +45,6 @@ void page_undo_on_freeze(struct store *s);
 int64_t page_undo_growth_bytes(const struct store *s, struct log_index index, uint64_t upto);
 /* Frees the undo log without undoing anything. */
 void page_undo_free(struct store *s);
-/* Checks the invariant S13. */
+/* Checks that the undo log lists exactly the uncommitted edits of committed pages (S13 in
+ * store_state.h). */
 void page_undo_verify(const struct store *s);

@@ -284,7 +284,8 @@ static void prefetch_next_step(const struct store *s, struct bytes chunk)
     }
 }
 
-/* During a checkpoint, compaction frees nothing and its copies take more memory. */
+/* Returns whether memory compaction must wait. During a checkpoint, compaction frees nothing, and
+ * the copies that it makes take more memory. */
 static bool must_postpone_compaction(const struct store *s)
 {
     const struct mem *mem = s->config.mem;

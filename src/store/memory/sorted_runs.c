@@ -102,8 +102,9 @@ static void merge_last_two_runs(struct sorted_runs *r)
     r->run[--r->n - 1] = out;
 }
 
-/* Returns whether the last two runs should be merged. A merge holds up the event loop, so
- * its size is limited. The limit grows with the number of runs, which slow down walks. */
+/* Returns whether the last two runs (sorted arrays) should be merged. A merge blocks the event
+ * loop, so its size is limited. The limit grows with the number of runs, because many runs slow
+ * down iteration. */
 static bool should_merge(const struct sorted_runs *r)
 {
     enum { MERGED_ITEMS = 256 * 1024, RUNS_PER_DOUBLING = 4 };
@@ -116,7 +117,9 @@ static bool should_merge(const struct sorted_runs *r)
 
 void runs_add_batch(struct sorted_runs *r, struct runs_item *items, uint32_t n)
 {
-    enum { RUNS_GROWTH = 4 }; /* Most memtables are small, and there may be thousands. */
+    /* Grow the array of runs in small steps, because a server may have thousands of memtables and
+     * most are small. */
+    enum { RUNS_GROWTH = 4 };
 
     if (n == 0) return;
     check(r->n < RUNS_MAX);

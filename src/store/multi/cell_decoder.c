@@ -99,7 +99,8 @@ uint64_t cell_decoder_hash_collection(struct cell_decoder *c, struct checkpoint_
     open_crdt_collection(&b, c, from, r);
     for (uint64_t rank = 0; crdt_collection_cell_at_rank(&b, rank, &c->value_buf, &name, &bytes);
          rank++) {
-        /* The cell's bytes are in the last page that was read, or in c->value_buf. */
+        /* Periodically free the records read so far, except those that the current cell uses. Its
+         * bytes are in the last page that was read, or in c->value_buf. */
         if (rank % CELLS_PER_RELEASE == 0)
             from->ops->release(
                 from->reader,

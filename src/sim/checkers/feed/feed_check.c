@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the rules FD1 to FD5 and FD7 of feed_check.h. */
+/* Checks the entries that a reader receives from the change feed (rules FD1 to FD5 and FD7 of
+ * feed_check.h). */
 #include "sim/checkers/feed/feed_check.h"
 
 #include <inttypes.h>
@@ -11,7 +12,7 @@
 
 enum { SHOWN_BYTES = 200 };
 
-/* One entry while it is checked. */
+/* The change feed entry that is being checked. */
 struct received_entry {
     struct world *world;
     struct group_id group;

@@ -26,7 +26,9 @@ struct feed_position {
         FEED_AT_ZERO = 0, /* The next entry starts a snapshot. */
         FEED_AT_NOW,      /* The cursor is $. */
         FEED_IN_SNAPSHOT,
-        FEED_AT_SUCCESSOR, /* The cursor comes from the field `next` of a resharding. */
+        /* The reader has moved to a new shard after a resharding, with the cursor from the field
+         * `next` of the old shard's stream. */
+        FEED_AT_SUCCESSOR,
         FEED_IN_LOG,
     } kind;
     char id[48];

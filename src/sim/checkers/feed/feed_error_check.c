@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the rule FD6. See feed_error_check.h. */
+/* Checks that each error reply from the change feed has a cause. See feed_error_check.h. */
 #include "sim/checkers/feed/feed_error_check.h"
 
 #include "context/context.h"
@@ -17,8 +17,8 @@
 /* Sets of machines, each of which is a subset of the previous one. */
 struct replica_sets {
     uint32_t replicas;
-    uint32_t reach_cursor; /* The log reaches back to the cursor. */
-    uint32_t sources;      /* The replica has applied the cursor and a later entry. */
+    uint32_t reach_cursor; /* Machines whose log reaches back to the cursor. */
+    uint32_t sources;      /* Machines that have applied the cursor's entry and a later one. */
 };
 
 /* Finds the log index that the cursor names. Returns false if the replica does not know it. */
@@ -125,8 +125,9 @@ static bool may_have_timed_out(const struct world *w, const struct feed_request_
            !workload_is_fault_free_since(w, q->sent_ns);
 }
 
-/* A server replies GONE if the leader's log is too short and no other replica has the entries, or
- * if the reader of a replaced stream requests a snapshot or $. */
+/* Returns whether a GONE reply can be justified. A server replies GONE if no replica's log still
+ * has the requested entries, or if the reader requests a snapshot or $ from a shard that a
+ * resharding has replaced. */
 static bool may_have_expired_cursor(const struct world *w, const struct feed_request_state *q)
 {
     const enum feed_position_kind kind = q->position->kind;
@@ -143,7 +144,8 @@ static bool may_have_lost_cursor(const struct world *w, const struct feed_reques
 {
     const struct feed_position *p = q->position;
 
-    /* A forced failover may discard the entry at which a destination's stream starts. */
+    /* After a resharding, a forced failover may discard the entry at which the new shard's stream
+     * starts. */
     if (p->kind == FEED_AT_SUCCESSOR) return checks_newest_epoch(w, q->group) > 0;
     return p->kind == FEED_IN_LOG && feed_log_is_replaced(w, q->group, p->entry);
 }

@@ -16,10 +16,10 @@ struct feed_request_state {
     const struct feed_position *position;
     const struct machine *machine;
     uint64_t sent_ns;
-    uint64_t last_process_id; /* A process with a higher id has started since. */
+    uint64_t last_process_id; /* Processes with a higher id started after the request was sent. */
     bool is_foreign;          /* `sennit recover` has made the stream's name invalid. */
     uint32_t replicas;
-    uint32_t sources;     /* The replicas from which the queried server could get entries. */
+    uint32_t sources;     /* Machines from whose replicas the queried server could fetch entries. */
     bool has_older_epoch; /* A replica has not reached the epoch of the cursor. */
 };
 

@@ -67,8 +67,9 @@ static void classify_entry(struct feed_log_entry *entry)
     }
 }
 
-/* Returns whether the payload is the final entry of a resharded source. That entry deletes the
- * source's keys, but a reader keeps them for the destinations. */
+/* Returns whether the payload is the last entry of a resharding's source shard. That entry deletes
+ * the source's keys, but a feed reader keeps those keys because they now belong to the destination
+ * shards. */
 static bool is_final_reshard_entry(struct bytes payload)
 {
     struct cursor in = entry_effects_cursor(payload, NULL);

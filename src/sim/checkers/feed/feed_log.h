@@ -18,10 +18,12 @@ struct feed_log_entry {
     struct term term;
     struct log_index index;
     bool is_committed;
-    /* All entries up to this one were seen. That is false after `sennit recover`, which
-     * replaces the log with a checkpoint of a new term. */
+    /* The shard's state after this entry can be computed, because the checker has seen all entries
+     * up to this one. False after `sennit recover`, which replaces the log with a checkpoint of a
+     * new term. */
     bool has_state;
-    /* The entry changes data that the JSON form shows, and is not a resharding's copy. */
+    /* The entry changes data that the feed's JSON format reports. Data that a resharding copies
+     * does not count. */
     bool has_changes;
     /* The entry sets the counters of a stream. That may create an empty stream. */
     bool has_stream_head;

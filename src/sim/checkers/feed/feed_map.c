@@ -189,7 +189,8 @@ static double read_score(struct bytes object)
 {
     const struct bytes text = json_get(object, "score");
 
-    /* The infinities are strings. The object's closing brace stops strtod(). */
+    /* An infinite score is a JSON string, so skip its opening quote. The text needs no NUL
+     * terminator, because strtod() stops at the object's closing brace at the latest. */
     check(text.len > 0);
     return strtod((const char *)text.at + (text.at[0] == '"'), NULL);
 }
@@ -306,7 +307,8 @@ static void remove_range(struct feed_key *k, struct bytes change)
     element_free(to);
 }
 
-/* Applies a change other than put to a key that exists and is taken out of the map. */
+/* Applies a change other than put to an existing key. The caller must have taken the key out of the
+ * map, because the change alters the key's hash. */
 static const char *edit_key(struct feed_key *k, struct bytes change, struct buf *field)
 {
     const bool has_field = read_field(k, change, "field", field);
@@ -392,7 +394,8 @@ static void load_stream_entry(const struct collection *c, struct stream_id id,
     buf_free(&encoded);
 }
 
-/* Returns a new element that has only the value of an element of the tree. */
+/* Returns a new element with the value of the stored element `from`. The other fields are left
+ * empty. */
 static struct feed_element *load_value(const struct stored_collection *s,
                                        const struct tree_element *from, struct mem *mem)
 {

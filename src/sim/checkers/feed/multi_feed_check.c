@@ -22,7 +22,8 @@ struct site_state {
 
 struct multi_feed_check {
     struct wall_time latest;
-    struct site_state states[STATES_MAX]; /* A ring of the last `current` entries. */
+    /* A ring buffer of the replica's state at each recent feed entry with the field `current`. */
+    struct site_state states[STATES_MAX];
     uint64_t n_states;
 };
 
@@ -67,7 +68,8 @@ void multi_feed_copy_apply(struct multi_feed_copy *copy, struct bytes changes)
     for (struct cursor in = json_children(changes); json_next(&in, NULL, &change);) {
         record_reread_time(copy, change, &key);
         if (feed_map_apply_change(&copy->map, change) == NULL) continue;
-        /* The map has dropped a key of another type, which this put replaces. */
+        /* A put fails if the key has another type. The failed attempt has dropped that key from the
+         * map, so apply the put again. */
         if (json_member_equals(change, "op", "put"))
             check(feed_map_apply_change(&copy->map, change) == NULL);
         else
@@ -182,7 +184,8 @@ static void compare_copy_with_site(struct world *w, const struct multi_feed_copy
             if (!is_key_equal(copy, state, hash)) fail_at_key(w, maps, hash, rule);
 }
 
-/* The state of an entry that a stalled reader receives late may no longer be known. */
+/* Only the last STATES_MAX states are kept, so the check is skipped for an entry that a stalled
+ * reader receives too late. */
 void multi_feed_check_current(struct world *w, const struct multi_feed_copy *copy, struct bytes id)
 {
     const struct multi_feed_check *c = get_or_create_checker(w);
@@ -198,7 +201,8 @@ void multi_feed_check_current(struct world *w, const struct multi_feed_copy *cop
 
 /* ---- errors ---- */
 
-/* Automatic replacement removes a server without a command of the operator. */
+/* Returns whether any server has been removed. This reads the metadata, because automatic
+ * replacement removes servers without an operator's command. */
 static bool has_removed_server(const struct world *w)
 {
     const struct meta *meta = reshard_newest_meta(w);

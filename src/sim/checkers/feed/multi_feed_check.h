@@ -32,9 +32,11 @@ void multi_feed_copy_apply(struct multi_feed_copy *copy, struct bytes changes);
  * server_config.on_multi_feed. */
 void multi_feed_check_record_state(void *world, struct shard *site,
                                    const struct site_feed_entry *entry, struct wall_time now);
-/* Checks FM1 for the entry with this id. */
+/* Checks that the reader's `copy` has the keys that the replica showed when it built the feed entry
+ * `id` (rule FM1). */
 void multi_feed_check_current(struct world *w, const struct multi_feed_copy *copy, struct bytes id);
-/* Checks FM2 for an error reply. Returns whether the reader must start again from 0. */
+/* Checks that a GONE, LOST or FUTURE reply has a cause (rule FM2). Returns whether the reader must
+ * start again from id 0. */
 bool multi_feed_check_error(struct world *w, struct bytes reply);
 /* Returns false unless `id` has the version vector of every site of the shard. Otherwise
  * checks that `copy` equals their state (FM3). */

@@ -719,7 +719,8 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     trigger_checkpoint_faults(s, machine, shard);
     const uint64_t n_conflicts = shard->config.counts->conflicts[shard->site->conflict_policy];
     check_new_log_entries(s, machine, shard, &info);
-    /* A replica cannot find the conflicts of a key whose record is corrupt. */
+    /* A replica must count a conflict if an element survives a received delete. A corrupt replica
+     * is exempt, because it cannot detect conflicts on a key whose record is corrupt. */
     if (s->has_overruled_removal && n_conflicts == log->n_conflicts &&
         log->causal == shard->site->causal && !shard_is_corrupt(shard))
         world_fail(w, "s%" PRIu32 " has not recorded an overruled delete (Y14)", machine + 1);

@@ -106,7 +106,9 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *s);
  * (state transfer), which changes the vector. The check cannot wait for the end of the
  * event loop iteration, because the replica may accept new writes before then. */
 void sites_after_job(struct world *w, uint32_t machine);
-/* Checks rules Y19 and Y20 for the `entries` of a SERVER_ROLLBACK action. */
+/* Checks the `entries` that a server saves in rollback/. No member may still have a write listed as
+ * discarded, and a member must not save a write that all other replicas have (rules Y19 and
+ * Y20). */
 void sites_check_rollback(struct world *w, uint32_t machine, struct group_id group,
                           struct cursor entries);
 /* Records that the machine has lost its disk. */

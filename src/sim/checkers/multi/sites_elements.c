@@ -495,7 +495,8 @@ void sites_check_counter_resets(struct sites *s, uint32_t machine, uint32_t key)
         const struct element_write *removal = find_unsent_reset(&q, &q.key->elements[e]);
 
         if (removal == NULL) continue;
-        /* The removing replica may have been the only one that knew the amount. */
+        /* A missing counter reset is allowed if the replica that made the removal has lost data or
+         * is leaving. It may have been the only replica that knew the amount to reset. */
         const struct site_log *log = &s->logs[s->entries[removal->entry].machine];
         if (!log->has_lost_entries && !log->is_being_removed && !log->was_disk_restored)
             world_fail(s->world, "at s%" PRIu32 " a counter of %s is never reset (Y16)",

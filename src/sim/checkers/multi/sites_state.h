@@ -45,7 +45,8 @@ struct site_log {
     /* Version vector of the writes that all other replicas had when this replica was
      * created. This replica must have those writes before serving requests. */
     struct oracle_vector required_at_join;
-    /* Likewise, the writes that they had when this replica started with a corrupt log. */
+    /* Version vector of the writes that all other replicas had when this replica started with a
+     * corrupt log. */
     struct oracle_vector required_after_corruption;
     /* Log index of a checkpoint that is only partly written, or 0 if there is none. */
     struct log_index partial_checkpoint;

@@ -77,8 +77,9 @@ void checks_on_process_end(struct world *w, uint32_t machine)
 
 void checks_on_log_line(struct world *w, uint32_t machine, const char *text)
 {
-    /* The server recovers with a full snapshot, so no other rule would notice. A
-     * receiver with a changed byte may reuse that record, and then must fail. */
+    /* Fail the run if a differential snapshot fails verification. The server falls back to a full
+     * snapshot, so no other check would notice. A machine with an injected corrupt byte is exempt,
+     * because the snapshot may reuse the corrupt record. */
     if (strstr(text, "failed verification") != NULL && !w->machines[machine].has_flipped_byte)
         world_fail(w, "s%u: a differential snapshot failed verification (CU1)", machine + 1);
     if (strstr(text, "not written whole") != NULL) w->report.marks[MARK_torn_tails]++;
@@ -195,7 +196,8 @@ void checks_after_iteration(struct world *w, uint32_t machine)
     const struct machine *m = &w->machines[machine];
     struct checks *c = w->checks;
 
-    if (plan_is_scale(w->plan)) return; /* scale/census.h checks these plans. */
+    /* Skip large-cluster (scale) plans, which scale/census.h checks instead. */
+    if (plan_is_scale(w->plan)) return;
     recycled_wal_check(w, machine);
     reshard_check_after_iteration(w, m);
     for (uint32_t i = 0;;) {

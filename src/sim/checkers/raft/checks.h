@@ -49,8 +49,8 @@ struct checks *checks_new(struct world *w);
 void checks_after_iteration(struct world *w, uint32_t machine);
 /* Forgets the machine's server id and replicas, because the disk was replaced. */
 void checks_on_disk_wiped(struct world *w, uint32_t machine);
-/* Notes that `sennit recover` will run on the machine, which ends all groups of which the
- * machine has no replica. */
+/* Records that `sennit recover` will run on the machine. Every Raft group without a replica on that
+ * machine is then lost. */
 void checks_on_recovery_start(struct world *w, uint32_t machine);
 /* Resets the checker's per-process state for the machine, because a new server process
  * starts there. */

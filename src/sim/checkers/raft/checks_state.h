@@ -73,7 +73,7 @@ struct replica_check {
     /* The WAL may have lost the entries up to this index, to a full disk or to an
      * unreadable sector. */
     struct log_index maybe_lost_index;
-    uint32_t n_wal_read_errors;   /* The machine's count at the previous check. */
+    uint32_t n_wal_read_errors;   /* The machine's WAL read errors at the previous check. */
     uint32_t epoch;               /* The replica's epoch at the previous check. */
     struct log_end last;          /* The end of the replica's log at the previous check. */
     struct term last_leader_term; /* The newest term in which the replica was leader. */
@@ -109,7 +109,7 @@ struct checks {
     /* The server id of each machine, or 0 before the server has joined. */
     struct server_id server_ids[PLAN_MACHINES_MAX];
     uint64_t n_iterations[PLAN_MACHINES_MAX];
-    struct buf discarded;   /* The entries for rule K19 (rollback_check.h). */
+    struct buf discarded; /* The entries that rollback/ lists as discarded, for rollback_check.h. */
     uint32_t feature_level; /* The highest cluster feature level that any server has seen. */
     /* Each server's versions of the metadata and of the MODE paxos member list, at the
      * previous check of the rule M2 (paxos_members.h). */
@@ -149,8 +149,8 @@ void committed_log_check_leases(struct world *w, uint32_t machine, struct group_
 /* Counts the snapshots, membership changes, repairs and idle periods of a replica. */
 void coverage_count_replica_events(struct world *w, uint32_t machine, const struct group_check *g,
                                    struct replica_check *r, const struct raft_info *info);
-/* Triggers the faults that wait for a leader's transfer, joint consensus or first
- * commit. */
+/* Triggers the faults that wait until a leader starts a leadership transfer, enters joint consensus
+ * or first commits. */
 void coverage_trigger_leader_faults(struct world *w, uint32_t machine, struct replica_check *r,
                                     const struct raft_info *info);
 /* Triggers the faults that wait for a partly written checkpoint. */

@@ -101,7 +101,8 @@ static bool is_under_test(struct world *w, int leader, struct group_id group)
     return shard != NULL && first != NULL && shard->keyspace == first->keyspace;
 }
 
-/* A former shard keeps the members that it had, even those that have left the cluster. */
+/* Returns whether a shard that a resharding has replaced has converged. Such a shard's membership
+ * no longer changes, so it may list servers that have left the cluster. */
 static bool has_former_shard_converged(struct world *w, const struct meta *meta,
                                        struct group_id group, const struct raft_info *info,
                                        struct buf *why)

@@ -11,5 +11,6 @@
 /* Records the `entries` of a SERVER_ROLLBACK action that are listed as discarded. */
 void rollback_check_record_discarded(struct world *w, uint32_t machine, struct group_id group,
                                      struct cursor entries);
-/* Checks rule K19 at the end of a run. */
+/* Checks at the end of a run that no entry listed as discarded was committed in the same epoch
+ * (rule K19). */
 void rollback_check_none_committed(struct world *w);

@@ -11,7 +11,7 @@ static const struct plan plans[] = {
         .name = "evict",
         .about = "a keyspace evicts under kills, partitions, failovers and snapshots",
         .machines = 3, .shards = 1, .faults_ms = 7000, .workload = &workload_eviction,
-        /* The checker reads each committed entry from a log in memory. */
+        /* The log cache is large because the checker reads each committed entry from memory. */
         .traits = PLAN_ANY_POLICY | PLAN_SHORT_LOGS, .log_cache_bytes = 1 << 20,
         .net_min_us = 100, .net_max_us = 6000, .sync_min_us = 100, .sync_max_us = 5000,
         .faults = {

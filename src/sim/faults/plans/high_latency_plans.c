@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The plans for timeouts and windows that follow the round-trip time. See wan_clients.h.
- * plan.h describes the fields. */
+/* The plans that test how timeouts and flow control windows adapt to the round-trip time. See
+ * wan_clients.h. plan.h describes the fields. */
 #include "sim/faults/plan.h"
 #include "sim/workloads/wan_clients.h"
 

@@ -189,8 +189,8 @@ static const struct plan plans[] = {
         .traits = PLAN_LONG_LOGS, .memory_bytes = 8 << 20, .multi_work_max = 16,
         .net_min_us = 100, .net_max_us = 2000, .sync_min_us = 100, .sync_max_us = 2000,
         .faults = {
-            /* With two stalled disks, a sender could not read its log, and a third server
-             * would rightly relay its entries. */
+            /* Stall only one disk. With two stalled disks, a sender could not read its log, and a
+             * third server would legitimately relay that sender's entries. */
             {FAULT_DISK_STALL, 1, 1, 1500, 3000, 0, 0},
         },
         .marks = {MARK_multi_backlogs, MARK_multi_step_applies},

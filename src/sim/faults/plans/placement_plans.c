@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The plans for keyspaces with REGIONS. See checkers/regions.c. plan.h describes the
- * fields. No plan lists the region "sa". */
+/* The plans for keyspaces with REGIONS. See checkers/regions.c. plan.h describes the fields. No
+ * plan includes the region "sa" in its REGIONS option. */
 #include "sim/faults/plan.h"
 #include "sim/workloads/workload.h"
 

@@ -34,7 +34,7 @@ struct cluster_backup_client {
     enum { BACKUP_IDLE = 0, BACKUP_HOLDING, BACKUP_FIXING, BACKUP_DOWNLOADING } phase;
     uint32_t n_waiting;
     uint32_t n_groups;       /* The number of shards that the attempt needs. */
-    uint64_t adoption_round; /* The last ADOPT when those shards were listed. */
+    uint64_t adoption_round; /* Identifies the last ADOPT resharding when the shards were listed. */
     /* During the download: the current server, and the index of that server's next Raft group. */
     uint32_t server, group;
     bool has_failed; /* The current attempt to back up all shards has failed. */
@@ -52,7 +52,8 @@ static void send_command(struct backup_conn *c, const char *text)
     sim_conn_send(&c->conn, text);
 }
 
-/* BACKUP HOLD skips the leaderless modes. Rule B6 holds only within one database. */
+/* Returns whether the backup includes this shard. BACKUP HOLD skips MODE multi and paxos. Only
+ * database 0 is included, because keys are unique (rule B6) only within one database. */
 static bool should_back_up_shard(const struct meta *meta, const struct meta_shard *shard)
 {
     if (shard->group.v == META_GROUP || meta_reshard_is_staged(meta, shard)) return false;
@@ -99,7 +100,8 @@ static void send_backup_fix(struct cluster_backup_client *client)
         if (client->list[i].n_groups > 0) send_command(&client->list[i], "BACKUP FIX\r\n");
 }
 
-/* Checks rule B6 for the keys of the shard that has just been read. */
+/* Checks that no key of the shard that was just read is also in an earlier shard's backup (rule
+ * B6). */
 static void check_keys_unique(const struct backup_contents *c)
 {
     struct bytes first;
@@ -147,7 +149,8 @@ static void handle_error_reply(struct backup_conn *c, struct bytes text)
     bool is_expected = plan_has_resharding(w->plan) && reply_starts_with(text, "TRYAGAIN ");
 
     is_expected = is_expected || flipped_byte_explains_backup_error(w, text);
-    /* In a swarm, keyspaces are created and dropped meanwhile. `sennit backup` retries. */
+    /* The plan `swarm` creates and drops keyspaces during a backup, so a shard may disappear.
+     * `sennit backup` retries in that case. */
     is_expected = is_expected ||
                   (w->plan->is_swarm && reply_starts_with(text, "ERR no such shard;"));
     for (uint32_t i = 0; i < sizeof allowed_errors / sizeof *allowed_errors; i++)
@@ -162,8 +165,9 @@ static void handle_error_reply(struct backup_conn *c, struct bytes text)
     c->all->has_failed = true;
 }
 
-/* Returns whether the server knows an ADOPT whose shards are missing from this attempt. `sennit
- * backup` finds that out with KEYSPACE LIST after BACKUP BEGIN, and then starts again. */
+/* Returns whether KEYSPACE CREATE ... ADOPT has added shards that this backup attempt does not
+ * include. `sennit backup` detects that with KEYSPACE LIST after BACKUP BEGIN, and then starts
+ * again. */
 static bool is_shard_list_outdated(const struct backup_conn *c)
 {
     const struct process *p = c->all->world->machines[c->conn.target].process;

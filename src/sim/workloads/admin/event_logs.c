@@ -25,7 +25,8 @@ static void check_events_unique(struct world *w, uint32_t machine, const struct 
                            (int)log->at[i]->text.len, (const char *)log->at[i]->text.at);
 }
 
-/* Returns the origin's id of the last shared event from `origin` in `log`, or 0. */
+/* Finds the last event in `log` that the server `origin` shared with the cluster. Returns the id
+ * that `origin` gave that event, or 0 if there is none. */
 static uint64_t last_shared_event_id(const struct event_log *log, struct incarnation origin)
 {
     for (uint32_t i = log->n; i-- > 0;)
@@ -103,7 +104,8 @@ static void on_poll_timer(void *ctx, uint64_t polls, uint64_t unused)
         struct server *s = w->machines[i].process->server;
         check_events_unique(w, i, event_log_ensure(s));
         complete = complete && has_all_events(w, event_log_ensure(s));
-        /* Most servers have no dashboard open, so that they run checks of their own. */
+        /* During the faults, poll only one server at a time, so that the others must start their
+         * health checks without a dashboard's request. */
         if ((run->is_finishing || polls / 32 % w->plan->machines == i) && poll_status(w, s) &&
             run->is_finishing)
             state->healthy_mask |= 1u << i;

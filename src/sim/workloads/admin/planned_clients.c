@@ -8,7 +8,8 @@
 #include "sim/workloads/workload.h"
 
 enum role {
-    /* The first roles pipeline commands for the keyspace of that name. */
+    /* Each of the first four roles pipelines commands to the keyspace of the same name, such as
+     * "raft". */
     ROLE_RAFT = 0,
     ROLE_PRIMARY,
     ROLE_MULTI,
@@ -122,7 +123,8 @@ static void put_other_command(struct planned_client *c, struct buf *out)
 {
     const char *keyspace = keyspaces[prng_below(&c->prng, ROLE_TRANSACTIONS)];
 
-    /* Only one server gets DBSIZE, which corrects the presumed leaders of all shards. */
+    /* Send DBSIZE to only one server, because that command refreshes the server's cached leader of
+     * every shard. */
     switch (prng_below(&c->prng, c->machine == 0 ? 4 : 3)) {
     case 0: buf_putf(out, "PUBLISH plan #%u\r\n", expect_write(c, ":")); break;
     case 1:
@@ -216,7 +218,8 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
 
 /* ---- replies ---- */
 
-/* Records a message that a subscriber has received. Keys of other workloads have no '#'. */
+/* Records a message that a subscriber has received. Ignores a message without '#', which concerns a
+ * key of another workload. */
 static void record_message(struct planned_client *c, struct bytes reply)
 {
     const uint8_t *mark = memchr(reply.at, '#', reply.len);

@@ -83,7 +83,8 @@ static void begin_operation(struct workload_client *client, struct operator_stat
         o->step = AWAITS_DRAIN;
         break;
     case DO_REMOVE:
-        /* The other servers join through the founder. */
+        /* Never remove the cluster's first server (the founder), because the other servers join
+         * through it. */
         if (o->target->index == w->founder)
             o->target = &w->machines[(w->founder + 1) % w->plan->machines];
         planned_clients_on_server_leave(o->clients, o->target->index);

@@ -25,8 +25,11 @@ struct rotation {
     struct prng prng;
     uint32_t new_secret; /* 0 before the first rotation. */
     enum step step;
-    uint32_t first_machine, n_done; /* The order of the machines, and the step's progress. */
-    uint32_t forgotten_machine;     /* The index of a machine, or PLAN_MACHINES_MAX. */
+    /* The machine at which each step starts, and the number of machines that have completed the
+     * current step. */
+    uint32_t first_machine, n_done;
+    /* The machine that the operator skips, or PLAN_MACHINES_MAX for none. */
+    uint32_t forgotten_machine;
     uint64_t n_elections_before, n_refusals_before; /* The counts before the first rotation. */
     bool has_ended;
 };
@@ -128,7 +131,7 @@ static void begin_rotation(struct world *w, struct rotation *r)
         r->n_refusals_before = count_refusals(w);
     }
     r->step = STEP_ADD;
-    /* A forgotten server is a fault, so only a run with other faults has one. */
+    /* Skipping a server in the rotation counts as a fault, so do that only in plans with faults. */
     r->forgotten_machine = w->plan->faults[0].kind != 0 && prng_chance(&r->prng, 500)
                                ? (uint32_t)prng_below(&r->prng, machines)
                                : PLAN_MACHINES_MAX;

@@ -10,8 +10,8 @@
 #include "sim/workloads/workload.h"
 
 enum { SHARDS = 4, ELEMENTS = 8, REPLY_MS = 2000 };
-/* A transaction may wait for each other client's, and each takes two attempts of two
- * phases. Each phase is forwarded and replicated. */
+/* A transaction may wait for one transaction of every other client. Each transaction takes two
+ * attempts of two phases, and each phase takes two round trips: forwarding and replication. */
 enum { REPLY_ROUND_TRIPS = WORKLOAD_CLIENTS * 8 };
 
 struct contention_state {
@@ -53,8 +53,8 @@ static uint32_t send_transaction(struct workload_client *client)
     }
 }
 
-/* Sends a read of all lists. The writers' locks delay the read, and their writes make its
- * attempts without locks fail. */
+/* Sends a read of all lists. The writers' locks delay the read, and their writes defeat the
+ * server's attempts to execute the read without locks. */
 static uint32_t send_read(struct workload_client *client)
 {
     workload_send(client, "EXISTS own:{a}l own:{b}l own:{c}l own:{d}l");

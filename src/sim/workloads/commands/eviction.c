@@ -56,7 +56,8 @@ struct eviction_run {
     uint32_t n_cached, n_alters;
     bool is_evicted[CACHED_MAX];
     uint64_t alter_at_ns;
-    uint64_t idle_ns; /* Since when no request has been pending after the faults, or 0. */
+    /* The time since which no request has been pending, once the faults have ended, or 0. */
+    uint64_t idle_ns;
     bool has_final_options, has_final_write, is_within_limit;
     uint64_t flushed_ns; /* When the keyspace was emptied for EV8, or 0. */
     uint32_t n_tagged;
@@ -91,14 +92,15 @@ static uint32_t random_below(struct workload_client *client, uint32_t n)
 
 static void send_alter(struct workload_client *client, bool is_last)
 {
-    enum { N_ALL_KEYS = 4 }; /* The first policies can evict any key. */
+    enum { N_ALL_KEYS = 4 }; /* The first four policies can evict any key. */
     static const char *const policies[] = {
         "lru", "lfu", "random", "lrm", "volatile-lru", "volatile-random", "volatile-ttl", "none"};
     const uint32_t limit = 12000 + random_below(client, 20000);
     const char *policy =
         policies[random_below(client, is_last ? N_ALL_KEYS : sizeof policies / sizeof *policies)];
 
-    /* Without both options the size is dropped, and must be counted again later. */
+    /* Sometimes turn off both MAXMEMORY and EVICT. The shard then stops tracking its data size, and
+     * must recount it later. */
     if (!is_last && prng_chance(&client->prng, 200))
         workload_send(client, "KEYSPACE ALTER own MAXMEMORY 0 EVICT none");
     else

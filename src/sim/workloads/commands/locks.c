@@ -170,7 +170,8 @@ static uint64_t highest_term(struct world *w)
     return term;
 }
 
-/* Returns the time that distance may have added to the abandoned lock since its grant. */
+/* Returns how much later the abandoned lock may expire because of leadership transfers between
+ * regions since the lock was granted. */
 static uint64_t transfer_delay_ns(const struct lock_clients *all)
 {
     struct world *w = all->world;

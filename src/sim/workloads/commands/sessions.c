@@ -49,7 +49,7 @@ struct appended_word {
     /* The length that APPEND returned, which is the offset at which the appended word
      * ends in the key's value. 0 if no successful reply has arrived. */
     int64_t end_offset;
-    uint32_t n_maybe_applied; /* The attempts that no error has reported as not applied. */
+    uint32_t n_maybe_applied; /* Number of attempts that may have been applied. */
 };
 
 struct append_key {

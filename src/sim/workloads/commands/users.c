@@ -29,9 +29,9 @@ struct user_version {
 
 struct app_client {
     enum { STEP_LOGIN = 0, STEP_WRITE, STEP_RESET, STEP_VERIFY } step;
-    uint32_t connection;  /* The value of conn.n_conns at the login. */
-    uint32_t version;     /* The version that the pending request needs. */
-    uint32_t version_min; /* The guaranteed version when that request was sent. */
+    uint32_t connection;  /* The connection (conn.n_conns) on which the client logged in. */
+    uint32_t version;     /* The version of the user `app` that the pending request needs. */
+    uint32_t version_min; /* The oldest version that servers may accept for that request. */
     uint32_t key;         /* The number in the key of the last write. */
 };
 
@@ -47,7 +47,8 @@ struct user_clients {
     struct buf versions; /* An array of struct user_version, starting with version 1. */
     uint32_t newest, guaranteed, n_keys;
     bool is_newest_after_faults;
-    /* A version that was sent after the faults is guaranteed, so no other version follows. */
+    /* A version sent after the faults was acknowledged while all servers were reachable, so the
+     * client creates no further version. */
     bool is_last_version;
     struct app_client apps[WORKLOAD_CLIENTS];
     uint32_t finished_mask; /* One bit for each client that has written under the last version. */
@@ -85,7 +86,8 @@ static void check_same_users_record(struct workload_run *run, const struct machi
                    m->index + 1, (unsigned long long)enforced_revision(s));
 }
 
-/* Returns whether the server enforces the changes that a quorum reported at its start. */
+/* Returns whether the server has caught up with the ACL changes that a quorum reported when the
+ * server started. */
 static bool has_caught_up(const struct users *u)
 {
     return u->catch_up == CATCH_UP_INDEX_KNOWN && u->enforced_index.v >= u->catch_up_index.v;

@@ -14,11 +14,13 @@ struct archiver_record {
     enum {
         ARCHIVED_SNAPSHOT = 1,
         ARCHIVED_ENTRY,
-        ARCHIVED_SUCCESSOR, /* The shard `entry.shard` has the successor `number`. */
-        ARCHIVED_LIMIT,     /* The shard `entry.shard` has the limit `number`. */
+        /* A resharding has moved keys of `entry.shard` to the shard `number`. */
+        ARCHIVED_SUCCESSOR,
+        /* A restore includes entries of `entry.shard` only up to log index `number`. */
+        ARCHIVED_LIMIT,
         ARCHIVED_HORIZON,
     } kind;
-    struct cut_entry entry; /* For a horizon, `time_ms` is the end of the span. */
+    struct cut_entry entry; /* For ARCHIVED_HORIZON, `time_ms` is the latest restorable time. */
     uint64_t number;
     size_t effects_offset, effects_len; /* A range of archiver.effects. */
 };
@@ -28,7 +30,7 @@ struct archiver_stream {
     struct sim_conn conn;
     uint32_t shard;
     char name[ARCHIVER_TEXT_MAX], id[ARCHIVER_TEXT_MAX];
-    uint32_t n_sources; /* The sources that have not finished. */
+    uint32_t n_sources; /* Unfinished streams of the shards that this shard replaces. */
     bool is_waiting, sent_xinfo, is_finished;
     uint64_t next_ns;
 };

@@ -15,7 +15,7 @@
 
 enum {
     READERS_MAX = 24,
-    /* Readers of each keyspace in a plan that is about the feed. Other plans have one. */
+    /* Number of readers per keyspace in a plan that tests the change feed. Other plans have one. */
     DEDICATED_READERS = 3,
     PRNG_FEED = PRNG_CLIENTS + 2000,
     NAME_BYTES = META_NAME_MAX + 48,
@@ -131,8 +131,8 @@ static void handle_stream_list(struct sim_feed_reader *r, struct bytes reply)
         (void)add_stream(r, name);
 }
 
-/* Returns the stream with this quoted name from the JSON list "after" if that stream has ended, and
- * otherwise NULL. */
+/* Looks up a stream by its quoted name from the JSON list "after". Returns the stream if it has
+ * ended, and otherwise NULL. */
 static const struct followed_stream *find_ended_source(const struct sim_feed_reader *r,
                                                        struct bytes quoted)
 {
@@ -142,8 +142,9 @@ static const struct followed_stream *find_ended_source(const struct sim_feed_rea
     return s != NULL && s->successors.len > 0 ? s : NULL;
 }
 
-/* Starts a stream that the field `next` lists, if all of its sources have ended. The stream's map
- * starts with the sources' keys in its hash slots. */
+/* Starts reading a new shard's stream after a resharding, once the streams of all its source shards
+ * have ended. `successor` is an element of the field `next`. The reader's map starts with the
+ * sources' keys in the new shard's hash slots. */
 static void start_successor(struct sim_feed_reader *r, struct bytes successor, struct buf *text)
 {
     const struct cursor after = json_children(json_get(successor, "after"));
@@ -197,7 +198,9 @@ static void handle_xread_reply(struct sim_feed_reader *r, struct followed_stream
     check(entries.entries_left == 0 || bytes_equal(entries.stream, bytes_of_str(s->name)));
     while (feed_reply_next_entry(&entries, &e)) {
         check(s->successors.len == 0);
-        /* A cursor at the last id of a source receives the entry with the field `next` again. */
+        /* Do not check the same entry twice. After a resharding, the server repeats the old
+         * stream's last entry, which has the field `next`, to a reader whose cursor is already at
+         * that entry. */
         if (e.next.len == 0 || s->position.kind != FEED_IN_LOG ||
             !bytes_equal(e.id, bytes_of_str(s->position.id)))
             feed_check_entry(r->all->world, s->group, &s->position, &e);
@@ -271,8 +274,8 @@ static void maybe_move_cursor(struct sim_feed_reader *r, struct followed_stream 
     } else if (draw >= 992) {
         position_reset(&s->position, FEED_AT_ZERO, BYTES_OF("0"));
     } else if (draw >= 989 && (w->plan->traits & PLAN_DISASTER) == 0) {
-        /* The map will come from the checker, which does not have the state of a recovered
-         * shard. */
+        /* A reader that starts at $ gets its initial data from the checker. The checker lacks that
+         * data after `sennit recover`, so such plans never start at $. */
         position_reset(&s->position, FEED_AT_NOW, BYTES_OF("$"));
     }
 }

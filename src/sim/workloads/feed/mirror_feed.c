@@ -49,7 +49,7 @@ struct copier {
     struct buf effects; /* The effects up to the id `fetched_id`. */
 };
 
-/* What a machine's leader of one shard had at the last inspection. */
+/* The state of one shard's leader when the checker last inspected its machine. */
 struct leader_state {
     struct term term;
     struct log_index last_index;
@@ -64,7 +64,7 @@ struct mirror_feed_run {
     uint32_t connection[WORKLOAD_CLIENTS], n_set_up[WORKLOAD_CLIENTS];
     /* The hash of the keys at each version, or 0 if no leader of the source has shown it. */
     uint64_t hashes[SHARDS][VERSIONS_MAX];
-    int64_t version_max[SHARDS]; /* No source has had a higher version. */
+    int64_t version_max[SHARDS]; /* The source shard's version has never exceeded this. */
     int64_t n_scripts[SHARDS];   /* The number of scripts that the writer has sent. */
     struct leader_state last_seen[PLAN_MACHINES_MAX][N_SIDES][SHARDS];
 };
@@ -265,7 +265,8 @@ static void on_copier_reply(struct workload_client *client, struct copier *c,
 {
     if (outcome != OUTCOME_OK) {
         c->needs_snapshot |= reply_starts_with(reply, "-GONE");
-        /* An APPLY with an unknown outcome is repeated. */
+        /* After an ERR reply, fetch the position again. After any other failure, including an
+         * unknown outcome of MIRROR APPLY, repeat the same step. */
         if (reply_starts_with(reply, "-ERR")) c->step = STEP_GET_POSITION;
         client->run->world->report.marks[MARK_mirror_conflicts] += reply_starts_with(reply, "-ERR");
     } else if (c->step == STEP_LIST_STREAMS) {

@@ -196,7 +196,8 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
 {
     struct mirror_run *r = client->run->state;
 
-    /* A repeated KEYSPACE CREATE does not wait until the shards have started. */
+    /* "Shards that have not started" is an expected error, because a retried KEYSPACE CREATE does
+     * not wait for the shards to start. */
     if (reply_starts_with(reply, "-ERR") &&
         !reply_starts_with(reply, "-ERR the import's stored position") &&
         !reply_starts_with(reply, "-ERR keyspace 'mirror' has shards that have not started"))

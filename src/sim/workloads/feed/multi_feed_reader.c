@@ -11,7 +11,7 @@
 
 enum {
     READERS_MAX = 12,
-    /* Readers of each shard in a plan that is about the feed. Other plans have one. */
+    /* Number of readers per shard in a plan that tests the change feed. Other plans have one. */
     DEDICATED_READERS = 3,
     PRNG_MULTI_FEED = PRNG_CLIENTS + 3000,
     DISCOVER_MS = 300,
@@ -170,8 +170,8 @@ static void maybe_disconnect_or_stall(struct multi_feed_reader *r)
     }
 }
 
-/* A site whose disk was replaced by an older image may reuse the dots of writes that only a
- * reader has seen. The manual says that readers must then start again. */
+/* Restarts the reader after a replica's disk was restored from an older image, as the manual
+ * requires. That replica may reuse the ids (dots) of writes that only the reader has seen. */
 static void restart_after_restore(struct multi_feed_reader *r)
 {
     const uint64_t restored = r->all->world->report.marks[MARK_disk_rollbacks];

@@ -30,9 +30,10 @@ enum {
 
 struct marked_write {
     uint8_t tags;     /* A bit for each hash tag that the write uses. */
-    uint8_t archived; /* The same for the markers that the archiver has read. */
-    uint8_t restored; /* The same for the markers in the state that is being checked. */
-    int64_t started_ms, acknowledged_ms; /* The latter is 0 without an acknowledgement. */
+    uint8_t archived; /* A bit for each tag whose marker key the archiver has read. */
+    uint8_t restored; /* A bit for each tag whose marker key is in the restored state. */
+    /* `acknowledged_ms` is 0 if there was no acknowledgement. */
+    int64_t started_ms, acknowledged_ms;
 };
 
 struct point_in_time_state {
@@ -42,7 +43,7 @@ struct point_in_time_state {
     struct marked_write *pending[WORKLOAD_CLIENTS];
     uint32_t replies_left[WORKLOAD_CLIENTS];
     int64_t clocks_ms[PLAN_MACHINES_MAX], latest_ms, ended_ms;
-    int64_t counters[COUNTERS]; /* In the state that is being checked. */
+    int64_t counters[COUNTERS]; /* The counters' values in the restored state. */
 };
 
 /* ---- checking ---- */
@@ -87,7 +88,8 @@ static void apply_archived_record(struct point_in_time_state *p, const struct ar
     }
 }
 
-/* Reports the records to the cut, and returns their number up to the horizon for its time. */
+/* Passes the archived records to `cut`, which chooses the entries to restore. Stops at the first
+ * horizon record that covers the restore time, and returns the number of records up to there. */
 static size_t feed_records_to_cut(const struct archiver *a, struct restore_cut *cut)
 {
     for (size_t i = 0;; i++) {
@@ -142,7 +144,8 @@ static void check_restore_to_time(struct point_in_time_state *p, int64_t time_ms
     w->report.marks[MARK_restores]++;
 }
 
-/* Checks both ends of the span, and the times of random records. */
+/* Checks restores to the earliest and latest restorable times, and to the times of random
+ * records. */
 static void check_all_restores(struct point_in_time_state *p)
 {
     struct archiver *a = &p->archiver;

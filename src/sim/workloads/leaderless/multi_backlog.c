@@ -31,8 +31,8 @@ enum {
     /* The clients start this long after KEYSPACE CREATE. Messages to a replica that does
      * not exist yet are lost. */
     START_MS = 1000,
-    /* A third site keeps sending entries for 3 s after the last request for missing ones.
-     * The remaining time and the round trips allow the stalled site to catch up. */
+    /* A third replica keeps relaying entries for 3 s after the last request for missing entries.
+     * The other 2 s, plus some round trips, let the stalled replica catch up. */
     DUPLICATES_MS = 5000,
     DUPLICATES_ROUND_TRIPS = 4,
 };

@@ -36,8 +36,8 @@ struct timed_writer {
     struct dot dot;
     uint64_t written_ns;
     uint64_t not_working_ns; /* When the machine was last seen not working. */
-    /* For each other machine, when that machine was last missing a failed site's write that this
-     * machine had. */
+    /* For each other machine, the last time that it lacked a write which this machine had and whose
+     * originating replica had failed. */
     uint64_t blocked_ns[PLAN_MACHINES_MAX];
 };
 

@@ -37,15 +37,16 @@ enum contender_op_kind {
     OP_READ_FIRST
 };
 
-/* A command that awaits its reply. `key` is a counter, or the client whose pair is used. */
+/* A command that awaits its reply. `key` is the index of a counter or, for a command on a struct
+ * write_pair, the index of the client that writes the pair. */
 struct contender_op {
     enum contender_op_kind kind;
     uint32_t key;
     uint32_t n_acked_before; /* The increments that were acknowledged before the command. */
 };
 
-/* A pair is two pipelined writes of the pair's number, to keys in different hash slots.
- * Only the first slot is contended. */
+/* Two pipelined writes that store the same sequence number in keys of different hash slots. Only
+ * the first slot is contended. */
 struct write_pair {
     bool first_succeeded;
     bool first_missed; /* A reader has seen the second write without the first. */
@@ -141,7 +142,8 @@ static bool begin_batch(struct workload_client *client, uint32_t n_acquisitions)
     return false;
 }
 
-/* Uses one counter. The clients of some seeds also send pipelines over several. */
+/* Sends a command on the one counter that all clients share. With some seeds, sometimes sends a
+ * pipeline over several counters instead. */
 static void use_hot_counter(struct workload_client *client)
 {
     if (!begin_batch(client, 1)) return;
@@ -270,7 +272,8 @@ static void check_error_is_allowed(struct workload_client *client, const struct 
     const bool conn_broke = all->conn_changed_ns + RECONNECT_MS * NS_PER_MS +
                                 2 * workload_round_trip_ns(w) >=
                             c->sent_ns;
-    /* NOLEADER is the error of a command without effect whose confirmation is lost. */
+    /* UNCERTAIN and NOLEADER are allowed only after a connection broke. A command that changed
+     * nothing gets NOLEADER if its confirmation is lost. */
     const bool is_allowed = outcome == OUTCOME_UNKNOWN || reply_starts_with(reply, "-NOLEADER")
                                 ? conn_broke
                                 : c->n_ops > 1 && reply_starts_with(reply, "-TRYAGAIN");

@@ -95,7 +95,8 @@ static void send_request(struct workload_client *client)
         r->process_fingerprint = fingerprint_processes(w);
     } else if (r->n_read < all->n_written &&
                w->time.now_ns >= r->conns_changed_ns + SETTLE_MS * NS_PER_MS) {
-        r->n_read += (all->n_written - r->n_read) / 2; /* Keep up with the writers. */
+        /* Skip half of the unread keys, to keep up with the writers. */
+        r->n_read += (all->n_written - r->n_read) / 2;
         r->key = all->written[r->n_read++];
         begin_read(all, r, w->time.now_ns);
         workload_send(client, "GET own:%u", r->key);

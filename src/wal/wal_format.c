@@ -164,7 +164,7 @@ uint32_t wal_encode_record_header(uint8_t at[WAL_RECORD_HEADER_BYTES],
                                 hash64_pair(record->body, (struct bytes){zeros, padding}, 0));
 }
 
-enum wal_record_status wal_decode_record(struct bytes in, uint64_t scratch, uint64_t seq,
+enum wal_record_status wal_decode_record(struct bytes in, uint64_t size_max, uint64_t seq,
                                          uint64_t lsn, struct wal_decoded_record *out)
 {
     const uint8_t *at = in.at;
@@ -178,7 +178,7 @@ enum wal_record_status wal_decode_record(struct bytes in, uint64_t scratch, uint
     const uint64_t size = wal_record_size(length);
     const uint64_t watermark = load_u64le(at + 24);
     if (!is_valid_record_kind(at[56])) return WAL_RECORD_BAD_HEADER;
-    if (size > scratch || watermark > lsn) return WAL_RECORD_BAD_HEADER;
+    if (size > size_max || watermark > lsn) return WAL_RECORD_BAD_HEADER;
     if (record_header_checksum(at, seq) != crc) return WAL_RECORD_BAD_HEADER;
 
     *out = (struct wal_decoded_record){
@@ -211,7 +211,7 @@ uint64_t wal_count_skippable_bytes(struct bytes in, uint64_t lsn)
     return skipped;
 }
 
-bool wal_probe_record_header(struct bytes in, uint64_t scratch, uint64_t seq_max,
+bool wal_probe_record_header(struct bytes in, uint64_t size_max, uint64_t seq_max,
                              struct wal_record_position *out, uint64_t *size_out)
 {
     const uint8_t *at = in.at;
@@ -221,7 +221,7 @@ bool wal_probe_record_header(struct bytes in, uint64_t scratch, uint64_t seq_max
     const uint64_t lsn = load_u64le(at + 16);
     const uint64_t watermark = load_u64le(at + 24);
     const uint64_t size = wal_record_size(load_u32le(at + 32));
-    if (lsn % 8 != 0 || lsn > UINT64_MAX / 2 || watermark > lsn || size > scratch) return false;
+    if (lsn % 8 != 0 || lsn > UINT64_MAX / 2 || watermark > lsn || size > size_max) return false;
 
     /* The record stores only the low bits of its segment's number. Assume the highest
      * number up to `seq_max` that ends in these bits. */

@@ -84,8 +84,8 @@ struct wal_decoded_record {
 
 /* Decodes and verifies the record at the start of `in`, which must be at least
  * WAL_RECORD_HEADER_BYTES bytes long. The record must belong to segment `seq`, have the given
- * `lsn` and be at most `scratch` bytes long. *out is set whenever the header is valid. */
-MUST_USE enum wal_record_status wal_decode_record(struct bytes in, uint64_t scratch, uint64_t seq,
+ * `lsn` and be at most `size_max` bytes long. *out is set whenever the header is valid. */
+MUST_USE enum wal_record_status wal_decode_record(struct bytes in, uint64_t size_max, uint64_t seq,
                                                   uint64_t lsn, struct wal_decoded_record *out);
 
 /* Returns how many leading bytes of `in` can be skipped because no record starts there. `lsn` is
@@ -95,5 +95,5 @@ uint64_t wal_count_skippable_bytes(struct bytes in, uint64_t lsn);
 
 /* Returns true if `in` starts with a valid record header of any segment up to `seq_max`.
  * Recovery uses this for files whose segment header is lost. */
-MUST_USE bool wal_probe_record_header(struct bytes in, uint64_t scratch, uint64_t seq_max,
+MUST_USE bool wal_probe_record_header(struct bytes in, uint64_t size_max, uint64_t seq_max,
                                       struct wal_record_position *out, uint64_t *size_out);

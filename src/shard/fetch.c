@@ -111,7 +111,7 @@ struct log_index fetch_apply_limit(struct shard *s, struct log_index commit)
     if (s->apply_fetch_tag == 0 && !store_recently_read_engine(s->store)) return commit;
     for (struct log_index i = {s->applied.v + 1};
          left > 0 && i.v <= commit.v && raft_entry_at(s->raft, i, &e); i.v++) {
-        const uint64_t entry_tag = e.kind == RAFT_COMMAND && !uncommitted_take_if_staged(s, &e)
+        const uint64_t entry_tag = e.kind == RAFT_COMMAND && i.v > s->uncommitted.last_index.v
                                        ? fetch_entry(s, e.payload, &left)
                                        : 0;
         if (tag == 0) tag = entry_tag;

@@ -149,7 +149,9 @@ static struct instant leader_last_throttled_at(const struct server *s, const str
     const bool deposed = gs->shard != NULL && sent->term.v != 0 &&
                          sent->term.v < shard_term(gs->shard).v && !shard_is_leaderless(gs->shard);
 
-    if (sent->state != REQUEST_SENT || deposed ||
+    /* The signal may be about any shard. A server sends one report to the meta leader at a time, so
+     * a lost reply would otherwise stop its reports for FORWARDED_MS_MAX. */
+    if (sent->state != REQUEST_SENT || deposed || r->group.v == META_GROUP ||
         !is_within_last_ms(s, sent->created_at, FORWARDED_MS_MAX))
         return (struct instant){0};
     return throttle_peer_last_waiters_at(s, sent->target);

@@ -78,11 +78,12 @@ static const char fixed_options[] =
     "memtable_whole_key_filtering=true";
 
 #ifdef __SANITIZE_THREAD__
-/* ThreadSanitizer cannot see the atomic operations of an uninstrumented library. */
+/* ThreadSanitizer cannot see the atomic operations of an uninstrumented library. It also takes an
+ * unlock that ends a RocksDB function for one of the caller's, whose lock it has not seen. */
 __attribute__((visibility("default"))) const char *__tsan_default_suppressions(void);
 const char *__tsan_default_suppressions(void)
 {
-    return "called_from_lib:librocksdb.so\nrace:librocksdb.so\n";
+    return "called_from_lib:librocksdb.so\nrace:librocksdb.so\nmutex:src/host/engine/\n";
 }
 #endif
 

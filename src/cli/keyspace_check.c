@@ -33,12 +33,10 @@ int run_keyspace_check(struct resp_client *c, const char *name, bool json, bool 
             text_table_add(&table, row_get_text(row, keys[k]),
                            has_problem ? STYLE_WARNING : STYLE_PLAIN);
     }
-    if (json) {
+    if (json)
         json_print_rows(stdout, reply);
-        putchar('\n');
-    } else {
+    else
         text_table_print(&table, stdout, coloured);
-    }
     text_table_free(&table);
     if (problems == 0) return 0;
     return print_problem("%u of %u replicas are not known to be healthy; see sennit status",

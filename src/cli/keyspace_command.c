@@ -150,7 +150,9 @@ static void print_conflicts_and_tombstones(const struct multi_keyspace_totals *t
     putchar('\n');
 }
 
-static void print_multi_info(const struct options *o, const struct resp_value *shards)
+/* These two functions print the details of a mode. With --json, they add the details to `doc`. */
+static void report_multi_info(const struct options *o, const struct resp_value *shards,
+                              struct buf *doc)
 {
     const struct multi_keyspace_totals totals = sum_conflicts_and_tombstones(
         shards, bytes_of_str(o->args.items[1]));
@@ -158,16 +160,15 @@ static void print_multi_info(const struct options *o, const struct resp_value *s
 
     site_backlogs_collect(&sites, shards, BYTES_OF(""));
     if (o->json) {
-        printf(",\"conflicts\":%lld,\"conflicts_minute\":%lld,\"to_forget\":%lld,"
-               "\"to_forget_ms\":%lld,",
-               (long long)totals.conflicts, (long long)totals.conflicts_last_minute,
-               (long long)totals.tombstones, (long long)totals.tombstone_age_ms);
-        json_print_field(stdout, "waits_for", totals.waits_for);
-        fputs("\"sites\":", stdout);
-        site_backlogs_print_json(&sites, stdout);
-        printf(",\"tombstones\":%lld,\"tombstone_age_ms\":%lld,\"replication\":",
-               (long long)totals.tombstones, (long long)totals.tombstone_age_ms);
-        site_backlogs_print_json(&sites, stdout);
+        json_add_int(doc, "conflicts", totals.conflicts);
+        json_add_int(doc, "conflicts_minute", totals.conflicts_last_minute);
+        json_add_int(doc, "to_forget", totals.tombstones);
+        json_add_int(doc, "to_forget_ms", totals.tombstone_age_ms);
+        json_add_text(doc, "waits_for", totals.waits_for);
+        site_backlogs_add_json(doc, "sites", &sites);
+        json_add_int(doc, "tombstones", totals.tombstones);
+        json_add_int(doc, "tombstone_age_ms", totals.tombstone_age_ms);
+        site_backlogs_add_json(doc, "replication", &sites);
     } else {
         print_conflicts_and_tombstones(&totals);
         site_backlogs_print(&sites, stdout, true, o->coloured);
@@ -175,13 +176,13 @@ static void print_multi_info(const struct options *o, const struct resp_value *s
     site_backlogs_free(&sites);
 }
 
-static void print_paxos_info(const struct options *o, const struct resp_value *shards)
+static void report_paxos_info(const struct options *o, const struct resp_value *shards,
+                              struct buf *doc)
 {
     struct acceptor_summaries acceptors = acceptor_summaries_collect(shards);
 
     if (o->json) {
-        fputs(",\"acceptors\":", stdout);
-        json_print_rows(stdout, shards);
+        json_add_rows(doc, "acceptors", shards);
     } else {
         putchar('\n');
         acceptor_summaries_print(&acceptors, stdout, true, o->coloured);
@@ -200,16 +201,20 @@ static int run_info_subcommand(struct resp_client *c, const struct options *o)
     const struct bytes mode = value_text(value_map_get(reply, "mode"));
     const bool multi = bytes_equal(mode, BYTES_OF("multi")),
                paxos = bytes_equal(mode, BYTES_OF("paxos"));
+    struct buf doc = json_begin();
     if (o->json) {
-        putchar('{');
-        json_print_map_fields(stdout, reply);
+        json_open(&doc, NULL, '{');
+        json_add_map_fields(&doc, reply);
     } else {
         print_map(reply);
     }
     const bool ok = (!multi && !paxos) || resp_client_call(c, 3, shard_list_args, &reply);
-    if (multi && ok) print_multi_info(o, reply);
-    if (paxos && ok) print_paxos_info(o, reply);
-    if (o->json) puts("}");
+    if (multi && ok) report_multi_info(o, reply, &doc);
+    if (paxos && ok) report_paxos_info(o, reply, &doc);
+    if (o->json) {
+        json_close(&doc, '}');
+        json_print_line(stdout, &doc);
+    }
     return ok ? 0 : print_problem("%s", c->error);
 }
 
@@ -293,13 +298,13 @@ static int run_list_subcommand(struct resp_client *c, const struct options *o)
     struct text_table table = text_table_new(layout.columns, layout.n_columns);
     const struct resp_value *reply;
     struct owned_reply names;
-    uint32_t shown = 0;
+    struct buf doc = json_begin();
     int code = 0;
 
     if (!resp_client_call(c, 2, list_args, &reply)) return print_problem("%s", c->error);
     if (reply->kind != VALUE_ARRAY) return print_error_reply(reply);
     resp_client_take_reply(c, &names);
-    if (o->json) putchar('[');
+    if (o->json) json_open(&doc, NULL, '[');
     for (uint32_t i = 0; i < names.reply->n && code == 0; i++) {
         char name[CONFIG_NAME_MAX + 1];
         const struct bytes text = value_text(value_array_at(names.reply, i));
@@ -308,14 +313,15 @@ static int run_list_subcommand(struct resp_client *c, const struct options *o)
         if (!resp_client_call(c, 3, args, &reply)) code = print_problem("%s", c->error);
         /* An error reply means that the keyspace was dropped after KEYSPACE LIST. */
         if (code != 0 || reply->kind != VALUE_ARRAY) continue;
-        if (o->json && shown++ > 0) putchar(',');
-        if (o->json) json_print_map(stdout, reply);
+        if (o->json) json_add_map(&doc, NULL, reply);
         add_keyspace_row(&table, &layout, reply);
     }
-    if (o->json)
-        puts("]");
-    else if (code == 0)
+    if (o->json) {
+        json_close(&doc, ']');
+        json_print_line(stdout, &doc);
+    } else if (code == 0) {
         text_table_print(&table, stdout, o->coloured);
+    }
     text_table_free(&table);
     owned_reply_free(&names);
     return code;

@@ -61,12 +61,10 @@ static int run_lock_list(struct resp_client *c, const struct arg_list *words, bo
 
     if (!resp_client_call(c, 1 + words->n, list_args, &reply)) return print_problem("%s", c->error);
     if (reply->kind != VALUE_ARRAY) return print_error_reply(reply);
-    if (json) {
+    if (json)
         json_print_rows(stdout, reply);
-        putchar('\n');
-    } else {
+    else
         print_lock_table(reply, coloured);
-    }
     return 0;
 }
 

@@ -123,14 +123,6 @@ void site_backlogs_add_json(struct buf *doc, const char *name, const struct site
     json_close(doc, ']');
 }
 
-void site_backlogs_print_json(const struct site_backlogs *s, FILE *out)
-{
-    struct buf doc = json_begin();
-
-    site_backlogs_add_json(&doc, NULL, s);
-    json_print(out, &doc);
-}
-
 /* ---- totals of a keyspace ---- */
 
 /* All replicas of a shard see the same conflicts and keep the same tombstones. So each

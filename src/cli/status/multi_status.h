@@ -41,8 +41,6 @@ void site_backlogs_free(struct site_backlogs *s);
  * there are many pairs and `all` is false, pairs without a backlog are omitted. Returns
  * false if columns were omitted. */
 bool site_backlogs_print(const struct site_backlogs *s, FILE *out, bool all, bool coloured);
-/* Prints the MODE multi replication backlog of each pair of servers as a JSON array. */
-void site_backlogs_print_json(const struct site_backlogs *s, FILE *out);
 /* Appends the MODE multi replication backlogs to a JSON document, as an array. */
 void site_backlogs_add_json(struct buf *doc, const char *name, const struct site_backlogs *s);
 

@@ -105,7 +105,7 @@ void json_add_aliases(struct buf *doc, const struct resp_value *map)
     }
 }
 
-static void add_map_fields(struct buf *doc, const struct resp_value *map)
+void json_add_map_fields(struct buf *doc, const struct resp_value *map)
 {
     for (uint32_t i = 0; map->kind == VALUE_ARRAY && i + 1 < map->n; i += 2) {
         json_put_field_name(doc, value_array_at(map, i));
@@ -121,7 +121,7 @@ void json_add_map(struct buf *doc, const char *name, const struct resp_value *ma
         return;
     }
     json_open(doc, name, '{');
-    add_map_fields(doc, map);
+    json_add_map_fields(doc, map);
     json_close(doc, '}');
 }
 
@@ -133,37 +133,12 @@ void json_add_rows(struct buf *doc, const char *name, const struct resp_value *r
     json_close(doc, ']');
 }
 
-void json_print_map(FILE *out, const struct resp_value *map)
-{
-    struct buf doc = json_begin();
-
-    json_add_map(&doc, NULL, map);
-    json_print(out, &doc);
-}
-
-void json_print_map_fields(FILE *out, const struct resp_value *map)
-{
-    struct buf doc = json_begin();
-
-    add_map_fields(&doc, map);
-    json_print(out, &doc);
-}
-
-void json_print_field(FILE *out, const char *name, struct bytes text)
-{
-    struct buf doc = json_begin();
-
-    json_add_text(&doc, name, text);
-    json_print(out, &doc);
-    fputc(',', out);
-}
-
 void json_print_rows(FILE *out, const struct resp_value *rows)
 {
     struct buf doc = json_begin();
 
     json_add_rows(&doc, NULL, rows);
-    json_print(out, &doc);
+    json_print_line(out, &doc);
 }
 
 void print_success_reply(FILE *out, bool json, const struct resp_value *reply)

@@ -22,6 +22,8 @@ void json_add_fixed(struct buf *doc, const char *name, int decimals, double v);
 void json_add_value(struct buf *doc, const char *name, const struct resp_value *v);
 /* Appends a map as an object, or null if `map` is NULL. */
 void json_add_map(struct buf *doc, const char *name, const struct resp_value *map);
+/* Appends the fields of a map and their aliases to an open object. */
+void json_add_map_fields(struct buf *doc, const struct resp_value *map);
 /* Appends an array of maps as an array of objects. The array is empty if `rows` is NULL. */
 void json_add_rows(struct buf *doc, const char *name, const struct resp_value *rows);
 /* Starts a member whose name is the text of `name`. Append its value with the name NULL. */
@@ -32,13 +34,7 @@ void json_put_field_name(struct buf *doc, const struct resp_value *name);
  * scripts read them. */
 void json_add_aliases(struct buf *doc, const struct resp_value *map);
 
-/* Prints a map as an object. */
-void json_print_map(FILE *out, const struct resp_value *map);
-/* Prints the fields of a map and their aliases, without the enclosing braces. */
-void json_print_map_fields(FILE *out, const struct resp_value *map);
-/* Prints "name":"text" followed by a comma. */
-void json_print_field(FILE *out, const char *name, struct bytes text);
-/* Prints an array of maps as an array of objects. */
+/* Prints an array of maps as an array of objects, and ends the line. */
 void json_print_rows(FILE *out, const struct resp_value *rows);
 /* Prints the reply to a successful change, either as plain text or, if `json` is set, as
  * {"ok":true,"text":...}. */

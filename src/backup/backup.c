@@ -346,9 +346,9 @@ static bool validate_received_piece(struct backup_run *r, struct shard_download 
 
 static bool send_backup_next(struct backup_run *r)
 {
-    static const char text[] = "*2\r\n$6\r\nBACKUP\r\n$4\r\nNEXT\r\n";
+    static const char *const args[] = {"BACKUP", "NEXT"};
 
-    if (resp_client_send(&r->download_link->client, BYTES_OF(text))) return true;
+    if (resp_client_send_command(&r->download_link->client, 2, args)) return true;
     snprintf(r->download_link->error, sizeof r->download_link->error, "%s",
              r->download_link->client.error);
     return false;

@@ -4,18 +4,15 @@
 
 #include <stdio.h>
 
-#include "base/text.h"
-
-/* Sends a command of three short words without waiting for a reply. */
+/* Sends a command of two words and a number without waiting for a reply. */
 static bool send_command(struct import_source *s, const char *name, const char *word,
                          int64_t number)
 {
-    char digits[I64_TEXT_MAX], text[160];
-    const size_t len = format_i64(digits, number);
+    char digits[24];
+    const char *const args[] = {name, word, digits};
 
-    snprintf(text, sizeof text, "*3\r\n$%zu\r\n%s\r\n$%zu\r\n%s\r\n$%zu\r\n%.*s\r\n", strlen(name),
-             name, strlen(word), word, len, (int)len, digits);
-    return resp_client_send(&s->client, bytes_of_str(text)) || source_close_on_error(s);
+    snprintf(digits, sizeof digits, "%lld", (long long)number);
+    return resp_client_send_command(&s->client, 3, args) || source_close_on_error(s);
 }
 
 bool handshake_start_psync(struct import_source *s, const char *id, uint64_t offset,

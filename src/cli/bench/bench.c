@@ -19,6 +19,7 @@
 #include "host/os/memory.h"
 #include "libclient/cluster_link.h"
 #include "libclient/output/units.h"
+#include "resp/reply.h"
 
 enum {
     FDS_RESERVED = 32,
@@ -62,26 +63,18 @@ static int raise_open_file_limit(const struct bench_options *p)
                          p->clients, (unsigned long long)needed, (unsigned long long)before);
 }
 
-static void append_bulk_string(struct buf *out, struct bytes text)
-{
-    buf_putf(out, "$%zu\r\n", text.len);
-    buf_put(out, text.at, text.len);
-    buf_putf(out, "\r\n");
-}
-
 /* Writes the first command of each connection to the server of `client`. */
 static void encode_greeting(const struct resp_client *client, struct buf *out)
 {
     const char *user = client->credentials->user;
     const struct secret *password = &client->credentials->password;
+    struct reply command = {out, 2};
 
-    if (!client->is_logged_in) {
-        buf_putf(out, "*1\r\n$4\r\nPING\r\n");
-        return;
-    }
-    buf_putf(out, "*%d\r\n$4\r\nAUTH\r\n", user != NULL ? 3 : 2);
-    if (user != NULL) append_bulk_string(out, bytes_of_str(user));
-    append_bulk_string(out, (struct bytes){password->at, password->len});
+    reply_array(&command, !client->is_logged_in ? 1 : user != NULL ? 3 : 2);
+    reply_bulk_str(&command, client->is_logged_in ? "AUTH" : "PING");
+    if (!client->is_logged_in) return;
+    if (user != NULL) reply_bulk_str(&command, user);
+    reply_bulk(&command, (struct bytes){password->at, password->len});
 }
 
 /* Checks that a server is reachable and accepts the password, so that a failure is

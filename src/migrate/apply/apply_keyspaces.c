@@ -116,17 +116,13 @@ bool apply_check_any_mirror(struct applier *a, bool *any)
 static bool begin_promotion(struct applier *a, const char *name, bool is_mirror, bool *is_complete)
 {
     const struct cluster_link *l = &a->target.link;
-    char text[KEYSPACE_NAME_TEXT_MAX + 80];
+    const char *const args[] = {"KEYSPACE", "ALTER", name, "MIRROR", "no"};
 
     (void)is_mirror;
-    snprintf(text, sizeof text,
-             "*5\r\n$8\r\nKEYSPACE\r\n$5\r\nALTER\r\n$%zu\r\n%s\r\n"
-             "$6\r\nMIRROR\r\n$2\r\nno\r\n",
-             strlen(name), name);
     if (a->n_promotions < PROMOTIONS_MAX) {
         struct resp_client *c = &a->promotion_clients[a->n_promotions];
         if (resp_client_open(c, &l->servers[l->current], CALL_TIMEOUT_MS, l->target.credentials) &&
-            resp_client_send(c, bytes_of_str(text))) {
+            resp_client_send_command(c, 5, args)) {
             a->n_promotions++;
             return true;
         }

@@ -75,17 +75,17 @@ static void print_progress(struct init_state *state)
 static enum init_status poll_until_ready(struct init_state *state,
                                          const struct cluster_init_options *o, uint64_t timeout_ms)
 {
-    const uint64_t started_ms = clock_ms();
+    const struct retry retry = retry_begin(timeout_ms, POLL_MS);
 
-    for (uint64_t no_problem_ms = started_ms;; sleep_ms(POLL_MS)) {
+    for (uint64_t no_problem_ms = clock_ms();;) {
         const enum init_status status = send_server_init(state, 0);
         const uint64_t now_ms = clock_ms();
         if (status == INIT_READY || status == INIT_FAILED) return status;
         if (state->problem[0] == 0) no_problem_ms = now_ms;
         if (!o->wait && (status == INIT_NO_REPLY || now_ms - no_problem_ms >= PROBLEM_GRACE_MS))
             return status;
-        if (now_ms - started_ms >= timeout_ms) return status;
-        if (o->wait && !o->json) print_progress(state);
+        if (o->wait && !o->json && !retry_has_expired(&retry)) print_progress(state);
+        if (!retry_wait(&retry)) return status;
     }
 }
 
@@ -94,12 +94,12 @@ static enum init_status poll_until_ready(struct init_state *state,
 static void wait_for_other_servers(struct init_state *state)
 {
     static const char *const nodes[] = {"CLUSTER", "NODES"};
-    const uint64_t until_ms = clock_ms() + PROBLEM_GRACE_MS;
+    const struct retry retry = retry_begin(PROBLEM_GRACE_MS, POLL_MS);
 
     link_add_servers(&state->link, value_text(link_call_checked(&state->link, 2, nodes)));
     for (uint32_t at = 1; at < state->link.n_servers; at++)
-        while (clock_ms() < until_ms && send_server_init(state, at) == INIT_PENDING)
-            sleep_ms(POLL_MS);
+        while (!retry_has_expired(&retry) && send_server_init(state, at) == INIT_PENDING)
+            sleep_ms(retry.pause_ms);
 }
 
 static int print_failure(const struct init_state *state, const struct cluster_init_options *o,

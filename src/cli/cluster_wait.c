@@ -66,7 +66,9 @@ static void print_progress(struct wait_state *w)
 
 static enum wait_exit_code poll_until_safe(struct wait_state *w, const struct cli_target *target)
 {
-    for (;; sleep_ms(POLL_MS)) {
+    const struct retry retry = retry_begin(w->timeout_ms, POLL_MS);
+
+    for (;; sleep_ms(retry.pause_ms)) {
         const enum safe_stop_result result = connect_link(&w->link, target)
                                                  ? safe_stop_check(&w->safety, &w->link)
                                                  : SAFE_STOP_NO_REPLY;
@@ -78,7 +80,7 @@ static enum wait_exit_code poll_until_safe(struct wait_state *w, const struct cl
             message_list_add(&w->safety.blockers, "%s", w->link.error);
             if (w->link.is_denied) return WAIT_NO_REPLY;
         }
-        if (clock_ms() - w->started_ms >= w->timeout_ms)
+        if (retry_has_expired(&retry))
             return result == SAFE_STOP_NO_REPLY ? WAIT_NO_REPLY : WAIT_TIMED_OUT;
         print_progress(w);
     }

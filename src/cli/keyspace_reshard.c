@@ -101,14 +101,13 @@ static const struct resp_value *wait_for_reply(struct reshard_watcher *w, struct
  * code. */
 static int wait_for_reshard_end(struct reshard_watcher *w)
 {
-    uint64_t known_ms = clock_ms();
+    struct retry retry = retry_begin(UNKNOWN_MAX_MS, POLL_MS);
     enum reshard_poll_state state = STATE_RUNNING;
 
-    while (state == STATE_RUNNING ||
-           (state == STATE_UNKNOWN && clock_ms() - known_ms < UNKNOWN_MAX_MS)) {
-        sleep_ms(POLL_MS);
+    while (state == STATE_RUNNING || (state == STATE_UNKNOWN && !retry_has_expired(&retry))) {
+        sleep_ms(retry.pause_ms);
         state = poll_reshard_state(w);
-        if (state != STATE_UNKNOWN) known_ms = clock_ms();
+        if (state != STATE_UNKNOWN) retry = retry_begin(UNKNOWN_MAX_MS, POLL_MS);
     }
     progress_hide(&w->progress);
     if (state == STATE_FAILED)

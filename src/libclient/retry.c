@@ -84,9 +84,14 @@ struct retry retry_begin(uint64_t timeout_ms, unsigned pause_ms)
     return (struct retry){clock_ms() + timeout_ms, pause_ms};
 }
 
+bool retry_has_expired(const struct retry *r)
+{
+    return clock_ms() >= r->deadline_ms;
+}
+
 bool retry_wait(const struct retry *r)
 {
-    if (clock_ms() >= r->deadline_ms) return false;
+    if (retry_has_expired(r)) return false;
     sleep_ms(r->pause_ms);
     return true;
 }

@@ -23,6 +23,8 @@ struct retry {
 
 /* Starts a series of attempts that ends `timeout_ms` from now. */
 struct retry retry_begin(uint64_t timeout_ms, unsigned pause_ms);
+/* Returns whether the time limit has passed. */
+bool retry_has_expired(const struct retry *r);
 /* Pauses before the next attempt. Returns false immediately if the time limit has passed. */
 MUST_USE bool retry_wait(const struct retry *r);
 

@@ -128,16 +128,17 @@ static bool read_fingerprints(struct comparison *c, const struct fingerprint_rea
 /* Waits until the import has applied what Redis has now. */
 static bool wait_for_import(struct comparison *c)
 {
-    const uint64_t deadline_ms = clock_ms() + CATCH_UP_TIMEOUT_MS;
+    const struct retry retry = retry_begin(CATCH_UP_TIMEOUT_MS, ROUND_PAUSE_MS);
     struct source_info info;
     struct import_position state;
 
     if (!source_read_info(&c->source, &info)) return source_print_error(&c->source);
-    for (sleep_ms(ROUND_PAUSE_MS); c->applier != NULL; sleep_ms(ROUND_PAUSE_MS)) {
+    sleep_ms(ROUND_PAUSE_MS);
+    while (c->applier != NULL) {
         if (apply_read_position(c->applier, &state) != APPLY_OK)
             return !print_problem("%s", apply_error(c->applier));
         if (state.phase != APPLY_PHASE_FOLLOWING || state.offset >= info.offset) break;
-        if (clock_ms() < deadline_ms) continue;
+        if (retry_wait(&retry)) continue;
         print_problem("the import is not running, or is more than %d seconds behind; recent "
                       "writes count as differences",
                       CATCH_UP_TIMEOUT_MS / 1000);

@@ -679,7 +679,6 @@ int create_or_verify_backup(const struct backup_options *opts)
 
     run.opts = opts;
     run.mem = memory_new_allocator(0);
-    run.dir.fd = -1;
     run.layout = run.manifest = manifest_new(&run.mem);
     const int code = opts->verify ? verify_backup(&run) : create_backup(&run);
     link_close(&run.link);

@@ -82,6 +82,7 @@ bool backup_dir_create(struct backup_dir *d, struct mem *mem, const char *path)
 
 void backup_dir_close(struct backup_dir *d)
 {
+    if (d->path == NULL) return;
     if (d->fd >= 0) close(d->fd);
     d->fd = -1;
 }

@@ -14,7 +14,7 @@
 #include "data/backup_format.h"
 #include "libclient/manifest.h"
 
-enum { BACKUP_DIR_PATH_MAX = 4096, BACKUP_DIR_ERROR_MAX = 4096 + 512 };
+enum { BACKUP_DIR_ERROR_MAX = 4096 + 512 };
 
 struct backup_dir {
     struct mem *mem;
@@ -35,7 +35,7 @@ MUST_USE bool backup_dir_create(struct backup_dir *d, struct mem *mem, const cha
  * failure. */
 MUST_USE bool backup_dir_open(struct backup_dir *d, struct mem *mem, const char *path,
                               struct manifest *out);
-/* Closes the directory. */
+/* Closes the directory. Does nothing if *d is all zeros. */
 void backup_dir_close(struct backup_dir *d);
 
 /* Creates or truncates the file of `shard`. Returns the file descriptor, or -1 with the

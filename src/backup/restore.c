@@ -772,7 +772,6 @@ int restore_backup(const struct restore_options *opts)
 
     run.opts = opts;
     run.mem = memory_new_allocator(0);
-    run.dir.fd = -1;
     run.manifest = run.initial_layout = manifest_new(&run.mem);
     const int code = run_restore(&run);
     if (run.tallies != NULL)

@@ -360,10 +360,15 @@ static bool run_comparison(struct comparison *c)
     if ((c->applier = apply_open(c->options, c->master.position_name, NULL)) == NULL) return false;
     c->sennit = c->redis;
     c->sennit.client = &c->target.link.client;
-    if (c->options->json) printf("{\"differences\":[");
+    struct buf doc = json_begin();
+    if (c->options->json) {
+        /* The document is printed in parts, because every key may differ. */
+        json_open(&doc, NULL, '{');
+        json_open(&doc, "differences", '[');
+        json_print(stdout, &doc);
+    }
     const bool ok = compare_databases(c);
     if (c->options->json) {
-        struct buf doc = json_begin();
         json_close(&doc, ']');
         json_add_bool(&doc, "complete", ok);
         json_add_uint(&doc, "keys", c->n_keys);

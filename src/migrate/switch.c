@@ -110,12 +110,17 @@ int import_rollback_main(const struct import_options *options)
     struct switch_session s;
     const bool ok = switch_open(&s, options) && check_masters(&s) && roll_back_switch(&s);
 
-    if (ok && options->json)
-        printf("{\"state\":\"rolled back\"}\n");
-    else if (ok)
+    if (ok && options->json) {
+        struct buf doc = json_begin();
+        json_open(&doc, NULL, '{');
+        json_add_str(&doc, "state", "rolled back");
+        json_close(&doc, '}');
+        json_print_line(stdout, &doc);
+    } else if (ok) {
         printf("rolled back: %s accepts writes, and sennit is read-only\n"
                "To prepare another switch, run the import with --follow again.\n",
                s.masters->source.address);
+    }
     switch_close(&s);
     return ok ? 0 : 1;
 }

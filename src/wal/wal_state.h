@@ -224,7 +224,6 @@ struct wal_recovery {
     uint64_t last_lsn;
     /* The scan is skipping corrupt bytes in search of the next valid record. */
     bool is_skipping;
-    uint64_t problem_lsn;
     /* The scan is looking past an invalid record in the last segment, to decide whether
      * that record is an incomplete write from a crash (a torn tail) or corruption. */
     bool is_looking_ahead;
@@ -237,7 +236,7 @@ struct wal_recovery {
     struct wal_corrupt_range *corrupt_ranges;
     size_t n_corrupt_ranges, cap_corrupt_ranges;
     bool has_torn_tail;
-    uint64_t rewrite_from, rewrite_upto;
+    uint64_t rewrite_upto;
 };
 
 struct wal_read_request {

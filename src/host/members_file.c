@@ -12,6 +12,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "host/disk/fsync.h"
 #include "host/os/allocation.h"
 #include "host/os/clock.h"
 
@@ -93,15 +94,6 @@ const char *members_file_addresses(const struct members_file *f)
 
 /* ---- writing ---- */
 
-/* Syncs and closes `fd`, which is the result of open(). Returns 0 or an errno. */
-static int sync_and_close(int fd)
-{
-    if (fd < 0) return errno;
-    const int error = fsync(fd) == 0 ? 0 : errno;
-    close(fd);
-    return error;
-}
-
 /* Replaces the file atomically and durably. Returns 0 or an errno. */
 static int write_members_file(const struct members_file *f)
 {
@@ -111,10 +103,10 @@ static int write_members_file(const struct members_file *f)
     const int fd = open(temporary, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW | O_CLOEXEC, 0600);
     if (fd < 0) return errno;
     const int write_error = dprintf(fd, "%s\n", f->list) < 0 ? errno : 0;
-    const int sync_error = sync_and_close(fd);
+    const int sync_error = fsync_and_close(fd);
     if (write_error != 0 || sync_error != 0) return write_error != 0 ? write_error : sync_error;
     if (rename(temporary, f->path) != 0) return errno;
-    return sync_and_close(open(dirname(temporary), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+    return fsync_directory(dirname(temporary));
 }
 
 static void *rewrite_thread_main(void *arg)

@@ -10,6 +10,7 @@
 #include <unistd.h>
 
 #include "host/disk/data_dir.h"
+#include "host/disk/fsync.h"
 #include "host/disk/wal_file.h"
 #include "host/engine/store_dir.h"
 #include "host/os/allocation.h"
@@ -105,9 +106,7 @@ static bool remove_wal_files(const struct data_dir *d)
             return false;
         }
     }
-    const int fd = open(d->wal, O_RDONLY | O_CLOEXEC | O_DIRECTORY);
-    const bool synced = fd >= 0 && fsync(fd) == 0;
-    if (fd >= 0) close(fd);
+    const bool synced = fsync_directory(d->wal) == 0;
     if (!synced) fprintf(stderr, "sennit: cannot sync %s; run sennit recover again\n", d->wal);
     return synced;
 }

@@ -3,7 +3,6 @@
 #include "host/config/config_load.h"
 
 #include <errno.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -16,17 +15,6 @@
 /* Buffer size for reading a password or cluster secret file. The longest secret fits even
  * in UTF-16 and with a line ending. */
 enum { SECRET_FILE_MAX = 2 * CONFIG_SECRET_MAX + 16 };
-
-PRINTF_LIKE(2, 3)
-static bool set_load_error(struct config_error *why, const char *format, ...)
-{
-    va_list args;
-
-    va_start(args, format);
-    vsnprintf(why->text, sizeof why->text, format, args);
-    va_end(args);
-    return false;
-}
 
 /* Reads an entire file of at most `capacity` bytes. Returns false and sets errno on failure, which
  * is EFBIG for a longer file. */
@@ -139,11 +127,11 @@ bool secret_load(const char *path, struct secret *out, struct config_error *why)
     size_t len = 0;
 
     if (!read_entire_file(path, raw, sizeof raw, &len))
-        return set_load_error(why, "cannot read %.800s: %s", path, strerror(errno));
+        return config_error_set(why, "cannot read %.800s: %s", path, strerror(errno));
     const struct bytes line = secret_first_line((struct bytes){raw, len}, text);
     if (line.len == 0 || line.len > CONFIG_SECRET_MAX)
-        return set_load_error(why, "%.800s: the first line must have 1 to %d bytes", path,
-                              CONFIG_SECRET_MAX);
+        return config_error_set(why, "%.800s: the first line must have 1 to %d bytes", path,
+                                CONFIG_SECRET_MAX);
     memcpy(out->at, line.at, line.len);
     out->len = line.len;
     return true;

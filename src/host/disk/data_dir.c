@@ -14,6 +14,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "host/disk/fsync.h"
 #include "host/os/allocation.h"
 
 bool data_dir_error_set(struct data_dir_error *why, int exit_code, const char *format, ...)
@@ -25,15 +26,6 @@ bool data_dir_error_set(struct data_dir_error *why, int exit_code, const char *f
     va_end(args);
     why->exit_code = exit_code;
     return false;
-}
-
-static int fsync_directory(const char *path)
-{
-    const int fd = open(path, O_RDONLY | O_CLOEXEC | O_DIRECTORY);
-    if (fd < 0) return errno;
-    const int error = fsync(fd) == 0 ? 0 : errno;
-    close(fd);
-    return error;
 }
 
 /* Creates a directory unless it exists. The parent directory must exist. */

@@ -13,6 +13,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "host/disk/fsync.h"
 #include "host/os/allocation.h"
 #include "host/os/memory.h"
 #include "server/server.h"
@@ -46,15 +47,6 @@ static int write_all(int fd, const uint8_t *at, size_t len)
         len -= (size_t)n;
     }
     return 0;
-}
-
-static int fsync_directory(const char *dir)
-{
-    const int fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    if (fd < 0) return errno;
-    const int error = fsync(fd) == 0 ? 0 : errno;
-    close(fd);
-    return error;
 }
 
 /* Converts the discarded log entries to JSON lines and writes the lines to `fd` in

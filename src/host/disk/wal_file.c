@@ -16,6 +16,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "host/disk/fsync.h"
 #include "host/os/allocation.h"
 
 #define ZFS_MAGIC 0x2fc12fc1
@@ -145,15 +146,6 @@ static int pread_all(int fd, uint8_t *into, uint64_t len, uint64_t offset, uint6
     return 0;
 }
 
-static int fsync_wal_directory(const struct wal_dir *d)
-{
-    const int fd = open(d->path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    if (fd < 0) return errno;
-    const int error = fsync(fd) == 0 ? 0 : errno;
-    close(fd);
-    return error;
-}
-
 /* Disables copy-on-write for a file on btrfs, so that overwriting a block needs no free
  * space. This also disables btrfs checksums, but the WAL has its own. Other file systems
  * do not support the flag. */
@@ -251,7 +243,7 @@ static int create_segment(struct wal_dir *d, const struct wal_op *op)
     disable_copy_on_write(fd);
     int error = preallocate_file(d, fd, op);
     if (error == 0 && fsync(fd) != 0) error = errno;
-    if (error == 0) error = fsync_wal_directory(d);
+    if (error == 0) error = fsync_directory(d->path);
     /* Remove the descriptor from this thread's cache and close it, because a different
      * thread may be the one that writes to this segment. */
     close_cached_fd(d, op->file);
@@ -270,7 +262,7 @@ static int remove_segment(struct wal_dir *d, uint32_t file)
     close_cached_fd(d, file);
     format_segment_path(d, file, name);
     if (unlink(name) != 0) return errno;
-    return fsync_wal_directory(d);
+    return fsync_directory(d->path);
 }
 
 int wal_dir_perform_op(struct wal_dir *d, const struct wal_op *op, uint64_t *n_read)

@@ -42,6 +42,14 @@ static inline bool bytes_equal(struct bytes a, struct bytes b)
     return a.len == b.len && (a.len == 0 || memcmp(a.at, b.at, a.len) == 0);
 }
 
+/* Returns whether `b` starts with the C string `prefix`. */
+static inline bool bytes_start_with(struct bytes b, const char *prefix)
+{
+    const size_t len = strlen(prefix);
+
+    return b.len >= len && memcmp(b.at, prefix, len) == 0;
+}
+
 /* Compares two slices lexicographically and returns a negative number, 0 or a positive
  * number, like memcmp(). A prefix sorts before the longer slice. */
 int bytes_compare(struct bytes a, struct bytes b);

@@ -74,7 +74,7 @@ void peer_log_waiting_joiner(struct server *s, struct conn_id conn, struct bytes
     const struct peer_conn *c = peer_conn_find(s, conn);
 
     if (c == NULL || c->incarnation.v == s->peer->logged_joiner.v) return;
-    if (why.len >= 4 && memcmp(why.at, "ERR ", 4) == 0) return;
+    if (bytes_start_with(why, "ERR ")) return;
     s->peer->logged_joiner = c->incarnation;
     server_log(s, LOG_WARNING, "join request from %s is waiting: %.*s", c->address, (int)why.len,
                (const char *)why.at);

@@ -2,13 +2,6 @@
 /* Decodes text files and splits them into lines and values. See text_file.h. */
 #include "host/config/text_file.h"
 
-static bool has_text_prefix(struct bytes b, const char *prefix)
-{
-    const size_t len = strlen(prefix);
-
-    return b.len >= len && memcmp(b.at, prefix, len) == 0;
-}
-
 static void skip_bytes(struct bytes *b, size_t n)
 {
     b->at += n;
@@ -56,15 +49,15 @@ static const char *decode_utf16(struct bytes in, bool is_big_endian, uint8_t *ou
 
 const char *text_file_decode(struct bytes in, uint8_t *out, size_t *len)
 {
-    const bool is_little_endian = has_text_prefix(in, "\xff\xfe"),
-               is_big_endian = has_text_prefix(in, "\xfe\xff");
+    const bool is_little_endian = bytes_start_with(in, "\xff\xfe"),
+               is_big_endian = bytes_start_with(in, "\xfe\xff");
 
     if (is_little_endian || is_big_endian) {
         skip_bytes(&in, 2);
         const char *problem = decode_utf16(in, is_big_endian, out, len);
         if (problem != NULL) return problem;
     } else {
-        if (has_text_prefix(in, "\xef\xbb\xbf")) skip_bytes(&in, 3);
+        if (bytes_start_with(in, "\xef\xbb\xbf")) skip_bytes(&in, 3);
         if (in.len > 0) memcpy(out, in.at, in.len);
         *len = in.len;
     }
@@ -80,10 +73,10 @@ static void append_utf16_unit(struct buf *out, uint32_t unit, bool is_big_endian
 
 void text_file_encode_like(struct bytes original, struct bytes text, struct buf *out)
 {
-    const bool is_big_endian = has_text_prefix(original, "\xfe\xff");
+    const bool is_big_endian = bytes_start_with(original, "\xfe\xff");
 
-    if (!is_big_endian && !has_text_prefix(original, "\xff\xfe")) {
-        if (has_text_prefix(original, "\xef\xbb\xbf")) buf_put(out, original.at, 3);
+    if (!is_big_endian && !bytes_start_with(original, "\xff\xfe")) {
+        if (bytes_start_with(original, "\xef\xbb\xbf")) buf_put(out, original.at, 3);
         buf_put(out, text.at, text.len);
         return;
     }
@@ -135,7 +128,7 @@ bool text_next_line(struct bytes *text, struct bytes *line)
         len++;
     *line = (struct bytes){text->at, len};
     skip_bytes(text, len);
-    skip_bytes(text, has_text_prefix(*text, "\r\n") ? 2 : text->len > 0);
+    skip_bytes(text, bytes_start_with(*text, "\r\n") ? 2 : text->len > 0);
     return true;
 }
 
@@ -147,7 +140,7 @@ enum { N_WHITESPACE_CHARS = sizeof whitespace_chars / sizeof whitespace_chars[0]
 static size_t leading_whitespace_len(struct bytes b)
 {
     for (size_t i = 0; i < N_WHITESPACE_CHARS; i++)
-        if (has_text_prefix(b, whitespace_chars[i])) return strlen(whitespace_chars[i]);
+        if (bytes_start_with(b, whitespace_chars[i])) return strlen(whitespace_chars[i]);
     return 0;
 }
 
@@ -216,7 +209,7 @@ static bool has_curly_quotes(struct bytes b)
                                       "\xc2\xab",     "\xc2\xbb"};
 
     for (size_t i = 0; i < sizeof all / sizeof all[0]; i++)
-        if (has_text_prefix(b, all[i])) return true;
+        if (bytes_start_with(b, all[i])) return true;
     return false;
 }
 

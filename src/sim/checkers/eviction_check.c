@@ -216,7 +216,7 @@ static void check_admission(struct world *w, const struct shard_model *model, ui
     }
     /* The keys "own:f..." are exempt. workloads/admin/reshard_writer.h creates them with RENAME,
      * which may run without waiting for eviction. */
-    if (created.len > 0 && !reply_starts_with(created, "own:f"))
+    if (created.len > 0 && !bytes_start_with(created, "own:f"))
         fail_eviction_rule(w, model, "EV5", "is created above 105 % of the limit", created);
 }
 

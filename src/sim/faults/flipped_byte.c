@@ -30,8 +30,8 @@ bool flipped_byte_is_planned(const struct plan *plan)
 bool flipped_byte_explains_backup_error(const struct world *w, struct bytes text)
 {
     return flipped_byte_is_planned(w->plan) &&
-           (reply_starts_with(text, "TRYAGAIN a stored record") ||
-            reply_starts_with(text, "CORRUPT a stored record"));
+           (bytes_start_with(text, "TRYAGAIN a stored record") ||
+            bytes_start_with(text, "CORRUPT a stored record"));
 }
 
 /* Counts the records that hold the data of the machine's shards. */

@@ -294,13 +294,6 @@ void basic_client_queue_pipeline(struct basic_client *c)
 
 /* ---- replies ---- */
 
-bool reply_text_has_prefix(struct bytes b, const char *prefix)
-{
-    const size_t len = strlen(prefix);
-
-    return b.len >= len && memcmp(b.at, prefix, len) == 0;
-}
-
 enum op_state history_outcome_of_error(struct basic_clients *cs, struct bytes text)
 {
     static const char *const not_applied_errors[] = {"NOLEADER ",  "NOQUORUM ", "FULL ",
@@ -310,12 +303,12 @@ enum op_state history_outcome_of_error(struct basic_clients *cs, struct bytes te
     snprintf(cs->last_error, sizeof cs->last_error, "%.*s", (int)(text.len < 110 ? text.len : 110),
              (const char *)text.at);
     reshard_check_client_error(cs->world, text);
-    if (reply_text_has_prefix(text, "UNCERTAIN ")) return OP_UNKNOWN;
-    if (reply_text_has_prefix(text, "STALE ")) cs->world->report.marks[MARK_stale_rejections]++;
-    if (reply_text_has_prefix(text, "CORRUPT ") && flipped_byte_is_planned(cs->world->plan))
+    if (bytes_start_with(text, "UNCERTAIN ")) return OP_UNKNOWN;
+    if (bytes_start_with(text, "STALE ")) cs->world->report.marks[MARK_stale_rejections]++;
+    if (bytes_start_with(text, "CORRUPT ") && flipped_byte_is_planned(cs->world->plan))
         return OP_FAILED;
     for (uint32_t i = 0; i < sizeof not_applied_errors / sizeof not_applied_errors[0]; i++)
-        if (reply_text_has_prefix(text, not_applied_errors[i])) return OP_FAILED;
+        if (bytes_start_with(text, not_applied_errors[i])) return OP_FAILED;
     world_fail(cs->world, "a client received an unexpected error: %.*s",
                (int)(text.len < 200 ? text.len : 200), (const char *)text.at);
 }
@@ -433,9 +426,9 @@ void basic_client_on_wait_reply(struct basic_client *c, const struct parsed_part
     if (wait_reply->type == ':' && wait_reply->n >= 2 && c->last_set_object != NULL) {
         c->last_set_object->ops[c->last_set_op].is_wait_confirmed = true;
         cs->world->report.marks[MARK_waits_confirmed]++;
-    } else if (wait_reply->type == '-' && reply_text_has_prefix(wait_reply->text, "LOST ")) {
+    } else if (wait_reply->type == '-' && bytes_start_with(wait_reply->text, "LOST ")) {
         cs->world->report.marks[MARK_wait_lost]++;
-    } else if (wait_reply->type == '-' && reply_text_has_prefix(wait_reply->text, "UNCERTAIN ")) {
+    } else if (wait_reply->type == '-' && bytes_start_with(wait_reply->text, "UNCERTAIN ")) {
         world_fail(cs->world, "WAIT replied UNCERTAIN instead of asking the new leader");
     } else if (wait_reply->type == '-') {
         (void)history_outcome_of_error(cs, wait_reply->text);

@@ -178,8 +178,6 @@ void basic_client_queue_random_op(struct basic_client *c);
 /* Queues a pipeline of operations on one key or bank, so that the linearizability check
  * notices if the server reorders them. */
 void basic_client_queue_pipeline(struct basic_client *c);
-/* Returns whether `b` starts with `prefix`. */
-bool reply_text_has_prefix(struct bytes b, const char *prefix);
 /* Returns the outcome that the error reply `text` implies: OP_UNKNOWN if the command may
  * have been applied, and OP_FAILED if not. Fails the run if the error code is
  * unexpected. */

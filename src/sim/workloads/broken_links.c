@@ -206,7 +206,7 @@ static void check_reply(struct workload_client *client, struct bytes reply)
     struct world *w = client->run->world;
     struct links_state *all = client->run->state;
     const uint64_t sent_ns = client->conn.sent_ns;
-    const bool no_master = reply_starts_with(reply, "*-1");
+    const bool no_master = bytes_start_with(reply, "*-1");
 
     if (is_connected_since(w, sent_ns)) {
         w->report.marks[MARK_requests_relayed] += !holds_for_all_pairs(w, has_link);

@@ -103,7 +103,7 @@ static void send_next_request(struct workload_client *client)
 static bool contains_full_error(struct bytes reply)
 {
     for (size_t at = 0; at < reply.len; at++)
-        if (reply_starts_with((struct bytes){reply.at + at, reply.len - at}, "-FULL")) return true;
+        if (bytes_start_with((struct bytes){reply.at + at, reply.len - at}, "-FULL")) return true;
     return false;
 }
 

@@ -187,7 +187,7 @@ static void on_reply(struct workload_client *c, enum op_outcome outcome, struct 
     struct tested_key *k = &f->keys[f->key];
     char value[TEXT_MAX], expected[2 * TEXT_MAX];
 
-    if (reply_starts_with(reply, "-CORRUPT")) k->must_delete = true;
+    if (bytes_start_with(reply, "-CORRUPT")) k->must_delete = true;
     if (outcome != OUTCOME_OK) return;
     if (f->last_request == REQUEST_DELETE)
         *k = (struct tested_key){.name_suffix = k->name_suffix + 1};

@@ -74,18 +74,18 @@ static void complete_keyspace_op(struct basic_clients *cs, const struct operator
         o->object->keyspace_exists = !drops;
         marks[drops ? MARK_keyspaces_dropped : MARK_keyspaces_created]++;
         history_complete_op(cs, o->object, o->op_index, adopts ? OP_FAILED : OP_OK);
-    } else if (!drops && reply_text_has_prefix(p->text, "KEYSEXIST 1 ")) {
+    } else if (!drops && bytes_start_with(p->text, "KEYSEXIST 1 ")) {
         op->result_flag = true;
         marks[MARK_keyspaces_refused]++;
         history_complete_op(cs, o->object, o->op_index, OP_OK);
-    } else if (reply_text_has_prefix(p->text, "UNCERTAIN ")) {
+    } else if (bytes_start_with(p->text, "UNCERTAIN ")) {
         o->object->keyspace_exists = !o->object->keyspace_exists;
         history_complete_op(cs, o->object, o->op_index, adopts ? OP_FAILED : OP_UNKNOWN);
     } else {
         /* The command changed nothing. KEYSPACE CREATE found an existing keyspace,
          * KEYSPACE DROP found no keyspace, or there is no leader. */
-        if (reply_text_has_prefix(p->text, "ERR ")) o->object->keyspace_exists = true;
-        if (reply_text_has_prefix(p->text, "NOKEYSPACE ")) o->object->keyspace_exists = false;
+        if (bytes_start_with(p->text, "ERR ")) o->object->keyspace_exists = true;
+        if (bytes_start_with(p->text, "NOKEYSPACE ")) o->object->keyspace_exists = false;
         history_complete_op(cs, o->object, o->op_index, OP_FAILED);
     }
 }
@@ -105,7 +105,7 @@ void operator_pop_command(struct basic_clients *cs)
 static void on_forced_failover_reply(struct basic_clients *cs, const struct parsed_part *p)
 {
     const bool lost_nothing = p->type == '+' && bytes_equal(p->text, BYTES_OF("OK"));
-    const bool uncertain = p->type == '-' && reply_text_has_prefix(p->text, "UNCERTAIN ");
+    const bool uncertain = p->type == '-' && bytes_start_with(p->text, "UNCERTAIN ");
 
     cs->may_have_lost_writes = cs->may_have_lost_writes || uncertain ||
                                (p->type == '+' && !lost_nothing);

@@ -200,13 +200,6 @@ static void send_next_probe(struct outage_probes *p, struct outage_probe *o)
 
 /* ---- replies ---- */
 
-static bool has_prefix(struct bytes b, const char *word)
-{
-    const size_t len = strlen(word);
-
-    return b.len >= len && memcmp(b.at, word, len) == 0;
-}
-
 /* Checks rule P1 in outage_probe.h: a server that has already rejected a request in this
  * outage must reject later requests within REPLY_LIMIT_MS. This runs when a reply arrives, and
  * periodically while a reply is outstanding. */
@@ -312,10 +305,10 @@ static void handle_reply(struct outage_probes *p, struct outage_probe *o,
     check_quick_rejection(p, o);
     check_quick_recovery(p, o);
     if (o->request == PROBE_SET) o->is_wait_next = false;
-    if (reply->type == '-' && has_prefix(reply->text, "UNCERTAIN "))
+    if (reply->type == '-' && bytes_start_with(reply->text, "UNCERTAIN "))
         on_uncertain_reply(p, o);
-    else if (reply->type == '-' &&
-             (has_prefix(reply->text, "NOLEADER ") || has_prefix(reply->text, "NOQUORUM ")))
+    else if (reply->type == '-' && (bytes_start_with(reply->text, "NOLEADER ") ||
+                                    bytes_start_with(reply->text, "NOQUORUM ")))
         on_rejection(p, o);
     else if (reply->type == '-')
         world_fail(p->world, "a probe received an unexpected error: %.*s", (int)reply->text.len,

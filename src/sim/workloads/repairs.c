@@ -334,7 +334,7 @@ static uint32_t count_occurrences(struct bytes reply, const char *text)
     uint32_t n = 0;
 
     for (size_t i = 0; i < reply.len; i++)
-        n += reply_starts_with((struct bytes){reply.at + i, reply.len - i}, text);
+        n += bytes_start_with((struct bytes){reply.at + i, reply.len - i}, text);
     return n;
 }
 
@@ -360,7 +360,7 @@ static void on_reply(struct workload_client *c, enum op_outcome outcome, struct 
     } else if (count_occurrences(reply, (const char *)format_key_text(request->key, text).at) ==
                1) {
         r->n_verified += r->is_checked && request->key == r->n_verified;
-    } else if (reply_starts_with(reply, "$12") && !request->may_be_wrong) {
+    } else if (bytes_start_with(reply, "$12") && !request->may_be_wrong) {
         world_fail(w, "a read of key %u returned a wrong value (RP1)", request->key);
     }
 }

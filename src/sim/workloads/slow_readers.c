@@ -136,7 +136,7 @@ static int64_t parse_mget_counter(struct workload_client *client, struct bytes r
 
     check(parse_reply(reply, &parsed) == PARSED_COMPLETE);
     /* With READ any, a replica may not have the value yet. */
-    if (parsed.parts[1].text.len != VALUE_BYTES && !reply_starts_with(reply, "*2\r\n$-1"))
+    if (parsed.parts[1].text.len != VALUE_BYTES && !bytes_start_with(reply, "*2\r\n$-1"))
         world_fail(client->run->world, "the long value has %zu bytes", parsed.parts[1].text.len);
     return parse_i64(parsed.parts[2].text, &counter) ? counter : 0;
 }

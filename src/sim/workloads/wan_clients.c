@@ -80,7 +80,7 @@ static bool parse_counter_reply(struct bytes reply, int64_t *value)
     struct bytes text;
 
     *value = 0;
-    return reply_starts_with(reply, "$-1") || reply_read_int(reply, value) ||
+    return bytes_start_with(reply, "$-1") || reply_read_int(reply, value) ||
            (reply_read_bulk(&in, &text) && parse_i64(text, value));
 }
 

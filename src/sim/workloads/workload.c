@@ -68,19 +68,14 @@ static void complete_request(struct workload_client *client, enum op_outcome out
     workload->on_reply(client, outcome, reply);
 }
 
-bool reply_starts_with(struct bytes reply, const char *text)
-{
-    return reply.len >= strlen(text) && memcmp(reply.at, text, strlen(text)) == 0;
-}
-
 int64_t workload_parse_counter(struct bytes reply)
 {
     struct cursor in = cursor_of(reply);
     struct bytes text;
     int64_t n;
 
-    if (reply_starts_with(reply, "$-1")) return 0;
-    if (reply_starts_with(reply, "*1\r\n")) reply = (struct bytes){reply.at + 4, reply.len - 4};
+    if (bytes_start_with(reply, "$-1")) return 0;
+    if (bytes_start_with(reply, "*1\r\n")) reply = (struct bytes){reply.at + 4, reply.len - 4};
     check(reply_read_int(reply, &n) || (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
     return n;
 }
@@ -100,7 +95,7 @@ static bool is_keyspace_exists_error(struct bytes reply)
 {
     const struct bytes end = BYTES_OF("' already exists\r\n");
 
-    return reply_starts_with(reply, "-ERR keyspace '") && reply.len > end.len &&
+    return bytes_start_with(reply, "-ERR keyspace '") && reply.len > end.len &&
            memcmp(reply.at + reply.len - end.len, end.at, end.len) == 0;
 }
 
@@ -109,7 +104,7 @@ static void on_reply(void *ctx, struct bytes reply)
     struct workload_client *client = ctx;
 
     log_reply(client, reply);
-    if (reply_starts_with(reply, ">")) {
+    if (bytes_start_with(reply, ">")) {
         client->run->workload->on_push(client, reply);
         return;
     }
@@ -118,16 +113,16 @@ static void on_reply(void *ctx, struct bytes reply)
      * succeeded. */
     if (is_keyspace_exists_error(reply)) reply = BYTES_OF("+OK\r\n");
     const char *expected = client->run->workload->expected_error;
-    const bool is_expected = reply_starts_with(reply, "-ERR ACL failure in script") ||
-                             (expected != NULL && reply_starts_with(reply, expected));
-    if ((reply_starts_with(reply, "-ERR") && !is_expected) ||
-        reply_starts_with(reply, "-WRONGTYPE") || reply_starts_with(reply, "-NOGROUP"))
+    const bool is_expected = bytes_start_with(reply, "-ERR ACL failure in script") ||
+                             (expected != NULL && bytes_start_with(reply, expected));
+    if ((bytes_start_with(reply, "-ERR") && !is_expected) ||
+        bytes_start_with(reply, "-WRONGTYPE") || bytes_start_with(reply, "-NOGROUP"))
         world_fail(client->run->world, "workload client %u received an unexpected error: %.*s",
                    client->index, (int)reply.len - 2, (const char *)reply.at);
     complete_request(client,
-                     reply_starts_with(reply, "-UNCERTAIN") ? OUTCOME_UNKNOWN
-                     : reply_starts_with(reply, "-")        ? OUTCOME_FAILED
-                                                            : OUTCOME_OK,
+                     bytes_start_with(reply, "-UNCERTAIN") ? OUTCOME_UNKNOWN
+                     : bytes_start_with(reply, "-")        ? OUTCOME_FAILED
+                                                           : OUTCOME_OK,
                      reply);
 }
 

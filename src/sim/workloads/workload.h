@@ -70,8 +70,6 @@ struct workload {
  * them with "\r\n". The workload's on_reply() must then set client->is_waiting again after each
  * reply except the last. */
 void workload_send(struct workload_client *client, const char *format, ...) PRINTF_LIKE(2, 3);
-/* Returns whether the reply starts with `text`. */
-bool reply_starts_with(struct bytes reply, const char *text);
 /* Returns the counter's value in a reply to GET, INCR, or an EXEC of one INCR. */
 int64_t workload_parse_counter(struct bytes reply);
 /* Returns whether any client is waiting for a reply. */

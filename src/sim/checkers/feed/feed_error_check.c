@@ -152,27 +152,27 @@ static bool may_have_lost_cursor(const struct world *w, const struct feed_reques
 
 static bool is_temporary_error(const struct world *w, struct bytes error)
 {
-    if (reply_starts_with(error, "-CORRUPT"))
+    if (bytes_start_with(error, "-CORRUPT"))
         return flipped_byte_is_planned(w->plan) || (w->plan->workload == &workload_flipped_bytes &&
                                                     w->report.marks[MARK_bit_flips] > 0);
-    return reply_starts_with(error, "-NOLEADER") || reply_starts_with(error, "-TRYAGAIN") ||
-           reply_starts_with(error, "-FULL") || reply_starts_with(error, "-LOADING");
+    return bytes_start_with(error, "-NOLEADER") || bytes_start_with(error, "-TRYAGAIN") ||
+           bytes_start_with(error, "-FULL") || bytes_start_with(error, "-LOADING");
 }
 
 bool feed_check_error(struct world *w, const struct feed_request_state *q, struct bytes error)
 {
     bool has_cause, is_final = true;
 
-    if (reply_starts_with(error, "-GONE")) {
+    if (bytes_start_with(error, "-GONE")) {
         /* The checker does not follow the old cluster after `sennit recover`. */
         has_cause = q->machine->is_excluded || may_have_expired_cursor(w, q);
         w->report.marks[MARK_feed_gone]++;
-    } else if (reply_starts_with(error, "-LOST")) {
+    } else if (bytes_start_with(error, "-LOST")) {
         has_cause = may_have_lost_cursor(w, q);
         w->report.marks[MARK_feed_lost]++;
-    } else if (reply_starts_with(error, "-NOKEYSPACE")) {
+    } else if (bytes_start_with(error, "-NOKEYSPACE")) {
         has_cause = q->is_foreign || q->machine->is_excluded || is_dropped(w, q->group);
-    } else if (reply_starts_with(error, "-FUTURE")) {
+    } else if (bytes_start_with(error, "-FUTURE")) {
         /* A leader of an older epoch may continue after FAILOVER FORCE. */
         has_cause = !w->is_quiet_period && (q->has_older_epoch || has_older_epoch(w, q));
         is_final = false;

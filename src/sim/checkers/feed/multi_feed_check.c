@@ -244,10 +244,10 @@ static bool may_have_short_logs(struct world *w)
 
 bool multi_feed_check_error(struct world *w, struct bytes reply)
 {
-    const bool is_cursor_expired = reply_starts_with(reply, "-GONE");
-    const bool is_lost = reply_starts_with(reply, "-LOST") || reply_starts_with(reply, "-FUTURE");
+    const bool is_cursor_expired = bytes_start_with(reply, "-GONE");
+    const bool is_lost = bytes_start_with(reply, "-LOST") || bytes_start_with(reply, "-FUTURE");
 
-    if (reply_starts_with(reply, "-ERR") ||
+    if (bytes_start_with(reply, "-ERR") ||
         ((is_lost || (is_cursor_expired && !may_have_short_logs(w))) && !may_have_lost_site(w)))
         world_fail(w, "no fault explains a reply of the MODE multi feed (FM2): %.*s",
                    (int)reply.len, reply.at);

@@ -146,13 +146,13 @@ static void handle_error_reply(struct backup_conn *c, struct bytes text)
                                                  "FULL ",     "TXNABORT ", "ERR nothing is held"};
     struct world *w = c->all->world;
     /* BACKUP HOLD fails if a resharding has replaced one of the shards. */
-    bool is_expected = plan_has_resharding(w->plan) && reply_starts_with(text, "TRYAGAIN ");
+    bool is_expected = plan_has_resharding(w->plan) && bytes_start_with(text, "TRYAGAIN ");
 
     is_expected = is_expected || flipped_byte_explains_backup_error(w, text);
     /* The plan `swarm` creates and drops keyspaces during a backup, so a shard may disappear.
      * `sennit backup` retries in that case. */
     is_expected = is_expected ||
-                  (w->plan->is_swarm && reply_starts_with(text, "ERR no such shard;"));
+                  (w->plan->is_swarm && bytes_start_with(text, "ERR no such shard;"));
     for (uint32_t i = 0; i < sizeof allowed_errors / sizeof *allowed_errors; i++)
         is_expected = is_expected ||
                       (text.len > strlen(allowed_errors[i]) &&

@@ -128,7 +128,7 @@ static void send_next_request(struct workload_client *client)
 
 static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
 {
-    if (outcome == OUTCOME_OK && !reply_starts_with(reply, "+OK"))
+    if (outcome == OUTCOME_OK && !bytes_start_with(reply, "+OK"))
         world_fail(client->run->world, "SET got an unexpected reply");
 }
 

@@ -237,14 +237,14 @@ static void on_reply(void *ctx, struct bytes reply)
     struct planned_client *c = ctx;
     struct world *w = c->all->world;
 
-    if (reply_starts_with(reply, "*3\r\n$7\r\nmessage")) {
+    if (bytes_start_with(reply, "*3\r\n$7\r\nmessage")) {
         record_message(c, reply);
         return;
     }
     check(c->n_replies < c->n_expected);
     const struct expected_reply *expected = &c->expected[c->n_replies++];
     c->all->replied_ns = w->time.now_ns;
-    if (!reply_starts_with(reply, expected->prefix)) {
+    if (!bytes_start_with(reply, expected->prefix)) {
         c->has_failed |= reply.at[0] == '-';
         if (c->all->is_leaving[c->machine] && c->has_failed) return;
         world_fail(w, "planned client %d of s%u received %.*s (%s)", (int)c->role, c->machine + 1,

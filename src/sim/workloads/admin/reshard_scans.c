@@ -70,7 +70,7 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     struct bytes cursor;
     int64_t n;
 
-    if (reply_starts_with(reply, "-")) reshard_check_client_error(w, reply);
+    if (bytes_start_with(reply, "-")) reshard_check_client_error(w, reply);
     if (outcome != OUTCOME_OK) return;
     if (l->command == LISTER_IDLE) {
         r->n_written++;

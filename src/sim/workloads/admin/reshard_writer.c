@@ -133,11 +133,11 @@ static void on_reply(void *ctx, struct bytes reply)
 {
     struct reshard_writer *writer = ctx;
     /* Random commands cause these errors, whether or not a resharding is running. */
-    const bool is_ordinary = reply_starts_with(reply, "-ERR no such key") ||
-                             reply_starts_with(reply, "-ERR source and destination");
+    const bool is_ordinary = bytes_start_with(reply, "-ERR no such key") ||
+                             bytes_start_with(reply, "-ERR source and destination");
 
     writer->replies_left--;
-    if (!reply_starts_with(reply, "-") || is_ordinary) return;
+    if (!bytes_start_with(reply, "-") || is_ordinary) return;
     world_log(writer->conn.world, "     the resharding's writer receives %.*s", (int)reply.len - 2,
               (const char *)reply.at);
     reshard_check_client_error(writer->conn.world, reply);

@@ -36,13 +36,6 @@ static void send_backup_begin(struct shard_backup_client *t)
 
 /* ---- replies ---- */
 
-static bool has_prefix(struct bytes b, const char *word)
-{
-    const size_t len = strlen(word);
-
-    return b.len >= len && memcmp(b.at, word, len) == 0;
-}
-
 static void on_disconnect(void *ctx)
 {
     struct shard_backup_client *t = ctx;
@@ -64,12 +57,12 @@ static void handle_error_reply(struct shard_backup_client *t, struct bytes text)
     world_log(w, "     backup client at s%u: %.*s", t->conn.target + 1, (int)text.len,
               (const char *)text.at);
     for (uint32_t i = 0; i < sizeof allowed_errors / sizeof allowed_errors[0]; i++)
-        is_expected = is_expected || has_prefix(text, allowed_errors[i]);
+        is_expected = is_expected || bytes_start_with(text, allowed_errors[i]);
     if (!is_expected)
         world_fail(w, "the backup client received an unexpected error: %.*s",
                    (int)(text.len < 200 ? text.len : 200), (const char *)text.at);
     sim_conn_select_next_server(&t->conn);
-    for (uint32_t i = 0; i < w->plan->machines && has_prefix(text, "MOVED "); i++) {
+    for (uint32_t i = 0; i < w->plan->machines && bytes_start_with(text, "MOVED "); i++) {
         const size_t len = strlen(w->machines[i].client_address);
         if (text.len > len &&
             memcmp(text.at + text.len - len, w->machines[i].client_address, len) == 0)

@@ -408,13 +408,13 @@ static void on_reply(void *ctx, struct bytes reply)
         require_read_your_write(c);
         return;
     }
-    if (is_error && reply_starts_with(reply, endings[d->ending].error)) {
+    if (is_error && bytes_start_with(reply, endings[d->ending].error)) {
         if (!is_aborted_script(d)) require_read_your_write(c);
         w->report.marks[MARK_scripts_aborted] += d->ending == ENDING_OTHER_SHARD;
         w->report.marks[MARK_script_step_limits] += d->ending == ENDING_OVER_LIMIT;
         return;
     }
-    if (reply.at[0] != '-' || reply_starts_with(reply, "-ERR "))
+    if (reply.at[0] != '-' || bytes_start_with(reply, "-ERR "))
         world_fail(w, "a transaction received an unexpected reply: %.*s", (int)reply.len,
                    (const char *)reply.at);
     world_log(w, "     collection client at s%u: %.*s", c->conn.target + 1, (int)reply.len - 2,

@@ -168,7 +168,7 @@ static int64_t reply_as_number(struct bytes reply)
     struct bytes text;
     int64_t n;
 
-    if (reply_starts_with(reply, "+OK") || reply_starts_with(reply, "$-1")) return 0;
+    if (bytes_start_with(reply, "+OK") || bytes_start_with(reply, "$-1")) return 0;
     check(reply_read_int(reply, &n) || (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
     return n;
 }

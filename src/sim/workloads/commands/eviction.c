@@ -68,7 +68,7 @@ static bool parse_cached_key(struct bytes key, int64_t *number)
 {
     const size_t prefix = strlen("own:c");
 
-    return reply_starts_with(key, "own:c") &&
+    return bytes_start_with(key, "own:c") &&
            parse_i64((struct bytes){key.at + prefix, key.len - prefix}, number);
 }
 
@@ -77,7 +77,7 @@ static void on_key_evicted(void *ctx, struct bytes key)
     struct eviction_run *r = ctx;
     int64_t number;
 
-    if (reply_starts_with(key, "own:{tag}"))
+    if (bytes_start_with(key, "own:{tag}"))
         world_fail(r->world, "%.*s is evicted, but the keyspace has free space (EV8)", (int)key.len,
                    (const char *)key.at);
     if (parse_cached_key(key, &number)) r->is_evicted[number] = true;
@@ -251,9 +251,9 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
 
     /* An empty reply means that the connection has ended. */
     client->is_waiting = reply.len > 0 && --c->replies_left > 0;
-    marks[MARK_evict_refusals] += reply_starts_with(reply, "-OOM");
+    marks[MARK_evict_refusals] += bytes_start_with(reply, "-OOM");
     if (outcome != OUTCOME_OK) return;
-    if (c->request == REQUEST_READ && reply_starts_with(reply, "$")) c->is_cached[c->key] = true;
+    if (c->request == REQUEST_READ && bytes_start_with(reply, "$")) c->is_cached[c->key] = true;
     r->has_final_options |= c->request == REQUEST_FINAL_ALTER;
     r->n_tagged += c->request == REQUEST_TAGGED;
     if (c->request == REQUEST_FLUSH) r->flushed_ns = client->run->world->time.now_ns;

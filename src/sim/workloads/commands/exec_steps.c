@@ -364,7 +364,7 @@ static int64_t parse_bulk_number(const struct workload_client *client, struct by
     struct bytes text;
     int64_t n = 0;
 
-    expect_reply_format(client, reply_starts_with(reply, "$-1") ||
+    expect_reply_format(client, bytes_start_with(reply, "$-1") ||
                                     (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
     return n;
 }
@@ -378,7 +378,7 @@ static void check_and_apply_op(const struct workload_client *client, const struc
     int64_t n = 0;
 
     if (op->kind == OP_SET || op->kind == OP_FLUSHDB || op->kind == OP_SETNAME)
-        expect_reply_format(client, reply_starts_with(reply, "+OK"));
+        expect_reply_format(client, bytes_start_with(reply, "+OK"));
     switch (op->kind) {
     case OP_SET: t->keys[op->arg].state = KEY_PRESENT; break;
     case OP_DEL:
@@ -427,11 +427,11 @@ static void check_reply_array(const struct workload_client *client, struct bytes
     expect_reply_format(client, reply_read_header(&in, '*', &n) && n == t->n_ops);
     for (const struct exec_op *op = t->ops; op < t->ops + t->n_ops; op++) {
         expect_reply_format(client, reply_read_any(&in, &reply));
-        if (!reply_starts_with(reply, "-")) {
+        if (!bytes_start_with(reply, "-")) {
             fail_unless(client, !write_failed, "a command ran after a failed write (XS3)");
             check_and_apply_op(client, op, reply);
         } else if (t->request == REQUEST_SCRIPT && is_write(op)) {
-            expect_reply_format(client, reply_starts_with(reply, "-FULL"));
+            expect_reply_format(client, bytes_start_with(reply, "-FULL"));
         } else if (t->request == REQUEST_SCRIPT) {
             expect_reply_format(client,
                                 error_matches_reply(t->database->is_paxos ? ERROR_LUA_LIST_SLOT
@@ -441,8 +441,8 @@ static void check_reply_array(const struct workload_client *client, struct bytes
                         "a script may not list keys that only its shard can contain (XS5)");
             marks[MARK_key_listings_rejected]++;
         } else {
-            expect_reply_format(client, !reply_starts_with(reply, "-ERR"));
-            if (reply_starts_with(reply, "-UNCERTAIN")) mark_op_unknown(t, op);
+            expect_reply_format(client, !bytes_start_with(reply, "-ERR"));
+            if (bytes_start_with(reply, "-UNCERTAIN")) mark_op_unknown(t, op);
             marks[MARK_exec_steps_skipped] += error_matches_reply(ERROR_EXEC_SKIPPED, reply);
             write_failed |= is_write(op);
         }
@@ -476,7 +476,7 @@ static void on_exec_reply(const struct workload_client *client, enum op_outcome 
         /* The connection's name is now unknown, because a CLIENT SETNAME in the
          * transaction may have run before the failure. */
         t->name = -1;
-    } else if (reply_starts_with(reply, "*-1")) {
+    } else if (bytes_start_with(reply, "*-1")) {
         fail_unless(client, t->watch != WATCH_NONE, "EXEC replied nil without WATCH (XS1)");
         client->run->world->report.marks[MARK_watch_aborts]++;
     } else {
@@ -506,8 +506,8 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     struct client_model *t = model_of_client(client);
 
     if (t->acks_left > 0 && reply.len > 0) {
-        expect_reply_format(
-            client, reply_starts_with(reply, t->acks_left-- > t->n_ops ? "+OK" : "+QUEUED"));
+        expect_reply_format(client,
+                            bytes_start_with(reply, t->acks_left-- > t->n_ops ? "+OK" : "+QUEUED"));
         client->is_waiting = true;
         return;
     }

@@ -292,7 +292,7 @@ static void on_pop_reply(struct queue_client *p, const struct parsed_reply *repl
     all->n_unknown_pops += is_uncertain(reply) && p->task == TASK_POP;
     if (reply->parts[0].type == '-') {
         if (is_early && !all->is_draining &&
-            reply_starts_with(reply->parts[0].text, "TRYAGAIN another server acquired"))
+            bytes_start_with(reply->parts[0].text, "TRYAGAIN another server acquired"))
             world_fail(all->world, "worker %u stopped waiting after a discarded pop (Q8)",
                        client_index(p));
         return;

@@ -137,7 +137,7 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     } else {
         struct subscriber *s = &all->subscribers[client->index - PUBLISHERS];
         if (outcome == OUTCOME_OK && s->pair_being_read != 0) {
-            all->pairs[s->pair_being_read].missed |= reply_starts_with(reply, ":0");
+            all->pairs[s->pair_being_read].missed |= bytes_start_with(reply, ":0");
             check_key_was_visible(client->run, s->pair_being_read);
             client->run->is_done |= client->run->is_finishing;
         }

@@ -398,13 +398,6 @@ void session_clients_on_commit(struct world *w, const struct raft_entry *e)
 
 /* ---- replies ---- */
 
-static bool has_prefix(struct bytes b, const char *word)
-{
-    const size_t len = strlen(word);
-
-    return b.len >= len && memcmp(b.at, word, len) == 0;
-}
-
 /* Returns whether the schedule has a fault that makes disk writes fail. */
 static bool has_disk_fault(const struct world *w)
 {
@@ -432,18 +425,18 @@ static bool error_has_cause(const struct session_client *r, enum expected_kind k
     const bool writes = is_write(kind);
 
     /* A server may execute the commands of a pipeline as one request, with one outcome. */
-    if (has_prefix(text, "UNCERTAIN "))
+    if (bytes_start_with(text, "UNCERTAIN "))
         return writes || (kind == EXPECT_COUNTER && r->has_sent_write);
-    if (has_prefix(text, "EXECABORT ")) return writes && r->has_refused_command;
-    if (has_prefix(text, "READONLY ")) return writes && has_corrupt_log(w);
+    if (bytes_start_with(text, "EXECABORT ")) return writes && r->has_refused_command;
+    if (bytes_start_with(text, "READONLY ")) return writes && has_corrupt_log(w);
     if (bytes_equal(text, bytes_of_str(error_by_code(ERROR_REQUEST_FULL)->text)))
         return kind == EXPECT_APPEND;
-    if (has_prefix(text, "FULL ")) return has_disk_fault(w);
-    if (has_prefix(text, "LOST ")) return may_lose_writes(r);
-    if (has_prefix(text, "TRYAGAIN ")) return plan_has_resharding(w->plan);
-    if (has_prefix(text, "CORRUPT ")) return flipped_byte_is_planned(w->plan);
-    return has_prefix(text, "NOLEADER ") || has_prefix(text, "NOQUORUM ") ||
-           has_prefix(text, "STALE ") || has_prefix(text, "LOADING ");
+    if (bytes_start_with(text, "FULL ")) return has_disk_fault(w);
+    if (bytes_start_with(text, "LOST ")) return may_lose_writes(r);
+    if (bytes_start_with(text, "TRYAGAIN ")) return plan_has_resharding(w->plan);
+    if (bytes_start_with(text, "CORRUPT ")) return flipped_byte_is_planned(w->plan);
+    return bytes_start_with(text, "NOLEADER ") || bytes_start_with(text, "NOQUORUM ") ||
+           bytes_start_with(text, "STALE ") || bytes_start_with(text, "LOADING ");
 }
 
 /* Handles an error reply. Fails the run unless the error has a cause. */
@@ -457,8 +450,8 @@ static void handle_error_reply(struct session_client *r, enum expected_kind kind
                    (int)(text.len < 200 ? text.len : 200), (const char *)text.at);
     r->has_refused_command = kind == EXPECT_OK;
     /* A client that tests WATCH restarts its transaction after any error. */
-    if (is_watch_test(r->all) || has_prefix(text, "LOST ")) r->needs_new_session = true;
-    if (has_prefix(text, "STALE ")) w->report.marks[MARK_stale_rejections]++;
+    if (is_watch_test(r->all) || bytes_start_with(text, "LOST ")) r->needs_new_session = true;
+    if (bytes_start_with(text, "STALE ")) w->report.marks[MARK_stale_rejections]++;
 }
 
 static void on_append_reply(struct session_client *r, const struct parsed_reply *reply)
@@ -469,7 +462,7 @@ static void on_append_reply(struct session_client *r, const struct parsed_reply 
 
     if (p->type == '-') {
         handle_error_reply(r, EXPECT_APPEND, p->text);
-        word->n_maybe_applied -= !has_prefix(p->text, "UNCERTAIN ");
+        word->n_maybe_applied -= !bytes_start_with(p->text, "UNCERTAIN ");
         return;
     }
     if (p->type != ':') world_fail(w, "APPEND returned a reply that is not an integer");

@@ -350,7 +350,7 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     e->outcome = outcome;
     all->list[client->index].n_renames += outcome == OUTCOME_UNKNOWN;
     if (e->kind == STREAM_OP_CREATE)
-        all->step += outcome == OUTCOME_OK || reply_starts_with(reply, "-BUSYGROUP");
+        all->step += outcome == OUTCOME_OK || bytes_start_with(reply, "-BUSYGROUP");
     if (outcome != OUTCOME_OK || e->kind == STREAM_OP_CREATE) return;
     e->completed_ns = w->time.now_ns;
     record_reply(client, cursor_of(reply));

@@ -225,7 +225,7 @@ static void on_app_reply(struct workload_client *client, enum op_outcome outcome
     struct world *w = client->run->world;
 
     if (a->step == STEP_WRITE &&
-        (reply_starts_with(reply, "-NOPERM") || reply_starts_with(reply, "-ERR ACL failure")))
+        (bytes_start_with(reply, "-NOPERM") || bytes_start_with(reply, "-ERR ACL failure")))
         a->step = STEP_RESET;
     if (outcome != OUTCOME_OK) return;
     switch (a->step) {
@@ -242,7 +242,7 @@ static void on_app_reply(struct workload_client *client, enum op_outcome outcome
         break;
     case STEP_RESET: a->step = STEP_VERIFY; break;
     case STEP_VERIFY:
-        if (!reply_starts_with(reply, ":0"))
+        if (!bytes_start_with(reply, ":0"))
             world_fail(w, "the denied write to acl:%u:%u was applied (A5)", a->version, a->key);
         w->report.marks[MARK_writes_denied]++;
         a->step = STEP_LOGIN;

@@ -137,8 +137,8 @@ static void on_reply(void *ctx, struct bytes reply)
 
     s->is_waiting = false;
     s->next_ns = a->world->time.now_ns + prng_below(&a->prng, pause_ms * NS_PER_MS);
-    a->has_stopped |= reply_starts_with(reply, "-GONE") || reply_starts_with(reply, "-LOST");
-    if (a->has_stopped || reply_starts_with(reply, "-")) return;
+    a->has_stopped |= bytes_start_with(reply, "-GONE") || bytes_start_with(reply, "-LOST");
+    if (a->has_stopped || bytes_start_with(reply, "-")) return;
     if (s->sent_xinfo) {
         handle_xinfo_reply(s, reply);
         return;

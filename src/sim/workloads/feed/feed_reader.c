@@ -230,7 +230,7 @@ static void on_reply(void *ctx, struct bytes reply)
     log_reply(r, reply);
     check(r->is_waiting);
     r->is_waiting = false;
-    if (reply_starts_with(reply, "-")) {
+    if (bytes_start_with(reply, "-")) {
         r->must_list_streams = r->must_list_streams || feed_check_error(w, &r->request, reply);
         r->next_ns = w->time.now_ns + prng_below(&r->prng, 300 * NS_PER_MS);
     } else if (r->must_list_streams) {

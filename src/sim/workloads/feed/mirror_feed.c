@@ -241,7 +241,7 @@ static void copy_nth_bulk(char out[MIRROR_CURSOR_MAX + 1], struct bytes reply, u
     struct bytes text;
     int64_t n;
 
-    if (reply_starts_with(reply, "*")) check(reply_read_header(&in, '*', &n));
+    if (bytes_start_with(reply, "*")) check(reply_read_header(&in, '*', &n));
     for (uint32_t i = 0; i <= nth; i++)
         check(reply_read_bulk(&in, &text));
     copy_to_cstring(out, text);
@@ -264,11 +264,11 @@ static void on_copier_reply(struct workload_client *client, struct copier *c,
                             enum op_outcome outcome, struct bytes reply)
 {
     if (outcome != OUTCOME_OK) {
-        c->needs_snapshot |= reply_starts_with(reply, "-GONE");
+        c->needs_snapshot |= bytes_start_with(reply, "-GONE");
         /* After an ERR reply, fetch the position again. After any other failure, including an
          * unknown outcome of MIRROR APPLY, repeat the same step. */
-        if (reply_starts_with(reply, "-ERR")) c->step = STEP_GET_POSITION;
-        client->run->world->report.marks[MARK_mirror_conflicts] += reply_starts_with(reply, "-ERR");
+        if (bytes_start_with(reply, "-ERR")) c->step = STEP_GET_POSITION;
+        client->run->world->report.marks[MARK_mirror_conflicts] += bytes_start_with(reply, "-ERR");
     } else if (c->step == STEP_LIST_STREAMS) {
         copy_nth_bulk(c->stream, reply, c->shard);
         c->step = STEP_GET_POSITION;
@@ -343,8 +343,8 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     struct mirror_feed_run *r = client->run->state;
     const uint32_t i = client->index;
 
-    if (reply_starts_with(reply, "-ERR") &&
-        !reply_starts_with(reply, "-ERR the import's stored position"))
+    if (bytes_start_with(reply, "-ERR") &&
+        !bytes_start_with(reply, "-ERR the import's stored position"))
         world_fail(client->run->world, "workload client %u received the error %.*s (MF3)", i,
                    (int)reply.len - 2, (const char *)reply.at);
     if (r->n_set_up[i] < count_setup_commands(client))

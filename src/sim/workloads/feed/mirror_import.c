@@ -94,7 +94,7 @@ static void check_batch_reply(struct workload_client *client, struct importer *i
 static void check_import_position(struct workload_client *client, struct importer *importer,
                                   struct bytes reply)
 {
-    importer->position = reply_starts_with(reply, "$0") ? 0 : workload_parse_counter(reply);
+    importer->position = bytes_start_with(reply, "$0") ? 0 : workload_parse_counter(reply);
     if (importer->position < importer->acknowledged)
         world_fail(client->run->world, "the acknowledged batch %" PRId64 " is lost (MR5)",
                    importer->acknowledged);
@@ -121,9 +121,9 @@ static void on_import_reply(struct workload_client *client, struct importer *imp
 
     client->is_waiting = reply.len > 0 && --importer->replies_left > 0;
     if (client->is_waiting) return;
-    if (importer->step == STEP_APPLY && reply_starts_with(reply, "-ERR"))
+    if (importer->step == STEP_APPLY && bytes_start_with(reply, "-ERR"))
         importer->step = STEP_READ_POSITION;
-    importer->has_ended |= reply_starts_with(reply, "-READONLY") &&
+    importer->has_ended |= bytes_start_with(reply, "-READONLY") &&
                            was_sent_after(client, r->promoted_ns);
     if (outcome != OUTCOME_OK) return;
     if (importer->step == STEP_SET_UP) importer->import_conn = client->conn.n_conns;
@@ -178,7 +178,7 @@ static void on_writer_reply(struct workload_client *client, enum op_outcome outc
 
     if (outcome == OUTCOME_OK && r->promotion_sent_ns == 0)
         world_fail(w, "a client has written to the mirror (MR3)");
-    if (reply_starts_with(reply, "-READONLY") && was_sent_after(client, r->promoted_ns))
+    if (bytes_start_with(reply, "-READONLY") && was_sent_after(client, r->promoted_ns))
         world_fail(w, "a client got READONLY after the promotion (MR3)");
     if (outcome == OUTCOME_OK && r->written_ns == 0) r->written_ns = w->time.now_ns;
 }
@@ -198,9 +198,9 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
 
     /* "Shards that have not started" is an expected error, because a retried KEYSPACE CREATE does
      * not wait for the shards to start. */
-    if (reply_starts_with(reply, "-ERR") &&
-        !reply_starts_with(reply, "-ERR the import's stored position") &&
-        !reply_starts_with(reply, "-ERR keyspace 'mirror' has shards that have not started"))
+    if (bytes_start_with(reply, "-ERR") &&
+        !bytes_start_with(reply, "-ERR the import's stored position") &&
+        !bytes_start_with(reply, "-ERR keyspace 'mirror' has shards that have not started"))
         world_fail(client->run->world, "workload client %u received an unexpected error: %.*s",
                    client->index, (int)reply.len - 2, (const char *)reply.at);
     if (client->index <= IMPORT_B)

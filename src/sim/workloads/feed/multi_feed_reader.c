@@ -102,7 +102,7 @@ static void on_reply(void *ctx, struct bytes reply)
     check(r->is_waiting);
     r->is_waiting = false;
     r->last_error.len = 0;
-    if (reply_starts_with(reply, "-")) {
+    if (bytes_start_with(reply, "-")) {
         world_log(w, "     multi feed reader %u receives %.*s", r->number, (int)reply.len - 2,
                   reply.at);
         buf_put(&r->last_error, reply.at, reply.len - 2);

@@ -61,7 +61,7 @@ static int64_t parse_counter_reply(struct bytes reply)
     struct bytes text;
     int64_t n;
 
-    if (reply_starts_with(reply, "$-1")) return 0;
+    if (bytes_start_with(reply, "$-1")) return 0;
     check(reply_read_int(reply, &n) || (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
     return n;
 }
@@ -76,8 +76,8 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
         all->is_keyspace_created = outcome == OUTCOME_OK;
         return;
     }
-    w->report.marks[MARK_stale_rejections] += reply_starts_with(reply, "-STALE");
-    if (reply_starts_with(reply, "-LOST")) memset(r->highest_seen, 0, sizeof r->highest_seen);
+    w->report.marks[MARK_stale_rejections] += bytes_start_with(reply, "-STALE");
+    if (bytes_start_with(reply, "-LOST")) memset(r->highest_seen, 0, sizeof r->highest_seen);
     if (outcome != OUTCOME_OK) return;
     const int64_t value = parse_counter_reply(reply);
     if (value < r->highest_seen[r->counter] + r->is_increment)

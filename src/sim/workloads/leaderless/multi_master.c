@@ -280,13 +280,6 @@ static void send_next_request(struct multi_client *c)
 
 /* ---- replies ---- */
 
-static bool has_prefix(struct bytes b, const char *word)
-{
-    const size_t len = strlen(word);
-
-    return b.len >= len && memcmp(b.at, word, len) == 0;
-}
-
 /* Returns the outcome that an error reply implies. Fails the run if the error is
  * unexpected. */
 static enum site_op_outcome outcome_of_error(struct multi_client *c, struct bytes text)
@@ -295,10 +288,10 @@ static enum site_op_outcome outcome_of_error(struct multi_client *c, struct byte
                                                      "STALE ",     "LOADING ",  "TRYAGAIN ",
                                                      "CLOCKSKEW ", "EXECABORT "};
 
-    if (has_prefix(text, "UNCERTAIN ")) return SITE_OP_UNKNOWN;
-    if (has_prefix(text, "CORRUPT ") && flipped_byte_is_planned(c->all->world->plan))
+    if (bytes_start_with(text, "UNCERTAIN ")) return SITE_OP_UNKNOWN;
+    if (bytes_start_with(text, "CORRUPT ") && flipped_byte_is_planned(c->all->world->plan))
         return SITE_OP_FAILED;
-    if (has_prefix(text, "LOST ") &&
+    if (bytes_start_with(text, "LOST ") &&
         (sites_session_has_lost_write(c->all->world, &c->session) ||
          sites_session_has_lost_write(c->all->world, &c->token_vector))) {
         c->is_lost = true;
@@ -307,11 +300,11 @@ static enum site_op_outcome outcome_of_error(struct multi_client *c, struct byte
     /* Under CONFLICT merge, the test's Lua script concatenates concurrent values. The
      * resulting number may be too large for INCRBY, which then reports that the value is
      * not an integer. */
-    if (has_prefix(text, error_by_code(ERROR_NOT_INT)->text) &&
+    if (bytes_start_with(text, error_by_code(ERROR_NOT_INT)->text) &&
         strstr(test_keyspace_policy(c->all->world), "merge") != NULL)
         return SITE_OP_FAILED;
     for (uint32_t i = 0; i < sizeof not_applied_errors / sizeof not_applied_errors[0]; i++)
-        if (has_prefix(text, not_applied_errors[i])) return SITE_OP_FAILED;
+        if (bytes_start_with(text, not_applied_errors[i])) return SITE_OP_FAILED;
     world_fail(c->all->world, "a client received an unexpected error: %.*s",
                (int)(text.len < 200 ? text.len : 200), (const char *)text.at);
 }

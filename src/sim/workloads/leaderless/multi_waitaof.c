@@ -42,7 +42,7 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     }
     if (outcome != OUTCOME_OK) return;
     if (w->sent_waitaof) {
-        if (!reply_starts_with(reply, "*2\r\n:1\r\n:2\r\n")) return;
+        if (!bytes_start_with(reply, "*2\r\n:1\r\n:2\r\n")) return;
         w->synced = w->written;
         world->report.marks[MARK_waits_confirmed]++;
         if (client->run->is_finishing) client->run->is_done = true;

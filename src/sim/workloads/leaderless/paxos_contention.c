@@ -274,9 +274,9 @@ static void check_error_is_allowed(struct workload_client *client, const struct 
                             c->sent_ns;
     /* UNCERTAIN and NOLEADER are allowed only after a connection broke. A command that changed
      * nothing gets NOLEADER if its confirmation is lost. */
-    const bool is_allowed = outcome == OUTCOME_UNKNOWN || reply_starts_with(reply, "-NOLEADER")
+    const bool is_allowed = outcome == OUTCOME_UNKNOWN || bytes_start_with(reply, "-NOLEADER")
                                 ? conn_broke
-                                : c->n_ops > 1 && reply_starts_with(reply, "-TRYAGAIN");
+                                : c->n_ops > 1 && bytes_start_with(reply, "-TRYAGAIN");
 
     all->uncertain[op->key] += outcome == OUTCOME_UNKNOWN && op->kind == OP_INCREMENT;
     if (w->schedule.n == 0 || !is_allowed)

@@ -260,7 +260,7 @@ static void check_reply(struct workload_client *client, struct bytes reply)
     case SEND_DBSIZE: check_key_count(client, n); break;
     case SEND_WAIT: check_wait_reply(client, l->key, n); break;
     case SEND_RANDOMKEY:
-        if (reply_starts_with(reply, "$-1"))
+        if (bytes_start_with(reply, "$-1"))
             check_key_count(client, 0);
         else
             (void)check_listed_key(client, &in);

@@ -39,7 +39,7 @@ static void check_reply(struct workload_client *client, enum op_outcome outcome,
         client->next_ns = client->run->world->time.now_ns + CHANGE_INTERVAL_MS * NS_PER_MS;
         return;
     }
-    if (reply_starts_with(reply, "-TRYAGAIN"))
+    if (bytes_start_with(reply, "-TRYAGAIN"))
         world_fail(client->run->world, "client %u received %.*s (PS1)", client->index,
                    (int)reply.len - 2, (const char *)reply.at);
     client->is_waiting = --all->replies_left[client->index] > 0 && reply.len > 0;

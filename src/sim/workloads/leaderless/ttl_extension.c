@@ -154,7 +154,7 @@ static bool reply_has_items(struct bytes reply, uint32_t required, uint32_t allo
 
     if (reply_read_int(reply, &n))
         return n >= __builtin_popcount(required) && n <= __builtin_popcount(allowed);
-    check(reply_starts_with(reply, "$-1") || reply_read_bulk(&in, &bitmap));
+    check(bytes_start_with(reply, "$-1") || reply_read_bulk(&in, &bitmap));
     for (uint32_t i = 0; i < ITEMS && i / 8 < bitmap.len; i++)
         if (bitmap.at[i / 8] & 0x80 >> i % 8) items |= 1u << i;
     return (required & ~items) == 0 && (items & ~allowed) == 0;
@@ -200,12 +200,12 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     }
     /* The reply is 0 if the key does not exist on this replica. Nothing was then added or
      * extended. */
-    if (reply_starts_with(reply, ":0")) outcome = OUTCOME_FAILED;
+    if (bytes_start_with(reply, ":0")) outcome = OUTCOME_FAILED;
     if (e->action == ACTION_EXTEND) {
         k->extension_outcome = outcome;
         return;
     }
-    if (reply_starts_with(reply, ":1")) k->acknowledged |= 1u << e->item;
+    if (bytes_start_with(reply, ":1")) k->acknowledged |= 1u << e->item;
     if (outcome != OUTCOME_FAILED) k->possible |= 1u << e->item;
 }
 

@@ -9,6 +9,7 @@
  * a restore. */
 #pragma once
 
+#include <stdbool.h>
 #include <stdint.h>
 
 #include "base/check.h"
@@ -37,6 +38,14 @@ struct wall_time { int64_t ms; };
 /* Identifies a connection to a client or another server. Never reused. */
 struct conn_id { uint64_t v; };
 /* clang-format on */
+
+/* Returns whether `id` is one of the `n` elements of `ids`. */
+static inline bool server_ids_contain(const struct server_id *ids, uint32_t n, struct server_id id)
+{
+    for (uint32_t i = 0; i < n; i++)
+        if (ids[i].v == id.v) return true;
+    return false;
+}
 
 enum { TERM_EPOCH_SHIFT = 44 };
 

@@ -31,13 +31,6 @@ static void postpone_connection_timers(struct server *s, struct peer *p, uint64_
     }
 }
 
-static bool contains_server(const struct server_id *ids, uint32_t n, struct server_id id)
-{
-    for (uint32_t i = 0; i < n; i++)
-        if (ids[i].v == id.v) return true;
-    return false;
-}
-
 /* Returns whether a request for the group may have to wait for server `id`. */
 static bool group_depends_on_server(const struct server *s, struct group_id group,
                                     struct server_id id)
@@ -45,8 +38,8 @@ static bool group_depends_on_server(const struct server *s, struct group_id grou
     const struct meta_shard *shard = meta_shard(&s->meta, group);
 
     return id.v == s->identity.server.v || shard == NULL ||
-           contains_server(shard->voters, shard->n_voters, id) ||
-           contains_server(shard->old, shard->n_old, id);
+           server_ids_contain(shard->voters, shard->n_voters, id) ||
+           server_ids_contain(shard->old, shard->n_old, id);
 }
 
 /* Postpones by `ns` the Raft timers that wait for the busy server `id`, and also postpones request

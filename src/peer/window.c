@@ -2,6 +2,7 @@
 /* Implements the send window that window.h describes. */
 #include "peer/window.h"
 
+#include "base/minmax.h"
 #include "wire/frame.h"
 
 #define QUEUE_NS (WINDOW_QUEUE_MS * NS_PER_MS)
@@ -28,16 +29,6 @@ enum {
     GROWTH_MAX = 4,
     UNUSED_MS = 1000,
 };
-
-static uint64_t min_u64(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
-static uint64_t max_u64(uint64_t a, uint64_t b)
-{
-    return a > b ? a : b;
-}
 
 static uint64_t in_flight_bytes(const struct send_window *w)
 {

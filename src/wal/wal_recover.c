@@ -21,6 +21,7 @@
 #include <stdio.h>
 
 #include "base/file_error.h"
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "wal/wal_state.h"
 
@@ -67,11 +68,6 @@ static void finish_recovery(struct wal *wal)
 
 /* ---- reading ---- */
 
-static uint64_t min_offset(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
 static void issue_recovery_read(struct wal *wal, enum wal_op_purpose job, uint32_t file,
                                 uint64_t upto)
 {
@@ -81,7 +77,7 @@ static void issue_recovery_read(struct wal *wal, enum wal_op_purpose job, uint32
     check(rec->pos < upto);
     rec->is_single_record_read = rec->needed_bytes > length;
     if (rec->is_single_record_read) length = rec->needed_bytes;
-    length = min_offset(length, upto - rec->pos);
+    length = min_u64(length, upto - rec->pos);
 
     rec->buf_index ^= 1;
     if (rec->cap[rec->buf_index] < length) {
@@ -149,7 +145,7 @@ void wal_recover_begin(struct wal *wal, const struct wal_file *files, uint32_t n
     rec->n_found = n;
     rec->found = mem_alloc_zeroed(wal->mem, n * sizeof *rec->found);
     rec->headers = mem_alloc_zeroed(wal->mem, (size_t)n * HEADER_AND_NOTE_BYTES);
-    rec->read_bytes = min_offset(wal->config.read_bytes_max, READ_BYTES_MAX);
+    rec->read_bytes = min_u64(wal->config.read_bytes_max, READ_BYTES_MAX);
     if (rec->read_bytes < READ_BYTES_MIN) rec->read_bytes = READ_BYTES_MIN;
     for (uint32_t i = 0; i < n; i++) {
         rec->found[i].file = files[i].file;
@@ -181,7 +177,7 @@ static bool is_file_truncated(const struct wal_found_file *found)
  * records. */
 static uint64_t records_end_offset(uint64_t length, uint64_t created_length)
 {
-    return min_offset(length, created_length - WAL_NOTE_BYTES);
+    return min_u64(length, created_length - WAL_NOTE_BYTES);
 }
 
 /* Returns true if the file is truncated, has a corrupt header, and contains no record
@@ -307,7 +303,7 @@ static uint64_t probe_end_offset(const struct wal_recovery *rec, const struct wa
     /* An all-zero header usually means an unused file, so search for records only in the
      * first block read. If the header was lost instead, records appear within that
      * block. */
-    return found->header_status == WAL_HEADER_EMPTY ? min_offset(upto, rec->read_bytes) : upto;
+    return found->header_status == WAL_HEADER_EMPTY ? min_u64(upto, rec->read_bytes) : upto;
 }
 
 /* Issues the next read of the file with an invalid header that is being searched for
@@ -677,7 +673,7 @@ static void finish_scan(struct wal *wal)
     struct wal_segment *last = wal_last_segment(wal);
     struct wal_recovery *rec = &wal->recovery;
 
-    rec->rewrite_upto = min_offset(wal_file_offset(last, last->end), last->length);
+    rec->rewrite_upto = min_u64(wal_file_offset(last, last->end), last->length);
     if (may_have_lost_tail(wal, last)) handle_lost_tail(wal, last);
     check_opening_records(wal, last);
     wal->end = last->end;
@@ -734,7 +730,7 @@ static void finish_lookahead(struct wal *wal)
 
     rec->is_looking_ahead = false;
     if (MUTATED(wal->config.bug_corrupt_tail_is_torn))
-        rec->watermark = min_offset(rec->watermark, lsn);
+        rec->watermark = min_u64(rec->watermark, lsn);
     if (rec->watermark > lsn) {
         rec->has_looked_ahead = true;
         rec->pos = rec->lookahead_from;

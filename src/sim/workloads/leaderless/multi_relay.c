@@ -17,6 +17,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "base/minmax.h"
 #include "context/context.h"
 #include "resp/reply.h"
 #include "shard/multi/site.h"
@@ -97,11 +98,6 @@ static const struct causal *find_causal_core(const struct machine *m, struct gro
     return s->site->causal;
 }
 
-static uint64_t later_time(uint64_t a, uint64_t b)
-{
-    return a > b ? a : b;
-}
-
 /* Returns whether machine `to` is missing a write that machine `from` has, and whose writer is not
  * working. Causal delivery then delays the later writes of `from`. */
 static bool misses_write_of_failed_site(const struct world *w, const struct causal *const *cores,
@@ -136,9 +132,9 @@ static bool has_reached_all_sites(struct world *w, struct relay_run *r,
             version_vector_includes(causal_logged_vector(cores[i]), writer->dot))
             continue;
         if (misses_write_of_failed_site(w, cores, from, i)) writer->blocked_ns[i] = w->time.now_ns;
-        const uint64_t since_ns = later_time(
-            later_time(writer->written_ns, writer->blocked_ns[i]),
-            later_time(writer->not_working_ns, r->writers[i].not_working_ns));
+        const uint64_t since_ns = max_u64(
+            max_u64(writer->written_ns, writer->blocked_ns[i]),
+            max_u64(writer->not_working_ns, r->writers[i].not_working_ns));
         if (w->time.now_ns > since_ns + limit_ns)
             world_fail(w, "a write of %s has not reached %s after %" PRIu64 " ms (RL2)",
                        w->machines[from].name, w->machines[i].name, limit_ns / NS_PER_MS);

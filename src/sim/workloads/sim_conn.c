@@ -91,12 +91,25 @@ void sim_conn_on_net_event(struct sim_conn *c, struct net_stream *s, enum input_
     }
 }
 
-void sim_conn_init(struct sim_conn *c, struct world *w)
+struct sim_conn sim_conn_new(struct world *w, uint32_t node, uint32_t target,
+                             void (*on_disconnect)(void *ctx), void *ctx)
 {
-    *c = (struct sim_conn){.world = w,
-                           .node = ATTACHED_NODE,
-                           .target = w->n_attached_callers++ % w->plan->machines,
-                           .in = buf_new(&w->mem)};
+    return (struct sim_conn){.world = w,
+                             .node = node,
+                             .target = target,
+                             .in = buf_new(&w->mem),
+                             .on_disconnect = on_disconnect,
+                             .ctx = ctx};
+}
+
+void sim_conn_init(struct sim_conn *c, struct world *w,
+                   void (*on_raw_reply)(void *ctx, struct bytes reply),
+                   void (*on_disconnect)(void *ctx), void *ctx)
+{
+    const uint32_t target = w->n_attached_callers++ % w->plan->machines;
+
+    *c = sim_conn_new(w, ATTACHED_NODE, target, on_disconnect, ctx);
+    c->on_raw_reply = on_raw_reply;
 }
 
 bool sim_conn_ensure_connected(struct sim_conn *c, bool is_waiting)

@@ -26,9 +26,15 @@ struct sim_conn {
     void *ctx;
 };
 
+/* Returns a closed connection from the network node `node` to the machine `target`. The client
+ * must then set on_parsed_reply() or on_raw_reply(). */
+struct sim_conn sim_conn_new(struct world *w, uint32_t node, uint32_t target,
+                             void (*on_disconnect)(void *ctx), void *ctx);
 /* Initializes a connection. Successive calls choose the servers round-robin, and a run may have any
- * number of connections. The client must then set the callbacks. */
-void sim_conn_init(struct sim_conn *c, struct world *w);
+ * number of connections. */
+void sim_conn_init(struct sim_conn *c, struct world *w,
+                   void (*on_raw_reply)(void *ctx, struct bytes reply),
+                   void (*on_disconnect)(void *ctx), void *ctx);
 /* Handles a network event on the stream `s`. */
 void sim_conn_on_net_event(struct sim_conn *c, struct net_stream *s, enum input_kind kind);
 /* Reconnects if the connection is closed or has timed out. The workload must call this function

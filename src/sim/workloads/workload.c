@@ -164,13 +164,9 @@ static void start_workload(struct world *w, struct workload_run *run, uint32_t i
         client->run = run;
         client->index = i;
         client->prng = prng_for_stream(w->seed, PRNG_CLIENTS + 600 + 10000 * index + i);
-        client->conn = (struct sim_conn){.world = w,
-                                         .node = WORKLOAD_NODE + i,
-                                         .target = i % w->plan->machines,
-                                         .in = buf_new(&w->mem),
-                                         .on_raw_reply = on_reply,
-                                         .on_disconnect = on_disconnect,
-                                         .ctx = client};
+        client->conn = sim_conn_new(w, WORKLOAD_NODE + i, i % w->plan->machines, on_disconnect,
+                                    client);
+        client->conn.on_raw_reply = on_reply;
         on_tick(client, 0, 0);
     }
 }

@@ -310,10 +310,7 @@ struct planned_clients *planned_clients_new(struct world *w)
                                      .machine = i / ROLE_END,
                                      .role = i % ROLE_END,
                                      .prng = prng_for_stream(w->seed, PRNG_CLIENTS + 2000 + i)};
-        sim_conn_init(&c->conn, w);
-        c->conn.on_raw_reply = on_reply;
-        c->conn.on_disconnect = on_disconnect;
-        c->conn.ctx = c;
+        sim_conn_init(&c->conn, w, on_reply, on_disconnect, c);
         on_tick(c, 0, 0);
     }
     return all;

@@ -147,13 +147,8 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
 
 static void init_operator_conn(struct world *w, struct operator_conn *c, uint32_t target)
 {
-    c->conn = (struct sim_conn){.world = w,
-                                .node = RESHARD_NODE,
-                                .target = target,
-                                .in = buf_new(&w->mem),
-                                .on_raw_reply = on_reply,
-                                .on_disconnect = on_disconnect,
-                                .ctx = c};
+    c->conn = sim_conn_new(w, RESHARD_NODE, target, on_disconnect, c);
+    c->conn.on_raw_reply = on_reply;
 }
 
 void reshard_operator_begin(struct world *w)

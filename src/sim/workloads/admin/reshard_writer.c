@@ -156,12 +156,8 @@ struct reshard_writer *reshard_writer_new(struct world *w)
 
     writer->prng = prng_for_stream(w->seed, PRNG_CLIENTS + 1101);
     writer->out = buf_new(&w->mem);
-    writer->conn = (struct sim_conn){.world = w,
-                                     .node = RESHARD_NODE,
-                                     .target = random_below(writer, w->plan->machines),
-                                     .in = buf_new(&w->mem),
-                                     .on_raw_reply = on_reply,
-                                     .on_disconnect = on_disconnect,
-                                     .ctx = writer};
+    writer->conn = sim_conn_new(w, RESHARD_NODE, random_below(writer, w->plan->machines),
+                                on_disconnect, writer);
+    writer->conn.on_raw_reply = on_reply;
     return writer;
 }

@@ -137,12 +137,8 @@ struct shard_backup_client *shard_backup_client_new(struct world *w)
     struct shard_backup_client *t = mem_alloc_zeroed(&w->mem, sizeof *t);
     t->world = w;
     t->prng = prng_for_stream(w->seed, PRNG_CLIENTS + 200);
-    t->conn = (struct sim_conn){.world = w,
-                                .node = BACKUP_NODE,
-                                .in = buf_new(&w->mem),
-                                .on_parsed_reply = handle_reply,
-                                .on_disconnect = on_disconnect,
-                                .ctx = t};
+    t->conn = sim_conn_new(w, BACKUP_NODE, 0, on_disconnect, t);
+    t->conn.on_parsed_reply = handle_reply;
     t->contents.world = w;
     return t;
 }

@@ -235,13 +235,8 @@ struct caching_clients *caching_clients_new(struct world *w)
         struct caching_client *c = &all->list[i];
         c->all = all;
         c->prng = prng_for_stream(w->seed, PRNG_CLIENTS + 520 + i);
-        c->conn = (struct sim_conn){.world = w,
-                                    .node = WORKLOAD_NODE + i,
-                                    .target = i % w->plan->machines,
-                                    .in = buf_new(&w->mem),
-                                    .on_parsed_reply = on_reply,
-                                    .on_disconnect = on_disconnect,
-                                    .ctx = c};
+        c->conn = sim_conn_new(w, WORKLOAD_NODE + i, i % w->plan->machines, on_disconnect, c);
+        c->conn.on_parsed_reply = on_reply;
     }
     return all;
 }

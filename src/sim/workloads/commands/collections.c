@@ -483,13 +483,8 @@ struct collection_clients *collection_clients_new(struct world *w)
         c->all = all;
         c->prng = prng_for_stream(w->seed, PRNG_CLIENTS + 900 + i);
         c->trail = buf_new(&w->mem);
-        c->conn = (struct sim_conn){.world = w,
-                                    .node = WORKLOAD_NODE + i,
-                                    .target = i % w->plan->machines,
-                                    .in = buf_new(&w->mem),
-                                    .on_raw_reply = on_reply,
-                                    .on_disconnect = on_disconnect,
-                                    .ctx = c};
+        c->conn = sim_conn_new(w, WORKLOAD_NODE + i, i % w->plan->machines, on_disconnect, c);
+        c->conn.on_raw_reply = on_reply;
     }
     return all;
 }

@@ -477,13 +477,8 @@ struct cross_shard_workload *cross_shard_new(struct world *w)
         c->all = x;
         c->index = i;
         c->prng = prng_for_stream(w->seed, PRNG_CLIENTS + 500 + i);
-        c->conn = (struct sim_conn){.world = w,
-                                    .node = WORKLOAD_NODE + i,
-                                    .target = i % w->plan->machines,
-                                    .in = buf_new(&w->mem),
-                                    .on_parsed_reply = handle_reply,
-                                    .on_disconnect = on_disconnect,
-                                    .ctx = c};
+        c->conn = sim_conn_new(w, WORKLOAD_NODE + i, i % w->plan->machines, on_disconnect, c);
+        c->conn.on_parsed_reply = handle_reply;
     }
     return x;
 }

@@ -160,12 +160,8 @@ struct expiry_client *expiry_client_new(struct world *w)
     struct expiry_client *client = mem_alloc_zeroed(&w->mem, sizeof *client);
     client->world = w;
     client->prng = prng_for_stream(w->seed, PRNG_CLIENTS + 300);
-    client->conn = (struct sim_conn){.world = w,
-                                     .node = EXPIRY_NODE,
-                                     .in = buf_new(&w->mem),
-                                     .on_parsed_reply = handle_reply,
-                                     .on_disconnect = on_disconnect,
-                                     .ctx = client};
+    client->conn = sim_conn_new(w, EXPIRY_NODE, 0, on_disconnect, client);
+    client->conn.on_parsed_reply = handle_reply;
     return client;
 }
 

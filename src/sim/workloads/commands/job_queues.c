@@ -478,13 +478,8 @@ struct queue_clients *queue_clients_new(struct world *w)
         struct queue_client *p = &all->list[i];
         p->all = all;
         p->prng = prng_for_stream(w->seed, PRNG_CLIENTS + 550 + i);
-        p->conn = (struct sim_conn){.world = w,
-                                    .node = WORKLOAD_NODE + i,
-                                    .target = i % w->plan->machines,
-                                    .in = buf_new(&w->mem),
-                                    .on_parsed_reply = on_reply,
-                                    .on_disconnect = on_disconnect,
-                                    .ctx = p};
+        p->conn = sim_conn_new(w, WORKLOAD_NODE + i, i % w->plan->machines, on_disconnect, p);
+        p->conn.on_parsed_reply = on_reply;
     }
     return all;
 }

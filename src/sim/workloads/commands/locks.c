@@ -379,13 +379,8 @@ struct lock_clients *lock_clients_new(struct world *w)
         struct lock_client *l = &all->list[i];
         l->all = all;
         l->prng = prng_for_stream(w->seed, PRNG_CLIENTS + 400 + i);
-        l->conn = (struct sim_conn){.world = w,
-                                    .node = WORKLOAD_NODE + i,
-                                    .target = i % w->plan->machines,
-                                    .in = buf_new(&w->mem),
-                                    .on_parsed_reply = handle_reply,
-                                    .on_disconnect = on_disconnect,
-                                    .ctx = l};
+        l->conn = sim_conn_new(w, WORKLOAD_NODE + i, i % w->plan->machines, on_disconnect, l);
+        l->conn.on_parsed_reply = handle_reply;
     }
     return all;
 }

@@ -276,13 +276,8 @@ struct pubsub_clients *pubsub_clients_new(struct world *w)
         p->all = all;
         p->prng = prng_for_stream(w->seed, PRNG_CLIENTS + 500 + i);
         p->last_seq_by_conn = hmap_new(&w->mem);
-        p->conn = (struct sim_conn){.world = w,
-                                    .node = WORKLOAD_NODE + i,
-                                    .target = i % w->plan->machines,
-                                    .in = buf_new(&w->mem),
-                                    .on_parsed_reply = on_reply,
-                                    .on_disconnect = on_disconnect,
-                                    .ctx = p};
+        p->conn = sim_conn_new(w, WORKLOAD_NODE + i, i % w->plan->machines, on_disconnect, p);
+        p->conn.on_parsed_reply = on_reply;
     }
     return all;
 }

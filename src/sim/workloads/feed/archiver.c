@@ -47,10 +47,7 @@ static struct archiver_stream *add_stream(struct archiver *a, struct bytes name,
 
     *s = (struct archiver_stream){.archiver = a, .shard = feed_stream_group_id(name), .id = "0"};
     set_text(s->name, name, has_snapshot ? "" : ":raw");
-    sim_conn_init(&s->conn, a->world);
-    s->conn.on_raw_reply = on_reply;
-    s->conn.on_disconnect = on_disconnect;
-    s->conn.ctx = s;
+    sim_conn_init(&s->conn, a->world, on_reply, on_disconnect, s);
     horizon_add_stream(&a->horizon, s->shard, has_snapshot, 0);
     return s;
 }

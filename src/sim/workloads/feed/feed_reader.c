@@ -355,10 +355,7 @@ static void reader_start(struct feed_readers *all, struct sim_feed_reader *r, co
     r->all = all;
     r->number = (uint32_t)(r - all->readers);
     r->prng = prng_for_stream(all->world->seed, PRNG_FEED + r->number);
-    sim_conn_init(&r->conn, all->world);
-    r->conn.on_raw_reply = on_reply;
-    r->conn.on_disconnect = on_disconnect;
-    r->conn.ctx = r;
+    sim_conn_init(&r->conn, all->world, on_reply, on_disconnect, r);
     on_tick(r, 0, 0);
 }
 

@@ -235,10 +235,7 @@ static void add_reader(struct multi_feed_readers *all, struct group_id group)
         .saved = position_new(&w->mem),
         .last_error = buf_new(&w->mem)};
     all->n_readers++;
-    sim_conn_init(&r->conn, w);
-    r->conn.on_raw_reply = on_reply;
-    r->conn.on_disconnect = on_disconnect;
-    r->conn.ctx = r;
+    sim_conn_init(&r->conn, w, on_reply, on_disconnect, r);
     on_tick(r, 0, 0);
 }
 

@@ -157,13 +157,10 @@ struct crdt_clients *crdt_clients_new(struct world *w)
     struct crdt_clients *all = mem_alloc_zeroed(&w->mem, sizeof *all);
     all->prng = prng_for_stream(w->seed, PRNG_CLIENTS + 350);
     all->line = buf_new(&w->mem);
-    for (uint32_t i = 0; i < w->plan->machines; i++)
-        all->list[i].conn = (struct sim_conn){.world = w,
-                                              .node = EXPIRY_NODE,
-                                              .in = buf_new(&w->mem),
-                                              .on_parsed_reply = on_reply,
-                                              .on_disconnect = on_disconnect,
-                                              .ctx = &all->list[i]};
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        all->list[i].conn = sim_conn_new(w, EXPIRY_NODE, 0, on_disconnect, &all->list[i]);
+        all->list[i].conn.on_parsed_reply = on_reply;
+    }
     return all;
 }
 

@@ -453,13 +453,8 @@ struct multi_clients *multi_clients_new(struct world *w)
         c->index = i;
         c->prng = prng_for_stream(w->seed, PRNG_CLIENTS + 400 + i);
         c->token = buf_new(&w->mem);
-        c->conn = (struct sim_conn){.world = w,
-                                    .node = WORKLOAD_NODE + i,
-                                    .target = i % w->plan->machines,
-                                    .in = buf_new(&w->mem),
-                                    .on_parsed_reply = handle_reply,
-                                    .on_disconnect = on_disconnect,
-                                    .ctx = c};
+        c->conn = sim_conn_new(w, WORKLOAD_NODE + i, i % w->plan->machines, on_disconnect, c);
+        c->conn.on_parsed_reply = handle_reply;
     }
     return m;
 }

@@ -164,13 +164,7 @@ static void send_next_request(struct workload_client *client)
 
 static int64_t reply_as_number(struct bytes reply)
 {
-    struct cursor in = cursor_of(reply);
-    struct bytes text;
-    int64_t n;
-
-    if (bytes_start_with(reply, "+OK") || bytes_start_with(reply, "$-1")) return 0;
-    check(reply_read_int(reply, &n) || (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
-    return n;
+    return bytes_start_with(reply, "+OK") ? 0 : workload_parse_counter(reply);
 }
 
 static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)

@@ -55,17 +55,6 @@ static void send_next_request(struct workload_client *client)
         workload_send(client, "GET m:%u", r->counter);
 }
 
-static int64_t parse_counter_reply(struct bytes reply)
-{
-    struct cursor in = cursor_of(reply);
-    struct bytes text;
-    int64_t n;
-
-    if (bytes_start_with(reply, "$-1")) return 0;
-    check(reply_read_int(reply, &n) || (reply_read_bulk(&in, &text) && parse_i64(text, &n)));
-    return n;
-}
-
 static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
 {
     struct counter_readers *all = client->run->state;
@@ -79,7 +68,7 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     w->report.marks[MARK_stale_rejections] += bytes_start_with(reply, "-STALE");
     if (bytes_start_with(reply, "-LOST")) memset(r->highest_seen, 0, sizeof r->highest_seen);
     if (outcome != OUTCOME_OK) return;
-    const int64_t value = parse_counter_reply(reply);
+    const int64_t value = workload_parse_counter(reply);
     if (value < r->highest_seen[r->counter] + r->is_increment)
         world_fail(w, "client %u got %d for counter %u after %d on the same connection (CR1)",
                    client->index, (int)value, r->counter, (int)r->highest_seen[r->counter]);

@@ -9,6 +9,7 @@
 
 #include "admin/scrub.h"
 #include "admin/status/status.h"
+#include "base/dlist.h"
 #include "base/file_error.h"
 #include "base/mutation.h"
 #include "base/temporary.h"
@@ -399,15 +400,13 @@ static void run_due_timers(struct server *s)
         node = heap_min(&s->group_state_timers);
         if (node == NULL || node->key > s->now.ns) break;
         heap_remove(&s->group_state_timers, node);
-        struct group_state *gs =
-            (struct group_state *)(void *)((char *)node - offsetof(struct group_state, timer));
+        struct group_state *gs = CONTAINER_OF(node, struct group_state, timer);
         if (gs->shard != NULL) shard_tick(gs->shard, s->now, s->wall);
         group_state_mark_dirty(s, gs);
     }
     while ((node = heap_min(&s->route->timers)) != NULL && node->key <= s->now.ns) {
         heap_remove(&s->route->timers, node);
-        request_on_timer(
-            s, (struct request *)(void *)((char *)node - offsetof(struct request, timer)));
+        request_on_timer(s, CONTAINER_OF(node, struct request, timer));
     }
 }
 
@@ -683,8 +682,7 @@ static void work_off_expiry_backlog(struct server *s)
     if (entries > EXPIRE_PER_ITERATION) entries = EXPIRE_PER_ITERATION;
     for (; entries > 0 && has_expiry_backlog(s); entries--)
         remove_expired_keys(
-            s, (struct group_state *)(void *)((char *)(uintptr_t)heap_min(&s->expiry_heap) -
-                                              offsetof(struct group_state, expiry_node)));
+            s, CONTAINER_OF(heap_min(&s->expiry_heap), struct group_state, expiry_node));
 }
 
 static void run_group_periodic_checks(struct server *s, struct group_state *gs)
@@ -744,7 +742,7 @@ static bool trim_read_cache(struct server *s)
 
 static void run_periodic_sweep(struct server *s)
 {
-    const struct heap_node *node;
+    struct heap_node *node;
 
     if (s->now.ns < s->lifecycle->next_sweep_at.ns) return;
     s->lifecycle->next_sweep_at.ns = s->now.ns + SWEEP_MS * NS_PER_MS;
@@ -752,9 +750,7 @@ static void run_periodic_sweep(struct server *s)
     free_dropped_groups(s);
     for (node = heap_min(&s->expiry_heap); node != NULL && (int64_t)node->key < s->wall.ms;
          node = heap_min(&s->expiry_heap)) {
-        struct group_state *gs = (struct group_state *)(void *)((char *)(uintptr_t)node -
-                                                                offsetof(struct group_state,
-                                                                         expiry_node));
+        struct group_state *gs = CONTAINER_OF(node, struct group_state, expiry_node);
         heap_remove(&s->expiry_heap, &gs->expiry_node);
         group_state_mark_active(s, gs);
     }

@@ -16,7 +16,7 @@ struct lifecycle {
      * loop iteration, which shows the shards that the disk is making progress. */
     bool has_wal_progress;
     struct engine_maintenance engine_maintenance;
-    uint32_t dropped_scan_index; /* Index of the next group that free_dropped_groups() examines. */
+    uint32_t dropped_scan_index; /* Index of the next group to examine for dropped state. */
     uint32_t trim_index;         /* Index of the next group whose read cache is trimmed. */
     /* Number of consecutive groups that had no item to evict from the read cache. */
     uint32_t n_failed_trims;
@@ -59,6 +59,35 @@ struct lifecycle {
  * operations as actions, records how far the log is written and synced, and passes
  * finished log reads to their groups. */
 void server_process_wal_output(struct server *s, const struct wal_out *out);
+/* Logs a change of the replica's Raft role, if there was one. */
+void server_log_role_change(struct server *s, struct group_state *gs);
+/* Frees the state of a limited number of dropped groups. */
+void server_free_dropped_groups(struct server *s);
+
+/* ---- group_step.c ---- */
+/* Produces the output (log entries, messages, replies) of each group that has pending
+ * work. Doing so can give groups new work, for example when a commit unblocks a request,
+ * so there are several passes. Returns true if work remains, in which case the next event
+ * loop iteration starts immediately. */
+bool server_step_dirty_groups(struct server *s);
+
+/* ---- sweep.c ---- */
+enum {
+    /* Interval for checking reply timeouts, waiting requests and dead clients. */
+    SWEEP_MS = 100,
+    /* While expired keys are waiting to be deleted, the server writes one extra log entry
+     * of deletes per this interval. The periodic check (SWEEP_MS) writes its own entries
+     * in addition. */
+    EXPIRE_ENTRY_INTERVAL_MS = 1,
+};
+/* Runs the sweep if SWEEP_MS have passed since the last sweep. */
+void sweep_run_if_due(struct server *s);
+/* Returns whether a shard still has keys that had expired at the last sweep. */
+bool sweep_has_expiry_backlog(const struct server *s);
+/* Removes more expired keys between the periodic sweeps (SWEEP_MS), because a sweep
+ * writes only one log entry of deletes per shard. The most overdue shard goes first, and
+ * the rate is limited so that clients are barely delayed. */
+void sweep_work_off_expiry_backlog(struct server *s);
 
 /* ---- startup.c ---- */
 /* Loads or creates this server's identity (cluster id, server id and name). Then starts

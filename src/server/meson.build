@@ -3,6 +3,7 @@ core_sources += files(
     'engine_maintenance.c',
     'evict_balance.c',
     'evict_memory.c',
+    'group_step.c',
     'lost_disk.c',
     'multi_budget.c',
     'recover.c',
@@ -12,4 +13,5 @@ core_sources += files(
     'stage.c',
     'startup.c',
     'shutdown.c',
+    'sweep.c',
 )

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Connects the modules of a server, and runs the event loop iteration that turns events into
- * actions. A sweep is the periodic check for timeouts and expired keys, which runs every SWEEP_MS.
- * A Raft group with pending work is "dirty". To "step" the group is to produce its output (log
- * entries, messages and replies), which happens at the end of the iteration. */
+ * actions. lifecycle.h defines "sweep", and group_step.c defines "step" and "dirty". */
 #include "server/server.h"
 
 #include <stdio.h>
@@ -18,14 +16,11 @@
 #include "context/users.h"
 #include "controller/disk_failover.h"
 #include "controller/holdings.h"
-#include "controller/integrity.h"
 #include "controller/reshard/control.h"
 #include "controller/reshard/sender.h"
 #include "feed/feed.h"
-#include "peer/clock.h"
 #include "peer/clock_sync.h"
 #include "peer/idle_heartbeat.h"
-#include "route/outage.h"
 #include "script/cache.h"
 #include "server/access_reports.h"
 #include "server/dropped_groups.h"
@@ -42,18 +37,6 @@ enum {
     /* When the read cache must shrink, one event loop iteration examines at most this
      * many shards for cached items to evict. */
     TRIM_GROUPS_MAX = 64,
-    /* Interval for checking reply timeouts, waiting requests and dead clients. */
-    SWEEP_MS = 100,
-    /* Maximum number of passes over the groups with pending work in one event loop
-     * iteration. */
-    PASSES_PER_ITERATION = 4,
-    /* While expired keys are waiting to be deleted, the server writes one extra log entry
-     * of deletes per this interval. The periodic check (SWEEP_MS) writes its own entries
-     * in addition. */
-    EXPIRE_ENTRY_INTERVAL_MS = 1,
-    /* Maximum number of log entries that delete expired keys in one event loop iteration,
-     * outside the periodic check. */
-    EXPIRE_PER_ITERATION = 4,
     /* Maximum number of shard timers handled per event loop iteration, so that thousands
      * of elections do not starve clients. */
     TICKS_PER_ITERATION = 512,
@@ -75,7 +58,7 @@ struct group_allocation {
     struct role_log role_log;
 };
 
-static void log_role_change(struct server *s, struct group_state *gs)
+void server_log_role_change(struct server *s, struct group_state *gs)
 {
     role_log_update(s, gs, &((struct group_allocation *)(void *)gs)->role_log);
 }
@@ -97,7 +80,7 @@ static void free_group_state(struct server *s, struct group_state *gs)
     mem_free(s->mem, gs, sizeof(struct group_allocation));
 }
 
-static void free_dropped_groups(struct server *s)
+void server_free_dropped_groups(struct server *s)
 {
     uint32_t budget = s->n_groups < DROPPED_PER_SWEEP ? s->n_groups : DROPPED_PER_SWEEP;
 
@@ -115,7 +98,20 @@ static void free_all_groups(struct server *s)
         free_group_state(s, s->all_groups[i]);
 }
 
-static peer_message_fn on_leaderless_message;
+static bool on_leaderless_message(struct server *s, const struct peer_message *message)
+{
+    struct group_state *gs = server_group_state_find(s, message->group);
+    const bool has_log_space = s->wal_errno == 0 && wal_has_space(s->wal) &&
+                               !s->route->throttle.is_over_limit;
+
+    /* Ignore the message if this server has no replica of the shard. */
+    if (gs == NULL || gs->shard == NULL) return true;
+    group_state_mark_dirty(s, gs);
+    multi_budget_update_log_space(s);
+    return shard_receive_leaderless(gs->shard, message->from, message->body, message->block,
+                                    has_log_space && disk_failover_accepts_writes(gs), s->now,
+                                    s->wall);
+}
 
 static const struct peers_events peers_events = {
     .on_conn_lost = requests_on_conn_lost,
@@ -302,14 +298,6 @@ static void on_store_out_of_space(struct server *s, int error)
     disk_failover_update(s);
 }
 
-static void expire_store_priority(struct server *s)
-{
-    if (s->store_priority_until.ns == 0 || s->now.ns < s->store_priority_until.ns) return;
-    s->store_priority_until.ns = 0;
-    out_of_space_set_store_errno(s, 0);
-    wal_set_engine_out_of_space(s->wal, false);
-}
-
 void server_on_fetch_done(struct server *s, uint64_t tag)
 {
     if (s->phase == PHASE_ENDED) return;
@@ -410,300 +398,6 @@ static void run_due_timers(struct server *s)
     }
 }
 
-/* Returns whether the Raft message may be sent ahead of its group's queued bulk data. */
-static bool is_urgent_raft_message(const struct server *s, const struct raft_msg *m)
-{
-    return m->n_entries == 0 && m->data.len == 0 && m->kind != RAFT_SNAPSHOT &&
-           m->kind != RAFT_SNAPSHOT_REPLY && !MUTATED(s->config.mutant == MUTANT_heartbeat_queued);
-}
-
-static void send_raft_messages(struct server *s, const struct shard_out *out,
-                               struct group_state *gs)
-{
-    for (uint32_t i = 0; i < out->n_msgs; i++) {
-        size_t start;
-        struct buf *body = peer_message_begin(s, out->msgs[i].to, gs->group, MESSAGE_RAFT, &start);
-        /* No message can be sent to that server now, so drop the message. Raft tolerates
-         * message loss. */
-        if (body == NULL) continue;
-        size_t insert_offset;
-        const struct raft_entry *e = raft_msg_encode_zero_copy(body, &out->msgs[i], &insert_offset);
-        if (is_urgent_raft_message(s, &out->msgs[i]))
-            peer_message_end_urgent(s, out->msgs[i].to, start);
-        else if (e == NULL)
-            peer_message_end(s, out->msgs[i].to, start);
-        else
-            peer_message_end_with_external(
-                s, out->msgs[i].to, start,
-                &(struct external_section){
-                    .block = e->block,
-                    .block_offset = (uint64_t)(e->payload.at - e->block->bytes.at),
-                    .len = e->payload.len,
-                    .insert_offset = insert_offset,
-                });
-        if (out->msgs[i].flags & RAFT_IDLE) idle_heartbeat_on_append_sent(s, gs, &out->msgs[i]);
-    }
-}
-
-/* Sends the messages of a MODE multi or MODE paxos replica to the shard's other
- * replicas. */
-static void send_leaderless_messages(struct server *s, const struct shard_out *out,
-                                     const struct group_state *gs)
-{
-    for (uint32_t i = 0; i < out->n_leaderless_msgs; i++) {
-        const struct causal_msg *m = &out->leaderless_msgs[i];
-        size_t start;
-        if (shard_is_acceptor(gs->shard) && throttle_is_peer_not_reading(s, m->to)) continue;
-        struct buf *body = peer_message_begin(s, m->to, gs->group, MESSAGE_CAUSAL, &start);
-        if (body == NULL) continue;
-        buf_put(body, m->body.at, m->body.len);
-        if (m->external.block == NULL) {
-            peer_message_end(s, m->to, start);
-            continue;
-        }
-        struct external_section rest = m->external;
-        rest.insert_offset = body->len;
-        peer_message_end_with_external(s, m->to, start, &rest);
-    }
-}
-
-static bool on_leaderless_message(struct server *s, const struct peer_message *message)
-{
-    struct group_state *gs = server_group_state_find(s, message->group);
-    const bool has_log_space = s->wal_errno == 0 && wal_has_space(s->wal) &&
-                               !s->route->throttle.is_over_limit;
-
-    /* Ignore the message if this server has no replica of the shard. */
-    if (gs == NULL || gs->shard == NULL) return true;
-    group_state_mark_dirty(s, gs);
-    multi_budget_update_log_space(s);
-    return shard_receive_leaderless(gs->shard, message->from, message->body, message->block,
-                                    has_log_space && disk_failover_accepts_writes(gs), s->now,
-                                    s->wall);
-}
-
-/* Lets the write-ahead log drop the entries that the group no longer needs. Waits while
- * discarded entries are still being saved in rollback/, because a restart would need the
- * log to save them again. */
-static void release_wal_entries(struct server *s, struct group_state *gs)
-{
-    if (gs->controller->pending_trim_index.v == 0 || gs->controller->n_rollback_writes > 0) return;
-    wal_release_entries(s->wal, gs->group, gs->controller->pending_trim_index);
-    gs->controller->pending_trim_index.v = 0;
-}
-
-/* Starts the shard's pending storage job, but only once all discarded log entries have
- * been saved in rollback/. The job may replace the log with a snapshot, after which a
- * restart could no longer find those entries. */
-static void submit_deferred_job(struct server *s, struct group_state *gs)
-{
-    if (gs->deferred_job == NULL || gs->controller->n_rollback_writes > 0) return;
-    group_state_submit_job(s, gs, gs->deferred_job);
-    gs->deferred_job = NULL;
-}
-
-static void on_role_changed(struct server *s, struct group_state *gs)
-{
-    const struct server_id leader = shard_leader(gs->shard);
-    const struct term term = shard_term(gs->shard);
-
-    log_role_change(s, gs);
-    requests_on_term_change(s, gs);
-    if (leader.v == s->identity.server.v) {
-        gs->route->led_term = term;
-    } else if (leader.v == 0 && gs->route->led_term.v == term.v) {
-        /* This server has just stepped down as leader. Clear the term that it led, so
-         * that the step-down is handled only once. */
-        gs->route->led_term.v = 0;
-        outage_on_step_down(s, gs);
-    }
-}
-
-static void log_snapshot_result(struct server *s, const struct group_state *gs,
-                                const struct shard_catch_up_report *c)
-{
-    char label[META_LABEL_MAX];
-    const char *name = meta_server_label(&s->meta, c->from, label);
-
-    if (c->failed)
-        server_log(s, LOG_WARNING,
-                   "snapshot of shard %u from server %s failed verification: nothing was "
-                   "changed, and the next attempt uses a full snapshot",
-                   (unsigned)gs->group.v, name);
-    else
-        server_log(s, LOG_INFO,
-                   "installed a snapshot of shard %u from server %s: received %llu bytes, "
-                   "reused %llu bytes, sent %llu bytes of range summaries",
-                   (unsigned)gs->group.v, name, (unsigned long long)c->received_bytes,
-                   (unsigned long long)c->reused_bytes, (unsigned long long)c->summary_bytes);
-}
-
-static void group_state_step(struct server *s, struct group_state *gs)
-{
-    const bool retry = gs->needs_retry;
-    gs->needs_retry = false;
-    if (retry && group_state_replica(gs) == NULL) requests_group_on_iteration(s, gs);
-    if (gs->shard == NULL) return;
-    submit_deferred_job(s, gs);
-    if (gs->controller->retire_phase != RETIRE_NONE) {
-        retire_advance_removal(s, gs);
-        return;
-    }
-    struct shard_out out;
-    char name[META_LABEL_MAX];
-    const bool time_known = !clock_is_waiting(clock_sync_local_clock(s), s->now);
-    const struct wall_time wall = time_known ? s->wall : (struct wall_time){0};
-    throttle_pause_followers(s, gs);
-    integrity_advance_checks(s, gs);
-    shard_end_iteration(gs->shard, s->wal, s->now, wall, &out);
-    scrub_log_findings(s, gs);
-    if (shard_has_partial_entry(gs->shard)) group_state_postpone_timeouts(s, gs);
-    if (out.catch_up_report.from.v != 0) log_snapshot_result(s, gs, &out.catch_up_report);
-    if (out.peer_with_lost_log.v != 0)
-        server_log(s, LOG_ERROR,
-                   "lost log entries: server %s lacks entries of shard %u that it had "
-                   "acknowledged (was an old copy of its data directory restored?); its "
-                   "replica does not count toward a quorum until it is repaired",
-                   meta_server_label(&s->meta, out.peer_with_lost_log, name),
-                   (unsigned)gs->group.v);
-    rollback_save_discarded(s, gs, &out);
-    if (out.is_diverged) {
-        server_log(s, LOG_WARNING,
-                   "rebuilding the replica of shard %u: the new leader's log lacks "
-                   "entries that this replica had committed",
-                   gs->group.v);
-        gs->controller->rollback_from = out.diverged_from;
-        gs->controller->rollback_upto = out.diverged_upto;
-        retire_replica(s, gs);
-    }
-    sites_log_refused_write(s, gs, &out);
-    if (!gs->syncing && shard_is_syncing(gs->shard)) {
-        gs->syncing = true;
-        s->syncing[s->n_syncing++] = gs;
-    }
-    if (!out.is_idle) {
-        idle_heartbeat_remove_group(s, gs);
-        idle_heartbeat_on_follower_woken(s, gs);
-    }
-    send_raft_messages(s, &out, gs);
-    send_leaderless_messages(s, &out, gs);
-    access_reports_send(s, gs, false);
-    if (out.discards_entries) rollback_save_replaced(s, gs, out.with_snapshot);
-    if (out.job != NULL) gs->deferred_job = out.job;
-    submit_deferred_job(s, gs);
-    if (out.load_wanted && !gs->loading) {
-        gs->loading = true;
-        wal_read(s->wal, gs->group.v, gs->group, out.load.from, out.load.upto, out.load.bytes_max);
-    }
-    if (out.released_index.v != 0) gs->controller->pending_trim_index = out.released_index;
-    release_wal_entries(s, gs);
-    if (out.role_changed) on_role_changed(s, gs);
-    integrity_advance_checks(s, gs);
-    notify_publish_shard_events(s, gs->shard);
-    paxos_change_continue_pause(s, gs);
-    requests_retry_unlocked(s, gs);
-    if (out.progressed) pending_replies_check_conditions(s, gs);
-    if (out.progressed || retry) feed_on_progress(s, gs->group);
-    if (out.progressed || retry) requests_group_on_iteration(s, gs);
-    if (out.wake.ns != 0)
-        heap_set(&s->group_state_timers, &gs->timer, out.wake.ns);
-    else
-        heap_remove(&s->group_state_timers, &gs->timer);
-}
-
-/* Produces the output (log entries, messages, replies) of each group that has pending
- * work. Doing so can give groups new work, for example when a commit unblocks a request,
- * so there are several passes. Returns true if work remains, in which case the next event
- * loop iteration starts immediately. */
-static bool step_dirty_groups(struct server *s)
-{
-    for (uint32_t pass = 0; pass < PASSES_PER_ITERATION && s->n_dirty > 0; pass++) {
-        const uint32_t n = s->n_dirty;
-        for (uint32_t i = 0; i < n; i++) {
-            struct group_state *gs = s->dirty[i];
-            gs->dirty = false;
-            s->stepping[i] = gs;
-        }
-        s->n_dirty = 0;
-        for (uint32_t i = 0; i < n; i++) {
-            group_state_step(s, s->stepping[i]);
-            throttle_update_group_totals(s, s->stepping[i]);
-        }
-    }
-    return s->n_dirty > 0;
-}
-
-/* Removes expired keys of the shard if this server is the leader, and schedules the next
- * check. */
-static void remove_expired_keys(struct server *s, struct group_state *gs)
-{
-    struct wall_time next_expiry;
-
-    heap_remove(&s->expiry_heap, &gs->expiry_node);
-    if (gs->shard == NULL || !shard_is_ready_leader(gs->shard)) return;
-    if (clock_sync_is_waiting(s) || route_postpones_commands(s)) {
-        group_state_mark_active(s, gs);
-        return;
-    }
-    const bool expired = shard_remove_expired(gs->shard, s->wall, s->now);
-    /* Schedule a MODE multi replica for processing even if no key expired, because it
-     * polls the other replicas while it has tombstones to remove. */
-    if (expired || shard_is_leaderless(gs->shard)) group_state_mark_dirty(s, gs);
-    /* The records that deduplicate retried requests have no expiry timer, so check the
-     * shard again in the next periodic sweep. */
-    if (shard_count_dedup_items(gs->shard) > 0) group_state_mark_active(s, gs);
-    if (shard_has_cleanup_backlog(gs->shard)) {
-        heap_set(&s->expiry_heap, &gs->expiry_node, (uint64_t)s->lifecycle->last_sweep_time.ms - 1);
-        return;
-    }
-    if (!store_next_expiry_time(shard_store(gs->shard), &next_expiry)) return;
-    /* A key has expired but shard_remove_expired() deleted nothing. Schedule the shard for the
-     * next periodic expiry check instead of retrying immediately. */
-    if (!expired && next_expiry.ms < s->wall.ms) next_expiry = s->wall;
-    heap_set(&s->expiry_heap, &gs->expiry_node, next_expiry.ms > 0 ? (uint64_t)next_expiry.ms : 0);
-}
-
-static bool has_expiry_backlog(const struct server *s)
-{
-    const struct heap_node *node = heap_min(&s->expiry_heap);
-    return node != NULL && (int64_t)node->key < s->lifecycle->last_sweep_time.ms;
-}
-
-/* Removes more expired keys between the periodic sweeps (SWEEP_MS), because a sweep
- * writes only one log entry of deletes per shard. The most overdue shard goes first, and
- * the rate is limited so that clients are barely delayed. */
-static void work_off_expiry_backlog(struct server *s)
-{
-    uint64_t entries = (s->now.ns - s->lifecycle->last_extra_expiry_at.ns) /
-                       (EXPIRE_ENTRY_INTERVAL_MS * NS_PER_MS);
-
-    if (entries == 0) return;
-    s->lifecycle->last_extra_expiry_at = s->now;
-    if (entries > EXPIRE_PER_ITERATION) entries = EXPIRE_PER_ITERATION;
-    for (; entries > 0 && has_expiry_backlog(s); entries--)
-        remove_expired_keys(
-            s, CONTAINER_OF(heap_min(&s->expiry_heap), struct group_state, expiry_node));
-}
-
-static void run_group_periodic_checks(struct server *s, struct group_state *gs)
-{
-    if (gs->route->awaiting != NULL) pending_replies_check_timeouts(s, gs);
-    if (gs->route->request_queues != NULL || gs->route->replica_waits != NULL) {
-        requests_group_on_iteration(s, gs);
-        group_state_mark_dirty(s, gs);
-    }
-    remove_expired_keys(s, gs);
-    access_reports_send(s, gs, true);
-    txn_resolve_in_doubt(s, gs);
-    integrity_advance_checks(s, gs);
-    paxos_change_continue_pause(s, gs);
-    membership_advance_change(s, gs);
-    /* Check for a role change to log. This periodic check is needed because the Raft
-     * module produces no event when a learner becomes a follower or the reverse. */
-    log_role_change(s, gs);
-    if (gs->route->awaiting != NULL) group_state_mark_active(s, gs);
-}
-
 /* Sets the size limit of the read cache to at most three quarters of the memory that is
  * otherwise free. The cache must never cause a request to be refused, and the remaining
  * quarter leaves space for other uses while the cache shrinks. */
@@ -738,44 +432,6 @@ static bool trim_read_cache(struct server *s)
         lifecycle->trim_index++;
     }
     return true;
-}
-
-static void run_periodic_sweep(struct server *s)
-{
-    struct heap_node *node;
-
-    if (s->now.ns < s->lifecycle->next_sweep_at.ns) return;
-    s->lifecycle->next_sweep_at.ns = s->now.ns + SWEEP_MS * NS_PER_MS;
-    s->lifecycle->last_sweep_time = s->wall;
-    free_dropped_groups(s);
-    for (node = heap_min(&s->expiry_heap); node != NULL && (int64_t)node->key < s->wall.ms;
-         node = heap_min(&s->expiry_heap)) {
-        struct group_state *gs = CONTAINER_OF(node, struct group_state, expiry_node);
-        heap_remove(&s->expiry_heap, &gs->expiry_node);
-        group_state_mark_active(s, gs);
-    }
-    /* Work on a copy of s->watched, the groups that need a periodic check, because
-     * run_group_periodic_checks() may add groups to that list for the next check. */
-    const uint32_t n = s->n_watched;
-    for (uint32_t i = 0; i < n; i++)
-        s->watched[i]->watched = false;
-    s->n_watched = 0;
-    memcpy(s->stepping, s->watched, n * sizeof *s->watched);
-    for (uint32_t i = 0; i < n; i++)
-        run_group_periodic_checks(s, s->stepping[i]);
-    clock_sync_on_iteration(s);
-    expire_store_priority(s);
-    scrub_on_tick(s);
-    evict_balance_on_sweep(s, &s->lifecycle->evict_balance);
-    evict_memory_on_sweep(s, &s->lifecycle->evict_memory);
-    s->lifecycle->n_failed_trims = 0;
-    clients_run_periodic_checks(s);
-    blocked_run_periodic(s);
-    feed_sweep(s);
-    pubsub_sweep(s);
-    outage_on_iteration(s);
-    if (s->wal_errno) wal_allow_retry(s->wal);
-    engine_maintenance_on_sweep(s, &s->lifecycle->engine_maintenance);
 }
 
 /* Returns how many bytes the log may grow between two rounds of checkpoints. The
@@ -828,7 +484,7 @@ static struct instant next_wakeup_time(struct server *s, bool has_more_work)
     update_earliest_wakeup(&wake, reshard_senders_next_wakeup(s));
     if (s->phase == PHASE_STOPPING || s->route->departure.number != 0)
         update_earliest_wakeup(&wake, (struct instant){s->now.ns + STOP_QUIET_MS * NS_PER_MS / 4});
-    if (has_expiry_backlog(s))
+    if (sweep_has_expiry_backlog(s))
         update_earliest_wakeup(&wake, (struct instant){s->lifecycle->last_extra_expiry_at.ns +
                                                        EXPIRE_ENTRY_INTERVAL_MS * NS_PER_MS});
     node = heap_min(&s->group_state_timers);
@@ -867,7 +523,7 @@ static void run_due_work(struct server *s)
     idle_heartbeat_check_timeouts(s);
     run_due_timers(s);
     retry_requests_after_backoff(s);
-    work_off_expiry_backlog(s);
+    sweep_work_off_expiry_backlog(s);
     reconcile_on_iteration(s);
     /* Run the blocked commands (such as BLPOP) that now have data, and the commands
      * pipelined after them. Running them now lets them share one log write with the
@@ -899,7 +555,7 @@ static bool act_on_group_progress(struct server *s)
 static bool maintain_storage(struct server *s)
 {
     request_checkpoints_if_due(s);
-    run_periodic_sweep(s);
+    sweep_run_if_due(s);
     update_read_cache_limit(s);
     return trim_read_cache(s);
 }
@@ -950,7 +606,7 @@ void server_end_iteration(struct server *s, struct server_actions *out)
     bool has_more_work = false;
     if (s->phase != PHASE_ENDED && s->wal_open && s->lifecycle->recover == NULL) {
         run_due_work(s);
-        has_more_work = step_dirty_groups(s);
+        has_more_work = server_step_dirty_groups(s);
         has_more_work |= act_on_group_progress(s);
         has_more_work |= maintain_storage(s);
         has_more_work |= submit_log_writes(s);

@@ -6,6 +6,7 @@ core_sources += files(
     'wal_group.c',
     'wal_read.c',
     'wal_recover.c',
+    'wal_scan.c',
     'wal_segment.c',
     'wal_time.c',
 )

@@ -6,13 +6,9 @@
  *                       record that old segments are retired (the retirement note).
  *   2. PROBING          Search files without a valid header for records of a needed
  *                       segment.
- *   3. SCANNING         Read the records of each segment in order and return them.
+ *   3. SCANNING         Read the records of each segment in order and return them (wal_scan.c).
  *   4. REWRITING        Rewrite and sync the records above the highest watermark, because
  *                       they may exist only in the page cache.
- *
- * An invalid record in the last segment starts a "lookahead", which searches the rest of the
- * segment for watermarks. They show whether the record is an incomplete write from a crash (a torn
- * tail) or corruption.
  *
  * After the first phase, one read is outstanding at a time. Reads alternate between two buffers, so
  * the records just returned to the caller stay valid. Each read starts at a record boundary, and a
@@ -22,7 +18,6 @@
 
 #include "base/file_error.h"
 #include "base/minmax.h"
-#include "base/mutation.h"
 #include "wal/wal_state.h"
 
 enum {
@@ -68,8 +63,7 @@ static void finish_recovery(struct wal *wal)
 
 /* ---- reading ---- */
 
-static void issue_recovery_read(struct wal *wal, enum wal_op_purpose job, uint32_t file,
-                                uint64_t upto)
+void wal_recover_issue_read(struct wal *wal, enum wal_op_purpose job, uint32_t file, uint64_t upto)
 {
     struct wal_recovery *rec = &wal->recovery;
     uint64_t length = rec->pos < rec->small_reads_upto ? READ_BYTES_MIN : rec->read_bytes;
@@ -96,11 +90,8 @@ static void issue_recovery_read(struct wal *wal, enum wal_op_purpose job, uint32
     op->into = rec->buf[rec->buf_index];
 }
 
-/* Handles a read error and returns true if the buffer can be parsed. A failed large read
- * is retried in small pieces. A failed small read, or a failed read of a single record,
- * yields zeros, which never form a valid record. */
-static bool handle_read_error(struct wal *wal, const struct wal_op *op, int error,
-                              uint64_t *read_bytes)
+bool wal_recover_handle_read_error(struct wal *wal, const struct wal_op *op, int error,
+                                   uint64_t *read_bytes)
 {
     struct wal_recovery *rec = &wal->recovery;
 
@@ -172,10 +163,7 @@ static bool is_file_truncated(const struct wal_found_file *found)
     return found->length < found->created_length;
 }
 
-/* Returns the file offset at which the records must end, given the file's current size
- * `length` and its size at creation, `created_length`. The last 64 bytes of a complete file hold no
- * records. */
-static uint64_t records_end_offset(uint64_t length, uint64_t created_length)
+uint64_t wal_records_end_offset(uint64_t length, uint64_t created_length)
 {
     return min_u64(length, created_length - WAL_NOTE_BYTES);
 }
@@ -298,7 +286,7 @@ static void begin_scan(struct wal *wal);
 
 static uint64_t probe_end_offset(const struct wal_recovery *rec, const struct wal_found_file *found)
 {
-    const uint64_t upto = records_end_offset(found->length, found->created_length);
+    const uint64_t upto = wal_records_end_offset(found->length, found->created_length);
 
     /* An all-zero header usually means an unused file, so search for records only in the
      * first block read. If the header was lost instead, records appear within that
@@ -319,7 +307,7 @@ static void continue_probe(struct wal *wal)
         if (rec->pos == 0) rec->pos = WAL_SEGMENT_HEADER_BYTES;
         const uint64_t upto = probe_end_offset(rec, found);
         if (rec->pos + WAL_RECORD_HEADER_BYTES > upto) continue;
-        issue_recovery_read(wal, WAL_JOB_PROBE, found->file, upto);
+        wal_recover_issue_read(wal, WAL_JOB_PROBE, found->file, upto);
         return;
     }
     begin_scan(wal);
@@ -347,9 +335,9 @@ static void on_probe_read(struct wal *wal, const struct wal_op *op, int error, u
     struct wal_recovery *rec = &wal->recovery;
     struct wal_found_file *found = &rec->found[rec->current];
     const uint64_t seq_max = highest_found_seq(rec) + SEQ_AHEAD_MAX;
-    const uint64_t records_end = records_end_offset(found->length, found->created_length);
+    const uint64_t records_end = wal_records_end_offset(found->length, found->created_length);
 
-    if (!handle_read_error(wal, op, error, &read_bytes)) {
+    if (!wal_recover_handle_read_error(wal, op, error, &read_bytes)) {
         continue_probe(wal);
         return;
     }
@@ -367,28 +355,10 @@ static void on_probe_read(struct wal *wal, const struct wal_op *op, int error, u
     continue_probe(wal);
 }
 
-/* ---- records ---- */
+/* ---- the list of segments ---- */
 
-static void begin_segment_scan(struct wal *wal);
-static void begin_rewrite(struct wal *wal);
-
-static struct wal_segment *scanned_segment(struct wal *wal)
-{
-    return &wal->segments[wal->recovery.current];
-}
-
-static bool is_scanning_last_segment(const struct wal *wal)
-{
-    return wal->recovery.current + 1 == wal->n_segments;
-}
-
-static uint64_t lsn_at_offset(struct wal *wal, uint64_t offset)
-{
-    return scanned_segment(wal)->base + (offset - WAL_SEGMENT_HEADER_BYTES);
-}
-
-static void add_corrupt_range_in_file(struct wal *wal, uint32_t file, uint64_t from, uint64_t upto,
-                                      uint64_t offset)
+void wal_recover_add_corrupt_range(struct wal *wal, uint32_t file, uint64_t from, uint64_t upto,
+                                   uint64_t offset)
 {
     struct wal_recovery *rec = &wal->recovery;
 
@@ -403,11 +373,6 @@ static void add_corrupt_range_in_file(struct wal *wal, uint32_t file, uint64_t f
         .file = file,
         .offset = offset,
     };
-}
-
-static void add_corrupt_range(struct wal *wal, uint64_t from, uint64_t upto, uint64_t offset)
-{
-    add_corrupt_range_in_file(wal, scanned_segment(wal)->file, from, upto, offset);
 }
 
 /* Recycles or removes each file that holds no segment numbered `lowest` or higher. A file that lost
@@ -430,13 +395,13 @@ static void collect_unused_files(struct wal *wal, uint64_t lowest)
     }
 }
 
-static void report_lost_files(struct wal *wal)
+void wal_recover_report_lost_files(struct wal *wal)
 {
     const struct wal_recovery *rec = &wal->recovery;
 
     for (uint32_t i = 0; i < rec->n_found; i++)
         if (has_lost_all_content(&rec->found[i]))
-            add_corrupt_range_in_file(wal, rec->found[i].file, wal->end, wal->end, 0);
+            wal_recover_add_corrupt_range(wal, rec->found[i].file, wal->end, wal->end, 0);
 }
 
 static void fail_on_missing_segment(struct wal *wal, uint64_t missing)
@@ -498,7 +463,7 @@ static bool assign_to_corrupt_file(struct wal *wal, uint64_t seq)
         if (found->header_status != WAL_HEADER_CORRUPT || found->is_identified) continue;
         found->is_identified = true;
         found->header = (struct wal_segment_header){.seq = seq, .base = base};
-        add_corrupt_range_in_file(wal, found->file, base, base, 0);
+        wal_recover_add_corrupt_range(wal, found->file, base, base, 0);
         return true;
     }
     return false;
@@ -583,7 +548,7 @@ static void begin_scan(struct wal *wal)
 
     if (highest == 0 && rec->oldest_needed_seq == 1) {
         collect_unused_files(wal, 1);
-        report_lost_files(wal);
+        wal_recover_report_lost_files(wal);
         finish_recovery(wal);
         return;
     }
@@ -602,307 +567,7 @@ static void begin_scan(struct wal *wal)
      * before the last segment's first LSN is known to be durable. */
     const uint64_t base = wal_last_segment(wal)->base;
     if (rec->watermark < base) rec->watermark = base;
-    begin_segment_scan(wal);
-}
-
-/* Prepares recovery to scan the records of the current segment. */
-static void begin_segment_scan(struct wal *wal)
-{
-    struct wal_recovery *rec = &wal->recovery;
-    const struct wal_segment *segment = scanned_segment(wal);
-
-    rec->limit = records_end_offset(segment->length, segment->created_length);
-    if (!is_scanning_last_segment(wal)) {
-        const uint64_t end = wal_file_offset(segment, segment[1].base);
-        if (rec->limit > end) rec->limit = end;
-    }
-    rec->pos = WAL_SEGMENT_HEADER_BYTES;
-    rec->unreadable_from = rec->unreadable_upto = rec->small_reads_upto = 0;
-    rec->has_last_checksum = !segment->has_corrupt_header;
-    rec->last_checksum = segment->last_checksum;
-    rec->last_lsn = segment->base;
-    rec->is_skipping = false;
-    if (segment->has_corrupt_header &&
-        (is_scanning_last_segment(wal) || segment[1].base > segment->base))
-        add_corrupt_range(wal, segment->base, segment->base, 0);
-}
-
-/* Checks whether the WAL_STATE and WAL_BASE records at the start of a scanned segment are
- * intact. Those records repeat every group's state. If they are corrupt, the copies in
- * older segments are still needed, so this segment does not allow older segments to be
- * retired. */
-static void check_opening_records(struct wal *wal, struct wal_segment *segment)
-{
-    const struct wal_recovery *rec = &wal->recovery;
-
-    if (segment->opening_end > segment->end) segment->opening_end = WAL_OPENING_INCOMPLETE;
-    for (size_t i = rec->n_corrupt_ranges;
-         i > 0 && rec->corrupt_ranges[i - 1].upto.v >= segment->base; i--)
-        if (rec->corrupt_ranges[i - 1].from.v < segment->opening_end)
-            segment->opening_end = WAL_OPENING_INCOMPLETE;
-}
-
-/* Returns true if the last segment's file was truncated and that may have removed
- * records. No record is lost if the remaining file still contains the position after the
- * last valid record, and nothing was written there. */
-static bool may_have_lost_tail(const struct wal *wal, const struct wal_segment *last)
-{
-    const uint64_t records_end = last->created_length - WAL_NOTE_BYTES;
-    const uint64_t next_upto = wal_file_offset(last, last->end) + WAL_RECORD_HEADER_BYTES;
-
-    return last->length < records_end && next_upto <= records_end &&
-           (wal->recovery.has_torn_tail || next_upto > last->length);
-}
-
-/* Handles a truncated last segment, whose real end is unknown. Reports the segment's
- * whole remaining capacity as corrupt and starts the next segment's LSNs after that
- * range. Every restart then finds the gap again, until no group needs this segment. */
-static void handle_lost_tail(struct wal *wal, struct wal_segment *last)
-{
-    const uint64_t upto = last->base +
-                          (last->created_length - WAL_NOTE_BYTES - WAL_SEGMENT_HEADER_BYTES);
-
-    add_corrupt_range(wal, last->end, upto, wal_file_offset(last, last->end));
-    last->end = upto;
-    wal->recovery.has_torn_tail = false;
-}
-
-/* Ends the scan. The end of the last segment becomes the end of the log. */
-static void finish_scan(struct wal *wal)
-{
-    struct wal_segment *last = wal_last_segment(wal);
-    struct wal_recovery *rec = &wal->recovery;
-
-    rec->rewrite_upto = min_u64(wal_file_offset(last, last->end), last->length);
-    if (may_have_lost_tail(wal, last)) handle_lost_tail(wal, last);
-    check_opening_records(wal, last);
-    wal->end = last->end;
-    report_lost_files(wal);
-    /* Keep appending to this segment only if it is intact and of normal size. Complete
-     * old records may follow an incomplete or corrupt record, and new records written
-     * before them could make them valid again. */
-    wal->is_sealed = rec->has_torn_tail || last->opening_end == WAL_OPENING_INCOMPLETE ||
-                     last->length != wal->config.segment_bytes;
-    for (size_t i = 0; i < rec->n_corrupt_ranges; i++)
-        if (rec->corrupt_ranges[i].upto.v >= last->base) wal->is_sealed = true;
-    begin_rewrite(wal);
-}
-
-static void finish_segment_scan(struct wal *wal)
-{
-    struct wal_recovery *rec = &wal->recovery;
-    struct wal_segment *segment = scanned_segment(wal);
-
-    if (is_scanning_last_segment(wal)) {
-        if (rec->has_looked_ahead && segment->end < rec->watermark) {
-            add_corrupt_range(wal, segment->end, rec->watermark,
-                              wal_file_offset(segment, segment->end));
-            segment->end = rec->watermark;
-        }
-        finish_scan(wal);
-        return;
-    }
-    const uint64_t end = segment[1].base;
-    if (segment->end < end)
-        add_corrupt_range(wal, segment->end, end, wal_file_offset(segment, segment->end));
-    segment->end = end;
-    check_opening_records(wal, segment);
-    rec->current++;
-    begin_segment_scan(wal);
-}
-
-/* Returns true if the invalid bytes at the end of the log contain the expected LSN, and
- * so look like a partly written record. */
-static bool looks_like_torn_write(const uint8_t *at, uint64_t lsn)
-{
-    return load_u64le(at + 16) == lsn;
-}
-
-/* Decides whether an invalid record in the last segment is corruption or an incomplete
- * write from a crash (a torn tail). Each record stores a watermark: the LSN that was
- * durable when the record was written. A later record's watermark beyond the invalid
- * record proves that the invalid record was durable, so the scan resumes there and
- * reports corruption. Otherwise the log ends there. */
-static void finish_lookahead(struct wal *wal)
-{
-    struct wal_recovery *rec = &wal->recovery;
-    const uint64_t lsn = lsn_at_offset(wal, rec->lookahead_from);
-
-    rec->is_looking_ahead = false;
-    if (MUTATED(wal->config.bug_corrupt_tail_is_torn))
-        rec->watermark = min_u64(rec->watermark, lsn);
-    if (rec->watermark > lsn) {
-        rec->has_looked_ahead = true;
-        rec->pos = rec->lookahead_from;
-        rec->has_torn_tail = false;
-        return;
-    }
-    rec->has_torn_tail = rec->has_torn_tail || rec->has_later_record;
-    finish_scan(wal);
-}
-
-static void begin_lookahead(struct wal *wal, const uint8_t *at, uint64_t size)
-{
-    struct wal_recovery *rec = &wal->recovery;
-    const uint64_t pos = rec->pos;
-
-    rec->is_looking_ahead = true;
-    rec->has_later_record = false;
-    rec->lookahead_from = pos;
-    rec->has_torn_tail = looks_like_torn_write(at, lsn_at_offset(wal, pos));
-    /* A range that cannot be read may well have been durable. Treat the log as durable up
-     * to the end of that range, so that the range counts as corruption and not as an
-     * incomplete write from a crash. */
-    if (pos < rec->unreadable_upto && pos + size > rec->unreadable_from) {
-        const uint64_t upto = lsn_at_offset(wal, rec->unreadable_upto);
-        if (rec->watermark < upto) rec->watermark = upto;
-    }
-}
-
-static void emit_recovered_record(struct wal *wal, const struct wal_decoded_record *decoded)
-{
-    struct wal_recovery *rec = &wal->recovery;
-    struct wal_segment *segment = scanned_segment(wal);
-    const uint64_t lsn = lsn_at_offset(wal, rec->pos);
-
-    if (lsn > segment->end) {
-        add_corrupt_range(wal, segment->end, lsn, wal_file_offset(segment, segment->end));
-    } else if (rec->has_last_checksum && rec->last_checksum != decoded->previous_checksum) {
-        /* Each record stores part of the previous record's checksum (`chain`). A mismatch
-         * shows that this record originally followed a different record. */
-        add_corrupt_range(wal, rec->last_lsn, lsn, rec->pos);
-    }
-    if (rec->watermark < decoded->watermark) rec->watermark = decoded->watermark;
-    segment->end = lsn + decoded->size;
-    segment->last_checksum = decoded->checksum;
-    wal_track_record(wal, segment, &decoded->record, lsn);
-    if (decoded->record.kind != WAL_WATERMARK)
-        *WAL_PUSH(wal, rec->records, rec->n_records, rec->cap_records) = decoded->record;
-    rec->has_last_checksum = true;
-    rec->last_checksum = decoded->checksum;
-    rec->last_lsn = lsn;
-    rec->is_skipping = false;
-}
-
-/* Examines one position after an invalid record in the last segment. If a valid record
- * header is there, notes its watermark: the LSN that was durable when that record was
- * written. */
-static void look_ahead_at_position(struct wal_recovery *rec, enum wal_record_status status,
-                                   const struct wal_decoded_record *decoded)
-{
-    if (status == WAL_RECORD_BAD_HEADER) {
-        rec->pos += 8;
-        return;
-    }
-    rec->has_later_record = true;
-    if (rec->watermark < decoded->watermark) rec->watermark = decoded->watermark;
-    rec->pos += decoded->size;
-}
-
-/* Processes one position of a segment. A valid record is returned to the caller, and corrupt bytes
- * are skipped. An invalid record in the last segment starts a lookahead that decides between
- * corruption and an incomplete write from a crash. */
-static void scan_position(struct wal *wal, struct bytes in, enum wal_record_status status,
-                          const struct wal_decoded_record *decoded)
-{
-    struct wal_recovery *rec = &wal->recovery;
-    const bool chained = status != WAL_RECORD_OK || !rec->has_last_checksum || rec->is_skipping ||
-                         rec->last_checksum == decoded->previous_checksum;
-
-    if (status == WAL_RECORD_OK && chained) {
-        emit_recovered_record(wal, decoded);
-        rec->pos += decoded->size;
-        return;
-    }
-    /* An invalid record in the last segment may be an incomplete write from a crash.
-     * Search the rest of the segment for evidence that the record was durable, unless an
-     * earlier search already proved that the log was durable beyond this position. */
-    if (is_scanning_last_segment(wal) && !rec->is_skipping &&
-        (!rec->has_looked_ahead || lsn_at_offset(wal, rec->pos) >= rec->watermark)) {
-        begin_lookahead(wal, in.at,
-                        status == WAL_RECORD_BAD_BODY ? decoded->size : WAL_RECORD_HEADER_BYTES);
-        return;
-    }
-    if (status == WAL_RECORD_OK)
-        emit_recovered_record(wal, decoded);
-    else
-        rec->is_skipping = true;
-    rec->pos += status == WAL_RECORD_BAD_HEADER ? 8 : decoded->size;
-}
-
-/* Decodes the record at the scan position. The record must have this segment's number and
- * the expected LSN. */
-static enum wal_record_status decode_current_record(struct wal *wal, struct bytes in,
-                                                    struct wal_decoded_record *out)
-{
-    const struct wal_recovery *rec = &wal->recovery;
-    const uint64_t max_bytes = rec->limit - rec->pos, seq = scanned_segment(wal)->seq;
-    const enum wal_record_status status = wal_decode_record(in, max_bytes, seq,
-                                                            lsn_at_offset(wal, rec->pos), out);
-    struct wal_record_position any;
-    uint64_t size;
-
-    if (!MUTATED(wal->config.bug_accepts_any_seq) || status != WAL_RECORD_BAD_HEADER ||
-        !wal_probe_record_header(in, max_bytes, seq, &any, &size))
-        return status;
-    const enum wal_record_status of_any = wal_decode_record(in, max_bytes, any.seq, any.lsn, out);
-    out->previous_checksum = rec->last_checksum;
-    return of_any;
-}
-
-/* Parses the records in the `read_bytes` bytes that were just read. */
-static void scan_read_buffer(struct wal *wal, const struct wal_op *op, uint64_t read_bytes)
-{
-    struct wal_recovery *rec = &wal->recovery;
-
-    if (read_bytes < op->length && rec->limit > rec->buf_offset + read_bytes)
-        rec->limit = rec->buf_offset + read_bytes;
-    while (rec->pos + WAL_RECORD_HEADER_BYTES <= rec->limit) {
-        const uint64_t in = rec->pos - rec->buf_offset;
-        if (in + WAL_RECORD_HEADER_BYTES > read_bytes) return;
-
-        const struct bytes bytes = {op->into + in, read_bytes - in};
-        /* Most startups scan the whole unused remainder of the last segment, so this path must be
-         * fast. */
-        if (rec->is_looking_ahead && !MUTATED(wal->config.bug_accepts_any_seq)) {
-            const uint64_t skipped = wal_count_skippable_bytes(bytes, lsn_at_offset(wal, rec->pos));
-            rec->pos += skipped;
-            if (skipped > 0) continue;
-        }
-        struct wal_decoded_record decoded;
-        const enum wal_record_status status = decode_current_record(wal, bytes, &decoded);
-        if (status == WAL_RECORD_INCOMPLETE && !rec->is_looking_ahead) {
-            rec->needed_bytes = decoded.size;
-            return;
-        }
-        if (rec->is_looking_ahead)
-            look_ahead_at_position(rec, status, &decoded);
-        else
-            scan_position(wal, bytes, status, &decoded);
-    }
-}
-
-/* Advances the scan until the scan needs another read or has finished. */
-static void continue_scan(struct wal *wal)
-{
-    struct wal_recovery *rec = &wal->recovery;
-
-    while (wal->phase == WAL_SCANNING) {
-        if (rec->pos + WAL_RECORD_HEADER_BYTES <= rec->limit) {
-            issue_recovery_read(wal, WAL_JOB_SCAN, scanned_segment(wal)->file, rec->limit);
-            return;
-        }
-        if (rec->is_looking_ahead)
-            finish_lookahead(wal);
-        else
-            finish_segment_scan(wal);
-    }
-}
-
-static void on_scan_read(struct wal *wal, const struct wal_op *op, int error, uint64_t read_bytes)
-{
-    if (handle_read_error(wal, op, error, &read_bytes)) scan_read_buffer(wal, op, read_bytes);
-    continue_scan(wal);
+    wal_scan_begin_segment(wal);
 }
 
 /* ---- rewriting the records that may not be durable ---- */
@@ -913,7 +578,7 @@ static void continue_rewrite(struct wal *wal)
     const struct wal_segment *last = wal_last_segment(wal);
 
     if (rec->pos < rec->rewrite_upto) {
-        issue_recovery_read(wal, WAL_JOB_REWRITE_READ, last->file, rec->rewrite_upto);
+        wal_recover_issue_read(wal, WAL_JOB_REWRITE_READ, last->file, rec->rewrite_upto);
     } else {
         struct wal_op *op = wal_issue_op(wal, WAL_JOB_REWRITE_SYNC, 0);
         op->kind = WAL_OP_SYNC;
@@ -950,7 +615,7 @@ static void rewrite_retirement_notes(struct wal *wal)
     }
 }
 
-static void begin_rewrite(struct wal *wal)
+void wal_recover_begin_rewrite(struct wal *wal)
 {
     struct wal_recovery *rec = &wal->recovery;
     const struct wal_segment *last = wal_last_segment(wal);
@@ -1009,7 +674,7 @@ void wal_on_recovery_op_done(struct wal *wal, const struct wal_pending_op *done,
     switch (wal->phase) {
     case WAL_READING_HEADERS: on_header_read(wal, done, error); break;
     case WAL_PROBING: on_probe_read(wal, &done->op, error, read_bytes); break;
-    case WAL_SCANNING: on_scan_read(wal, &done->op, error, read_bytes); break;
+    case WAL_SCANNING: wal_scan_on_read(wal, &done->op, error, read_bytes); break;
     case WAL_REWRITING: on_rewrite_op_done(wal, done, error, read_bytes); break;
     case WAL_RECOVERY_FAILED: /* Recovery has already failed; ignore the remaining reads. */
     case WAL_NEW:
@@ -1017,5 +682,5 @@ void wal_on_recovery_op_done(struct wal *wal, const struct wal_pending_op *done,
     }
     /* If this operation ended recovery's search of files with invalid headers
      * (WAL_PROBING), issue the first read of the next phase, which scans the segments. */
-    if (wal->phase == WAL_SCANNING && wal->n_pending_ops == 0) continue_scan(wal);
+    if (wal->phase == WAL_SCANNING && wal->n_pending_ops == 0) wal_scan_continue(wal);
 }

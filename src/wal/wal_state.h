@@ -502,6 +502,32 @@ void wal_on_recovery_op_done(struct wal *wal, const struct wal_pending_op *done,
                              uint64_t read_bytes);
 /* Frees the recovery state. */
 void wal_recover_free(struct wal *wal);
+/* Issues a read of `file` from the recovery position up to at most the offset `upto`. */
+void wal_recover_issue_read(struct wal *wal, enum wal_op_purpose job, uint32_t file, uint64_t upto);
+/* Handles a read error and returns true if the buffer can be parsed. A failed large read
+ * is retried in small pieces. A failed small read, or a failed read of a single record,
+ * yields zeros, which never form a valid record. */
+bool wal_recover_handle_read_error(struct wal *wal, const struct wal_op *op, int error,
+                                   uint64_t *read_bytes);
+/* Returns the file offset at which the records must end, given the file's current size
+ * `length` and its size at creation, `created_length`. The last 64 bytes of a complete file hold no
+ * records. */
+uint64_t wal_records_end_offset(uint64_t length, uint64_t created_length);
+/* Reports the LSNs from `from` to `upto` as corrupt. They start at `offset` in `file`. */
+void wal_recover_add_corrupt_range(struct wal *wal, uint32_t file, uint64_t from, uint64_t upto,
+                                   uint64_t offset);
+/* Reports corruption for each file that has lost both its header and its records. */
+void wal_recover_report_lost_files(struct wal *wal);
+/* Starts the last phase, which rewrites and syncs the data that may not be durable. */
+void wal_recover_begin_rewrite(struct wal *wal);
+
+/* ---- wal_scan.c ---- */
+/* Prepares recovery to scan the records of the current segment. */
+void wal_scan_begin_segment(struct wal *wal);
+/* Advances the scan until the scan needs another read or has finished. */
+void wal_scan_continue(struct wal *wal);
+/* Parses the records of a completed read, and continues the scan. */
+void wal_scan_on_read(struct wal *wal, const struct wal_op *op, int error, uint64_t read_bytes);
 
 /* ---- wal_read.c ---- */
 /* Starts or continues the queued wal_read() requests. */

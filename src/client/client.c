@@ -102,7 +102,6 @@ static void detach_client_replies(struct server *s, struct client *c)
             c->client_ctx.first_reply = a;
         } else {
             a->client_ctx = NULL;
-            a->is_orphaned = true;
             if (a->state == PENDING_REPLY_READY) pending_reply_free(s, a);
         }
         a = next;

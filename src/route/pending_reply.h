@@ -111,9 +111,6 @@ struct pending_reply {
      * back. */
     struct pop_source popped;
     struct pending_reply *next; /* The client's next pending reply. */
-    /* The client has disconnected. The server frees the reply once no request or list
-     * points to it. */
-    bool is_orphaned;
 };
 
 /* ---- the client context ---- */

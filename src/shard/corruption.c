@@ -27,11 +27,6 @@ bool shard_is_scrubbing(const struct shard *s)
     return store_is_scrubbing(s->store) && s->applied.v != 0 && !shard_is_halted(s);
 }
 
-uint64_t shard_count_scrubbed(const struct shard *s)
-{
-    return store_scrubbed_record_count(s->store);
-}
-
 void corruption_check_system_items(struct shard *s)
 {
     const struct key_position end = system_kind_start(SYSTEM_TXN + 1);

@@ -22,8 +22,6 @@ bool shard_is_halted(const struct shard *s);
 void shard_scrub_start(struct shard *s);
 /* Returns true until that scrub has ended. shard_is_corrupt() then has the result. */
 bool shard_is_scrubbing(const struct shard *s);
-/* Returns the number of records that the current or last scrub has verified. */
-uint64_t shard_count_scrubbed(const struct shard *s);
 
 /* ---- for use within src/shard ---- */
 /* Halts a replica that was just opened if a system item that all requests depend on is

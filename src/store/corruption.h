@@ -97,8 +97,6 @@ void store_scrub_start(struct store *s);
 struct kv_job *store_scrub_job(struct store *s);
 /* Returns true until the scrub has ended. store_corruption_status() then has the result. */
 bool store_is_scrubbing(const struct store *s);
-/* Returns the number of records that the current or last scrub has verified. */
-uint64_t store_scrubbed_record_count(const struct store *s);
 
 /* ---- snapshots (disk/snapshot.c) ---- */
 /* Returns true if reading the snapshot has hit a corrupt record. The snapshot stream then never

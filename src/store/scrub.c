@@ -11,7 +11,6 @@ static const char key_kinds[] = "DPT";
 
 struct store_scrub {
     struct scrub_step step;
-    uint64_t records;
     uint32_t gen;  /* The generation that is being verified. */
     uint32_t kind; /* An index into `key_kinds`. */
     bool is_active, must_restart;
@@ -36,11 +35,6 @@ void store_scrub_free(struct store *s)
 bool store_is_scrubbing(const struct store *s)
 {
     return s->scrub != NULL && s->scrub->is_active;
-}
-
-uint64_t store_scrubbed_record_count(const struct store *s)
-{
-    return s->scrub != NULL ? s->scrub->records : 0;
 }
 
 static void begin_key_kind(struct store_scrub *scrub, uint32_t kind)
@@ -70,7 +64,6 @@ struct kv_job *store_scrub_job(struct store *s)
     if (!rewrites && (scrub->must_restart || scrub->gen != s->root.gen)) {
         scrub->must_restart = false;
         scrub->gen = s->root.gen;
-        scrub->records = 0;
         begin_key_kind(scrub, 0);
     }
     struct kv_job *kv = store_begin_job(s, JOB_SCRUB, run_scrub_job);
@@ -89,7 +82,6 @@ void store_scrub_on_job_done(struct store *s)
         step->rewrites.len = 0;
     } else {
         scrub_step_close(step, s->config.kv);
-        scrub->records += step->n_records;
         for (struct cursor in = cursor_of(buf_bytes(&step->corrupt)); get_blob(&in, &key);)
             (void)store_report_corrupt(s, key);
     }

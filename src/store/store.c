@@ -55,7 +55,6 @@ struct store *store_open(const struct store_config *config, bool *found)
     s->index.mem = mem;
     s->overlay = overlay_new(mem);
     s->memtable = memtable_new(mem, &s->small_chunk_pool);
-    s->long_key = buf_new(mem);
     s->expired_key = buf_new(mem);
     s->expiry_cursor = buf_new(mem);
     s->install_batch.records = buf_new(mem);
@@ -152,7 +151,6 @@ void store_free(struct store *s)
     chunk_pool_shrink(&s->chunk_pool, UINT32_MAX);
     chunk_pool_shrink(&s->small_chunk_pool, UINT32_MAX);
     set_unused_bytes(s, 0);
-    buf_free(&s->long_key);
     buf_free(&s->expired_key);
     buf_free(&s->expiry_cursor);
     root_record_free(&s->root, mem);

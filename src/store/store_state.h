@@ -353,7 +353,6 @@ struct store {
         bool has_all_keys;
     } node_memory;
 
-    struct buf long_key;
     struct value_load *value_loads; /* See disk/value_load.c. */
     /* The number of 1 MB pieces of large values that disk/verification.c has verified in this event
      * loop iteration. */

@@ -70,7 +70,6 @@ struct kv_memory {
     struct skiplist_entry *stale, *stale_last, *touched;
     struct kv_reader *readers;
     uint64_t commit;
-    uint64_t bytes;
     struct kv_txn txn;
     bool has_checksums, bug_unverified;
     /* The data keys from `corrupt_from` to `corrupt_to` are unreadable, if those are not empty. */
@@ -128,7 +127,6 @@ static struct skiplist_entry *find_or_create_entry(struct kv_memory *m, struct b
         e->next[level] = *links[level];
         *links[level] = e;
     }
-    m->bytes += key.len;
     return e;
 }
 
@@ -139,13 +137,11 @@ static void entry_free(struct kv_memory *m, struct skiplist_entry *e)
 
     for (uint32_t level = 0; level < e->height; level++)
         *links[level] = e->next[level];
-    m->bytes -= e->key_len;
     mem_free(m->mem, e, entry_size(e->height, e->key_len));
 }
 
 static void version_free(struct kv_memory *m, struct kv_version *v)
 {
-    m->bytes -= v->len;
     mem_free(m->mem, v, sizeof *v + v->len);
 }
 
@@ -425,7 +421,6 @@ static void write_version(struct kv_memory *m, struct bytes key, bool is_deleted
         checksum_encode(key, value, v->at);
     else if (len > 0)
         memcpy(v->at, value.at, len);
-    m->bytes += len;
     if (e->newest != NULL && e->newest->commit == v->commit) {
         struct kv_version *own = e->newest;
         e->newest = own->older;
@@ -596,11 +591,6 @@ struct kv kv_memory_as_kv(struct kv_memory *m)
         .discard_corrupt_files = discard_corrupt_files,
     };
     return (struct kv){&ops, m};
-}
-
-uint64_t kv_memory_bytes(const struct kv_memory *m)
-{
-    return m->bytes;
 }
 
 uint8_t *kv_memory_raw_record(struct kv_memory *m, struct bytes key, size_t *len)

@@ -20,8 +20,6 @@ struct kv kv_memory_as_kv(struct kv_memory *m);
 int kv_memory_run_job(struct kv_memory *m, struct kv_job *job, int fail);
 /* Returns whether a reader is open. */
 bool kv_memory_has_readers(const struct kv_memory *m);
-/* Returns the total size of the stored keys and values, including old versions. */
-uint64_t kv_memory_bytes(const struct kv_memory *m);
 /* Returns the stored bytes of a record, including its checksums, so that a test can change
  * them. Sets *len to their number. Returns NULL if the record does not exist. */
 uint8_t *kv_memory_raw_record(struct kv_memory *m, struct bytes key, size_t *len);

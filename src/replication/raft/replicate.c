@@ -218,10 +218,6 @@ static void on_append_accepted(struct raft *raft, struct raft_progress *peer,
     switch (peer->state) {
     case RAFT_PROGRESS_PIPELINE: break;
     case RAFT_PROGRESS_SNAPSHOT:
-        if (peer->match.v < raft->log.base.v) return;
-        set_progress_state(peer, RAFT_PROGRESS_PIPELINE);
-        peer->next.v = peer->match.v + 1;
-        break;
     case RAFT_PROGRESS_PROBE:
         if (peer->match.v < raft->log.base.v) return;
         set_progress_state(peer, RAFT_PROGRESS_PIPELINE);

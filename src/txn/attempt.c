@@ -139,7 +139,6 @@ void attempt_send_request(struct server *s, struct txn_coordinator *x, uint32_t 
     r->writes = prepares;
     r->reads_only = !prepares;
     r->may_use_script_sha = true;
-    r->routed_meta_version = x->plan->meta_version;
     r->read = READ_LINEARIZABLE;
     /* The second read of a read-only transaction compares log indexes from the first
      * read. They are valid only if no failover has discarded those entries, so pass the

@@ -215,7 +215,6 @@ static void send_reserve_request(struct reserver *r, struct reserve_target *t, u
     request->on_done = on_reserve_reply;
     request->ctx = t;
     request->writes = request->may_use_script_sha = true;
-    request->routed_meta_version = p->meta_version;
     /* Leave time for the shard's reply after the wait. */
     if (wait_ms > 0) request->deadline.ns += server_timeout_ns(s, 1000, 4);
     request->read = READ_LINEARIZABLE;

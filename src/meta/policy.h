@@ -145,8 +145,6 @@ const char *policy_conflict_name(enum policy_conflict conflict);
 const char *policy_evict_name(enum evict_policy evict);
 /* Returns the name that Redis uses for an EVICT value, such as "allkeys-lru". */
 const char *policy_evict_redis_name(enum evict_policy evict);
-/* Parses either name of an EVICT value. Returns false if the name is unknown. */
-MUST_USE bool policy_evict_parse(struct bytes name, enum evict_policy *out);
 /* Appends the binary form of the policy, without DATABASE, REGIONS, SURVIVE, EVICT and
  * MIRROR. */
 void policy_encode(struct buf *out, const struct policy *p);

@@ -150,15 +150,6 @@ static bool find_keyword(const struct policy_option *o, struct bytes text, uint6
     return false;
 }
 
-bool policy_evict_parse(struct bytes name, enum evict_policy *out)
-{
-    uint64_t value;
-
-    if (!find_keyword(&policy_options[OPTION_EVICT], name, &value)) return false;
-    *out = (enum evict_policy)value;
-    return true;
-}
-
 /* ---- parsing ---- */
 
 int policy_option_printable_len(struct bytes text)

@@ -337,7 +337,7 @@ static void policy_extension_is_optional_and_validated(void **state)
     text.len = 0;
     policy_encode_extension(&text, &p);
     assert_int_equal(text.len, 0);
-    assert_true(policy_evict_parse(BYTES_OF("Allkeys-LFU"), &p.evict));
+    p.evict = EVICT_LFU;
     p.mirror = true;
     policy_encode_extension(&text, &p);
     assert_memory_equal(text.at, "\xff\x02\x01", 3);

@@ -84,15 +84,6 @@ struct amount counter_row_sum(const struct counter_row *row)
     return amount_add(row->total.sum, negated_reset);
 }
 
-struct amount counter_sum(const struct counter *c)
-{
-    struct amount sum = {0};
-
-    for (uint32_t i = 0; i < c->n; i++)
-        sum = amount_add(sum, counter_row_sum(&c->at[i]));
-    return sum;
-}
-
 int64_t amount_clamp_i64(struct amount a, bool *was_clamped)
 {
     *was_clamped = a.integer < INT64_MIN || a.integer > INT64_MAX;

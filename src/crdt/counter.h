@@ -143,8 +143,6 @@ void counter_merge(struct counter *out, const struct counter *a,
 struct amount amount_add(struct amount a, struct amount b);
 /* Returns the sum of those increments in `row` that no SET or DEL has reset. */
 struct amount counter_row_sum(const struct counter_row *row);
-/* Returns the sum of all increments, by any writer, that no SET or DEL has reset. */
-struct amount counter_sum(const struct counter *c);
 /* Returns the integer component clamped to int64_t, and sets `*was_clamped` to true if the value
  * was out of range. */
 int64_t amount_clamp_i64(struct amount a, bool *was_clamped);

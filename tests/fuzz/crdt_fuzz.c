@@ -38,7 +38,10 @@ static void check_counter(struct mem *mem, struct writer_table *w, struct bytes 
         counter_merge(&merged, &c, &seen, &c, &seen);
         counter_encode(&again, &merged, w);
         bool bounded;
-        amount_clamp_i64(counter_sum(&c), &bounded);
+        struct amount sum = {0};
+        for (uint32_t row = 0; row < c.n; row++)
+            sum = amount_add(sum, counter_row_sum(&c.at[row]));
+        amount_clamp_i64(sum, &bounded);
     }
     check(bytes_equal(buf_bytes(&again), (struct bytes){input.at, (size_t)(in.at - input.at)}));
     buf_free(&again);

@@ -10,6 +10,15 @@
 #include "crdt/history.h"
 #include "mem_test_alloc.h"
 
+static struct amount counter_sum(const struct counter *c)
+{
+    struct amount sum = {0};
+
+    for (uint32_t i = 0; i < c->n; i++)
+        sum = amount_add(sum, counter_row_sum(&c->at[i]));
+    return sum;
+}
+
 enum { ADD, RESET, ADD_FRACTION, KINDS };
 enum { STATES_MAX = 64, SCRATCH_SITES = 3 };
 

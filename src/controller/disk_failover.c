@@ -123,19 +123,12 @@ static void transfer_to_better_disk(struct server *s, struct group_state *gs,
 
 /* ---- MODE multi and MODE paxos ---- */
 
-static bool contains_server(const struct server_id *ids, uint32_t n, struct server_id id)
-{
-    for (uint32_t i = 0; i < n; i++)
-        if (ids[i].v == id.v) return true;
-    return false;
-}
-
 /* Returns whether the replica on server `id` is intact and has finished joining. */
 static bool can_replica_serve(const struct server *s, const struct group_state *gs,
                               const struct meta_shard *record, struct server_id id)
 {
-    return is_reachable(s, id) && contains_server(record->voters, record->n_voters, id) &&
-           (record->settled || contains_server(record->old, record->n_old, id)) &&
+    return is_reachable(s, id) && server_ids_contain(record->voters, record->n_voters, id) &&
+           (record->settled || server_ids_contain(record->old, record->n_old, id)) &&
            integrity_replica_state(s, gs, id) <= INTEGRITY_DISPUTED;
 }
 

@@ -228,13 +228,6 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
     return c;
 }
 
-static bool contains_server(const struct server_id *ids, uint32_t n, struct server_id id)
-{
-    for (uint32_t i = 0; i < n; i++)
-        if (ids[i].v == id.v) return true;
-    return false;
-}
-
 static bool is_placed_on_this_server(const struct server *s, const struct meta_shard *target)
 {
     return meta_shard_has_member(target, s->identity.server);
@@ -266,7 +259,7 @@ static struct raft_config initial_raft_config(const struct server *s,
 static bool is_initial_voter(const struct server *s, const struct meta_shard *target)
 {
     return target != NULL && meta_shard_is_unstarted(target) &&
-           contains_server(target->voters, target->n_voters, s->identity.server);
+           server_ids_contain(target->voters, target->n_voters, s->identity.server);
 }
 
 static void create_replica(struct server *s, struct group_id group, const struct meta_shard *target)

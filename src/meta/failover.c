@@ -8,13 +8,6 @@
 #include "meta/reshard.h"
 #include "meta/reshard_change.h"
 
-static bool list_contains_server(const struct server_id *ids, uint8_t n, struct server_id id)
-{
-    for (uint8_t i = 0; i < n; i++)
-        if (ids[i].v == id.v) return true;
-    return false;
-}
-
 /* Changes the shard's desired membership (its target), so that `voter` is the only voter
  * and all other members are learners. */
 static void set_single_voter(struct meta_shard *s, struct server_id voter)
@@ -28,7 +21,7 @@ static void set_single_voter(struct meta_shard *s, struct server_id voter)
         if (old.voters[i].v != voter.v) s->learners[s->n_learners++] = old.voters[i];
     for (uint8_t i = 0; i < old.n_learners; i++)
         if (old.learners[i].v != voter.v &&
-            !list_contains_server(old.voters, old.n_voters, old.learners[i]))
+            !server_ids_contain(old.voters, old.n_voters, old.learners[i]))
             s->learners[s->n_learners++] = old.learners[i];
     s->n_old = 0;
     for (uint8_t i = 0; i < old.n_old; i++)

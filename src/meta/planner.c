@@ -49,20 +49,13 @@ static bool get_placement_options(const struct meta *m, const struct placement *
 
 /* ---- removing servers ---- */
 
-static bool list_contains_server(const struct server_id *ids, uint32_t n, struct server_id id)
-{
-    for (uint32_t i = 0; i < n; i++)
-        if (ids[i].v == id.v) return true;
-    return false;
-}
-
 /* Returns whether shard `s` prevents the removal of server `id`. Learners of the meta
  * shard do not count, because every server has a replica of that shard. */
 static bool shard_blocks_removal(const struct meta_shard *s, struct server_id id)
 {
-    if (list_contains_server(s->old, s->n_old, id)) return true;
+    if (server_ids_contain(s->old, s->n_old, id)) return true;
     if (s->group.v != META_GROUP) return meta_shard_has_member(s, id);
-    return list_contains_server(s->voters, s->n_voters, id);
+    return server_ids_contain(s->voters, s->n_voters, id);
 }
 
 uint32_t meta_count_server_replicas(const struct meta *m, struct server_id id)
@@ -293,7 +286,7 @@ bool meta_pin_leader(const struct meta *m, struct group_id group, struct server_
 {
     const struct meta_shard *current = meta_shard(m, group);
 
-    if (current == NULL || !list_contains_server(current->voters, current->n_voters, leader))
+    if (current == NULL || !server_ids_contain(current->voters, current->n_voters, leader))
         return false;
     if (current->preferred_leader.v == leader.v && current->is_leader_pinned) return false;
     struct meta_shard next = *current;
@@ -310,20 +303,20 @@ static bool is_same_server_set(const struct server_id *a, uint32_t n_a, const st
 {
     if (n_a != n_b) return false;
     for (uint32_t i = 0; i < n_a; i++)
-        if (!list_contains_server(b, n_b, a[i])) return false;
+        if (!server_ids_contain(b, n_b, a[i])) return false;
     return true;
 }
 
 static bool is_in_raft_config(const struct raft_config *c, struct server_id id)
 {
-    return list_contains_server(c->voters, c->n_voters, id) ||
-           list_contains_server(c->learners, c->n_learners, id);
+    return server_ids_contain(c->voters, c->n_voters, id) ||
+           server_ids_contain(c->learners, c->n_learners, id);
 }
 
 static bool is_in_target(const struct meta_target *t, struct server_id id)
 {
-    return list_contains_server(t->voters, t->n_voters, id) ||
-           list_contains_server(t->learners, t->n_learners, id);
+    return server_ids_contain(t->voters, t->n_voters, id) ||
+           server_ids_contain(t->learners, t->n_learners, id);
 }
 
 /* Removes from `c` the learners that are not in the desired membership `target`, and
@@ -389,7 +382,7 @@ static void switch_to_target_voters(const struct meta_target *target, struct raf
         if (!is_in_raft_config(c, old.learners[i])) c->learners[c->n_learners++] = old.learners[i];
     for (uint32_t i = 0; i < old.n_voters; i++)
         if (!is_in_raft_config(c, old.voters[i]) &&
-            list_contains_server(target->learners, target->n_learners, old.voters[i]))
+            server_ids_contain(target->learners, target->n_learners, old.voters[i]))
             c->learners[c->n_learners++] = old.voters[i];
 }
 
@@ -472,7 +465,7 @@ bool meta_next_raft_config(const struct meta_target *target, const struct policy
             const struct server_id id = target->voters[i];
             const bool is_ready = raft_members_contains(current, id) &&
                                   progress->is_caught_up(progress->ctx, id);
-            if (!is_ready && !list_contains_server(current->voters, current->n_voters, id))
+            if (!is_ready && !server_ids_contain(current->voters, current->n_voters, id))
                 return meta_next_quorum_rules(policy, current, next);
             ready += is_ready;
         }

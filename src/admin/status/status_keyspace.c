@@ -9,6 +9,7 @@
 #include "admin/status/mirror_status.h"
 #include "admin/status/status_state.h"
 #include "base/json.h"
+#include "base/minmax.h"
 #include "meta/record.h"
 
 enum {
@@ -180,11 +181,6 @@ static uint64_t add_multi_backlog(struct keyspace_view *v, const struct report_r
     return site.conflicts;
 }
 
-static uint64_t max_of(uint64_t a, uint64_t b)
-{
-    return a > b ? a : b;
-}
-
 /* Fills in v->servers for one shard, and adds the shard to the totals. Returns whether
  * the shard is healthy. */
 static bool add_shard_to_view(struct keyspace_view *v, const struct meta_shard *shard)
@@ -198,8 +194,8 @@ static bool add_shard_to_view(struct keyspace_view *v, const struct meta_shard *
         v->servers[i].row = row;
         v->servers[i].lag = 0;
         if (row == NULL) continue;
-        commit = max_of(commit, row->commit.v);
-        if (row->role == REPORT_LEADER) newest.v = max_of(newest.v, row->term.v);
+        commit = max_u64(commit, row->commit.v);
+        if (row->role == REPORT_LEADER) newest.v = max_u64(newest.v, row->term.v);
     }
     for (uint32_t i = 0; i < v->g->n_parts; i++) {
         struct server_replica_state *h = &v->servers[i];
@@ -208,15 +204,15 @@ static bool add_shard_to_view(struct keyspace_view *v, const struct meta_shard *
         if (h->row == NULL) continue;
         reported = true;
         serves = serves || h->role == ROLE_LEADER || h->role == ROLE_REPLICA;
-        if (h->role == ROLE_LEADER || newest.v == 0) keys = max_of(keys, h->row->keys);
+        if (h->role == ROLE_LEADER || newest.v == 0) keys = max_u64(keys, h->row->keys);
         if (h->role != ROLE_REPLICA && commit > h->row->applied.v)
             h->lag = commit - h->row->applied.v;
-        conflicts = max_of(conflicts, add_multi_backlog(v, h->row));
+        conflicts = max_u64(conflicts, add_multi_backlog(v, h->row));
     }
     for (uint32_t i = 0; i < v->g->n_parts; i++) {
         const struct server_replica_state *h = &v->servers[i];
         if (h->role == ROLE_NONE) continue;
-        v->lag = max_of(v->lag, h->lag);
+        v->lag = max_u64(v->lag, h->lag);
         healthy = healthy && h->row != NULL && h->row->problem.len == 0 && h->lag < LAG_UNHEALTHY;
     }
     v->keys += keys;
@@ -322,7 +318,7 @@ static void put_traffic(const struct keyspace_view *v, uint32_t keyspace, struct
     for (uint32_t i = 0; i < v->g->n_parts; i++) {
         const char *name = server_name_at(v->s, v->g, i);
         if (name == NULL || !read_keyspace_stats(&v->g->parts[i], keyspace, &stats)) continue;
-        lag_ms = max_of(lag_ms, stats.lag_ms);
+        lag_ms = max_u64(lag_ms, stats.lag_ms);
         json_open(out, name, '{');
         status_write_histogram_json(out, "reads", stats.reads);
         status_write_histogram_json(out, "writes", stats.writes);

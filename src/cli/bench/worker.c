@@ -15,6 +15,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "base/minmax.h"
 #include "host/os/clock.h"
 
 enum {
@@ -649,11 +650,6 @@ void bench_worker_free(struct bench_worker *w)
     free(w->idle_queue);
     free(w->in);
     free(w);
-}
-
-static uint64_t max_u64(uint64_t a, uint64_t b)
-{
-    return a > b ? a : b;
 }
 
 void bench_result_merge(struct bench_result *into, const struct bench_result *from)

@@ -25,6 +25,7 @@
  *
  * STATUS messages are not periodic. A site requests one from a peer after connecting, when the peer
  * has been missing an entry for status_interval_ns, or when causal stability needs one. */
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "replication/multi/causal_state.h"
 
@@ -34,11 +35,6 @@ enum { RESEND_BACKOFF_MAX = 8 };
 /* How long to wait before asking a peer in another region for a missing entry, in multiples of
  * status_interval_ns. See resend_request_delay_ns(). */
 enum { SOURCE_WAIT_INTERVALS = 10, RELAY_TRANSFER_WAIT_INTERVALS = 30 };
-
-static uint64_t later_ns(uint64_t a, uint64_t b)
-{
-    return a > b ? a : b;
-}
 
 /* ---- WINDOW ---- */
 
@@ -111,8 +107,8 @@ static uint64_t status_request_time_ns(const struct causal *c, const struct caus
     if (p->cursor_state == CAUSAL_CURSOR_AWAITS_STATUS || causal_stability_needs_status(c, p))
         return p->status_request_at.ns;
     if (p->outbound_lag.dot.n == 0) return UINT64_MAX;
-    return later_ns(p->status_request_at.ns,
-                    p->outbound_lag.since.ns + causal_status_interval_ns(c));
+    return max_u64(p->status_request_at.ns,
+                   p->outbound_lag.since.ns + causal_status_interval_ns(c));
 }
 
 static void send_due_statuses(struct causal *c, struct wall_time wall)
@@ -252,8 +248,8 @@ static bool is_missing_entry_queued(struct causal *c, const struct causal_peer *
 static bool may_request_resend(struct causal *c, const struct causal_peer *p)
 {
     return p->is_connected && p->inbound_lag.dot.n > 0 && !is_missing_entry_queued(c, p) &&
-           causal_check_timer(c, later_ns(p->inbound_lag.since.ns + resend_request_delay_ns(c, p),
-                                          c->next_resend_at.ns));
+           causal_check_timer(c, max_u64(p->inbound_lag.since.ns + resend_request_delay_ns(c, p),
+                                         c->next_resend_at.ns));
 }
 
 /* Returns a peer in this region that has an overdue entry which this replica lacks, and that has

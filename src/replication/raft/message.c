@@ -120,13 +120,6 @@ static void put_ids(struct buf *out, const struct server_id *ids, uint16_t n)
         buf_put_varint(out, ids[i].v);
 }
 
-static bool has_id(const struct server_id *ids, uint16_t n, struct server_id id)
-{
-    for (uint16_t i = 0; i < n; i++)
-        if (ids[i].v == id.v) return true;
-    return false;
-}
-
 static bool get_ids(struct cursor *c, struct server_id *ids, uint64_t max, uint16_t *out)
 {
     uint32_t highest = 0;
@@ -140,7 +133,7 @@ static bool get_ids(struct cursor *c, struct server_id *ids, uint64_t max, uint1
          * fast for the meta shard, which has up to 512 members, mostly in ascending order. */
         if (ids[i].v > highest)
             highest = ids[i].v;
-        else if (has_id(ids, i, ids[i]))
+        else if (server_ids_contain(ids, i, ids[i]))
             return false;
     }
     return true;
@@ -178,12 +171,13 @@ void raft_members_to_config(const struct raft_members *m, struct raft_config *ou
 
 bool raft_members_has_voter(const struct raft_members *m, struct server_id id)
 {
-    return has_id(m->voters, m->n_voters, id) || has_id(m->old, m->n_old, id);
+    return server_ids_contain(m->voters, m->n_voters, id) ||
+           server_ids_contain(m->old, m->n_old, id);
 }
 
 bool raft_members_contains(const struct raft_members *m, struct server_id id)
 {
-    return raft_members_has_voter(m, id) || has_id(m->learners, m->n_learners, id);
+    return raft_members_has_voter(m, id) || server_ids_contain(m->learners, m->n_learners, id);
 }
 
 /* Returns true if the member lists are consistent. A voter of the new set cannot also be
@@ -195,11 +189,11 @@ static bool config_is_valid(const struct raft_config *c)
 
     if (c->n_voters == 0 && c->n_old > 0) return false;
     for (uint16_t i = 0; i < c->n_learners; i++)
-        if (has_id(c->voters, c->n_voters, c->learners[i])) return false;
+        if (server_ids_contain(c->voters, c->n_voters, c->learners[i])) return false;
     for (uint16_t i = 0; i < c->n_old; i++)
-        members += !has_id(c->voters, c->n_voters, c->old[i]);
+        members += !server_ids_contain(c->voters, c->n_voters, c->old[i]);
     for (uint16_t i = 0; i < c->n_learners; i++)
-        members += !has_id(c->old, c->n_old, c->learners[i]);
+        members += !server_ids_contain(c->old, c->n_old, c->learners[i]);
     return members <= RAFT_PEERS_MAX;
 }
 

@@ -14,6 +14,7 @@
  * The follower rejects that heartbeat if any earlier append was lost, so the leader
  * detects losses without a timer per message. In PROBE, the heartbeat repeats the
  * probe. */
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "replication/raft/raft_state.h"
 #include "replication/raft/timing.h"
@@ -24,16 +25,6 @@
  * many entries behind. The member receives the remaining entries quickly, so client
  * replies are delayed only briefly. */
 enum { NEARLY_CAUGHT_UP_ENTRIES = 1000 };
-
-static uint64_t min_u64(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
-static uint64_t max_u64(uint64_t a, uint64_t b)
-{
-    return a > b ? a : b;
-}
 
 static void inflight_clear(struct raft_progress *peer)
 {

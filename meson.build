@@ -73,13 +73,22 @@ command_index = executable('command-index', 'tools/command_index.c',
     override_options: ['b_sanitize=none'], # The search takes half a minute with a sanitizer.
 )
 
+# Generates the identifiers of the commands, errors and settings. Headers include the files in
+# id_headers, so every target that includes a header above src/base lists them as sources.
+table_ids = executable('table-ids', 'tools/table_ids.c',
+    include_directories: src_inc,
+    native: true,
+    override_options: ['b_sanitize=none'],
+)
+id_headers = []
+
 is_whole = cc.get_id() == 'gcc' and get_option('b_sanitize') == 'none' and get_option('whole')
 
 subdir('src')
 
 # The executables are defined here and not in src/, so that they land in the build root.
 server_sources = [main_sources, host_sources, libclient_sources, mirror_sources, backup_sources,
-    migrate_sources, cli_sources]
+    migrate_sources, cli_sources, id_headers]
 server_args = ['-D_GNU_SOURCE', '-DSENNIT_VERSION="@0@"'.format(meson.project_version())]
 server = {
     'include_directories': src_inc,
@@ -149,7 +158,7 @@ if not get_option('tests')
 endif
 
 executable('sennit-sim',
-    sim_sources,
+    sim_sources, id_headers,
     c_args: test_args,
     include_directories: src_inc,
     link_with: sennit_core,
@@ -159,7 +168,7 @@ executable('sennit-sim',
 executable('reference-tables',
     'tools/reference/tables.c', 'src/host/config/config.c', 'src/host/config/config_help.c',
     'src/host/config/config_problems.c', 'src/host/config/redis_directive.c',
-    'src/host/config/text_file.c',
+    'src/host/config/text_file.c', id_headers,
     include_directories: src_inc,
     link_with: sennit_core,
 )

@@ -26,6 +26,7 @@ subdir('admin')
 subdir('client')
 subdir('http')
 subdir('server')
+core_sources += id_headers
 
 # Debian 12 has no llhttp, the successor of this library.
 http_parser = cc.find_library('http_parser', has_headers: 'http_parser.h')

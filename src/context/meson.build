@@ -16,3 +16,9 @@ core_sources += files(
     'replica_tombstone.c',
     'users.c',
 )
+
+id_headers += custom_target('setting_ids',
+    output: 'setting_ids.inc',
+    command: [table_ids, 'setting_ids'],
+    capture: true,
+)

@@ -106,11 +106,7 @@ struct setting {
 };
 
 enum setting_id {
-#define FLAG(id, ...) SETTING_##id,
-#define SETTING(id, ...) SETTING_##id,
-#include "context/setting.def"
-#undef FLAG
-#undef SETTING
+#include "context/setting_ids.inc" /* Generated: SETTING_NAME and so on, from setting.def. */
     SETTINGS,
 };
 

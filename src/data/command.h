@@ -27,9 +27,7 @@ enum { REDIS_VERSION_NUMBER = 0x070200 };
 
 enum command_id {
     COMMAND_NONE = 0,
-#define COMMAND(id, ...) COMMAND_##id,
-#include "data/command.def"
-#undef COMMAND
+#include "data/command_ids.inc" /* Generated: COMMAND_GET and so on, from command.def. */
     COMMAND_END,
 };
 

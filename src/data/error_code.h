@@ -8,9 +8,7 @@
 
 enum error_code {
     ERROR_NONE = 0,
-#define ERROR_CODE(name, code, retry, text) ERROR_##name,
-#include "data/error_code.def"
-#undef ERROR_CODE
+#include "data/error_ids.inc" /* Generated: ERROR_SYNTAX and so on, from error_code.def. */
     ERROR_END,
 };
 

@@ -187,7 +187,4 @@ uint32_t next_key_of_xread(uint32_t after, const struct bytes *args, uint32_t n_
 
 /* Declares the function that implements each command in the command table (command.def),
  * such as eval_del(). Similar commands share a function. */
-
-#define COMMAND(id_, name_, arity_, keys_, eval_, ...) void eval_(const struct command_call *call);
-#include "data/command.def"
-#undef COMMAND
+#include "data/command_evals.inc"

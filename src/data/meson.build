@@ -96,3 +96,7 @@ core_sources += custom_target('command_index',
     command: [command_index],
     capture: true,
 )
+
+foreach name : ['command_ids', 'command_evals', 'error_ids']
+    id_headers += custom_target(name, output: name + '.inc', command: [table_ids, name], capture: true)
+endforeach

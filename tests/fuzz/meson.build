@@ -38,7 +38,7 @@ fuzz_targets = [
 # This is a static library so that a target can define its own check_failed() without a link error.
 fuzz_support = static_library('fuzz_support',
     '../unit/check_abort.c', '../unit/mem_test_alloc.c', 'heap_snapshot.c', 'host_stubs.c',
-    'memory_cluster.c',
+    'memory_cluster.c', id_headers,
     include_directories: [src_inc, include_directories('../unit')],
     c_args: '-D_GNU_SOURCE',
 )
@@ -59,14 +59,14 @@ foreach name : [
 ]
     fuzz_host_sources += '../../src/' + name + '.c'
 endforeach
-fuzz_host = static_library('fuzz_host', fuzz_host_sources,
+fuzz_host = static_library('fuzz_host', fuzz_host_sources, id_headers,
     include_directories: src_inc,
     c_args: fuzzer_args + ['-D_GNU_SOURCE'],
 )
 
 fuzzers = []
 foreach t : fuzz_targets
-    fuzzers += executable('fuzz_' + t[0], t[1],
+    fuzzers += executable('fuzz_' + t[0], t[1], id_headers,
         include_directories: [src_inc, include_directories('../unit')],
         link_with: [sennit_core, fuzz_host, fuzz_support],
         dependencies: lua,

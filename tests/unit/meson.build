@@ -198,7 +198,7 @@ foreach t : unit_tests
     objects = []
     foreach f : t[1]
         if f not in compiled
-            library = static_library(f.underscorify(), f,
+            library = static_library(f.underscorify(), f, id_headers,
                 c_args: unit_args,
                 dependencies: [cmocka, lua],
                 build_by_default: false,
@@ -262,7 +262,7 @@ foreach t : host_unit_tests
     foreach f : t[2]
         sources += '../../src/host' / f
     endforeach
-    exe = executable('unit_' + t[0].underscorify(), t[1], sources,
+    exe = executable('unit_' + t[0].underscorify(), t[1], sources, id_headers,
         c_args: unit_args + ['-D_GNU_SOURCE'],
         link_with: [sennit_core, unit_support],
         dependencies: [cmocka, t[3]],

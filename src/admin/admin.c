@@ -187,6 +187,14 @@ static void reply_role(const struct server *s, const struct client_ctx *c, struc
     admin_replicas_free(s, all);
 }
 
+void admin_reply_node_id(struct server *s, struct reply *r)
+{
+    char id[ADMIN_NODE_ID_MAX];
+
+    admin_format_node_id(s, s->identity.server, id);
+    reply_bulk_str(r, id);
+}
+
 /* ---- dispatch ---- */
 
 static void server_list_command(struct server *s, struct client_ctx *c, struct reply *r)

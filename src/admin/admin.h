@@ -144,12 +144,14 @@ uint32_t admin_list_replicas(const struct server *s, struct admin_replica **out,
                              uint64_t *position);
 /* Frees the list that admin_list_replicas() allocated. */
 void admin_replicas_free(const struct server *s, struct admin_replica *all);
-/* Executes CONFIG GET, CONFIG SET or CONFIG RESETSTAT (config.c). */
-void admin_config_command(struct server *s, const struct command *command, const struct bytes *args,
-                          uint32_t n_args, struct reply *r);
+/* These execute CONFIG GET, CONFIG SET and CONFIG RESETSTAT (config.c). */
+void admin_config_get(struct server *s, const struct bytes *patterns, uint32_t n_patterns,
+                      struct reply *r);
+void admin_config_set(struct server *s, const struct bytes *args, uint32_t n_args, struct reply *r);
+void admin_config_resetstat(struct server *s, struct reply *r);
 /* Starts a valid CONFIG SET and returns true if the command has to wait, because the host
  * must load files or the cluster must change maxmemory-policy. Otherwise does nothing, and
- * admin_config_command() executes the command. */
+ * admin_config_set() executes the command. */
 bool admin_config_set_start_async(struct server *s, struct client_ctx *c, const struct bytes *args,
                                   uint32_t n_args);
 /* Executes CONFIG REWRITE, which replies when the host has saved the file (config.c). */
@@ -157,15 +159,30 @@ void admin_config_rewrite(struct server *s, struct client_ctx *c);
 /* Executes INFO (info.c and stat.def). */
 void admin_info_command(struct server *s, const struct bytes *args, uint32_t n_args,
                         struct reply *r);
-/* Executes a CLUSTER subcommand (cluster.c). */
-void admin_cluster_command(struct server *s, const struct command *command,
-                           const struct bytes *args, struct reply *r);
-/* Executes a SENTINEL subcommand (sentinel.c). */
-void admin_sentinel_command(struct server *s, const struct command *command,
-                            const struct bytes *args, struct reply *r);
-/* Executes a LATENCY subcommand (latency.c). */
-void admin_latency_command(struct server *s, const struct command *command,
-                           const struct bytes *args, uint32_t n_args, struct reply *r);
+/* These execute the CLUSTER subcommands (cluster.c). admin_with_slot_map() calls `reply` with the
+ * slot map that the current client sees. */
+struct slot_map;
+typedef void slot_map_reply_fn(const struct slot_map *map, struct reply *r);
+slot_map_reply_fn admin_cluster_info, admin_cluster_nodes, admin_cluster_slots,
+    admin_cluster_shards, admin_cluster_myid;
+void admin_with_slot_map(struct server *s, slot_map_reply_fn *reply, struct reply *r);
+void admin_cluster_keyslot(struct server *s, struct bytes key, struct reply *r);
+/* Replies with this server's node id, for CLUSTER MYID and SENTINEL MYID. */
+void admin_reply_node_id(struct server *s, struct reply *r);
+/* These execute the SENTINEL subcommands (sentinel.c). `name` is the name of a keyspace. */
+void admin_sentinel_masters(struct server *s, struct reply *r);
+void admin_sentinel_master(struct server *s, struct bytes name, struct reply *r);
+void admin_sentinel_master_address(struct server *s, struct bytes name, struct reply *r);
+void admin_sentinel_replicas(struct server *s, struct bytes name, struct reply *r);
+void admin_sentinel_sentinels(struct server *s, struct bytes name, struct reply *r);
+/* These execute the LATENCY subcommands (latency.c). `words` selects events or commands by name. */
+void admin_latency_latest(const struct latency *all, struct reply *r);
+void admin_latency_history(const struct latency *all, struct bytes name, struct reply *r);
+void admin_latency_reset(struct latency *all, const struct bytes *words, uint32_t n,
+                         struct reply *r);
+void admin_latency_histogram(const struct command_stats *calls, const struct bytes *words,
+                             uint32_t n, struct reply *r);
+void admin_latency_doctor(const struct server *s, struct reply *r);
 /* Returns a server's state as SERVER LIST shows it. `n_replicas` comes from
  * meta_count_server_replicas(). */
 const char *admin_server_state_name(const struct meta_server *server, uint32_t n_replicas);
@@ -184,9 +201,11 @@ void admin_keyspace_health_command(struct server *s, struct client_ctx *c, const
                                    uint32_t n_args);
 
 /* ---- backup.c ---- */
-/* Executes a BACKUP subcommand. */
-void backup_command(struct server *s, struct client_ctx *c, const struct command *command,
-                    const struct bytes *args, uint32_t n_args);
+/* These execute BACKUP BEGIN, NEXT, END and DONE. `number` is the number of the shard. */
+void backup_begin_command(struct server *s, struct client_ctx *c, struct bytes number);
+void backup_next_command(struct server *s, struct client_ctx *c);
+void backup_end_command(struct server *s, struct client_ctx *c);
+void backup_done_command(struct server *s, struct client_ctx *c);
 /* Ends the client's backup, if the client has one. */
 void backup_end(struct server *s, struct client_ctx *c);
 /* Resumes the cross-shard transactions whose pause by BACKUP HOLD has timed out, and

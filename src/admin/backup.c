@@ -318,7 +318,7 @@ static void reply_timed_out(struct server *s, struct client_ctx *c)
                        "less than 1 MB per second; start the backup again");
 }
 
-static void execute_backup_begin(struct server *s, struct client_ctx *c, struct bytes number)
+void backup_begin_command(struct server *s, struct client_ctx *c, struct bytes number)
 {
     const struct group_id group = backup_parse_shard_id(number);
     struct backup_shard_export fixed = backup_take_fixed_export(c->backup, group);
@@ -382,7 +382,7 @@ static void reply_corrupt(struct server *s, struct client_ctx *c, struct bytes e
                            "healthy replica is taking over; send BACKUP BEGIN again");
 }
 
-static void execute_backup_next(struct server *s, struct client_ctx *c)
+void backup_next_command(struct server *s, struct client_ctx *c)
 {
     struct backup *b = c->backup;
 
@@ -445,21 +445,14 @@ void backups_on_iteration(struct server *s)
     }
 }
 
-void backup_command(struct server *s, struct client_ctx *c, const struct command *command,
-                    const struct bytes *args, uint32_t n_args)
+void backup_end_command(struct server *s, struct client_ctx *c)
 {
-    switch ((int)command->id) {
-    case COMMAND_BACKUP_HOLD: backup_hold_command(s, c, args + 2, n_args - 2); return;
-    case COMMAND_BACKUP_FIX: backup_fix_command(s, c); return;
-    case COMMAND_BACKUP_BEGIN: execute_backup_begin(s, c, args[2]); return;
-    case COMMAND_BACKUP_NEXT: execute_backup_next(s, c); return;
-    case COMMAND_BACKUP_DONE:
-        backup_time_record_success(s);
-        client_reply_simple(s, c, "OK");
-        return;
-    default:
-        backup_end(s, c);
-        client_reply_simple(s, c, "OK");
-        return;
-    }
+    backup_end(s, c);
+    client_reply_simple(s, c, "OK");
+}
+
+void backup_done_command(struct server *s, struct client_ctx *c)
+{
+    backup_time_record_success(s);
+    client_reply_simple(s, c, "OK");
 }

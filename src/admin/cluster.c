@@ -125,7 +125,7 @@ static void append_cluster_node_line(const struct slot_map *map, const struct me
     buf_free(&slots);
 }
 
-static void reply_cluster_nodes(const struct slot_map *map, struct reply *r)
+void admin_cluster_nodes(const struct slot_map *map, struct reply *r)
 {
     struct server *s = map->s;
     const struct meta_shard *shard = admin_default_shard(s, 0);
@@ -156,7 +156,7 @@ static struct server_id presumed_shard_leader(const struct server *s,
 
 /* Executes CLUSTER INFO. A slot counts as ok if its shard has a leader, regardless of
  * which server is reported as its master. */
-static void reply_cluster_info(const struct slot_map *map, struct reply *r)
+void admin_cluster_info(const struct slot_map *map, struct reply *r)
 {
     struct server *s = map->s;
     struct buf text = buf_new(s->mem);
@@ -201,7 +201,7 @@ static void reply_slots_node(const struct server *s, struct server_id id, struct
 /* Executes CLUSTER SLOTS. Replicas that clients should not use, normally the unreachable
  * ones (steer_should_recommend_server()), are left out. Clients read from the listed replicas and
  * would wait for a replica that is down. */
-static void reply_cluster_slots(const struct slot_map *map, struct reply *r)
+void admin_cluster_slots(const struct slot_map *map, struct reply *r)
 {
     struct slot_map_range range;
 
@@ -270,7 +270,7 @@ static void reply_shards_node(const struct slot_map *map, const struct slot_map_
     reply_bulk_str(r, steer_should_recommend_server(s, map->has_no_quorum, id) ? "online" : "fail");
 }
 
-static void reply_cluster_shards(const struct slot_map *map, struct reply *r)
+void admin_cluster_shards(const struct slot_map *map, struct reply *r)
 {
     struct slot_map_range range;
 
@@ -290,23 +290,32 @@ static void reply_cluster_shards(const struct slot_map *map, struct reply *r)
     }
 }
 
-void admin_cluster_command(struct server *s, const struct command *command,
-                           const struct bytes *args, struct reply *r)
+void admin_cluster_myid(const struct slot_map *map, struct reply *r)
+{
+    admin_reply_node_id(map->s, r);
+}
+
+/* Builds the client's slot map, and starts looking for the leader that the map depends on. */
+static void prepare_slot_map(struct server *s, struct slot_map *map)
 {
     const struct meta_shard *shard = admin_default_shard(s, 0);
-    struct slot_map map;
-    char text[ADMIN_NODE_ID_MAX];
 
-    slot_map_init(&map, s, s->admin->current_client);
+    slot_map_init(map, s, s->admin->current_client);
     if (shard != NULL) request_discover_leader(s, shard->group);
-    switch ((int)command->id) {
-    case COMMAND_CLUSTER_INFO: reply_cluster_info(&map, r); return;
-    case COMMAND_CLUSTER_NODES: reply_cluster_nodes(&map, r); return;
-    case COMMAND_CLUSTER_SLOTS: reply_cluster_slots(&map, r); return;
-    case COMMAND_CLUSTER_SHARDS: reply_cluster_shards(&map, r); return;
-    case COMMAND_CLUSTER_KEYSLOT: reply_int(r, key_slot(args[2])); return;
-    }
-    check(command->id == COMMAND_CLUSTER_MYID);
-    admin_format_node_id(s, s->identity.server, text);
-    reply_bulk_str(r, text);
+}
+
+void admin_with_slot_map(struct server *s, slot_map_reply_fn *reply, struct reply *r)
+{
+    struct slot_map map;
+
+    prepare_slot_map(s, &map);
+    reply(&map, r);
+}
+
+void admin_cluster_keyslot(struct server *s, struct bytes key, struct reply *r)
+{
+    struct slot_map map;
+
+    prepare_slot_map(s, &map);
+    reply_int(r, key_slot(key));
 }

@@ -94,8 +94,8 @@ static bool matches_any_pattern(const char *name, const struct bytes *patterns, 
 
 /* Executes CONFIG GET. A setting is returned under each of its names that matches a
  * pattern, because a program looks for the name that it asked for. */
-static void execute_config_get(struct server *s, const struct bytes *patterns, uint32_t n_patterns,
-                               struct reply *r)
+void admin_config_get(struct server *s, const struct bytes *patterns, uint32_t n_patterns,
+                      struct reply *r)
 {
     struct buf text = buf_new(s->mem);
     struct reply found = {&text, r->version};
@@ -433,18 +433,17 @@ void admin_config_rewrite(struct server *s, struct client_ctx *c)
     task_start(s, task_new(s, c, &kind));
 }
 
-void admin_config_command(struct server *s, const struct command *command, const struct bytes *args,
-                          uint32_t n_args, struct reply *r)
+void admin_config_set(struct server *s, const struct bytes *args, uint32_t n_args, struct reply *r)
 {
-    if (command->id == COMMAND_CONFIG_GET) {
-        execute_config_get(s, args + 2, n_args - 2, r);
-    } else if (command->id == COMMAND_CONFIG_SET) {
-        const struct config_set_needs needs = find_config_set_needs(s, args, n_args);
-        if (validate_all_settings(s, args, n_args, r) &&
-            (!needs.new_policy || check_can_change_eviction(s, needs, r)))
-            execute_config_set(s, args, n_args, r);
-    } else {
-        info_reset_counters(s);
-        reply_ok(r);
-    }
+    const struct config_set_needs needs = find_config_set_needs(s, args, n_args);
+
+    if (validate_all_settings(s, args, n_args, r) &&
+        (!needs.new_policy || check_can_change_eviction(s, needs, r)))
+        execute_config_set(s, args, n_args, r);
+}
+
+void admin_config_resetstat(struct server *s, struct reply *r)
+{
+    info_reset_counters(s);
+    reply_ok(r);
 }

@@ -11,7 +11,7 @@ static const char *const event_names[LATENCY_EVENTS] = {
     [LATENCY_LOOP] = "eventloop",
 };
 
-static void reply_latency_latest(const struct latency *all, struct reply *r)
+void admin_latency_latest(const struct latency *all, struct reply *r)
 {
     uint32_t n = 0;
 
@@ -30,7 +30,7 @@ static void reply_latency_latest(const struct latency *all, struct reply *r)
 }
 
 /* Executes LATENCY HISTORY. An unknown event name gets an empty list and not an error. */
-static void reply_latency_history(const struct latency *all, struct bytes name, struct reply *r)
+void admin_latency_history(const struct latency *all, struct bytes name, struct reply *r)
 {
     for (uint32_t i = 0; i < LATENCY_EVENTS; i++) {
         const struct latency *l = &all[i];
@@ -54,8 +54,8 @@ static bool is_selected_by_args(const char *name, const struct bytes *words, uin
     return n == 0;
 }
 
-static void reset_latency_events(struct latency *all, const struct bytes *words, uint32_t n,
-                                 struct reply *r)
+void admin_latency_reset(struct latency *all, const struct bytes *words, uint32_t n,
+                         struct reply *r)
 {
     int64_t n_reset = 0;
 
@@ -94,8 +94,8 @@ static void reply_command_histogram(struct reply *r, const struct call_stats *c)
     buf_free(&text);
 }
 
-static void reply_latency_histogram(const struct command_stats *calls, const struct bytes *words,
-                                    uint32_t n, struct reply *r)
+void admin_latency_histogram(const struct command_stats *calls, const struct bytes *words,
+                             uint32_t n, struct reply *r)
 {
     uint32_t called = 0;
 
@@ -112,7 +112,7 @@ static void reply_latency_histogram(const struct command_stats *calls, const str
     }
 }
 
-static void reply_latency_doctor(const struct server *s, struct reply *r)
+void admin_latency_doctor(const struct server *s, struct reply *r)
 {
     struct buf text = buf_new(s->mem);
     const unsigned long long threshold_ms = s->config.limits.latency_threshold_ns / NS_PER_MS;
@@ -133,19 +133,4 @@ static void reply_latency_doctor(const struct server *s, struct reply *r)
                  threshold_ms);
     reply_verbatim(r, "txt", buf_bytes(&text));
     buf_free(&text);
-}
-
-void admin_latency_command(struct server *s, const struct command *command,
-                           const struct bytes *args, uint32_t n_args, struct reply *r)
-{
-    switch ((int)command->id) {
-    case COMMAND_LATENCY_LATEST: reply_latency_latest(s->latencies, r); return;
-    case COMMAND_LATENCY_HISTORY: reply_latency_history(s->latencies, args[2], r); return;
-    case COMMAND_LATENCY_RESET: reset_latency_events(s->latencies, args + 2, n_args - 2, r); return;
-    case COMMAND_LATENCY_HISTOGRAM:
-        reply_latency_histogram(&s->route->calls, args + 2, n_args - 2, r);
-        return;
-    case COMMAND_LATENCY_DOCTOR: reply_latency_doctor(s, r); return;
-    }
-    check(false);
 }

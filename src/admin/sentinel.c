@@ -94,7 +94,29 @@ static void reply_sentinel_master(const struct server *s, const struct meta_keys
     reply_int_field(r, "quorum", shard->n_voters / 2 + 1);
 }
 
-static void reply_sentinel_masters(struct server *s, struct reply *r)
+/* Returns the keyspace with this master name, and starts looking for its leader. Replies with an
+ * error and returns NULL if there is no such keyspace. */
+static const struct meta_keyspace *require_master(struct server *s, struct bytes name,
+                                                  struct reply *r)
+{
+    const struct meta_keyspace *k = find_named_keyspace(s, name);
+
+    if (k != NULL)
+        request_discover_leader(s, first_shard(s, k)->group);
+    else
+        reply_error(r, "ERR No such master with that name: master names are keyspace "
+                       "names; KEYSPACE LIST shows them");
+    return k;
+}
+
+void admin_sentinel_master(struct server *s, struct bytes name, struct reply *r)
+{
+    const struct meta_keyspace *k = require_master(s, name, r);
+
+    if (k != NULL) reply_sentinel_master(s, k, r);
+}
+
+void admin_sentinel_masters(struct server *s, struct reply *r)
 {
     uint32_t n = 0;
 
@@ -109,9 +131,11 @@ static void reply_sentinel_masters(struct server *s, struct reply *r)
     }
 }
 
-static void reply_sentinel_replicas(const struct server *s, const struct meta_keyspace *k,
-                                    struct reply *r)
+void admin_sentinel_replicas(struct server *s, struct bytes name, struct reply *r)
 {
+    const struct meta_keyspace *k = require_master(s, name, r);
+    if (k == NULL) return;
+
     const struct meta_shard *shard = first_shard(s, k);
     const struct server_id leader = admin_reported_master(s, shard);
     struct server_id all[2 * META_REPLICAS_MAX];
@@ -136,8 +160,9 @@ static void reply_sentinel_replicas(const struct server *s, const struct meta_ke
     }
 }
 
-static void reply_sentinel_sentinels(const struct server *s, struct reply *r)
+void admin_sentinel_sentinels(struct server *s, struct bytes name, struct reply *r)
 {
+    if (require_master(s, name, r) == NULL) return;
     reply_array(r, s->meta.n_servers - 1);
     for (uint32_t i = 0; i < s->meta.n_servers; i++)
         if (s->meta.servers[i]->id.v != s->identity.server.v)
@@ -145,12 +170,13 @@ static void reply_sentinel_sentinels(const struct server *s, struct reply *r)
                                   admin_is_server_up(s, s->meta.servers[i]->id), 0, r);
 }
 
-static void reply_master_address(const struct server *s, const struct meta_keyspace *k,
-                                 struct reply *r)
+void admin_sentinel_master_address(struct server *s, struct bytes name, struct reply *r)
 {
+    const struct meta_keyspace *k = find_named_keyspace(s, name);
     struct host_port at;
 
-    if (steer_should_redirect_keyspace(s, k)) {
+    if (k != NULL) request_discover_leader(s, first_shard(s, k)->group);
+    if (k == NULL || steer_should_redirect_keyspace(s, k)) {
         reply_null_array(r);
         return;
     }
@@ -158,35 +184,4 @@ static void reply_master_address(const struct server *s, const struct meta_keysp
     reply_array(r, 2);
     reply_bulk_str(r, at.host);
     reply_bulk_int(r, at.port);
-}
-
-void admin_sentinel_command(struct server *s, const struct command *command,
-                            const struct bytes *args, struct reply *r)
-{
-    char id[ADMIN_NODE_ID_MAX];
-
-    switch ((int)command->id) {
-    case COMMAND_SENTINEL_MASTERS: reply_sentinel_masters(s, r); return;
-    case COMMAND_SENTINEL_MYID:
-        admin_format_node_id(s, s->identity.server, id);
-        reply_bulk_str(r, id);
-        return;
-    }
-    const struct meta_keyspace *k = find_named_keyspace(s, args[2]);
-    if (k == NULL && command->id == COMMAND_SENTINEL_GET_MASTER_ADDR_BY_NAME) {
-        reply_null_array(r);
-        return;
-    }
-    if (k == NULL) {
-        reply_error(r, "ERR No such master with that name: master names are keyspace "
-                       "names; KEYSPACE LIST shows them");
-        return;
-    }
-    request_discover_leader(s, first_shard(s, k)->group);
-    switch ((int)command->id) {
-    case COMMAND_SENTINEL_GET_MASTER_ADDR_BY_NAME: reply_master_address(s, k, r); return;
-    case COMMAND_SENTINEL_MASTER: reply_sentinel_master(s, k, r); return;
-    case COMMAND_SENTINEL_SENTINELS: reply_sentinel_sentinels(s, r); return;
-    }
-    reply_sentinel_replicas(s, k, r);
 }

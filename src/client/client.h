@@ -294,9 +294,12 @@ void reply_to_unknown_command(struct server *s, struct client *c, const struct b
                               uint32_t n_args);
 
 /* ---- tracking_command.c ---- */
-/* Executes CLIENT TRACKING, CACHING, GETREDIR or TRACKINGINFO. */
-void session_tracking_command(struct server *s, struct client_ctx *c, const struct command *command,
-                              const struct bytes *args, uint32_t n_args);
+/* These execute CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO. */
+void client_tracking_command(struct server *s, struct client_ctx *c, const struct bytes *args,
+                             uint32_t n_args);
+void client_caching_command(struct server *s, struct client_ctx *c, struct bytes word);
+void client_getredir_command(struct server *s, struct client_ctx *c);
+void client_trackinginfo_command(struct server *s, struct client_ctx *c);
 
 /* ---- observe.c ---- */
 /* Shows a command to the MONITOR clients, and records the keys that the command reads for

@@ -7,6 +7,7 @@
  * the client: no further command is parsed until the command has finished. */
 #include <stdio.h>
 
+#include "admin/backup.h"
 #include "admin/eviction.h"
 #include "admin/health/keyspace_check.h"
 #include "admin/slot_map.h"

@@ -132,8 +132,8 @@ static void enable_tracking(struct server *s, struct client_ctx *c,
     pubsub_reply_after_peer_acks(s, c);
 }
 
-static void client_tracking_command(struct server *s, struct client_ctx *c,
-                                    const struct bytes *args, uint32_t n_args)
+void client_tracking_command(struct server *s, struct client_ctx *c, const struct bytes *args,
+                             uint32_t n_args)
 {
     const bool on = bytes_equal_nocase(args[2], "on");
     struct tracking_options o = {.prefixes = buf_new(s->mem)};
@@ -157,7 +157,7 @@ static void client_tracking_command(struct server *s, struct client_ctx *c,
 
 /* ---- CACHING, GETREDIR, TRACKINGINFO ---- */
 
-static void client_caching_command(struct reply *r, struct tracker *t, struct bytes word)
+static void set_caching_flag(struct reply *r, struct tracker *t, struct bytes word)
 {
     const bool yes = bytes_equal_nocase(word, "yes");
 
@@ -173,6 +173,22 @@ static void client_caching_command(struct reply *r, struct tracker *t, struct by
         t->has_caching_flag = true;
         reply_ok(r);
     }
+}
+
+void client_caching_command(struct server *s, struct client_ctx *c, struct bytes word)
+{
+    struct reply r = immediate_reply_begin(c);
+
+    set_caching_flag(&r, c->tracker, word);
+    immediate_reply_end(s, c);
+}
+
+void client_getredir_command(struct server *s, struct client_ctx *c)
+{
+    struct reply r = immediate_reply_begin(c);
+
+    reply_int(&r, tracking_redirect(c->tracker));
+    immediate_reply_end(s, c);
 }
 
 static void reply_tracking_flags(struct reply *r, const struct tracker *t)
@@ -210,19 +226,10 @@ static void reply_tracking_info(struct reply *r, const struct tracker *t)
         reply_bulk(r, prefix);
 }
 
-void session_tracking_command(struct server *s, struct client_ctx *c, const struct command *command,
-                              const struct bytes *args, uint32_t n_args)
+void client_trackinginfo_command(struct server *s, struct client_ctx *c)
 {
-    if (command->id == COMMAND_CLIENT_TRACKING) {
-        client_tracking_command(s, c, args, n_args);
-        return;
-    }
     struct reply r = immediate_reply_begin(c);
-    if (command->id == COMMAND_CLIENT_CACHING)
-        client_caching_command(&r, c->tracker, args[2]);
-    else if (command->id == COMMAND_CLIENT_GETREDIR)
-        reply_int(&r, tracking_redirect(c->tracker));
-    else
-        reply_tracking_info(&r, c->tracker);
+
+    reply_tracking_info(&r, c->tracker);
     immediate_reply_end(s, c);
 }

@@ -104,8 +104,8 @@ static bool has_sentinel_channel(const struct bytes *args, uint32_t n_args)
     return false;
 }
 
-static void execute_subscribe(struct server *s, struct client_ctx *c, enum subscription_kind kind,
-                              const struct bytes *args, uint32_t n_args)
+void pubsub_subscribe(struct server *s, struct client_ctx *c, enum subscription_kind kind,
+                      const struct bytes *args, uint32_t n_args)
 {
     if (has_sentinel_channel(args, n_args)) {
         client_reply_error(s, c,
@@ -201,8 +201,8 @@ static void unsubscribe_all(struct server *s, struct reply *r, struct client_ctx
     if (!any) unsubscribe_reply(r, c, kind, (struct bytes){NULL, 0});
 }
 
-static void execute_unsubscribe(struct server *s, struct client_ctx *c, enum subscription_kind kind,
-                                const struct bytes *args, uint32_t n_args)
+void pubsub_unsubscribe(struct server *s, struct client_ctx *c, enum subscription_kind kind,
+                        const struct bytes *args, uint32_t n_args)
 {
     struct pending_reply *a = pending_reply_reserve(c);
     struct reply r = {&a->bytes, c->resp};
@@ -236,41 +236,33 @@ static uint64_t count_cluster_subscribers(const struct server *s, enum subscript
     return n;
 }
 
-static void reply_numsub(struct reply *r, const struct server *s, enum subscription_kind kind,
-                         const struct bytes *args, uint32_t n_args)
+void pubsub_numsub(struct server *s, struct client_ctx *c, enum subscription_kind kind,
+                   const struct bytes *args, uint32_t n_args)
 {
-    reply_array(r, 2 * (uint64_t)(n_args - 2));
-    for (uint32_t i = 2; i < n_args; i++) {
-        reply_bulk(r, args[i]);
-        reply_int(r, (int64_t)count_cluster_subscribers(s, kind, args[i]));
-    }
-}
-
-static void execute_pubsub_subcommand(struct server *s, struct client_ctx *c,
-                                      const struct command *command, const struct bytes *args,
-                                      uint32_t n_args)
-{
-    if (n_args > 3 &&
-        (command->id == COMMAND_PUBSUB_CHANNELS || command->id == COMMAND_PUBSUB_SHARDCHANNELS)) {
-        struct reply error = immediate_reply_begin(c);
-        reply_errorf(&error,
-                     "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try "
-                     "PUBSUB HELP.",
-                     (int)args[1].len, (const char *)args[1].at);
-        immediate_reply_end(s, c);
-        return;
-    }
-    if (command->id != COMMAND_PUBSUB_NUMSUB && command->id != COMMAND_PUBSUB_SHARDNUMSUB) {
-        pubsub_list_channels(s, c, command->id, n_args == 3 ? args[2] : BYTES_OF("*"));
-        return;
-    }
     struct reply r = immediate_reply_begin(c);
-    reply_numsub(&r, s, command->id == COMMAND_PUBSUB_NUMSUB ? CHANNEL_NAME : CHANNEL_SHARD, args,
-                 n_args);
+
+    reply_array(&r, 2 * (uint64_t)(n_args - 2));
+    for (uint32_t i = 2; i < n_args; i++) {
+        reply_bulk(&r, args[i]);
+        reply_int(&r, (int64_t)count_cluster_subscribers(s, kind, args[i]));
+    }
     immediate_reply_end(s, c);
 }
 
-/* ---- dispatch ---- */
+void pubsub_channels(struct server *s, struct client_ctx *c, enum subscription_kind kind,
+                     const struct bytes *args, uint32_t n_args)
+{
+    if (n_args <= 3) {
+        pubsub_list_channels(s, c, kind, n_args == 3 ? args[2] : BYTES_OF("*"));
+        return;
+    }
+    struct reply error = immediate_reply_begin(c);
+    reply_errorf(&error,
+                 "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try "
+                 "PUBSUB HELP.",
+                 (int)args[1].len, (const char *)args[1].at);
+    immediate_reply_end(s, c);
+}
 
 bool pubsub_allows_while_subscribed(const struct command *command)
 {
@@ -286,18 +278,4 @@ bool pubsub_allows_while_subscribed(const struct command *command)
     case COMMAND_RESET: return true;
     }
     return false;
-}
-
-void pubsub_execute_command(struct server *s, struct client_ctx *c, const struct command *command,
-                            const struct bytes *args, uint32_t n_args)
-{
-    switch ((int)command->id) {
-    case COMMAND_SUBSCRIBE: execute_subscribe(s, c, CHANNEL_NAME, args, n_args); break;
-    case COMMAND_PSUBSCRIBE: execute_subscribe(s, c, CHANNEL_PATTERN, args, n_args); break;
-    case COMMAND_SSUBSCRIBE: execute_subscribe(s, c, CHANNEL_SHARD, args, n_args); break;
-    case COMMAND_UNSUBSCRIBE: execute_unsubscribe(s, c, CHANNEL_NAME, args, n_args); break;
-    case COMMAND_PUNSUBSCRIBE: execute_unsubscribe(s, c, CHANNEL_PATTERN, args, n_args); break;
-    case COMMAND_SUNSUBSCRIBE: execute_unsubscribe(s, c, CHANNEL_SHARD, args, n_args); break;
-    default: execute_pubsub_subcommand(s, c, command, args, n_args);
-    }
 }

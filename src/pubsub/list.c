@@ -138,16 +138,14 @@ static void listing_end(struct server *s, struct task *task)
     buf_free(&l->postponed);
 }
 
-void pubsub_list_channels(struct server *s, struct client_ctx *c, enum command_id command,
+void pubsub_list_channels(struct server *s, struct client_ctx *c, enum subscription_kind kind,
                           struct bytes pattern)
 {
-    static const struct task_kind kind = {
+    static const struct task_kind listing_kind = {
         .size = sizeof(struct channel_listing), .step = listing_step, .cleanup = listing_end};
-    struct channel_listing *l = task_new(s, c, &kind);
+    struct channel_listing *l = task_new(s, c, &listing_kind);
 
-    l->kind = command == COMMAND_PUBSUB_CHANNELS        ? CHANNEL_NAME
-              : command == COMMAND_PUBSUB_SHARDCHANNELS ? CHANNEL_SHARD
-                                                        : CHANNEL_PATTERN;
+    l->kind = kind;
     l->pattern = l->found = l->postponed = buf_new(s->mem);
     buf_put(&l->pattern, pattern.at, pattern.len);
     l->glob = glob_compile(s->mem, buf_bytes(&l->pattern));

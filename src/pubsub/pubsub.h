@@ -129,9 +129,16 @@ struct pubsub {
 };
 
 /* ---- commands.c ---- */
-/* Executes a subscribe command, an unsubscribe command or PUBSUB. */
-void pubsub_execute_command(struct server *s, struct client_ctx *c, const struct command *command,
-                            const struct bytes *args, uint32_t n_args);
+/* These execute SUBSCRIBE, UNSUBSCRIBE, PUBSUB NUMSUB and PUBSUB CHANNELS, or their variants for
+ * another kind of subscription. */
+void pubsub_subscribe(struct server *s, struct client_ctx *c, enum subscription_kind kind,
+                      const struct bytes *args, uint32_t n_args);
+void pubsub_unsubscribe(struct server *s, struct client_ctx *c, enum subscription_kind kind,
+                        const struct bytes *args, uint32_t n_args);
+void pubsub_numsub(struct server *s, struct client_ctx *c, enum subscription_kind kind,
+                   const struct bytes *args, uint32_t n_args);
+void pubsub_channels(struct server *s, struct client_ctx *c, enum subscription_kind kind,
+                     const struct bytes *args, uint32_t n_args);
 /* Returns whether a RESP2 client may run the command while subscribed. A client library
  * would mistake the reply to any other command for a message. */
 bool pubsub_allows_while_subscribed(const struct command *command);
@@ -140,8 +147,8 @@ bool pubsub_allows_while_subscribed(const struct command *command);
 void pubsub_reply_after_peer_acks(struct server *s, struct client_ctx *c);
 
 /* ---- list.c ---- */
-/* Executes PUBSUB CHANNELS, SHARDCHANNELS or NUMPAT. */
-void pubsub_list_channels(struct server *s, struct client_ctx *c, enum command_id command,
+/* Executes PUBSUB CHANNELS, SHARDCHANNELS or, for CHANNEL_PATTERN, NUMPAT. */
+void pubsub_list_channels(struct server *s, struct client_ctx *c, enum subscription_kind kind,
                           struct bytes pattern);
 
 /* ---- notify.c ---- */

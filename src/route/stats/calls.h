@@ -194,9 +194,11 @@ void slowlog_encode_args(struct buf *out, const struct command *command, const s
  * is NULL if the client has disconnected. */
 void slowlog_add(struct server *s, const struct client_ctx *c, struct bytes encoded_args,
                  uint64_t ns);
-/* Executes SLOWLOG GET, LEN or RESET. GET and LEN leave out the entries that the client may
+/* These execute SLOWLOG GET, LEN and RESET. GET and LEN leave out the entries that the client may
  * not see (client_may_see_command()). */
-void slowlog_command(struct server *s, const struct client_ctx *c, const struct command *command,
-                     const struct bytes *args, uint32_t n_args, struct reply *r);
+void slowlog_get_command(struct server *s, const struct client_ctx *c, const struct bytes *args,
+                         uint32_t n_args, struct reply *r);
+void slowlog_len_command(struct server *s, const struct client_ctx *c, struct reply *r);
+void slowlog_reset_command(struct server *s, struct reply *r);
 /* Removes all entries from the slow log. */
 void slowlog_free(struct server *s);

@@ -183,8 +183,8 @@ static void reply_newest_entries(const struct command_stats *calls, const struct
     }
 }
 
-static void slowlog_get_command(struct server *s, const struct client_ctx *c,
-                                const struct bytes *args, uint32_t n_args, struct reply *r)
+void slowlog_get_command(struct server *s, const struct client_ctx *c, const struct bytes *args,
+                         uint32_t n_args, struct reply *r)
 {
     int64_t count_max = SLOWLOG_GET_DEFAULT_COUNT;
 
@@ -201,15 +201,13 @@ static void slowlog_get_command(struct server *s, const struct client_ctx *c,
                          r);
 }
 
-void slowlog_command(struct server *s, const struct client_ctx *c, const struct command *command,
-                     const struct bytes *args, uint32_t n_args, struct reply *r)
+void slowlog_len_command(struct server *s, const struct client_ctx *c, struct reply *r)
 {
-    if (command->id == COMMAND_SLOWLOG_GET) {
-        slowlog_get_command(s, c, args, n_args, r);
-    } else if (command->id == COMMAND_SLOWLOG_LEN) {
-        reply_int(r, count_visible_entries(&s->route->calls, c, command->id, UINT32_MAX));
-    } else {
-        slowlog_free(s);
-        reply_ok(r);
-    }
+    reply_int(r, count_visible_entries(&s->route->calls, c, COMMAND_SLOWLOG_LEN, UINT32_MAX));
+}
+
+void slowlog_reset_command(struct server *s, struct reply *r)
+{
+    slowlog_free(s);
+    reply_ok(r);
 }

@@ -128,18 +128,16 @@ static void advance_ms(struct fixture *r, uint64_t ms)
     backups_on_iteration(&r->s);
 }
 
-static void send_command(struct fixture *r, uint32_t i, enum command_id id, const char *arg)
+/* Clears the recorded error, and returns the client that sends the next command. */
+static struct client_ctx *next_sender(struct fixture *r, uint32_t i)
 {
-    const struct command row = {.id = id};
-    const struct bytes args[3] = {BYTES_OF("BACKUP"), BYTES_OF(""), bytes_of_str(arg)};
-
     r->error[0] = 0;
-    backup_command(&r->s, &r->clients[i], &row, args, 3);
+    return &r->clients[i];
 }
 
 static void send_begin(struct fixture *r, uint32_t i)
 {
-    send_command(r, i, COMMAND_BACKUP_BEGIN, "5");
+    backup_begin_command(&r->s, next_sender(r, i), BYTES_OF("5"));
 }
 
 /* Completes the linearizable read by which BACKUP BEGIN confirms leadership. `o` is
@@ -182,7 +180,7 @@ static void open_backup(struct fixture *r, uint32_t i)
 static size_t send_next(struct fixture *r, uint32_t i)
 {
     r->replies[i].bytes.len = 0;
-    send_command(r, i, COMMAND_BACKUP_NEXT, "");
+    backup_next_command(&r->s, next_sender(r, i));
     if (r->error[0] != 0 || reply_starts_with(r, i, "$-1\r\n")) return 0;
     return r->replies[i].bytes.len;
 }
@@ -555,9 +553,9 @@ static void non_leader_replies_moved_or_noleader(void **state)
     r->leader.v = 2;
     send_begin(r, 0);
     assert_string_equal(r->error, "MOVED 0 there:6379");
-    send_command(r, 0, COMMAND_BACKUP_BEGIN, "6");
+    backup_begin_command(&r->s, next_sender(r, 0), BYTES_OF("6"));
     assert_true(strstr(r->error, "no such shard") != NULL);
-    send_command(r, 0, COMMAND_BACKUP_BEGIN, "0");
+    backup_begin_command(&r->s, next_sender(r, 0), BYTES_OF("0"));
     assert_true(strstr(r->error, "no such shard") != NULL);
     assert_int_equal(r->s.n_backups, 0);
     fixture_free(r);
@@ -694,7 +692,7 @@ static void concurrent_backups_are_limited(void **state)
         open_backup(r, i);
     send_begin(r, 8);
     assert_true(memcmp(r->error, "FULL", 4) == 0);
-    send_command(r, 3, COMMAND_BACKUP_END, "");
+    backup_end_command(&r->s, next_sender(r, 3));
     open_backup(r, 8);
     /* A new backup replaces the connection's previous one, so the limit is not
      * exceeded. */

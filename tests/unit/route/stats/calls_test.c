@@ -63,8 +63,7 @@ static void expect_slowlog(struct stub_server *h, const char *expected)
     struct buf out = buf_new(&h->mem);
     struct reply r = {&out, 2};
 
-    slowlog_command(&h->s, &(struct client_ctx){.is_restricted = false},
-                    command_by_id(COMMAND_SLOWLOG_GET), args, 3, &r);
+    slowlog_get_command(&h->s, &(struct client_ctx){.is_restricted = false}, args, 3, &r);
     buf_put_u8(&out, 0);
     assert_string_equal((const char *)out.at, expected);
     buf_free(&out);

@@ -23,7 +23,7 @@ struct selector_denial {
 
 /* ---- The access that a command needs ---- */
 
-static uint32_t access_from_key_flags(uint32_t flags)
+static uint32_t access_from_key_flags(uint64_t flags)
 {
     const uint32_t writes = CF_KEY_UPDATE | CF_KEY_INSERT | CF_KEY_DELETE;
 
@@ -62,7 +62,7 @@ static uint32_t required_key_access(const struct checked_command *call, bool fir
     case COMMAND_BITFIELD: return bitfield_only_reads(call) ? ACL_READ : ACL_READ | ACL_WRITE;
     }
     if (c->flags & CF_KEY_TARGET) {
-        const uint32_t of_target = CF_KEY_UPDATE | CF_KEY_INSERT;
+        const uint64_t of_target = CF_KEY_UPDATE | CF_KEY_INSERT;
         return first ? access_from_key_flags(c->flags & ~of_target) : ACL_WRITE;
     }
     return !first && (c->flags & CF_KEY_SOURCES) ? ACL_READ : access_from_key_flags(c->flags);

@@ -40,12 +40,10 @@ static bool is_administrative(const struct command *command)
 /* Returns the bits of enum audit_class that select the command. */
 static uint32_t audit_classes_of(const struct command *command)
 {
-    const enum command_id id = command->id;
-    /* Client libraries send these commands routinely, to find the servers. */
-    const bool is_discovery = id == COMMAND_ROLE || strncmp(command->name, "sentinel|", 9) == 0;
+    /* Client libraries send the SENTINEL commands routinely, to find the servers. */
+    const bool is_discovery = strncmp(command->name, "sentinel|", 9) == 0;
 
-    if (is_discovery || id == COMMAND_EVAL_RO || id == COMMAND_EVALSHA_RO || id == COMMAND_FCALL_RO)
-        return AUDIT_READ;
+    if (is_discovery || (command->flags & CF_AUDIT_READ)) return AUDIT_READ;
     if (is_administrative(command)) return AUDIT_ADMIN;
     /* Writes without keys, such as FLUSHALL and FUNCTION LOAD, affect all applications. */
     if ((command->flags & (CF_WRITE | CF_SHARD)) == CF_WRITE) return AUDIT_ADMIN | AUDIT_WRITE;
@@ -58,7 +56,7 @@ static uint32_t audit_classes_of(const struct command *command)
 static uint32_t next_listed_arg(const struct command *command, uint32_t after,
                                 const struct bytes *args, uint32_t n_args)
 {
-    if (command->id == COMMAND_PUBLISH || command->id == COMMAND_SPUBLISH) return after == 0;
+    if (command->flags & CF_PUBLISH) return after == 0;
     if (!is_administrative(command) && !(command->flags & CF_SUBSCRIPTION))
         return command_next_key(command, after, args, n_args);
     if (after == 0 && strchr(command->name, '|') != NULL) after = 1;

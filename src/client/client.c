@@ -577,13 +577,9 @@ static bool must_await_key_service(const struct server *s, const struct command 
     if (s->bootstrap_wait_reason != NULL) return false;
     /* Delay subscribing just after startup, because the subscription would be confirmed without the
      * servers that are not connected yet. */
-    if (s->route->awaits_subscriptions &&
-        (command->id == COMMAND_SUBSCRIBE || command->id == COMMAND_PSUBSCRIBE ||
-         command->id == COMMAND_SSUBSCRIBE))
-        return true;
+    if (s->route->awaits_subscriptions && (command->flags & CF_SUBSCRIBE)) return true;
     return route_postpones_commands(s) &&
-           (command->id == COMMAND_EXEC || command->id == COMMAND_PUBLISH ||
-            command->id == COMMAND_SPUBLISH);
+           (command->id == COMMAND_EXEC || (command->flags & CF_PUBLISH) != 0);
 }
 
 /* Returns whether the command cannot start yet. If so, sets the client's flag for the

@@ -155,14 +155,13 @@ enum stop_cause { STOP_NONE = 0, STOP_COMMAND, STOP_SIGNAL };
 /* Returns whether the command writes or publishes. */
 static inline bool command_has_effect(const struct command *command)
 {
-    return (command->flags & CF_WRITE) != 0 || command->id == COMMAND_PUBLISH ||
-           command->id == COMMAND_SPUBLISH;
+    return (command->flags & (CF_WRITE | CF_PUBLISH)) != 0;
 }
 
 /* Returns whether the command is WAIT or WAITAOF. */
 static inline bool command_is_wait(const struct command *command)
 {
-    return command->id == COMMAND_WAIT || command->id == COMMAND_WAITAOF;
+    return (command->flags & CF_WAITS_FOR_WRITES) != 0;
 }
 
 /* The state of all client connections of a server. */
@@ -329,8 +328,7 @@ static inline bool database_may_need_lookup(const struct server *s, const struct
                                             const struct command *command)
 {
     return s->meta.databases[client_database(c)] == NULL || c->lookup_state != LOOKUP_NONE ||
-           command->id == COMMAND_MOVE || command->id == COMMAND_COPY ||
-           command->id == COMMAND_SWAPDB;
+           (command->flags & CF_OTHER_DATABASE) != 0;
 }
 /* Starts a metadata lookup and returns true if the command uses a database for which this
  * server knows no keyspace. The caller must parse the command again after the lookup. */

@@ -173,14 +173,7 @@ static bool command_needs_keyspace(const struct client *c, const struct command 
 
 static bool command_reads_database(const struct command *command)
 {
-    switch ((int)command->id) {
-    case COMMAND_DBSIZE:
-    case COMMAND_FLUSHDB:
-    case COMMAND_KEYS:
-    case COMMAND_RANDOMKEY:
-    case COMMAND_SCAN: return true;
-    }
-    return (command->flags & CF_SHARD) != 0;
+    return (command->flags & (CF_SHARD | CF_WHOLE_DATABASE)) != 0;
 }
 
 bool database_lookup_if_needed(struct server *s, struct client *c, const struct command *command,

@@ -129,21 +129,15 @@ static bool may_inline_in_batch(struct server *s, const struct client_ctx *c,
 
 /* ---- roles ---- */
 
-static bool uses_functions(const struct command *command)
-{
-    return command_is_fcall(command) || command->id == COMMAND_FUNCTION_LIST ||
-           command->id == COMMAND_FUNCTION_DUMP || command->id == COMMAND_FUNCTION_STATS;
-}
-
 static void assign_exec_roles(struct server *s, const struct client_ctx *c, struct exec_order *o)
 {
     uint32_t last_function_use = 0, tries_left = INLINED_COMMANDS_MAX;
 
     for (uint32_t i = 0; i < o->n; i++)
-        if (uses_functions(o->commands[i].command)) last_function_use = i;
+        if (o->commands[i].command->flags & CF_FUNCTIONS) last_function_use = i;
     for (uint32_t i = 0; i < o->n; i++) {
         struct exec_command *e = &o->commands[i];
-        const uint32_t flags = e->command->flags;
+        const uint64_t flags = e->command->flags;
         e->role = EXEC_BARRIER;
         if (flags & (CF_SHARD | CF_KEYLESS)) {
             e->role = EXEC_BATCH;

@@ -30,9 +30,7 @@ bool client_pause_delays_command(const struct server *s, const struct client *c,
     if (command == NULL || !command_arity_ok(command, n_args)) return false;
     if (!c->client_ctx.authenticated && (command->flags & CF_NOAUTH) == 0) return false;
     if (s->client->pause == PAUSE_WRITE) return is_paused_as_write(c, command);
-    /* CLIENT UNPAUSE and AUTH are never postponed, so that an operator can end a pause
-     * that was made too long by mistake. */
-    return command->id != COMMAND_CLIENT_UNPAUSE && command->id != COMMAND_AUTH;
+    return (command->flags & CF_NOPAUSE) == 0;
 }
 
 void client_pause_end(struct server *s)

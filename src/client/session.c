@@ -125,8 +125,7 @@ static void execute_keyless_command(struct server *s, struct client *c,
     }
     /* Refuse to publish on a server that was removed from the cluster, because the message would
      * not reach the cluster's subscribers. */
-    if (UNLIKELY(s->removed) &&
-        (command->id == COMMAND_PUBLISH || command->id == COMMAND_SPUBLISH)) {
+    if (UNLIKELY(s->removed) && (command->flags & CF_PUBLISH)) {
         client_reply_error_code(s, &c->client_ctx, ERROR_REMOVED);
         return;
     }
@@ -310,7 +309,8 @@ void session_dispatch_command(struct server *s, struct client *c, const struct c
         reply_wrong_arity(s, c, command);
     else if (UNLIKELY(!c->client_ctx.authenticated) && !(command->flags & CF_NOAUTH))
         client_reply_error_code(s, &c->client_ctx, ERROR_NOAUTH);
-    else if (UNLIKELY(is_resp2_subscriber(c)) && !pubsub_allows_while_subscribed(command))
+    else if (UNLIKELY(is_resp2_subscriber(c)) &&
+             !(command->flags & (CF_SUBSCRIPTION | CF_SUBSCRIBER_OK)))
         refuse_in_subscribed_mode(s, c, command);
     else if (UNLIKELY(c->client_ctx.request_id_len > 0) && !c->in_multi &&
              cannot_use_request_id(command))

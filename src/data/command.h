@@ -80,6 +80,31 @@ enum command_flag {
     CF_SCRIPT = 1 << 30,       /* Runs a script or a function. */
 };
 
+/* The remaining flags are macros, because an enum constant must fit in an int. */
+#define CF_PUBLISH (UINT64_C(1) << 31)   /* Publishes a message. */
+#define CF_SUBSCRIBE (UINT64_C(1) << 32) /* Adds subscriptions. */
+/* Allowed for a subscribed RESP2 client, as the CF_SUBSCRIPTION commands are. A client library
+ * would mistake the reply to any other command for a message. */
+#define CF_SUBSCRIBER_OK (UINT64_C(1) << 33)
+/* Reads the function libraries. Together with CF_SCRIPT, calls a function. */
+#define CF_FUNCTIONS (UINT64_C(1) << 34)
+/* Reads keys that a pattern among its arguments names. */
+#define CF_KEY_PATTERNS (UINT64_C(1) << 35)
+/* Applies to all keys of the client's database. */
+#define CF_WHOLE_DATABASE (UINT64_C(1) << 36)
+/* May name another database in its arguments. */
+#define CF_OTHER_DATABASE (UINT64_C(1) << 37)
+/* Needs the leader's access history, which covers the reads of all replicas. */
+#define CF_ACCESS_HISTORY (UINT64_C(1) << 38)
+/* Waits until the client's writes are replicated or durable. */
+#define CF_WAITS_FOR_WRITES (UINT64_C(1) << 39)
+/* Not postponed by CLIENT PAUSE ALL, so that an operator can end a pause that is too long. */
+#define CF_NOPAUSE (UINT64_C(1) << 40)
+/* The audit log treats the command as a read, whatever its other flags are. */
+#define CF_AUDIT_READ (UINT64_C(1) << 41)
+/* Across shards, txn/move.c plans the command. */
+#define CF_TXN_MOVE (UINT64_C(1) << 42)
+
 /* The ACL permission that a command needs in addition to the access to its key arguments.
  * src/acl/check.c enforces it. */
 enum command_permission {
@@ -140,10 +165,10 @@ struct command {
     /* Number of arguments including the command name, as in Redis. -N means at least
      * N. */
     int8_t arity;
-    uint32_t flags;
     /* Indexes of the key arguments, as in Redis. All 0 if the command has no keys. */
     int8_t first_key, last_key, key_step;
     enum logged_arguments logged;
+    uint64_t flags; /* CF_WRITE and so on. */
     /* Implements command_next_key() for commands whose key positions depend on other
      * arguments (numkeys, STREAMS). NULL for all other commands. */
     uint32_t (*next_key)(uint32_t after, const struct bytes *args, uint32_t n_args);
@@ -181,7 +206,7 @@ static inline bool command_is_script(const struct command *c)
 /* Returns whether the command is FCALL or FCALL_RO. */
 static inline bool command_is_fcall(const struct command *c)
 {
-    return c->id == COMMAND_FCALL || c->id == COMMAND_FCALL_RO;
+    return command_is_script(c) && (c->flags & CF_FUNCTIONS) != 0;
 }
 
 /* Returns whether the command can access keys that are not among its arguments, as scripts and SORT
@@ -189,7 +214,7 @@ static inline bool command_is_fcall(const struct command *c)
  * keys. */
 static inline bool command_uses_undeclared_keys(const struct command *c)
 {
-    return command_is_script(c) || c->id == COMMAND_SORT || c->id == COMMAND_SORT_RO;
+    return (c->flags & (CF_SCRIPT | CF_KEY_PATTERNS)) != 0;
 }
 
 /* Returns whether the command may add data when called with these arguments, so that it

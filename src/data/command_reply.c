@@ -124,7 +124,7 @@ static void reply_key_spec(struct reply *r, const struct key_spec *spec)
 
 /* Returns the flag names for a key specification. "update" and "insert" are included only
  * if `changes` is set. */
-static struct name_list key_flag_names(uint32_t flags, bool changes)
+static struct name_list key_flag_names(uint64_t flags, bool changes)
 {
     struct name_list names = {.n = 0};
 
@@ -155,8 +155,7 @@ static void reply_key_specs(struct reply *r, const struct command *c)
         .last = has_target || has_sources ? 0 : last,
         .step = c->key_step,
     };
-    const uint32_t target_flags = CF_KEY_OW |
-                                  (c->flags & (uint32_t)(CF_KEY_UPDATE | CF_KEY_INSERT));
+    const uint64_t target_flags = CF_KEY_OW | (c->flags & (CF_KEY_UPDATE | CF_KEY_INSERT));
     const struct key_spec others = {
         .flags = key_flag_names(has_target ? target_flags : CF_KEY_RO | CF_KEY_ACCESS, true),
         .index = c->first_key + 1,

@@ -263,19 +263,3 @@ void pubsub_channels(struct server *s, struct client_ctx *c, enum subscription_k
                  (int)args[1].len, (const char *)args[1].at);
     immediate_reply_end(s, c);
 }
-
-bool pubsub_allows_while_subscribed(const struct command *command)
-{
-    switch ((int)command->id) {
-    case COMMAND_SUBSCRIBE:
-    case COMMAND_PSUBSCRIBE:
-    case COMMAND_SSUBSCRIBE:
-    case COMMAND_UNSUBSCRIBE:
-    case COMMAND_PUNSUBSCRIBE:
-    case COMMAND_SUNSUBSCRIBE:
-    case COMMAND_PING:
-    case COMMAND_QUIT:
-    case COMMAND_RESET: return true;
-    }
-    return false;
-}

@@ -199,8 +199,7 @@ static enum subscription_kind publish_command_kind(const struct command *command
 bool match_queue_is_needed(const struct server *s, const struct command *command,
                            const struct bytes *args, uint32_t n_args)
 {
-    return (command->id == COMMAND_PUBLISH || command->id == COMMAND_SPUBLISH) && n_args == 3 &&
-           args[2].len <= CHANNEL_MESSAGE_MAX &&
+    return (command->flags & CF_PUBLISH) && n_args == 3 && args[2].len <= CHANNEL_MESSAGE_MAX &&
            must_queue(s, publish_command_kind(command), args[1].len, true);
 }
 

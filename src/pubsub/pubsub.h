@@ -139,9 +139,6 @@ void pubsub_numsub(struct server *s, struct client_ctx *c, enum subscription_kin
                    const struct bytes *args, uint32_t n_args);
 void pubsub_channels(struct server *s, struct client_ctx *c, enum subscription_kind kind,
                      const struct bytes *args, uint32_t n_args);
-/* Returns whether a RESP2 client may run the command while subscribed. A client library
- * would mistake the reply to any other command for a message. */
-bool pubsub_allows_while_subscribed(const struct command *command);
 /* Replies OK to the client once the other servers know which notifications (keyspace
  * events, changed keys, script commands) this server now requests. */
 void pubsub_reply_after_peer_acks(struct server *s, struct client_ctx *c);

@@ -17,8 +17,7 @@ bool publish_delays_command(struct server *s, struct client_ctx *c, const struct
         return false;
     }
     if (command == NULL) return false;
-    if (command->id == COMMAND_PUBLISH || command->id == COMMAND_SPUBLISH)
-        return c->deferred_publishes.len >= DEFERRED_BYTES_MAX;
+    if (command->flags & CF_PUBLISH) return c->deferred_publishes.len >= DEFERRED_BYTES_MAX;
     /* A command must wait for the client's delayed PUBLISH messages if it could overtake
      * them. Scripts and transactions may publish messages of their own, and other
      * commands without keys may subscribe. */

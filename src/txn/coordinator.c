@@ -115,7 +115,7 @@ static void send_published_messages(struct server *s, const struct txn_coordinat
         const struct command *container;
         forward_next_command(&f, args);
         const struct command *c = command_find(args, n, &container);
-        if (c != NULL && (c->id == COMMAND_PUBLISH || c->id == COMMAND_SPUBLISH))
+        if (c != NULL && (c->flags & CF_PUBLISH))
             outbox_append_message(&s->route->pubsub_messages,
                                   c->id == COMMAND_PUBLISH ? CHANNEL_NAME : CHANNEL_SHARD, args[1],
                                   args[2]);

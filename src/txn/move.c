@@ -10,8 +10,7 @@
 
 bool move_handles_command(const struct command *c)
 {
-    return c->id == COMMAND_MSETNX || c->id == COMMAND_RENAME || c->id == COMMAND_RENAMENX ||
-           c->id == COMMAND_COPY || c->id == COMMAND_MOVE;
+    return (c->flags & CF_TXN_MOVE) != 0;
 }
 
 /* Adds an EXISTS of `key` to the plan, and returns whether the plan expects the key to

@@ -62,10 +62,8 @@ static struct request *new_command_request(struct server *s, struct client_ctx *
     r->origin = FROM_CLIENT;
     r->writes = (command->flags & CF_WRITE) != 0;
     r->reads_only = !r->writes;
-    /* OBJECT needs the leader's access history, which covers the reads of all replicas. */
-    r->must_read_at_leader = (command->flags & CF_LOCK) != 0 || c->is_importing ||
-                             command->id == COMMAND_OBJECT_FREQ ||
-                             command->id == COMMAND_OBJECT_IDLETIME;
+    r->must_read_at_leader = (command->flags & (CF_LOCK | CF_ACCESS_HISTORY)) != 0 ||
+                             c->is_importing;
     const uint64_t lock_wait_ms = shard_lock_wait_ms(command, args, n_args);
     r->has_lock_wait = lock_wait_ms > 0;
     r->deadline.ns += lock_wait_ms * NS_PER_MS;

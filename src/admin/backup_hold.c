@@ -91,7 +91,7 @@ static void hold_named_shards(struct server *s, struct backup *b, const struct b
     for (uint32_t i = 0; i < n_args; i++) {
         struct group_state *gs = server_group_state_find(s, backup_parse_shard_id(args[i]));
         if (!group_state_is_leader(gs) || gs->group.v == META_GROUP ||
-            shard_is_leaderless(gs->shard) ||
+            !shard_has_capability(gs->shard, CAPABILITY_TRANSACTIONS) ||
             !backup_describe_shard(s, gs->group, &b->held_shards[b->n_held_shards]) ||
             !shard_backup_hold(gs->shard, b->client_ctx->id))
             continue;

@@ -208,7 +208,7 @@ static void collect_paxos_stats(struct info_values *i)
 {
     for (uint32_t at = 0; at < i->s->n_groups; at++) {
         const struct group_state *gs = i->s->all_groups[at];
-        if (gs->shard == NULL || !shard_is_acceptor(gs->shard)) continue;
+        if (gs->shard == NULL || !shard_has_capability(gs->shard, CAPABILITY_SLOT_OWNERS)) continue;
         const struct report_acceptor acceptor = report_paxos_stats(i->s, gs);
         i->n_acceptors++;
         i->n_owned_slots += acceptor.slots_owned;

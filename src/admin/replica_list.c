@@ -512,12 +512,15 @@ static uint32_t write_shard_list_rows(struct server *s, const struct gather *g,
     struct replica_servers h;
     list_replica_servers(s, g, shard, &h);
     struct shard_summary summary;
+    const enum mode_column mode = meta_shard_column(&s->meta, shard);
+    /* NULL means that the rows need a summary of the whole Raft group. */
+    void (*const reply_row)(
+        const struct server *, const struct gather *, const struct meta_shard *, struct server_id,
+        struct reply *) = BY_MODE(mode, NULL, reply_multi_replica_row, reply_paxos_replica_row);
 
-    if (meta_shard_is_leaderless(&s->meta, shard)) {
-        const bool is_paxos = meta_shard_is_paxos(&s->meta, shard);
+    if (reply_row != NULL) {
         for (uint32_t i = 0; i < h.n; i++)
-            (is_paxos ? reply_paxos_replica_row : reply_multi_replica_row)(s, g, shard, h.ids[i],
-                                                                           r);
+            reply_row(s, g, shard, h.ids[i], r);
         return h.n;
     }
     summarize_shard(s, g, shard, &summary);

@@ -46,12 +46,12 @@ bool exec_command_sets_tracking(const struct command *command)
 static bool mode_allows_inlining(const struct server *s, const struct exec_order *o,
                                  enum command_id id, const struct policy *policy)
 {
-    const bool has_leader = policy->mode == MODE_RAFT || policy->mode == MODE_PRIMARY;
+    const bool has_leader = policy_has_capability(policy, CAPABILITY_LEADER);
 
     switch ((int)id) {
     case COMMAND_DBSIZE:
     case COMMAND_RANDOMKEY:
-    case COMMAND_SCAN: return policy->mode != MODE_PAXOS;
+    case COMMAND_SCAN: return !policy_has_capability(policy, CAPABILITY_SLOT_OWNERS);
     case COMMAND_FLUSHDB:
     case COMMAND_FLUSHALL: return has_leader;
     /* KEYS runs inside the atomic batch only if it finds few enough keys, so the batch

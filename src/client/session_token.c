@@ -41,7 +41,8 @@ static void refresh_token_position(struct server *s, struct client_position *p)
 {
     struct group_state *gs = server_group_state_find(s, p->group);
 
-    if (group_state_is_leader(gs) && shard_is_leaderless(gs->shard)) {
+    if (group_state_is_leader(gs) &&
+        !shard_has_capability(gs->shard, CAPABILITY_SHARED_POSITIONS)) {
         /* In MODE multi, the connection may have read from another server's replica. If
          * this server's replica still lacks writes that the connection saw there, keep
          * the old position. */

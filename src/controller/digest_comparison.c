@@ -106,7 +106,8 @@ void digest_comparison_handle_message(struct server *s, struct group_state *gs,
     if (m->kind == INTEGRITY_DIGEST) {
         for (uint32_t i = 0; c != NULL && c->id == m->id && i < c->n_members; i++)
             if (c->members[i].id.v == from.v) record_member_digest(s, c, &c->members[i], m->digest);
-    } else if (!shard_is_leaderless(gs->shard) && from.v == shard_leader(gs->shard).v) {
+    } else if (shard_has_capability(gs->shard, CAPABILITY_DIGEST_COMPARISON) &&
+               from.v == shard_leader(gs->shard).v) {
         const struct integrity_message reply = {
             .kind = INTEGRITY_DIGEST,
             .id = m->id,
@@ -245,7 +246,8 @@ static bool needs_key_recount(const struct server *s, struct group_state *gs)
     const struct integrity_tracker *integrity = gs->controller->integrity;
 
     return integrity->status.is_blocked && s->now.ns >= integrity->recount_at.ns &&
-           group_state_is_leader(gs) && !shard_is_leaderless(gs->shard) &&
+           group_state_is_leader(gs) &&
+           shard_has_capability(gs->shard, CAPABILITY_DIGEST_COMPARISON) &&
            store_corruption_status(shard_store(gs->shard)).has_missing_records &&
            has_other_members(gs);
 }

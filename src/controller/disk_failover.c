@@ -32,16 +32,11 @@ static uint32_t disk_rank(const struct server *s, struct server_id id)
     return state == DISK_OK ? RANK_HEALTHY : RANK_DELETES_ONLY;
 }
 
-static bool is_multi_mode(const struct server *s, const struct meta_shard *record)
-{
-    return meta_shard_is_leaderless(&s->meta, record) && !meta_shard_is_paxos(&s->meta, record);
-}
-
 static uint32_t quorum_disk_rank(const struct server *s, const struct meta_shard *record)
 {
     const struct raft_rules rules = meta_raft_rules(reconcile_shard_policy(s, record),
                                                     record->n_voters);
-    const uint32_t needed = is_multi_mode(s, record)
+    const uint32_t needed = meta_shard_has_capability(&s->meta, record, CAPABILITY_MERGES_WRITES)
                                 ? 1
                                 : quorum_to_stay_available(&rules, record->n_voters);
     uint32_t n[RANK_COUNT] = {0};
@@ -74,7 +69,7 @@ static bool quorum_needs_full_disk(const struct server *s, const struct meta_sha
     const uint32_t needed = quorum_to_accept_writes(&rules, record->n_voters);
     uint32_t with_space = 0, responding = 0;
 
-    if (is_multi_mode(s, record)) return false;
+    if (meta_shard_has_capability(&s->meta, record, CAPABILITY_MERGES_WRITES)) return false;
     for (uint32_t i = 0; i < record->n_voters; i++) {
         const enum disk_state state = disk_state_of(s, record->voters[i]);
         if (state == DISK_HUNG || !is_reachable(s, record->voters[i])) continue;

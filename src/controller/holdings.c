@@ -12,13 +12,12 @@ enum { REFUSAL_BYTES_MAX = 12000 };
 /* Appends a summary of the writes that the local replica has (its holdings), if that is known. */
 static void encode_holdings(const struct group_state *gs, struct server_id to, struct buf *out)
 {
-    if (gs == NULL || gs->shard == NULL || gs->controller->retire_phase != RETIRE_NONE ||
-        shard_is_acceptor(gs->shard))
-        return;
-    if (shard_is_leaderless(gs->shard))
-        (void)shard_encode_site_holdings(gs->shard, to, out);
-    else
-        shard_encode_term_history(gs->shard, out);
+    if (gs == NULL || gs->shard == NULL || gs->controller->retire_phase != RETIRE_NONE) return;
+    switch (shard_column(gs->shard)) {
+    case COLUMN_LOG: shard_encode_term_history(gs->shard, out); break;
+    case COLUMN_MULTI: (void)shard_encode_site_holdings(gs->shard, to, out); break;
+    case COLUMN_PAXOS: break; /* A majority has every acknowledged write. */
+    }
 }
 
 /* Records which writes another member has, as reported in `holdings`. Returns false if the report
@@ -29,10 +28,10 @@ static bool record_peer_holdings(struct server *s, struct group_state *gs, struc
     struct controller_group *c = gs->controller;
 
     if (c->retire_phase != RETIRE_QUERY_HOLDINGS || holdings.len == 0) return true;
-    const bool is_valid = shard_is_leaderless(gs->shard)
-                              ? shard_record_site_holdings(gs->shard, from, holdings)
-                              : shard_compare_term_history(gs->shard, holdings, c->retire_epoch,
-                                                           &c->retire_comparison);
+    const bool is_valid = shard_has_capability(gs->shard, CAPABILITY_SHARED_POSITIONS)
+                              ? shard_compare_term_history(gs->shard, holdings, c->retire_epoch,
+                                                           &c->retire_comparison)
+                              : shard_record_site_holdings(gs->shard, from, holdings);
     retire_on_holdings(s, gs);
     return is_valid;
 }
@@ -86,8 +85,8 @@ static bool may_lose_writes(const struct server *s, const struct meta_shard *sha
     const struct meta_keyspace *k = meta_keyspace(&s->meta, shard->keyspace);
 
     if (shard->group.v == META_GROUP) return false;
-    return shard->epoch > 0 || k == NULL || k->policy.mode == MODE_PRIMARY ||
-           k->policy.mode == MODE_MULTI;
+    return shard->epoch > 0 || k == NULL ||
+           BY_MODE(policy_column(&k->policy), k->policy.mode == MODE_PRIMARY, true, false);
 }
 
 /* If the output has no space for all shards, the removed server gets the data of other shards when

@@ -214,7 +214,8 @@ static void query_other_replicas(struct server *s, const struct group_state *gs)
 
 static bool can_run_comparison(const struct server *s, const struct group_state *gs)
 {
-    return group_state_is_leader(gs) && !shard_is_leaderless(gs->shard) &&
+    return group_state_is_leader(gs) &&
+           shard_has_capability(gs->shard, CAPABILITY_DIGEST_COMPARISON) &&
            s->meta.cluster.feature_level >= META_FEATURE_REPAIR;
 }
 

@@ -376,7 +376,8 @@ void keyspace_close_record_report(struct server *s, struct server_id from,
 
     if (k == NULL || shard == NULL || meta_keyspace_to_close(k) == 0) return;
     if (shard->keyspace != meta_keyspace_to_close(k)) return;
-    const struct server_id site = {meta_shard_is_leaderless(&s->meta, shard) ? from.v : 0};
+    const struct server_id site = {
+        meta_shard_has_capability(&s->meta, shard, CAPABILITY_WRITES_AT_ANY_REPLICA) ? from.v : 0};
     struct close_tracker *t = get_close_tracker(s, k);
     if (find_close_report(t, command->group, site) != NULL) return;
     if (t->n_reports == t->cap) {
@@ -440,7 +441,7 @@ static bool is_shard_closed(void *ctx, const struct meta_keyspace *k,
     const bool waits_for_unreachable = s->now.ns <=
                                        t->since.ns + server_timeout_ns(s, SKIP_SHARD_AFTER_MS, 32);
 
-    if (meta_shard_is_leaderless(&s->meta, shard))
+    if (meta_shard_has_capability(&s->meta, shard, CAPABILITY_WRITES_AT_ANY_REPLICA))
         return are_all_sites_closed(s, t, shard, waits_for_unreachable);
     const struct close_report *r = find_close_report(t, shard->group, (struct server_id){0});
     if (r != NULL) *keys = r->n_keys;

@@ -242,9 +242,8 @@ const struct policy *reconcile_shard_policy(const struct server *s, const struct
 /* Returns the initial Raft membership of a new group. In MODE multi and MODE paxos, this
  * server is the only member. */
 static struct raft_config initial_raft_config(const struct server *s,
-                                              const struct meta_shard *target)
+                                              const struct meta_shard *target, bool is_only_member)
 {
-    const bool is_only_member = meta_shard_is_leaderless(&s->meta, target);
     struct raft_config c = {.n_voters = is_only_member ? 1 : target->n_voters};
 
     c.rules = meta_raft_rules(reconcile_shard_policy(s, target), c.n_voters);
@@ -276,7 +275,7 @@ static void create_replica(struct server *s, struct group_id group, const struct
         shard_mark_needs_repair(gs->shard);
     if (is_site) shard_set_policy(gs->shard, reconcile_shard_policy(s, target));
     if (is_initial || is_site) {
-        const struct raft_config members = initial_raft_config(s, target);
+        const struct raft_config members = initial_raft_config(s, target, is_site);
         shard_bootstrap(gs->shard, &members, target->epoch,
                         is_initial && (is_site || target->founder.v == s->identity.server.v));
     }

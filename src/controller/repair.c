@@ -143,7 +143,7 @@ static bool can_replica_take_over(struct server *s, struct group_state *gs, stru
     if (MUTATED(s->config.mutant == MUTANT_withdrawal_unverified))
         return outage_may_send_request(s, id);
     if (usable_peer_state(s, gs, id) != INTEGRITY_HEALTHY) return false;
-    if (shard_is_acceptor(gs->shard)) return true;
+    if (shard_has_capability(gs->shard, CAPABILITY_QUORUM_READS)) return true;
     /* This corrupt replica cannot send some writes that no other replica has. Withdrawing it from
      * the shard could never finish, and would hide those writes. */
     if (shard_is_stranded(gs->shard)) return false;
@@ -272,7 +272,8 @@ static void accept_orphan_pages(struct server *s, struct group_state *gs)
         if (!outage_may_send_request(s, id)) return;
         /* Keep waiting: a healthy Raft replica can repair this one as soon as it becomes the
          * leader. */
-        if (!shard_is_leaderless(gs->shard) && usable_peer_state(s, gs, id) == INTEGRITY_HEALTHY)
+        if (!shard_has_capability(gs->shard, CAPABILITY_WITHDRAWAL) &&
+            usable_peer_state(s, gs, id) == INTEGRITY_HEALTHY)
             return;
     }
     store_accept_orphan_pages(shard_store(gs->shard));
@@ -324,6 +325,33 @@ static void set_replica_service(struct server *s, struct group_state *gs,
     group_state_schedule_retry(s, gs);
 }
 
+static void advance_raft_repair(struct server *s, struct group_state *gs,
+                                enum integrity_state state)
+{
+    struct integrity_tracker *tracker = gs->controller->integrity;
+    const bool proceeds = repair_raft_replica(s, gs, state);
+
+    if (!proceeds) accept_orphan_pages(s, gs);
+    tracker->status.is_blocked = !proceeds;
+    set_replica_service(
+        s, gs, proceeds || state == INTEGRITY_DIVERGED ? SERVICE_WITHHELD : SERVICE_LAST_RESORT);
+}
+
+static void advance_withdrawal(struct server *s, struct group_state *gs, enum integrity_state state)
+{
+    struct integrity_tracker *tracker = gs->controller->integrity;
+    const bool proceeds = repair_leaderless_replica(s, gs);
+    const bool is_replaced = tracker->repair_source.v != 0;
+    const bool has_leaving_source = survivors_have_leaving_source(s, gs);
+
+    if (!proceeds && !has_leaving_source) accept_orphan_pages(s, gs);
+    tracker->status.is_blocked = !(proceeds || has_leaving_source) || !may_change_metadata(s);
+    set_replica_service(s, gs,
+                        is_replaced || state == INTEGRITY_DIVERGED ? SERVICE_WITHHELD
+                        : has_leaving_source                       ? SERVICE_NORMAL
+                                                                   : SERVICE_LAST_RESORT);
+}
+
 void repair_advance(struct server *s, struct group_state *gs, enum integrity_state state)
 {
     struct integrity_tracker *tracker = gs->controller->integrity;
@@ -342,16 +370,7 @@ void repair_advance(struct server *s, struct group_state *gs, enum integrity_sta
         set_replica_service(s, gs, SERVICE_NORMAL);
         return;
     }
-    const bool is_site = shard_is_leaderless(gs->shard);
-    const bool proceeds = is_site ? repair_leaderless_replica(s, gs)
-                                  : repair_raft_replica(s, gs, state);
-    const bool is_replaced = is_site ? tracker->repair_source.v != 0 : proceeds;
-    const bool has_leaving_source = is_site && survivors_have_leaving_source(s, gs);
-    if (!proceeds && !has_leaving_source) accept_orphan_pages(s, gs);
-    tracker->status.is_blocked = !(proceeds || has_leaving_source) ||
-                                 (is_site && !may_change_metadata(s));
-    set_replica_service(s, gs,
-                        is_replaced || state == INTEGRITY_DIVERGED ? SERVICE_WITHHELD
-                        : has_leaving_source                       ? SERVICE_NORMAL
-                                                                   : SERVICE_LAST_RESORT);
+    void (*const advance)(struct server *, struct group_state *, enum integrity_state) = BY_MODE(
+        shard_column(gs->shard), advance_raft_repair, advance_withdrawal, advance_withdrawal);
+    advance(s, gs, state);
 }

@@ -262,34 +262,50 @@ static void save_unconfirmed_entries(struct server *s, struct group_state *gs)
     }
 }
 
-/* Saves the replica's writes that may be lost, and goes on to the next removal step. */
-static void save_possibly_lost_writes(struct server *s, struct group_state *gs)
+static bool raft_awaits_holdings(const struct server *s, struct group_state *gs)
 {
-    if (shard_is_leaderless(gs->shard))
-        save_unreplicated_entries(s, gs);
-    else
-        save_unconfirmed_entries(s, gs);
-    gs->controller->retire_phase = RETIRE_WAIT_FOR_IO;
-    group_state_schedule_retry(s, gs);
-}
-
-static bool must_wait_for_holdings(const struct server *s, struct group_state *gs)
-{
-    /* A leaderless replica leaves its shard only after the members have acknowledged its writes.
-     * But if this whole server was removed, the member that acknowledged a write may have been
-     * removed too. */
-    if (shard_is_leaderless(gs->shard))
-        return (s->removed || shard_may_have_unreplicated(gs->shard)) &&
-               shard_awaits_site_holdings(gs->shard) &&
-               !MUTATED(s->config.mutant == MUTANT_site_rollback_unasked);
     const struct raft_info info = shard_raft_status(gs->shard);
+
+    (void)s;
     return info.last.v > 1 && !gs->controller->retire_comparison.is_final &&
            (may_have_lost_committed_entries(gs, &info) || has_unconfirmed_entries(gs, &info));
 }
 
+/* A site leaves its shard only after the members have acknowledged its writes. But if this whole
+ * server was removed, the member that acknowledged a write may have been removed too. */
+static bool site_awaits_holdings(const struct server *s, struct group_state *gs)
+{
+    return (s->removed || shard_may_have_unreplicated(gs->shard)) &&
+           shard_awaits_site_holdings(gs->shard) &&
+           !MUTATED(s->config.mutant == MUTANT_site_rollback_unasked);
+}
+
+/* How a replication mode finds the writes that the removal of a replica may lose. */
+struct retire_mode {
+    /* Returns whether the members must first report which writes they have. */
+    bool (*awaits_holdings)(const struct server *s, struct group_state *gs);
+    void (*save_writes)(struct server *s, struct group_state *gs);
+};
+
+static const struct retire_mode *retire_mode(const struct group_state *gs)
+{
+    static const struct retire_mode raft = {raft_awaits_holdings, save_unconfirmed_entries};
+    static const struct retire_mode site = {site_awaits_holdings, save_unreplicated_entries};
+
+    return BY_MODE(shard_column(gs->shard), &raft, &site, &site);
+}
+
+/* Saves the replica's writes that may be lost, and goes on to the next removal step. */
+static void save_possibly_lost_writes(struct server *s, struct group_state *gs)
+{
+    retire_mode(gs)->save_writes(s, gs);
+    gs->controller->retire_phase = RETIRE_WAIT_FOR_IO;
+    group_state_schedule_retry(s, gs);
+}
+
 void retire_on_holdings(struct server *s, struct group_state *gs)
 {
-    if (must_wait_for_holdings(s, gs)) return;
+    if (retire_mode(gs)->awaits_holdings(s, gs)) return;
     save_possibly_lost_writes(s, gs);
     s->controller->holdings_deadline.ns = s->now.ns + HOLDINGS_WAIT_MS * NS_PER_MS;
 }
@@ -321,7 +337,7 @@ static void stop_replica_and_save_writes(struct server *s, struct group_state *g
     /* The Raft core has found the first lost entry, and `rollback_from` follows that entry. */
     if (info.is_diverged && !info.divergence_point_unknown) c->retire_comparison.lost_from.v = 1;
     stop_replica(s, gs);
-    if (!may_query || !must_wait_for_holdings(s, gs)) {
+    if (!may_query || !retire_mode(gs)->awaits_holdings(s, gs)) {
         save_possibly_lost_writes(s, gs);
         return;
     }
@@ -556,7 +572,8 @@ static void send_membership_query(struct server *s, struct group_state *gs,
 static void retire_unlisted_site(struct server *s, struct group_state *gs,
                                  const struct meta_shard *target)
 {
-    if (s->meta.cluster.feature_level >= META_FEATURE_HOLDINGS && must_wait_for_holdings(s, gs))
+    if (s->meta.cluster.feature_level >= META_FEATURE_HOLDINGS &&
+        retire_mode(gs)->awaits_holdings(s, gs))
         holdings_query_voters(s, target);
     else
         retire_replica(s, gs);

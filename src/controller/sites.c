@@ -38,7 +38,7 @@ static void record_last_served_position(struct server *s, struct group_state *gs
  * received (disk_failover.c). The position advances if the disk later completes pending writes. */
 static void record_last_durable_write(struct server *s, struct group_state *gs)
 {
-    if (shard_is_acceptor(gs->shard)) return;
+    if (shard_has_capability(gs->shard, CAPABILITY_QUORUM_READS)) return;
     const struct shard_position last = shard_position_at(gs->shard, (struct log_index){0});
     if (last.index.v > gs->route->site_final_position.index.v)
         gs->route->site_final_position = last;
@@ -73,33 +73,6 @@ void sites_update_withheld(struct server *s, struct group_state *gs,
      * requests. While `withheld` is set, requests go to a replica on another server. */
     gs->withheld = withheld;
     group_state_schedule_retry(s, gs);
-}
-
-void sites_apply_shard_record(struct server *s, struct group_state *gs,
-                              const struct meta_shard *record)
-{
-    struct server_id ids[2 * META_REPLICAS_MAX];
-    uint32_t n = 0;
-
-    /* A server that has withdrawn from the shard for a repair must continue that repair even while
-     * it has no replica (repair.c). */
-    if (record->n_withdrawn > 0) group_state_mark_active(s, gs);
-    if (gs->shard == NULL) return;
-    shard_set_policy(gs->shard, reconcile_shard_policy(s, record));
-    for (uint8_t i = 0; i < record->n_voters; i++)
-        ids[n++] = record->voters[i];
-    for (uint8_t i = 0; i < record->n_old; i++)
-        ids[n++] = record->old[i];
-    if (shard_is_acceptor(gs->shard)) paxos_change_apply_members(s, gs, record);
-    /* Pass the list of the shard's replicas to the local MODE multi replica (site) only
-     * if the list includes this server. Given a list without this server, the local
-     * replica would forget which of its writes the other replicas have. */
-    else if (meta_shard_may_have_replica(record, s->identity.server))
-        shard_set_sites(gs->shard, record->version * 2 + record->settled, ids, n);
-    /* The shard's list of replicas may have new servers. Report to the local replica
-     * which servers are connected. */
-    peers_report_connected_to_shard(s, gs->shard);
-    sites_update_withheld(s, gs, record);
 }
 
 void sites_log_refused_write(struct server *s, const struct group_state *gs,
@@ -156,15 +129,12 @@ static bool is_paxos_change_complete(struct server *s, struct group_state *gs,
     return false;
 }
 
-bool sites_is_change_complete(struct server *s, struct group_state *gs,
-                              const struct meta_shard *record)
+static bool is_multi_change_complete(struct server *s, struct group_state *gs,
+                                     const struct meta_shard *record)
 {
     struct server_id reachable[META_REPLICAS_MAX];
     uint32_t n = 0;
 
-    if (MUTATED(s->config.mutant == MUTANT_withdrawal_undrained) && record->n_withdrawn > 0)
-        return true;
-    if (shard_is_acceptor(gs->shard)) return is_paxos_change_complete(s, gs, record);
     for (uint8_t i = 0; i < record->n_old; i++)
         if (!shard_has_all_writes_of(gs->shard, record->old[i]) &&
             !is_leaving_and_unreachable(s, record->old[i]))
@@ -172,4 +142,60 @@ bool sites_is_change_complete(struct server *s, struct group_state *gs,
     for (uint8_t i = 0; i < record->n_voters; i++)
         if (outage_has_recent_contact(s, record->voters[i])) reachable[n++] = record->voters[i];
     return shard_are_sites_ready(gs->shard, reachable, n);
+}
+
+/* Passes the list of sites to the local MODE multi replica, but only if the list includes this
+ * server. Otherwise the replica would forget which of its writes the other replicas have. */
+static void apply_multi_members(struct server *s, struct group_state *gs,
+                                const struct meta_shard *record)
+{
+    struct server_id ids[2 * META_REPLICAS_MAX];
+    uint32_t n = 0;
+
+    if (!meta_shard_may_have_replica(record, s->identity.server)) return;
+    for (uint8_t i = 0; i < record->n_voters; i++)
+        ids[n++] = record->voters[i];
+    for (uint8_t i = 0; i < record->n_old; i++)
+        ids[n++] = record->old[i];
+    shard_set_sites(gs->shard, record->version * 2 + record->settled, ids, n);
+}
+
+/* How a mode without a leader changes its members. */
+struct site_mode {
+    void (*apply_members)(struct server *s, struct group_state *gs,
+                          const struct meta_shard *record);
+    bool (*is_change_complete)(struct server *s, struct group_state *gs,
+                               const struct meta_shard *record);
+};
+
+static const struct site_mode *site_mode(const struct group_state *gs)
+{
+    static const struct site_mode multi = {apply_multi_members, is_multi_change_complete};
+    static const struct site_mode paxos = {paxos_change_apply_members, is_paxos_change_complete};
+
+    /* A site has COLUMN_LOG only until it gets its policy. Raft groups use membership.c. */
+    return BY_MODE(shard_column(gs->shard), &multi, &multi, &paxos);
+}
+
+void sites_apply_shard_record(struct server *s, struct group_state *gs,
+                              const struct meta_shard *record)
+{
+    /* A server that has withdrawn from the shard for a repair must continue that repair even while
+     * it has no replica (repair.c). */
+    if (record->n_withdrawn > 0) group_state_mark_active(s, gs);
+    if (gs->shard == NULL) return;
+    shard_set_policy(gs->shard, reconcile_shard_policy(s, record));
+    site_mode(gs)->apply_members(s, gs, record);
+    /* The shard's list of replicas may have new servers. Report to the local replica
+     * which servers are connected. */
+    peers_report_connected_to_shard(s, gs->shard);
+    sites_update_withheld(s, gs, record);
+}
+
+bool sites_is_change_complete(struct server *s, struct group_state *gs,
+                              const struct meta_shard *record)
+{
+    if (MUTATED(s->config.mutant == MUTANT_withdrawal_undrained) && record->n_withdrawn > 0)
+        return true;
+    return site_mode(gs)->is_change_complete(s, gs, record);
 }

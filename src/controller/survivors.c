@@ -56,7 +56,7 @@ static bool is_usable_leaving_replica(const struct server *s, const struct group
 
     if (meta_server_will_have_data(&s->meta, record, id) || server == NULL) return false;
     if (server->state == SERVER_LEAVING && !outage_has_recent_contact(s, id)) return false;
-    return !shard_is_leaderless(gs->shard) ||
+    return !shard_has_capability(gs->shard, CAPABILITY_WITHDRAWAL) ||
            !integrity_needs_repair(integrity_peer_replica_state(s, gs, id));
 }
 
@@ -135,7 +135,8 @@ static struct survivor_verification *get_verification(struct server *s, struct g
         tracker->verification->started_at = s->now;
         /* A scrub does not read the write-ahead log, so request a checkpoint to write the log's
          * data to the store. In a Raft group, the digest comparison does that. */
-        if (shard_is_leaderless(gs->shard)) shard_request_checkpoint(gs->shard);
+        if (!shard_has_capability(gs->shard, CAPABILITY_DIGEST_COMPARISON))
+            shard_request_checkpoint(gs->shard);
     }
     if (!tracker->verification->has_ended) group_state_mark_active(s, gs);
     return tracker->verification;
@@ -293,9 +294,9 @@ bool survivors_are_verified(struct server *s, struct group_state *gs,
         return true;
     struct survivor_verification *v = get_verification(s, gs, record);
     if (v->has_ended) return true;
-    enum integrity_state state = shard_is_leaderless(gs->shard)
-                                     ? poll_scrubbed_state(s, gs, v, s->identity.server)
-                                     : verify_raft_survivors(s, gs, v, record);
+    enum integrity_state state = shard_has_capability(gs->shard, CAPABILITY_DIGEST_COMPARISON)
+                                     ? verify_raft_survivors(s, gs, v, record)
+                                     : poll_scrubbed_state(s, gs, v, s->identity.server);
 
     /* Treat a rebuilt replica that already has all data as healthy, because its rebuild formally
      * ends only after this membership change. */
@@ -321,7 +322,7 @@ void survivors_advance_verification(struct server *s, struct group_state *gs,
     if (LIKELY(tracker == NULL)) return;
     const bool is_needed = gs->shard != NULL && gs->controller->retire_phase == RETIRE_NONE &&
                            record != NULL && must_verify_survivors(s, gs, record);
-    if (is_needed && shard_is_leaderless(gs->shard) &&
+    if (is_needed && shard_has_capability(gs->shard, CAPABILITY_WITHDRAWAL) &&
         integrity_needs_repair(shard_integrity(gs->shard)) &&
         survivors_have_leaving_source(s, gs)) {
         withdraw_corrupt_survivor(s, gs, record);

@@ -158,12 +158,19 @@ static bool bind_job_to_replica(struct server *s, struct feed_job *job)
     return true;
 }
 
-static enum feed_step run_step_function(struct server *s, struct feed_job *job)
+static enum feed_step step_log_job(struct server *s, struct feed_job *job)
 {
-    if (shard_is_leaderless(job->shard)) return feed_multi_step(s, job);
-    if (job->query.flags & FEED_QUERY_INFO) return feed_info_step(s, job);
-    return feed_log_step(s, job);
+    return job->query.flags & FEED_QUERY_INFO ? feed_info_step(s, job) : feed_log_step(s, job);
 }
+
+/* How a replication mode serves its change feed. */
+struct feed_mode {
+    enum feed_step (*step)(struct server *s, struct feed_job *job);
+    bool confirms_leadership; /* See step_job(). */
+};
+
+static const struct feed_mode log_feed = {step_log_job, true};
+static const struct feed_mode site_feed = {feed_multi_step, false};
 
 static uint64_t wait_end_ns(const struct feed_job *job)
 {
@@ -179,9 +186,12 @@ static enum feed_step step_job(struct server *s, struct feed_job *job)
     if (is_barrier_pending(job) &&
         server_request_timed_out(s, deadline, job->gs->timeouts_postponed_until))
         return feed_job_fail(job, ERROR_NOLEADER);
-    const enum feed_step result = run_step_function(s, job);
+    /* MODE paxos lacks CAPABILITY_FEED, so clients cannot start a job there. */
+    const struct feed_mode *mode = BY_MODE(shard_column(job->shard), &log_feed, &site_feed,
+                                           &site_feed);
+    const enum feed_step result = mode->step(s, job);
     if (result != FEED_STEP_IDLE || s->now.ns < wait_end_ns(job)) return result;
-    if ((job->query.flags & FEED_QUERY_RENEWS) != 0 || shard_is_leaderless(job->shard))
+    if ((job->query.flags & FEED_QUERY_RENEWS) != 0 || !mode->confirms_leadership)
         return FEED_STEP_DONE;
     return feed_job_confirm_leadership(s, job) ? FEED_STEP_DONE : FEED_STEP_WAIT;
 }

@@ -71,17 +71,18 @@ static void reply_error_text(struct reply *reply, struct buf *error_text)
     reply_error(reply, (const char *)error_text->at);
 }
 
+#define MODE_UNAVAILABLE(name)                                                                     \
+    "BADPOLICY MODE " name " is not available until all servers run a version that supports it; "  \
+    "upgrade them, or use MODE raft"
+
 /* Returns an error text if the keyspace options `p` need a feature that not all servers
  * support yet (the cluster's feature level). Otherwise returns NULL. */
 static const char *missing_feature_error(const struct meta *m, const struct policy *p)
 {
-    if (p->mode == MODE_MULTI && m->cluster.feature_level < META_FEATURE_MULTI)
-        return "BADPOLICY MODE multi is not available until all servers run a version "
-               "that supports it; upgrade them, or use MODE raft";
-    if (p->mode == MODE_PAXOS && m->cluster.feature_level < META_FEATURE_PAXOS)
-        return "BADPOLICY MODE paxos is not available until all servers run a version "
-               "that supports it; upgrade them, or use MODE raft";
+    const enum mode_column mode = policy_column(p);
 
+    if (m->cluster.feature_level < BY_MODE(mode, 0u, META_FEATURE_MULTI, META_FEATURE_PAXOS))
+        return BY_MODE(mode, NULL, MODE_UNAVAILABLE("multi"), MODE_UNAVAILABLE("paxos"));
     /* If several options are unavailable, report the one with the lowest level. */
     const struct policy_option *missing = NULL;
     for (enum policy_option_id id = 0; id < OPTION_END; id++) {
@@ -591,7 +592,9 @@ static bool check_database_swappable(const struct meta *m, uint32_t database, st
 {
     for (uint32_t i = 0; i < m->n_keyspaces; i++) {
         const struct meta_keyspace *k = m->keyspaces[i];
-        if (k->policy.mode != MODE_MULTI || meta_keyspace_database(m, k) != database) continue;
+        if (!policy_has_capability(&k->policy, CAPABILITY_MERGES_WRITES) ||
+            meta_keyspace_database(m, k) != database)
+            continue;
         reply_errorf(reply,
                      "MODE database %u can't be swapped: it contains keyspace '%s', "
                      "which is MODE multi",

@@ -7,11 +7,6 @@
 #include "meta/record.h"
 #include "meta/reshard_change.h"
 
-static bool policy_has_leader(const struct policy *p)
-{
-    return p->mode == MODE_RAFT || p->mode == MODE_PRIMARY;
-}
-
 static bool is_implicit_database_name(const struct meta_text *name)
 {
     size_t at = 2;
@@ -24,9 +19,9 @@ static bool is_implicit_database_name(const struct meta_text *name)
 static bool needs_eviction_update(const struct meta_keyspace *k, enum evict_policy evict)
 {
     if (k->policy.evict == evict) return false;
-    return k->id == KEYSPACE_DEFAULT ||
-           (k->policy.is_numbered_db && k->state == KEYSPACE_ACTIVE &&
-            policy_has_leader(&k->policy) && is_implicit_database_name(&k->name));
+    return k->id == KEYSPACE_DEFAULT || (k->policy.is_numbered_db && k->state == KEYSPACE_ACTIVE &&
+                                         policy_has_capability(&k->policy, CAPABILITY_EVICTION) &&
+                                         is_implicit_database_name(&k->name));
 }
 
 bool meta_default_eviction_differs(const struct meta *m, enum evict_policy evict)
@@ -44,7 +39,8 @@ void meta_set_default_eviction(const struct meta *m, uint32_t evict, struct meta
                            "servers run a version that supports it");
         return;
     }
-    if (evict != EVICT_NONE && !policy_has_leader(&meta_keyspace(m, KEYSPACE_DEFAULT)->policy)) {
+    if (evict != EVICT_NONE &&
+        !policy_has_capability(&meta_keyspace(m, KEYSPACE_DEFAULT)->policy, CAPABILITY_EVICTION)) {
         reply_error(reply, "BADPOLICY maxmemory-policy requires MODE primary or raft for "
                            "keyspace 'default'");
         return;

@@ -614,19 +614,14 @@ bool meta_shard_may_have_replica(const struct meta_shard *s, struct server_id id
     return meta_shard_has_member(s, id);
 }
 
-static bool shard_has_mode(const struct meta *m, const struct meta_shard *s, enum policy_mode mode)
+enum mode_column meta_shard_column(const struct meta *m, const struct meta_shard *s)
 {
     const struct meta_keyspace *k = meta_keyspace(m, s->keyspace);
 
-    return k != NULL && k->policy.mode == mode;
+    return k == NULL ? COLUMN_LOG : policy_column(&k->policy);
 }
 
 bool meta_shard_is_paxos(const struct meta *m, const struct meta_shard *s)
 {
-    return shard_has_mode(m, s, MODE_PAXOS);
-}
-
-bool meta_shard_is_leaderless(const struct meta *m, const struct meta_shard *s)
-{
-    return shard_has_mode(m, s, MODE_MULTI) || meta_shard_is_paxos(m, s);
+    return meta_shard_column(m, s) == COLUMN_PAXOS;
 }

@@ -36,6 +36,7 @@
 #include "base/hmap.h"
 #include "base/ids.h"
 #include "data/item.h"
+#include "meta/capability.h"
 #include "meta/policy.h"
 #include "meta/reshard_record.h"
 #include "replication/raft/raft.h"
@@ -412,12 +413,22 @@ bool meta_shard_has_member(const struct meta_shard *s, struct server_id id);
 /* Returns whether server `id` may hold a replica of the shard: as a desired voter or
  * learner, or as a former member in the `old` list. */
 bool meta_shard_may_have_replica(const struct meta_shard *s, struct server_id id);
+/* Returns the mode of the shard's keyspace, or COLUMN_LOG if the shard has no keyspace. */
+enum mode_column meta_shard_column(const struct meta *m, const struct meta_shard *s);
+static inline bool meta_shard_has_capability(const struct meta *m, const struct meta_shard *s,
+                                             enum capability capability)
+{
+    return (meta_shard_column(m, s) & capability) != 0;
+}
 /* Returns whether the shard is MODE multi or MODE paxos. The replicas ("sites") of such a
  * shard do not form one Raft group. Each is listed as a voter and keeps its log in a
  * separate single-voter Raft group under the shard's group id. In MODE multi each replica
  * accepts writes independently. A replica in the `old` list accepts no more writes, and
  * remains until the other replicas have all its writes. */
-bool meta_shard_is_leaderless(const struct meta *m, const struct meta_shard *s);
+static inline bool meta_shard_is_leaderless(const struct meta *m, const struct meta_shard *s)
+{
+    return !meta_shard_has_capability(m, s, CAPABILITY_LEADER);
+}
 /* Returns whether the shard is MODE paxos, in which a majority of the replicas must agree
  * on each write and read. */
 bool meta_shard_is_paxos(const struct meta *m, const struct meta_shard *s);

@@ -229,7 +229,7 @@ struct placement_options placement_options_for_policy(const struct policy *polic
         .learners = policy->learners,
         .regions = policy->n_regions > 0 ? policy : NULL,
         .single_voter = policy->mode == MODE_PRIMARY && policy->failover == FAILOVER_MANUAL,
-        .is_multi = policy->mode == MODE_MULTI,
+        .is_multi = policy_has_capability(policy, CAPABILITY_MERGES_WRITES),
         .is_paxos = policy->mode == MODE_PAXOS,
     };
 }

@@ -3,6 +3,7 @@
 #include "meta/policy.h"
 
 #include "base/text.h"
+#include "meta/capability.h"
 #include "meta/option/option.h"
 #include "meta/placement.h"
 #include "meta/region_option.h"
@@ -18,8 +19,8 @@ struct policy policy_default(enum policy_mode mode)
     for (enum policy_option_id o = 0; o < OPTION_END; o++)
         policy_option_set(&p, o, policy_options[o].initial);
     p.mode = mode;
-    if (mode == MODE_PRIMARY || mode == MODE_MULTI) p.read = READ_ANY;
-    if (mode == MODE_MULTI) p.conflict = CONFLICT_CRDT;
+    if (BY_MODE(policy_column(&p), mode == MODE_PRIMARY, true, false)) p.read = READ_ANY;
+    if (policy_has_capability(&p, CAPABILITY_MERGES_WRITES)) p.conflict = CONFLICT_CRDT;
     return p;
 }
 
@@ -149,7 +150,8 @@ static bool check_script_option(const struct policy *p, struct buf *error_text)
 
 bool policy_is_consistent(const struct policy *p, struct buf *error_text)
 {
-    if (is_leaderless_mode(p->mode) && (p->maxmemory_bytes > 0 || p->evict != EVICT_NONE)) {
+    if (!policy_has_capability(p, CAPABILITY_EVICTION) &&
+        (p->maxmemory_bytes > 0 || p->evict != EVICT_NONE)) {
         buf_putf(error_text,
                  "BADPOLICY %s requires MODE primary or raft; in MODE %s, limit the data "
                  "with TTLs",
@@ -186,12 +188,13 @@ static bool check_options_against_regions(const struct policy *p, uint32_t provi
                  "or use REGIONS none",
                  provided & 1u << OPTION_REPLICAS ? "REPLICAS" : "LEARNERS");
     else if (bytes_equal_nocase(survive, "zone") && !regions_can_survive_zone(p))
-        buf_putf(
-            error_text, "BADPOLICY SURVIVE zone requires %s; change REGIONS or use SURVIVE none",
-            p->mode == MODE_MULTI     ? "at least 2 replicas"
-            : p->mode == MODE_PAXOS   ? "at least 3 replicas"
-            : p->mode == MODE_PRIMARY ? "FAILOVER auto and at least 3 replicas in the home region"
-                                      : "at least 3 replicas in the home region");
+        buf_putf(error_text,
+                 "BADPOLICY SURVIVE zone requires %s; change REGIONS or use SURVIVE none",
+                 BY_MODE(policy_column(p),
+                         p->mode == MODE_PRIMARY
+                             ? "FAILOVER auto and at least 3 replicas in the home region"
+                             : "at least 3 replicas in the home region",
+                         "at least 2 replicas", "at least 3 replicas"));
     else
         return true;
     return false;
@@ -315,7 +318,7 @@ void policy_print(struct buf *out, const struct policy *p)
 
 static bool is_conflict_valid(const struct policy *p)
 {
-    if (p->mode != MODE_MULTI) return p->conflict == 0;
+    if (!policy_has_capability(p, CAPABILITY_MERGES_WRITES)) return p->conflict == 0;
     return p->conflict >= CONFLICT_CRDT && p->conflict < CONFLICT_END &&
            (p->conflict == CONFLICT_MERGE) == (p->script.len > 0) &&
            p->script.len <= MERGE_TEXT_MAX;
@@ -401,7 +404,8 @@ void policy_encode(struct buf *out, const struct policy *p)
         stored.learners = 0;
     }
     encode_section(out, &stored, base_section, sizeof base_section);
-    if (p->mode == MODE_MULTI) encode_section(out, p, multi_section, sizeof multi_section);
+    if (policy_has_capability(p, CAPABILITY_MERGES_WRITES))
+        encode_section(out, p, multi_section, sizeof multi_section);
 }
 
 bool policy_decode(struct cursor *in, struct policy *out)
@@ -410,7 +414,8 @@ bool policy_decode(struct cursor *in, struct policy *out)
     struct policy p = policy_default(MODE_RAFT);
 
     if (!decode_section(&c, &p, base_section, sizeof base_section)) return false;
-    if (p.mode == MODE_MULTI && !decode_section(&c, &p, multi_section, sizeof multi_section))
+    if (policy_has_capability(&p, CAPABILITY_MERGES_WRITES) &&
+        !decode_section(&c, &p, multi_section, sizeof multi_section))
         return false;
     if (!are_policy_fields_valid(&p)) return false;
     *out = p;

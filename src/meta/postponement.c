@@ -6,7 +6,8 @@
 
 bool meta_can_postpone_change(const struct meta *m, const struct meta_shard *s, struct server_id id)
 {
-    if (m->cluster.feature_level < META_FEATURE_POSTPONEMENT || !meta_shard_is_leaderless(m, s))
+    if (m->cluster.feature_level < META_FEATURE_POSTPONEMENT ||
+        !meta_shard_has_capability(m, s, CAPABILITY_WITHDRAWAL))
         return false;
     if (s->settled || s->n_withdrawn > 0) return false;
     return meta_shard_is_paxos(m, s) ? s->n_old == 1 && s->old[0].v == id.v

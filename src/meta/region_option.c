@@ -24,7 +24,7 @@ static uint32_t total_replicas(const struct policy *p)
 
 static uint32_t total_replicas_max(const struct policy *p)
 {
-    return p->mode == MODE_MULTI ? POLICY_SITES_MAX : POLICY_MEMBERS_MAX;
+    return BY_MODE(policy_column(p), POLICY_MEMBERS_MAX, POLICY_SITES_MAX, POLICY_MEMBERS_MAX);
 }
 
 uint32_t regions_find_row(const struct policy *p, struct bytes region)
@@ -39,7 +39,7 @@ uint32_t regions_find_row(const struct policy *p, struct bytes region)
 bool regions_row_can_vote(const struct policy *p, uint32_t row)
 {
     return row < p->n_regions && (row == 0 || p->survive == SURVIVE_REGION ||
-                                  p->mode == MODE_MULTI || p->mode == MODE_PAXOS);
+                                  policy_has_capability(p, CAPABILITY_VOTERS_IN_ALL_REGIONS));
 }
 
 void regions_derive_replica_counts(struct policy *p)
@@ -48,7 +48,8 @@ void regions_derive_replica_counts(struct policy *p)
 
     if (p->n_regions == 0) return;
     uint32_t voting = regions_row_can_vote(p, 1) ? total : p->regions[0].count;
-    if (p->mode != MODE_MULTI) voting = min_u32(voting, POLICY_REPLICAS_MAX);
+    if (!policy_has_capability(p, CAPABILITY_MERGES_WRITES))
+        voting = min_u32(voting, POLICY_REPLICAS_MAX);
     /* A total above UINT8_MAX is capped here, and regions_are_consistent() rejects it. */
     p->replicas = (uint8_t)min_u32(voting, UINT8_MAX);
     p->learners = (uint8_t)min_u32(total - voting, UINT8_MAX);
@@ -172,7 +173,7 @@ static bool has_single_voter(const struct policy *p)
 
 bool regions_can_survive_zone(const struct policy *p)
 {
-    if (p->mode == MODE_MULTI) return p->replicas >= 2;
+    if (policy_has_capability(p, CAPABILITY_MERGES_WRITES)) return p->replicas >= 2;
     return p->replicas >= 3 && !has_single_voter(p);
 }
 
@@ -232,7 +233,8 @@ bool regions_are_consistent(const struct policy *p, struct buf *error_text)
         return false;
     }
     if (p->survive != SURVIVE_REGION) return true;
-    if (p->mode != MODE_MULTI) return check_survives_region_loss(p, error_text);
+    if (!policy_has_capability(p, CAPABILITY_MERGES_WRITES))
+        return check_survives_region_loss(p, error_text);
     if (p->n_regions == 1)
         buf_putf(error_text, "BADPOLICY SURVIVE region requires at least two regions in REGIONS");
     return p->n_regions > 1;

@@ -99,7 +99,7 @@ static uint32_t count_voters_if_server_stays(const struct server_command *l,
 static bool check_regions_allow_leaving(const struct server_command *l,
                                         const struct meta_keyspace *k, const struct meta_shard *s)
 {
-    const bool sites = k->policy.mode == MODE_MULTI;
+    const bool sites = policy_has_capability(&k->policy, CAPABILITY_MERGES_WRITES);
     const char *name = l->server.name.at;
     const uint32_t current_voters = count_voters_if_server_stays(l, k, s);
     /* After a forced failover, the server may be about to become a voter again. */
@@ -239,7 +239,8 @@ static bool may_have_dropped_sites(const struct server_command *l)
 {
     if (l->server.state != SERVER_LEAVING || is_reachable(l, l->server.id)) return false;
     for (uint32_t i = 0; i < l->m->n_keyspaces; i++)
-        if (l->m->keyspaces[i]->policy.mode == MODE_MULTI) return true;
+        if (policy_has_capability(&l->m->keyspaces[i]->policy, CAPABILITY_MERGES_WRITES))
+            return true;
     return false;
 }
 

@@ -60,6 +60,28 @@ static bool can_accept_writes_with(const struct policy *p, const struct meta_sha
     return left >= (p->ack == ACK_ALL ? followers : p->ack);
 }
 
+/* `voters` and `learners` count the replicas outside the lost region. */
+static enum region_loss raft_loss_impact(const struct meta *m, const struct policy *p,
+                                         const struct meta_shard *s, struct bytes region,
+                                         uint32_t voters, uint32_t learners)
+{
+    if (!can_accept_writes_with(p, s, voters, learners))
+        return meta_shard_loss_impact(m, region) <= REGION_LOSS_FAILOVER
+                   ? REGION_LOSS_NEEDS_FORCE
+                   : REGION_LOSS_NEEDS_RECOVER;
+    if (count_servers_in_region(m, &s->preferred_leader, 1, region) == 0)
+        return REGION_LOSS_NO_EFFECT;
+    return p->mode == MODE_PRIMARY && p->ack == ACK_ASYNC ? REGION_LOSS_RECENT_WRITES
+                                                          : REGION_LOSS_FAILOVER;
+}
+
+/* A MODE paxos learner has no data, so only the remaining voters count. */
+static enum region_loss paxos_loss_impact(const struct meta_shard *s, uint32_t voters)
+{
+    if (voters == 0) return REGION_LOSS_ALL_DATA;
+    return voters > s->n_voters / 2u ? REGION_LOSS_NO_EFFECT : REGION_LOSS_NEEDS_RECOVER;
+}
+
 static enum region_loss shard_loss_impact(const struct meta *m, const struct policy *p,
                                           const struct meta_shard *s, struct bytes region)
 {
@@ -69,18 +91,9 @@ static enum region_loss shard_loss_impact(const struct meta *m, const struct pol
                               count_servers_in_region(m, s->learners, s->n_learners, region);
 
     if (voters == s->n_voters && learners == s->n_learners) return REGION_LOSS_NO_EFFECT;
-    if (voters == 0 && (learners == 0 || p->mode == MODE_PAXOS)) return REGION_LOSS_ALL_DATA;
-    if (p->mode == MODE_MULTI) return REGION_LOSS_RECENT_WRITES;
-    if (p->mode == MODE_PAXOS)
-        return voters > s->n_voters / 2u ? REGION_LOSS_NO_EFFECT : REGION_LOSS_NEEDS_RECOVER;
-    if (!can_accept_writes_with(p, s, voters, learners))
-        return meta_shard_loss_impact(m, region) <= REGION_LOSS_FAILOVER
-                   ? REGION_LOSS_NEEDS_FORCE
-                   : REGION_LOSS_NEEDS_RECOVER;
-    if (count_servers_in_region(m, &s->preferred_leader, 1, region) == 0)
-        return REGION_LOSS_NO_EFFECT;
-    return p->mode == MODE_PRIMARY && p->ack == ACK_ASYNC ? REGION_LOSS_RECENT_WRITES
-                                                          : REGION_LOSS_FAILOVER;
+    if (voters == 0 && learners == 0) return REGION_LOSS_ALL_DATA;
+    return BY_MODE(policy_column(p), raft_loss_impact(m, p, s, region, voters, learners),
+                   REGION_LOSS_RECENT_WRITES, paxos_loss_impact(s, voters));
 }
 
 enum region_loss meta_region_loss_impact(const struct meta *m, const struct meta_keyspace *k,

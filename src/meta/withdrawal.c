@@ -102,7 +102,8 @@ bool meta_withdraw_replica(const struct meta *m, struct group_id group, struct s
 {
     const struct meta_shard *current = meta_shard(m, group);
 
-    if (current == NULL || current->version != version || !meta_shard_is_leaderless(m, current))
+    if (current == NULL || current->version != version ||
+        !meta_shard_has_capability(m, current, CAPABILITY_WITHDRAWAL))
         return false;
     if (!meta_shard_has_member(current, id) || current->n_withdrawn == META_WITHDRAWN_MAX)
         return false;

@@ -49,19 +49,24 @@ bool backlog_on_message(struct server *s, struct bytes body)
     return true;
 }
 
+static bool writes_wait_for_follower(const struct raft *raft, struct server_id id)
+{
+    struct raft_peer_status follower;
+
+    return raft_find_peer_status(raft, id, &follower) &&
+           (follower.voter || (raft_replies_before_commit(raft) && !raft_is_ack_async(raft)));
+}
+
 /* Returns whether a request may wait for the messages in queue `q` to server `to`. */
 static bool queue_delays_requests(const struct server *s, const struct send_queue *q,
                                   struct server_id to)
 {
     const struct shard *shard = group_state_replica(server_group_state_find(s, q->group));
-    struct raft_peer_status follower;
 
     if (q->kind != MESSAGE_RAFT) return q->kind == MESSAGE_FORWARD;
     if (shard == NULL) return false;
-    if (shard_is_leaderless(shard)) return !shard_has_capability(shard, CAPABILITY_MERGES_WRITES);
-    const struct raft *raft = shard_raft(shard);
-    return raft_find_peer_status(raft, to, &follower) &&
-           (follower.voter || (raft_replies_before_commit(raft) && !raft_is_ack_async(raft)));
+    return BY_MODE(shard_column(shard), writes_wait_for_follower(shard_raft(shard), to), false,
+                   true);
 }
 
 static void collect_backlogged_groups(const struct server *s, const struct peer_conn *c,

@@ -40,16 +40,16 @@ static bool replaces_last_write(const struct shard_position *a, const struct sha
     return a->term.v != b->term.v || a->index.v > b->index.v;
 }
 
-/* Returns whether the group is a MODE multi shard. In that mode the term of a log
+/* Returns whether the group lacks CAPABILITY_SHARED_POSITIONS. In MODE multi the term of a log
  * position identifies one incarnation of one replica, so terms cannot be ordered.
  * Instead, the last reply always has the newest position, because a replica serves a
  * connection only if the replica has all data that the connection has seen. */
-static bool is_leaderless_shard(const struct client_ctx *c, struct group_id group)
+static bool has_positions_per_replica(const struct client_ctx *c, struct group_id group)
 {
     const struct meta *m = &c->server->meta;
     const struct meta_shard *shard = meta_shard(m, group);
 
-    return shard != NULL && meta_shard_is_leaderless(m, shard);
+    return shard != NULL && !meta_shard_has_capability(m, shard, CAPABILITY_SHARED_POSITIONS);
 }
 
 static bool is_paxos_shard(const struct client_ctx *c, struct group_id group)
@@ -85,7 +85,7 @@ void client_record_position(struct client_ctx *c, struct group_id group,
         on_write_acknowledged(c);
         return;
     }
-    if (is_later_position(seen, &p->seen) || (is_other_term && is_leaderless_shard(c, group)))
+    if (is_later_position(seen, &p->seen) || (is_other_term && has_positions_per_replica(c, group)))
         p->seen = *seen;
     if (wrote && replaces_last_write(seen, &p->last_write)) p->last_write = *seen;
     if (wrote) on_write_acknowledged(c);
@@ -142,7 +142,7 @@ bool client_is_in_session(const struct client_ctx *c, struct group_id group)
 
 void client_clear_lost_position(struct client_ctx *c, struct group_id group)
 {
-    if (is_leaderless_shard(c, group) && !client_is_in_session(c, group))
+    if (has_positions_per_replica(c, group) && !client_is_in_session(c, group))
         find_or_add_position(c, group)->seen = (struct shard_position){0};
 }
 
@@ -175,7 +175,7 @@ struct shard_position client_required_position(const struct client_ctx *c, struc
     if (UNLIKELY(c->server->route->any_site_stopped))
         seen = include_local_site_reads(c, group, seen);
     if (client_is_in_session(c, group)) return seen;
-    if (position_origin_server(&seen).v == 0 || !is_leaderless_shard(c, group) ||
+    if (position_origin_server(&seen).v == 0 || !has_positions_per_replica(c, group) ||
         MUTATED(c->server->config.mutant == MUTANT_site_position_unsent))
         return (struct shard_position){0};
     seen.is_committed = false;

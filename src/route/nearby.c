@@ -54,7 +54,7 @@ uint32_t nearby_first_voter_to_try(const struct server *s, const struct meta_sha
 {
     uint32_t first = 0;
 
-    if (!meta_shard_is_leaderless(&s->meta, shard)) return 0;
+    if (!meta_shard_has_capability(&s->meta, shard, CAPABILITY_WRITES_AT_ANY_REPLICA)) return 0;
     for (uint32_t i = 1; i < shard->n_voters; i++)
         if (nearby_is_closer(s, shard->voters[i], shard->voters[first])) first = i;
     return first;
@@ -87,7 +87,7 @@ static struct server_id find_closer_replica(const struct server *s, const struct
 
     if (shard == NULL || s->meta.cluster.feature_level < META_FEATURE_NEARBY) return none;
     if (!outage_may_send_request(s, usual)) usual = none;
-    if (meta_shard_is_leaderless(&s->meta, shard)) {
+    if (meta_shard_has_capability(&s->meta, shard, CAPABILITY_WRITES_AT_ANY_REPLICA)) {
         /* Only plain commands and an EXEC without watched keys may go to any replica. Other
          * requests depend on state at one replica, such as a WATCH. */
         const bool any_replica_may_run = r->kind == FORWARD_COMMANDS ||
@@ -219,7 +219,7 @@ static bool local_site_accepts_request(struct server *s, const struct group_stat
                                        struct request *r)
 {
     if (!group_state_is_leader(gs)) return false;
-    if (!shard_is_leaderless(gs->shard)) return true;
+    if (shard_has_capability(gs->shard, CAPABILITY_SHARED_POSITIONS)) return true;
     switch (shard_check_position(gs->shard, &r->position)) {
     case POSITION_REACHED: return true;
     case POSITION_LOST: return false;

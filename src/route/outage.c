@@ -86,8 +86,7 @@ static bool has_quorum(const struct server *s, const struct meta_shard *shard,
         n += counts(s, shard->voters[i]);
     if (n > shard->n_voters / 2u) return true;
     /* In MODE multi, one replica is enough. */
-    return n > 0 && meta_shard_is_leaderless(&s->meta, shard) &&
-           !meta_shard_is_paxos(&s->meta, shard);
+    return n > 0 && meta_shard_has_capability(&s->meta, shard, CAPABILITY_MERGES_WRITES);
 }
 
 bool outage_is_majority_reachable(const struct server *s, const struct meta_shard *shard)

@@ -62,7 +62,9 @@ static void send_leaderless_messages(struct server *s, const struct shard_out *o
     for (uint32_t i = 0; i < out->n_leaderless_msgs; i++) {
         const struct causal_msg *m = &out->leaderless_msgs[i];
         size_t start;
-        if (shard_is_acceptor(gs->shard) && throttle_is_peer_not_reading(s, m->to)) continue;
+        if (shard_has_capability(gs->shard, CAPABILITY_DROPPABLE_MESSAGES) &&
+            throttle_is_peer_not_reading(s, m->to))
+            continue;
         struct buf *body = peer_message_begin(s, m->to, gs->group, MESSAGE_CAUSAL, &start);
         if (body == NULL) continue;
         buf_put(body, m->body.at, m->body.len);

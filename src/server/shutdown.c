@@ -67,20 +67,6 @@ static bool transfer_leadership(struct server *s, struct group_state *gs)
     return true;
 }
 
-/* Returns whether a reachable replica of a MODE multi shard is missing a write from before the time
- * `before`. That write would be unavailable until the restart. */
-static bool has_lagging_site(struct server *s, struct group_state *gs, struct instant before)
-{
-    struct causal_peer_status site;
-
-    if (gs->shard == NULL || !shard_is_leaderless(gs->shard)) return false;
-    for (uint32_t i = 0; shard_get_site_status(gs->shard, i, s->now, s->wall, &site); i++)
-        if (site.is_connected && site.lag_ns > 0 &&
-            site.lag_ns + NS_PER_MS >= s->now.ns - before.ns)
-            return true;
-    return false;
-}
-
 static bool is_drained(const struct server *s)
 {
     if (!departure_is_drained(s) || departure_has_unfinished_requests(s)) return false;
@@ -110,8 +96,10 @@ static bool advance_departure(struct server *s)
         pubsub_sync_begin(s);
     }
     if (!pubsub_sync_is_done(s)) return false;
-    for (uint32_t i = 0; i < s->n_groups; i++)
-        if (has_lagging_site(s, s->all_groups[i], *idle_since)) return false;
+    for (uint32_t i = 0; i < s->n_groups; i++) {
+        struct shard *shard = s->all_groups[i]->shard;
+        if (shard != NULL && shard_delays_stop(shard, *idle_since, s->now, s->wall)) return false;
+    }
     return true;
 }
 

@@ -307,7 +307,7 @@ static bool supports_collections(const struct shard *s)
 {
     const struct meta *m = s->config.meta;
 
-    if (UNLIKELY(s->acceptor != NULL)) return acceptor_supports_collections(s);
+    if (HAS_HOOK(s, supports_collections)) return s->mode->hooks.supports_collections(s);
     return m == NULL || m->cluster.feature_level >= META_FEATURE_COLLECTIONS;
 }
 
@@ -406,7 +406,8 @@ static enum error_code view_check_script_key(void *ctx, struct bytes key, bool w
     if (key.len > KEY_MAX) return ERROR_KEY_LONG;
     if (s->config.meta != NULL && feed_name_is_live(s->config.meta, key))
         return ERROR_FEED_ONLY_READ;
-    if (!is_key_in_shard(s, key) || (s->acceptor != NULL && !acceptor_is_in_request_slot(s, key)))
+    if (!is_key_in_shard(s, key) ||
+        (mode_has(s, CAPABILITY_SLOT_OWNERS) && !acceptor_is_in_request_slot(s, key)))
         return ERROR_LUA_KEY_APART;
     /* A script in a cross-shard transaction may use only its declared keys, because only
      * those are locked. */

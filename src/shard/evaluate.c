@@ -892,7 +892,7 @@ enum shard_refusal shard_propose_effects(struct shard *s, struct bytes effects,
     if (write_refusal != SHARD_ACCEPTED) return write_refusal;
 
     evaluation_begin_entry(s, s->wall);
-    if (s->site != NULL) site_mark_entry_local(s);
+    if (HAS_HOOK(s, mark_entry_local)) s->mode->hooks.mark_entry_local(s);
     struct cursor in = cursor_of(effects);
     struct effect e;
     enum effect_result result;

@@ -36,11 +36,7 @@ static bool may_match_elsewhere(const struct shard *s, const struct key_pattern 
  * s->refusal to the reason. */
 static bool must_delay_listing(struct shard *s)
 {
-    /* A MODE paxos read asks the other replicas only about the keys that it has found,
-     * and this replica may lack other keys. The owner of the hash slot has all keys, so
-     * the request is run again as a write, which first makes this server the owner. */
-    if (s->acceptor != NULL && s->acceptor->is_recording_lookups) {
-        s->acceptor->needs_owner = true;
+    if (HAS_HOOK(s, delay_listing) && s->mode->hooks.delay_listing(s)) {
         s->refusal = SHARD_BUSY;
     } else if (!MUTATED(s->config.bug_lists_locked) && txn_delays_all_keys_access(s)) {
         s->refusal = SHARD_KEYS_LOCKED;

@@ -32,6 +32,23 @@ uint32_t log_mode_count_acked_replicas(const struct shard *s, const struct shard
     return copies;
 }
 
+/* Raft's messages carry the entries and the snapshots. Another mode's message can arrive before
+ * the replica knows its mode. The sender will retransmit. */
+static bool drop_message(struct shard *s, struct server_id from, struct bytes body,
+                         struct block *block, bool has_space, struct wall_time wall)
+{
+    (void)s, (void)from, (void)body, (void)block, (void)has_space, (void)wall;
+    return true;
+}
+
+/* The leadership transfer, which is the first step of a stop, has already sent the writes. */
+bool log_mode_delays_stop(struct shard *s, struct instant before, struct instant now,
+                          struct wall_time wall)
+{
+    (void)s, (void)before, (void)now, (void)wall;
+    return false;
+}
+
 const struct shard_mode shard_log_mode = {
     COLUMN_LOG,                    /* column */
     log_mode_mark_needs_repair,    /* mark_needs_repair */
@@ -41,5 +58,7 @@ const struct shard_mode shard_log_mode = {
     source_log_truncation_limit,   /* log_truncation_limit */
     position_in_wal,               /* position_in_wal */
     log_mode_count_acked_replicas, /* count_acked_replicas */
+    drop_message,                  /* receive */
+    log_mode_delays_stop,          /* delays_stop */
     {0},                           /* hooks */
 };

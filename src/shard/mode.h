@@ -3,7 +3,7 @@
  * starts with shard_log_mode. Its checkpoint or shard_set_policy() may then select another mode.
  *
  * The tables use positional initializers, so that the compiler rejects a table that lacks an
- * entry. capability.h lists the properties of the modes that need no code. */
+ * entry. meta/capability.h lists the properties of the modes that need no code. */
 #pragma once
 
 #include "shard/shard_state.h"
@@ -19,6 +19,8 @@ struct shard_hooks {
     void (*on_peer_change)(struct shard *s, struct server_id peer, bool lost, bool up);
     /* Advances the mode's replication, as the last step of shard_end_iteration(). */
     void (*on_iteration)(struct shard *s, struct wal *wal, struct shard_out *out);
+    /* Returns whether another replica needs a state transfer from this one. */
+    bool (*must_send_state)(const struct shard *s);
 
     /* ---- restart ---- */
     /* Called after Raft has received an entry from the WAL. */
@@ -56,6 +58,10 @@ struct shard_hooks {
     bool (*can_share_entry)(struct shard *s, const struct shard_request *q);
     /* Returns the error for a request whose changes exceed a limit of the mode, or ERROR_NONE. */
     enum error_code (*check_limits)(struct shard *s);
+    /* Returns whether all servers support collections in this mode. */
+    bool (*supports_collections)(const struct shard *s);
+    /* Returns whether a script that lists keys must be evaluated again later. */
+    bool (*delay_listing)(struct shard *s);
     /* Called after the changes of a request were undone. */
     void (*on_rollback)(struct shard *s, struct wall_time now);
 
@@ -72,6 +78,10 @@ struct shard_hooks {
     /* Completes other work that has reserved the next log index. */
     void (*finish_entry)(struct shard *s);
     void (*begin_entry)(struct shard *s, struct wall_time now);
+    /* Keeps the entry from being replicated. */
+    void (*mark_entry_local)(struct shard *s);
+    /* Returns whether the entry may remove the expired request id `key`. */
+    bool (*begin_id_removal)(struct shard *s, struct bytes key, struct log_index changed_at);
     /* Logs and stages an effect, instead of shard_append_and_stage(). */
     void (*emit_effect)(struct shard *s, const struct effect *e);
     /* Completes the entry's header in place, just before the entry is proposed. */
@@ -98,6 +108,13 @@ struct shard_mode {
                                                  const struct shard_position *p);
     /* Returns how many other replicas have acknowledged the write at `p`. */
     uint32_t (*count_acked_replicas)(const struct shard *s, const struct shard_position *p);
+    /* Receives a message of the mode's own protocol, for replication or for a state transfer.
+     * Returns false if the message is malformed. */
+    bool (*receive)(struct shard *s, struct server_id from, struct bytes body, struct block *block,
+                    bool has_space, struct wall_time wall);
+    /* Implements shard_delays_stop(). */
+    bool (*delays_stop)(struct shard *s, struct instant before, struct instant now,
+                        struct wall_time wall);
     struct shard_hooks hooks;
 };
 
@@ -108,6 +125,8 @@ void log_mode_mark_needs_repair(struct shard *s);
 void log_mode_on_entries_loaded(struct shard *s, const struct wal_read_result *done);
 bool log_mode_remove_expired(struct shard *s, struct wall_time now);
 uint32_t log_mode_count_acked_replicas(const struct shard *s, const struct shard_position *p);
+bool log_mode_delays_stop(struct shard *s, struct instant before, struct instant now,
+                          struct wall_time wall);
 
 static inline void mode_select(struct shard *s, const struct shard_mode *mode)
 {

@@ -137,16 +137,6 @@ void notifications_expire_keys(struct notifications *n, struct wall_time now)
 
 /* ---- events ---- */
 
-/* Every MODE multi replica removes the expired key. To avoid duplicates, only the first
- * replica in the list sends the `expired` event. */
-void notifications_on_site_expiry(struct shard *s, struct bytes key)
-{
-    const struct effect e = {.kind = EFFECT_DELETE, .flags = EFFECT_EXPIRED, .key = key};
-
-    if (s->events != NULL && s->site->ids[0].v == s->config.self.v)
-        event_record_effect(s->events, &e);
-}
-
 /* The header that precedes one request's events in shard.pending_events. */
 struct pending_events_header {
     /* The log entry that the request wrote; index 0 if the request only read. */

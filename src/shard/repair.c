@@ -56,8 +56,8 @@ void repair_free(struct shard *s)
  * No Raft leader repairs such a log. A server without a cluster still serves reads. */
 static bool is_stopped_by_log(const struct shard *s)
 {
-    return shard_is_leaderless(s) && raft_is_corrupt(s->raft) && s->config.meta != NULL &&
-           s->config.meta->n_servers > 1;
+    return mode_has(s, CAPABILITY_WITHDRAWAL) && raft_is_corrupt(s->raft) &&
+           s->config.meta != NULL && s->config.meta->n_servers > 1;
 }
 
 enum integrity_state shard_integrity(const struct shard *s)
@@ -85,7 +85,7 @@ const char *integrity_problem(enum integrity_state state)
 
 bool shard_is_stranded(const struct shard *s)
 {
-    return s->site != NULL && shard_is_corrupt(s) && causal_must_send_state(s->site->causal);
+    return HAS_HOOK(s, must_send_state) && shard_is_corrupt(s) && s->mode->hooks.must_send_state(s);
 }
 
 const char *shard_integrity_problem(const struct shard *s)

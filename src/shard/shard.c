@@ -837,14 +837,23 @@ struct group_id shard_group(const struct shard *s)
     return s->config.group;
 }
 
-bool shard_has_capability(const struct shard *s, enum capability capability)
+enum mode_column shard_column(const struct shard *s)
 {
-    return mode_has(s, capability);
+    return (enum mode_column)s->mode_column;
 }
 
-bool shard_is_leaderless(const struct shard *s)
+bool shard_delays_stop(struct shard *s, struct instant before, struct instant now,
+                       struct wall_time wall)
 {
-    return !mode_has(s, CAPABILITY_LEADER);
+    return s->mode->delays_stop(s, before, now, wall);
+}
+
+bool shard_receive_leaderless(struct shard *s, struct server_id from, struct bytes body,
+                              struct block *block, bool has_space, struct instant now,
+                              struct wall_time wall)
+{
+    s->now = now;
+    return s->mode->receive(s, from, body, block, has_space, wall);
 }
 
 struct raft_info shard_raft_status(const struct shard *s)

@@ -28,12 +28,12 @@
 #pragma once
 
 #include "data/command.h"
+#include "meta/capability.h"
 #include "meta/policy.h"
 #include "replication/multi/causal.h"
 #include "replication/paxos/paxos.h"
 #include "replication/raft/raft.h"
 #include "shard/bugs.h"
-#include "shard/capability.h"
 #include "shard/notifications.h"
 #include "store/store.h"
 #include "wal/wal.h"
@@ -641,11 +641,23 @@ void shard_request_immediate_acks(struct shard *s);
  * Each replica is the only member of a local Raft group. These functions connect a
  * replica to the other replicas of the shard. */
 
+/* Returns the replica's mode, for BY_MODE(). */
+enum mode_column shard_column(const struct shard *s);
 /* Returns whether the mode of the replica has the capability. */
-bool shard_has_capability(const struct shard *s, enum capability capability);
+static inline bool shard_has_capability(const struct shard *s, enum capability capability)
+{
+    return (shard_column(s) & capability) != 0;
+}
 /* Returns whether the mode lacks CAPABILITY_LEADER. Such a replica is the only voter of a local
  * Raft group, which serves as its log. */
-bool shard_is_leaderless(const struct shard *s);
+static inline bool shard_is_leaderless(const struct shard *s)
+{
+    return !shard_has_capability(s, CAPABILITY_LEADER);
+}
+/* Returns whether a graceful stop should wait, because a reachable replica is missing a write from
+ * before the time `before`. That write would be unavailable until the restart. */
+bool shard_delays_stop(struct shard *s, struct instant before, struct instant now,
+                       struct wall_time wall);
 /* Sets the options of a MODE multi or MODE paxos keyspace. The first call, made before
  * shard_bootstrap(), puts a new replica into that mode. */
 void shard_set_policy(struct shard *s, const struct policy *p);

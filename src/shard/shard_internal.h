@@ -94,9 +94,6 @@ static inline void notifications_begin(struct shard *s)
  * published after the current log entry is committed. Otherwise they wait only for
  * earlier events. */
 void notifications_queue_events(struct shard *s, bool wrote);
-/* Creates the `expired` keyspace event for a key that a MODE multi replica is removing
- * now. */
-void notifications_on_site_expiry(struct shard *s, struct bytes key);
 /* Returns whether changed keys must be recorded for client-side caching. */
 static inline bool notifications_is_tracking(const struct shard *s)
 {
@@ -340,6 +337,12 @@ void site_finish_entry(struct shard *s);
 /* Marks the current log entry as local, so that it is not sent to the other MODE multi
  * replicas. */
 void site_mark_entry_local(struct shard *s);
+/* Creates the `expired` keyspace event for a key that a MODE multi replica is removing
+ * now. */
+void site_record_expired_event(struct shard *s, struct bytes key);
+/* Implements shard_receive_leaderless() for MODE multi. */
+bool site_receive(struct shard *s, struct server_id from, struct bytes body, struct block *block,
+                  bool has_space, struct wall_time wall);
 /* Converts a command's effect into CRDT writes and adds them to the current entry. */
 void site_emit_effect(struct shard *s, const struct effect *e);
 /* Writes the number of changes that a finished log entry (`payload`) contains into that

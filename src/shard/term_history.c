@@ -68,7 +68,7 @@ static void get_own_history(const struct shard *s, struct term_ends *out)
 
 static bool keeps_term_history(const struct shard *s)
 {
-    return !shard_is_leaderless(s) && s->config.group.v != META_GROUP;
+    return shard_has_capability(s, CAPABILITY_SHARED_POSITIONS) && s->config.group.v != META_GROUP;
 }
 
 void term_history_end_term(struct shard *s)

@@ -143,7 +143,7 @@ void txn_plan_claim_key(struct txn_plan *p, struct bytes key, bool writes)
     const struct meta_shard *shard = p->lists_claims ? meta_shard_for_key(m, p->database, key)
                                                      : NULL;
 
-    if (shard == NULL || meta_shard_is_leaderless(m, shard)) return;
+    if (shard == NULL || !meta_shard_has_capability(m, shard, CAPABILITY_TRANSACTIONS)) return;
     const struct plan_claim claim = {shard->group, txn_claim_for_key(key, writes)};
     buf_put(&p->claims, &claim, sizeof claim);
 }
@@ -484,7 +484,7 @@ static enum error_code finalize_plan(struct txn_plan *p, const struct client_ctx
     if (p->has_lock_command) return ERROR_TXN_LOCK;
     for (uint32_t i = 0; i < p->n_parts; i++) {
         struct plan_part *part = &p->parts[i];
-        if (meta_shard_is_leaderless(m, meta_shard(m, part->group))) {
+        if (!meta_shard_has_capability(m, meta_shard(m, part->group), CAPABILITY_TRANSACTIONS)) {
             p->wrong_mode_group = part->group;
             return ERROR_TXN_MODE;
         }

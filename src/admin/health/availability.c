@@ -408,7 +408,7 @@ struct availability availability_assess_keyspace(struct server *s, const struct 
     struct assessment a = {
         .server = s,
         .policy = k == NULL ? NULL : &k->policy,
-        .is_multi = k != NULL && k->policy.mode == MODE_MULTI,
+        .is_multi = k != NULL && policy_has_capability(&k->policy, CAPABILITY_MERGES_WRITES),
         .is_paxos = k != NULL && k->policy.mode == MODE_PAXOS,
         .result = {.reason = out_of_service_reason(s), .failures_tolerated = INT32_MAX},
     };

@@ -118,8 +118,8 @@ void health_explain_integrity(const struct server *s, const struct gather *g,
                  "the repair is automatic; check the disk and the memory of %s", name);
     } else if (t.halted == t.corrupt) {
         snprintf(h->advice, sizeof h->advice, "restore a backup; see docs/operations/integrity.md");
-    } else if (t.corrupt > 1 && meta_shard_is_leaderless(&s->meta, shard) &&
-               !meta_shard_is_paxos(&s->meta, shard)) {
+    } else if (t.corrupt > 1 &&
+               meta_shard_has_capability(&s->meta, shard, CAPABILITY_MERGES_WRITES)) {
         snprintf(h->advice, sizeof h->advice,
                  "reduce the keyspace to one replica and write the corrupt keys again, or "
                  "restore a backup; see docs/operations/integrity.md");

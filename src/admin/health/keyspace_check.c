@@ -121,7 +121,7 @@ static struct checked_shard *start_shard_check(struct server *s, const struct me
     const uint32_t n = members + record->n_withdrawn;
     struct checked_shard *c = mem_alloc_zeroed(s->mem, sizeof *c + n * sizeof *c->replicas);
     c->group = record->group;
-    c->compares_digests = !meta_shard_is_leaderless(&s->meta, record);
+    c->compares_digests = meta_shard_has_capability(&s->meta, record, CAPABILITY_DIGEST_COMPARISON);
     for (uint32_t i = 0; i < n; i++)
         c->replicas[c->n_replicas++] = (struct checked_replica){
             .server = i < target.n_voters ? target.voters[i]

@@ -52,7 +52,7 @@ static void put_policy(struct server *s, const struct meta_keyspace *k, struct b
 /* Returns how many replicas of `shard` have a write when the client gets OK. */
 static uint32_t count_acked_replicas(const struct policy *p, const struct meta_shard *shard)
 {
-    if (p->mode == MODE_MULTI) return 1;
+    if (policy_has_capability(p, CAPABILITY_MERGES_WRITES)) return 1;
     if (p->mode != MODE_PRIMARY) return shard->n_voters / 2u + 1;
     const uint32_t counted = shard->n_voters +
                              (p->failover == FAILOVER_MANUAL ? shard->n_learners : 0u);
@@ -66,7 +66,7 @@ static const char *describe_crash_loss(const struct policy *p, uint32_t replicas
         return synced ? "Nothing, but the data has only one copy."
                       : "Nothing if the process crashes. A power failure loses about the "
                         "last second of writes.";
-    if (p->mode == MODE_MULTI)
+    if (policy_has_capability(p, CAPABILITY_MERGES_WRITES))
         return synced ? "Nothing, but the server's unreplicated writes are missing until "
                         "it restarts."
                       : "Unreplicated writes are missing until the server restarts. A "
@@ -85,8 +85,8 @@ static void put_guarantee(struct server *s, const struct meta_keyspace *k, struc
 {
     const struct policy p = k == NULL ? policy_default(MODE_RAFT) : k->policy;
     const struct meta_shard *shard = meta_keyspace_shard_at(&s->meta, k == NULL ? 0 : k->id, 0);
-    const bool synced = p.durability != DURABILITY_MEMORY || p.mode == MODE_RAFT ||
-                        p.mode == MODE_PAXOS;
+    const bool synced = p.durability != DURABILITY_MEMORY ||
+                        BY_MODE(policy_column(&p), p.mode == MODE_RAFT, false, true);
     /* A keyspace that is being created has no shards yet. */
     const struct meta_shard planned = {.n_voters = p.replicas};
     char text[64];

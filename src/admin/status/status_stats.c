@@ -134,7 +134,8 @@ static void put_conflicts(struct server *s, struct buf *out)
     uint32_t n = 0;
 
     for (uint32_t i = 0; i < s->meta.n_shards; i++) {
-        if (!meta_shard_is_leaderless(&s->meta, s->meta.shards[i])) continue;
+        if (!meta_shard_has_capability(&s->meta, s->meta.shards[i], CAPABILITY_MERGES_WRITES))
+            continue;
         struct recent_conflict c = {.group = s->meta.shards[i]->group};
         const struct shard *replica = group_state_replica(server_group_state_find(s, c.group));
         for (uint32_t k = 0; replica != NULL && shard_conflict_at(replica, k, &c.conflict); k++)

@@ -147,7 +147,8 @@ static struct instant leader_last_throttled_at(const struct server *s, const str
      * forwarded. */
     const struct request *sent = r->state == REQUEST_WAITING ? r->queue->first : r;
     const bool deposed = gs->shard != NULL && sent->term.v != 0 &&
-                         sent->term.v < shard_term(gs->shard).v && !shard_is_leaderless(gs->shard);
+                         sent->term.v < shard_term(gs->shard).v &&
+                         shard_has_capability(gs->shard, CAPABILITY_SHARED_POSITIONS);
 
     /* The signal may be about any shard. A server sends one report to the meta leader at a time, so
      * a lost reply would otherwise stop its reports for FORWARDED_MS_MAX. */

@@ -512,7 +512,7 @@ static struct server_id choose_forward_target(struct server *s, struct group_sta
 
     if (site.v == 0 || site.v == leader.v || r->target.v != 0) return leader;
     const struct meta_shard *shard = meta_shard(&s->meta, r->group);
-    if (shard == NULL || !meta_shard_is_leaderless(&s->meta, shard) ||
+    if (shard == NULL || meta_shard_has_capability(&s->meta, shard, CAPABILITY_SHARED_POSITIONS) ||
         !meta_shard_has_member(shard, site) || !outage_may_send_request(s, site))
         return leader;
     *term = (struct term){0};

@@ -34,7 +34,8 @@ bool request_is_stale_at_site(const struct server *s, const struct request *r)
      * sender has another replica to try. */
     if (r->nearby_state == NEARBY_SENT) return false;
     const struct meta_shard *shard = meta_shard(&s->meta, r->group);
-    return shard != NULL && meta_shard_is_leaderless(&s->meta, shard);
+    return shard != NULL &&
+           !meta_shard_has_capability(&s->meta, shard, CAPABILITY_SHARED_POSITIONS);
 }
 
 /* Returns whether the client's later requests must wait for this request's reply. They
@@ -290,7 +291,8 @@ static bool may_have_written(const struct server *s, const struct request *r,
     if (r->reply->client_ctx->last_uncertain_command != 0)
         return reply->bytes.len == 0 || reply->bytes.at[0] != '-';
     return reply->term.v == 0 || reply->position.term.v == reply->term.v ||
-           (shard != NULL && meta_shard_is_leaderless(&s->meta, shard));
+           (shard != NULL &&
+            !meta_shard_has_capability(&s->meta, shard, CAPABILITY_SHARED_POSITIONS));
 }
 
 /* Returns whether the result is the error `wanted`, either as the local error code `error` or
@@ -418,7 +420,7 @@ void request_finish_with_ack_count(struct server *s, struct request *r, uint32_t
     reply_int(&reply, n);
     struct forward_reply done = {.status = FORWARD_DONE, .bytes = buf_bytes(&bytes)};
     const struct shard *shard = server_group_state_ensure(s, r->group)->shard;
-    if (!shard_is_leaderless(shard))
+    if (shard_has_capability(shard, CAPABILITY_SHARED_POSITIONS))
         done.position = position_to_wire(shard_position_at(shard, r->position.index));
     request_finish(s, r, &done, ERROR_NONE);
     buf_free(&bytes);
@@ -433,7 +435,8 @@ static struct shard_position position_for_reply(struct server *s, const struct r
 {
     const bool in_session = r->origin == FROM_PEER && r->position.is_committed;
 
-    if (!in_session || condition->wrote || !shard_is_leaderless(gs->shard))
+    if (!in_session || condition->wrote ||
+        shard_has_capability(gs->shard, CAPABILITY_SHARED_POSITIONS))
         return shard_position_at(gs->shard, condition->reply_index);
     group_state_mark_dirty(s, gs);
     return shard_session_position(gs->shard);

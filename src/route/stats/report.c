@@ -163,16 +163,15 @@ static struct report_row build_replica_row(const struct server *s, const struct 
     const char *refusal = local_write_refusal_text(s, gs),
                *problem = shard_describe_problem(gs->shard);
     const struct raft_info info = shard_raft_status(gs->shard);
-    const bool is_site = shard_is_leaderless(gs->shard);
+    const enum mode_column mode = shard_column(gs->shard);
     if (shard_integrity(gs->shard) >= INTEGRITY_HALTED) refusal = NULL;
-    if (problem == NULL && info.role == RAFT_LEADER && !is_site &&
+    if (problem == NULL && info.role == RAFT_LEADER && !shard_is_leaderless(gs->shard) &&
         clock_sync_is_skewed(s, s->identity.server))
         problem = LEADER_CLOCK_OFF;
     return (struct report_row){
         .group = gs->group,
-        .role = shard_is_acceptor(gs->shard) ? REPORT_ACCEPTOR
-                : is_site                    ? REPORT_SITE
-                                             : report_role_of(&info, s->identity.server),
+        .role = BY_MODE(mode, report_role_of(&info, s->identity.server), REPORT_SITE,
+                        REPORT_ACCEPTOR),
         .leader = info.leader,
         .term = info.term,
         /* For the meta shard, report only the index up to which changes of ACL users are enforced,

@@ -28,7 +28,7 @@ void evict_on_become_leader(struct shard *s)
 {
     struct data_size size;
 
-    if (s->eviction == NULL && !shard_is_leaderless(s) && size_item_load(s, &size))
+    if (s->eviction == NULL && mode_has(s, CAPABILITY_EVICTION) && size_item_load(s, &size))
         create_eviction_state(s, size);
 }
 

@@ -468,7 +468,7 @@ static bool clean_next_string_key(struct shard *s, int64_t before_ms, struct log
     site_cell_to_effect(s, key, was_key, &out);
     if (out.kind == EFFECT_PUT && out.expires_at_ms == item.expires_at_ms) return false;
     if (out.kind == EFFECT_DELETE && was_key) out.flags |= EFFECT_EXPIRED;
-    if (out.kind == EFFECT_DELETE && was_key) notifications_on_site_expiry(s, out.key);
+    if (out.kind == EFFECT_DELETE && was_key) site_record_expired_event(s, out.key);
     shard_emit_effect(s, &out);
     return true;
 }
@@ -528,15 +528,13 @@ void site_on_peer_change(struct shard *s, struct server_id peer, bool lost, bool
     if (up) causal_on_peer_connected(s->site->causal, peer, s->now);
 }
 
-bool shard_receive_leaderless(struct shard *s, struct server_id from, struct bytes body,
-                              struct block *block, bool has_space, struct instant now,
-                              struct wall_time wall)
+bool site_receive(struct shard *s, struct server_id from, struct bytes body, struct block *block,
+                  bool has_space, struct wall_time wall)
 {
-    s->now = now;
-    if (s->acceptor != NULL) return corruption_acceptor_receive(s, from, body, block, has_space);
+    (void)has_space;
     /* This replica has not finished starting, so drop the message. The sender will
      * retransmit. */
-    if (s->site == NULL || !s->site->has_started) return true;
+    if (!s->site->has_started) return true;
     evaluation_flush_shared_entry(s);
     if (site_is_transfer_message(body)) {
         if (shard_is_corrupt(s)) {
@@ -549,7 +547,7 @@ bool shard_receive_leaderless(struct shard *s, struct server_id from, struct byt
     }
     /* Use the current time. s->wall is from the last iteration, so after a long command
      * the received timestamps would be rejected as future timestamps. */
-    const bool is_valid = causal_receive(s->site->causal, from, body, block, now,
+    const bool is_valid = causal_receive(s->site->causal, from, body, block, s->now,
                                          s->wall.ms != 0 ? wall : s->wall);
     site_remote_after_delivery(s);
     return is_valid;

@@ -246,3 +246,13 @@ bool site_run_queued_restores(struct shard *s)
     if (queue->len == 0) buf_free(queue);
     return queue->len > 0;
 }
+
+/* Every MODE multi replica removes the expired key. To avoid duplicates, only the first
+ * replica in the list sends the `expired` event. */
+void site_record_expired_event(struct shard *s, struct bytes key)
+{
+    const struct effect e = {.kind = EFFECT_DELETE, .flags = EFFECT_EXPIRED, .key = key};
+
+    if (s->events != NULL && s->site->ids[0].v == s->config.self.v)
+        event_record_effect(s->events, &e);
+}

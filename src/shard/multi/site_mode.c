@@ -23,6 +23,22 @@ static void on_iteration(struct shard *s, struct wal *wal, struct shard_out *out
     site_replicated_save(s, wal, out);
 }
 
+static bool must_send_state(const struct shard *s)
+{
+    return causal_must_send_state(s->site->causal);
+}
+
+static bool delays_stop(struct shard *s, struct instant before, struct instant now,
+                        struct wall_time wall)
+{
+    struct causal_peer_status site;
+
+    for (uint32_t i = 0; shard_get_site_status(s, i, now, wall, &site); i++)
+        if (site.is_connected && site.lag_ns > 0 && site.lag_ns + NS_PER_MS >= now.ns - before.ns)
+            return true;
+    return false;
+}
+
 static void on_entry_restored(struct shard *s, const struct raft_entry *e)
 {
     /* Keep an entry that follows a gap in the log, unless its term is older than the checkpoint's.
@@ -148,11 +164,14 @@ const struct shard_mode shard_multi_mode = {
     site_log_truncation_limit, /* log_truncation_limit */
     position_in_wal,           /* position_in_wal */
     site_count_acked_replicas, /* count_acked_replicas */
+    site_receive,              /* receive */
+    delays_stop,               /* delays_stop */
     {
         site_free,                       /* free */
         on_bootstrap,                    /* on_bootstrap */
         site_on_peer_change,             /* on_peer_change */
         on_iteration,                    /* on_iteration */
+        must_send_state,                 /* must_send_state */
         on_entry_restored,               /* on_entry_restored */
         site_replicated_restore,         /* on_base_restored */
         site_register_writer,            /* prepare_replay */
@@ -169,6 +188,8 @@ const struct shard_mode shard_multi_mode = {
         corruption_remove_site_keys,     /* remove_corrupt_keys */
         can_share_entry,                 /* can_share_entry */
         NULL,                            /* check_limits */
+        NULL,                            /* supports_collections */
+        NULL,                            /* delay_listing */
         site_begin_entry,                /* on_rollback */
         NULL,                            /* record_lookup */
         NULL,                            /* record_scan */
@@ -176,6 +197,8 @@ const struct shard_mode shard_multi_mode = {
         site_check_position,             /* check_position */
         site_finish_entry,               /* finish_entry */
         site_begin_entry,                /* begin_entry */
+        site_mark_entry_local,           /* mark_entry_local */
+        NULL,                            /* begin_id_removal */
         site_emit_effect,                /* emit_effect */
         site_set_entry_effect_count,     /* complete_header */
         site_on_entry_logged,            /* on_entry_logged */

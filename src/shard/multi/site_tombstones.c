@@ -157,7 +157,7 @@ static void remove_expired_collection(struct shard *s, struct store_crdt_collect
 {
     site_collection_remove_expired(s, sb, type, CLEANUP_CELLS_PER_ENTRY);
     if (!sb->was_visible || crdt_collection_counts_as_key(&sb->crdt)) return;
-    notifications_on_site_expiry(s, sb->key);
+    site_record_expired_event(s, sb->key);
     if (s->config.counts != NULL) s->config.counts->expired++;
 }
 

@@ -300,8 +300,7 @@ static void merge_effect(const struct merge_context *j, struct log_index index, 
     if (UNLIKELY(site_is_collection_effect(e) || meta_is_crdt_collection(item.meta))) {
         site_collection_merge_effect(s, index, e, w.write, !j->has_key_deltas);
         if (notifications_is_tracking(s)) notifications_record_change(s, e);
-        if (was_expired && !site_find_key(s, e->key, &item))
-            notifications_on_site_expiry(s, e->key);
+        if (was_expired && !site_find_key(s, e->key, &item)) site_record_expired_event(s, e->key);
         return;
     }
     const bool ok = site_merge_string_write(s, &w, was_key, &out, &key_delta);

@@ -32,6 +32,22 @@ static struct kv_job *create_digest_job(struct shard *s)
     return store_digest_job(s->store, NULL, true);
 }
 
+static bool receive(struct shard *s, struct server_id from, struct bytes body, struct block *block,
+                    bool has_space, struct wall_time wall)
+{
+    (void)wall;
+    return corruption_acceptor_receive(s, from, body, block, has_space);
+}
+
+/* A read asks the other replicas only about the keys that it has found, and this replica may lack
+ * other keys. The owner of the hash slot has all keys, so the request is run again as a write,
+ * which first makes this server the owner. */
+static bool delay_listing(struct shard *s)
+{
+    if (s->acceptor->is_recording_lookups) s->acceptor->needs_owner = true;
+    return s->acceptor->is_recording_lookups;
+}
+
 struct limits_call {
     struct shard *s;
     bool *exceeds;
@@ -84,11 +100,14 @@ const struct shard_mode shard_paxos_mode = {
     source_log_truncation_limit,   /* log_truncation_limit */
     position_in_wal,               /* position_in_wal */
     log_mode_count_acked_replicas, /* count_acked_replicas */
+    receive,                       /* receive */
+    log_mode_delays_stop,          /* delays_stop: a majority has every acknowledged write. */
     {
         acceptor_free,                    /* free */
         NULL,                             /* on_bootstrap */
         acceptor_on_peer_change,          /* on_peer_change */
         corruption_acceptor_on_iteration, /* on_iteration */
+        NULL,                             /* must_send_state */
         NULL,                             /* on_entry_restored */
         NULL,                             /* on_base_restored */
         NULL,                             /* prepare_replay */
@@ -105,6 +124,8 @@ const struct shard_mode shard_paxos_mode = {
         NULL,                             /* remove_corrupt_keys */
         NULL,                             /* can_share_entry */
         check_limits,                     /* check_limits */
+        acceptor_supports_collections,    /* supports_collections */
+        delay_listing,                    /* delay_listing */
         NULL,                             /* on_rollback */
         acceptor_record_lookup,           /* record_lookup */
         acceptor_record_scan,             /* record_scan */
@@ -112,6 +133,8 @@ const struct shard_mode shard_paxos_mode = {
         NULL,                             /* check_position */
         NULL,                             /* finish_entry */
         acceptor_begin_entry,             /* begin_entry */
+        NULL,                             /* mark_entry_local */
+        acceptor_begin_id_removal,        /* begin_id_removal */
         acceptor_emit_effect,             /* emit_effect */
         NULL,                             /* complete_header */
         acceptor_on_entry_logged,         /* on_entry_logged */

@@ -44,7 +44,7 @@ struct dedup_key {
 
 static uint8_t dedup_item_kind(const struct shard *s)
 {
-    return s->acceptor == NULL ? SYSTEM_DEDUP : SYSTEM_PAXOS_DEDUP;
+    return BY_MODE(s->mode_column, SYSTEM_DEDUP, SYSTEM_DEDUP, SYSTEM_PAXOS_DEDUP);
 }
 
 static struct dedup_key dedup_item_key(const struct shard *s, struct bytes id)
@@ -52,9 +52,10 @@ static struct dedup_key dedup_item_key(const struct shard *s, struct bytes id)
     struct dedup_key key = {.at = {dedup_item_kind(s)}, .len = 1};
 
     check(id.len > 0 && id.len <= SHARD_REQUEST_ID_MAX);
-    if (s->acceptor != NULL) {
-        key.at[key.len++] = (uint8_t)(s->acceptor->slot >> 8);
-        key.at[key.len++] = (uint8_t)s->acceptor->slot;
+    if (mode_has(s, CAPABILITY_SLOT_OWNERS)) {
+        const uint32_t slot = s->acceptor->slot;
+        key.at[key.len++] = (uint8_t)(slot >> 8);
+        key.at[key.len++] = (uint8_t)slot;
     }
     memcpy(key.at + key.len, id.at, id.len);
     key.len += id.len;
@@ -206,7 +207,8 @@ void dedup_remove_old_ids(struct shard *s)
         memcpy(copy, key.at, key.len);
         const struct effect e = {
             .kind = EFFECT_DELETE, .flags = EFFECT_SYSTEM, .key = {copy, key.len}};
-        if (s->acceptor != NULL && !acceptor_begin_id_removal(s, e.key, item.changed_at_index))
+        if (HAS_HOOK(s, begin_id_removal) &&
+            !s->mode->hooks.begin_id_removal(s, e.key, item.changed_at_index))
             continue;
         shard_emit_effect(s, &e);
         /* `skip` counts the items already visited at this position in the store's key

@@ -211,11 +211,10 @@ struct raft_info shard_raft_status(const struct shard *s)
     return (struct raft_info){.term = fixture->term, .last = fixture->last_index};
 }
 
-bool shard_has_capability(const struct shard *s, enum capability capability)
+enum mode_column shard_column(const struct shard *s)
 {
     (void)s;
-    (void)capability;
-    return false;
+    return COLUMN_LOG;
 }
 
 bool shard_has_caught_up(struct shard *s, struct instant since)

@@ -40,10 +40,10 @@ bool shard_is_ready_leader(const struct shard *s)
     return site_last_index > 0;
 }
 
-bool shard_is_leaderless(const struct shard *s)
+enum mode_column shard_column(const struct shard *s)
 {
     (void)s;
-    return site_last_index > 0;
+    return site_last_index > 0 ? COLUMN_MULTI : COLUMN_LOG;
 }
 
 enum shard_position_state shard_check_position(const struct shard *s,

@@ -177,11 +177,11 @@ bool meta_shard_may_have_replica(const struct meta_shard *shard, struct server_i
     return world.is_listed;
 }
 
-bool meta_shard_is_leaderless(const struct meta *m, const struct meta_shard *shard)
+enum mode_column meta_shard_column(const struct meta *m, const struct meta_shard *s)
 {
     (void)m;
-    (void)shard;
-    return world.is_multi;
+    (void)s;
+    return world.is_multi ? COLUMN_MULTI : COLUMN_LOG;
 }
 
 bool shard_entry_is_replicated(struct shard *s, const struct raft_entry *entry)
@@ -256,16 +256,10 @@ bool shard_compare_term_history(const struct shard *s, struct bytes history, uin
     return true;
 }
 
-bool shard_is_leaderless(const struct shard *s)
+enum mode_column shard_column(const struct shard *s)
 {
     (void)s;
-    return world.is_multi;
-}
-
-bool shard_is_acceptor(const struct shard *s)
-{
-    (void)s;
-    return false;
+    return world.is_multi ? COLUMN_MULTI : COLUMN_LOG;
 }
 
 bool shard_is_recovering(const struct shard *s)

@@ -106,10 +106,10 @@ void group_state_mark_active(struct server *s, struct group_state *gs)
     (void)gs;
 }
 
-bool shard_is_acceptor(const struct shard *s)
+enum mode_column shard_column(const struct shard *s)
 {
     (void)s;
-    return false;
+    return COLUMN_MULTI;
 }
 
 uint64_t shard_start_slot_sweep(struct shard *s, uint32_t first, uint32_t last)

@@ -31,11 +31,11 @@ const struct meta_shard *meta_shard(const struct meta *m, struct group_id group)
     return &shards[group.v - 1];
 }
 
-bool meta_shard_is_leaderless(const struct meta *m, const struct meta_shard *s)
+enum mode_column meta_shard_column(const struct meta *m, const struct meta_shard *s)
 {
     (void)m;
     (void)s;
-    return false;
+    return COLUMN_LOG;
 }
 
 bool request_find_shard(struct server *s, uint8_t database, const struct command *command,

@@ -11,6 +11,11 @@ enum mode_column { COLUMN_LOG = 1, COLUMN_MULTI = 2, COLUMN_PAXOS = 4 };
 
 #define IN_MODES(log, multi, paxos) ((log)*COLUMN_LOG | (multi)*COLUMN_MULTI | (paxos)*COLUMN_PAXOS)
 
+/* Selects the table, function or value of the mode `column`, and evaluates only that one. A new mode
+ * adds a parameter, so the compiler lists every use that lacks an entry. */
+#define BY_MODE(column, log, multi, paxos)                                                         \
+    ((column) == COLUMN_LOG ? (log) : (column) == COLUMN_MULTI ? (multi) : (paxos))
+
 /* Each capability's value is a bit mask of the modes (enum mode_column) that have it. */
 enum capability {
     /* All replicas share one Raft log of effects. Otherwise each replica is the only voter of a
@@ -38,17 +43,41 @@ enum capability {
     CAPABILITY_RAW_FEED = IN_MODES(1, 0, 0),
     /* A replica gets all acknowledged writes only by asking a majority (shard_has_caught_up()). */
     CAPABILITY_MAJORITY_CATCH_UP = IN_MODES(0, 0, 1),
+    /* A lagging replica can serve clients, because it asks a majority for the current values. */
+    CAPABILITY_QUORUM_READS = IN_MODES(0, 0, 1),
+    /* Each replica executes writes itself, instead of forwarding them. */
+    CAPABILITY_WRITES_AT_ANY_REPLICA = IN_MODES(0, 1, 1),
+    /* A term and a log index identify the same entry on every replica. Otherwise a position
+     * belongs to the replica that reported it, and the terms of two replicas have no order. */
+    CAPABILITY_SHARED_POSITIONS = IN_MODES(1, 0, 0),
+    /* The shard can take part in cross-shard transactions. */
+    CAPABILITY_TRANSACTIONS = IN_MODES(1, 0, 0),
+    /* The keyspace can have a memory limit, and evict keys. */
+    CAPABILITY_EVICTION = IN_MODES(1, 0, 0),
+    /* The replicas can compare digests of their data at one log index. */
+    CAPABILITY_DIGEST_COMPARISON = IN_MODES(1, 0, 0),
+    /* A corrupt replica is repaired by leaving the shard and joining it again (withdrawal.h). */
+    CAPABILITY_WITHDRAWAL = IN_MODES(0, 1, 1),
+    /* Replicas outside the home region vote even without SURVIVE region. */
+    CAPABILITY_VOTERS_IN_ALL_REGIONS = IN_MODES(0, 1, 1),
+    /* The server may drop messages to a peer that is not reading, because the mode retries. */
+    CAPABILITY_DROPPABLE_MESSAGES = IN_MODES(0, 0, 1),
 };
 
-/* Returns whether the mode of a keyspace has the capability. */
-static inline bool policy_has_capability(const struct policy *p, enum capability capability)
+static inline enum mode_column policy_column(const struct policy *p)
 {
     switch (p->mode) {
-    case MODE_MULTI: return (capability & COLUMN_MULTI) != 0;
-    case MODE_PAXOS: return (capability & COLUMN_PAXOS) != 0;
+    case MODE_MULTI: return COLUMN_MULTI;
+    case MODE_PAXOS: return COLUMN_PAXOS;
     case MODE_PRIMARY:
     case MODE_RAFT:
     case MODE_END: break;
     }
-    return (capability & COLUMN_LOG) != 0;
+    return COLUMN_LOG;
+}
+
+/* Returns whether the mode of a keyspace has the capability. */
+static inline bool policy_has_capability(const struct policy *p, enum capability capability)
+{
+    return (policy_column(p) & capability) != 0;
 }

@@ -8,6 +8,11 @@ void pinned_records_add_path(struct pinned_records *pinned, const struct tree_it
         pinned->at[pinned->n++] = iter->path[i].page.body;
 }
 
+void checkpoint_release_records(struct checkpoint_reader *from, const struct pinned_records *pinned)
+{
+    from->ops->release(from->reader, pinned->at, pinned->n);
+}
+
 void checkpoint_fail_missing(struct checkpoint_reader *from)
 {
     engine_key_for_prefix(&from->corrupt_key, 'D', from->gen);

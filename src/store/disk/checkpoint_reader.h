@@ -24,6 +24,9 @@ struct pinned_records {
 };
 /* Adds the pages from the root of a tree to the position of `iter`. */
 void pinned_records_add_path(struct pinned_records *pinned, const struct tree_iter *iter);
+/* Frees the records that the reader has returned, except the pinned records. */
+void checkpoint_release_records(struct checkpoint_reader *from,
+                                const struct pinned_records *pinned);
 
 /* Decodes the item record that an iteration has returned as `key` and `value`. */
 void checkpoint_decode_item(struct checkpoint_reader *from, struct bytes key, struct bytes value,

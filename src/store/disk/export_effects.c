@@ -75,7 +75,7 @@ void key_effects_release_records(struct key_effects *k)
         if (k->iter.next < k->iter.n_sorted) return;
         pinned_records_add_path(&pinned, &k->iter.tree);
     }
-    k->from->ops->release(k->from->reader, pinned.at, pinned.n);
+    checkpoint_release_records(k->from, &pinned);
 }
 
 /* ---- Values ---- */

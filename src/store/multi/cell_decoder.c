@@ -102,9 +102,9 @@ uint64_t cell_decoder_hash_collection(struct cell_decoder *c, struct checkpoint_
         /* Periodically free the records read so far, except those that the current cell uses. Its
          * bytes are in the last page that was read, or in c->value_buf. */
         if (rank % CELLS_PER_RELEASE == 0)
-            from->ops->release(
-                from->reader,
-                (const void *[]){r->value.at, name.field.at, bytes.meta.at, bytes.value.at}, 4);
+            checkpoint_release_records(
+                from, &(struct pinned_records){
+                          {r->value.at, name.field.at, bytes.meta.at, bytes.value.at}, 4});
         if (!crdt_collection_has_type(name.type) || crdt_collection_count(&b, name.type) == 0)
             continue;
         c->element.reg.lww = cell_name_is_lww(name, c->cell.reg.lww);

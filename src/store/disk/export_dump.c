@@ -75,7 +75,7 @@ void dump_encoder_release_records(struct dump_encoder *d)
         pinned_records_add_path(&pinned, &walks[i]->walk);
         pinned.at[pinned.n++] = walks[i]->element.value.at;
     }
-    d->from->ops->release(d->from->reader, pinned.at, pinned.n);
+    checkpoint_release_records(d->from, &pinned);
 }
 
 /* Chooses the collection's elements for the next DUMP payload (part), writes that

@@ -24,15 +24,20 @@
 /* The stored item that the job is currently adding to the digest. */
 struct hashed_item {
     struct store_job *job;
-    struct data_key at;
-    struct item_record r;
-    struct bytes key, value; /* The raw key and value in the storage engine. */
+    struct checkpoint_record record;
 };
+
+/* Returns the item's storage engine key without the generation, which differs between replicas. */
+static struct bytes key_without_gen(const struct hashed_item *l)
+{
+    return (struct bytes){l->record.key.at + GEN_PREFIX_BYTES,
+                          l->record.key.len - GEN_PREFIX_BYTES};
+}
 
 static uint64_t hash_pieces(const struct hashed_item *l, uint64_t length, uint64_t seed)
 {
     for (uint32_t n = 0; n < value_piece_count(length); n++)
-        seed = hash64_seed(checkpoint_read_piece(l->job->source, &l->at, length, n), seed);
+        seed = hash64_seed(checkpoint_read_piece(l->job->source, &l->record.at, length, n), seed);
     return seed;
 }
 
@@ -64,23 +69,24 @@ static uint64_t hash_page_elements(const struct page *p, struct tree_id id)
 
 static uint64_t hash_page(const struct hashed_item *l)
 {
-    struct tree_id id = {load_u64be(l->at.suffix.at), load_u32be(l->at.suffix.at + 8)};
+    struct tree_id id = {load_u64be(l->record.at.suffix.at),
+                         load_u32be(l->record.at.suffix.at + 8)};
 
-    if (l->r.type == ITEM_EXTERNAL_VALUE) {
+    if (l->record.r.type == ITEM_EXTERNAL_VALUE) {
         const uint64_t seed = id.entry ^ id.nth;
-        return (l->r.flags & RECORD_PIECES) != 0 ? hash_pieces(l, l->r.length, seed)
-                                                 : hash64_seed(l->r.value, seed);
+        return (l->record.r.flags & RECORD_PIECES) != 0 ? hash_pieces(l, l->record.r.length, seed)
+                                                        : hash64_seed(l->record.r.value, seed);
     }
-    const struct page page = page_open(l->r.value);
+    const struct page page = page_open(l->record.r.value);
     return hash_page_elements(&page, id);
 }
 
 static uint64_t hash_collection(const struct hashed_item *l, struct bytes at)
 {
-    const struct bytes head = {l->value.at, RECORD_HEADER_BYTES};
+    const struct bytes head = {l->record.value.at, RECORD_HEADER_BYTES};
     struct collection c;
 
-    collection_open(&c, l->r.value, NULL, NULL);
+    collection_open(&c, l->record.r.value, NULL, NULL);
     const struct page root = page_open(c.tree.root);
     return hash64_pair(at, head, hash64_seed(c.head, c.tree.count)) +
            hash_page_elements(&root, c.id);
@@ -88,13 +94,13 @@ static uint64_t hash_collection(const struct hashed_item *l, struct bytes at)
 
 static uint64_t hash_record(const struct hashed_item *l)
 {
-    const struct bytes at = {l->key.at + 5, l->key.len - 5};
+    const struct bytes at = key_without_gen(l);
 
-    if (l->r.type >= ITEM_PAGE) return hash_page(l);
-    if (item_is_tree_type(l->r.type)) return hash_collection(l, at);
-    const uint64_t h = hash64_pair(at, l->value, l->key.len);
+    if (l->record.r.type >= ITEM_PAGE) return hash_page(l);
+    if (item_is_tree_type(l->record.r.type)) return hash_collection(l, at);
+    const uint64_t h = hash64_pair(at, l->record.value, l->record.key.len);
 
-    return (l->r.flags & RECORD_PIECES) != 0 ? hash_pieces(l, l->r.length, h) : h;
+    return (l->record.r.flags & RECORD_PIECES) != 0 ? hash_pieces(l, l->record.r.length, h) : h;
 }
 
 /* Hashes a value in 1 MB steps, whether or not the storage engine holds the value in 1 MB
@@ -120,15 +126,15 @@ static uint64_t hash_cell(struct hashed_item *l)
     struct cell_digest_params d = {job->cell_decoder->expiry_cutoff_ms, hash_value, l,
                                    job->depends_on_time};
 
-    if (l->r.type == ITEM_TOMBSTONE ||
-        key_position_kind((struct key_position){l->at.position}) != POSITION_KEY)
+    if (l->record.r.type == ITEM_TOMBSTONE ||
+        key_position_kind((struct key_position){l->record.at.position}) != POSITION_KEY)
         return 0;
-    cell_decoder_load(job->cell_decoder, job->source, &l->at, &l->r);
+    cell_decoder_load(job->cell_decoder, job->source, &l->record.at, &l->record.r);
     uint64_t h = cell_digest(&job->cell_decoder->cell, &d);
-    if (meta_is_crdt_collection(l->r.meta))
-        h += cell_decoder_hash_collection(job->cell_decoder, job->source, &l->r, &d);
+    if (meta_is_crdt_collection(l->record.r.meta))
+        h += cell_decoder_hash_collection(job->cell_decoder, job->source, &l->record.r, &d);
     job->depends_on_time = d.has_ttl;
-    return h == 0 ? 0 : hash64_seed((struct bytes){l->key.at + 5, l->key.len - 5}, h);
+    return h == 0 ? 0 : hash64_seed(key_without_gen(l), h);
 }
 
 /* If the current item is the Paxos state of a hash slot, adds a hash of its accepted ballots to
@@ -136,18 +142,17 @@ static uint64_t hash_cell(struct hashed_item *l)
  * ballot is left out because it differs between servers. */
 static void add_ballots_to_digest(struct hashed_item *l)
 {
-    struct cursor in = cursor_of(l->r.value);
+    struct cursor in = cursor_of(l->record.r.value);
     uint64_t epoch, promised, accepted;
 
-    if (l->at.position < system_kind_start(SYSTEM_ACCEPTOR).v ||
-        l->at.position >= system_kind_start(SYSTEM_ACCEPTOR + 1).v)
+    if (l->record.at.position < system_kind_start(SYSTEM_ACCEPTOR).v ||
+        l->record.at.position >= system_kind_start(SYSTEM_ACCEPTOR + 1).v)
         return;
     check(get_varint(&in, &epoch) && get_varint(&in, &promised));
     const struct bytes ballots = {in.at, cursor_remaining(&in)};
     check(get_varint(&in, &accepted));
     if (accepted != 0)
-        l->job->ballots_hash += hash64_pair((struct bytes){l->key.at + 5, l->key.len - 5}, ballots,
-                                            l->key.len);
+        l->job->ballots_hash += hash64_pair(key_without_gen(l), ballots, l->record.key.len);
 }
 
 /* A collection whose tree the job reads from the storage engine. */
@@ -163,9 +168,9 @@ static struct bytes read_page(void *ctx, uint64_t number)
     const struct bytes name = {t->key, sizeof t->key};
 
     page_key_encode(t->key, t->c.id, number);
-    t->page.at = (struct data_key){page_position_of(name).v, name};
-    checkpoint_read_item(t->page.job->source, &t->page.at, &t->page.r);
-    return (struct bytes){t->page.r.value.at, t->page.r.length};
+    t->page.record.at = (struct data_key){page_position_of(name).v, name};
+    checkpoint_read_item(t->page.job->source, &t->page.record.at, &t->page.record.r);
+    return (struct bytes){t->page.record.r.value.at, t->page.record.r.length};
 }
 
 /* Hashes a MODE paxos collection. The result is independent of the tree's id and pages,
@@ -177,9 +182,9 @@ static uint64_t hash_paxos_collection(const struct hashed_item *l)
     struct tree_iter w;
     struct tree_element e;
 
-    collection_open(&t.c, l->r.value, &pages, l->job->digest_mem.temporary);
-    uint64_t h = hash64_seed(t.c.head, l->r.type);
-    uint64_t n = collection_count(&t.c, l->r.type) + t.c.ttls.count;
+    collection_open(&t.c, l->record.r.value, &pages, l->job->digest_mem.temporary);
+    uint64_t h = hash64_seed(t.c.head, l->record.r.type);
+    uint64_t n = collection_count(&t.c, l->record.r.type) + t.c.ttls.count;
     for (tree_seek_rank(&w, &t.c.tree, 0); n > 0 && tree_next(&w, &e); n--)
         h = hash64_seed(e.key, h + (e.value.len > 0 ? hash_value(&t.page, e.value) : 0));
     tree_iter_close(&w);
@@ -189,41 +194,36 @@ static uint64_t hash_paxos_collection(const struct hashed_item *l)
 
 static uint64_t hash_paxos_item(struct hashed_item *l)
 {
-    const enum position_kind kind = key_position_kind((struct key_position){l->at.position});
+    const enum position_kind kind = key_position_kind((struct key_position){l->record.at.position});
     uint8_t expiry[8];
 
     if (kind == POSITION_SYSTEM) add_ballots_to_digest(l);
     if (kind != POSITION_KEY) return 0;
-    store_u64le(expiry, (uint64_t)l->r.expires_at_ms);
-    const bool pieces = (l->r.flags & RECORD_PIECES) != 0;
-    const struct bytes value = {pieces ? NULL : l->r.value.at, l->r.length};
-    uint64_t h = item_is_tree_type(l->r.type) ? hash_paxos_collection(l) : hash_value(l, value);
+    store_u64le(expiry, (uint64_t)l->record.r.expires_at_ms);
+    const bool pieces = (l->record.r.flags & RECORD_PIECES) != 0;
+    const struct bytes value = {pieces ? NULL : l->record.r.value.at, l->record.r.length};
+    uint64_t h = item_is_tree_type(l->record.r.type) ? hash_paxos_collection(l)
+                                                     : hash_value(l, value);
     h = hash64_seed((struct bytes){expiry, sizeof expiry}, h);
-    h = hash64_seed(l->r.meta, h);
-    return hash64_seed((struct bytes){l->key.at + 5, l->key.len - 5}, h);
+    h = hash64_seed(l->record.r.meta, h);
+    return hash64_seed(key_without_gen(l), h);
 }
 
 static void hash_checkpoint(const void *arg)
 {
     struct store_job *job = *(struct store_job *const *)arg;
-    const struct kv_job *kv = &job->kv;
     struct hashed_item l = {.job = job};
     struct item_counts counts = {0};
     uint64_t sum = 0;
-    struct engine_key from;
+    enum item_read result;
 
-    engine_key_for_prefix(&from, 'D', job->root.gen);
-    bool any = job->root.gen != 0 &&
-               kv->ops->seek(job->reader, engine_key_bytes(&from), &l.key, &l.value);
-    while (any && engine_key_has_prefix(l.key, 'D', job->root.gen)) {
-        checkpoint_decode_item(job->source, l.key, l.value, &l.at, &l.r);
+    while ((result = checkpoint_iter_next(&job->source->iter, &l.record)) != ITEM_READ_END) {
+        if (result == ITEM_READ_CORRUPT) checkpoint_fail_on_record(job->source, l.record.key);
         const uint64_t h = job->cell_decoder != NULL ? hash_cell(&l)
                            : job->is_paxos           ? hash_paxos_item(&l)
                                                      : hash_record(&l);
         sum += h;
-        if (h != 0) item_counts_add_record(&counts, l.at.position, l.r.type);
-        kv->ops->release(job->reader, NULL, 0);
-        any = kv->ops->next(job->reader, &l.key, &l.value);
+        if (h != 0) item_counts_add_record(&counts, l.record.at.position, l.record.r.type);
     }
     uint8_t totals[16];
     store_u64le(totals, sum);
@@ -250,12 +250,10 @@ struct kv_job *store_digest_job(struct store *s, struct cell_decoder *cells, boo
 {
     if (store_has_job(s) || s->root.partial_index.v != 0) return NULL;
 
-    struct kv_reader *reader = s->config.kv.ops->reader_open(s->config.kv.engine);
+    const struct checkpoint_iter iter = checkpoint_iter_new(s->config.kv, s->root.gen);
     struct kv_job *kv = store_begin_job(s, JOB_DIGEST, run_digest_job);
-    s->job->reader = reader;
     s->job->source = mem_alloc(s->config.mem, sizeof *s->job->source);
-    *s->job->source = (struct checkpoint_reader){
-        .ops = s->config.kv.ops, .reader = reader, .gen = s->root.gen};
+    *s->job->source = (struct checkpoint_reader){.iter = iter};
     if (store_checkpoint_is_corrupt(s))
         engine_key_for_prefix(&s->job->source->corrupt_key, 'Q', s->root.gen);
     s->job->cell_decoder = cells;
@@ -281,8 +279,7 @@ static uint64_t digest_position(const struct store_job *job)
 
 void digest_on_job_done(struct store *s, int error)
 {
-    s->config.kv.ops->reader_close(s->config.kv.engine, s->job->reader);
-    s->job->reader = NULL;
+    checkpoint_iter_close(&s->job->source->iter, s->config.mem);
     s->digest = (struct store_digest){0};
     const struct engine_key corrupt = s->job->source->corrupt_key;
     mem_free(s->config.mem, s->job->source, sizeof *s->job->source);

@@ -16,6 +16,7 @@ core_sources += files(
     'scratch_store.c',
     'disk/batch.c',
     'disk/checkpoint.c',
+    'disk/checkpoint_iter.c',
     'disk/checkpoint_reader.c',
     'disk/checksum.c',
     'disk/engine_copy.c',

@@ -128,15 +128,13 @@ struct store_job {
     /* JOB_INSTALL: these are the snapshot's last records, so the job also makes the
      * snapshot the shard's current data. */
     bool is_last_batch;
-    /* JOB_DIGEST: the job's own read transaction on the storage engine. */
-    struct kv_reader *reader;
     union {
         /* JOB_DIGEST: the decoder of CRDT state in MODE multi, else NULL. */
         struct cell_decoder *cell_decoder;
         struct ttl_scan *ttl_scan; /* JOB_COUNT_TTLS: the scan to continue. */
         struct scrub_step *scrub;  /* JOB_SCRUB: the step to run. */
     };
-    /* JOB_DIGEST: the job's access to `reader`, which reports a corrupt record. */
+    /* JOB_DIGEST: the job's own read transaction, which reports a corrupt record. */
     struct checkpoint_reader *source;
     /* JOB_CHECKPOINT: the encoded quarantine list, and whether to write it. */
     struct bytes quarantine;

@@ -50,8 +50,10 @@ void store_free_job(struct store *s)
     struct mem *mem = s->config.mem;
 
     if (s->job == NULL) return;
-    if (s->job->reader != NULL) s->config.kv.ops->reader_close(s->config.kv.engine, s->job->reader);
-    if (s->job->source != NULL) mem_free(mem, s->job->source, sizeof *s->job->source);
+    if (s->job->source != NULL) {
+        checkpoint_iter_close(&s->job->source->iter, mem);
+        mem_free(mem, s->job->source, sizeof *s->job->source);
+    }
     root_record_free(&s->job->root, mem);
     root_record_free(&s->job->partial_root, mem);
     mem_free(mem, s->job, sizeof *s->job);

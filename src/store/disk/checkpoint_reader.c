@@ -10,29 +10,23 @@ void pinned_records_add_path(struct pinned_records *pinned, const struct tree_it
 
 void checkpoint_release_records(struct checkpoint_reader *from, const struct pinned_records *pinned)
 {
-    from->ops->release(from->reader, pinned->at, pinned->n);
+    from->iter.kv.ops->release(from->iter.reader, pinned->at, pinned->n);
 }
 
 void checkpoint_fail_missing(struct checkpoint_reader *from)
 {
-    engine_key_for_prefix(&from->corrupt_key, 'D', from->gen);
+    engine_key_for_prefix(&from->corrupt_key, 'D', from->iter.root.gen);
     unwind_throw(&from->unwind);
 }
 
-static _Noreturn void fail_on_record(struct checkpoint_reader *from, struct bytes key)
+void checkpoint_fail_on_record(struct checkpoint_reader *from, struct bytes key)
 {
     struct bytes value;
 
     engine_key_set(&from->corrupt_key, key);
-    if (!from->ops->get(from->reader, engine_key_bytes(&from->corrupt_key), &value))
+    if (!checkpoint_iter_get(&from->iter, &from->corrupt_key, &value))
         checkpoint_fail_missing(from);
     unwind_throw(&from->unwind);
-}
-
-void checkpoint_decode_item(struct checkpoint_reader *from, struct bytes key, struct bytes value,
-                            struct data_key *at, struct item_record *out)
-{
-    if (!data_key_decode(key, at) || !record_decode(value, out)) fail_on_record(from, key);
 }
 
 void checkpoint_read_item(struct checkpoint_reader *from, const struct data_key *at,
@@ -41,9 +35,9 @@ void checkpoint_read_item(struct checkpoint_reader *from, const struct data_key 
     struct bytes value;
     struct engine_key key;
 
-    engine_key_for_item(&key, from->gen, at->position, at->suffix);
-    if (!from->ops->get(from->reader, engine_key_bytes(&key), &value) || !record_decode(value, out))
-        fail_on_record(from, engine_key_bytes(&key));
+    engine_key_for_item(&key, from->iter.root.gen, at->position, at->suffix);
+    if (!checkpoint_iter_get(&from->iter, &key, &value) || !record_decode(value, out))
+        checkpoint_fail_on_record(from, engine_key_bytes(&key));
 }
 
 static struct data_key page_data_key(struct tree_id id, uint64_t number,
@@ -72,9 +66,10 @@ struct bytes checkpoint_read_piece(struct checkpoint_reader *from, const struct 
     struct bytes piece;
     struct engine_key key;
 
-    engine_key_for_piece(&key, from->gen, at->position, at->suffix, n);
-    if (!value_piece_read(from->ops, from->reader, &key, value_piece_len(length, n), &piece))
-        fail_on_record(from, engine_key_bytes(&key));
+    engine_key_for_piece(&key, from->iter.root.gen, at->position, at->suffix, n);
+    if (!value_piece_read(from->iter.kv.ops, from->iter.reader, &key, value_piece_len(length, n),
+                          &piece))
+        checkpoint_fail_on_record(from, engine_key_bytes(&key));
     return piece;
 }
 

@@ -5,13 +5,11 @@
 #pragma once
 
 #include "base/unwind.h"
-#include "store/disk/record.h"
+#include "store/disk/checkpoint_iter.h"
 #include "tree/tree.h"
 
 struct checkpoint_reader {
-    const struct kv_ops *ops;
-    struct kv_reader *reader;
-    uint32_t gen;
+    struct checkpoint_iter iter;
     struct unwind unwind;
     struct engine_key corrupt_key; /* The key of the record that could not be read, or empty. */
 };
@@ -28,9 +26,6 @@ void pinned_records_add_path(struct pinned_records *pinned, const struct tree_it
 void checkpoint_release_records(struct checkpoint_reader *from,
                                 const struct pinned_records *pinned);
 
-/* Decodes the item record that an iteration has returned as `key` and `value`. */
-void checkpoint_decode_item(struct checkpoint_reader *from, struct bytes key, struct bytes value,
-                            struct data_key *at, struct item_record *out);
 /* Reads the record of an item that must exist. */
 void checkpoint_read_item(struct checkpoint_reader *from, const struct data_key *at,
                           struct item_record *out);
@@ -44,5 +39,7 @@ struct bytes checkpoint_read_piece(struct checkpoint_reader *from, const struct 
 /* Like checkpoint_read_piece(), for the value that is stored as page `number` of a collection. */
 struct bytes checkpoint_read_page_piece(struct checkpoint_reader *from, struct tree_id id,
                                         uint64_t number, uint64_t length, uint32_t n);
+/* Aborts the read through `unwind`, because the record with the key `key` cannot be decoded. */
+_Noreturn void checkpoint_fail_on_record(struct checkpoint_reader *from, struct bytes key);
 /* Aborts the read through `unwind`, because a record that must exist was not found. */
 _Noreturn void checkpoint_fail_missing(struct checkpoint_reader *from);

@@ -12,19 +12,13 @@
 #include "store/multi/cell_decoder.h"
 
 struct store_export {
-    struct kv kv;
     struct mem *mem;
     /* The allocator for buffers that would otherwise leak when a corrupt record aborts a read. */
     struct mem *temporary;
-    struct kv_reader *reader;
-    struct checkpoint_reader from;
-    struct root_record root;
+    struct checkpoint_reader from; /* Its iterator is at the key being exported. */
     struct backup_writer writer;
     struct group_id group;
     enum { AT_HEAD = 0, AT_KEY, AT_VALUE, AT_DONE } state;
-    /* Storage engine key of the item being exported. Its length is 0 before the first
-     * item. */
-    struct engine_key key;
     /* In the state AT_VALUE: the length of the large value being exported, and the bytes
      * written so far. */
     uint64_t length, written_bytes;
@@ -70,51 +64,43 @@ void store_export_close(struct store_export *x)
     buf_free(&x->computed_buf);
     buf_free(&x->omitted_prefix);
     if (x->cell_decoder != NULL) cell_decoder_free(x->cell_decoder);
-    x->kv.ops->reader_close(x->kv.engine, x->reader);
-    root_record_free(&x->root, x->mem);
+    checkpoint_iter_close(&x->from.iter, x->mem);
     temporary_mem_free(x->temporary);
     mem_free(x->mem, x, sizeof *x);
 }
 
 struct store_export *store_export_open(struct mem *mem, struct kv kv, struct group_id group)
 {
-    struct kv_reader *reader = kv.ops->reader_open(kv.engine);
+    struct store_export *x = mem_alloc_zeroed(mem, sizeof *x);
     struct engine_key key;
     struct bytes value;
-    engine_key_for_root(&key, group);
-    if (!kv.ops->get(reader, engine_key_bytes(&key), &value)) {
-        kv.ops->reader_close(kv.engine, reader);
-        return NULL;
-    }
-    struct store_export *x = mem_alloc_zeroed(mem, sizeof *x);
-    x->kv = kv;
+
     x->mem = mem;
     x->temporary = temporary_mem_new(mem);
-    x->reader = reader;
     x->group = group;
     x->computed_buf = buf_new(mem);
     x->omitted_prefix = buf_new(mem);
-    const bool has_root = root_record_decode(value, mem, &x->root);
-    x->from = (struct checkpoint_reader){.ops = kv.ops, .reader = reader, .gen = x->root.gen};
+    if (!checkpoint_iter_open(&x->from.iter, kv, mem, group)) {
+        store_export_close(x);
+        return NULL;
+    }
     /* A key in quarantine may have missed writes, so it may be outdated even if its checksum is
      * right. */
-    engine_key_for_prefix(&key, 'Q', x->root.gen);
-    if (kv.ops->get(reader, engine_key_bytes(&key), &value)) x->from.corrupt_key = key;
-    engine_key_for_prefix(&key, 'U', x->root.gen);
-    if (kv.ops->get(reader, engine_key_bytes(&key), &value)) x->from.corrupt_key = key;
-    if (has_root && x->root.partial_index.v == 0) return x;
-    store_export_close(x);
-    return NULL;
+    engine_key_for_prefix(&key, 'Q', x->from.iter.root.gen);
+    if (checkpoint_iter_get(&x->from.iter, &key, &value)) x->from.corrupt_key = key;
+    engine_key_for_prefix(&key, 'U', x->from.iter.root.gen);
+    if (checkpoint_iter_get(&x->from.iter, &key, &value)) x->from.corrupt_key = key;
+    return x;
 }
 
 struct store_base store_export_base(const struct store_export *x)
 {
-    return root_record_base(&x->root);
+    return root_record_base(&x->from.iter.root);
 }
 
 uint64_t store_export_key_count(const struct store_export *x)
 {
-    return x->root.keys;
+    return x->from.iter.root.keys;
 }
 
 bool store_export_find_system_item(struct store_export *x, struct bytes key, struct bytes *value)
@@ -123,9 +109,9 @@ bool store_export_find_system_item(struct store_export *x, struct bytes key, str
     struct engine_key at;
     struct item_record r;
 
-    engine_key_for_item(&at, x->root.gen, system_item_position(key).v,
+    engine_key_for_item(&at, x->from.iter.root.gen, system_item_position(key).v,
                         engine_key_suffix(key, suffix));
-    if (!x->kv.ops->get(x->reader, engine_key_bytes(&at), value)) return false;
+    if (!checkpoint_iter_get(&x->from.iter, &at, value)) return false;
     if (!record_decode(*value, &r)) {
         x->from.corrupt_key = at;
         return false;
@@ -153,23 +139,26 @@ static bool is_omitted(const struct store_export *x, struct bytes key)
            bytes_equal(prefix, buf_bytes(&x->omitted_prefix));
 }
 
-static bool next_user_key(struct store_export *x, struct bytes *key, struct bytes *value)
+/* Returns the key being exported, given its record. */
+static struct bytes current_key(const struct store_export *x, const struct item_record *r)
 {
-    const struct kv_ops *ops = x->kv.ops;
-    struct data_key at;
+    return (r->flags & RECORD_LONG_KEY) != 0 ? r->key
+                                             : checkpoint_iter_data_key(&x->from.iter).suffix;
+}
 
-    ops->release(x->reader, NULL, 0);
-    if (x->key.len > 0) {
-        if (!ops->next(x->reader, key, value)) return false;
-    } else {
-        engine_key_for_prefix(&x->key, 'D', x->root.gen);
-        if (!ops->seek(x->reader, engine_key_bytes(&x->key), key, value)) return false;
-    }
-    if (!engine_key_has_prefix(*key, 'D', x->root.gen)) return false;
+static bool next_user_key(struct store_export *x, struct item_record *out)
+{
+    struct checkpoint_record record;
+    const enum item_read result = checkpoint_iter_next(&x->from.iter, &record);
+
     /* Stop after the user keys. The internal records (system items) and B+tree pages that
      * sort after them are not exported as keys. */
-    return !data_key_decode(*key, &at) ||
-           key_position_kind((struct key_position){at.position}) == POSITION_KEY;
+    if (result == ITEM_READ_END ||
+        (record.has_position && !checkpoint_record_is(&record, POSITION_KEY)))
+        return false;
+    if (result == ITEM_READ_CORRUPT) checkpoint_fail_on_record(&x->from, record.key);
+    *out = record.r;
+    return true;
 }
 
 /* In MODE multi, a record may hold CRDT state for several data
@@ -187,10 +176,10 @@ static void resolve_visible_value(const struct store_export *x, struct item_reco
     r->length = item.value.len;
 }
 
-/* Reads and decodes the stored record of the key being exported, x->key. */
+/* Reads and decodes the stored record of the key being exported. */
 static void read_record(struct store_export *x, struct data_key *at, struct item_record *out)
 {
-    check(data_key_decode(engine_key_bytes(&x->key), at));
+    *at = checkpoint_iter_data_key(&x->from.iter);
     checkpoint_read_item(&x->from, at, out);
     resolve_visible_value(x, out);
 }
@@ -233,16 +222,11 @@ static void load_sibling_values(struct store_export *x)
 
 static bool find_next_exported_key(struct store_export *x, struct item_record *r)
 {
-    struct bytes key, value;
-    struct data_key at;
-
-    while (next_user_key(x, &key, &value)) {
-        checkpoint_decode_item(&x->from, key, value, &at, r);
+    while (next_user_key(x, r)) {
         resolve_visible_value(x, r);
-        engine_key_set(&x->key, key);
         x->n_values = x->next_value = 0;
         if (r->type == ITEM_TOMBSTONE) continue;
-        if (is_omitted(x, (r->flags & RECORD_LONG_KEY) != 0 ? r->key : at.suffix)) {
+        if (is_omitted(x, current_key(x, r))) {
             x->n_omitted++;
             continue;
         }
@@ -281,14 +265,12 @@ static void put_key_record(struct store_export *x, struct buf *out, const struct
 {
     const bool is_sibling = x->next_value < x->n_values;
     const struct bytes value = is_sibling ? x->values[x->next_value++]->value : r->value;
-    struct data_key of;
 
     x->length = is_sibling ? value.len : r->length;
     x->written_bytes = 0;
     x->state = x->length > BACKUP_PIECE_BYTES ? AT_VALUE : AT_KEY;
-    check(data_key_decode(engine_key_bytes(&x->key), &of));
     backup_put_key(&x->writer, out, r->type, is_sibling ? x->expires_at_ms : r->expires_at_ms,
-                   (r->flags & RECORD_LONG_KEY) != 0 ? r->key : of.suffix, x->length,
+                   current_key(x, r), x->length,
                    x->state == AT_VALUE ? (struct bytes){NULL, 0} : value);
 }
 
@@ -313,8 +295,7 @@ static bool put_next_dump_part(struct store_export *x, struct buf *out)
     if (x->state == AT_VALUE || x->dump.n_done - part.n_before < part.n_total ||
         x->dump.c.ttls.count > 0)
         backup_put_part(&x->writer, out, part);
-    backup_put_key(&x->writer, out, r.type, r.expires_at_ms,
-                   (r.flags & RECORD_LONG_KEY) != 0 ? r.key : of.suffix, x->length,
+    backup_put_key(&x->writer, out, r.type, r.expires_at_ms, current_key(x, &r), x->length,
                    buf_bytes(&value));
     buf_free(&value);
     return true;
@@ -332,7 +313,6 @@ static void read_chunks(struct store_export *x, uint64_t len, struct buf *out)
 static void put_chunked_string(struct store_export *x, struct buf *out, const struct item_record *r)
 {
     struct buf value = buf_new(x->temporary);
-    struct data_key of;
 
     dump_encoder_open(&x->dump, &x->from, x->temporary, r);
     x->is_chunked = true;
@@ -340,9 +320,7 @@ static void put_chunked_string(struct store_export *x, struct buf *out, const st
     x->written_bytes = 0;
     x->state = x->length > BACKUP_PIECE_BYTES ? AT_VALUE : AT_KEY;
     if (x->state == AT_KEY) read_chunks(x, x->length, &value);
-    check(data_key_decode(engine_key_bytes(&x->key), &of));
-    backup_put_key(&x->writer, out, ITEM_STRING, r->expires_at_ms,
-                   (r->flags & RECORD_LONG_KEY) != 0 ? r->key : of.suffix, x->length,
+    backup_put_key(&x->writer, out, ITEM_STRING, r->expires_at_ms, current_key(x, r), x->length,
                    buf_bytes(&value));
     buf_free(&value);
 }
@@ -351,7 +329,7 @@ static void put_chunked_string(struct store_export *x, struct buf *out, const st
  * records that are intact. */
 static void verify_key_count(struct store_export *x, uint64_t exported)
 {
-    if (x->cell_decoder == NULL && exported + x->n_omitted < x->root.keys)
+    if (x->cell_decoder == NULL && exported + x->n_omitted < x->from.iter.root.keys)
         checkpoint_fail_missing(&x->from);
 }
 
@@ -415,7 +393,8 @@ static void put_records(const void *arg)
         if (x->is_dumping || x->is_chunked) dump_encoder_release_records(&x->dump);
         switch (x->state) {
         case AT_HEAD:
-            backup_put_head(&x->writer, out, x->group, x->root.term, x->root.index);
+            backup_put_head(&x->writer, out, x->group, x->from.iter.root.term,
+                            x->from.iter.root.index);
             x->state = AT_KEY;
             break;
         case AT_KEY: put_next_key(x, out); break;
@@ -447,7 +426,6 @@ struct read_effects_args {
 /* Starts reading the next key as effects. Returns false after the last key. */
 static bool open_next_key(struct store_export *x)
 {
-    struct data_key at;
     struct item_record r;
 
     if (!find_next_exported_key(x, &r)) {
@@ -455,7 +433,7 @@ static bool open_next_key(struct store_export *x)
         return false;
     }
     x->keys_read++;
-    check(data_key_decode(engine_key_bytes(&x->key), &at));
+    const struct data_key at = checkpoint_iter_data_key(&x->from.iter);
     key_effects_open(x->effects, &at, &r);
     return true;
 }

@@ -6,20 +6,14 @@
  *          if (the item is a collection with pages)
  *              while (item_reader_next_page(r, id, &page) == ITEM_READ_OK) ...
  *
+ * After ITEM_READ_CORRUPT the store has been notified, and the caller must close the reader.
  * An open reader keeps the storage engine from reclaiming space. The reader must be closed
  * before its store is freed. */
 #pragma once
 
-#include "store/store.h"
+#include "store/disk/checkpoint_iter.h"
 
 struct item_reader;
-
-enum item_read {
-    ITEM_READ_OK = 1,
-    ITEM_READ_END,
-    /* A record is corrupt. The store has been notified, and the caller must close the reader. */
-    ITEM_READ_CORRUPT,
-};
 
 /* The bytes are valid until the next call on the reader. */
 struct stored_item {

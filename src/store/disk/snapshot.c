@@ -13,54 +13,32 @@ enum { WINDOW_TRIM_BYTES_MIN = 1 << 20 };
 struct store_snapshot {
     struct store *store;
     bool omits_corrupt, failed;
-    struct kv kv;
     struct mem *mem;
-    struct kv_reader *reader;
-    struct root_record root;
+    struct checkpoint_iter iter;
 
     struct buf window; /* The encoded stream from offset `window_offset` on. */
     uint64_t window_offset;
     uint64_t last_checksum;
     struct item_counts counts;
     enum { AT_HEAD = 0, AT_ITEM, AT_PIECE, AT_END } state;
-    /* Storage engine key of the item that was last written to the snapshot stream. */
-    struct engine_key item;
-    /* In the state AT_PIECE: total length of the large value that is being sent in 1 MB
-     * pieces. */
-    uint64_t length;
-    /* In the state AT_PIECE: the number of the large value's next 1 MB piece. */
-    uint32_t piece;
 };
 
 void store_snapshot_close(struct store_snapshot *snap)
 {
-    snap->kv.ops->reader_close(snap->kv.engine, snap->reader);
     buf_free(&snap->window);
-    root_record_free(&snap->root, snap->mem);
+    checkpoint_iter_close(&snap->iter, snap->mem);
     mem_free(snap->mem, snap, sizeof *snap);
 }
 
 struct store_snapshot *store_snapshot_open_lenient(struct store *s)
 {
-    const struct kv kv = s->config.kv;
-    struct kv_reader *reader = kv.ops->reader_open(kv.engine);
-
-    struct engine_key key;
-    struct bytes value;
-    engine_key_for_root(&key, s->config.group);
-    if (!kv.ops->get(reader, engine_key_bytes(&key), &value)) {
-        kv.ops->reader_close(kv.engine, reader);
-        return NULL;
-    }
     struct store_snapshot *snap = mem_alloc_zeroed(s->config.mem, sizeof *snap);
-    snap->kv = kv;
+
     snap->mem = s->config.mem;
-    snap->reader = reader;
     snap->store = s;
     snap->omits_corrupt = true;
     snap->window = buf_new(snap->mem);
-    if (root_record_decode(value, snap->mem, &snap->root) && snap->root.partial_index.v == 0)
-        return snap;
+    if (checkpoint_iter_open(&snap->iter, s->config.kv, snap->mem, s->config.group)) return snap;
     store_snapshot_close(snap);
     return NULL;
 }
@@ -89,7 +67,7 @@ static void handle_corrupt_record(struct store_snapshot *snap, struct bytes key)
 
 struct store_base store_snapshot_base(const struct store_snapshot *snap)
 {
-    return root_record_base(&snap->root);
+    return root_record_base(&snap->iter.root);
 }
 
 /* ---- the stream ---- */
@@ -115,9 +93,8 @@ static void end_record(struct store_snapshot *snap, size_t at)
 
 static void put_item_location(struct store_snapshot *snap)
 {
-    struct data_key key;
+    const struct data_key key = checkpoint_iter_data_key(&snap->iter);
 
-    check(data_key_decode(engine_key_bytes(&snap->item), &key));
     buf_put_u64(&snap->window, key.position);
     buf_put_u16(&snap->window, (uint16_t)key.suffix.len);
     buf_put(&snap->window, key.suffix.at, key.suffix.len);
@@ -125,68 +102,41 @@ static void put_item_location(struct store_snapshot *snap)
 
 /* Encodes one item. A value above 1 MB is not part of the item's record; its 1 MB pieces
  * become the next records of the stream. */
-static void put_item(struct store_snapshot *snap, struct bytes key, struct bytes value)
+static void put_item(struct store_snapshot *snap, const struct checkpoint_record *item)
 {
-    struct data_key at_key;
-    struct item_record r;
-
-    engine_key_set(&snap->item, key);
-    if (!record_decode(value, &r) || !data_key_decode(key, &at_key)) {
-        handle_corrupt_record(snap, key);
-        return;
-    }
     const size_t at = begin_record(snap, SNAPSHOT_RECORD_ITEM);
+
     put_item_location(snap);
-    buf_put(&snap->window, value.at, value.len);
+    buf_put(&snap->window, item->value.at, item->value.len);
     end_record(snap, at);
-    item_counts_add_record(&snap->counts, at_key.position, r.type);
-    snap->state = (r.flags & RECORD_PIECES) != 0 ? AT_PIECE : AT_ITEM;
-    snap->length = r.length;
-    snap->piece = 0;
+    item_counts_add_record(&snap->counts, item->at.position, item->r.type);
+    snap->state = (item->r.flags & RECORD_PIECES) != 0 ? AT_PIECE : AT_ITEM;
 }
 
 static void put_piece(struct store_snapshot *snap)
 {
-    struct data_key of;
+    const uint32_t number = snap->iter.next_piece;
     struct engine_key key;
     struct bytes piece;
 
-    check(data_key_decode(engine_key_bytes(&snap->item), &of));
-    engine_key_for_piece(&key, snap->root.gen, of.position, of.suffix, snap->piece);
-    if (!value_piece_read(snap->kv.ops, snap->reader, &key,
-                          value_piece_len(snap->length, snap->piece), &piece)) {
+    if (!checkpoint_iter_next_piece(&snap->iter, &key, &piece)) {
         handle_corrupt_record(snap, engine_key_bytes(&key));
         snap->state = AT_ITEM;
         return;
     }
     const size_t at = begin_record(snap, SNAPSHOT_RECORD_PIECE);
     put_item_location(snap);
-    buf_put_u32(&snap->window, snap->piece);
+    buf_put_u32(&snap->window, number);
     buf_put(&snap->window, piece.at, piece.len);
     end_record(snap, at);
-    snap->piece++;
-    if (snap->piece == value_piece_count(snap->length)) snap->state = AT_ITEM;
+    if (!checkpoint_iter_has_piece(&snap->iter)) snap->state = AT_ITEM;
 }
 
-static void put_next_item(struct store_snapshot *snap)
+static void put_end(struct store_snapshot *snap)
 {
-    const struct kv_ops *ops = snap->kv.ops;
-    struct bytes key, value;
-    bool any;
-
-    if (snap->item.len == 0) {
-        engine_key_for_prefix(&snap->item, 'D', snap->root.gen);
-        any = ops->seek(snap->reader, engine_key_bytes(&snap->item), &key, &value);
-    } else {
-        any = ops->next(snap->reader, &key, &value);
-    }
-    if (any && engine_key_has_prefix(key, 'D', snap->root.gen)) {
-        put_item(snap, key, value);
-        return;
-    }
     /* Check the key count, because corruption of the storage engine's own structure can hide intact
      * records. */
-    if (snap->counts.keys < snap->root.keys && !snap->omits_corrupt) {
+    if (snap->counts.keys < snap->iter.root.keys && !snap->omits_corrupt) {
         snap->failed = true;
         quarantine_flag_missing_records(snap->store);
         return;
@@ -198,20 +148,30 @@ static void put_next_item(struct store_snapshot *snap)
     snap->state = AT_END;
 }
 
+static void put_next_item(struct store_snapshot *snap)
+{
+    struct checkpoint_record item;
+
+    switch (checkpoint_iter_next(&snap->iter, &item)) {
+    case ITEM_READ_OK: put_item(snap, &item); break;
+    case ITEM_READ_CORRUPT: handle_corrupt_record(snap, item.key); break;
+    case ITEM_READ_END: put_end(snap); break;
+    }
+}
+
 static void put_header(struct store_snapshot *snap)
 {
     const size_t at = begin_record(snap, SNAPSHOT_RECORD_HEAD);
 
     buf_put_u8(&snap->window, SNAPSHOT_STREAM_FORMAT);
-    buf_put_u64(&snap->window, snap->root.index.v);
-    buf_put_u64(&snap->window, snap->root.term.v);
+    buf_put_u64(&snap->window, snap->iter.root.index.v);
+    buf_put_u64(&snap->window, snap->iter.root.term.v);
     end_record(snap, at);
     snap->state = AT_ITEM;
 }
 
 static void put_next_record(struct store_snapshot *snap)
 {
-    snap->kv.ops->release(snap->reader, NULL, 0);
     switch (snap->state) {
     case AT_HEAD: put_header(snap); break;
     case AT_ITEM: put_next_item(snap); break;
@@ -260,7 +220,7 @@ bool store_snapshot_next(struct store_snapshot *snap, uint64_t *position, struct
     if (!snap->failed) put_next_record(snap);
     if (snap->failed) return false;
     const bool is_last = snap->state == AT_END;
-    (void)!data_key_decode(engine_key_bytes(&snap->item), &at);
+    (void)!data_key_decode(engine_key_bytes(&snap->iter.key), &at);
     *position = is_last ? UINT64_MAX : at.position;
     *record = (struct bytes){NULL, 0};
     if (window->len > 0)

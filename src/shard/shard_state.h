@@ -24,6 +24,7 @@
 
 #include "base/heap.h"
 #include "base/hmap.h"
+#include "shard/resend_window.h"
 #include "shard/shard.h"
 
 /* A batch of log writes that becomes durable when the WAL is synced up to `lsn`. A `lazy`
@@ -49,19 +50,18 @@ struct outgoing_snapshot {
     struct server_id to; /* The follower; 0 if this sender is unused. */
     /* Reader of the checkpoint being sent; NULL while waiting for a checkpoint. */
     struct store_snapshot *snapshot;
-    /* Offsets in the snapshot stream up to which bytes were acknowledged and sent. `send_buffer`
-     * holds the bytes from `acked` on. */
-    uint64_t acked, sent;
+    /* Offsets in the snapshot stream. `send_buffer` holds the bytes from window.acked on. */
+    struct resend_window window;
     /* Offset that the receiver has reached, possibly in an earlier attempt. Bytes before
      * it are read but not sent. */
     uint64_t receiver_offset;
     struct buf send_buffer;
     bool has_read_all;    /* `send_buffer` reaches the end of the snapshot stream. */
     bool is_rate_limited; /* The rate limit is delaying the next piece of the snapshot. */
-    /* Progress means that the transfer has started or that `acked` has advanced. */
-    struct instant last_reply_at, last_progress_at, resend_at;
+    /* Progress means that the transfer has started or that window.acked has advanced. */
+    struct instant last_reply_at, last_progress_at;
     /* From feature level 4, the state of the transfer (catch_up/snapshot_sender.c). The
-     * send buffer and its offsets are then unused. */
+     * window then only times the offer. */
     struct snapshot_sender *session;
 };
 

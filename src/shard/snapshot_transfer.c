@@ -49,8 +49,9 @@ static struct outgoing_snapshot *find_unused_sender(struct shard *s)
 
 static void postpone_resend(const struct shard *s, struct outgoing_snapshot *x)
 {
-    x->resend_at.ns = s->now.ns + rtt_timeout_ns(RESEND_MS * NS_PER_MS, RESEND_ROUND_TRIPS,
-                                                 shard_peer_rtt_ns(s, x->to));
+    x->window.timeout_ns = rtt_timeout_ns(RESEND_MS * NS_PER_MS, RESEND_ROUND_TRIPS,
+                                          shard_peer_rtt_ns(s, x->to));
+    resend_window_start_timer(&x->window, s->now);
 }
 
 /* Restarts a snapshot transfer from the beginning of the newest checkpoint. */
@@ -58,7 +59,8 @@ static void restart_sender(struct shard *s, struct outgoing_snapshot *x)
 {
     snapshot_sender_close(s, x);
     snapshot_sender_open(s, x);
-    x->acked = x->sent = x->receiver_offset = 0;
+    x->window = (struct resend_window){0};
+    x->receiver_offset = 0;
     x->last_progress_at = s->now;
     x->has_read_all = false;
     x->send_buffer.len = 0;
@@ -69,7 +71,7 @@ static void restart_sender(struct shard *s, struct outgoing_snapshot *x)
     const struct store_base base = store_snapshot_base(x->snapshot);
     buf_put_blob(&x->send_buffer, base.extra);
     postpone_resend(s, x);
-    if (x->session != NULL) x->resend_at = s->now; /* The offer is due. */
+    if (x->session != NULL) x->window.timeout_ns = 0; /* The offer is due. */
     struct raft_event ev = {.kind = RAFT_SNAPSHOT_READY, .now = s->now};
     ev.peer = x->to;
     ev.index = base.index;
@@ -130,7 +132,8 @@ void transfer_on_peer_lost(struct shard *s, struct server_id peer)
         end_sender(s, x, false);
         return;
     }
-    x->sent = x->acked; /* Resend the unacknowledged bytes once the connection is back. */
+    /* Resend the unacknowledged bytes once the connection is back. */
+    resend_window_rewind(&x->window, x->window.acked);
 }
 
 void transfer_end_all(struct shard *s)
@@ -142,22 +145,26 @@ void transfer_end_all(struct shard *s)
     snapshot_receiver_free(s);
 }
 
+static uint64_t buffered_end(const struct outgoing_snapshot *x)
+{
+    return x->window.acked + x->send_buffer.len;
+}
+
 /* Drops the bytes that the receiver already has from the front of the send buffer. */
 static void drop_acked_bytes(struct shard *s, struct outgoing_snapshot *x)
 {
-    const uint64_t more = x->receiver_offset > x->acked ? x->receiver_offset - x->acked : 0;
-    const size_t n = more < x->send_buffer.len ? (size_t)more : x->send_buffer.len;
+    const uint64_t end = buffered_end(x);
+    const uint64_t n = resend_window_acknowledge(
+        &x->window, x->receiver_offset < end ? x->receiver_offset : end);
     if (n == 0) return;
-    buf_remove_prefix(&x->send_buffer, n);
-    x->acked += n;
-    if (x->sent < x->acked) x->sent = x->acked;
+    buf_remove_prefix(&x->send_buffer, (size_t)n);
     x->last_progress_at = s->now;
     postpone_resend(s, x);
 }
 
 static void on_plain_reply(struct shard *s, struct outgoing_snapshot *x, uint64_t offset)
 {
-    if (offset < x->acked) { /* The receiver has restarted the snapshot transfer. */
+    if (offset < x->window.acked) { /* The receiver has restarted the snapshot transfer. */
         if (s->config.counts != NULL) s->config.counts->snapshots_restarted++;
         restart_sender(s, x);
         return;
@@ -192,7 +199,7 @@ static uint64_t stream_offset(const struct outgoing_snapshot *x)
     uint64_t head = extra.len + 1;
     for (uint64_t v = extra.len; v >= 0x80; v >>= 7)
         head++;
-    return x->acked + x->send_buffer.len - head;
+    return buffered_end(x) - head;
 }
 
 static void fill_send_buffer(struct shard *s, struct outgoing_snapshot *x)
@@ -250,15 +257,15 @@ bool transfer_consume_rate(struct shard *s, uint64_t bytes)
 static void send_pieces(struct shard *s, struct outgoing_snapshot *x, bool should_probe)
 {
     const struct store_base base = store_snapshot_base(x->snapshot);
-    const uint64_t buffered_end = x->acked + x->send_buffer.len;
+    const uint64_t end = buffered_end(x);
     uint64_t space = shard_send_space(s, x->to);
-    should_probe = should_probe && x->has_read_all && x->acked == buffered_end;
-    while (x->sent < buffered_end || should_probe) {
+    should_probe = should_probe && x->has_read_all && x->window.acked == end;
+    while (x->window.sent < end || should_probe) {
         should_probe = false;
-        const uint64_t left = buffered_end - x->sent;
+        const uint64_t left = resend_window_unsent(&x->window, end);
         const uint64_t len = left < s->config.snapshot_piece_bytes ? left
                                                                    : s->config.snapshot_piece_bytes;
-        const bool last = x->has_read_all && x->sent + len == buffered_end;
+        const bool last = x->has_read_all && x->window.sent + len == end;
         x->is_rate_limited = space == 0 || !transfer_consume_rate(s, len);
         if (x->is_rate_limited) return;
         const struct raft_msg m = {
@@ -269,11 +276,11 @@ static void send_pieces(struct shard *s, struct outgoing_snapshot *x, bool shoul
             .term = s->leader_term,
             .index = base.index,
             .log_term = base.term,
-            .offset = x->sent,
-            .data = {x->send_buffer.at + (x->sent - x->acked), len},
+            .offset = x->window.sent,
+            .data = {x->send_buffer.at + resend_window_in_flight(&x->window), len},
         };
         shard_queue_message(s, &m);
-        x->sent += len;
+        x->window.sent += len;
         if (s->config.counts != NULL) s->config.counts->snapshot_bytes_sent += len;
         space -= len < space ? len : space;
     }
@@ -303,14 +310,14 @@ void transfer_on_iteration(struct shard *s)
             x->is_rate_limited = false;
             continue;
         }
-        const bool should_resend = s->now.ns >= x->resend_at.ns;
+        const bool should_resend = resend_window_poll_timer(&x->window, s->now);
         if (should_resend) {
-            x->sent = x->acked;
+            resend_window_rewind(&x->window, x->window.acked);
             postpone_resend(s, x);
         }
         fill_send_buffer(s, x);
         drop_acked_bytes(s, x);
-        if (x->receiver_offset > x->acked)
+        if (x->receiver_offset > x->window.acked)
             /* The sender is skipping data that the receiver already has. It sends nothing
              * meanwhile, so the lack of replies must not cause a timeout. */
             x->last_reply_at = s->now;
@@ -325,11 +332,11 @@ struct instant transfer_wake_time(const struct shard *s)
     for (uint32_t i = 0; i < s->n_senders; i++) {
         const struct outgoing_snapshot *x = &s->senders[i];
         if (x->to.v == 0) continue;
-        uint64_t at = x->snapshot != NULL ? x->resend_at.ns
+        uint64_t at = x->snapshot != NULL ? resend_window_due_at(&x->window).ns
                                           : x->last_reply_at.ns + catch_up_timeout_ns(s, x->to) + 1;
         if (x->snapshot != NULL && x->is_rate_limited)
             at = s->now.ns + NS_PER_SEC / BURSTS_PER_SECOND / 4;
-        if (x->snapshot != NULL && x->receiver_offset > x->acked && !x->has_read_all)
+        if (x->snapshot != NULL && x->receiver_offset > x->window.acked && !x->has_read_all)
             at = s->now.ns;
         if (x->session != NULL) at = snapshot_sender_wake_time(s, x).ns;
         if (wake.ns == 0 || at < wake.ns) wake.ns = at;

@@ -120,6 +120,7 @@ unit_tests = [
     ['controller/retire', ['controller/retire_test.c']],
     ['controller/sites', ['controller/sites_test.c']],
     ['client/session_token', ['server/stub_server.c', 'client/session_token_test.c']],
+    ['shard/resend_window', ['shard/resend_window_test.c']],
     ['shard/shard', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/shard_test.c']],
     ['shard/term_history', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/term_history_test.c']],
     ['shard/multi/site', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/multi/site_test.c']],

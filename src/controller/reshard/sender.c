@@ -120,7 +120,7 @@ static void send_batch(struct server *s, struct reshard_stream *stream, struct b
     size_t start;
 
     if (stream->leader.v == s->identity.server.v) {
-        struct reshard_message message = {.reply.pass = stream->pass};
+        struct reshard_message message = {.reply.pass = stream->window.pass};
         check(reshard_batch_decode(bytes, &message.batch));
         reshard_receive_batch(s, stream->leader, stream->destination, &message, batch);
         return;
@@ -131,7 +131,7 @@ static void send_batch(struct server *s, struct reshard_stream *stream, struct b
         reshard_stream_redirect(stream, stream->leader, s->now);
         return;
     }
-    reshard_message_begin_batch(body, stream->pass);
+    reshard_message_begin_batch(body, stream->window.pass);
     if (bytes.len >= BATCH_LARGE_BYTES) {
         peer_message_end_with_external(s, stream->leader, start,
                                        &(struct external_section){.block = batch,

@@ -16,7 +16,7 @@ struct duplex duplex_new(struct mem *mem, bool is_initiator)
                            .must_send = true,
                            .out.buf = buf_new(mem),
                            .send_limit = DUPLEX_WINDOW_MIN,
-                           .pass = 1,
+                           .window.pass = 1,
                            .in.buf = buf_new(mem),
                            .receive_limit = DUPLEX_WINDOW_MIN};
 }
@@ -29,7 +29,7 @@ void duplex_free(struct duplex *c)
 
 static uint64_t out_end_offset(const struct duplex *c)
 {
-    return c->acked + byte_queue_len(&c->out);
+    return c->window.acked + byte_queue_len(&c->out);
 }
 
 static bool decode_message(struct bytes message, struct duplex_message *m)
@@ -46,7 +46,7 @@ static bool decode_message(struct bytes message, struct duplex_message *m)
 /* Returns whether a correct peer could have sent the message. */
 static bool is_valid_message(const struct duplex *c, const struct duplex_message *m)
 {
-    if (m->received > out_end_offset(c) || m->gap_pass > c->pass) return false;
+    if (m->received > out_end_offset(c) || m->gap_pass > c->window.pass) return false;
     if (m->offset > c->receive_limit || m->data.len > c->receive_limit - m->offset) return false;
     const uint64_t end = m->offset + m->data.len;
     return !(c->in_ended && end > c->received) && !(m->is_last && end < c->received);
@@ -56,15 +56,13 @@ static void on_acknowledgement(struct duplex *c, const struct duplex_message *m)
 {
     if (m->limit > c->send_limit) c->send_limit = m->limit;
     if (m->progress > c->peer_progress) c->peer_progress = m->progress;
-    if (m->received > c->acked) {
-        byte_queue_remove(&c->out, (size_t)(m->received - c->acked));
+    const uint64_t n_acked = resend_window_acknowledge(&c->window, m->received);
+    if (n_acked > 0) {
+        byte_queue_remove(&c->out, (size_t)n_acked);
         byte_queue_compact(&c->out);
-        c->acked = m->received;
-        if (c->sent < c->acked) c->sent = c->acked;
     }
-    if (m->gap_pass != c->pass) return;
-    c->pass++;
-    c->sent = c->acked;
+    if (m->gap_pass != c->window.pass) return;
+    resend_window_rewind(&c->window, c->window.acked);
     c->end_sent = false;
 }
 
@@ -113,12 +111,12 @@ uint64_t duplex_sendable_bytes(const struct duplex *c)
 {
     const uint64_t end = out_end_offset(c) < c->send_limit ? out_end_offset(c) : c->send_limit;
 
-    return end > c->sent ? end - c->sent : 0;
+    return resend_window_unsent(&c->window, end);
 }
 
 bool duplex_must_send(const struct duplex *c)
 {
-    return c->must_send || (c->out_ended && !c->end_sent && c->sent == out_end_offset(c));
+    return c->must_send || (c->out_ended && !c->end_sent && c->window.sent == out_end_offset(c));
 }
 
 void duplex_encode_message(struct duplex *c, size_t len, struct buf *out)
@@ -126,16 +124,16 @@ void duplex_encode_message(struct duplex *c, size_t len, struct buf *out)
     const uint8_t *unacked = byte_queue_bytes(&c->out).at;
 
     check(len <= duplex_sendable_bytes(c));
-    c->end_sent = c->out_ended && c->sent + len == out_end_offset(c);
+    c->end_sent = c->out_ended && c->window.sent + len == out_end_offset(c);
     buf_put_u8(out, c->end_sent);
     buf_put_varint(out, c->received);
     buf_put_varint(out, c->receive_limit);
     buf_put_varint(out, c->gap_pass);
     buf_put_varint(out, c->progress);
-    buf_put_varint(out, c->pass);
-    buf_put_varint(out, c->sent);
+    buf_put_varint(out, c->window.pass);
+    buf_put_varint(out, c->window.sent);
     buf_put_varint(out, len);
-    if (len > 0) buf_put(out, unacked + (c->sent - c->acked), len);
-    c->sent += len;
+    if (len > 0) buf_put(out, unacked + resend_window_in_flight(&c->window), len);
+    c->window.sent += len;
     c->must_send = false;
 }

@@ -15,6 +15,7 @@
 #pragma once
 
 #include "shard/catch_up/byte_queue.h"
+#include "shard/resend_window.h"
 
 enum {
     /* Each side may send this much before it has received a limit. */
@@ -26,9 +27,10 @@ struct duplex {
     bool is_initiator;
     bool must_send; /* A message must be sent, even without data. */
 
-    /* The outgoing stream from offset `acked` on. Set `out_ended` after its last byte. */
+    /* The outgoing stream from offset window.acked on. Set `out_ended` after its last byte. */
     struct byte_queue out;
-    uint64_t acked, sent, send_limit, pass;
+    struct resend_window window;
+    uint64_t send_limit;
     bool out_ended, end_sent;
 
     /* The incoming stream up to offset `received`, without the consumed bytes. */

@@ -131,7 +131,7 @@ bool catch_up_receive(struct catch_up *c, struct bytes message)
 {
     struct shard *s = c->shard;
     struct duplex *duplex = &c->duplex;
-    const uint64_t before = duplex->received + duplex->acked + duplex->peer_progress;
+    const uint64_t before = duplex->received + duplex->window.acked + duplex->peer_progress;
 
     if (c->is_malformed || !duplex_receive(duplex, message) ||
         (c->config.is_sender && !check_summaries(c))) {
@@ -140,7 +140,7 @@ bool catch_up_receive(struct catch_up *c, struct bytes message)
     }
     c->has_contact = true;
     c->last_contact_at = s->now;
-    if (duplex->received + duplex->acked + duplex->peer_progress != before)
+    if (duplex->received + duplex->window.acked + duplex->peer_progress != before)
         c->last_progress_at = s->now;
     c->bytes_received += message.len;
     if (s->config.counts != NULL) s->config.counts->snapshot_bytes_received += message.len;
@@ -214,7 +214,7 @@ static bool wants_output(const struct catch_up *c)
     const uint64_t queued = byte_queue_len(&duplex->out);
 
     return !duplex->out_ended && queued < window_bytes(c) &&
-           queued - (duplex->sent - duplex->acked) < unsent_bytes_max(c);
+           queued - resend_window_in_flight(&duplex->window) < unsent_bytes_max(c);
 }
 
 static bool can_encode(const struct catch_up *c)

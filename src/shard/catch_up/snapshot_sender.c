@@ -131,8 +131,9 @@ static bool send_offer(struct shard *s, struct outgoing_snapshot *x)
 
     if (waited_ms > OFFER_LIMIT_MS) return false;
     if (s->now.ns > x->last_reply_at.ns + catch_up_timeout_ns(s, x->to)) return false;
-    if (s->now.ns < x->resend_at.ns) return true;
-    x->resend_at.ns = s->now.ns + (pause_ms < OFFER_MS_MAX ? pause_ms : OFFER_MS_MAX) * NS_PER_MS;
+    if (!resend_window_poll_timer(&x->window, s->now)) return true;
+    x->window.timeout_ns = (pause_ms < OFFER_MS_MAX ? pause_ms : OFFER_MS_MAX) * NS_PER_MS;
+    resend_window_start_timer(&x->window, s->now);
     m.data = buf_bytes(&x->send_buffer);
     shard_queue_message(s, &m);
     return true;
@@ -155,6 +156,6 @@ struct instant snapshot_sender_wake_time(const struct shard *s, const struct out
 {
     const struct catch_up *c = x->session->catch_up;
 
-    if (c == NULL) return x->resend_at;
+    if (c == NULL) return resend_window_due_at(&x->window);
     return catch_up_can_scan(c) ? s->now : catch_up_wake_time(c);
 }

@@ -40,7 +40,7 @@ bool resume_check_positions(struct shard *s)
     struct reshard_source *src = s->reshard.source;
 
     for (uint32_t i = 0; i < src->n_streams; i++)
-        if (src->streams[i].committed == 0) return false;
+        if (src->streams[i].window.acked == 0) return false;
     for (uint32_t i = 0; i < src->n_streams; i++) {
         const struct stream_position *p = &src->streams[i].inherited;
         src->failure = check_resume_position(s, p);

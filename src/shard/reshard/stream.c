@@ -146,12 +146,13 @@ struct block *reshard_stream_next_batch(struct reshard_stream *x, struct instant
     const struct closed_batch *batch = x->first;
     bool follows_large = false;
 
-    if (x->sent == x->record.sequence || x->leader.v == 0 || now.ns < x->send_at.ns) return NULL;
-    for (uint64_t i = x->committed; i < x->sent; i++, batch = batch->next)
+    if (x->window.sent == x->record.sequence || x->leader.v == 0 || now.ns < x->send_at.ns)
+        return NULL;
+    for (uint64_t i = x->window.acked; i < x->window.sent; i++, batch = batch->next)
         follows_large |= is_large_batch(batch);
     if (follows_large && !is_large_batch(batch)) return NULL;
-    if (x->sent == x->committed) x->waits_since = now;
-    x->sent++;
+    if (resend_window_in_flight(&x->window) == 0) x->window.waits_since = now;
+    x->window.sent++;
     return batch->block;
 }
 
@@ -159,16 +160,14 @@ struct block *reshard_stream_next_batch(struct reshard_stream *x, struct instant
 static void rewind_stream(struct reshard_stream *x, uint64_t sequence, struct instant now,
                           uint64_t delay_ns)
 {
-    x->sent = sequence;
-    x->pass++;
+    resend_window_rewind(&x->window, sequence);
     x->send_at.ns = now.ns + delay_ns;
-    x->waits_since = x->send_at;
-    x->n_timeouts = 0;
+    resend_window_start_timer(&x->window, x->send_at);
 }
 
 void reshard_stream_redirect(struct reshard_stream *x, struct server_id to, struct instant now)
 {
-    rewind_stream(x, x->committed, now,
+    rewind_stream(x, x->window.acked, now,
                   to.v == 0 || to.v == x->leader.v ? RETRY_MS * NS_PER_MS : 0);
     x->is_stalled |= x->first != NULL;
     x->leader = to;
@@ -176,15 +175,13 @@ void reshard_stream_redirect(struct reshard_stream *x, struct server_id to, stru
 
 static void on_committed(struct reshard_stream *x, uint64_t sequence, struct instant now)
 {
-    for (; x->committed < sequence; x->committed++) {
+    for (uint64_t n = resend_window_acknowledge(&x->window, sequence); n > 0; n--) {
         x->totals->queued_bytes -= x->first->block->bytes.len;
         x->totals->committed_bytes += x->first->block->bytes.len;
         free_first_batch(x);
-        x->waits_since = now;
-        x->n_timeouts = 0;
+        resend_window_start_timer(&x->window, now);
         x->is_stalled = false;
     }
-    if (x->sent < x->committed) x->sent = x->committed;
 }
 
 /* Returns the size of the closed batches up to `sequence`. */
@@ -193,7 +190,7 @@ static uint64_t batch_bytes_upto(const struct reshard_stream *x, uint64_t sequen
     const struct closed_batch *batch = x->first;
     uint64_t bytes = 0;
 
-    for (uint64_t i = x->committed; i < sequence && batch != NULL; i++) {
+    for (uint64_t i = x->window.acked; i < sequence && batch != NULL; i++) {
         bytes += batch->block->bytes.len;
         batch = batch->next;
     }
@@ -205,15 +202,15 @@ void reshard_stream_on_reply(struct reshard_stream *x, const struct batch_reply 
 {
     if (reply->sequence > x->record.sequence) return;
     if (reply->status == BATCH_COMMITTED) {
-        if (x->committed == 0 && reply->has_position)
+        if (x->window.acked == 0 && reply->has_position)
             x->inherited = x->record.position = reply->position;
         on_committed(x, reply->sequence, now);
-    } else if (reply->pass != x->pass) {
+    } else if (reply->pass != x->window.pass) {
         return;
     } else if (reply->status == BATCH_NOT_LEADER) {
         reshard_stream_redirect(x, reply->leader, now);
         x->send_at.ns = now.ns + RETRY_MS * NS_PER_MS;
-    } else if (reply->sequence < x->committed) {
+    } else if (reply->sequence < x->window.acked) {
         /* The replying leader lacks committed batches, so it has been deposed. Look for the new
          * leader. */
         reshard_stream_redirect(x, (struct server_id){0}, now);
@@ -233,16 +230,14 @@ struct instant reshard_stream_check_timeout(struct reshard_stream *x, struct ins
 {
     if (x->first == NULL) return (struct instant){0};
     if (now.ns < x->send_at.ns) return x->send_at;
-    if (x->sent == x->committed) return now;
+    if (resend_window_in_flight(&x->window) == 0) return now;
 
-    const uint64_t timeout_ns = base_ns + batch_bytes_upto(x, x->sent) * TIMEOUT_NS_PER_BYTE;
-    const struct instant deadline = {x->waits_since.ns + (timeout_ns << x->n_timeouts)};
-    if (now.ns < deadline.ns) return deadline;
+    x->window.timeout_ns = base_ns + batch_bytes_upto(x, x->window.sent) * TIMEOUT_NS_PER_BYTE;
+    if (!resend_window_poll_timer(&x->window, now)) return resend_window_due_at(&x->window);
     x->is_stalled = true;
-    x->waits_since = now;
-    if (++x->n_timeouts == TIMEOUTS_MAX)
+    if (x->window.n_timeouts == TIMEOUTS_MAX)
         reshard_stream_redirect(x, (struct server_id){0}, now);
     else
-        x->sent--;
+        x->window.sent--;
     return now;
 }

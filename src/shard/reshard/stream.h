@@ -8,6 +8,7 @@
  * what is missing. */
 #pragma once
 
+#include "shard/resend_window.h"
 #include "shard/reshard/batch.h"
 
 enum {
@@ -37,19 +38,17 @@ struct reshard_stream {
     struct buf open;                   /* The open batch's header and user data, or empty. */
     struct buf open_system;            /* The open batch's system items (batch.h). */
     size_t missing_bytes;              /* The open batch lacks this many bytes of a large value. */
-    struct closed_batch *first, *last; /* The batches after `committed`. */
-    uint64_t committed, sent;          /* Sequence numbers. */
-    uint32_t pass;
+    struct closed_batch *first, *last; /* The batches after window.acked. */
+    /* Sequence numbers. A batch counts as acknowledged when the destination has committed it. */
+    struct resend_window window;
 
     struct server_id leader; /* The presumed leader of the destination, or 0. */
     /* For the caller's choice of `leader`: the leader that the local replica of the destination
      * last knew, and the number of replicas that were tried. */
     struct server_id local_leader;
     uint32_t n_tries;
-    struct instant send_at;     /* Nothing is sent before this time. */
-    struct instant waits_since; /* When the stream last made progress or began to wait. */
-    uint32_t n_timeouts;        /* The number of timeouts since the last reply. */
-    bool is_stalled;            /* No batch committed since the start or the last resend. */
+    struct instant send_at; /* Nothing is sent before this time. */
+    bool is_stalled;        /* No batch committed since the start or the last resend. */
 };
 
 /* Starts a stream with an empty first batch, which finds the destination's leader. */

@@ -9,8 +9,10 @@
 
 #include "data/rdb/dump.h"
 
+struct backup_type;
 struct elements;
 struct rdb_decoder;
+struct rdb_splitter;
 struct result_set;
 
 enum type_flag {
@@ -50,6 +52,10 @@ struct tree_type {
     /* Returns whether `e` has the element with this rank, tree key and value. RESTORE uses this
      * to recognize a part that is sent twice. */
     bool (*has_element)(struct elements *e, uint64_t rank, struct bytes field, struct bytes value);
+    /* Splits a large value of an RDB file into RESTORE payloads for an import (rdb/key.h). */
+    bool (*split)(const struct rdb_splitter *base);
+    /* Splits a stored value into DUMP payloads for a backup (rdb/part_dump.h). */
+    const struct backup_type *backup;
 };
 
 struct data_type {
@@ -72,10 +78,12 @@ static inline bool type_has_flag(enum item_type type, enum type_flag flag)
     return (data_type_of(type)->flags & flag) != 0;
 }
 
-/* Generic implementations of `copy`, `dump`, `decode` and `has_element`. They work for any type
- * whose elements are fully described by enum type_flag. */
+/* Generic implementations of the operations. They work for any type whose elements are fully
+ * described by enum type_flag. */
 bool bulk_gather_elements(struct result_set *g, struct bytes key, enum item_type type);
 bool dump_elements_payload(struct elements *e, uint64_t max_bytes, struct buf *out,
                            enum rdb_kind *footer_kind);
 bool rdb_decode_elements(struct rdb_decoder *r, enum rdb_kind kind);
 bool restore_has_element(struct elements *e, uint64_t rank, struct bytes field, struct bytes value);
+bool rdb_split_elements(const struct rdb_splitter *base);
+extern const struct backup_type elements_backup;

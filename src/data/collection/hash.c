@@ -261,5 +261,7 @@ const struct data_type hash_type = {
         dump_elements_payload,            /* dump */
         rdb_decode_elements,              /* decode */
         restore_has_element,              /* has_element */
+        rdb_split_elements,               /* split */
+        &elements_backup,                 /* backup */
     },
 };

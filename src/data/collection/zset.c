@@ -744,5 +744,7 @@ const struct data_type zset_type = {
         dump_elements_payload,            /* dump */
         rdb_decode_elements,              /* decode */
         restore_has_element,              /* has_element */
+        rdb_split_elements,               /* split */
+        &elements_backup,                 /* backup */
     },
 };

@@ -2,7 +2,7 @@
 /* Declares the decoder for values in the RDB format (dump.h). The decoder checks a value
  * and passes its elements to a "sink", which is a set of callbacks. There are three
  * sinks: payload.c builds a value for RESTORE, file.c validates the keys of a file, and
- * key.c splits a large key into parts.
+ * tree_type.split (type.h) splits a large key into parts.
  *
  * The input comes from a client or a file, so any inconsistency ends the decoding. A
  * function that returns false has recorded the first failure in struct rdb_decoder. */

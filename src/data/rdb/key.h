@@ -32,3 +32,32 @@ typedef bool rdb_part_fn(void *ctx, struct bytes payload, uint64_t before);
  * the same parts. Returns false if `on_part` did. */
 bool rdb_key_split_into_parts(struct rdb_file *f, const struct rdb_record *key,
                               rdb_part_fn *on_part, void *ctx);
+
+/* ---- For the implementations of tree_type.split (type.h) ---- */
+
+struct rdb_decoder;
+struct rdb_sink;
+struct rdb_splitter;
+
+/* Appends the payload of the current part without its footer, and empties s->items. */
+typedef void rdb_write_part_fn(struct rdb_splitter *s, struct buf *out);
+
+struct rdb_splitter {
+    struct rdb_file *f;
+    const struct rdb_record *key;
+    rdb_part_fn *on_part;
+    void *ctx;
+    rdb_write_part_fn *write_part;
+    uint64_t elements_before; /* Number of elements in the earlier parts. */
+    /* The size and the encoded contents of the current part. The sink updates them. */
+    uint64_t elements, bytes;
+    struct dump_list items;
+    struct buf payload;
+};
+
+/* Decodes the key into `sink`, whose context is `s`, and then emits the last part. */
+bool rdb_splitter_run(struct rdb_splitter *s, const struct rdb_sink *sink,
+                      rdb_write_part_fn *write_part);
+/* Emits the current part if it is full. A sink calls this only when it is about to add another
+ * element, so no part is empty. */
+bool rdb_splitter_emit_if_full(struct rdb_decoder *r);

@@ -4,9 +4,6 @@
 #include "data/stream/stream.h"
 
 #include "data/collection/bulk.h"
-#include "data/rdb/decoder.h"
-#include "data/rdb/stream_dump.h"
-#include "data/type.h"
 
 bool stream_open(struct stream *s, const struct command_call *call, struct bytes key)
 {
@@ -89,8 +86,7 @@ static struct bytes element_to_effect_value(struct elements *e, enum tree_part p
     return stream_fields_encode(scratch, &f);
 }
 
-static bool stream_has_element(struct elements *e, uint64_t rank, struct bytes field,
-                               struct bytes value)
+bool stream_has_element(struct elements *e, uint64_t rank, struct bytes field, struct bytes value)
 {
     struct buf scratch = eval_scratch_buf(e->call);
     struct tree_element element;
@@ -110,7 +106,7 @@ static bool stream_has_element(struct elements *e, uint64_t rank, struct bytes f
     return has;
 }
 
-static bool stream_copy_to_result(struct result_set *g, struct bytes key, enum item_type type)
+bool stream_copy_to_result(struct result_set *g, struct bytes key, enum item_type type)
 {
     static const uint8_t head[] = {PART_HEAD};
     struct tree_element element;
@@ -448,57 +444,3 @@ void eval_xsetid(const struct command_call *call)
     }
     stream_close(&s);
 }
-
-/* ---- The data type ---- */
-
-static bool accepts_effect(const struct collection *c, const struct effect *e)
-{
-    const uint8_t part = e->field.at[0];
-    struct stream_fields fields;
-
-    (void)c;
-    if (!tree_part_is_stream(part)) return false;
-    if (e->kind != EFFECT_PUT) return true;
-    if (part == PART_PENDING)
-        return stream_pending_decode(e->value).consumer.len <= STREAM_NAME_MAX;
-    if (part != PART_ENTRIES) return true;
-    stream_fields_open(&fields, BYTES_OF(""), e->value);
-    return fields.n > 0;
-}
-
-static void load_large_entry(void *ctx, const struct tree_element *element, struct buf *out)
-{
-    elements_read_value(ctx, element, out);
-}
-
-static bool dump_stream_payload(struct elements *e, uint64_t max_bytes, struct buf *out,
-                                enum rdb_kind *footer_kind)
-{
-    struct stream_dump d;
-
-    stream_dump_open(&d, &e->c, load_large_entry, e);
-    stream_dump_next_part(&d, max_bytes, UINT32_MAX, out);
-    stream_dump_close(&d);
-    *footer_kind = d.footer_kind;
-    return d.n_dumped == elements_count(e);
-}
-
-const struct data_type stream_type = {
-    "stream",                                                  /* name */
-    "stream",                                                  /* encoding */
-    "XLEN",                                                    /* length_command */
-    TYPE_HAS_VALUES | TYPE_MAY_BE_EMPTY | TYPE_HAS_OWN_LAYOUT, /* flags */
-    KIND_STREAM,                                               /* dump_kind */
-    ERROR_MANY_STREAM,                                         /* leaderless_error */
-    {
-        PART_ENTRIES,           /* range_part */
-        collection_is_valid,    /* is_valid_record */
-        stream_effect_is_valid, /* is_valid_effect */
-        accepts_effect,         /* accepts_effect */
-        stream_apply,           /* apply */
-        stream_copy_to_result,  /* copy */
-        dump_stream_payload,    /* dump */
-        rdb_decode_stream,      /* decode */
-        stream_has_element,     /* has_element */
-    },
-};

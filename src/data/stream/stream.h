@@ -138,3 +138,10 @@ void stream_touch_consumer(struct stream *s, struct bytes name, bool active);
 /* Returns the ms elapsed since `since_ms`. The result is never negative, even if a
  * previous leader's clock was ahead. */
 int64_t stream_idle_ms(const struct stream *s, int64_t since_ms);
+
+struct rdb_splitter;
+struct result_set;
+/* These functions implement `copy`, `has_element` and `split` of struct tree_type (type.h). */
+bool stream_copy_to_result(struct result_set *g, struct bytes key, enum item_type type);
+bool stream_has_element(struct elements *e, uint64_t rank, struct bytes field, struct bytes value);
+bool stream_split(const struct rdb_splitter *base);

@@ -548,5 +548,7 @@ const struct data_type chunked_string_type = {
         NULL,                   /* dump */
         NULL,                   /* decode */
         NULL,                   /* has_element */
+        NULL,                   /* split */
+        &elements_backup,       /* backup */
     },
 };

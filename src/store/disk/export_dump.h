@@ -10,7 +10,7 @@
 #pragma once
 
 #include "data/collection/ordered_walk.h"
-#include "data/rdb/stream_dump.h"
+#include "data/rdb/part_dump.h"
 #include "store/disk/checkpoint_reader.h"
 
 struct dump_encoder {
@@ -19,11 +19,10 @@ struct dump_encoder {
     struct collection c;
     struct tree_pages pages;
     struct ordered_walk iter;
-    struct stream_dump stream;
-    /* A large collection is encoded in several parts, each a complete DUMP payload. This
-     * buffer holds the header of the current part; for a stream, the whole part except
-     * its trailer. */
-    struct buf header;
+    const struct backup_type *backup;
+    struct part_dump parts;
+    struct buf header;         /* The start of the current part, from backup_type.next_part. */
+    enum rdb_kind footer_kind; /* The argument of dump_put_footer() for the current part. */
     uint64_t n_elements;
     /* Number of the collection's elements in the current DUMP payload (part) and all
      * earlier ones. */

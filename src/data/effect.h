@@ -122,6 +122,27 @@ enum item_type {
     ITEM_EXTERNAL_VALUE = 65,
 };
 
+/* The first byte of an effect's `field`, and of a key in a collection's tree (collection.h). */
+enum tree_part {
+    PART_SCORES = 1,
+    PART_FIELDS,
+    PART_LIST,
+    PART_HEAD,
+    PART_GROUPS,
+    PART_CONSUMERS,
+    PART_PENDING,
+    PART_OWNED,
+    PART_ENTRIES,
+    PART_TTLS = 16,
+    PART_EXPIRY,
+    PART_CHUNKS = 32,
+    /* Not parts of a tree: these bytes start the field of a batch effect (batch.h). */
+    PART_BATCH = 48,
+    PART_BITMAP,
+    PART_KEY_LIST,
+    PART_RANGE,
+};
+
 struct effect {
     enum effect_kind kind;
     uint8_t flags;

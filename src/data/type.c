@@ -25,3 +25,11 @@ const struct data_type *data_type_of(enum item_type type)
     }
     return &none;
 }
+
+enum item_type item_type_of_part(uint8_t part)
+{
+    if (part >= PART_BATCH) return ITEM_NONE;
+    for (enum item_type type = ITEM_HASH; item_is_tree_type(type); type++)
+        if ((data_type_of(type)->tree.parts & PART_BIT(part)) != 0) return type;
+    return ITEM_NONE;
+}

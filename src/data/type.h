@@ -11,6 +11,7 @@
 
 struct backup_type;
 struct elements;
+struct feed_change;
 struct rdb_decoder;
 struct rdb_splitter;
 struct result_set;
@@ -28,8 +29,11 @@ enum type_flag {
     TYPE_HAS_OWN_LAYOUT = 64,
 };
 
+#define PART_BIT(part) (UINT64_C(1) << (part))
+
 /* The operations of a type that is stored as a tree (collection/collection.h). */
 struct tree_type {
+    uint64_t parts; /* The PART_BIT() of each part that the tree can have. */
     /* The part of the tree in which a mirror may remove a range, or 0. */
     uint8_t range_part;
     /* Returns whether a record from another server is safe to open. */
@@ -58,6 +62,29 @@ struct tree_type {
     const struct backup_type *backup;
 };
 
+/* The form of the value in a `put` of the change feed. */
+enum feed_value {
+    FEED_VALUE_NONE,
+    FEED_VALUE_STRING,
+    FEED_VALUE_FIELDS, /* Names and values, encoded as in stream_tree.h and written as an array. */
+};
+
+/* The operations of a type in the change feed (feed/change.h). */
+struct feed_type {
+    /* Completes `c` for a PUT, ADD or REMOVE of an element in one of the type's parts. Returns false
+     * if readers do not see the element. NULL unless item_is_tree_type(). */
+    bool (*translate)(const struct effect *e, struct feed_change *c);
+    /* Readers can follow the removal of a range that starts in `range_part` at a tree key of at
+     * least this length. 0 means that they cannot follow any. */
+    uint8_t range_key_bytes_min;
+    /* Appends a tree key as a JSON value. Returns false if the key sorts after all possible
+     * elements. NULL if the type's changes contain no tree keys. */
+    bool (*put_tree_key)(struct buf *out, struct bytes key);
+    /* Appends the JSON members that the type adds to a `put`, and returns the form of the value
+     * that follows. NULL if the type adds none; TYPE_HAS_VALUES then decides the form. */
+    enum feed_value (*put_members)(struct buf *out, const struct feed_change *c);
+};
+
 struct data_type {
     const char *name;           /* The name in TYPE, SCAN and the change feed. */
     const char *encoding;       /* The reply to OBJECT ENCODING for a large value. */
@@ -67,11 +94,16 @@ struct data_type {
     /* The reason why MODE multi and MODE paxos refuse the type, or ERROR_NONE. */
     enum error_code leaderless_error;
     struct tree_type tree; /* All zero unless item_is_tree_type(). */
+    struct feed_type feed;
 };
 
 /* Returns the properties and operations of a type. For an item that is not a user's value, such as
  * a tombstone, only the name is set, to "none". */
 const struct data_type *data_type_of(enum item_type type);
+
+/* Returns the first type whose tree can have this part, or ITEM_NONE. A removal carries no type, so
+ * types that share a part must validate and translate that part in the same way. */
+enum item_type item_type_of_part(uint8_t part);
 
 static inline bool type_has_flag(enum item_type type, enum type_flag flag)
 {
@@ -87,3 +119,4 @@ bool rdb_decode_elements(struct rdb_decoder *r, enum rdb_kind kind);
 bool restore_has_element(struct elements *e, uint64_t rank, struct bytes field, struct bytes value);
 bool rdb_split_elements(const struct rdb_splitter *base);
 extern const struct backup_type elements_backup;
+bool feed_translate_named_element(const struct effect *e, struct feed_change *c);

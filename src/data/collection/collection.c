@@ -9,7 +9,6 @@
 #include "base/hash.h"
 #include "data/collection/batch.h"
 #include "data/collection/field_ttl.h"
-#include "data/stream/stream_tree.h"
 #include "data/type.h"
 
 enum { FORM_NAME_INDEX = 1, FORM_HEAD = 2, FORM_TTLS = 3, FORM_HEAD_AND_TTLS = 4 };
@@ -272,7 +271,6 @@ bool collection_plain_effect_is_valid(const struct effect *e)
 {
     const bool is_typed = e->kind == EFFECT_PUT;
 
-    if (tree_part_is_stream(e->field.at[0])) return stream_effect_is_valid(e);
     if (is_typed && e->type == ITEM_ZSET && e->value.len != SCORE_BYTES) return false;
     if (is_typed && e->type == ITEM_SET && e->value.len != 0) return false;
     switch (e->field.at[0]) {
@@ -281,8 +279,11 @@ bool collection_plain_effect_is_valid(const struct effect *e)
     case PART_TTLS:
     case PART_EXPIRY: return field_ttl_effect_is_valid(e);
     case PART_SCORES: return e->kind == EFFECT_REMOVE_RANGE;
-    default: return false;
+    default: break;
     }
+    const enum item_type owner = item_type_of_part(e->field.at[0]);
+    return type_has_flag(owner, TYPE_HAS_OWN_LAYOUT) &&
+           data_type_of(owner)->tree.is_valid_effect(e);
 }
 
 /* ---- Sorted sets ---- */

@@ -44,36 +44,11 @@
 #include "data/item.h"
 #include "tree/tree.h"
 
-enum tree_part {
-    PART_SCORES = 1,
-    PART_FIELDS,
-    PART_LIST,
-    PART_HEAD,
-    PART_GROUPS,
-    PART_CONSUMERS,
-    PART_PENDING,
-    PART_OWNED,
-    PART_ENTRIES,
-    PART_TTLS = 16,
-    PART_EXPIRY,
-    PART_CHUNKS = 32,
-    /* Not parts of a tree: these bytes start the field of a batch effect (batch.h). */
-    PART_BATCH = 48,
-    PART_BITMAP,
-    PART_KEY_LIST,
-    PART_RANGE,
-};
 enum { PART_HASH_BYTES = 4, PART_NAME_OFFSET = 1 + PART_HASH_BYTES, SCORE_BYTES = 8 };
 
 /* The position number of the first element added to a list. Starting in the middle of the
  * range leaves numbers for pushes at both ends. */
 #define LIST_POSITION_INITIAL (UINT64_C(1) << 63)
-
-/* Returns whether tree keys that start with the byte `part` belong to a stream. */
-static inline bool tree_part_is_stream(uint8_t part)
-{
-    return part >= PART_HEAD && part <= PART_ENTRIES;
-}
 
 struct field_ttl_summary { /* A summary of the hash fields that have a TTL. */
     uint64_t count;

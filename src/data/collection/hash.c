@@ -6,6 +6,7 @@
 #include "base/text.h"
 #include "data/collection/elements.h"
 #include "data/collection/hash_order.h"
+#include "data/feed/change.h"
 #include "data/number.h"
 #include "data/type.h"
 
@@ -244,6 +245,16 @@ static void apply_effect(struct collection *c, const struct effect *e)
         collection_apply_plain(c, e);
 }
 
+static bool translate_for_feed(const struct effect *e, struct feed_change *c)
+{
+    if (e->field.at[0] == PART_EXPIRY) return false;
+    if (e->field.at[0] == PART_TTLS) {
+        c->op = FEED_EXPIRE;
+        if (e->kind == EFFECT_PUT) c->expire_at_ms = (int64_t)load_u64be(e->value.at);
+    }
+    return feed_translate_named_element(e, c);
+}
+
 const struct data_type hash_type = {
     "hash",                                               /* name */
     "hashtable",                                          /* encoding */
@@ -252,16 +263,23 @@ const struct data_type hash_type = {
     KIND_HASH,                                            /* dump_kind */
     ERROR_NONE,                                           /* leaderless_error */
     {
-        PART_EXPIRY,                      /* range_part */
-        is_valid_record,                  /* is_valid_record */
-        collection_plain_effect_is_valid, /* is_valid_effect */
-        accepts_effect,                   /* accepts_effect */
-        apply_effect,                     /* apply */
-        bulk_gather_elements,             /* copy */
-        dump_elements_payload,            /* dump */
-        rdb_decode_elements,              /* decode */
-        restore_has_element,              /* has_element */
-        rdb_split_elements,               /* split */
-        &elements_backup,                 /* backup */
+        PART_BIT(PART_FIELDS) | PART_BIT(PART_TTLS) | PART_BIT(PART_EXPIRY), /* parts */
+        PART_EXPIRY,                                                         /* range_part */
+        is_valid_record,                                                     /* is_valid_record */
+        collection_plain_effect_is_valid,                                    /* is_valid_effect */
+        accepts_effect,                                                      /* accepts_effect */
+        apply_effect,                                                        /* apply */
+        bulk_gather_elements,                                                /* copy */
+        dump_elements_payload,                                               /* dump */
+        rdb_decode_elements,                                                 /* decode */
+        restore_has_element,                                                 /* has_element */
+        rdb_split_elements,                                                  /* split */
+        &elements_backup,                                                    /* backup */
+    },
+    {
+        translate_for_feed, /* translate */
+        0,                  /* range_key_bytes_min */
+        NULL,               /* put_tree_key */
+        NULL,               /* put_members */
     },
 };

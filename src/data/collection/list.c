@@ -8,8 +8,10 @@
 #include "data/collection/list.h"
 
 #include "base/check.h"
+#include "base/hex.h"
 #include "base/text.h"
 #include "data/collection/bulk.h"
+#include "data/feed/change.h"
 #include "data/type.h"
 
 enum {
@@ -670,6 +672,23 @@ static bool accepts_effect(const struct collection *c, const struct effect *e)
     return e->field.at[0] == PART_LIST && e->field.len >= FIELD_MIN && e->field.len <= FIELD_MAX;
 }
 
+static bool translate_for_feed(const struct effect *e, struct feed_change *c)
+{
+    c->field_kind = FEED_FIELD_TREE_KEY;
+    c->field = e->field;
+    return true;
+}
+
+/* Appends an element's position in hexadecimal. Positions sort in list order. */
+static bool put_feed_tree_key(struct buf *out, struct bytes key)
+{
+    if (key.len == 0 || key.at[0] != PART_LIST) return false;
+    buf_put_u8(out, '"');
+    hex_encode(out, (struct bytes){key.at + 1, key.len - 1});
+    buf_put_u8(out, '"');
+    return true;
+}
+
 const struct data_type list_type = {
     "list",                                                     /* name */
     "quicklist",                                                /* encoding */
@@ -678,6 +697,7 @@ const struct data_type list_type = {
     KIND_LIST,                                                  /* dump_kind */
     ERROR_NONE,                                                 /* leaderless_error */
     {
+        PART_BIT(PART_LIST),              /* parts */
         PART_LIST,                        /* range_part */
         collection_is_valid,              /* is_valid_record */
         collection_plain_effect_is_valid, /* is_valid_effect */
@@ -689,5 +709,11 @@ const struct data_type list_type = {
         restore_has_element,              /* has_element */
         rdb_split_elements,               /* split */
         &elements_backup,                 /* backup */
+    },
+    {
+        translate_for_feed, /* translate */
+        1,                  /* range_key_bytes_min */
+        put_feed_tree_key,  /* put_tree_key */
+        NULL,               /* put_members */
     },
 };

@@ -417,6 +417,7 @@ const struct data_type set_type = {
     KIND_SET,                                                  /* dump_kind */
     ERROR_NONE,                                                /* leaderless_error */
     {
+        PART_BIT(PART_FIELDS),            /* parts */
         PART_FIELDS,                      /* range_part */
         collection_is_valid,              /* is_valid_record */
         collection_plain_effect_is_valid, /* is_valid_effect */
@@ -428,5 +429,11 @@ const struct data_type set_type = {
         restore_has_element,              /* has_element */
         rdb_split_elements,               /* split */
         &elements_backup,                 /* backup */
+    },
+    {
+        feed_translate_named_element, /* translate */
+        0,                            /* range_key_bytes_min */
+        NULL,                         /* put_tree_key */
+        NULL,                         /* put_members */
     },
 };

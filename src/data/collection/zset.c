@@ -9,6 +9,7 @@
 
 #include "base/check.h"
 #include "base/text.h"
+#include "data/feed/change.h"
 #include "data/number.h"
 #include "data/type.h"
 
@@ -727,6 +728,34 @@ static bool accepts_effect(const struct collection *c, const struct effect *e)
     return tree_key_is_name(e->field) && (e->kind != EFFECT_PUT || score_is_valid(e->value.at));
 }
 
+/* JSON has no number for infinity, so an infinite score is a string. */
+static void put_feed_score(struct buf *out, uint8_t before, double score)
+{
+    char text[DOUBLE_TEXT_MAX];
+
+    double_format(text, score);
+    buf_put_u8(out, before);
+    buf_put(out, "\"score\":", strlen("\"score\":"));
+    if (!isfinite(score)) buf_put_u8(out, '"');
+    buf_put(out, text, strlen(text));
+    if (!isfinite(score)) buf_put_u8(out, '"');
+}
+
+static bool put_feed_tree_key(struct buf *out, struct bytes key)
+{
+    if (key.len <= SCORE_BYTES || key.at[0] != PART_SCORES) return false;
+    put_feed_score(out, '{', tree_key_score(key));
+    feed_put_string_member(out, ",\"member", tree_key_member(key));
+    buf_put_u8(out, '}');
+    return true;
+}
+
+static enum feed_value put_feed_members(struct buf *out, const struct feed_change *c)
+{
+    put_feed_score(out, ',', c->score);
+    return FEED_VALUE_NONE;
+}
+
 const struct data_type zset_type = {
     "zset",     /* name */
     "skiplist", /* encoding */
@@ -735,16 +764,23 @@ const struct data_type zset_type = {
     KIND_ZSET,                                                                   /* dump_kind */
     ERROR_NONE, /* leaderless_error */
     {
-        PART_SCORES,                      /* range_part */
-        collection_is_valid,              /* is_valid_record */
-        collection_plain_effect_is_valid, /* is_valid_effect */
-        accepts_effect,                   /* accepts_effect */
-        collection_apply_scored,          /* apply */
-        bulk_gather_elements,             /* copy */
-        dump_elements_payload,            /* dump */
-        rdb_decode_elements,              /* decode */
-        restore_has_element,              /* has_element */
-        rdb_split_elements,               /* split */
-        &elements_backup,                 /* backup */
+        PART_BIT(PART_SCORES) | PART_BIT(PART_FIELDS), /* parts */
+        PART_SCORES,                                   /* range_part */
+        collection_is_valid,                           /* is_valid_record */
+        collection_plain_effect_is_valid,              /* is_valid_effect */
+        accepts_effect,                                /* accepts_effect */
+        collection_apply_scored,                       /* apply */
+        bulk_gather_elements,                          /* copy */
+        dump_elements_payload,                         /* dump */
+        rdb_decode_elements,                           /* decode */
+        restore_has_element,                           /* has_element */
+        rdb_split_elements,                            /* split */
+        &elements_backup,                              /* backup */
+    },
+    {
+        feed_translate_named_element, /* translate */
+        1 + SCORE_BYTES,              /* range_key_bytes_min */
+        put_feed_tree_key,            /* put_tree_key */
+        put_feed_members,             /* put_members */
     },
 };

@@ -5,8 +5,6 @@
  * write invalid UTF-8 in a form that a reader cannot decode unambiguously. */
 #include "data/feed/change.h"
 
-#include <math.h>
-
 #include "base/hex.h"
 #include "base/utf8.h"
 #include "data/eval.h"
@@ -20,7 +18,7 @@ static void put_literal(struct buf *out, const char *text)
     buf_put(out, text, strlen(text));
 }
 
-static void put_integer(struct buf *out, const char *prefix, int64_t v)
+void feed_put_integer(struct buf *out, const char *prefix, int64_t v)
 {
     char text[I64_TEXT_MAX];
 
@@ -126,9 +124,7 @@ static void put_base64(struct buf *out, struct bytes *in, size_t max_bytes)
     skip_bytes(in, len);
 }
 
-/* Appends a JSON member with the value `text`, which has at most KEY_MAX bytes. `name` must lack
- * its closing quote, because "_base64" is appended to the name if `text` is not UTF-8. */
-static void put_string_member(struct buf *out, const char *name, struct bytes text)
+void feed_put_string_member(struct buf *out, const char *name, struct bytes text)
 {
     struct bytes unchecked = text;
     const bool is_binary = text.len > 0 && !check_utf8(&unchecked, SIZE_MAX);
@@ -141,113 +137,67 @@ static void put_string_member(struct buf *out, const char *name, struct bytes te
 
 /* ---- The members before the value ---- */
 
-/* JSON has no number for infinity, so an infinite score is a string. */
-static void put_score(struct buf *out, double score)
+/* Appends a tree key, or JSON null if the key sorts after all possible elements. */
+static void put_tree_key(struct buf *out, enum item_type type, struct bytes key)
 {
-    char text[DOUBLE_TEXT_MAX];
+    const struct feed_type *feed = &data_type_of(type)->feed;
 
-    double_format(text, score);
-    put_literal(out, "\"score\":");
-    if (!isfinite(score)) buf_put_u8(out, '"');
-    put_literal(out, text);
-    if (!isfinite(score)) buf_put_u8(out, '"');
-}
-
-static void put_stream_id(struct buf *out, struct stream_id id)
-{
-    buf_putf(out, "\"%llu-%llu\"", (unsigned long long)id.ms, (unsigned long long)id.seq);
-}
-
-static void put_list_position(struct buf *out, struct bytes position)
-{
-    buf_put_u8(out, '"');
-    hex_encode(out, position);
-    buf_put_u8(out, '"');
-}
-
-/* Appends a tree key as one bound of a range. Appends JSON null if the key sorts after all possible
- * elements. */
-static void put_range_bound(struct buf *out, enum item_type type, struct bytes key)
-{
-    const uint8_t part = key.len > 0 ? key.at[0] : 0;
-    struct stream_key entry;
-
-    if (type == ITEM_LIST && part == PART_LIST) {
-        put_list_position(out, (struct bytes){key.at + 1, key.len - 1});
-    } else if (type == ITEM_STREAM && stream_key_decode(key, &entry)) {
-        put_stream_id(out, entry.id);
-    } else if (type == ITEM_ZSET && part == PART_SCORES && key.len > SCORE_BYTES) {
-        buf_put_u8(out, '{');
-        put_score(out, tree_key_score(key));
-        put_string_member(out, ",\"member", tree_key_member(key));
-        buf_put_u8(out, '}');
-    } else {
-        put_literal(out, "null");
-    }
+    if (feed->put_tree_key == NULL || !feed->put_tree_key(out, key)) put_literal(out, "null");
 }
 
 static void put_field_member(struct buf *out, const struct feed_change *c)
 {
     if (c->field_kind == FEED_FIELD_NAME) {
-        put_string_member(out, ",\"field", c->field);
-    } else if (c->field_kind != FEED_FIELD_NONE) {
+        feed_put_string_member(out, ",\"field", c->field);
+    } else if (c->field_kind == FEED_FIELD_TREE_KEY) {
         put_literal(out, ",\"field\":");
-        if (c->field_kind == FEED_FIELD_ID)
-            put_range_bound(out, ITEM_STREAM, c->field);
-        else
-            put_list_position(out, c->field);
+        put_tree_key(out, item_type_of_part(c->field.at[0]), c->field);
     }
 }
 
-/* Appends the remaining members of a `put`, except the value. Returns whether a value
- * follows. */
-static bool put_write_members(struct buf *out, const struct feed_change *c)
+/* Appends the remaining members of a `put`, except the value. Returns the form of the value. */
+static enum feed_value put_write_members(struct buf *out, const struct feed_change *c)
 {
-    if (c->expire_at_ms != 0) put_integer(out, ",\"expire_at_ms\":", c->expire_at_ms);
-    if (c->type == ITEM_CHUNKED_STRING) put_integer(out, ",\"offset\":", (int64_t)c->offset);
-    if (type_has_flag(c->type, TYPE_HAS_SCORES)) {
-        buf_put_u8(out, ',');
-        put_score(out, c->score);
-    } else if (c->type == ITEM_STREAM && c->field_kind == FEED_FIELD_NONE) {
-        put_literal(out, ",\"last_id\":");
-        put_stream_id(out, stream_head_decode(c->value).last_id);
-        return false;
-    }
-    return type_has_flag(c->type, TYPE_HAS_VALUES);
+    const struct feed_type *feed = &data_type_of(c->type)->feed;
+
+    if (c->expire_at_ms != 0) feed_put_integer(out, ",\"expire_at_ms\":", c->expire_at_ms);
+    if (feed->put_members != NULL) return feed->put_members(out, c);
+    return type_has_flag(c->type, TYPE_HAS_VALUES) ? FEED_VALUE_STRING : FEED_VALUE_NONE;
 }
 
-/* Appends all members except the value. Returns whether a value follows. */
-static bool put_members_before_value(struct buf *out, const struct feed_change *c)
+/* Appends all members except the value. Returns the form of the value. */
+static enum feed_value put_members_before_value(struct buf *out, const struct feed_change *c)
 {
-    if (c->op != FEED_FLUSH && c->op != FEED_SNAPSHOT_END) put_string_member(out, ",\"key", c->key);
+    if (c->op != FEED_FLUSH && c->op != FEED_SNAPSHOT_END)
+        feed_put_string_member(out, ",\"key", c->key);
     if (c->op == FEED_PUT || c->op == FEED_REMOVE_RANGE) {
         put_literal(out, ",\"type\":\"");
         put_literal(out, data_type_of(c->type)->name);
         buf_put_u8(out, '"');
     }
     put_field_member(out, c);
-    if (c->reread_at_ms != 0) put_integer(out, ",\"reread_at_ms\":", c->reread_at_ms);
+    if (c->reread_at_ms != 0) feed_put_integer(out, ",\"reread_at_ms\":", c->reread_at_ms);
     if (c->expired) put_literal(out, ",\"expired\":true");
     if (c->evicted) put_literal(out, ",\"evicted\":true");
     switch (c->op) {
     case FEED_PUT: return put_write_members(out, c);
     case FEED_REMOVE_RANGE:
         put_literal(out, ",\"from\":");
-        put_range_bound(out, c->type, c->from);
+        put_tree_key(out, c->type, c->from);
         put_literal(out, ",\"to\":");
-        put_range_bound(out, c->type, c->to);
+        put_tree_key(out, c->type, c->to);
         break;
-    case FEED_EXPIRE: put_integer(out, ",\"expire_at_ms\":", c->expire_at_ms); break;
-    case FEED_RENAME: put_string_member(out, ",\"to", c->value); break;
+    case FEED_EXPIRE: feed_put_integer(out, ",\"expire_at_ms\":", c->expire_at_ms); break;
+    case FEED_RENAME: feed_put_string_member(out, ",\"to", c->value); break;
     case FEED_FLUSH:
-        put_integer(out, ",\"first_slot\":", c->first_slot);
-        put_integer(out, ",\"last_slot\":", c->last_slot);
+        feed_put_integer(out, ",\"first_slot\":", c->first_slot);
+        feed_put_integer(out, ",\"last_slot\":", c->last_slot);
         break;
     case FEED_REMOVE:
     case FEED_DELETE:
     case FEED_SNAPSHOT_END: break;
     }
-    return false;
+    return FEED_VALUE_NONE;
 }
 
 /* ---- The value ----
@@ -318,14 +268,15 @@ void feed_change_begin(struct feed_change_writer *w, struct buf *out, const stru
 
     if (out->len > 0 && out->at[out->len - 1] != '[') buf_put_u8(out, ',');
     put_literal(out, openings[c->op]);
-    if (!put_members_before_value(out, c)) {
+    const enum feed_value form = put_members_before_value(out, c);
+    if (form == FEED_VALUE_NONE) {
         buf_put_u8(out, '}');
         w->phase = CHANGE_WRITTEN;
         return;
     }
     w->phase = CHANGE_CHECKING;
     w->value = c->value;
-    w->is_array = c->type == ITEM_STREAM;
+    w->is_array = form == FEED_VALUE_FIELDS;
     w->is_binary = false;
     if (!seek_first_value_string(w)) begin_writing_value(w, out);
 }

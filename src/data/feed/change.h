@@ -26,8 +26,7 @@ enum feed_op {
 enum feed_field {
     FEED_FIELD_NONE = 0,
     FEED_FIELD_NAME,     /* The name of a hash field, or a member of a (sorted) set. */
-    FEED_FIELD_POSITION, /* Bytes that sort in list order. Written in hexadecimal. */
-    FEED_FIELD_ID,       /* The tree key of a stream entry. Written as the entry's ID. */
+    FEED_FIELD_TREE_KEY, /* A tree key, which feed_type.put_tree_key (type.h) writes. */
 };
 
 struct feed_change {
@@ -59,6 +58,12 @@ struct feed_change {
 
 /* Appends the whole change to `out`. */
 void feed_change_write(struct buf *out, const struct feed_change *c);
+
+/* Appends a JSON member with the value `text`, which has at most KEY_MAX bytes. `name` must lack
+ * its closing quote, because "_base64" is appended to the name if `text` is not UTF-8. */
+void feed_put_string_member(struct buf *out, const char *name, struct bytes text);
+/* Appends `prefix`, and then `v` in decimal. */
+void feed_put_integer(struct buf *out, const char *prefix, int64_t v);
 
 /* Writes a change in steps, because its value can have 512 MB. The bytes that the change
  * points to must stay valid until the last step. The fields are private. */

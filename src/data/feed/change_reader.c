@@ -3,7 +3,7 @@
 #include "data/feed/change_reader.h"
 
 #include "data/collection/field_ttl.h"
-#include "data/string/chunks.h"
+#include "data/type.h"
 
 bool feed_effect_changes_user_data(const struct effect *e)
 {
@@ -15,12 +15,12 @@ bool feed_effect_changes_user_data(const struct effect *e)
  * Returns ITEM_NONE if change feed readers cannot follow that removal. */
 static enum item_type range_collection_type(struct bytes from)
 {
-    switch (from.at[0]) {
-    case PART_LIST: return ITEM_LIST;
-    case PART_ENTRIES: return ITEM_STREAM;
-    case PART_SCORES: return from.len > SCORE_BYTES ? ITEM_ZSET : ITEM_NONE;
-    default: return ITEM_NONE;
-    }
+    const enum item_type type = item_type_of_part(from.at[0]);
+    const struct data_type *t = data_type_of(type);
+    const size_t bytes_min = t->feed.range_key_bytes_min;
+
+    return bytes_min > 0 && from.len >= bytes_min && from.at[0] == t->tree.range_part ? type
+                                                                                      : ITEM_NONE;
 }
 
 bool feed_changes_open(struct feed_change_reader *r, const struct effect *e)
@@ -39,40 +39,22 @@ bool feed_changes_open(struct feed_change_reader *r, const struct effect *e)
     return true;
 }
 
+bool feed_translate_named_element(const struct effect *e, struct feed_change *c)
+{
+    c->field_kind = FEED_FIELD_NAME;
+    c->field = tree_key_member(e->field);
+    if (e->value.len == SCORE_BYTES && type_has_flag(e->type, TYPE_HAS_SCORES))
+        c->score = score_decode(e->value.at);
+    return true;
+}
+
 /* Fills in the change for a PUT, ADD or REMOVE of an element. Returns false if readers do not
  * see the element. */
 static bool element_effect_to_change(const struct effect *e, struct feed_change *c)
 {
-    switch (e->field.at[0]) {
-    case PART_TTLS:
-        c->op = FEED_EXPIRE;
-        c->field_kind = FEED_FIELD_NAME;
-        c->field = tree_key_member(e->field);
-        if (e->kind == EFFECT_PUT) c->expire_at_ms = (int64_t)load_u64be(e->value.at);
-        return true;
-    case PART_SCORES:
-    case PART_FIELDS:
-        c->field_kind = FEED_FIELD_NAME;
-        c->field = tree_key_member(e->field);
-        if (e->type == ITEM_ZSET && e->value.len == SCORE_BYTES)
-            c->score = score_decode(e->value.at);
-        return true;
-    case PART_LIST:
-        c->field_kind = FEED_FIELD_POSITION;
-        c->field = (struct bytes){e->field.at + 1, e->field.len - 1};
-        return true;
-    case PART_ENTRIES:
-        c->field_kind = FEED_FIELD_ID;
-        c->field = e->field;
-        return true;
-    case PART_CHUNKS: c->offset = chunks_key_offset(e->field); return true;
-    case PART_HEAD: return true;
-    case PART_GROUPS:
-        /* XGROUP CREATE with MKSTREAM creates an empty stream, whose head is all zeros. */
-        c->value = BYTES_OF("");
-        return (e->flags & EFFECT_CREATED) != 0;
-    default: return false;
-    }
+    const enum item_type owner = item_type_of_part(e->field.at[0]);
+
+    return owner != ITEM_NONE && data_type_of(owner)->feed.translate(e, c);
 }
 
 static bool effect_to_change(const struct effect *e, struct feed_change *c)

@@ -76,6 +76,12 @@ static inline bool stream_id_equal(struct stream_id a, struct stream_id b)
 
 /* ---- Keys and values ---- */
 
+/* Returns whether tree keys that start with the byte `part` belong to a stream. */
+static inline bool tree_part_is_stream(uint8_t part)
+{
+    return part >= PART_HEAD && part <= PART_ENTRIES;
+}
+
 struct stream_key {
     enum tree_part part;
     struct bytes group, consumer;

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Defines the operations of the stream type (type.h). */
 #include "data/backup_format.h"
+#include "data/feed/change.h"
 #include "data/rdb/decoder.h"
 #include "data/rdb/part_dump.h"
 #include "data/stream/stream.h"
@@ -69,6 +70,48 @@ static struct dump_part next_backup_part(struct part_dump *d, uint64_t n_done, s
 static const struct backup_type stream_backup = {open_backup, close_backup, pin_backup_walks,
                                                  next_backup_part};
 
+static bool translate_for_feed(const struct effect *e, struct feed_change *c)
+{
+    switch (e->field.at[0]) {
+    case PART_ENTRIES:
+        c->field_kind = FEED_FIELD_TREE_KEY;
+        c->field = e->field;
+        return true;
+    case PART_HEAD: return true;
+    case PART_GROUPS:
+        /* XGROUP CREATE with MKSTREAM creates an empty stream, whose head is all zeros. */
+        c->value = BYTES_OF("");
+        return (e->flags & EFFECT_CREATED) != 0;
+    default: return false;
+    }
+}
+
+static void put_feed_id(struct buf *out, struct stream_id id)
+{
+    buf_putf(out, "\"%llu-%llu\"", (unsigned long long)id.ms, (unsigned long long)id.seq);
+}
+
+static bool put_feed_tree_key(struct buf *out, struct bytes key)
+{
+    struct stream_key entry;
+
+    if (!stream_key_decode(key, &entry)) return false;
+    put_feed_id(out, entry.id);
+    return true;
+}
+
+static enum feed_value put_feed_members(struct buf *out, const struct feed_change *c)
+{
+    if (c->field_kind != FEED_FIELD_NONE) return FEED_VALUE_FIELDS;
+    buf_put(out, ",\"last_id\":", strlen(",\"last_id\":"));
+    put_feed_id(out, stream_head_decode(c->value).last_id);
+    return FEED_VALUE_NONE;
+}
+
+#define STREAM_PARTS                                                                               \
+    (PART_BIT(PART_HEAD) | PART_BIT(PART_GROUPS) | PART_BIT(PART_CONSUMERS) |                      \
+     PART_BIT(PART_PENDING) | PART_BIT(PART_OWNED) | PART_BIT(PART_ENTRIES))
+
 const struct data_type stream_type = {
     "stream",                                                  /* name */
     "stream",                                                  /* encoding */
@@ -77,6 +120,7 @@ const struct data_type stream_type = {
     KIND_STREAM,                                               /* dump_kind */
     ERROR_MANY_STREAM,                                         /* leaderless_error */
     {
+        STREAM_PARTS,           /* parts */
         PART_ENTRIES,           /* range_part */
         collection_is_valid,    /* is_valid_record */
         stream_effect_is_valid, /* is_valid_effect */
@@ -88,5 +132,11 @@ const struct data_type stream_type = {
         stream_has_element,     /* has_element */
         stream_split,           /* split */
         &stream_backup,         /* backup */
+    },
+    {
+        translate_for_feed, /* translate */
+        1,                  /* range_key_bytes_min */
+        put_feed_tree_key,  /* put_tree_key */
+        put_feed_members,   /* put_members */
     },
 };

@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/text.h"
+#include "data/feed/change.h"
 #include "data/number.h"
 #include "data/string/chunks.h"
 #include "data/string/edit.h"
@@ -514,6 +515,7 @@ const struct data_type string_type = {
     KIND_STRING,                         /* dump_kind */
     ERROR_NONE,                          /* leaderless_error */
     {0},                                 /* tree */
+    {0},                                 /* feed */
 };
 
 static bool accepts_chunk_effect(const struct collection *c, const struct effect *e)
@@ -530,6 +532,18 @@ static void apply_chunk_effect(struct collection *c, const struct effect *e)
         collection_apply_plain(c, e);
 }
 
+static bool translate_chunk_for_feed(const struct effect *e, struct feed_change *c)
+{
+    c->offset = chunks_key_offset(e->field);
+    return true;
+}
+
+static enum feed_value put_chunk_feed_members(struct buf *out, const struct feed_change *c)
+{
+    feed_put_integer(out, ",\"offset\":", (int64_t)c->offset);
+    return FEED_VALUE_STRING;
+}
+
 /* DUMP and RESTORE treat a chunked string as a plain string. */
 const struct data_type chunked_string_type = {
     "string",        /* name */
@@ -539,6 +553,7 @@ const struct data_type chunked_string_type = {
     KIND_STRING,     /* dump_kind */
     ERROR_NONE,      /* leaderless_error */
     {
+        PART_BIT(PART_CHUNKS),  /* parts */
         0,                      /* range_part */
         collection_is_valid,    /* is_valid_record */
         chunks_is_valid_effect, /* is_valid_effect */
@@ -550,5 +565,11 @@ const struct data_type chunked_string_type = {
         NULL,                   /* has_element */
         NULL,                   /* split */
         &elements_backup,       /* backup */
+    },
+    {
+        translate_chunk_for_feed, /* translate */
+        0,                        /* range_key_bytes_min */
+        NULL,                     /* put_tree_key */
+        put_chunk_feed_members,   /* put_members */
     },
 };

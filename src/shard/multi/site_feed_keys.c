@@ -3,6 +3,8 @@
  * site_feed_keys.h. */
 #include "shard/multi/site_feed_keys.h"
 
+#include "data/type.h"
+
 enum {
     /* An entry ends once its changes have this size. A longer string is reported in pieces
      * of this size. */
@@ -180,14 +182,9 @@ static struct feed_change element_change(const struct site_feed_builder *b, enum
                                          struct bytes tree_key)
 {
     struct feed_change change = {.op = op, .type = b->key.type};
+    const struct effect removal = {.kind = EFFECT_REMOVE, .field = tree_key};
 
-    if (b->key.type == ITEM_LIST) {
-        change.field_kind = FEED_FIELD_POSITION;
-        change.field = (struct bytes){tree_key.at + 1, tree_key.len - 1};
-    } else {
-        change.field_kind = FEED_FIELD_NAME;
-        change.field = tree_key_member(tree_key);
-    }
+    (void)data_type_of(b->key.type)->feed.translate(&removal, &change);
     return change;
 }
 

@@ -10,11 +10,14 @@
 #include "data/rdb/dump.h"
 
 struct backup_type;
+struct bitmap_versions;
+struct cell;
 struct elements;
 struct feed_change;
 struct rdb_decoder;
 struct rdb_splitter;
 struct result_set;
+struct visible_state;
 
 enum type_flag {
     TYPE_HAS_NAMES = 1,    /* Elements are identified by a field name or member. */
@@ -85,6 +88,24 @@ struct feed_type {
     enum feed_value (*put_members)(struct buf *out, const struct feed_change *c);
 };
 
+/* The operations of a type in MODE multi. A cell (multi/crdt_collection.h) is the CRDT state of a
+ * string or of one element. */
+struct merge_type {
+    /* Returns whether another replica may name a cell with this non-empty tree key. NULL unless
+     * crdt_collection_has_type(). */
+    bool (*is_valid_field)(struct bytes field);
+    /* Returns whether another replica may write this value to an element. NULL allows any. */
+    bool (*is_valid_value)(struct bytes value);
+    /* Combines concurrent versions by `rule`, which is the rule of the version with the value
+     * `latest`. The result may point into `scratch`. NULL if the latest version always wins. */
+    struct bytes (*merge_versions)(const struct bitmap_versions *unexpired, enum merge_rule rule,
+                                   struct bytes latest, struct buf *scratch);
+    /* Returns `base` plus the increments of all replicas. The result may point into `scratch`.
+     * NULL if the type has no increments. */
+    struct bytes (*add_increments)(const struct cell *c, const struct visible_state *visible,
+                                   struct bytes base, int64_t now_ms, struct buf *scratch);
+};
+
 struct data_type {
     const char *name;           /* The name in TYPE, SCAN and the change feed. */
     const char *encoding;       /* The reply to OBJECT ENCODING for a large value. */
@@ -95,6 +116,7 @@ struct data_type {
     enum error_code leaderless_error;
     struct tree_type tree; /* All zero unless item_is_tree_type(). */
     struct feed_type feed;
+    struct merge_type merge; /* All zero if MODE multi does not store the type. */
 };
 
 /* Returns the properties and operations of a type. For an item that is not a user's value, such as
@@ -120,3 +142,6 @@ bool restore_has_element(struct elements *e, uint64_t rank, struct bytes field, 
 bool rdb_split_elements(const struct rdb_splitter *base);
 extern const struct backup_type elements_backup;
 bool feed_translate_named_element(const struct effect *e, struct feed_change *c);
+bool crdt_is_valid_named_field(struct bytes field);
+struct bytes merged_add_to_number(const struct cell *c, const struct visible_state *visible,
+                                  struct bytes base, int64_t now_ms, struct buf *scratch);

@@ -282,4 +282,10 @@ const struct data_type hash_type = {
         NULL,               /* put_tree_key */
         NULL,               /* put_members */
     },
+    {
+        crdt_is_valid_named_field, /* is_valid_field */
+        NULL,                      /* is_valid_value */
+        NULL,                      /* merge_versions */
+        merged_add_to_number,      /* add_increments */
+    },
 };

@@ -12,6 +12,7 @@
 #include "base/text.h"
 #include "data/collection/bulk.h"
 #include "data/feed/change.h"
+#include "data/multi/crdt_collection.h"
 #include "data/type.h"
 
 enum {
@@ -689,6 +690,11 @@ static bool put_feed_tree_key(struct buf *out, struct bytes key)
     return true;
 }
 
+static bool is_valid_crdt_field(struct bytes field)
+{
+    return field.at[0] == PART_LIST && field.len == CRDT_LIST_KEY_BYTES;
+}
+
 const struct data_type list_type = {
     "list",                                                     /* name */
     "quicklist",                                                /* encoding */
@@ -715,5 +721,11 @@ const struct data_type list_type = {
         1,                  /* range_key_bytes_min */
         put_feed_tree_key,  /* put_tree_key */
         NULL,               /* put_members */
+    },
+    {
+        is_valid_crdt_field, /* is_valid_field */
+        NULL,                /* is_valid_value */
+        NULL,                /* merge_versions */
+        NULL,                /* add_increments */
     },
 };

@@ -409,6 +409,11 @@ static bool accepts_effect(const struct collection *c, const struct effect *e)
     return tree_key_is_name(e->field);
 }
 
+static bool is_valid_crdt_value(struct bytes value)
+{
+    return value.len == 0;
+}
+
 const struct data_type set_type = {
     "set",                                                     /* name */
     "hashtable",                                               /* encoding */
@@ -435,5 +440,11 @@ const struct data_type set_type = {
         0,                            /* range_key_bytes_min */
         NULL,                         /* put_tree_key */
         NULL,                         /* put_members */
+    },
+    {
+        crdt_is_valid_named_field, /* is_valid_field */
+        is_valid_crdt_value,       /* is_valid_value */
+        NULL,                      /* merge_versions */
+        NULL,                      /* add_increments */
     },
 };

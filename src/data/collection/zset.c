@@ -10,6 +10,7 @@
 #include "base/check.h"
 #include "base/text.h"
 #include "data/feed/change.h"
+#include "data/multi/merged.h"
 #include "data/number.h"
 #include "data/type.h"
 
@@ -756,6 +757,41 @@ static enum feed_value put_feed_members(struct buf *out, const struct feed_chang
     return FEED_VALUE_NONE;
 }
 
+static bool is_valid_crdt_value(struct bytes value)
+{
+    return value.len == SCORE_BYTES && !isnan(score_decode(value.at));
+}
+
+static struct bytes merge_scores(const struct bitmap_versions *unexpired, enum merge_rule rule,
+                                 struct bytes latest, struct buf *scratch)
+{
+    (void)scratch;
+    if (rule != MERGE_MAX && rule != MERGE_MIN) return latest;
+    struct bytes best = unexpired->at[unexpired->n - 1]->value;
+
+    for (uint32_t i = 0; i < unexpired->n; i++) {
+        const double score = score_decode(unexpired->at[i]->value.at);
+
+        if (rule == MERGE_MAX ? score > score_decode(best.at) : score < score_decode(best.at))
+            best = unexpired->at[i]->value;
+    }
+    return best;
+}
+
+static struct bytes add_increments_to_score(const struct cell *c,
+                                            const struct visible_state *visible, struct bytes base,
+                                            int64_t now_ms, struct buf *scratch)
+{
+    const struct bytes result = cell_float_result(c, now_ms);
+
+    if (is_valid_crdt_value(result)) return result;
+    /* The sum of the increments is finite, so adding that sum to an infinite score cannot
+     * give NaN. */
+    const double score = base.len > 0 ? score_decode(base.at) : 0;
+    score_encode(buf_extend(scratch, SCORE_BYTES), score + visible->sum.floating);
+    return buf_bytes(scratch);
+}
+
 const struct data_type zset_type = {
     "zset",     /* name */
     "skiplist", /* encoding */
@@ -782,5 +818,11 @@ const struct data_type zset_type = {
         1 + SCORE_BYTES,              /* range_key_bytes_min */
         put_feed_tree_key,            /* put_tree_key */
         put_feed_members,             /* put_members */
+    },
+    {
+        crdt_is_valid_named_field, /* is_valid_field */
+        is_valid_crdt_value,       /* is_valid_value */
+        merge_scores,              /* merge_versions */
+        add_increments_to_score,   /* add_increments */
     },
 };

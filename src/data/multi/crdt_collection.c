@@ -3,11 +3,10 @@
  * MODE multi. crdt_collection.h defines the terms and the invariants B1 to B4. */
 #include "data/multi/crdt_collection.h"
 
-#include <math.h>
-
 #include "base/check.h"
 #include "data/multi/crdt_bulk.h"
 #include "data/multi/merged.h"
+#include "data/type.h"
 
 enum { RESET_PART = 253 };
 enum { HIDDEN_PART = 254, HIDDEN_FIELD_AT = 1 + 1 + 8 };
@@ -604,16 +603,18 @@ void crdt_collection_import_string(struct crdt_collection *b, const struct item 
 
 /* ---- Validating data from other replicas (sites) ---- */
 
+bool crdt_is_valid_named_field(struct bytes field)
+{
+    const struct effect e = {.kind = EFFECT_REMOVE, .field = field};
+
+    return field.at[0] == PART_FIELDS && collection_effect_is_valid(&e);
+}
+
 static bool is_valid_cell_name(struct cell_name name)
 {
-    const struct effect e = {.kind = EFFECT_REMOVE, .field = name.field};
-
     if (name.type == ITEM_TOMBSTONE) return name.field.len == 0;
     if (!crdt_collection_has_type(name.type) || name.field.len > FIELD_MAX) return false;
-    if (cell_name_is_head(name)) return true;
-    if (name.type == ITEM_LIST)
-        return name.field.at[0] == PART_LIST && name.field.len == CRDT_LIST_KEY_BYTES;
-    return name.field.at[0] == PART_FIELDS && collection_effect_is_valid(&e);
+    return cell_name_is_head(name) || data_type_of(name.type)->merge.is_valid_field(name.field);
 }
 
 static bool is_valid_cell_value(struct cell_name name, struct bytes value)
@@ -623,13 +624,13 @@ static bool is_valid_cell_value(struct cell_name name, struct bytes value)
         return (value.len == sizeof(int64_t) || value.len == 2 * sizeof(int64_t)) &&
                load_u64le(value.at) <= INT64_MAX &&
                load_u64le(value.at + value.len - sizeof(int64_t)) <= INT64_MAX;
-    if (name.type == ITEM_ZSET) return value.len == SCORE_BYTES && !isnan(score_decode(value.at));
-    return name.type != ITEM_SET || value.len == 0;
+    const struct merge_type *merge = &data_type_of(name.type)->merge;
+    return merge->is_valid_value == NULL || merge->is_valid_value(value);
 }
 
 static bool allows_increments(struct cell_name name)
 {
-    return name.field.len > 0 && (name.type == ITEM_HASH || name.type == ITEM_ZSET);
+    return name.field.len > 0 && data_type_of(name.type)->merge.add_increments != NULL;
 }
 
 bool crdt_collection_is_valid_write(struct cell_name name, const struct cell_write *w, bool lww)

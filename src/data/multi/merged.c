@@ -4,12 +4,10 @@
  * increments of all replicas are added. */
 #include "data/multi/merged.h"
 
-#include <math.h>
-
 #include "crdt/edits.h"
-#include "data/collection/collection.h"
 #include "data/number.h"
 #include "data/string/hll.h"
+#include "data/type.h"
 
 static struct bitmap_versions collect_unexpired_versions(const struct reg *r, int64_t now_ms)
 {
@@ -43,17 +41,24 @@ static bool encode_hll_union(struct buf *out, struct bitmap_versions unexpired)
     return true;
 }
 
-static struct bytes winning_score(struct bitmap_versions unexpired, enum merge_rule rule)
+struct bytes merged_string_versions(const struct bitmap_versions *unexpired, enum merge_rule rule,
+                                    struct bytes latest, struct buf *scratch)
 {
-    struct bytes best = unexpired.at[unexpired.n - 1]->value;
+    if (unexpired->n <= 1) return latest;
+    if (rule == MERGE_BITS)
+        edits_merge_versions(scratch, *unexpired);
+    else if (rule != MERGE_HYPERLOGLOG || !encode_hll_union(scratch, *unexpired))
+        return latest;
+    return buf_bytes(scratch);
+}
 
-    for (uint32_t i = 0; i < unexpired.n; i++) {
-        const double score = score_decode(unexpired.at[i]->value.at);
+struct bytes merged_add_to_number(const struct cell *c, const struct visible_state *visible,
+                                  struct bytes base, int64_t now_ms, struct buf *scratch)
+{
+    const struct bytes result = cell_float_result(c, now_ms);
 
-        if (rule == MERGE_MAX ? score > score_decode(best.at) : score < score_decode(best.at))
-            best = unexpired.at[i]->value;
-    }
-    return best;
+    if (result.len > 0) return result;
+    return number_format_counter(scratch, base, visible->sum) ? buf_bytes(scratch) : base;
 }
 
 static struct bytes merge_versions(const struct reg *r, const struct value_version *latest,
@@ -64,14 +69,9 @@ static struct bytes merge_versions(const struct reg *r, const struct value_versi
 
     if (LIKELY(rule == MERGE_NONE || r->n == 1)) return value;
     const struct bitmap_versions unexpired = collect_unexpired_versions(r, now_ms);
-    if (unexpired.n > 1 && rule == MERGE_BITS && type == ITEM_STRING) {
-        edits_merge_versions(scratch, unexpired);
-        value = buf_bytes(scratch);
-    } else if (unexpired.n > 1 && rule == MERGE_HYPERLOGLOG && type == ITEM_STRING) {
-        if (encode_hll_union(scratch, unexpired)) value = buf_bytes(scratch);
-    } else if ((rule == MERGE_MAX || rule == MERGE_MIN) && type == ITEM_ZSET) {
-        value = winning_score(unexpired, rule);
-    }
+    const struct merge_type *merge = &data_type_of(type)->merge;
+    if (merge->merge_versions != NULL)
+        value = merge->merge_versions(&unexpired, rule, value, scratch);
     free_versions(r, unexpired);
     return value;
 }
@@ -89,17 +89,9 @@ struct bytes merged_cell_value(const struct cell *c, const struct visible_state 
      * incremented. */
     if (!visible->has_increments || scratch->len > 0) return base;
 
-    const struct bytes result = cell_float_result(c, now_ms);
-    if (type == ITEM_ZSET ? result.len == SCORE_BYTES && !isnan(score_decode(result.at))
-                          : result.len > 0)
-        return result;
-    if (type != ITEM_ZSET)
-        return number_format_counter(scratch, base, visible->sum) ? buf_bytes(scratch) : base;
-    /* The sum of the increments is finite, so adding that sum to an infinite score cannot
-     * give NaN. */
-    const double score = base.len > 0 ? score_decode(base.at) : 0;
-    score_encode(buf_extend(scratch, SCORE_BYTES), score + visible->sum.floating);
-    return buf_bytes(scratch);
+    const struct merge_type *merge = &data_type_of(type)->merge;
+    return merge->add_increments != NULL ? merge->add_increments(c, visible, base, now_ms, scratch)
+                                         : base;
 }
 
 bool merged_value_is_lossless(const struct reg *r, int64_t now_ms)

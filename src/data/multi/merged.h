@@ -11,6 +11,8 @@
 #pragma once
 
 #include "crdt/cell.h"
+#include "crdt/edits.h"
+#include "crdt/rule.h"
 #include "data/effect.h"
 
 /* Returns the value that clients see for the string or element whose CRDT state is `c`.
@@ -22,3 +24,6 @@ struct bytes merged_cell_value(const struct cell *c, const struct visible_state 
  * the latest version to have a merge rule (crdt/rule.h), and the merged value to include
  * the changes of every unexpired version. */
 bool merged_value_is_lossless(const struct reg *r, int64_t now_ms);
+/* Implements merge_type.merge_versions (type.h) for bitmaps and HyperLogLogs. */
+struct bytes merged_string_versions(const struct bitmap_versions *unexpired, enum merge_rule rule,
+                                    struct bytes latest, struct buf *scratch);

@@ -139,4 +139,5 @@ const struct data_type stream_type = {
         put_feed_tree_key,  /* put_tree_key */
         put_feed_members,   /* put_members */
     },
+    {0}, /* merge */
 };

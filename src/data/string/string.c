@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/text.h"
 #include "data/feed/change.h"
+#include "data/multi/merged.h"
 #include "data/number.h"
 #include "data/string/chunks.h"
 #include "data/string/edit.h"
@@ -516,6 +517,12 @@ const struct data_type string_type = {
     ERROR_NONE,                          /* leaderless_error */
     {0},                                 /* tree */
     {0},                                 /* feed */
+    {
+        NULL,                   /* is_valid_field */
+        NULL,                   /* is_valid_value */
+        merged_string_versions, /* merge_versions */
+        merged_add_to_number,   /* add_increments */
+    },
 };
 
 static bool accepts_chunk_effect(const struct collection *c, const struct effect *e)
@@ -572,4 +579,5 @@ const struct data_type chunked_string_type = {
         NULL,                     /* put_tree_key */
         put_chunk_feed_members,   /* put_members */
     },
+    {0}, /* merge */
 };

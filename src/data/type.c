@@ -5,6 +5,11 @@
 extern const struct data_type string_type, chunked_string_type, hash_type, set_type, zset_type,
     list_type, stream_type;
 
+const enum item_type user_types[] = {ITEM_STRING, ITEM_HASH, ITEM_LIST,
+                                     ITEM_SET,    ITEM_ZSET, ITEM_STREAM};
+static_assert(sizeof user_types / sizeof *user_types == USER_TYPES,
+              "list each type that TYPE reports");
+
 const struct data_type *data_type_of(enum item_type type)
 {
     static const struct data_type none = {.name = "none"};

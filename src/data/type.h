@@ -108,6 +108,7 @@ struct merge_type {
 
 struct data_type {
     const char *name;           /* The name in TYPE, SCAN and the change feed. */
+    const char *heading;        /* The heading of a table column that counts keys of the type. */
     const char *encoding;       /* The reply to OBJECT ENCODING for a large value. */
     const char *length_command; /* The command that returns the length of a key. */
     uint8_t flags;              /* A set of enum type_flag. */
@@ -118,6 +119,11 @@ struct data_type {
     struct feed_type feed;
     struct merge_type merge; /* All zero if MODE multi does not store the type. */
 };
+
+/* The types that users see, in the order in which tools print them. These are all item types except
+ * ITEM_NONE, tombstones and chunked strings. */
+enum { USER_TYPES = ITEM_TYPE_END - 3 };
+extern const enum item_type user_types[];
 
 /* Returns the properties and operations of a type. For an item that is not a user's value, such as
  * a tombstone, only the name is set, to "none". */

@@ -7,11 +7,6 @@
 #include "libclient/output/text_table.h"
 #include "migrate/loader.h"
 
-static const enum item_type types[] = {ITEM_STRING, ITEM_HASH, ITEM_LIST,
-                                       ITEM_SET,    ITEM_ZSET, ITEM_STREAM};
-enum { N_TYPES = sizeof types / sizeof *types };
-static_assert(N_TYPES == ITEM_TYPE_END - 3, "list all but none, tombstone and chunked string");
-
 static void print_result_json(const struct import_options *options, const struct import_result *r)
 {
     struct buf doc = json_begin();
@@ -28,8 +23,9 @@ static void print_result_json(const struct import_options *options, const struct
     for (uint32_t i = 0; i < r->n_databases; i++) {
         json_open(&doc, NULL, '{');
         json_add_uint(&doc, "database", r->databases[i].source_database);
-        for (size_t k = 0; k < N_TYPES; k++)
-            json_add_uint(&doc, data_type_of(types[k])->name, r->databases[i].keys[types[k]]);
+        for (size_t k = 0; k < USER_TYPES; k++)
+            json_add_uint(&doc, data_type_of(user_types[k])->name,
+                          r->databases[i].keys[user_types[k]]);
         json_close(&doc, '}');
     }
     json_close(&doc, ']');
@@ -39,18 +35,18 @@ static void print_result_json(const struct import_options *options, const struct
 
 static void print_database_table(const struct import_result *r)
 {
-    static const struct text_column columns[1 + N_TYPES] = {
-        {"DATABASE", COLUMN_NUMBER}, {"STRINGS", COLUMN_NUMBER}, {"HASHES", COLUMN_NUMBER},
-        {"LISTS", COLUMN_NUMBER},    {"SETS", COLUMN_NUMBER},    {"SORTED SETS", COLUMN_NUMBER},
-        {"STREAMS", COLUMN_NUMBER}};
-    struct text_table grid = text_table_new(columns, 1 + N_TYPES);
+    struct text_column columns[1 + USER_TYPES] = {{"DATABASE", COLUMN_NUMBER}};
+
+    for (size_t k = 0; k < USER_TYPES; k++)
+        columns[1 + k] = (struct text_column){data_type_of(user_types[k])->heading, COLUMN_NUMBER};
+    struct text_table grid = text_table_new(columns, 1 + USER_TYPES);
 
     for (uint32_t i = 0; i < r->n_databases; i++) {
         text_table_addf(&grid, STYLE_PLAIN, "%llu",
                         (unsigned long long)r->databases[i].source_database);
-        for (size_t k = 0; k < N_TYPES; k++)
+        for (size_t k = 0; k < USER_TYPES; k++)
             text_table_addf(&grid, STYLE_PLAIN, "%llu",
-                            (unsigned long long)r->databases[i].keys[types[k]]);
+                            (unsigned long long)r->databases[i].keys[user_types[k]]);
     }
     text_table_print(&grid, stdout, false);
     text_table_free(&grid);

@@ -257,6 +257,7 @@ static bool translate_for_feed(const struct effect *e, struct feed_change *c)
 
 const struct data_type hash_type = {
     "hash",                                               /* name */
+    "HASHES",                                             /* heading */
     "hashtable",                                          /* encoding */
     "HLEN",                                               /* length_command */
     TYPE_HAS_NAMES | TYPE_HAS_VALUES | TYPE_HAS_LISTPACK, /* flags */

@@ -697,6 +697,7 @@ static bool is_valid_crdt_field(struct bytes field)
 
 const struct data_type list_type = {
     "list",                                                     /* name */
+    "LISTS",                                                    /* heading */
     "quicklist",                                                /* encoding */
     "LLEN",                                                     /* length_command */
     TYPE_HAS_VALUES | TYPE_REMOVES_BATCHES | TYPE_HAS_LISTPACK, /* flags */

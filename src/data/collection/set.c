@@ -416,6 +416,7 @@ static bool is_valid_crdt_value(struct bytes value)
 
 const struct data_type set_type = {
     "set",                                                     /* name */
+    "SETS",                                                    /* heading */
     "hashtable",                                               /* encoding */
     "SCARD",                                                   /* length_command */
     TYPE_HAS_NAMES | TYPE_REMOVES_BATCHES | TYPE_HAS_LISTPACK, /* flags */

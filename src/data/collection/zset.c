@@ -793,9 +793,10 @@ static struct bytes add_increments_to_score(const struct cell *c,
 }
 
 const struct data_type zset_type = {
-    "zset",     /* name */
-    "skiplist", /* encoding */
-    "ZCARD",    /* length_command */
+    "zset",        /* name */
+    "SORTED SETS", /* heading */
+    "skiplist",    /* encoding */
+    "ZCARD",       /* length_command */
     TYPE_HAS_NAMES | TYPE_HAS_SCORES | TYPE_REMOVES_BATCHES | TYPE_HAS_LISTPACK, /* flags */
     KIND_ZSET,                                                                   /* dump_kind */
     ERROR_NONE, /* leaderless_error */

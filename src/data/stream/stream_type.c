@@ -114,6 +114,7 @@ static enum feed_value put_feed_members(struct buf *out, const struct feed_chang
 
 const struct data_type stream_type = {
     "stream",                                                  /* name */
+    "STREAMS",                                                 /* heading */
     "stream",                                                  /* encoding */
     "XLEN",                                                    /* length_command */
     TYPE_HAS_VALUES | TYPE_MAY_BE_EMPTY | TYPE_HAS_OWN_LAYOUT, /* flags */

@@ -510,6 +510,7 @@ void eval_incrbyfloat(const struct command_call *call)
 
 const struct data_type string_type = {
     "string",                            /* name */
+    "STRINGS",                           /* heading */
     "raw",                               /* encoding */
     "STRLEN",                            /* length_command */
     TYPE_HAS_VALUES | TYPE_MAY_BE_EMPTY, /* flags */
@@ -554,6 +555,7 @@ static enum feed_value put_chunk_feed_members(struct buf *out, const struct feed
 /* DUMP and RESTORE treat a chunked string as a plain string. */
 const struct data_type chunked_string_type = {
     "string",        /* name */
+    "STRINGS",       /* heading */
     "raw",           /* encoding */
     "STRLEN",        /* length_command */
     TYPE_HAS_VALUES, /* flags */

@@ -42,14 +42,15 @@ static bool decode_outcome(struct cursor *in, struct feed_outcome *o)
 bool feed_message_decode(struct bytes body, struct feed_message *out)
 {
     struct cursor in = cursor_of(body);
+    struct feed_message m = {0};
     uint8_t kind;
 
-    *out = (struct feed_message){0};
-    if (!get_u8(&in, &kind) || kind == 0 || kind >= FEED_MESSAGE_END ||
-        !get_u64(&in, &out->query_id))
+    if (!get_u8(&in, &kind) || kind == 0 || kind >= FEED_MESSAGE_END || !get_u64(&in, &m.query_id))
         return false;
-    out->kind = (enum feed_message_kind)kind;
-    if (kind == FEED_MESSAGE_QUERY) return decode_query(&in, &out->query);
-    if (kind == FEED_MESSAGE_RESULT) return decode_outcome(&in, &out->outcome);
-    return cursor_remaining(&in) == 0;
+    m.kind = (enum feed_message_kind)kind;
+    const bool ok = kind == FEED_MESSAGE_QUERY    ? decode_query(&in, &m.query)
+                    : kind == FEED_MESSAGE_RESULT ? decode_outcome(&in, &m.outcome)
+                                                  : cursor_remaining(&in) == 0;
+    if (ok) *out = m;
+    return ok;
 }

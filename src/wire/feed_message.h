@@ -61,5 +61,5 @@ struct feed_message {
 
 /* Appends the message to `out`. The bytes of an outcome come last. */
 void feed_message_encode(struct buf *out, const struct feed_message *m);
-/* Decodes a message. Returns false if it is malformed. */
+/* Decodes a message. Returns false and leaves *out unchanged if the message is malformed. */
 MUST_USE bool feed_message_decode(struct bytes body, struct feed_message *out);

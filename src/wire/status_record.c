@@ -54,7 +54,8 @@ void status_record_put(struct buf *out, const struct status_record *record)
 
 bool status_record_next(struct cursor *in, struct status_record *out)
 {
-    uint8_t *fields = (uint8_t *)&out->as;
+    struct status_record record = {0};
+    uint8_t *fields = (uint8_t *)&record.as;
     struct cursor c = *in;
     struct bytes text;
     uint8_t kind;
@@ -62,7 +63,7 @@ bool status_record_next(struct cursor *in, struct status_record *out)
 
     if (!get_u8(&c, &kind) || kind == 0 || kind >= STATUS_RECORD_END) return false;
     const struct record_layout *l = &layouts[kind];
-    out->kind = (enum status_record_kind)kind;
+    record.kind = (enum status_record_kind)kind;
     for (size_t at = 0; at < l->texts_offset; at += sizeof v) {
         if (!get_varint(&c, &v) || v > number_max(l, at)) return false;
         memcpy(fields + at, &v, sizeof v);
@@ -72,6 +73,7 @@ bool status_record_next(struct cursor *in, struct status_record *out)
         memcpy(fields + at, &text, sizeof text);
     }
     *in = c;
+    *out = record;
     return true;
 }
 

@@ -106,7 +106,7 @@ struct status_record {
 /* Appends a record. A number or text that exceeds its limit is reduced to the limit. */
 void status_record_put(struct buf *out, const struct status_record *record);
 /* Decodes the next record. Returns false at the end of the input, or if the record is
- * malformed. */
+ * malformed, and then leaves *in and *out unchanged. */
 MUST_USE bool status_record_next(struct cursor *in, struct status_record *out);
 /* Decodes the next record of `kind`, and skips others. Returns false if there is none. */
 MUST_USE bool status_record_find(struct cursor *in, enum status_record_kind kind,

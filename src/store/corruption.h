@@ -47,10 +47,9 @@ bool store_clear_failures_since(struct store *s, uint64_t before);
 bool store_try_read(struct store *s, void (*run)(const void *arg), const void *arg);
 /* Makes the innermost store_try_read() return false. */
 _Noreturn void store_unwind(struct store *s);
-/* Makes `s` a temporary store of the shard whose own store is `owner`. A failed read in `s`
- * then halts the owner. store_replace_job() ends this relation. */
+/* Links the temporary store `s` to `owner`, the shard's main store. A failed read in `s` then halts
+ * the owner. store_replace_job() ends this relation. */
 void store_set_owner(struct store *s, struct store *owner);
-/* Halts the store. */
 void store_halt(struct store *s);
 /* Returns false if a lookup of `key` fails because of a corrupt record. */
 bool store_is_key_readable(struct store *s, struct bytes key);
@@ -71,7 +70,7 @@ bool store_confirm_digest(struct store *s, struct log_index index);
 /* Adds `keys` to the store's key count for a committed effect that was skipped because of a corrupt
  * record. The count is then still right when a later effect replaces that record. */
 void store_count_skipped_effect(struct store *s, int8_t keys);
-/* Returns how many checkpoints have corrected the totals, for tests and the simulator. */
+/* Returns how many checkpoints have corrected the key counts (recount.h). For tests. */
 uint32_t store_correction_count(const struct store *s);
 
 /* Newly detected corruption that is to be logged. */
@@ -81,7 +80,7 @@ struct corruption_event {
         CORRUPTION_COLLECTION,      /* A collection is corrupt, and its key is not known yet. */
         CORRUPTION_SYSTEM_ITEM,     /* A system item is corrupt. */
         CORRUPTION_MISSING_RECORDS, /* Records are missing. */
-        CORRUPTION_LOST_RANGES,     /* The store has lost ranges. */
+        CORRUPTION_LOST_RANGES,     /* A corrupt file has destroyed key ranges. */
         CORRUPTION_HALTED,          /* The store has halted. */
     } kind;
     struct bytes key; /* At most the first STORE_INLINE_KEY_MAX bytes of the key. */

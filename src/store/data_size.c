@@ -83,7 +83,7 @@ static void subtract_committed_version(struct store *s, struct size_change *c, c
     const struct node *old = store_find_committed_node(s, n->position, node_key(n), &is_definitive);
 
     if (old != NULL) c->removed += size_of_node(old);
-    /* A page may be only in the storage engine although all keys are in memory. */
+    /* A collection's page may be only on disk even when all keys are in memory. */
     else if (!is_definitive ||
              key_position_kind((struct key_position){n->position}) == POSITION_PAGE)
         subtract_stored_version(s, c, n);

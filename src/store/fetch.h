@@ -15,11 +15,12 @@
 
 /* The state that all stores of a server share, apart from the read cache. */
 struct store_shared {
-    struct hmap fetching; /* Maps the tag of each running fetch to its group id plus 1. */
+    /* Maps the tag (id) of each running background read to its group id plus 1. */
+    struct hmap fetching;
     /* The fetches that the host has yet to start, each as a u64 tag and a blob with the key. */
     struct buf new_fetches;
     uint64_t n_fetches;
-    /* Increases whenever a generation may have become obsolete (store_sweep_job()). */
+    /* Increases whenever store_sweep_job() may have new obsolete data to delete. */
     uint64_t garbage_epoch;
 };
 
@@ -27,18 +28,18 @@ struct store_shared {
  * synchronously. */
 enum { FETCH_ROUNDS_MAX = 16 };
 
-/* Returns whether the fetch `tag` has started and not ended. `tag` may be 0. */
+/* Returns whether the background read `tag`, which may be 0, is in progress. */
 static inline bool store_fetch_is_running(const struct store_shared *shared, uint64_t tag)
 {
     return tag != 0 && hmap_find(&shared->fetching, tag) != NULL;
 }
-/* Ends the fetch `tag`, and returns the group that has started it. */
+/* Ends the background read `tag`, and returns the group that started it. */
 struct group_id store_finish_fetch(struct store_shared *shared, uint64_t tag);
 
 /* Returns whether the store has user keys that are not in memory. */
 bool store_has_keys_on_disk(const struct store *s);
-/* Starts to fetch the record of `key`, and returns the tag. Returns 0 if a lookup would not
- * wait for the disk, or if too many fetches are running. */
+/* Starts a background read of the record of `key`, and returns the read's tag (id). Returns 0 if a
+ * lookup would not wait for the disk, or if too many reads are running. */
 uint64_t store_fetch_key(struct store *s, struct bytes key);
 /* Like store_fetch_key(), for the next record that applying `e` needs. `merges` means that
  * even an effect which replaces the key reads the old version, as in MODE multi. */

@@ -15,13 +15,11 @@ struct layer_iter {
     bool is_valid;
     uint64_t position;
     struct bytes suffix;
-    /* The iterator's current in-memory key version, or NULL if this struct iterates over
-     * the storage engine. */
+    /* The current in-memory key, or NULL when iterating over the storage engine. */
     const struct node *node;
-    /* The iterator's current record, if this struct iterates over the storage engine. */
+    /* The current record, when iterating over the storage engine. */
     struct bytes record;
-    /* The memtable that this struct iterates over, or NULL if it iterates over the
-     * uncommitted changes (overlay). */
+    /* The memtable being iterated, or NULL for the uncommitted changes (overlay). */
     const struct memtable *memtable;
     /* The position in `memtable`. */
     struct runs_iter memtable_iter;

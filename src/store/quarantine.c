@@ -27,7 +27,7 @@ struct entry_name {
 struct quarantine_entry {
     uint64_t position;
     struct entry_name suffix;
-    struct entry_name owner; /* For a collection: its key, if `has_owner` is set. */
+    struct entry_name owner; /* For a collection: its user key, if `has_owner` is set. */
     bool has_owner, is_logged;
     /* The log index of the write that replaced the corrupt data, or 0. This quarantine entry stays
      * in the list until a checkpoint has written the replacement. */
@@ -166,7 +166,7 @@ static struct quarantine_entry *find_entry(const struct store *s, const struct d
     return NULL;
 }
 
-/* Returns the position of page 0 of the collection whose page keys start with `id`. */
+/* Returns the key of page 0 of the collection `id`. The key's bytes are written to `key`. */
 static struct data_key first_page_key(const uint8_t *id, uint8_t key[PAGE_KEY_BYTES])
 {
     const struct bytes name = {key, PAGE_KEY_BYTES};
@@ -264,7 +264,7 @@ void quarantine_add_failed_read(struct store *s, const struct data_key *at)
 
 bool quarantine_has_record(const struct store *s, const struct data_key *at)
 {
-    /* A collection's pages stay readable, so that they can still be deleted. */
+    /* A collection in quarantine keeps its pages readable, so that they can be deleted. */
     return item_kind_at(at->position) != POSITION_PAGE && find_entry(s, at) != NULL;
 }
 
@@ -473,7 +473,7 @@ void quarantine_begin_save(struct store *s)
 
     q->encoded.len = 0;
     q->is_unsaved = false;
-    /* After a wipe, the checkpoint contains none of the old records. */
+    /* Save no entries after FLUSHALL, because the checkpoint has none of the old records. */
     for (uint32_t i = 0; i < q->n && !s->frozen->wiped; i++) {
         if (is_in_checkpoint(q->entries[i].replaced_at, &s->frozen_root)) continue;
         q->is_unsaved |= q->entries[i].replaced_at.v != 0;

@@ -17,11 +17,11 @@ _Noreturn void quarantine_and_unwind(struct store *s, uint64_t position, struct 
 void quarantine_add(struct store *s, const struct data_key *at);
 /* Records that a reader of the checkpoint has not found all records. */
 void quarantine_flag_missing_records(struct store *s);
-/* Counts a failed read, and puts nothing into quarantine. */
+/* Counts a failed read without putting anything into quarantine. */
 void quarantine_count_failure(struct store *s);
-/* Keeps a copy of the generation's list of lost ranges (lost_ranges.h). */
+/* Stores a copy of `list`, the encoded key ranges that a corrupt file has destroyed. */
 void quarantine_set_lost_ranges(struct store *s, struct bytes list);
-/* Returns the generation's list of lost ranges. Requires that s->quarantine is not NULL. */
+/* Returns that encoded list of lost ranges (lost_ranges.h). s->quarantine must not be NULL. */
 struct bytes quarantine_lost_ranges(const struct store *s);
 /* Clears the flag that quarantine_flag_missing_records() has set. */
 void quarantine_clear_missing_records(struct store *s);
@@ -34,7 +34,7 @@ enum { ITEM_TREES_MAX = 5 };
  * number. A CRDT collection has several trees. */
 uint32_t item_tree_ids(struct store *s, const struct item *item,
                        struct tree_id ids[ITEM_TREES_MAX]);
-/* Ends the quarantine of the data that the newly committed key version `n` replaces or deletes. */
+/* Ends the quarantine of the data that the newly committed write `n` replaces or deletes. */
 void quarantine_on_commit(struct store *s, const struct node *n);
 
 /* Reads the quarantine list of the store's checkpoint. */
@@ -45,10 +45,8 @@ void quarantine_begin_save(struct store *s);
 int quarantine_write_list(const struct store_job *job, const struct engine_batch *b);
 /* Removes the entries whose data the completed checkpoint has replaced. */
 void quarantine_end_save(struct store *s, bool is_new_generation);
-/* Frees the quarantine list. */
 void quarantine_free(struct store *s);
 
 /* Handles the end of a job from store_scrub_job(). */
 void store_scrub_on_job_done(struct store *s);
-/* Frees the state of the store's scrub. */
 void store_scrub_free(struct store *s);

@@ -19,7 +19,7 @@ struct key_ref {
 
 struct key_sample {
     struct key_ref *refs;
-    uint32_t n, n_max; /* The number of keys in `refs`, and the number that is wanted. */
+    uint32_t n, n_max; /* The number of keys in `refs`, and the sample size. */
     struct buf copies;
 };
 

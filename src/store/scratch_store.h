@@ -15,7 +15,6 @@ struct scratch_store;
 
 /* Creates an empty scratch store. Its commands see `now` as the current time. */
 struct scratch_store *scratch_store_new(struct mem *mem, struct wall_time now);
-/* Frees the scratch store and all its data. */
 void scratch_store_free(struct scratch_store *w);
 /* Executes a command on the scratch store and writes the result to `reply`. */
 void scratch_store_run_command(struct scratch_store *w, const struct command *command,

@@ -93,7 +93,7 @@ struct store_config {
     /* Deliberate bugs for the simulator; false in the server. */
     bool bug_part_is_complete, bug_flags_trusted;
     struct store_bugs bugs;
-    struct store_shared *shared; /* See fetch.h. If NULL, the store starts no fetches. */
+    struct store_shared *shared; /* State for background reads (fetch.h); NULL disables them. */
 };
 
 /* The log position whose state a checkpoint or snapshot contains. `extra` is opaque to
@@ -293,8 +293,8 @@ uint64_t store_memtable_bytes(const struct store *s);
 uint64_t store_checkpoint_bytes(const struct store *s);
 /* Returns whether a checkpoint would probably delete records from the storage engine. */
 bool store_has_unwritten_deletions(const struct store *s);
-/* Returns the bytes of the memtable that are not worth caching after a checkpoint: list
- * and stream elements, large elements of any collection, and deletion markers. */
+/* Returns the memtable's bytes that are not worth caching after a checkpoint: list and stream
+ * elements, large elements of any collection, and deletion markers. */
 uint64_t store_evict_first_bytes(const struct store *s);
 /* Freezes the memtable for a checkpoint and starts an empty one. `base` must be the last
  * applied log position. Does nothing if a frozen memtable already exists. */

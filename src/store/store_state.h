@@ -69,23 +69,23 @@ struct ttl_sum {
     int64_t keys, high_ms, low_ms;
 };
 
-/* How the records that a checkpoint has written change the totals (recount.h). A decrease
- * of a count wraps around. */
+/* The change that a checkpoint's writes make to the key and TTL totals (recount.h). The counts are
+ * unsigned, so a decrease wraps around. */
 struct totals_delta {
     struct item_counts counts;
     struct ttl_sum ttls;
     bool is_unknown;
 };
 
-/* The state of recount.c. */
+/* The state for correcting the store's key and TTL totals (recount.h). */
 struct recount {
     /* `ttls_before` is store.ttls without the changes in the current memtable. `frozen_ttls` is the
      * change that the frozen memtable makes to those totals. */
     struct ttl_sum ttls_before, frozen_ttls;
     /* How the completed parts of the current checkpoint have changed the totals. */
     struct totals_delta written;
-    /* The last digest's counts minus those of the root record, and whether the next
-     * checkpoint must add that difference. */
+    /* The key counts that the last digest found, minus those in the root record. If `is_confirmed`
+     * is set, the next checkpoint corrects its counts by this difference. */
     struct item_counts digest_error;
     bool is_confirmed;
     uint32_t corrections;
@@ -279,8 +279,8 @@ struct store {
 
     struct memtable *memtable;
     struct memtable *frozen; /* The memtable that a checkpoint is writing, or NULL. */
-    /* Where the last iteration started in `memtable` and in `frozen`. The next iteration
-     * searches near there first. */
+    /* Where the last scan started in `memtable` and in `frozen`. The next scan searches near there
+     * first. */
     struct runs_iter last_seek[2];
     struct root_record frozen_root;
     /* A large checkpoint is written in parts, in key order. This is the sort position at
@@ -326,7 +326,7 @@ struct store {
          * nodes). */
         uint64_t dead_bytes;
         /* Bytes of the current key versions that are not worth caching after a checkpoint
-         * (node.evict_first_bytes). */
+         * (node.evict_first). */
         uint64_t evict_first_bytes;
         /* Bytes of the deletion markers (NODE_DELETED) that no newer version has
          * replaced. */
@@ -381,11 +381,11 @@ struct store {
     struct quarantine *quarantine;
     uint64_t n_read_failures;
     bool is_halted;
-    struct store *owner; /* See store_set_owner(). */
+    struct store *owner; /* For a temporary store: the shard's main store. */
     struct unwind unwind;
     struct store_scrub *scrub; /* The scrub that store_scrub_start() began, or NULL. */
 
-    /* The state of fetch.h. A lookup in the storage engine sets `coldness` to COLDNESS_MAX. */
+    /* Background reads (fetch.h). `coldness` is above 0 if recent lookups read from disk. */
     bool allows_page_fetch;
     uint64_t page_fetch;
     uint32_t coldness;
@@ -437,7 +437,6 @@ static inline void collection_cache_invalidate(struct collection_cache *h, uint6
 
 /* Returns the data of the collection cache, and allocates that data if necessary. */
 struct collection_cache_data *collection_cache_get_or_create(struct store *s);
-/* Frees the data of the collection cache. */
 void collection_cache_free(struct store *s);
 
 /* Returns the cached collection record or page with this key, or NULL. */
@@ -506,7 +505,7 @@ bool effect_reads_data(const struct effect *e);
 /* If store_allow_page_fetch() permits it and the page is not cached, starts a background fetch and
  * jumps out to the enclosing store_try_read(), which returns false. */
 void store_fetch_page_or_unwind(struct store *s, uint64_t position, struct bytes key);
-/* Reports that a generation may have become obsolete. */
+/* Makes all stores search again for obsolete data to delete (store_sweep_job()). */
 void store_notify_garbage(struct store *s);
 
 /* Reads a key's record from the storage engine. Returns false if there is none. */
@@ -605,9 +604,7 @@ void ttl_scan_free(struct store *s);
  * already. */
 struct kv_job *store_begin_job(struct store *s, enum store_job_kind kind,
                                int (*run)(struct kv_job *job, struct kv_txn *txn));
-/* Frees s->job, if there is one. */
 void store_free_job(struct store *s);
-/* Frees the frozen memtable, if there is one. */
 void store_free_frozen_memtable(struct store *s);
 /* Discards all state in memory. The store then contains exactly the checkpoint on disk
  * that the root record `root` describes. */
@@ -669,7 +666,7 @@ struct engine_batch {
     uint32_t gen;
     /* Nothing is stored under `gen` yet, so there are no old records to replace. */
     bool is_new_generation;
-    /* These two are updated by batch_write_node(). */
+    /* Totals that batch_write_node() updates. */
     struct totals_delta *written;
     int64_t *freed_bytes;
 };

@@ -31,7 +31,7 @@ struct copy_state {
     uint64_t prefix;
     struct engine_key next;
     uint64_t hash, bytes; /* The hash and the total size of the records copied so far. */
-    struct buf skipped;   /* The struct skipped_range that the last step has skipped. */
+    struct buf skipped;   /* The last step's unreadable ranges (struct skipped_range). */
 };
 
 static uint64_t generation_count(const struct copy_state *x)
@@ -86,7 +86,7 @@ static int copy_record(struct copy_state *x, struct kv_txn *txn, struct bytes ke
     return x->job.ops->put(txn, key, kv_is_corrupt(value) ? checksum_corrupt_value() : value);
 }
 
-/* ---- the position ---- */
+/* ---- progress ---- */
 
 static int save_progress(struct kv_job *job, struct kv_txn *txn)
 {
@@ -149,7 +149,7 @@ static void read_root_records(struct copy_state *x, const struct kv_ops *ops,
         qsort(x->gens.at, generation_count(x), sizeof(uint32_t), compare_gens);
 }
 
-/* Returns whether `key` belongs to a generation that is not copied. */
+/* Returns whether `key` belongs to a generation that no shard uses any more. */
 static bool is_obsolete(const struct copy_state *x, struct bytes key)
 {
     if (key.at[0] != 'Q' && key.at[0] != 'U') return false;
@@ -214,8 +214,8 @@ static bool is_readable_at(struct copy_state *x, uint64_t position)
            ops->last_check(x->source) != KV_KEY_LOST;
 }
 
-/* Returns the last position of the unreadable range that starts at `first`. The search doubles
- * its distance until a position is readable, and then halves it. */
+/* Returns the last position of the unreadable range that starts at `first`. The search doubles its
+ * step until a position is readable, and then bisects. */
 static uint64_t find_lost_range_end(struct copy_state *x, uint64_t first)
 {
     uint64_t bad = first, good;

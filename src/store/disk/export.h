@@ -3,7 +3,7 @@
  * (data/backup_format.h), or as effects for the change feed.
  *
  *      struct store_export *x = store_export_open(mem, kv, group);
- *      while (store_export_read(x, server_cache_limit, &out)) ...
+ *      while (store_export_read(x, bytes_max, &out)) ...
  *      store_export_close(x);
  *
  * An open export holds a reader, which keeps the storage engine from reclaiming space. The

@@ -23,7 +23,6 @@ struct held_records {
     bool poisons;
 };
 
-/* Returns an empty set. */
 struct held_records held_records_new(struct mem *mem, bool poisons);
 /* Returns the held record with this key, or NULL. */
 struct held_record *held_records_find(const struct held_records *h, struct bytes key);

@@ -178,8 +178,8 @@ static bool validate_record_body(struct snapshot_install *in, struct bytes body)
     }
 }
 
-/* Validates the next record of the received snapshot and returns false if the record is
- * invalid. Sets *more to false if the record has not arrived completely. */
+/* Validates the next record of the received snapshot and returns false if the record is invalid.
+ * Sets *more to false if the record is incomplete. */
 static bool validate_next_record(struct snapshot_install *in, bool *more)
 {
     const uint8_t *at = in->received.at + in->validated_bytes;

@@ -8,7 +8,6 @@
 
 struct kv_memory;
 
-/* Creates an empty engine. */
 struct kv_memory *kv_memory_new(struct mem *mem);
 /* Frees the engine. All readers must be closed. */
 void kv_memory_free(struct kv_memory *m);
@@ -18,7 +17,6 @@ struct kv kv_memory_as_kv(struct kv_memory *m);
  * errno to inject. The transaction commits if both job->run() and `fail` are 0, and
  * otherwise rolls back. Returns 0 or the error. */
 int kv_memory_run_job(struct kv_memory *m, struct kv_job *job, int fail);
-/* Returns whether a reader is open. */
 bool kv_memory_has_readers(const struct kv_memory *m);
 /* Returns the stored bytes of a record, including its checksums, so that a test can change
  * them. Sets *len to their number. Returns NULL if the record does not exist. */
@@ -26,9 +24,8 @@ uint8_t *kv_memory_raw_record(struct kv_memory *m, struct bytes key, size_t *len
 /* Makes the keys from `from` to `to` unreadable, as a corrupt file would. Control records stay
  * readable, because the real engine has a second copy of them. */
 void kv_memory_corrupt_range(struct kv_memory *m, struct bytes from, struct bytes to);
-/* Returns whether kv_memory_corrupt_range() has been called. */
 bool kv_memory_has_corrupt_range(const struct kv_memory *m);
-/* Makes is_cached() return false for this share of the keys that were not fetched recently. */
+/* Makes is_cached() randomly return false, at this rate, for keys not fetched recently. */
 void kv_memory_set_miss_rate(struct kv_memory *m, uint32_t per_mille, uint64_t seed);
 /* Completes a fetch of `key` (store/fetch.h). */
 void kv_memory_fetch(struct kv_memory *m, struct bytes key);

@@ -23,9 +23,9 @@ struct value_verification {
 /* Returns a new verification of `item`, which is the value of `key`. */
 struct value_verification *value_verification_new(struct mem *mem, struct bytes key,
                                                   const struct item *item);
-/* Frees a verification. Accepts NULL. */
+/* Accepts NULL. */
 void value_verification_free(struct mem *mem, struct value_verification *v);
-/* Returns whether `v`, which may be NULL, is a finished verification of `item`. */
+/* Returns whether `v`, which may be NULL, has finished verifying the value of `item`. */
 bool value_verification_covers(const struct value_verification *v, struct bytes key,
                                const struct item *item);
 

@@ -41,7 +41,7 @@ struct memtable {
     /* Total size of the memtable's key versions, including their large values. */
     uint64_t bytes;
     /* Bytes of the key versions that are not worth caching after a checkpoint
-     * (node.evict_first_bytes). */
+     * (node.evict_first). */
     uint64_t evict_first_bytes;
     uint64_t deletion_bytes; /* Bytes of the deletion markers (NODE_DELETED). */
 

@@ -17,8 +17,8 @@ enum {
 
 struct page_probe {
     struct probed_tree tree;
-    uint64_t number, position; /* The page that the probe waits for. */
-    struct bytes name;         /* The argument of page_probe_by_name(). */
+    uint64_t number, position; /* The page that is being prefetched. */
+    struct bytes name;         /* The field or member to search for. */
     bool then_score;
     uint8_t key_len, key[PROBE_KEY_BYTES];
 };

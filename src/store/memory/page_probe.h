@@ -30,5 +30,4 @@ void page_probe_by_score(struct store *s, const struct probed_tree *tree, double
                          struct bytes member);
 /* Continues all started probes (prefetch searches) until each has reached its leaf page. */
 void page_probes_finish(struct store *s);
-/* Frees the queue of probes. */
 void page_probes_free(struct store *s);

@@ -32,7 +32,6 @@ struct cell_decoder {
  * replicas that have written. `lww` selects last-writer-wins. */
 struct cell_decoder *cell_decoder_new(struct mem *mem, bool lww,
                                       const struct writer_table *writers);
-/* Frees the decoder. */
 void cell_decoder_free(struct cell_decoder *c);
 /* Decodes the CRDT state in the record `r` into c->cell. A key in the multi-element form (a CRDT
  * collection) can hold a string value in addition to its elements; only that string's state is

@@ -65,7 +65,7 @@ static const uint8_t *prefetch_effects(struct shard *s, struct cursor in)
 static uint64_t effect_work_units(const struct effect *e)
 {
     if (e->kind == EFFECT_FREE_PAGES) return SWEEP_UNITS;
-    /* A value of BLOCK_BYTES_MIN or more is not copied. */
+    /* Values of BLOCK_BYTES_MIN or more are not copied, so their size costs no work. */
     return 1 + (e->value.len < BLOCK_BYTES_MIN ? e->value.len / VALUE_BYTES_PER_UNIT : 0);
 }
 
@@ -94,7 +94,7 @@ static uint64_t stage_cut(struct shard *s, struct log_index index, const struct 
 
 struct apply_budget {
     uint64_t total_units;
-    uint64_t cut_units; /* Units for the elements that REMOVE_RANGE effects remove. */
+    uint64_t cut_units; /* Work units for the elements that range removals delete. */
 };
 
 /* Applies the entry's effects from `*in` on, until they end or one of the limits in `budget` is
@@ -212,8 +212,8 @@ static uint64_t commit_staged(struct shard *s, struct log_index upto)
     return before - store_staged_count(s->store);
 }
 
-/* Returns whether the entry may be applied in steps. The meta shard reports its effects
- * to on_effect(), and MODE multi and MODE paxos replay an entry as a whole. */
+/* Returns whether the entry may be applied over several iterations. The meta shard reports its
+ * effects to on_effect(), and MODE multi and MODE paxos replay an entry as a whole. */
 static bool can_apply_in_steps(const struct shard *s, const struct raft_entry *e, bool staged)
 {
     return apply_is_large_entry(s, e) && e->kind == RAFT_COMMAND && s->config.on_effect == NULL &&

@@ -84,7 +84,7 @@ static uint64_t fetch_entry(struct shard *s, struct bytes payload, uint32_t *lef
     return last;
 }
 
-/* Makes the replica wait for the fetch `tag`. Returns false if there is none, or if the same
+/* Makes the replica wait for the background read `tag`. Returns false if `tag` is 0, or if the same
  * entry has waited too often. */
 static bool wait_for_fetch(struct shard *s, uint64_t tag)
 {

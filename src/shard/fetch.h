@@ -9,22 +9,22 @@
 #include "shard/shard.h"
 #include "store/fetch.h"
 
-/* Starts to fetch the keys that the request names. Returns the tag of the last fetch, or 0 if
- * the request need not wait. */
+/* Starts background reads of the request's keys. Returns the tag (id) of the last read, or 0 if the
+ * request need not wait. */
 uint64_t shard_fetch_keys(struct shard *s, const struct shard_request *q);
 
 /* ---- for use within src/shard ---- */
 /* Returns whether the request must wait for a disk read, and then sets *q->fetch_tag. */
 bool fetch_delays_request(struct shard *s, const struct shard_request *q);
-/* Lets the request that is about to be evaluated stop at a page that must be fetched. */
+/* Makes the next request stop at a collection page that is only on disk, instead of blocking. */
 void fetch_begin_pages(struct shard *s, const struct shard_request *q);
-/* Stops the deferring of page reads that fetch_begin_pages() enabled. Returns whether the request
- * has stopped at a page that is not in memory, and then sets *q->fetch_tag. */
+/* Undoes fetch_begin_pages(). Returns whether the request has stopped at such a page, and then sets
+ * *q->fetch_tag. */
 bool fetch_end_pages(struct shard *s, const struct shard_request *q);
-/* Returns the index up to which entries can be applied without waiting for the disk, which is
- * at most `commit`. Starts the fetches for the following entries. */
+/* Returns the highest index, at most `commit`, that can be applied without waiting for the disk.
+ * Starts background reads for the later entries. */
 struct log_index fetch_apply_limit(struct shard *s, struct log_index commit);
-/* Returns whether another site's entry with this payload must wait for a fetch. */
+/* Returns whether another MODE multi replica's entry must wait for a disk read. */
 bool fetch_delays_remote_entry(struct shard *s, struct bytes payload);
 /* Returns whether applying entries is waiting for a disk read. The shard is woken when that read
  * ends. */

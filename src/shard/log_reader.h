@@ -25,16 +25,16 @@ struct log_reader {
 
 /* Returns a reader that begins with the entry `first`. */
 struct log_reader log_reader_new(struct mem *mem, struct log_index first);
-/* Frees the loaded entries. */
 void log_reader_free(struct log_reader *r);
 /* Gets the effects of the entry r->next, which must exist. They are valid until the log or
  * the reader changes, and are empty for an entry that is no command. Returns false if the
  * entry must be loaded first. */
 MUST_USE bool log_reader_peek(struct log_reader *r, const struct raft *raft, struct bytes *payload);
-/* Continues with the following entry. */
+/* Moves to the next entry. */
 void log_reader_advance(struct log_reader *r);
 /* Returns true if the caller must now read entries from r->next on with wal_read(). Each read is
  * requested only once. */
 bool log_reader_wants_load(struct log_reader *r);
-/* Takes the result of that read. If the entries are gone, r->load becomes LOAD_FAILED. */
+/* Passes the result of wal_read() to the reader. If the entries are gone, r->load becomes
+ * LOAD_FAILED. */
 void log_reader_on_loaded(struct log_reader *r, const struct wal_read_result *done);

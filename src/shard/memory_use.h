@@ -23,6 +23,6 @@ bool shard_request_early_checkpoint(struct shard *s);
 /* Frees the buffers that the replica keeps only for reuse. The last shard_out becomes
  * invalid. */
 void shard_free_buffers(struct shard *s);
-/* These two functions call raft_pause_followers() and raft_may_resume_follower(). */
+/* Shard-level wrappers of raft_pause_followers() and raft_may_resume_follower(). */
 bool shard_pause_followers(struct shard *s, raft_pause_fn *pause_of, void *ctx);
 bool shard_can_resume_followers(const struct shard *s, raft_pause_fn *pause_of, void *ctx);

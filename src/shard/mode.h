@@ -43,7 +43,7 @@ struct shard_hooks {
     void (*on_digest_done)(struct shard *s);
 
     /* ---- requests ---- */
-    /* Returns a reason of the mode to refuse all requests now, or SHARD_ACCEPTED. */
+    /* Returns the mode's reason to refuse all requests now, or SHARD_ACCEPTED. */
     enum shard_refusal (*check_can_serve)(const struct shard *s);
     /* Returns whether the request names data that this replica has not received yet. */
     bool (*is_behind_request)(const struct shard *s, const struct shard_request *q);

@@ -54,9 +54,7 @@ struct notifications {
     bool bug_uncommitted; /* Simulator bug: events are sent together with the reply. */
 };
 
-/* Returns an empty notification state. */
 struct notifications notifications_new(struct mem *mem);
-/* Frees the notification state. */
 void notifications_free(struct notifications *n);
 /* Decodes the next change from the `changed` buffer. Returns false at the end. */
 bool notifications_next_change(struct cursor *in, struct notifications_change *out);

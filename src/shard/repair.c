@@ -20,7 +20,7 @@
 #define HALTED_TEXT "the replica is corrupt and serves no keys until repaired"
 
 enum digest_step {
-    STEP_NONE = 0, /* No digest was requested, or the index was missed. */
+    STEP_NONE = 0, /* No digest was requested, or its log index has already passed. */
     STEP_APPLYING,
     STEP_CHECKPOINTING,
     STEP_HASHING,
@@ -30,7 +30,7 @@ enum digest_step {
 struct shard_repair {
     enum shard_service service;
     enum integrity_state survivor_state;
-    struct server_id source; /* The leader whose snapshot is awaited, or 0. */
+    struct server_id source; /* The leader that should send a snapshot, or 0. */
     enum digest_step step;
     struct log_index index;
     uint64_t hash;

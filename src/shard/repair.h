@@ -49,7 +49,6 @@ enum shard_service {
 };
 /* Sets how this replica handles requests while it needs repair. */
 void shard_set_service(struct shard *s, enum shard_service service);
-/* Returns the last value of shard_set_service(). */
 enum shard_service shard_service(const struct shard *s);
 
 /* Makes this follower accept a snapshot from `leader` even if its log already has the snapshot's
@@ -76,13 +75,11 @@ void shard_confirm_digest(struct shard *s);
 /* ---- for use within src/shard ---- */
 /* Freezes the memtable at the applied index, for the next checkpoint (checkpoint.c). */
 void checkpoint_freeze_memtable(struct shard *s);
-/* Increments shard_count_refused_transfers(). */
 void repair_on_refused_transfer(struct shard *s);
-/* Frees s->repair. */
 void repair_free(struct shard *s);
 /* Returns the index up to which entries may be applied, given the commit index. */
 struct log_index repair_apply_limit(const struct shard *s, struct log_index commit);
-/* Returns whether `m` is a piece of the snapshot that this follower awaits. */
+/* Returns whether `m` is a piece of the snapshot that this follower needs for its repair. */
 bool repair_accepts_snapshot(const struct shard *s, const struct raft_msg *m);
 /* Reports that a snapshot has replaced the replica's data. */
 void repair_on_snapshot_installed(struct shard *s);

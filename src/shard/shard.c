@@ -924,7 +924,7 @@ void shard_check_invariants(const struct shard *s)
     /* Only a follower lets reads see uncommitted entries that it has received (S2 in
      * shard_state.h). */
     check(s->leader_term.v == 0 || s->uncommitted.last_index.v == 0);
-    /* The size of each such entry is subtracted only once. */
+    /* The counter has not wrapped around, as it would if an entry were subtracted twice. */
     check(s->uncommitted.bytes <= INT64_MAX);
     /* The store has uncommitted changes only on a leader, or on a follower that shows
      * uncommitted entries to reads (S2 in shard_state.h). */

@@ -324,8 +324,7 @@ struct shard *shard_new(const struct shard_config *config, struct instant now);
 void shard_bootstrap(struct shard *s, const struct raft_config *config, uint32_t epoch, bool first);
 /* Replays one WAL record of this group during startup. */
 void shard_restore_wal_record(struct shard *s, const struct wal_record *record);
-/* Marks the replica as needing repair because its log may lack entries
- * (wal_out.damage). */
+/* Marks the replica as needing repair because its log may lack entries (wal_out.corrupt_ranges). */
 void shard_mark_needs_repair(struct shard *s);
 /* Appends the Raft hard state (term and vote) of a replica that is about to be removed.
  * Appends nothing if the replica does not know that state. */
@@ -389,8 +388,8 @@ struct shard_request {
     struct value_verification **verification;
     /* If not NULL, the request may be refused with SHARD_FETCHING (fetch.h). */
     uint64_t *fetch_tag;
-    /* Collects the messages that the request's PUBLISH commands send. The buffer
-     * outbox->message_bodies must be empty when the request is passed to the shard. */
+    /* Collects the messages that the request's PUBLISH commands send. The buffer outbox->messages
+     * must be empty when the request is passed to the shard. */
     const struct pubsub_outbox *outbox;
     /* The permissions of the client's user (data/caller.h). NULL for an unrestricted
      * user. */
@@ -719,7 +718,7 @@ bool shard_acquire_slot_early(struct shard *s, struct bytes key, struct instant 
  * `old`. */
 void shard_set_paxos_members(struct shard *s, uint64_t epoch, const struct server_id *ids,
                              uint32_t n, const struct server_id *old, uint32_t n_old);
-/* These two functions call paxos_pause_writes() and paxos_has_pending_writes(). */
+/* Shard-level wrappers of paxos_pause_writes() and paxos_has_pending_writes(). */
 bool shard_pause_writes(struct shard *s, uint64_t epoch, bool has_old);
 bool shard_has_pending_writes(const struct shard *s);
 /* Stores the current members in `ids` and returns their number. Returns 0 during a
@@ -910,7 +909,6 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
 void shard_take_discarded(struct shard *s, struct shard_out *out);
 
 /* ---- inspection ---- */
-/* Returns the id of the shard's Raft group. */
 struct group_id shard_group(const struct shard *s);
 /* Returns the Raft status. `transferring` is also set while the leader logs the remaining
  * time of each lock in preparation for a leadership transfer. */
@@ -921,15 +919,12 @@ void shard_reply_error(struct shard *s, struct reply *reply, enum error_code err
 /* Returns how many bytes of bulk data the replica may send to server `to` now. See
  * base/backpressure.h. */
 uint64_t shard_send_space(const struct shard *s, struct server_id to);
-/* Returns the shard's Raft core. */
 const struct raft *shard_raft(const struct shard *s);
-/* Returns the shard's store. */
 struct store *shard_store(struct shard *s);
 /* Returns the leader's id, or 0 if the leader is unknown. */
 struct server_id shard_leader(const struct shard *s);
 /* Returns whether this replica is the leader and is ready to serve. */
 bool shard_is_ready_leader(const struct shard *s);
-/* Returns the current Raft term. */
 struct term shard_term(const struct shard *s);
 /* Returns a short description of the replica's problem for status output, or NULL if
  * there is none. */

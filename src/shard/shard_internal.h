@@ -24,7 +24,6 @@ bool closed_prefix_refuses_request(struct shard *s, const struct shard_request *
 bool closed_prefix_refuses_key(struct shard *s, struct bytes key, bool writes);
 
 /* ---- txn/txn.c ---- */
-/* Frees the in-memory transaction state. */
 void txn_free_state(struct shard *s);
 /* Rebuilds the in-memory state of cross-shard transactions from their records in the
  * store, after the store's contents were replaced. */
@@ -262,7 +261,7 @@ bool evaluation_run_and_record_id(struct shard *s, const struct shard_request *q
  *
  * These functions require s->acceptor, the state of a MODE paxos replica, except those
  * that create that state. */
-void acceptor_free(struct shard *s); /* Frees the MODE paxos state. */
+void acceptor_free(struct shard *s);
 /* Creates s->acceptor, which makes this a MODE paxos replica. */
 void acceptor_new(struct shard *s);
 /* Restores a MODE paxos replica from a checkpoint. `saved` is the output of
@@ -323,7 +322,7 @@ void acceptor_on_iteration(struct shard *s, struct shard_out *out);
 /* Restores a MODE multi replica from the data of site_save(). Returns false if the format
  * is unknown. */
 MUST_USE bool site_load_checkpoint(struct shard *s, struct cursor saved, struct log_index base);
-void site_free(struct shard *s); /* Frees the MODE multi state. */
+void site_free(struct shard *s);
 /* Appends the MODE multi replication state for a checkpoint. */
 void site_save(struct shard *s, struct buf *out);
 /* Prepares a MODE multi replica to build a new log entry at time `now`. Clears the flags
@@ -418,10 +417,9 @@ void dedup_sample_applied(struct shard *s, struct instant now);
 void dedup_remove_old_ids(struct shard *s);
 
 /* ---- txn/lock.c ---- */
-void lock_init_state(struct shard *s); /* Initializes the lock state of a new replica. */
+void lock_init_state(struct shard *s);
 /* Forgets the end times of all locks when leadership ends. */
 void lock_reset_state(struct shard *s);
-/* Frees the in-memory lock state. */
 void lock_free_state(struct shard *s);
 /* Removes locks whose TTL has run out. The leader calls this before it sends the
  * iteration's entries. */

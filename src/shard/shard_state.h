@@ -92,7 +92,7 @@ struct shard_uncommitted {
 
 /* The large entry that is being applied in steps (apply.c). */
 struct shard_partial_entry {
-    struct log_index index; /* If not above shard.applied, there is no such entry. */
+    struct log_index index; /* The entry's index. Not above shard.applied if there is none. */
     size_t offset;          /* The offset of the next effect in the payload, unless `staged`. */
     bool staged;            /* The entry's remaining changes are in the overlay. */
 };
@@ -175,12 +175,13 @@ struct shard_evict_options {
     /* The keyspace's MAXMEMORY, or 0, and this shard's share of it in proportion to its hash
      * slots. */
     uint64_t maxmemory_bytes, part_bytes;
-    uint64_t share_bytes, reported_share_bytes; /* See shard_set_evict_share(). */
+    /* The limit without MAXMEMORY; see shard_set_evict_share(). */
+    uint64_t share_bytes, reported_share_bytes;
 };
 
 /* The replica's part in a resharding (reshard/reshard.h). */
 struct shard_reshard {
-    bool may_be_sealed; /* The shard may be sealed for a resharding. If false, it is not. */
+    bool may_be_sealed; /* False if the shard is certainly not sealed. */
     bool importing;     /* This destination shard still lacks data, and cannot serve. */
     /* The replica is not importing, and the fields that summarize its stream records are
      * up to date. */

@@ -44,9 +44,7 @@ struct duplex {
     uint64_t progress, peer_progress;
 };
 
-/* Returns a duplex connection with empty streams. */
 struct duplex duplex_new(struct mem *mem, bool is_initiator);
-/* Frees the buffers of both streams. */
 void duplex_free(struct duplex *c);
 /* Processes a message. Returns false and changes nothing if the message is malformed. */
 MUST_USE bool duplex_receive(struct duplex *c, struct bytes message);

@@ -51,7 +51,7 @@ struct range_position {
 /* Splits the records of a source into fragments. */
 struct fragment_scan {
     struct record_source source;
-    struct range_position at; /* Of the next fragment. */
+    struct range_position at; /* The position of the next fragment. */
     struct bytes rest;        /* The part of the current record that is not read yet. */
     bool has_record, has_begun, has_ended;
     uint64_t work;
@@ -63,7 +63,7 @@ struct range_summarizer {
     struct fragment_scan scan;
     uint32_t range_bytes;
     uint64_t seed;
-    struct range_position end; /* Of the last summary. */
+    struct range_position end; /* The end of the last summarized range. */
     struct buf range;
     bool is_done;
 };
@@ -95,12 +95,10 @@ struct range_encoder {
     uint64_t skip, copy, copy_bytes, differing;
     struct buf literal;
     bool is_done;
-    bool bug_same, bug_resent; /* See shard_config.bug_range_same. */
+    bool bug_same, bug_resent; /* Deliberate bugs; see shard_config.bug_range_same. */
 };
 
-/* Returns an encoder of the records in `source`. */
 struct range_encoder range_encoder_new(struct mem *mem, struct record_source source, uint64_t seed);
-/* Frees the encoder's buffers. */
 void range_encoder_free(struct range_encoder *e);
 /* Consumes validated summaries and appends edits to `out`, for about `units` of work.
  * `is_complete` means that no further summaries follow. Returns the units used. */
@@ -126,7 +124,6 @@ struct range_decoder {
 struct range_decoder range_decoder_new(struct mem *mem, struct record_source old,
                                        uint32_t range_bytes, uint64_t seed,
                                        uint64_t record_bytes_max);
-/* Frees the decoder's buffers. */
 void range_decoder_free(struct range_decoder *d);
 /* Returns whether range_apply_edits() can make progress with these edits. The decoder
  * pauses while `output_bytes` of records wait to be taken. */

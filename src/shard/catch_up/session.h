@@ -26,14 +26,14 @@ struct catch_up_config {
     uint64_t record_bytes_max;
 };
 
-/* Returns whether all servers support sessions. */
+/* Returns whether all servers support differential snapshots. */
 bool catch_up_is_supported(const struct shard *s);
 /* Returns how long a transfer waits for a message from `peer` before it fails. */
 uint64_t catch_up_timeout_ns(const struct shard *s, struct server_id peer);
 
 /* Starts a session. The record sources must outlive the session. */
 struct catch_up *catch_up_new(struct shard *s, const struct catch_up_config *config);
-/* Ends a session. Accepts NULL. */
+/* Accepts NULL. */
 void catch_up_free(struct catch_up *c);
 
 /* Processes a message from the peer. Returns false if the message or a summary is
@@ -44,7 +44,6 @@ MUST_USE bool catch_up_receive(struct catch_up *c, struct bytes message);
 bool catch_up_next_message(struct catch_up *c, uint64_t *space, struct buf *out);
 /* Forces a message to be sent, because the peer seems to have received none yet. */
 void catch_up_resend(struct catch_up *c);
-/* Returns whether a message from the peer has arrived. */
 bool catch_up_has_contact(const struct catch_up *c);
 
 /* Returns whether catch_up_scan() can make progress. */
@@ -69,6 +68,6 @@ enum catch_up_state {
 };
 /* Returns the state of the session. */
 enum catch_up_state catch_up_state(const struct catch_up *c);
-/* Reports the end of a receiver's session in shard_out.catch_up. If the data was not
- * valid, the replica's next snapshot is a full one. */
+/* Reports the end of a receiver's session in shard_out.catch_up_report. If the data was not valid,
+ * the replica's next snapshot is a full one. */
 void catch_up_report_result(struct catch_up *c, bool is_valid);

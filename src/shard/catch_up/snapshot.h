@@ -52,5 +52,4 @@ void snapshot_receiver_send(struct shard *s);
 struct instant snapshot_receiver_wake_time(const struct shard *s);
 /* Reports whether the store has accepted the session's records, if there is a session. */
 void snapshot_receiver_report_result(struct shard *s, bool is_valid);
-/* Frees s->receiver, if it exists. */
 void snapshot_receiver_free(struct shard *s);

@@ -17,7 +17,6 @@ enum { ACCESS_REPORT_BYTES_MAX = 64 << 10 };
 
 /* Creates, replaces or frees the history, according to the keyspace's EVICT option. */
 void access_apply_policy(struct shard *s);
-/* Frees the history. */
 void access_free(struct shard *s);
 /* Reports that a command begins. The replica must have a history. */
 void access_begin_command(struct shard *s);
@@ -26,7 +25,7 @@ void access_record_effect(struct shard *s, const struct effect *e);
 
 /* ---- for the server ---- */
 
-/* Returns the replica's history, or NULL. */
+/* Returns the replica's LRU/LFU access history, or NULL. */
 struct access_history *shard_access_history(const struct shard *s);
 /* Returns the report of this follower's reads since shard_access_report_clear(). */
 struct bytes shard_access_report(const struct shard *s);

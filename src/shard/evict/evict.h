@@ -42,7 +42,6 @@ struct eviction {
 /* Loads the data size from the store. Call this when the replica has become a ready
  * leader. */
 void evict_on_become_leader(struct shard *s);
-/* Frees the leader's state, if there is any. */
 void evict_free_state(struct shard *s);
 
 /* Does a limited amount of counting and eviction. Sets out->wake, and out->progressed if
@@ -54,7 +53,7 @@ static inline bool evict_is_configured(const struct shard *s)
     return s->evict_options.policy != EVICT_NONE || s->evict_options.maxmemory_bytes > 0;
 }
 
-/* Calls evict_step() unless the shard has nothing to do with eviction. */
+/* Calls evict_step() if the shard uses eviction. */
 static inline void evict_on_iteration(struct shard *s, const struct wal *wal, struct shard_out *out)
 {
     if (UNLIKELY(s->eviction != NULL || evict_is_configured(s))) evict_step(s, wal, out);

@@ -45,7 +45,7 @@ struct access_history {
     uint32_t capacity; /* The number of allocated buckets. */
     /* The number of buckets in use, and the target number for the current key count. */
     uint32_t n_buckets, n_wanted;
-    uint32_t mask; /* The smallest 2^k - 1 that is at least n - 1. */
+    uint32_t mask; /* The smallest 2^k - 1 that is at least n_buckets - 1. */
     struct instant now;
     uint32_t clock;
     uint32_t created; /* lru: the clock when the history was created. */

@@ -42,7 +42,6 @@ static inline uint32_t history_hash_at(struct key_position place)
 /* Creates an empty history. The caller frees it with history_free(), which accepts NULL. */
 struct access_history *history_new(struct mem *mem, enum history_kind kind, struct instant now);
 void history_free(struct access_history *h);
-/* Returns the kind that was passed to history_new(). */
 enum history_kind history_kind(const struct access_history *h);
 /* Returns the size of the table in bytes. */
 uint64_t history_bytes(const struct access_history *h);

@@ -42,7 +42,6 @@ uint64_t evict_common_limit(const uint64_t *sizes, size_t n, uint64_t total_byte
 uint64_t shard_data_limit(const struct shard *s);
 /* Returns the shard's part of the keyspace's limit, for reports that sum these parts. */
 uint64_t shard_reported_limit(const struct shard *s);
-/* Returns the keyspace's EVICT option. */
 enum evict_policy shard_evict_policy(const struct shard *s);
 
 struct shard_size {

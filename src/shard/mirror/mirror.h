@@ -33,10 +33,10 @@
 /* Returns whether the leader must check that its MIRROR option is current before a client's write,
  * and record the first such write after a promotion (M4 and M5 above). */
 bool mirror_tracks_writes(struct shard *s);
-/* Returns whether the leader's replies must wait for the commit (M6). */
+/* Returns whether replies must wait for the commit (M6 above). */
 bool mirror_awaits_commit(struct shard *s);
-/* Returns whether the leader may evaluate the request now (M4). May log the write
- * record. */
+/* Returns whether the leader's MIRROR option is current enough to evaluate the request (M4 above).
+ * May log the write record. */
 enum shard_refusal mirror_check_request(struct shard *s, const struct shard_request *q);
 /* Records that a client has written to this former mirror, after a request has emitted effects (M5
  * above). */

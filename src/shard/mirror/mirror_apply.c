@@ -165,9 +165,9 @@ static void read_last_contact(struct shard *s, struct bytes name, struct wall_ti
         out->lag_ms = (int64_t)(load_u64le(item.value.at + sizeof(uint64_t)) & INT64_MAX);
 }
 
-/* The shard may also have cursors for another number of shards. The function uses such a
- * cursor only if an operator has resharded the mirror, which then cannot continue. The
- * cursor still shows whether the data is complete, and how old the data is. */
+/* Prefers the mirror cursor for the current number of shards. A cursor for another number is used
+ * only after a resharding has stopped the mirror; it still shows the age and completeness of the
+ * data. */
 struct mirror_progress shard_mirror_progress(struct shard *s, struct wall_time now)
 {
     struct mirror_progress progress = {MIRROR_NONE, -1, -1};

@@ -345,7 +345,7 @@ bool site_get_log_entry(struct shard *s, struct log_index index, struct raft_ent
 
 void site_request_wal_read(struct shard *s, struct log_index from, struct shard_out *out)
 {
-    /* The window is this replica's share of the server's memory. */
+    /* Read at most one flow control window, which is this replica's share of memory. */
     const uint64_t window = s->config.budget->window_bytes;
 
     /* Only one read from the WAL runs at a time. The caller asks again later. */

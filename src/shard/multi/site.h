@@ -59,7 +59,7 @@ struct site_feed_load {
 
 /* The progress of applying other replicas' entries (site_remote.c). */
 struct site_remote {
-    bool has_declined_entry; /* The replication core has buffered an entry that could be applied. */
+    bool has_declined_entry; /* A received entry was postponed, and is still buffered. */
     /* The entry that is being applied, and its effects that are not merged yet. `unmerged.at` is
      * NULL between entries. */
     struct bytes payload;
@@ -112,7 +112,7 @@ struct site_intent {
     /* For the merge rule MERGE_BITS, the bits that the command has changed, as an array
      * of struct bit_range. */
     struct buf bit_ranges;
-    int64_t extended_ms; /* The value for write.extended_ms. */
+    int64_t extended_ms; /* When the TTL extension being applied was written. */
     /* Buffer for extra data that is replicated with the current write: its encoded rule
      * for merging with concurrent writes, or the exact result of an increment. */
     struct buf encoded;
@@ -171,9 +171,9 @@ struct site {
     bool ready;
     /* Log replay is complete, and messages from other replicas are accepted. */
     bool has_started;
-    /* A replica that sent malformed data, to be reported in shard_out.malformed_sender. */
+    /* A replica that sent malformed data, to be reported in shard_out.malformed_peer. */
     struct server_id malformed_sender;
-    struct site_recovery *recovery; /* See site_recovery.h. Normally NULL. */
+    struct site_recovery *recovery; /* NULL unless the replica's log has lost entries. */
     /* The writes that another replica is known to have (site_replicated.h). */
     struct site_replicated {
         struct version_vector vector;
@@ -181,7 +181,7 @@ struct site {
         struct instant save_at;
         uint64_t saved_hash; /* The hash of the last saved record, or 0. */
     } replicated;
-    struct site_holdings *holdings; /* See site_holdings.h. Normally NULL. */
+    struct site_holdings *holdings; /* NULL unless this replica is being removed. */
     struct site_remote remote;
     struct site_queue_link queue_link;
     /* The memtable contains the log entries up to this index, even if they are not yet
@@ -454,7 +454,6 @@ bool site_check_merge_conflict(struct shard *s, const struct site_named_cell *me
  * to that time can then be recognized as concurrent with the delete. Called when a full state
  * transfer begins. */
 void site_mark_unreplicated_deletes(struct shard *s);
-/* Frees the table of recent deletes. */
 void site_recent_deletes_free(struct shard *s);
 
 /* ---- site_ttl_extension.c: TTL extensions concurrent with PFADD or SETBIT ---- */
@@ -473,7 +472,6 @@ void site_retarget_ttl_extensions(struct shard *s, struct bytes key, const struc
 /* Applies some of the TTL extensions that site_queue_ttl_extension() has queued, by writing each
  * key's value again with the longer TTL. Each key gets its own log entry. */
 void site_apply_ttl_extensions(struct shard *s);
-/* Frees the queue of TTL extensions that site_queue_ttl_extension() fills. */
 void site_ttl_extensions_free(struct shard *s);
 
 /* ---- site_tombstones.c: cleanup of collections ---- */
@@ -532,8 +530,8 @@ uint64_t site_replay_for_transfer(struct shard *s, const struct raft_entry *entr
 
 /* ---- site_remote.c: applying other replicas' entries ---- */
 
-/* Starts to apply the next entry from another replica. Returns false if the entry is
- * malformed or must wait. This implements causal_config.take. */
+/* Starts to apply the next entry from another replica. Returns false if the entry is malformed or
+ * must wait. This implements causal_config.deliver. */
 bool site_accept_remote_entry(void *ctx, const struct causal_entry *e);
 /* Does the work that received entries have queued. Call this after the replication core
  * has delivered entries. */
@@ -550,7 +548,7 @@ void site_remote_free(struct shard *s);
 
 /* ---- site_budget.c: a replica's share of the server's budget ---- */
 
-enum { SITE_UNIT_BYTES = 1024 }; /* This many bytes of data cost one unit of work. */
+enum { SITE_UNIT_BYTES = 1024 }; /* Bytes of data per unit of work. */
 /* Returns whether the server has the memory and log space to apply received entries. */
 bool site_budget_has_space(const struct shard *s);
 /* Returns whether the replica may start a step of work now. */
@@ -561,7 +559,7 @@ uint64_t site_budget_step_units(const struct shard *s);
 void site_budget_spend(struct shard *s, uint64_t units);
 /* Adds the replica to the queue of those with work left, unless it is already there. */
 void site_budget_enqueue(struct shard *s);
-/* Removes the replica from that queue, if it is there. */
+/* Removes the replica from the queue of those with work left. */
 void site_budget_dequeue(struct shard *s);
 
 /* ---- site.c ---- */
@@ -643,7 +641,6 @@ void site_record_conflict(struct shard *s, struct bytes key, struct cell_name na
                           const struct reg *r, const struct value_version *lost);
 /* Records that the keyspace's merge script failed on this key. */
 void site_record_merge_error(struct shard *s, struct bytes key, struct bytes why);
-/* Frees the conflict records. */
 void site_conflicts_free(struct shard *s);
 /* The callbacks through which commands use MODE multi features. */
 extern const struct multi_master_view site_view_callbacks;

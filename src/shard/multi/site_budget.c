@@ -66,7 +66,7 @@ void site_budget_dequeue(struct shard *s)
     b->n_queued--;
 }
 
-/* A site with a partly applied entry goes to the front, because its clients wait. */
+/* A site with a partly applied entry goes to the front, because its clients are blocked. */
 void site_budget_enqueue(struct shard *s)
 {
     struct site_budget *b = s->config.budget;

@@ -271,7 +271,7 @@ bool site_bulk_prepare(struct shard *s, struct dot entry, struct cursor writes)
     return true;
 }
 
-/* The new store has no log of its own. The steps count as changes of the entry. */
+/* The transfer's new store has no log, so the scan steps are applied under the entry's `index`. */
 uint64_t site_bulk_prepare_for_transfer(struct shard *s, struct log_index index,
                                         const struct effect *e)
 {

@@ -32,7 +32,7 @@ struct site_feed_sync_point {
 };
 
 struct site_feed_entry {
-    struct buf id, changes;              /* The caller initializes and frees both. */
+    struct buf id, changes;              /* The caller must initialize and free both buffers. */
     bool begins_snapshot, ends_snapshot; /* At most one of these is set. */
     bool is_current;                     /* After this entry, the reader has the site's state. */
     struct site_feed_sync_point sync_point;
@@ -42,7 +42,7 @@ enum site_feed_result {
     SITE_FEED_ENTRY = 1,
     /* The reader has everything. Read again when the shard has progressed. */
     SITE_FEED_IDLE,
-    /* The site is starting or applying a large entry. Read again in the same way. */
+    /* The site is starting or applying a large entry. Read again when the shard has progressed. */
     SITE_FEED_BUSY,
     /* The site must read its log from disk. Give the shard an iteration, and read again when
      * the shard has progressed. */

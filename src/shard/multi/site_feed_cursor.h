@@ -68,9 +68,8 @@ struct site_feed_cursor {
     struct site_feed_large_key large_key;
 };
 
-/* Returns a cursor that has seen nothing. */
+/* Returns a cursor at the start of the feed. */
 struct site_feed_cursor site_feed_cursor_new(struct mem *mem);
-/* Frees the cursor's memory. */
 void site_feed_cursor_free(struct site_feed_cursor *c);
 /* Appends the id of `c`, a cursor of the shard `group`. c->shown must include c->done
  * and c->large_key.start_vector. */

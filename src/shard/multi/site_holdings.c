@@ -12,7 +12,7 @@ enum { MEMBER_BYTES = 5 };
 
 struct site_holdings {
     struct version_vector durable, received;
-    /* The members that must report. The first `n_reported` have. */
+    /* The members that must send a report. The first `n_reported` have done so. */
     struct server_id members[2 * CAUSAL_SITES_MAX];
     uint32_t n_members, n_reported;
     bool has_overflowed;
@@ -20,7 +20,7 @@ struct site_holdings {
 
 /* ---- on a member ---- */
 
-/* Returns whether the report for `to` covers the other site `peer`. */
+/* Returns whether the report to server `to` should include the replica `peer`. */
 static bool report_covers_peer(const struct shard *s, struct server_id peer, struct server_id to)
 {
     return peer.v != to.v &&

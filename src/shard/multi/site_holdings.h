@@ -26,5 +26,4 @@ bool shard_is_lost_write(struct shard *s, const struct raft_entry *entry);
 /* ---- for use within src/shard ---- */
 /* Returns the writes that the members have, or NULL unless all members have reported. */
 const struct version_vector *site_holdings_durable_vector(const struct shard *s);
-/* Frees the reports. */
 void site_holdings_free(struct shard *s);

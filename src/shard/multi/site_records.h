@@ -30,7 +30,6 @@ struct site_record_reader {
 /* Returns a reader at the first cell of `store`. */
 struct site_record_reader site_records_new(struct mem *mem, struct store *store,
                                            struct cell_format format);
-/* Frees the reader's buffers. */
 void site_records_free(struct site_record_reader *r);
 /* Appends the next cell's record to `out`, and sets *cell to that cell. Returns false at
  * the end. */

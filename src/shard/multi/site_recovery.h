@@ -38,5 +38,4 @@ void site_recovery_before_job(struct shard *s, struct shard_out *out);
 /* Reports the lost writes in `out` as soon as they are known, and ends the recovery once the
  * site has caught up. */
 void site_recovery_on_iteration(struct shard *s, struct shard_out *out);
-/* Frees the state of the recovery. */
 void site_recovery_free(struct shard *s);

@@ -162,9 +162,9 @@ void site_finish_entry(struct shard *s)
 
 /* ---- the stream of entries ---- */
 
-/* Returns whether the site could start an entry, given enough time. While a checkpoint
- * waits for the log, an entry would go to the store's overlay of uncommitted changes, and
- * would later be committed in one piece. */
+/* Returns whether the replica could start to apply a received entry, ignoring its time budget. It
+ * cannot while a checkpoint waits for the log, because the entry would then be staged and later
+ * committed in one piece. */
 static bool can_accept_entry(const struct shard *s)
 {
     const struct site *site = s->site;

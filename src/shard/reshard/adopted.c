@@ -12,7 +12,7 @@
 #include "store/scan.h"
 
 enum {
-    SCAN_STEPS = 1024, /* The keys that one call visits. */
+    SCAN_STEPS = 1024, /* Maximum keys visited per call. */
     /* The deletion waits while this many bytes of the log are uncommitted. */
     UNCOMMITTED_BYTES_MAX = 256 << 10,
 };

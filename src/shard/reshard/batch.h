@@ -65,7 +65,7 @@ struct stream_record {
     uint64_t request_ids_max; /* An upper limit for the source's number of request ids. */
     uint64_t last_token;      /* The source's last fencing token, or 0. */
     uint8_t flags;
-    bool has_position; /* The record has format 2. */
+    bool has_position; /* `position` is valid (format 2). */
     struct stream_position position;
 };
 
@@ -84,19 +84,19 @@ struct bytes stream_record_key(uint8_t out[STREAM_KEY_BYTES], struct group_id so
 MUST_USE bool stream_record_decode(struct bytes key, struct bytes value, struct stream_record *out);
 /* Appends the effect that stores `record`. */
 void stream_record_encode(struct buf *out, const struct stream_record *record);
-/* Returns the size of section 1 with this record. */
+/* Returns the size of a batch's first section, the effect that stores `record`. */
 size_t batch_header_bytes(const struct stream_record *record);
-/* Overwrites the first batch_header_bytes() of `batch` with section 1. */
+/* Writes that first section over the first batch_header_bytes() of `batch`. */
 void batch_set_header(struct buf *batch, const struct stream_record *record);
 
 struct reshard_batch {
     struct stream_record record;
-    struct bytes logged; /* Sections 1 and 2. */
-    struct bytes merged; /* Section 3. */
+    struct bytes logged; /* The stream record and user data, which are logged unchanged. */
+    struct bytes merged; /* The system items, which the destination merges. */
 };
 /* Decodes and validates a whole batch. Returns false if the batch is malformed. */
 MUST_USE bool reshard_batch_decode(struct bytes in, struct reshard_batch *out);
-/* Returns whether section 3 may contain the effect `e`, which has EFFECT_SYSTEM. */
+/* Returns whether a batch may contain `e`, an effect on a system item. */
 bool batch_allows_system_effect(const struct effect *e);
 
 enum batch_status {
@@ -113,7 +113,7 @@ enum batch_status {
 struct batch_reply {
     uint32_t pass;
     struct group_id source;
-    uint64_t id; /* stream_record.id */
+    uint64_t id; /* The stream's id. */
     enum batch_status status;
     uint64_t sequence;
     struct server_id leader;
@@ -123,7 +123,7 @@ struct batch_reply {
 
 struct reshard_message {
     bool is_reply;
-    struct batch_reply reply; /* For a batch, only `pass` is set. */
+    struct batch_reply reply; /* If the message is a batch, only `pass` is set. */
     struct reshard_batch batch;
 };
 /* Appends the part of a message that precedes a batch. */

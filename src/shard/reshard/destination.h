@@ -10,12 +10,12 @@ struct shard_import_result {
     /* With BATCH_COMMITTED, the reply may be sent only once shard_import_state() returns
      * CONDITION_MET. */
     enum batch_status status;
-    uint64_t sequence; /* The last batch of the stream that the leader has logged. */
+    uint64_t sequence; /* The number of the last batch that the leader has logged. */
     /* The leader's term, and a log index at or after the entry with that batch. */
     struct term term;
     struct log_index index;
-    bool is_end; /* That batch is an END. */
-    /* If that batch is the first and has format 2: where the stream continues. */
+    bool is_end; /* That batch ends a sealing round. */
+    /* After a first batch of format 2: the position at which the source must resume. */
     bool has_position;
     struct stream_position position;
 };

@@ -9,7 +9,6 @@
 /* ---- replica.c ---- */
 /* Derives s->reshard from the store, after the store's contents were replaced. */
 void reshard_rebuild(struct shard *s);
-/* Frees the contents of s->reshard. */
 void reshard_free(struct shard *s);
 /* Drops the state of a leader, after its uncommitted changes were undone. */
 void reshard_on_step_down(struct shard *s);
@@ -28,8 +27,8 @@ static inline enum shard_refusal reshard_refusal(struct shard *s, const struct s
                ? reshard_check_request(s, q)
                : SHARD_ACCEPTED;
 }
-/* Returns whether one of the log entries `from` to `upto` must be synced even under
- * DURABILITY memory (R4). `from` is 0 if there are no entries. */
+/* Returns whether one of the log entries `from` to `upto` must be synced even under DURABILITY
+ * memory (R4 in reshard.h). `from` is 0 if there are no entries. */
 bool reshard_needs_sync(const struct shard *s, struct log_index from, struct log_index upto);
 
 /* ---- seal.c ---- */
@@ -43,7 +42,7 @@ bool seal_awaits_cleanup(struct shard *s);
 /* Returns whether this server's metadata is too old to show the outcome of the shard's last ADOPT.
  * The shard may already have deleted the moved keys, although it is no longer sealed. */
 bool seal_awaits_metadata(struct shard *s);
-/* Returns whether the seal blocks the request (R1). */
+/* Returns whether the request must wait because its keys are about to move (R1 in reshard.h). */
 bool seal_blocks_request(struct shard *s, const struct shard_request *q);
 /* Returns whether the key or lock must not expire or be evicted, because the replica is importing
  * or the seal covers the key. For the empty key, the result applies to all keys. */
@@ -72,5 +71,5 @@ bool source_will_separate_keys(void *ctx, struct bytes a, struct bytes b);
 /* Gets the stream record of `source` and the index of the entry that wrote the record. */
 bool destination_find_stream(struct shard *s, struct group_id source, struct stream_record *out,
                              struct log_index *change);
-/* Decides whether the replica is still importing (R5). */
+/* Decides whether this destination still lacks data and cannot serve (R5 in reshard.h). */
 void destination_update_importing(struct shard *s);

@@ -62,9 +62,9 @@ bool shard_reshard_unseal(struct shard *s);
 
 /* ---- destinations ---- */
 
-/* Returns whether the replica is a destination that cannot serve yet (R5). */
+/* Returns whether the replica is a destination that still lacks data and cannot serve (R5). */
 bool shard_reshard_is_importing(const struct shard *s);
-/* Returns the round of the last END that the replica has from `source`, or 0. */
+/* Returns the last sealing round that `source` has completed with this replica, or 0. */
 uint64_t shard_reshard_last_end_round(struct shard *s, struct group_id source);
 /* Sets `out` to the last log entry with data from a source shard. The destination's own writes
  * follow that entry. Returns whether the destination has every source's last batch (END); a forced

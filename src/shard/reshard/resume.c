@@ -153,7 +153,8 @@ struct stream_position resume_position_after_item(const struct shard *s,
     struct stream_position p = x->record.position;
 
     p.has_partial_tree = false;
-    if (place.v < x->inherited.next_place) return p; /* The item fills a gap. */
+    /* The item was missing from the copied range. */
+    if (place.v < x->inherited.next_place) return p;
     p.next_place = place.v + 1;
     p.key_hash = hash_key(s->reshard.source, key);
     p.has_gaps = false;

@@ -5,8 +5,8 @@
 #include "base/check.h"
 
 enum {
-    RETRY_MS = 5, /* The pause after a refusal. */
-    /* The pause and the timeout grow with the size of the batch, by these amounts. */
+    RETRY_MS = 5, /* The delay before resending a refused batch. */
+    /* The retry delay and the timeout grow by these amounts per byte of the batch. */
     RETRY_NS_PER_BYTE = 8,
     TIMEOUT_NS_PER_BYTE = 64,
     TIMEOUTS_MAX = 3, /* After this many timeouts, the stream tries another server. */
@@ -92,7 +92,7 @@ void reshard_stream_add_effect(struct reshard_stream *x, const struct effect *e,
     if (open_batch_bytes(x) >= BATCH_BYTES) close_batch(x);
 }
 
-/* The batch has no section 3, so the destination can log the batch without copying it. */
+/* The batch has no system items, so the destination can log it without copying. */
 void reshard_stream_begin_large_value(struct reshard_stream *x, const struct effect *e,
                                       struct stream_position after)
 {

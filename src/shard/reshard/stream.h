@@ -54,7 +54,6 @@ struct reshard_stream {
 /* Starts a stream with an empty first batch, which finds the destination's leader. */
 void reshard_stream_begin(struct reshard_stream *x, struct mem *mem, struct group_id destination,
                           const struct stream_record *record, struct stream_totals *totals);
-/* Frees the stream's batches. */
 void reshard_stream_free(struct reshard_stream *x);
 
 /* ---- filling ---- */

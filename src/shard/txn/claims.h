@@ -29,7 +29,7 @@ struct shard_txns {
 };
 
 /* ---- txn.c ---- */
-/* Allocates s->claims if necessary. */
+/* Allocates s->txns if necessary. */
 void claims_init(struct shard *s);
 /* Returns the key under which a transaction id is stored in hash tables. */
 uint64_t txn_id_hash(const struct txn_id *id);

@@ -19,7 +19,8 @@ struct txn_record_reader {
 
 struct txn_record_head {
     enum txn_state state;
-    size_t groups_at, groups_len, claims_at, claims_len; /* Ranges of record.bytes. */
+    /* Offsets and lengths within record.bytes. */
+    size_t groups_at, groups_len, claims_at, claims_len;
 };
 
 /* Looks up one item of a transaction's record. If the item is corrupt, the store halts, and
@@ -31,7 +32,7 @@ void txn_record_load(struct txn_record_reader *r, size_t len);
 /* Advances past the next `len` bytes and returns their offset. The WAL and the storage
  * engine have checksums, so a malformed record is a bug and aborts. */
 size_t txn_record_skip(struct txn_record_reader *r, size_t len);
-/* Reads a u8 or a u32. */
+/* Reads a u8 or a u32, as selected by `len` in bytes. */
 uint32_t txn_record_read_number(struct txn_record_reader *r, size_t len);
 /* Opens the record of the transaction `id`, and reads it up to the end of the claims. The
  * caller must check r->is_corrupt, and free r->bytes. */

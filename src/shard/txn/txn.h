@@ -119,9 +119,9 @@ enum txn_decision {
 };
 
 /* Evaluates and prepares this shard's part of a transaction, and sets `vote`. Unlike
- * shard_run_request(), it appends the replies without an array header and does not make the
- * effects visible. q->claims must be true. If q->reservation lists claims, the function
- * reserves them instead of preparing. */
+ * shard_run_request(), it appends the replies without an array header and does not make the effects
+ * visible. q->is_cross_shard must be true. If q->reservation lists claims, the function reserves
+ * them instead of preparing. */
 MUST_USE enum shard_refusal shard_txn_prepare(struct shard *s, const struct shard_request *q,
                                               const struct txn *txn, struct reply *reply,
                                               struct shard_reply_condition *condition,
@@ -163,7 +163,7 @@ struct open_txn {
      * changed. */
     bool is_in_doubt;
     uint32_t n_parts;    /* Number of system items that store the record. */
-    struct bytes claims; /* Each is a u64. */
+    struct bytes claims; /* The transaction's key locks, each a u64. */
     uint8_t storage[];   /* Holds txn.groups, `claims` and `has_reported`. */
 };
 /* Returns this shard's record of the transaction `id`, which is prepared (TXN_PREPARED)

@@ -12,7 +12,7 @@
 #include "context/context.h"
 
 struct engine_maintenance {
-    uint32_t renew_index; /* The index of the next group whose reader is renewed. */
+    uint32_t renew_index; /* The index of the next group whose read transaction is restarted. */
     /* The number of groups still to be checked for deletes that no checkpoint has written, and the
      * time at which the next such search starts. */
     uint32_t n_groups_left;
@@ -24,7 +24,7 @@ struct engine_maintenance {
 /* Moves storage engine readers to the latest commit, requests checkpoints that write deletes, and
  * restarts the server if the engine needs repair. Call this about every 100 ms. */
 void engine_maintenance_on_sweep(struct server *s, struct engine_maintenance *m);
-/* Moves the readers of the next few shards to the engine's latest commit. */
+/* Restarts the read transactions of the next few shards, so that old data can be reclaimed. */
 void engine_maintenance_renew_readers(struct server *s, struct engine_maintenance *m);
 /* Returns why the server must restart, or NULL. */
 const char *engine_maintenance_restart_reason(const struct server *s);

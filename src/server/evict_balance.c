@@ -23,8 +23,8 @@ struct balanced_keyspace {
     struct instant sampled_at;
     uint64_t led_bytes;
     uint64_t total_bytes; /* The keyspace's size in the last sample. */
-    bool is_changing;     /* The last two samples differed. */
-    uint32_t n_stalled;   /* See STALLED_SAMPLES. */
+    bool is_changing;     /* The last two samples had different sizes. */
+    uint32_t n_stalled;   /* Consecutive samples with an unchanged, excessive size. */
     struct balanced_keyspace *next;
 };
 

@@ -23,7 +23,6 @@ struct evict_balance {
     struct balanced_keyspace *keyspaces; /* A list, sorted by keyspace id. */
 };
 
-/* Takes the samples that are due. Call this in each sweep. */
+/* Samples the shards' sizes if that is due. Call this every 100 ms. */
 void evict_balance_on_sweep(struct server *s, struct evict_balance *b);
-/* Frees the state. */
 void evict_balance_free(struct server *s, struct evict_balance *b);

@@ -11,7 +11,7 @@ enum {
     /* The limits are computed at this interval even if nothing was written, because a
      * snapshot also changes a replica's size. */
     RECOMPUTE_INTERVAL_MS = 1000,
-    /* A starting server's copy of the cluster metadata is current after this time. */
+    /* Startup delay before checking --maxmemory-policy, so that the cluster metadata is current. */
     POLICY_CHECK_DELAY_MS = 3000,
 };
 
@@ -60,7 +60,7 @@ static uint64_t compute_common_limit(struct server *s, struct evicting_list all,
     const uint64_t limit = evict_common_limit((const uint64_t *)(void *)sizes.at,
                                               sizes.len / sizeof(uint64_t), pool_bytes);
     buf_free(&sizes);
-    return limit == 0 && pool_bytes > 0 ? 1 : limit; /* 0 means unlimited. */
+    return limit == 0 && pool_bytes > 0 ? 1 : limit; /* Round up, since 0 is unlimited. */
 }
 
 static void set_data_limits(struct server *s, struct evicting_list all)

@@ -13,11 +13,12 @@
 #include "context/context.h"
 
 struct evict_memory {
-    /* When the limits were last computed, and a sum of the inputs at that time. */
+    /* When the limits were last computed. They are computed again when `inputs_sum`, the sum of the
+     * applied work, the metadata version and the memory limit, changes. */
     struct instant computed_at;
     uint64_t inputs_sum;
-    bool has_compared_policy; /* --maxmemory-policy was compared with the cluster's. */
+    bool has_compared_policy; /* The check for an ignored --maxmemory-policy has run. */
 };
 
-/* Updates the limits. Call this in each sweep. */
+/* Recomputes the replicas' eviction limits. Call this every 100 ms. */
 void evict_memory_on_sweep(struct server *s, struct evict_memory *m);

@@ -49,7 +49,7 @@ struct lifecycle {
     /* The running storage job that saves this server's identity (cluster id, server id
      * and name), or NULL. */
     struct identity_job *identity_job;
-    /* See lost_disk.c. */
+    /* WAL files still to delete before this server can rejoin its old cluster (lost_disk.c). */
     uint32_t n_wal_files_to_remove;
     struct recover *recover; /* State of `sennit recover`, or NULL in a normal start. */
 };
@@ -163,5 +163,4 @@ void recover_on_identity_saved(struct server *s);
 /* Handles a finished checkpoint job of the recovery. Returns false if `job` is not such a
  * job. */
 bool recover_on_job_done(struct server *s, struct kv_job *job, int error);
-/* Frees the recovery state. */
 void recover_free(struct server *s);

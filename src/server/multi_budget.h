@@ -5,7 +5,6 @@
 
 #include "context/context.h"
 
-/* Initializes s->site_budget. */
 void multi_budget_init(struct server *s);
 /* Records in the budget whether the write-ahead log and the memory can take more entries. */
 void multi_budget_update_log_space(struct server *s);

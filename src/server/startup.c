@@ -171,10 +171,9 @@ static void choose_server_name(struct server *s)
 
 /* ---- the log ---- */
 
-/* Returns whether this version supports the feature level in the stored cluster record.
- * This is checked before the log is read, because the log may contain entries that only a
- * newer version understands. A higher level reaches the store shortly after taking
- * effect. */
+/* Returns whether this version supports the feature level in the stored cluster record. This is
+ * checked before the log is read, because the log may contain entries that only a newer version
+ * understands. A raised level is stored soon after it takes effect. */
 static bool is_feature_level_supported(struct server *s)
 {
     const struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});

@@ -67,7 +67,7 @@ struct loop_config {
     const char *wal_dir;
     struct kv_rocksdb *engine;
     const char *rollback_dir;
-    struct audit_file *audit;     /* SIGHUP reopens it. NULL without an audit log. */
+    struct audit_file *audit;     /* Reopened on SIGHUP. NULL without an audit log. */
     struct tls_credentials *tls;  /* NULL if TLS is off. */
     struct members_file *members; /* NULL without --members-file. */
 };

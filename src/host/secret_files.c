@@ -15,13 +15,13 @@
 struct loaded_secrets {
     struct secret secrets[2];
     char paths[2][CONFIG_PATH_MAX + 1];
-    struct config_problems problems; /* Only warnings. */
+    struct config_problems problems; /* Contains only warnings. */
 };
 
 struct secret_file_pair {
     enum setting_id ids[2];
     void (*set)(struct server *s, struct bytes first, struct bytes second);
-    struct loaded_secrets *current; /* The server core points into this. */
+    struct loaded_secrets *current; /* The secrets that the server core is using. */
     struct server *server;
     const struct log *log;
 };

@@ -29,8 +29,8 @@ enum {
     CONFIG_HTTP_PORT_OFFSET = 2000,
 };
 #define CONFIG_MEMORY_MIN (UINT64_C(64) << 20)
-/* The default of --memory and of the read cache. config_load() replaces this value with
- * half of the available memory. */
+/* A placeholder for the default of --memory and of the read cache. config_load() replaces this
+ * value with half of the available memory. */
 #define CONFIG_MEMORY_HALF UINT64_MAX
 #define CONFIG_VARIABLE_PREFIX "SENNIT_"
 
@@ -95,7 +95,7 @@ struct config {
     char tls_key_file[CONFIG_PATH_MAX + 1];
     char tls_key_file_pass[CONFIG_PASSPHRASE_MAX + 1];
     char tls_ca_cert_file[CONFIG_PATH_MAX + 1];
-    enum tls_mode tls_clients, tls_peers; /* config_derive_and_validate() resolves the defaults. */
+    enum tls_mode tls_clients, tls_peers; /* config_derive_and_validate() fills in the defaults. */
     enum tls_client_auth tls_auth_clients;
     enum tls_user_field tls_user;
     enum tls_protocols tls_protocols;
@@ -133,7 +133,6 @@ bool endpoint_is_loopback(const struct endpoint *e);
 /* Returns whether the host is a wildcard address, such as 0.0.0.0 or ::. */
 bool endpoint_is_wildcard(const struct endpoint *e);
 
-/* Sets every field to its default. */
 void config_init_defaults(struct config *c);
 /* Parses `value` and stores it with its source. If the value is invalid, returns false
  * and writes an error that names the source to `why`. */

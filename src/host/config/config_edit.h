@@ -15,7 +15,7 @@
 
 struct config_change {
     enum setting_id id;
-    const char *value; /* Must not need quotes, unless it is empty. */
+    const char *value; /* Written without quotes, so it must not need any. May be empty. */
     /* The config_line_value_hash() of the line as the server last read or wrote it, or 0. */
     uint64_t known_hash;
 };

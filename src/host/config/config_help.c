@@ -116,7 +116,7 @@ static void describe_valid_values(const struct setting *setting, char out[SETTIN
 
     if (setting_is_number(setting)) {
         setting_describe_valid_values(setting, out);
-        out[strcspn(out, ";")] = 0; /* The rest is advice for CONFIG SET. */
+        out[strcspn(out, ";")] = 0; /* Drop the advice for CONFIG SET. */
         return;
     }
     if (setting->kind == SETTING_IS_NAME) text = "up to 64 letters, digits, '_', '.' or '-'";

@@ -12,7 +12,6 @@ struct secret {
     size_t len;
 };
 
-/* Returns the content of a secret. */
 static inline struct bytes secret_bytes(const struct secret *s)
 {
     return (struct bytes){s->at, s->len};

@@ -19,7 +19,7 @@
 struct rewrite_entry {
     bool is_unsaved;
     char value[CONFIG_PATH_MAX + 1];
-    uint64_t known_hash; /* See struct config_change. */
+    uint64_t known_hash; /* See config_change.known_hash. */
 };
 
 /* The thread owns this struct until it sets `is_done`. */
@@ -27,7 +27,7 @@ struct rewrite_run {
     const char *path;
     struct rewrite_entry entries[SETTINGS];
     bool replaced_edit[SETTINGS]; /* The result of config_edit_setting() for each setting. */
-    char error[CONFIG_ERROR_MAX]; /* Empty after a success. */
+    char error[CONFIG_ERROR_MAX]; /* Empty if the rewrite succeeded. */
     atomic_bool is_done;
 };
 
@@ -37,8 +37,8 @@ struct config_rewrite {
     struct rewrite_entry entries[SETTINGS];
     struct rewrite_run run;
     pthread_t thread;
-    uint64_t n_started, n_finished; /* Runs are numbered from 1. */
-    char reply[CONFIG_ERROR_MAX];   /* The reply of the last finished run. */
+    uint64_t n_started, n_finished; /* The counts of started and finished rewrites. */
+    char reply[CONFIG_ERROR_MAX];   /* The reply of the last finished rewrite. */
 };
 
 /* ---- the thread ---- */

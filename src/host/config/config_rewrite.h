@@ -24,5 +24,5 @@ void config_rewrite_record_change(struct config_rewrite *r, enum setting_id id, 
  * while the request is in progress, and then its reply, which starts with "OK" or "ERR"
  * and is valid until the next call. */
 const char *config_rewrite_poll(struct config_rewrite *r, uint64_t *request);
-/* Waits for the active run, if any, and frees the state. */
+/* Waits for a rewrite in progress, and frees the state. */
 void config_rewrite_free(struct config_rewrite *r);

@@ -25,7 +25,7 @@ enum directive_unit {
 struct redis_directive {
     enum directive_kind kind;
     const char *names;
-    const char *text;   /* The equivalent, the reason or the alternative. */
+    const char *text;   /* The equivalent in sennit, an alternative, or why there is none. */
     const char *advice; /* What to do with such a line in a sennit config file. */
     /* For DIRECTIVE_COPIED: the setting that gets the value, and the value's unit. */
     const char *setting;

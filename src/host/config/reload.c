@@ -47,10 +47,10 @@ struct reload {
     struct reload_run run;
     pthread_t thread;
     bool is_running;
-    /* The CONFIG SET whose run is active or whose reply has not been fetched, or 0. */
+    /* The id of the CONFIG SET whose reload is running or whose reply is unread, or 0. */
     uint64_t request;
     uint64_t n_requests;
-    char reply[CONFIG_ERROR_MAX + 64]; /* Empty until that run has ended. */
+    char reply[CONFIG_ERROR_MAX + 64]; /* Empty until that reload has ended. */
 };
 
 static void *reload_thread_main(void *ctx)
@@ -179,7 +179,7 @@ static void start_requested_reloads(struct reload *r)
     if (any) start_reload_thread(r);
 }
 
-/* Applies one value of CONFIG SET to the configuration of the prepared run. */
+/* Applies one value of CONFIG SET to the configuration that the next reload will use. */
 static bool apply_config_set_value(struct reload *r, const struct setting *setting,
                                    struct bytes value, struct config_error *why)
 {

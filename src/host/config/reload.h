@@ -26,7 +26,7 @@ struct reloader {
     bool (*install)(void *ctx, void *loaded);
     /* Frees a result of load() that is not installed. */
     void (*discard)(void *loaded);
-    /* Reports that a run of reload_request() has failed. May be NULL. */
+    /* Reports that a reload from reload_request() has failed. May be NULL. */
     void (*on_failure)(void *ctx, const char *why);
     void *ctx;
 };
@@ -50,16 +50,16 @@ void reload_request_all(struct reload *r);
 const char *reload_poll_config_set(struct reload *r, const struct bytes *pairs, uint32_t n,
                                    uint64_t *request);
 
-/* Returns whether a run has ended and awaits reload_finish(). */
+/* Returns whether a reload has ended and awaits reload_finish(). */
 bool reload_is_done(const struct reload *r);
 /* Returns whether a reload has started and reload_finish() has not ended it yet. */
 bool reload_is_running(const struct reload *r);
-/* Installs the results of the run. The server core must be ready for events. */
+/* Installs the reloaded files. The server core must be ready for events. */
 void reload_finish(struct reload *r);
 
 /* Writes the value GROUP_reloads, GROUP_reload_failures, GROUP_reload_failed or
  * GROUP_reload_error, where GROUP is tls, password or cluster_secret. Returns false if
  * there is no such value. */
 bool reload_get_info_field(const struct reload *r, const char *name, char *out, size_t out_bytes);
-/* Waits for the active run, if any, and frees the state. */
+/* Waits for a reload in progress, and frees the state. */
 void reload_free(struct reload *r);

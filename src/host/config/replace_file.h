@@ -20,7 +20,7 @@
 #include "base/buf.h"
 
 struct replace_file {
-    char path[PATH_MAX], directory[PATH_MAX]; /* Without symbolic links. */
+    char path[PATH_MAX], directory[PATH_MAX]; /* Symbolic links are resolved. */
     int fd, directory_fd;
     struct stat before;
     char error[800];

@@ -25,7 +25,6 @@ struct job_engine {
 /* Starts the thread. The thread calls engine.run(), and calls `notify` after
  * each job. Returns NULL and sets errno if the thread cannot be created. */
 struct job_thread *job_thread_start(struct job_engine engine, void (*notify)(void *ctx), void *ctx);
-/* Queues a job. */
 void job_thread_push(struct job_thread *t, struct kv_job *job);
 /* Removes the oldest finished job and stores it in *done. Returns false if no job has
  * finished. */

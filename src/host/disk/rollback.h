@@ -16,7 +16,6 @@
  * arguments are copied. */
 struct kv_job *rollback_job_new(const char *dir, struct group_id group, const char *name,
                                 struct bytes entries);
-/* Returns whether the job was created by rollback_job_new(). */
 bool is_rollback_job(const struct kv_job *job);
 /* Returns the name of the file in rollback/ that the job writes. */
 const char *rollback_job_file_name(const struct kv_job *job);
@@ -28,7 +27,6 @@ bool rollback_job_has_failed(const struct kv_job *job);
 void rollback_retry_list_push(struct kv_job **list, struct kv_job *job);
 /* Removes a job from the retry list and returns it. Returns NULL if the list is empty. */
 struct kv_job *rollback_retry_list_pop(struct kv_job **list);
-/* Frees a rollback job. */
 void rollback_job_free(struct kv_job *job);
 
 /* Counts the rollback files in `dir` that are not empty. This blocks while the disk hangs, so

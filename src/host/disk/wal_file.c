@@ -166,7 +166,7 @@ static int advance_write_back(int fd, uint64_t upto)
     if (sync_file_range(fd, 0, (off_t)upto, SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE) ==
         0)
         return 0;
-    /* A write error is reported only once, so it must not be ignored. */
+    /* The kernel reports a write error only once, so return it. */
     return errno == ENOSYS || errno == EINVAL || errno == EPERM ? 0 : errno;
 }
 

@@ -11,9 +11,7 @@
 
 struct fetch_results;
 
-/* Returns an empty set. */
 struct fetch_results *fetch_results_new(void);
-/* Frees the set. */
 void fetch_results_free(struct fetch_results *f);
 /* Records that `key` was fetched. `stored` is the key's record in the snapshot `serial`, or NULL if
  * there is none. */

@@ -28,7 +28,7 @@ enum {
 struct fetch_threads {
     struct fetch_config config;
     struct mem mem;
-    struct buf taken; /* Belongs to the caller of fetch_threads_take_results(). */
+    struct buf taken; /* The results that fetch_threads_take_results() returned last. */
 
     pthread_mutex_t lock; /* Protects all following fields, and `mem`. */
     pthread_cond_t has_work;

@@ -71,8 +71,7 @@ static struct kv_reader *reader_open(void *engine)
     return r;
 }
 
-/* Does nothing. This engine is only read while it is being copied and does not change, so a reader
- * is never out of date. */
+/* Does nothing, because the data does not change while it is being copied. */
 static void reader_renew(void *engine, struct kv_reader *r)
 {
     (void)engine;

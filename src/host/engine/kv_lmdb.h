@@ -12,7 +12,6 @@ struct kv_lmdb;
 struct kv_lmdb *kv_lmdb_open(const char *path, uint64_t create_bytes, const char **why);
 /* Closes the engine. All readers must be closed. */
 void kv_lmdb_close(struct kv_lmdb *l);
-/* Returns the engine as a struct kv. */
 struct kv kv_lmdb_as_kv(struct kv_lmdb *l);
 /* Runs a job. `engine` is a struct kv_lmdb. Returns 0 once the job's transaction is durable, or
  * an errno. */

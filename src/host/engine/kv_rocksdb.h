@@ -27,8 +27,8 @@ struct kv_rocksdb_config {
     const char *dir;
     enum kv_rocksdb_mode mode;
     uint64_t memory_bytes;     /* The server's memory limit, which determines the caches' sizes. */
-    uint32_t files_max;        /* Open files. A value below KV_ROCKSDB_FILES_MIN is raised. */
-    const char *identity_path; /* The identity_file.h to maintain, or NULL. */
+    uint32_t files_max;        /* Maximum open files; raised to at least KV_ROCKSDB_FILES_MIN. */
+    const char *identity_path; /* Path of the identity file (identity_file.h), or NULL. */
     const char *reserve_path;  /* A file that reserves disk space for a full disk, or NULL. */
     /* kv_ops.discard_corrupt_files() deletes the paths that have this prefix. May be NULL. */
     const char *corrupt_prefix;
@@ -46,7 +46,6 @@ struct kv_rocksdb *kv_rocksdb_open(const struct kv_rocksdb_config *config,
 void kv_rocksdb_close(struct kv_rocksdb *e);
 /* Deletes the files of the closed database in `dir`. */
 void kv_rocksdb_destroy(const char *dir);
-/* Returns the engine as a struct kv. */
 struct kv kv_rocksdb_as_kv(struct kv_rocksdb *e);
 
 /* Runs a job on the calling thread. `engine` is a struct kv_rocksdb. Returns 0 once the job's

@@ -48,7 +48,7 @@ enum {
     FLUSH_STEP_US = 10000,
 };
 
-/* The thread's own state. */
+/* State that only the maintenance thread uses. */
 struct maintenance {
     struct kv_rocksdb *e;
     uint64_t written_bytes;

@@ -402,7 +402,7 @@ static void reader_release(struct kv_reader *r, const void *const *keep, uint32_
     held_records_release(&r->held, keep, n);
 }
 
-/* An iterator keeps RocksDB from deleting the files that compactions have replaced. */
+/* Also closes the iterator, which would keep RocksDB from deleting obsolete files. */
 static void release_reader_results(struct kv_reader *r)
 {
     reader_release(r, NULL, 0);

@@ -29,9 +29,9 @@ struct rocks_snapshot {
     struct rocks_snapshot *older, *newer;
     const rocksdb_snapshot_t *handle;
     rocksdb_readoptions_t *blocking, *cached_only;
-    uint64_t serial; /* Counts the snapshots since the engine was opened. */
+    uint64_t serial; /* The snapshot's number since the engine was opened. */
     uint32_t refs;
-    struct key_filter *filter; /* May be NULL. */
+    struct key_filter *filter; /* Bloom filter of the keys; may be NULL. */
 };
 
 struct rocks_prefix {
@@ -78,7 +78,7 @@ struct kv_rocksdb {
 
     pthread_mutex_t identity_lock;
     struct identity_file identity;
-    int identity_fd; /* -1 if the engine maintains no such file. */
+    int identity_fd; /* The identity file, or -1 if there is none. */
 
     pthread_t maintenance_thread;
     bool has_maintenance_thread;
@@ -102,7 +102,7 @@ void rocks_mark_corrupt(struct kv_rocksdb *e);
 int rocks_save_identity(struct kv_rocksdb *e, uint64_t commit, const struct bytes *record);
 
 /* ---- rocksdb_read.c ---- */
-/* Sets the functions for readers. */
+/* Fills in the read functions of struct kv_ops. */
 void rocks_set_read_ops(struct kv_ops *ops);
 /* Makes the database's current state the one that new readers see. */
 void rocks_publish_snapshot(struct kv_rocksdb *e);
@@ -115,13 +115,12 @@ void rocks_free_snapshots(struct kv_rocksdb *e);
  * and also sets *is_corrupt if both are unreadable. The caller must destroy the result. */
 rocksdb_pinnableslice_t *rocks_get(struct kv_rocksdb *e, const rocksdb_readoptions_t *options,
                                    struct bytes key, bool *is_corrupt);
-/* Returns the bytes of a result of rocks_get(). */
 struct bytes rocks_slice_bytes(const rocksdb_pinnableslice_t *slice);
 /* Returns the first key after all keys that start with `prefix`. */
 struct rocks_prefix rocks_prefix_end(struct bytes prefix);
 
 /* ---- rocksdb_write.c ---- */
-/* Sets the functions for transactions. */
+/* Fills in the write functions of struct kv_ops. */
 void rocks_set_write_ops(struct kv_ops *ops);
 
 /* ---- rocksdb_maintenance.c ---- */

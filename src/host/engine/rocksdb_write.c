@@ -272,8 +272,8 @@ void rocks_set_write_ops(struct kv_ops *ops)
 
 /* ---- committing through the log ---- */
 
-/* Adds a record without effect to the write buffer. After a failed write to its log, RocksDB 7.8
- * starts a new log only if that buffer is not empty. It aborts if it has to use the old log. */
+/* Adds a dummy record to the write buffer. After a failed write to its log, RocksDB 7.8 starts a
+ * new log only if that buffer is not empty. It aborts if it has to use the old log. */
 static int touch_write_buffer(struct kv_rocksdb *e)
 {
     static const char zero[sizeof(uint64_t)];

@@ -225,7 +225,7 @@ static int convert_from_lmdb(struct store_dir *s)
 
 static int copy_to_lmdb(struct store_dir *s, struct kv_rocksdb *from, const char *path)
 {
-    /* The map only reserves address space. */
+    /* A large map is free, because it only reserves address space. */
     const uint64_t map_bytes = 2 * disk_free_bytes(s) + COPY_STEP_BYTES;
     const char *why = NULL;
 

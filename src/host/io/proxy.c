@@ -29,10 +29,10 @@ struct proxy_client {
     struct conn_id id;
     struct io_thread *thread;
     uint32_t unconfirmed_output;
-    uint32_t credit; /* Input that the core has received since the last message. */
+    uint32_t credit; /* Input bytes consumed but not yet reported to the worker. */
     bool is_opened;  /* The handshake, if any, is finished. */
     bool is_closed;  /* The core has closed the connection, or knows that it is closed. */
-    bool has_socket; /* IO_CLOSED has not arrived. */
+    bool has_socket; /* The worker has not sent IO_CLOSED yet. */
     bool uses_tls, is_paused, has_input_ended;
     size_t borrowed_bytes; /* The size of the send that awaits IO_SENT, or 0. */
     struct buf held_input; /* Input that arrived while the connection was paused. */

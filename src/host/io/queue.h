@@ -32,7 +32,7 @@ struct io_buffer {
 struct io_queue {
     alignas(IO_CACHE_LINE_BYTES) struct {
         struct io_buffer staged;
-        size_t published_bytes; /* shared.published.len when the sender last saw it. */
+        size_t published_bytes; /* The value of shared.published.len that the sender saw last. */
     } sender;
     alignas(IO_CACHE_LINE_BYTES) struct {
         pthread_mutex_t lock;
@@ -45,7 +45,6 @@ struct io_queue {
 
 /* Initializes a queue. The descriptors are the eventfds that wake the two threads. */
 void io_queue_init(struct io_queue *q, int sender_fd, int receiver_fd);
-/* Frees the queue's buffers. */
 void io_queue_free(struct io_queue *q);
 
 /* ---- the sender ---- */

@@ -38,11 +38,11 @@ struct io_worker {
     /* Two epoll sets. Both contain `wake_fd` and libuv's descriptor, but only `epoll_fd`
      * contains the sockets. The worker uses `control_epoll_fd` while `events` is full. */
     int epoll_fd, control_epoll_fd;
-    struct tls_credentials credentials; /* Has only the context for clients. */
+    struct tls_credentials credentials; /* Contains only the TLS context for clients. */
     /* Input that the event loop has not consumed yet, summed over all connections, and the limit on
      * that sum. Each connection's first IO_INPUT_MIN_BYTES do not count. */
     size_t shared_input, shared_input_max;
-    size_t n_results_processed; /* Counts entries of net.send_results. */
+    size_t n_results_processed; /* Processed entries of net.send_results. */
     bool is_stopped;
     enum io_mutant mutant;
 };
@@ -52,7 +52,7 @@ static struct io_worker *worker_of_conn(const struct host_conn *c)
     return CONTAINER_OF(c->net, struct io_worker, net);
 }
 
-/* Returns the header of an event, which carries the connection's credit. */
+/* Returns the header of a message to the proxy, with the connection's flow control credit. */
 static struct io_message make_event_header(const struct host_conn *c, enum io_event kind,
                                            size_t value)
 {

@@ -25,7 +25,7 @@ struct io_wait {
 struct io_worker *io_worker_new(const struct config *config, int loop_fd, enum io_mutant mutant);
 /* Closes the remaining connections and frees the worker. Its thread must have ended. */
 void io_worker_free(struct io_worker *w);
-/* These functions return the queue to the worker and the queue to the event loop. */
+/* Return the queue to the worker and the queue to the event loop. */
 struct io_queue *io_worker_request_queue(struct io_worker *w);
 struct io_queue *io_worker_event_queue(struct io_worker *w);
 

@@ -98,7 +98,7 @@ static bool pass_client_to_io_thread(struct loop *loop, struct host_conn *c)
             io_proxy_abort_oldest_handshake(loop->io);
         return false;
     }
-    /* libuv cannot release a descriptor without closing it. */
+    /* Duplicate the descriptor, because libuv cannot release it without closing it. */
     check(uv_fileno((uv_handle_t *)&c->tcp, &fd) == 0);
     fd = fcntl(fd, F_DUPFD_CLOEXEC, 0);
     if (fd < 0) return false;

@@ -19,7 +19,7 @@ enum { NOTICE_BYTES_MAX = 64 };
 struct notice_target {
     struct host_conn *conn; /* Only the event loop's thread follows this pointer. */
     int fd;
-    struct tls_session *tls; /* NULL for plain text. */
+    struct tls_session *tls; /* NULL without TLS. */
     bool is_borrowed;
     size_t len;
     uint8_t notice[NOTICE_BYTES_MAX];

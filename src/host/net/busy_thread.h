@@ -26,10 +26,9 @@ struct host_conn;
 /* Starts the thread, which observes the calling thread. Returns NULL with errno set on
  * failure. */
 struct busy_thread *busy_thread_start(void);
-/* Stops and frees the thread. */
 void busy_thread_stop(struct busy_thread *t);
 
-/* Stores a copy of the notice for connection `c`. */
+/* Stores a copy of the busy notice that the thread may send on connection `c`. */
 void busy_thread_add_conn(struct busy_thread *t, struct host_conn *c, struct bytes notice);
 /* Removes the connection, if it was added. Call this before the socket is closed. */
 void busy_thread_remove_conn(struct busy_thread *t, const struct host_conn *c);

@@ -133,7 +133,7 @@ static void on_read_progress(struct host_conn *c)
 
 /* ---- closing ---- */
 
-/* The core has had an iteration for the last input, so the connection can close now. */
+/* Closes the connection, since the core has had an iteration to process the last input. */
 static bool on_input_ended(struct host_conn *c)
 {
     (void)c;

@@ -49,12 +49,12 @@ struct host_conn {
     };
     int fd; /* Descriptor of `tcp`, valid while the connection is open. */
     struct net *net;
-    void *owner_state; /* For the implementation of struct net_events. */
+    void *owner_state; /* Private data of the owner (struct net_events). */
     struct conn_id id;
     enum conn_state state;
     enum conn_kind kind;
     bool is_reading, has_failed;
-    struct tls_session *tls; /* NULL for plain text. */
+    struct tls_session *tls; /* NULL without TLS. */
 
     /* The libuv request that writes the copied output in `out`. The write is in progress
      * while `out` is not NULL. */
@@ -107,7 +107,8 @@ struct net_events {
     void (*on_ready)(struct host_conn *c);
     /* Returns a buffer for the connection's next input, and its size in `capacity`. */
     uint8_t *(*get_read_buffer)(struct host_conn *c, size_t *capacity);
-    /* That buffer holds `len` bytes. Returns false if the server has exited. */
+    /* Reports that `len` bytes were read into that buffer. Returns false if the server has
+     * exited. */
     bool (*on_data)(struct host_conn *c, size_t len);
     /* Announces what the next calls of `on_data` will deliver. May be NULL. */
     void (*prefetch)(struct net *net, const struct socket_transfer *parts, uint32_t n);
@@ -158,7 +159,7 @@ struct net {
     uint32_t n_sends;
     /* The results of sends. The owner processes and removes them. */
     struct send_result *send_results;
-    struct host_conn **failed_conns; /* See conn_fail_later(). */
+    struct host_conn **failed_conns; /* Failed connections that are not reported yet. */
     size_t n_send_results, send_results_cap, n_failed, failed_cap;
 };
 

@@ -30,7 +30,6 @@ struct socket_batch;
 struct socket_batch *socket_batch_new(void);
 /* Returns false if each transfer takes a system call of its own. */
 bool socket_batch_uses_io_uring(const struct socket_batch *b);
-/* Frees a batch object. */
 void socket_batch_free(struct socket_batch *b);
 /* Reads from `n` sockets. Each element of `transfers` names a socket and a buffer, and gets the
  * outcome in its `result` field. */

@@ -57,7 +57,7 @@ void tls_conn_on_eof(struct host_conn *c)
 
 bool tls_conn_receive(struct host_conn *c, struct bytes in)
 {
-    struct tls_io io; /* No initializer, because clearing the error text takes time. */
+    struct tls_io io; /* Left uninitialized, because clearing the error text is slow. */
     enum tls_result result;
     bool has_delivered = false;
 

@@ -139,7 +139,7 @@ void tls_handshake_free(struct host_conn *c)
 
 static void on_handshake_readable(uv_stream_t *stream, ssize_t status, const uv_buf_t *buffer);
 
-/* Without a buffer, libuv only reports that the socket is readable. */
+/* Returns no buffer, so that libuv only reports that the socket is readable. */
 static void alloc_empty_buffer(uv_handle_t *handle, size_t suggested, uv_buf_t *buffer)
 {
     (void)handle;
@@ -283,7 +283,7 @@ static bool handle_first_byte(struct tls_handshake *h)
 
     switch (peek_first_byte(c)) {
     case FIRST_NONE: return false;
-    /* This is no failure: load balancers test a port by connecting and closing. */
+    /* This is not a failure: load balancers test a port by connecting and closing. */
     case FIRST_CLOSED: conn_close(c); break;
     case FIRST_TLS:
         conn_clear_deadline(c);
@@ -329,7 +329,7 @@ void tls_handshake_on_timeout(struct host_conn *c)
     static_assert(HANDSHAKE_TIMEOUT_MS == 10000, "update the error text");
     struct tls_handshake *h = c->handshake;
 
-    /* The byte may have arrived during a long event loop iteration. */
+    /* Check for the first byte, which may have arrived during a long event loop iteration. */
     if (h->phase == HANDSHAKE_IDLE && handle_first_byte(h)) return;
     if (may_be_idle_plain_text(h))
         accept_as_plain_text(c);

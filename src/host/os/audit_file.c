@@ -33,7 +33,7 @@ enum {
 
 struct audit_file {
     const char *path;
-    struct log log; /* A copy, because CONFIG SET changes the level of the original. */
+    struct log log; /* A private copy of the server log's settings, which CONFIG SET may change. */
     pthread_t thread;
     atomic_bool must_reopen;
     atomic_int error; /* The errno that prevents writing, or 0. */
@@ -214,7 +214,7 @@ static bool is_batch_empty(const struct audit_batch *b)
     return b->lines.len == 0 && b->n_lost == 0;
 }
 
-/* Waits for work, and exchanges the queue for the empty batch. */
+/* Waits for queued lines, and swaps the queue's buffer with the thread's empty one. */
 static struct audit_batch *wait_for_batch(struct audit_file *f)
 {
     pthread_mutex_lock(&f->mutex);
@@ -327,8 +327,8 @@ struct audit_file *audit_file_open(const char *path, const struct log *log,
     check(pthread_mutex_init(&f->mutex, NULL) == 0);
     check(pthread_cond_init(&f->has_work, NULL) == 0);
     int error = open_audit_path(f);
-    /* A FIFO without a reader and a full disk may be temporary conditions, so the thread
-     * retries. */
+    /* Do not fail the startup for a full disk or a FIFO without a reader. Both may be temporary,
+     * and the thread opens the file again. */
     if (error == ENOSPC || error == EDQUOT ||
         (error == ENXIO && stat(path, &st) == 0 && S_ISFIFO(st.st_mode)))
         error = 0;
@@ -360,6 +360,6 @@ void audit_file_close(struct audit_file *f)
                   "lost %llu lines of the audit log, because %s did not accept them before "
                   "the server stopped",
                   (unsigned long long)unwritten, f->path);
-    /* A thread that hangs in a write still uses `f`, until the process exits. */
+    /* A thread that hangs in a write still uses `f`, so free it only if the thread has ended. */
     if (has_ended) audit_file_free(f);
 }

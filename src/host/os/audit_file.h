@@ -26,8 +26,8 @@ struct audit_file *audit_file_open(const char *path, const struct log *log,
 void audit_file_append(struct audit_file *f, const char *server_name, struct bytes fields);
 /* Makes the thread open the path again before it writes more, for log rotation. */
 void audit_file_reopen(struct audit_file *f);
-/* Writes the value audit_lines_written, audit_lines_lost or audit_error. Returns false if
- * there is no such value. */
+/* Writes the INFO field audit_lines_written, audit_lines_lost or audit_error. Returns false for any
+ * other name. */
 bool audit_file_get_info_field(struct audit_file *f, const char *name, char *out, size_t out_bytes);
 /* Writes the queued lines, syncs the file and frees `f`. Gives up after a few seconds, and
  * logs how many lines were not written. */

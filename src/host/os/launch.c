@@ -125,7 +125,7 @@ static void describe_command_line(struct line_writer *l)
     const size_t len = read_proc_file("/proc/self/cmdline", text), first = strlen(text) + 1;
     const ssize_t program_len = readlink("/proc/self/exe", program, sizeof program - 1);
 
-    /* env(1) would take a path with '=' for a variable. */
+    /* env(1) would mistake a program path that contains '=' for a variable. */
     l->failed = first >= len || strcmp(text + first, "server") != 0 || len == PROC_TEXT_MAX - 1 ||
                 program_len <= 0 || memchr(program, '=', (size_t)program_len) != NULL ||
                 getcwd(directory, sizeof directory) == NULL || has_passphrase(text, len);

@@ -125,7 +125,7 @@ static struct measurement {
     const char *name;
     int64_t (*measure)(void);
     _Atomic int64_t value;
-    _Atomic int64_t valid_until_s; /* 0 until the first success. */
+    _Atomic int64_t valid_until_s; /* When the measurement expires; 0 before the first one. */
 } measurements[] = {
     {.name = "disk_free_bytes", .measure = measure_disk_free_bytes},
     {.name = "disk_size_bytes", .measure = measure_disk_size_bytes},

@@ -40,7 +40,7 @@ struct tls_credentials {
  * thread. */
 struct tls_credentials *tls_credentials_load(const struct config *c,
                                              struct config_problems *problems);
-/* Returns the context for a new connection. The result is valid until the next reload.
+/* Returns the OpenSSL context for a new connection. The result is valid until the next reload.
  * SSL_new() takes its own reference, and so does each I/O thread. */
 SSL_CTX *tls_credentials_context(struct tls_credentials *credentials, enum tls_role role);
 /* Writes the INFO value `name`, such as tls_certificate_serial. Returns false if there is

@@ -18,7 +18,7 @@ struct tls_reload {
     struct tls_credentials *credentials;
     uv_timer_t timer;
     uint64_t interval_ms;
-    uint64_t warnings_hash; /* Identifies the warnings of the last reload. */
+    uint64_t warnings_hash; /* A hash of the last reload's warnings. */
 };
 
 struct loaded_credentials {

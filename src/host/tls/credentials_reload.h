@@ -15,5 +15,5 @@ struct tls_reload;
 /* Registers the reloader with the loop, and starts the timer. `credentials` must outlive
  * the result. */
 struct tls_reload *tls_reload_new(struct loop *loop, struct tls_credentials *credentials);
-/* Frees the state, which may be NULL. Call loop_free() first, which closes the timer. */
+/* Frees the state, which may be NULL. Call loop_free() first, to close the timer. */
 void tls_reload_free(struct tls_reload *r);

@@ -33,14 +33,12 @@ struct tls_authorities {
 MUST_USE bool tls_identity_load(struct tls_identity *out, const char *cert_file,
                                 const char *key_file, const char *passphrase,
                                 struct config_error *why);
-/* Frees the parts of an identity. */
 void tls_identity_free(struct tls_identity *identity);
 
 /* Loads the authorities in a file. Expired authorities are left out, but at least one
  * authority must be valid now. An intermediate authority is trusted without its root. */
 MUST_USE bool tls_authorities_load(struct tls_authorities *out, const char *file,
                                    struct config_error *why);
-/* Frees the parts of a set of authorities. */
 void tls_authorities_free(struct tls_authorities *authorities);
 
 /* Returns a context with sennit's ciphers and options, which verifies nothing yet. The

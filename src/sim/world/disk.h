@@ -67,7 +67,6 @@ struct disk_loss {
     uint32_t n_persisted, n_dropped, n_torn;
 };
 
-/* Initializes an empty disk. */
 void disk_init(struct disk *d, struct mem *mem);
 /* Frees all files and pending writes. */
 void disk_free(struct disk *d);

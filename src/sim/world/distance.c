@@ -15,8 +15,7 @@ static uint32_t region_of_letter(char letter)
     return (uint32_t)(letter - 'a');
 }
 
-/* Puts the machines into two or three regions. The first two machines are sometimes in
- * one region, but at least one machine is in another region. */
+/* Assigns the machines at random to two or three regions, using at least two of them. */
 static void draw_regions(struct world *w, struct prng *p)
 {
     const uint32_t n = w->plan->machines, regions = (uint32_t)prng_range(p, 2, 3);
@@ -28,8 +27,8 @@ static void draw_regions(struct world *w, struct prng *p)
                                               regions);
 }
 
-/* Draws a round trip of 20 to 300 ms, and of at least 200 ms in half of the runs. One run
- * in four has a slow link. */
+/* Returns a random link. Its round trip is 20 to 300 ms, and at least 200 ms in half of the runs.
+ * One run in four has low bandwidth. */
 static struct plan_link draw_link(struct prng *p)
 {
     const bool has_long_rtt = prng_chance(p, 500), is_slow = prng_chance(p, 250);
@@ -40,8 +39,7 @@ static struct plan_link draw_link(struct prng *p)
     };
 }
 
-/* Returns the link between the regions `a` and `b`, given the link that most pairs
- * have. */
+/* Returns the plan's link between the regions `a` and `b`, or `usual` if it has none. */
 static struct plan_link find_planned_link(const struct plan *plan, uint32_t a, uint32_t b,
                                           struct plan_link usual)
 {
@@ -69,8 +67,8 @@ static void set_links(struct world *w, const struct distance_options *options, s
         for (uint32_t b = a + 1; b < NET_REGIONS_MAX; b++) {
             if (!region_has_machine(w, a) || !region_has_machine(w, b)) continue;
             struct plan_link link = find_planned_link(w->plan, a, b, usual);
-            /* Drawn links differ, but by at most a factor of 2, so that a detour through
-             * a third region is never shorter. */
+            /* Vary the random round trips by at most a factor of 2, so that a detour through a
+             * third region is never shorter. */
             if (is_drawn && b > 1)
                 link.rtt_ms = (uint32_t)prng_range(p, (link.rtt_ms + 1) / 2, link.rtt_ms);
             if (options->has_rtt) link.rtt_ms = options->rtt_ms;

@@ -21,7 +21,7 @@ struct world;
 /* The command-line options that set the round trip and the rate between regions. */
 struct distance_options {
     bool has_rtt, has_mbit;
-    uint32_t rtt_ms; /* 0 turns distance off. */
+    uint32_t rtt_ms; /* 0 adds no delay between regions. */
     uint32_t mbit;   /* 0 means unlimited. */
 };
 

@@ -107,8 +107,9 @@ struct net {
     struct net_callbacks callbacks;
     uint64_t *marks;
     uint64_t delay_min_ns, delay_max_ns;
-    uint8_t region[NET_NODES_MAX];                           /* Used only for machines. */
-    struct net_link links[NET_REGIONS_MAX][NET_REGIONS_MAX]; /* links[from][to] */
+    uint8_t region[NET_NODES_MAX]; /* Each machine's region. Unused for clients. */
+    /* Indexed by [source region][destination region]. */
+    struct net_link links[NET_REGIONS_MAX][NET_REGIONS_MAX];
     /* Split the bytes between servers into protocol frames, so that FAULT_LOSSY_NETWORK can
      * drop, duplicate and reorder whole frames. */
     bool splits_frames;
@@ -120,12 +121,10 @@ struct net {
     uint32_t delay_factor[NET_NODES_MAX];
     struct net_stream **streams;
     uint64_t n_streams, cap;
-    struct buf stream_ids_by_node[NET_NODES_MAX]; /* Arrays of u32. */
+    struct buf stream_ids_by_node[NET_NODES_MAX]; /* The ids (u32) of each node's streams. */
 };
 
-/* Initializes a network without streams or faults. */
 void net_init(struct net *n, struct mem *mem, struct timeline *time, uint64_t seed);
-/* Frees all streams. */
 void net_free(struct net *n);
 
 /* Starts a connection from `node` to `target` and returns the stream. The callback `on_opened` or

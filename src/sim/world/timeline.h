@@ -18,7 +18,6 @@ struct timeline {
     struct mem *mem;
 };
 
-/* Initializes an empty timeline at time 0. */
 void timeline_init(struct timeline *t, struct mem *mem);
 /* Schedules callback(ctx, a, b) for `at_ns`, or for now if that time has passed. */
 void timeline_schedule(struct timeline *t, uint64_t at_ns, timeline_callback *callback, void *ctx,

@@ -164,8 +164,7 @@ static void draw_machine_settings(struct world *w, struct machine *m)
     l->uncommitted_bytes_max = prng_chance(&p, 300) ? 64 << 10 : 4 << 20;
     if (large) l->uncommitted_bytes_max = 16 << 20;
     if ((w->plan->traits & PLAN_AUTO_REPLACE) != 0) {
-        /* Use a generator that does not depend on the machine, so that every machine gets
-         * the same setting. */
+        /* Use a shared generator, so that every machine gets the same setting. */
         struct prng shared_prng = prng_for_stream(w->seed, PRNG_LIMITS + 50);
         l->replace_after_ns = (4000 + prng_below(&shared_prng, 4000)) * NS_PER_MS;
     }
@@ -187,8 +186,7 @@ static void draw_machine_settings(struct world *w, struct machine *m)
     if (w->plan->client_memory_bytes > 0) l->client_memory = w->plan->client_memory_bytes;
     if ((w->plan->traits & PLAN_SINGLE_ENTRIES) != 0) l->append_entries_max = 1;
     if ((w->plan->traits & PLAN_SESSIONS) != 0) {
-        /* Use a generator that does not depend on the machine, so that every machine gets
-         * the same settings. */
+        /* Use a shared generator, so that every machine gets the same settings. */
         struct prng shared_prng = prng_for_stream(w->seed, PRNG_LIMITS + 50);
         if (prng_chance(&shared_prng, 600)) l->dedup_keep_ns = 30 * NS_PER_SEC;
         if (prng_chance(&shared_prng, 300)) l->dedup_max = 100;

@@ -93,7 +93,7 @@ enum input_kind {
     INPUT_WAL_DONE,
     INPUT_JOB_DONE,
     INPUT_ROLLBACK_DONE,
-    INPUT_FETCH_DONE, /* `a` is the tag. */
+    INPUT_FETCH_DONE, /* `a` is the fetch's tag. */
 };
 
 /* A server queues at most three background WAL operations: one sync of the log, and one write and
@@ -146,7 +146,7 @@ struct process {
     uint64_t busy_since_ns, busy_until_ns;
     uint64_t unreported_busy_ns; /* Busy time that has not yet been passed to server_was_busy(). */
     uint64_t charged_work_units;
-    struct hmap busy_notices;              /* The keys are connection ids. */
+    struct hmap busy_notices;              /* Maps a connection id to its busy notice. */
     struct shard_work_budget checked_work; /* The work that checkers/stalls.c has checked. */
     /* For each Raft group, the entry that the last iteration left partly applied and
      * without a frozen memtable, or 0. */
@@ -337,11 +337,9 @@ void world_log(struct world *w, const char *format, ...) PRINTF_LIKE(2, 3);
  * Two runs with the same seed must have the same trace. */
 void world_add_to_trace(struct world *w, uint64_t a, uint64_t b);
 
-/* Returns the time on the machine's wall clock. */
 struct wall_time machine_wall_time(const struct machine *m);
 /* Returns the true wall clock time. */
 struct wall_time world_true_wall_time(const struct world *w);
-/* Returns the time on the machine's monotonic clock. */
 struct instant machine_monotonic_time(const struct machine *m);
 /* Returns the machine that considers itself leader of the group in the highest term, or
  * -1. */

@@ -20,10 +20,10 @@ static_assert((int)ACL_DENIED_COMMAND == (int)ACL_LOG_COMMAND &&
 
 /* An ACL user, and the client that is logged in as that user. */
 struct principal {
-    struct caller_permissions caller; /* Must be first, because principal_of() casts a pointer. */
+    struct caller_permissions caller; /* Must be first, because principal_of() casts to it. */
     struct server *server;
     const struct acl_user *user;
-    const struct client_ctx *client_ctx; /* NULL if the client is not on this server. */
+    const struct client_ctx *client_ctx; /* NULL if the client is on another server. */
 };
 
 struct cached_user {

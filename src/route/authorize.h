@@ -74,5 +74,4 @@ const struct caller_permissions *caller_of_client(struct server *s, const struct
 const struct caller_permissions *caller_decode_permissions(struct server *s,
                                                            const struct client_ctx *c,
                                                            struct bytes encoded);
-/* Frees the users that caller_decode_permissions() has cached. */
 void caller_cache_free(struct server *s);

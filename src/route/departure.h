@@ -36,7 +36,6 @@ struct departure {
 /* Starts notifying the other servers that this server is about to stop or be removed (its
  * departure). Does nothing if that has already started. */
 void departure_begin(struct server *s);
-/* Cancels this server's departure, if it has begun. */
 void departure_cancel(struct server *s);
 /* Reports to the peers that this server may now be disconnected. */
 void departure_finish(struct server *s);

@@ -201,9 +201,9 @@ bool outage_is_ongoing(const struct server *s, const struct group_state *gs)
 
     if (gs->route->leaderless_since.ns == 0) return false;
     if (MUTATED(s->config.mutant == MUTANT_outage_never))
-        /* This mutant, a deliberate bug for the simulator, never detects an outage. */
+        /* Deliberate bug: never detect an outage. */
         return false;
-    /* This mutant, a deliberate bug for the simulator, reports an outage immediately. */
+    /* Deliberate bug: report an outage immediately. */
     if (MUTATED(s->config.mutant == MUTANT_outage_at_once)) return true;
     return is_leaderless_past_timeout(s, gs) ||
            (shard != NULL && (majority_absent_since_step_down(s, gs, shard) ||

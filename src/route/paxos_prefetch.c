@@ -6,7 +6,7 @@
 #include "route/request/request_eval.h"
 #include "route/request/request_queue.h"
 
-/* paxos_prefetch_lost_slots() waits at least this long, and looks at at most this many requests. */
+/* Minimum interval of paxos_prefetch_lost_slots(), and the maximum requests per call. */
 enum { REACQUIRE_INTERVAL_MS = 10, REACQUIRE_REQUESTS_MAX = 8192 };
 
 struct key_access {

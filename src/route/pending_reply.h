@@ -396,7 +396,7 @@ static inline struct bytes client_request_id(const struct client_ctx *c)
 {
     return (struct bytes){c->request_id, c->request_id_len};
 }
-/* Returns the value of forward.no_touch for the client's requests. */
+/* Returns whether the client's reads are hidden from LRU/LFU eviction (forward.no_touch). */
 static inline bool client_is_no_touch(const struct client_ctx *c)
 {
     return UNLIKELY(c->no_touch) && c->server->meta.cluster.feature_level >= META_FEATURE_EVICT;

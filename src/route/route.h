@@ -181,9 +181,8 @@ static inline uint8_t request_memory_pressure(const struct server *s, const stru
                : throttle_compute_pressure(s, gs);
 }
 
-/* Returns whether waiting and forwarded writes exceed their memory limit. Each writer may
- * then have only one unfinished write. `halves` is 2 to test the whole limit, or 1 to
- * test half of the limit. */
+/* Returns whether waiting and forwarded writes exceed their memory limit. Each writer may then have
+ * only one unfinished write. The limit is scaled by `halves` / 2. */
 static inline bool throttle_is_backed_up(const struct server *s, uint32_t halves)
 {
     const struct throttle *t = &s->route->throttle;

@@ -13,7 +13,6 @@ struct slot_set {
     uint64_t words[SLOTS / 64];
 };
 
-/* Adds the slots of `range` to the set. */
 void slot_set_add_range(struct slot_set *set, struct slot_range range);
 /* Returns the first range of consecutive slots that are in both `set` and `within`. If there
  * is no such slot, the result is empty and starts at within.end. */

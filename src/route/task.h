@@ -74,7 +74,7 @@ struct task_result {
     /* If the request changed the cluster metadata: the index of that change in the meta
      * shard's log. */
     struct log_index meta_index;
-    struct instant deadline; /* The request's deadline. */
+    struct instant deadline;
 };
 
 struct task {
@@ -149,7 +149,6 @@ void task_on_request_result(struct server *s, const struct request *r,
                             const struct forward_reply *reply, enum error_code error);
 /* Steps the tasks that are polling or runnable. Returns true if more steps can run immediately. */
 bool tasks_on_iteration(struct server *s);
-/* Initializes the task lists. */
 void tasks_init(struct tasks *t);
 /* Frees all tasks at shutdown. */
 void tasks_free(struct server *s);

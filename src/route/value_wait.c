@@ -16,7 +16,7 @@ bool value_wait_continue(struct server *s, struct group_state *gs, struct reques
     }
     if (r->origin == FROM_CLIENT && r->queue != NULL) r->queue->paused_at = s->now;
     store_verify_value(shard_store(gs->shard), r->verification);
-    /* The controller must look for a healthy replica if the value is corrupt. */
+    /* Let the controller look for a healthy replica, in case the value is corrupt. */
     if (r->verification->has_ended) group_state_mark_dirty(s, gs);
     return !r->verification->has_ended;
 }

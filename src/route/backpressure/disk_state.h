@@ -11,8 +11,8 @@
 /* The values are part of the wire format. */
 enum disk_state {
     DISK_OK = 0,
-    /* The disk works, but did not a few seconds ago. A nearly full disk alternates between
-     * full and writable, so leadership must not return immediately. */
+    /* The disk works now, but failed a few seconds ago. A nearly full disk alternates between full
+     * and writable, so leadership must not return immediately. */
     DISK_RECOVERING,
     DISK_FULL,     /* The log has space only for deletes and for replicated entries. */
     DISK_LOG_FULL, /* The log has no space for any entry. */

@@ -18,6 +18,6 @@ enum { PIPELINE_WINDOW_MIN = 1024, PIPELINE_TOTAL_MAX = 65536 };
 
 /* Returns the maximum number of unfinished requests of one client. */
 uint64_t pipeline_window_size(const struct server *s);
-/* Returns whether the client has reached its limit on unfinished requests. `halves` is 2 to test
- * the whole limit, or 1 to test half of the limit. */
+/* Returns whether the client has reached its limit on unfinished requests. The limit is scaled by
+ * `halves` / 2. */
 bool pipeline_is_full(const struct server *s, const struct client_ctx *c, uint32_t halves);

@@ -9,7 +9,7 @@
 
 enum {
     /* Writes wait for memory only if at least 1/DRAINING_DIVISOR of the limit is about to be freed
-     * (T2). */
+     * (T2 in throttle.h). */
     DRAINING_DIVISOR = 32,
     /* Uncommitted entries, and the growth in one event loop iteration, may each use 1/BURST_DIVISOR
      * of the limit (T3). */
@@ -150,8 +150,8 @@ static struct instant leader_last_throttled_at(const struct server *s, const str
                          sent->term.v < shard_term(gs->shard).v &&
                          shard_has_capability(gs->shard, CAPABILITY_SHARED_POSITIONS);
 
-    /* The signal may be about any shard. A server sends one report to the meta leader at a time, so
-     * a lost reply would otherwise stop its reports for FORWARDED_MS_MAX. */
+    /* Do not extend a report to the meta leader. The throttle signal may concern another shard, and
+     * one lost reply would block all further reports for FORWARDED_MS_MAX. */
     if (sent->state != REQUEST_SENT || deposed || r->group.v == META_GROUP ||
         !is_within_last_ms(s, sent->created_at, FORWARDED_MS_MAX))
         return (struct instant){0};

@@ -47,7 +47,7 @@ enum throttle_signal {
     SIGNAL_DRAINING = 1 << 1,   /* The sender is short of memory, and its disk makes progress. */
     SIGNAL_OVER_LIMIT = 1 << 2, /* The sender has no memory for more log entries. */
     SIGNAL_WAITERS = 1 << 3,    /* Writes are waiting at the sender. */
-    /* The next two bits only inform the receiver's health checks. */
+    /* The next two bits are used only by the receiver's health checks. */
     SIGNAL_FULL = 1 << 4,     /* The sender refuses writes that add data, with FULL. */
     SIGNAL_LOG_FULL = 1 << 5, /* The sender's log has no space for any entry. */
 };
@@ -69,7 +69,7 @@ struct throttle_group {
     uint64_t memtable_bytes, uncommitted_bytes, log_bytes;
     bool has_waiters;         /* A request was throttled since the last retry. */
     bool has_paused_follower; /* This leader has paused replication to some follower. */
-    /* When a request was last throttled, and since when no throttled request has run. */
+    /* When a request was last throttled, and since when all of them are stuck. */
     struct instant last_throttled_at, stalled_since;
 };
 
@@ -97,7 +97,7 @@ struct throttle {
     bool awaits_full_drain;
     bool wants_checkpoints; /* Check which shards should start a checkpoint. */
     bool has_waiters, should_retry;
-    uint32_t retry_from; /* The index in server.all_groups at which a retry starts. */
+    uint32_t retry_from; /* Index in server.all_groups of the first group to retry. */
     /* Increases periodically, and when `pressure` or a peer's signal changes. */
     uint64_t n_changes;
     /* Since when this server has been delaying writes that add data, or 0. */
@@ -106,7 +106,7 @@ struct throttle {
     struct instant progress_at;
     struct instant throttled_at, swept_at;
 
-    uint8_t signal;       /* The last signal that was sent. */
+    uint8_t signal;       /* The throttle_signal bits that were last sent. */
     enum disk_state disk; /* The state of the disk that was sent with that signal. */
     bool any_follower_paused;
     uint32_t n_signalling_peers; /* Number of peers that are low on memory or over their limit. */

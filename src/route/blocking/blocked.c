@@ -166,7 +166,7 @@ void blocked_on_element_available(struct server *s, uint64_t ticket)
     if (sub != NULL) wake_subrequest(s, sub, NEXT_TRY_POP);
 }
 
-/* ---- tries ---- */
+/* ---- requests to the leader ---- */
 
 struct queued_reply {
     uint8_t result;

@@ -104,5 +104,4 @@ struct instant blocked_next_wakeup(const struct server *s);
 void blocked_run_periodic(struct server *s);
 /* Makes the blocked commands contact their leaders again if the keyspaces have changed. */
 void blocked_on_metadata_change(struct server *s);
-/* Frees all blocking commands and waiter queues at shutdown. */
 void blocked_free(struct server *s);

@@ -33,8 +33,7 @@ struct shard_waiters {
     uint64_t seed;
     /* Maps the hash of a key that commands are blocked on to its struct awaited_key. */
     struct hmap keys;
-    /* Maps the hash of what commands wait for (struct wait_condition) to the queue of those
-     * commands. */
+    /* Maps the hash of a struct wait_condition to its queue of blocked commands. */
     struct hmap by_demand;
     struct dlist leases;
 };
@@ -47,15 +46,13 @@ struct awaited_key {
     struct dlist queues;
 };
 
-/* The blocked commands that wait for the same thing (struct wait_condition), such as an element
- * of one list. */
+/* The blocked commands with the same wait_condition, such as an element in one list. */
 struct waiter_queue {
     struct dlist_link link;
     struct awaited_key *key;
     uint64_t hash;
     struct dlist entries;
-    /* What the blocked commands in this queue wait for, such as an element of one list.
-     * The strings of `demand` are stored in `bytes`. */
+    /* The condition that the queued commands wait for. Its strings are stored in `bytes`. */
     struct wait_condition demand;
     uint8_t bytes[];
 };
@@ -444,7 +441,7 @@ struct try_context {
     uint64_t ticket;
     uint8_t flags;
     struct blocking_call parsed;
-    struct bytes *args; /* The arguments of `parsed`. */
+    struct bytes *args; /* The arguments that `parsed` points into. */
     struct shard_request request;
     struct reply reply;
     struct shard_reply_condition *condition;

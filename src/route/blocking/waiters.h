@@ -90,5 +90,4 @@ bool waiters_notify_next_key(struct server *s);
 /* Drops the blocked commands of servers whose lease has expired or that did not respond
  * to a notification. Also frees the queues of shards that this server no longer leads. */
 void waiters_expire_leases(struct server *s);
-/* Frees all queues and waiters at shutdown. */
 void waiters_free(struct server *s);

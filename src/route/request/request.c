@@ -430,8 +430,7 @@ void request_try_next_replica(struct server *s, struct group_state *gs, struct s
     gs->route->n_replicas_tried++;
     if (shard == NULL || gs->route->n_replicas_tried % shard->n_voters != 0) return;
     const uint32_t rounds = gs->route->n_replicas_tried / shard->n_voters;
-    /* The mutant, a deliberate bug that tests the simulator's checkers, lets the backoff
-     * grow too long. */
+    /* A deliberate bug lets the backoff grow too long. */
     const uint32_t doublings_max = MUTATED(s->config.mutant == MUTANT_asked_ever_less)
                                        ? 14
                                        : BACKOFF_DOUBLINGS_MAX;
@@ -662,8 +661,7 @@ bool request_read_local_replica(struct server *s, struct group_state *gs, struct
 static struct instant lag_clock_now(const struct server *s)
 {
     if (!MUTATED(s->config.mutant == MUTANT_lag_by_wall)) return s->now;
-    /* The mutant, a deliberate bug that tests the simulator's checkers, uses the
-     * wall-clock time that has elapsed since startup. */
+    /* A deliberate bug uses the wall-clock time that has elapsed since startup. */
     const int64_t elapsed_ms = clock_sync_local_wall_ms(s) - s->started_wall.ms;
     return (struct instant){s->started.ns +
                             (elapsed_ms > 0 ? (uint64_t)elapsed_ms : 0) * NS_PER_MS};
@@ -772,8 +770,8 @@ static void on_leader_discovery_reply(struct server *s, struct request *r,
                                       const struct forward_reply *reply, enum error_code error)
 {
     (void)reply;
-    /* After an error, leave the flag set, so that request_discover_leader() waits a second before
-     * the next attempt. */
+    /* After an error, leave `is_discovering_leader` set, so that request_discover_leader() waits a
+     * second before the next attempt. */
     if (error == ERROR_NONE)
         server_group_state_ensure(s, r->group)->route->is_discovering_leader = false;
 }

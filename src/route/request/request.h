@@ -66,7 +66,7 @@ enum request_state {
  * equal, so the dummy id makes a write wait for earlier reads. */
 #define PAXOS_READ_CONN_ID UINT64_MAX
 
-/* Who created a request and receives the result. */
+/* The creator of a request, which receives the result. */
 enum request_origin { FROM_CLIENT = 1, FROM_PEER, FROM_TASK, FROM_SERVER };
 
 struct request {

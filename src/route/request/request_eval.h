@@ -18,7 +18,7 @@ struct decoded_request {
     uint32_t n_all_args, n_commands, n_watches;
     bool is_import, no_touch;
     uint64_t adoption_round;
-    struct bytes caller; /* See forward.caller. */
+    struct bytes caller; /* The user's encoded ACL permissions (forward.caller). */
 };
 
 /* Decodes the commands of `f` into `d`. Returns false if a command is unknown or has the
@@ -26,7 +26,6 @@ struct decoded_request {
  * checks commands before forwarding them. The caller must call decoded_request_free() in either
  * case. */
 bool request_decode(struct server *s, struct forward f, struct decoded_request *d);
-/* Frees the arrays that request_decode() allocated. */
 void decoded_request_free(struct server *s, struct decoded_request *d);
 /* Returns whether `d` is a command that visits every shard, such as KEYS, and would miss keys that
  * have moved from `group` to a keyspace that the sender did not know. */

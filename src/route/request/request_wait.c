@@ -30,8 +30,8 @@ struct client_ctx *request_result_client(const struct request *r)
 bool request_is_stale_at_site(const struct server *s, const struct request *r)
 {
     if (!r->replica_is_stale || r->origin != FROM_PEER || r->kind == FORWARD_WAIT) return false;
-    /* A request that was sent to this replica only because it is nearby is excluded, because the
-     * sender has another replica to try. */
+    /* Exclude a request that came here only because this replica is nearby: its sender can try
+     * another replica. */
     if (r->nearby_state == NEARBY_SENT) return false;
     const struct meta_shard *shard = meta_shard(&s->meta, r->group);
     return shard != NULL &&

@@ -9,13 +9,11 @@
 #include "data/collection/blocking.h"
 #include "route/route.h"
 
-/* Converts a log position from the wire format. */
 static inline struct shard_position position_from_wire(const struct forward_position *p)
 {
     return (struct shard_position){p->index, p->term, p->is_committed};
 }
 
-/* Converts a log position to the wire format. */
 static inline struct forward_position position_to_wire(struct shard_position p)
 {
     return (struct forward_position){p.index, p.term, p.is_committed};

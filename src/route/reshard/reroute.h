@@ -41,7 +41,7 @@ static inline bool reroute_blocks_parsing(const struct server *s, struct client_
 
 /* Reroutes the client's requests that were routed before the keyspaces last changed, if the client
  * has no request in flight. `queue` is one of the client's queues. The caller must have set
- * queue->tried. */
+ * queue->is_being_retried. */
 void reroute_queue(struct server *s, struct request_queue *queue);
 /* Handles a request that has no client and was routed before the keyspaces last changed. Returns
  * true if the request was finished or submitted to another shard. */

@@ -161,9 +161,9 @@ static void on_positions_confirmed(struct server *s, struct request *r,
         const struct shard_position seen = position_from_wire(&reply->position);
         client_record_position(c, r->group, &seen, false);
     } else {
-        return; /* The next periodic retry of the waiting request repeats the confirmation. */
+        return; /* The waiting request is retried periodically, which repeats this check. */
     }
-    /* This retries the waiting requests of all groups, which includes those of tasks. */
+    /* Retry the waiting requests of all groups, including those of tasks. */
     s->route->retry_at = s->now;
 }
 

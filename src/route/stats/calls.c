@@ -32,9 +32,8 @@ struct pending_call {
     /* Arguments of the first command that waits for the pending reply, kept for the slow
      * log. Empty if that command is not to be logged. */
     struct buf slowlog_args;
-    /* The pending reply had no content yet when the command was recorded. So
-     * calls_on_reply_ready() must check whether the reply is an error, for the error
-     * statistics. */
+    /* The reply was still empty when the command was recorded, so calls_on_reply_ready() must check
+     * it for the error statistics. */
     bool reply_was_empty;
 };
 

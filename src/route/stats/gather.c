@@ -251,8 +251,8 @@ void gather_on_report(struct server *s, struct server_id from, const struct repo
 
 /* ---- completion ---- */
 
-/* Checks on the report that is expected from another server, and updates part->state.
- * Returns true if that server has replied, timed out or been disconnected. */
+/* Updates the state of the report that is expected from another server. Returns true if that server
+ * has replied, timed out or been disconnected. */
 static bool poll_server_report(struct server *s, struct gather_part *part)
 {
     if (part->state != PART_REQUESTED && part->state != PART_ACKNOWLEDGED) return true;

@@ -33,16 +33,14 @@ struct digest_job;
 /* Starts computing a hash of the data (digest) of each replica of `keyspace` on this
  * server. */
 struct digest_job *digest_job_start(struct server *s, uint32_t keyspace);
-/* Returns true once the hash of the data (digest) of every replica in `d` is computed, or
- * the time limit has passed. Call this at the end of each event loop iteration until
- * then. */
+/* Returns true once all digests of `d` are computed, or the time limit has passed. Call this at the
+ * end of each event loop iteration until then. */
 bool digest_job_poll(struct server *s, struct digest_job *d);
 /* Sets `*rows` to an array with one entry per replica whose data hash (digest) has been
  * computed so far, and returns the number of entries. The caller frees the array with
  * report_rows_free(). */
 uint32_t digest_job_get_rows(struct server *s, const struct digest_job *d,
                              struct report_row **rows);
-/* Frees the state that digest_job_start() returned. */
 void digest_job_free(struct server *s, struct digest_job *d);
 /* Sets `*rows` to an array with the status of each local replica of `keyspace`, ordered
  * by group, and returns the number of entries. An entry's `problem` points to a string
@@ -58,8 +56,7 @@ void report_rows_free(struct server *s, struct report_row *rows, uint32_t n);
 /* Sends the finished hashes of replica data (digests) to the servers that requested
  * them. */
 void reports_on_iteration(struct server *s);
-/* Frees the computations of replica data hashes (digests) that other servers had
- * requested. */
+/* Frees the digest jobs that other servers have requested. */
 void reports_free(struct server *s);
 /* Sends a REPORT message with head->n_rows `rows`. Returns false if the message cannot be
  * sent now. */
@@ -158,8 +155,8 @@ uint32_t gather_next_part_with_group(const struct gather *g, struct group_id gro
  * reflects the client's earlier writes. */
 void gather_start_for_client(struct server *s, struct client_ctx *c, enum report_kind kind,
                              uint32_t keyspace, gather_reply_fn *reply);
-/* Requests the status of their replicas from all servers, and then calls `reply` to write the reply
- * to client `c`. The command's optional last argument names the keyspace; the default is all
+/* Requests the replicas' status from all servers, and then calls `reply` to write the reply to
+ * client `c`. The command's optional last argument names the keyspace; the default is all
  * keyspaces. */
 void admin_query_replicas(struct server *s, struct client_ctx *c, const struct bytes *args,
                           uint32_t n_args, gather_reply_fn *reply);

@@ -171,7 +171,6 @@ struct causal *causal_new_merged(const struct causal *a, const struct causal *b,
                                  struct log_index base);
 /* Ends recovery. From now on, a logged entry is durable only after causal_on_durable(). */
 void causal_finish_recovery(struct causal *c, struct instant now);
-/* Frees the replication state `c` and all memory that it owns. */
 void causal_free(struct causal *c);
 /* Appends the core's state to `out`, for a checkpoint of all entries reported to
  * causal_on_durable(). checkpoint.c describes the encoding. */

@@ -264,16 +264,16 @@ struct causal {
     struct version_vector buffered_last;
     /* The index in `buffered_last` of the writer whose entry was delivered last. */
     uint32_t delivery_cursor;
-    /* The arguments of the last causal_set_window(). */
+    /* The flow control window, from causal_set_window(). */
     uint64_t window;
     bool announces_window;
-    uint64_t rtt_ns;              /* The argument of the last causal_set_rtt(). */
-    uint64_t dropped, duplicates; /* See struct causal_out. */
+    uint64_t rtt_ns;              /* The largest round-trip time to a peer. */
+    uint64_t dropped, duplicates; /* Counts of dropped and duplicate entries. */
     /* Scratch vectors for decoding and encoding messages. */
     struct version_vector scratch, scratch2;
     /* The index in `peers` of the peer that was last sent a RESEND message. */
     uint32_t resend_peer;
-    /* True if peers[resend_peer] has sent an entry of a third replica since that RESEND message. */
+    /* That peer has sent an entry of a third replica since the RESEND message. */
     bool resend_is_useful;
     struct server_id failed_source; /* The source of the last failed state transfer. */
     struct instant next_resend_at;  /* The earliest time for the next RESEND message. */

@@ -25,7 +25,7 @@
 
 /* ---- sets of servers ---- */
 
-/* A set of servers is stored as a version vector, with the server id as the writer. */
+/* A set of servers is stored as a version vector whose writer ids are server ids. */
 static bool has_server(const struct version_vector *set, struct server_id id)
 {
     return version_vector_get(set, id.v) > 0;
@@ -36,7 +36,7 @@ static void add_server(struct version_vector *set, struct server_id id)
     version_vector_advance(set, (struct dot){id.v, 1});
 }
 
-/* ---- choosing ---- */
+/* ---- choosing relays ---- */
 
 void causal_set_peer_distant(struct causal *c, struct server_id peer, bool is_distant)
 {

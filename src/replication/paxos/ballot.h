@@ -27,7 +27,6 @@ static inline int ballot_compare(struct ballot a, struct ballot b)
     return a.number < b.number ? -1 : a.number > b.number;
 }
 
-/* Returns true if the two ballots are equal. */
 static inline bool ballot_equal(struct ballot a, struct ballot b)
 {
     return a.round == b.round && a.number == b.number;

@@ -24,7 +24,7 @@
 
 enum {
     BASES_MAX = 4096,
-    /* The outcome of an in-doubt write is given up as unknown after this many resend intervals. */
+    /* After this many resend intervals, an in-doubt write's outcome is declared unknown. */
     RESENDS_MAX = 50,
     /* The longest wait for a round's first ACCEPT, which names the state that the round builds on
      * (its base), in multiples of paxos_config.resend_ns. */
@@ -40,12 +40,12 @@ struct paxos_in_doubt {
     struct paxos_in_doubt *next;
     struct paxos_slot *slot;
     uint64_t round;                      /* The round of the in-doubt writes. */
-    struct paxos_ticket *writes;         /* Oldest first. */
+    struct paxos_ticket *writes;         /* The in-doubt writes, oldest first. */
     struct instant started_at, deadline; /* `started_at` is when Phase 1 of `round` began. */
     /* The ticket and the round of the no-op write that decides the outcome of the in-doubt writes,
      * or 0. */
     uint64_t noop_ticket, noop_round;
-    bool is_noop_chosen;      /* A majority has accepted the empty write. */
+    bool is_noop_chosen;      /* A majority has accepted that no-op write. */
     struct round_base *bases; /* Sorted by round. */
     uint32_t n_bases, bases_cap;
     /* Acknowledgements count only while the member list is unchanged. */

@@ -150,10 +150,10 @@ enum paxos_rule {
     /* The state that decides the outcome of such a write must have been accepted by a majority. */
     RULE_ANCESTRY_CHOSEN,
     RULE_REFUSED_WRITE, /* An acceptor that has refused a write confirms no reads. */
-    /* The next rules let clients get a definite result, and make the service fair and fast. */
+    /* The next rules give clients a definite result, fairness and speed. */
     RULE_IN_DOUBT,     /* A preempted server finds out the outcome of its writes. */
     RULE_RIVALS,       /* Phase 1 waits for the servers that may have pending writes. */
-    RULE_ROUND_ROBIN,  /* Waiting servers own a hash slot in turn. */
+    RULE_ROUND_ROBIN,  /* Waiting servers take turns owning a hash slot. */
     RULE_FOLLOWS_RTT,  /* The timers grow with the round-trip time. */
     RULE_READ_REPAIRS, /* A failed read of an idle hash slot fetches the slot. */
     /* Background work (a sweep) waits longer than a client request before it preempts a slot's
@@ -398,7 +398,6 @@ struct paxos_info {
     uint64_t slots_owned;
     uint64_t n_waiting; /* Number of requests that are waiting for a majority. */
 };
-/* Returns the core's statistics. */
 struct paxos_info paxos_info(const struct paxos *p, struct instant now);
 /* Checks the invariants listed in paxos_state.h and aborts if one is violated. */
 void paxos_check_invariants(const struct paxos *p);

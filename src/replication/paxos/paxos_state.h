@@ -91,7 +91,7 @@ struct paxos_proposer {
     /* The value of paxos.prefetch_until at the time `owned_since`. */
     struct instant prefetch_until;
     struct instant sent_at; /* When the last TURN_REQUEST was sent, or Phase 1 began. */
-    uint64_t round;         /* 0 until this server has logged its own promise. */
+    uint64_t round;         /* Our proposal number; 0 until we have logged our promise. */
     /* Bit masks of the members that may have pending writes (round_robin.c), and of those that
      * are known to have stopped writing. */
     uint32_t rivals, stopped;
@@ -254,20 +254,20 @@ struct paxos {
     struct mem *mem;
     struct instant now;
     struct prng prng;
-    /* The times of paxos_config, adapted to the round-trip time. */
+    /* The timeouts of struct paxos_config, adapted to the round-trip time. */
     uint64_t resend_ns, backoff_ns;
     /* How long an owner may start writes although other servers wait for the slot. */
     uint64_t tenure_ns;
     /* Until this time, this server keeps hash slots for its queued requests even if other servers
      * want them (round_robin.c). */
     struct instant prefetch_until;
-    uint32_t window; /* See paxos_acquire_window(). */
-    bool has_turns;  /* See struct paxos_network. */
+    uint32_t window; /* How many hash slots to acquire concurrently. */
+    bool has_turns;  /* All members support taking turns (round_robin.c). */
 
     uint64_t epoch;        /* The highest member list version seen in a message or log entry. */
     uint64_t epoch_logged; /* The highest member list version in this server's log. */
     uint64_t epoch_known;  /* The version of the member list in `members`. */
-    bool is_paused;        /* See paxos_pause_writes(). */
+    bool is_paused;        /* Writes are paused for a member list change. */
     struct paxos_member members[PAXOS_MEMBERS_MAX];
     /* `self` is this server's position in `members`, or n_members for a non-member. */
     uint32_t n_members, self;
@@ -459,7 +459,7 @@ void paxos_schedule_release(struct paxos *p, struct paxos_proposer *proposer);
 /* Passes the hash slot to the next waiting member, if it is time for that. Returns true if so;
  * `proposer` has then been freed. */
 bool paxos_try_release_slot(struct paxos *p, struct paxos_proposer *proposer);
-/* These functions handle the messages TURN_REQUEST and HOLDER. */
+/* Handle the messages TURN_REQUEST and HOLDER. */
 void paxos_on_turn_request(struct paxos *p, const struct paxos_message *m,
                            struct paxos_slot *state);
 void paxos_on_holder_message(struct paxos *p, const struct paxos_message *m,

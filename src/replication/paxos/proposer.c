@@ -619,7 +619,8 @@ static bool resend_ballot(struct paxos *p, struct paxos_proposer *proposer)
         if (backpressure_allowed_bytes(&p->config.backpressure, p->members[i].id) > 0)
             send_noop_accept(p, i, proposer->slot->number, ballot, ballot);
         else if (proposer->writes != NULL)
-            proposer->n_retries = 0; /* Nothing was sent, and a client waits, so do not back off. */
+            /* Nothing was sent and a client is waiting: reset the backoff. */
+            proposer->n_retries = 0;
         any = true;
     }
     return any;

@@ -173,9 +173,9 @@ static void pass_slot_to_next_waiter(struct paxos *p, struct paxos_slot *state)
                         .kind = PAXOS_MSG_HOLDER, .slot = state->number, .round = state->holder.v});
 }
 
-/* Returns true if this server has a higher id than every waiting member. Two pipelines
- * can each own slots that the other needs first. If both kept their slots equally long,
- * they would exchange the slots again and again, so only one of them keeps its slots. */
+/* Returns true if this server has a higher id than every waiting member. This breaks the tie when
+ * two pipelines each own slots that the other needs. Without it, they would exchange the slots
+ * forever. */
 static bool outranks_waiters(const struct paxos *p, const struct paxos_slot *state)
 {
     for (uint32_t i = 0; i < p->n_members; i++)

@@ -519,7 +519,6 @@ struct raft; /* One replica of a Raft group. The struct is defined in raft_state
  * the raft_restore_entry*() functions in the order in which they were written, and then call
  * raft_finish_restore(). */
 struct raft *raft_new(const struct raft_settings *settings, const struct raft_start *start);
-/* Frees the replica and its in-memory log. */
 void raft_free(struct raft *raft);
 /* Restores a log entry found on disk at startup. The entry replaces any restored entries
  * with the same or a higher index. */
@@ -561,7 +560,6 @@ void raft_persist_commit(struct raft *raft);
 
 /* Sets raft_hard_state.digest_result. The next raft_end_iteration() persists the new value. */
 void raft_set_digest_result(struct raft *raft, enum raft_digest_result result);
-/* Returns raft_hard_state.digest_result. */
 enum raft_digest_result raft_digest_result(const struct raft *raft);
 
 /* Processes one event. Any resulting output comes from the next raft_end_iteration(). */
@@ -675,7 +673,6 @@ struct raft_info {
      * its last restart, so that local reads do not go back in time. */
     bool has_reapplied_log;
 };
-/* Fills `out` with the replica's current status. */
 void raft_info(const struct raft *raft, struct raft_info *out);
 /* Returns the current term. This and the following getters are cheaper than raft_info(),
  * for use on every request. */

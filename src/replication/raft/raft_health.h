@@ -23,5 +23,4 @@ struct raft_health {
     struct server_id impaired[2 * RAFT_VOTERS_MAX];
 };
 
-/* Fills `out` with the health of the replica at `now`. */
 void raft_health(const struct raft *raft, struct instant now, struct raft_health *out);

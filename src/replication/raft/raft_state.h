@@ -200,7 +200,7 @@ struct raft_progress {
     uint32_t n_reads;
     struct instant read_added_at;
 
-    bool is_disconnected; /* Maintained in every role. */
+    bool is_disconnected; /* Unlike the fields above, valid in every role. */
 };
 
 /* A disk write that was passed to the caller and is not yet durable. */

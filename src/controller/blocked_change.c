@@ -53,7 +53,7 @@ static bool is_change_blocked(const struct server *s, const struct group_state *
            (shard_is_acceptor(gs->shard) || are_other_replicas_empty(s, gs, record));
 }
 
-/* Returns whether the command was sent. */
+/* Asks the meta leader to postpone or resume the change. Returns whether that was sent. */
 static bool send_postponement_command(struct server *s, struct group_state *gs,
                                       const struct meta_shard *record, enum meta_command_kind kind)
 {

@@ -56,7 +56,7 @@ struct bootstrap {
     struct instant empty_since;
     /* Selects the member to join through, so that each is tried in turn. */
     uint32_t n_join_attempts;
-    char problem[PROBE_TEXT_MAX];      /* What needs an operator's attention, or empty. */
+    char problem[PROBE_TEXT_MAX];      /* A problem for the operator, or empty. */
     char join_refusal[PROBE_TEXT_MAX]; /* The cluster's last reason not to admit this server. */
     char status[STATUS_MAX];           /* The text that s->bootstrap_wait_reason points to. */
 };
@@ -96,7 +96,7 @@ static bool has_duplicate_name(const struct probes *probes, const struct probe *
     return false;
 }
 
-/* Lists in all->problem the servers that are neither empty nor members. */
+/* Lists in probes->problem the servers that are neither empty nor members. */
 static void list_problems(const struct server *s, struct probes *probes)
 {
     probes->problem[0] = 0;

@@ -18,5 +18,4 @@ void bootstrap_on_join_refused(struct server *s, struct bytes reason);
 void bootstrap_mark_init_requested(struct server *s);
 /* Executes SERVER INIT: requests the cluster's creation, and replies with the progress. */
 void bootstrap_init_command(struct server *s, struct reply *r);
-/* Frees the bootstrap state, if there is any. */
 void bootstrap_free(struct server *s);

@@ -70,7 +70,7 @@ struct controller_group { /* The controller's state for one Raft group. */
      * to the new members (sites.c). These fields identify the last sweep and the version of the
      * membership that it was started for. */
     uint64_t sweep_id, sweep_version;
-    struct paxos_change { /* See paxos_change.c. */
+    struct paxos_change { /* A MODE paxos member list change (paxos_change.c). */
         /* Version of the member list for which the replica has paused writes, or 0. */
         uint64_t epoch;
         uint32_t paused_members; /* A bit for each member that has paused too. */
@@ -139,7 +139,7 @@ struct controller {
     /* Ring buffer of the most recently refused keyspace creations. */
     struct refused_keyspace refused_keyspaces[REFUSED_KEYSPACES_MAX];
     uint32_t n_refused_keyspaces;
-    struct reshard_senders *reshard_senders; /* See reshard/sender.h. */
+    struct reshard_senders *reshard_senders;
     struct shard_close_task *shard_closes;
     struct close_tracker *close_trackers;
     /* The state of the files in reshard/. Each is NULL until it is needed. */
@@ -266,7 +266,6 @@ bool keyspace_close_finish_change(struct server *s, struct meta_change *change);
  * learners count as followers. */
 bool controller_shard_can_commit(const struct server *s, const struct policy *policy,
                                  const struct meta_shard *shard);
-/* Frees all state of keyspace_close.c. */
 void keyspace_close_free(struct server *s);
 
 /* ---- functions.c ---- */
@@ -411,7 +410,5 @@ void forced_failover_free_reports(struct server *s, struct group_state *gs);
 /* ---- setup and teardown ---- */
 /* Allocates the controller's state and registers its peer message handlers. */
 void controller_init(struct server *s);
-/* Frees the controller's state for one group. */
 void controller_group_free(struct server *s, struct group_state *gs);
-/* Frees the controller's state. */
 void controller_free(struct server *s);

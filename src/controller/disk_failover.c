@@ -17,7 +17,7 @@ enum {
     CAUGHT_UP_MS = 1000,
 };
 
-/* ---- ranks ---- */
+/* ---- ranking disks ---- */
 
 static bool is_reachable(const struct server *s, struct server_id id)
 {

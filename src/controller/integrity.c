@@ -238,7 +238,7 @@ struct integrity_status integrity_execute_query(struct server *s, struct group_s
     status->corrupt_records = has_replica(gs)
                                   ? store_corruption_status(shard_store(gs->shard)).count
                                   : 0;
-    /* The leader repairs a corrupt Raft log without this module. */
+    /* A corrupt Raft log is repaired by the Raft leader, not by this module. */
     if (status->state == INTEGRITY_HEALTHY && raft_is_corrupt(shard_raft(gs->shard))) {
         status->state = INTEGRITY_CORRUPT;
         status->is_blocked = shard_leader(gs->shard).v == 0;

@@ -35,7 +35,7 @@ struct integrity_peer_state {
  * the replica is healthy. */
 struct integrity_scrub_probe {
     uint64_t incarnation;  /* Id of the other server's process, or 0 before its first reply. */
-    uint64_t scrub_number; /* The number of the scrub that is needed. */
+    uint64_t scrub_number; /* The scrub whose result is awaited. */
     bool has_ended;
 };
 
@@ -83,7 +83,6 @@ void integrity_advance_checks(struct server *s, struct group_state *gs);
 void integrity_compare_all_shards(struct server *s);
 /* Returns the group's integrity state, which the first call allocates. */
 struct integrity_tracker *integrity_get_tracker(struct server *s, struct group_state *gs);
-/* Frees the group's integrity state. */
 void integrity_free(struct server *s, struct group_state *gs);
 /* Executes `query` for the local replica, and returns the replica's status. */
 struct integrity_status integrity_execute_query(struct server *s, struct group_state *gs,
@@ -122,7 +121,6 @@ void digest_comparison_advance(struct server *s, struct group_state *gs);
 /* Handles a COMPARE or DIGEST message. */
 void digest_comparison_handle_message(struct server *s, struct group_state *gs,
                                       struct server_id from, const struct integrity_message *m);
-/* Frees the comparison that this server runs, if any. */
 void digest_comparison_free(struct server *s, struct integrity_tracker *integrity);
 
 /* ---- repair.c ---- */

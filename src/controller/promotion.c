@@ -21,7 +21,7 @@ bool promotion_check_begin(struct server *s, struct promotion_check *c, uint8_t 
 
 static struct request *new_mirror_status_request(struct server *s, struct group_id group)
 {
-    /* The shard does not read the keyspace argument. */
+    /* The shard ignores the keyspace argument. */
     const struct bytes args[] = {BYTES_OF("MIRROR"), BYTES_OF("STATUS"), BYTES_OF("")};
     struct request *r = request_new(s, FORWARD_COMMANDS, group, 2);
 

@@ -20,7 +20,7 @@ struct promotion_check {
 /* Starts a check and returns true if the KEYSPACE ALTER in `args` promotes a mirror. */
 bool promotion_check_begin(struct server *s, struct promotion_check *c, uint8_t resp,
                            const struct bytes *args, uint32_t n_args);
-/* Asks the next shard or, after the last shard, submits the command as a call of `t`.
+/* Asks the next shard or, after the last shard, submits the command as a request of the task `t`.
  * Returns true if the function has refused the command instead. */
 bool promotion_check_step(struct server *s, struct promotion_check *c, struct task *t);
 /* Frees a command that has not been submitted. */

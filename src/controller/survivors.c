@@ -21,11 +21,11 @@ enum {
 struct verified_replica {
     struct server_id id;
     struct integrity_scrub_probe probe;
-    enum integrity_state state; /* From the last reply, or INTEGRITY_ABSENT. */
+    enum integrity_state state; /* From the replica's last reply, or INTEGRITY_ABSENT. */
 };
 
 struct survivor_verification {
-    uint64_t version; /* The result of membership_change_version(). */
+    uint64_t version; /* Identifies the membership change. */
     struct term term;
     struct instant started_at, poll_at, compare_deadline;
     uint64_t comparison_number; /* The number of the requested comparison, or 0. */

@@ -36,5 +36,4 @@ bool survivors_have_leaving_source(const struct server *s, const struct group_st
 /* Handles another replica's reply to an integrity query. */
 void survivors_on_integrity_status(struct group_state *gs, struct server_id from,
                                    const struct integrity_status *status);
-/* Frees the group's verification, if any. */
 void survivors_free(struct server *s, struct group_state *gs);

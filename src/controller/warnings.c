@@ -164,7 +164,7 @@ static bool dry_run_step(struct server *s, struct task *t)
     struct bytes line;
     uint32_t n = 0;
 
-    if (reply.out->len > 0) return true; /* The command is invalid. */
+    if (reply.out->len > 0) return true; /* Validation has written an error. */
     if (!warning_check_is_ready(s, c)) return false;
     finish_warning_check(s, c);
     for (struct bytes rest = buf_bytes(&c->text); next_warning(&rest, &line);)
@@ -203,7 +203,7 @@ bool warnings_handle_dry_run(struct server *s, struct client_ctx *c, const struc
     static const struct task_kind kind = {
         .size = sizeof(struct dry_run), .step = dry_run_step, .cleanup = free_dry_run};
 
-    /* The last argument of SERVER REPLACE is the name of a server. */
+    /* The last argument of SERVER REPLACE is a server name, even if it is "DRYRUN". */
     if (n_args < 4 || command->id == COMMAND_SERVER_REPLACE ||
         !bytes_equal_nocase(args[n_args - 1], "dryrun"))
         return false;

@@ -30,7 +30,7 @@ void warning_check_begin(struct server *s, struct warning_check *c, const struct
 bool warning_check_is_ready(struct server *s, struct warning_check *c);
 /* Logs the warnings that are known by now, and frees the check. */
 void warning_check_log(struct server *s, struct warning_check *c);
-/* Frees the check. This function may be called again. */
+/* Frees the check. May be called more than once. */
 void warning_check_free(struct server *s, struct warning_check *c);
 
 /* If the client's command has DRYRUN, replies with its warnings and returns true. */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The control plane of a resharding: what decides and reports its steps. The data moves
- * through sender.c. meta/reshard_record.h shows the phases. */
+/* Decides and reports the steps of a resharding. sender.c moves the data, and meta/reshard_record.h
+ * shows the phases. */
 #pragma once
 
 #include "controller/controller.h"

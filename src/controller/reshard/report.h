@@ -30,7 +30,7 @@ enum reshard_state {
 
 struct reshard_report {
     struct group_id group; /* The source. */
-    uint32_t staging;      /* meta_reshard.staging, which identifies the attempt. */
+    uint32_t staging;      /* Identifies the resharding attempt. */
     struct term term;      /* The Raft term of the source shard's leader that sent the report. */
     enum reshard_state state;
     enum reshard_failure failure; /* Only for RESHARD_STATE_RESTART. */

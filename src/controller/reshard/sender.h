@@ -23,7 +23,6 @@ struct reshard_senders {
 /* ---- sender.c ---- */
 /* Allocates s->controller->reshard_senders, and listens for MESSAGE_RESHARD. */
 void reshard_senders_init(struct server *s);
-/* Frees the state that reshard_senders_init() allocated. */
 void reshard_senders_free(struct server *s);
 /* Sends the replies, batches and reports that are ready. Call this after the Raft groups have sent
  * their pending messages. */

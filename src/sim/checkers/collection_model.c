@@ -470,8 +470,7 @@ static const struct command_template {
     {"XRANGE k - +", run_xrange, ITEM_STREAM, 0},
     {"SET k v", run_set, ITEM_NONE, 2},
     {"GET k", run_get, ITEM_STRING, 0},
-    /* The next five commands are used in both the collection tests and the long string
-     * tests. */
+    /* The next five commands serve both collection and long string tests. */
     {"DEL k", run_del, ITEM_NONE, 4},
     {"RENAME k o", run_rename, ITEM_NONE, 4},
     {"COPY k o REPLACE", run_copy, ITEM_NONE, 2},

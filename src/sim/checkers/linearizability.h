@@ -34,9 +34,7 @@ struct linear_values {
     struct hmap by_hash; /* Maps the hash of a value to the value's number. */
 };
 
-/* Initializes an empty table. */
 void linear_values_init(struct linear_values *v, struct mem *mem);
-/* Frees the table's memory. */
 void linear_values_free(struct linear_values *v);
 /* Returns the id of a byte string. A string that is not yet in the table is copied and
  * gets a new id. */

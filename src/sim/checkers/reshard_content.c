@@ -76,7 +76,7 @@ struct content_reader {
     struct shard *shard;
     struct reshard_content *content;
     struct tree_id id; /* The tree that is being read. */
-    struct hmap ids;   /* The hashes of the tree ids so far. */
+    struct hmap ids;   /* The hashes of the tree ids seen so far. */
     struct buf value;
 };
 

@@ -32,7 +32,6 @@ static inline bool reshard_content_overlaps(const struct reshard_content *a,
 /* Returns whether `key` has the keyspace prefix `prefix`. An empty prefix matches every
  * key. */
 bool reshard_key_has_prefix(struct bytes key, struct bytes prefix);
-/* Returns an empty summary of the shard. */
 struct reshard_content reshard_content_new(struct mem *mem, const struct meta_shard *shard);
 /* Replaces the summary with that of the replica's keys and locks that match `prefix`,
  * including uncommitted changes. */

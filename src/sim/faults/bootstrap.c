@@ -8,8 +8,8 @@
 #include "sim/checkers/raft/checks.h"
 
 enum {
-    /* If the founder loses its disk before the cluster has formed, the operator wipes all disks
-     * after this delay. */
+    /* If the first server loses its disk before the cluster has formed, the operator wipes all
+     * disks after this delay. */
     WIPE_ALL_DELAY_MS = 8000,
     /* The machines that EMPTY_MAJORITY wipes stay off this long, so that the remaining server stops
      * leading. */

@@ -297,7 +297,7 @@ enum plan_trait {
     PLAN_WRONG_CLOCK = 1 << 25, /* One wall clock is wrong by hours. See expiry.h. */
     /* The plan's keyspace is MODE multi. See multi_master.h and sites.h. */
     PLAN_MULTI = 1 << 26,
-    PLAN_LOCKS = 1 << 27, /* Maximum machines in a large-cluster plan (scale/scale.h). */
+    PLAN_LOCKS = 1 << 27, /* Adds clients that use locks. See locks.h. */
     /* Transactions span several shards. See cross_shard.h. */
     PLAN_CROSS_SHARD = 1 << 29,
     /* Cross-shard transactions also write to a keyspace that is created and dropped. */
@@ -469,7 +469,6 @@ enum { FEED_SEEDS_FIRST = 500000, FEED_SEEDS_COUNT = 100000 };
 /* Returns whether the run has a reader of the change feed. */
 bool plan_has_feed_reader(const struct plan *plan, uint64_t seed);
 
-/* Returns the number of all plans. */
 uint32_t plan_count(void);
 /* Returns the plan with this index, which must be below plan_count(). */
 const struct plan *plan_at(uint32_t index);

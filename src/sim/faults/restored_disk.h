@@ -18,5 +18,4 @@ void disk_image_save(struct machine *m);
 /* Restarts the machine from the saved disk image. Discards the image instead if the
  * server is not ready, or is a voter in a shard that is not MODE multi. */
 void disk_image_restore(struct machine *m);
-/* Frees the saved image, if there is one. */
 void disk_image_free(struct machine *m);

@@ -40,7 +40,7 @@ struct test_object {
     /* No other tested key has this key's prefix, so the test may create and drop a keyspace for
      * that prefix. */
     bool has_own_prefix;
-    uint32_t prefix_len; /* Without the colon. */
+    uint32_t prefix_len; /* The prefix length, without the colon. */
     /* This is only a guess, from the replies to KEYSPACE CREATE and DROP so far. */
     bool keyspace_exists;
 };

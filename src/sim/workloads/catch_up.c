@@ -39,7 +39,7 @@ enum catch_up_phase {
 
 struct catch_up_run {
     enum catch_up_phase phase;
-    uint32_t n_done; /* Commands of this phase that got a result. */
+    uint32_t n_done; /* Commands completed in this phase. */
     uint32_t victim;
     uint64_t began_ns; /* The start of this phase. */
 };

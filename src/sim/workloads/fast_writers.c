@@ -15,7 +15,7 @@ enum {
     VALUE_BYTES_MAX = 400 << 10,
     BATCH_BYTES = 400 << 10,
     BATCH_COMMANDS_MAX = 16,
-    BATCHES = 6, /* Batches of each client while faults occur. */
+    BATCHES = 6, /* Batches per client during the faults. */
     MEMORY_FACTOR_MAX = 2,
 };
 

@@ -10,8 +10,7 @@
 #include "sim/workloads/workload.h"
 
 enum {
-    /* A script's duration on the leader. The longest exceeds all of the server's timeouts
-     * except busy-timeout. */
+    /* A script's duration on the leader. The longest exceeds all timeouts except busy-timeout. */
     SHORTEST_MS = 500,
     LONGEST_MS = 7000,
     ENDLESS_MS = 15000,

@@ -214,7 +214,8 @@ static void check_quick_rejection(struct outage_probes *p, const struct outage_p
     const bool has_replica = (p->replica_mask & 1U << o->machine) != 0;
     const uint64_t since_ns = p->changed_ns + (has_replica ? 0 : PEER_TIMEOUT_MS * NS_PER_MS);
     if (o->sent_ns < o->first_rejection_ns || since_ns >= o->sent_ns) return;
-    /* Such a server also needs one round trip to learn that there is still no leader. */
+    /* A server without a replica also needs one round trip to learn that there is still no
+     * leader. */
     const bool forwards = machine_find_replica(&p->world->machines[o->machine],
                                                world_group_under_test(p->world)) == NULL;
     const uint64_t forward_ns = forwards ? distance_rtt_ns(p->world) : 0;

@@ -22,7 +22,7 @@
 
 enum {
     BULK_CLIENTS = 2,
-    CLIENT_BYTES = 4 << 20, /* The burst of each bulk client. */
+    CLIENT_BYTES = 4 << 20, /* Bytes in each bulk client's burst. */
     VALUE_BYTES_MAX = 320 << 10,
     SETTLE_MS = 3000, /* The burst begins when no leader has changed for this long. */
     SMALL_PAUSE_MS = 50,

@@ -13,8 +13,8 @@
 
 #include "sim/workloads/workload.h"
 
-extern const struct workload workload_wan_transfers; /* Checks T1. */
-extern const struct workload workload_wan_stream;    /* Checks T1 and T2. */
-extern const struct workload workload_wan_pipeline;  /* Checks T1 and T3. */
-extern const struct workload workload_wan_nearest;   /* Checks T1 and T4. */
-extern const struct workload workload_wan_learner;   /* Checks T5. */
+extern const struct workload workload_wan_transfers; /* Checks leadership transfers (T1). */
+extern const struct workload workload_wan_stream;    /* Checks steady request streams (T1, T2). */
+extern const struct workload workload_wan_pipeline;  /* Checks pipelines (T1, T3). */
+extern const struct workload workload_wan_nearest;   /* Checks reads at nearby replicas (T1, T4). */
+extern const struct workload workload_wan_learner;   /* Checks remote learners (T5). */

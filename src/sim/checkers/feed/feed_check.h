@@ -24,7 +24,7 @@
 struct feed_position {
     enum feed_position_kind {
         FEED_AT_ZERO = 0, /* The next entry starts a snapshot. */
-        FEED_AT_NOW,      /* The cursor is $. */
+        FEED_AT_NOW,      /* The cursor is "$", the current end of the feed. */
         FEED_IN_SNAPSHOT,
         /* The reader has moved to a new shard after a resharding, with the cursor from the field
          * `next` of the old shard's stream. */

@@ -35,7 +35,7 @@ static uint64_t element_hash(const struct feed_element *e)
 {
     uint8_t score[SCORE_BYTES];
 
-    score_encode(score, e->score + 0.0); /* The addition turns -0 into 0. */
+    score_encode(score, e->score + 0.0); /* Adding 0 turns -0 into 0. */
     return hash64_pair(buf_bytes(&e->field), buf_bytes(&e->value),
                        hash64_seed((struct bytes){score, sizeof score}, (uint64_t)e->expire_at_ms));
 }

@@ -31,7 +31,6 @@ struct feed_map {
     uint64_t hash;    /* Equal maps have equal hashes. */
 };
 
-/* Returns an empty map. */
 struct feed_map feed_map_new(struct mem *mem);
 /* Removes all keys and frees the map's memory. The map can be used again. */
 void feed_map_clear(struct feed_map *map);

@@ -21,7 +21,6 @@ struct multi_feed_copy {
     struct hmap rereads; /* Maps hash64() of a key to its `reread_at_ms`. */
 };
 
-/* Returns an empty copy. */
 struct multi_feed_copy multi_feed_copy_new(struct mem *mem);
 /* Replaces the contents of `to` with those of `from`. */
 void multi_feed_copy_assign(struct multi_feed_copy *to, const struct multi_feed_copy *from);
@@ -38,7 +37,7 @@ void multi_feed_check_current(struct world *w, const struct multi_feed_copy *cop
 /* Checks that a GONE, LOST or FUTURE reply has a cause (rule FM2). Returns whether the reader must
  * start again from id 0. */
 bool multi_feed_check_error(struct world *w, struct bytes reply);
-/* Returns false unless `id` has the version vector of every site of the shard. Otherwise
- * checks that `copy` equals their state (FM3). */
+/* Returns false unless the feed id `id` includes the writes of every replica. Otherwise checks that
+ * `copy` equals the replicas' state (rule FM3). */
 bool multi_feed_check_final(struct world *w, struct group_id group,
                             const struct multi_feed_copy *copy, struct bytes id);

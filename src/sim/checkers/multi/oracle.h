@@ -107,7 +107,6 @@ bool oracle_is_later(const struct oracle *o, uint32_t entry, uint32_t other);
  * entry any more. The replica that created a lost entry may reuse the entry's sequence
  * numbers. */
 void oracle_set_lost(struct oracle *o, uint32_t entry, bool lost);
-/* Returns whether the entry is marked as lost. */
 bool oracle_is_lost(const struct oracle *o, uint32_t entry);
 /* Returns the recorded description of the entry with this number. */
 const struct oracle_write *oracle_get_entry(const struct oracle *o, uint32_t entry);

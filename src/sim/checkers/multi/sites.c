@@ -562,7 +562,7 @@ static void handle_new_incarnation(struct sites *s, uint32_t machine, const stru
     struct site_log *log = &s->logs[machine];
     const uint64_t process = s->world->machines[machine].process->id;
 
-    /* A new replica may have the address of the old one, but has a shorter log. */
+    /* A new replica may have the memory address of the old one, but has a shorter log. */
     if (log->process_id == process && log->shard == shard && info->last.v >= log->n) return;
     /* The process is the same but the shard object is new, so the replica was removed
      * from this server and created again. Discard the record of the old replica's log. */

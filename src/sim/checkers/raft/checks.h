@@ -41,7 +41,6 @@
 
 #include "sim/world/world.h"
 
-/* Allocates and returns the state of the checker for the replication invariants. */
 struct checks *checks_new(struct world *w);
 /* Checks the replication invariants on the machine's replicas, such as one leader per
  * term and unchanging committed entries (K1 to K4 and K7 to K18 at the top of this file).

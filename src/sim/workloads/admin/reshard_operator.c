@@ -33,7 +33,7 @@ struct reshard_operator {
     /* The number of cutovers when the operator first found no resharding running in the
      * quiet period. */
     uint64_t cutovers_before;
-    bool is_last_resharding; /* `cutovers_before` is set. */
+    bool is_last_resharding; /* `cutovers_before` is valid. */
     bool has_stopped;
 };
 

@@ -18,7 +18,7 @@ struct lister {
     enum { LISTER_IDLE = 0, LISTER_KEYS, LISTER_SCAN } command;
     int64_t cursor;
     uint32_t found_mask;        /* A bit for each key that the listing has returned. */
-    uint64_t n_cutovers_before; /* The number of cutovers when the listing began. */
+    uint64_t n_cutovers_before; /* Cutovers before the listing began. */
 };
 
 struct listers {

@@ -19,8 +19,8 @@ enum {
     START_DELAY_MS = 5000,
 };
 
-/* Returns SLACK_MS plus four round trips between regions: a push and a pop may each be
- * forwarded and then replicated. */
+/* Returns SLACK_MS plus four round trips between regions, to forward and replicate a push and a
+ * pop. */
 static uint64_t slack_ns(const struct world *w)
 {
     return SLACK_MS * NS_PER_MS + 4 * distance_rtt_ns(w);

@@ -31,7 +31,7 @@ struct followed_stream {
     struct feed_position saved; /* An earlier position, if its kind is FEED_IN_LOG. */
     /* The field `next` of the last entry. The stream has ended if this is set. */
     struct buf successors;
-    bool is_caught_up; /* The reader has reached the end of the shard's log (rule FD7). */
+    bool is_caught_up; /* The reader has reached the end of the log (rule FD7). */
 };
 
 struct sim_feed_reader {

@@ -44,7 +44,8 @@ struct copier {
     enum { STEP_LIST_STREAMS, STEP_GET_POSITION, STEP_READ, STEP_APPLY } step;
     uint32_t shard;
     char stream[MIRROR_CURSOR_MAX + 1];
-    char stored_id[MIRROR_CURSOR_MAX + 1], fetched_id[MIRROR_CURSOR_MAX + 1]; /* Feed ids. */
+    /* Ids of the last stored and the last fetched feed entry. */
+    char stored_id[MIRROR_CURSOR_MAX + 1], fetched_id[MIRROR_CURSOR_MAX + 1];
     bool needs_snapshot;
     struct buf effects; /* The effects up to the id `fetched_id`. */
 };

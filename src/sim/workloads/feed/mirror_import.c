@@ -28,7 +28,7 @@ struct importer {
     uint32_t import_conn; /* The connection on which CLIENT IMPORT has succeeded. */
     uint32_t replies_left;
     int64_t position;
-    int64_t acknowledged; /* mirror_run.acknowledged when the request was sent. */
+    int64_t acknowledged; /* The last acknowledged batch when the request was sent. */
     bool has_ended;       /* A batch sent after the promotion has been refused. */
     bool has_verified;    /* The counters were read after all faults. */
 };

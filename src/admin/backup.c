@@ -183,7 +183,7 @@ static void open_shard_export(struct server *s, struct backup_begin_task *begin,
     start_streaming_export(s, begin->task.reply->client_ctx->backup, p, &r);
 }
 
-/* Requests a checkpoint that includes the log up to w->required_index, and opens a reader
+/* Requests a checkpoint that includes the log up to begin->required_index, and opens a reader
  * (export) of that checkpoint once it exists. Returns true when BACKUP BEGIN has a reply,
  * which may be an error. */
 static bool open_export_if_checkpointed(struct server *s, struct backup_begin_task *begin)

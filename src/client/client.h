@@ -64,7 +64,7 @@ struct client {
     bool awaits_unpause;     /* The next command waits for the end of CLIENT PAUSE. */
     bool close_asap;         /* The connection closes at the end of this event loop iteration. */
     /* The connection exceeds maxclients, and is accepted only for administrative commands
-     * (see clients.is_over_maxclients). */
+     * (see clients.over_maxclients). */
     bool is_over_maxclients;
     /* Why the connection is being dropped, for the log. Valid if `close_asap` is set. */
     const char *close_reason;
@@ -182,8 +182,8 @@ struct clients {
      * again periodically. */
     bool any_paused_for_memory;
     struct input_grants input_grants;
-    /* Some client has `is_throttled` set. `throttle_changes` is the value of throttle.changes when
-     * those clients were last checked. */
+    /* Some client has `is_throttled` set. `throttle_changes` is the value of throttle.n_changes
+     * when those clients were last checked. */
     bool any_throttled;
     uint64_t throttle_changes;
     /* The receive buffer that all clients without unparsed input share. */

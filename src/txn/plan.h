@@ -157,7 +157,7 @@ bool txn_plan_can_split(const struct command *command);
 /* Returns the plan's entry for a shard, or NULL. */
 struct plan_part *txn_plan_find_part(const struct txn_plan *p, struct group_id group);
 /* Appends the replies that the plan expects from the shard p->parts[part], in the format
- * of shard_request.expects. */
+ * of shard_request.expected_replies. */
 void txn_plan_encode_expected(const struct txn_plan *p, uint32_t part, struct buf *out);
 /* Records the actual replies of the shard p->parts[part], given concatenated. Returns
  * true if any differs from the expected reply; the caller must then call txn_plan_build()
